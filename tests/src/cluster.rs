@@ -36,6 +36,9 @@ const ASK_LIMIT: Duration = Duration::from_secs(2);
 /// The cluster id of every cluster of the tests.
 pub const CLUSTER_ID: &str = "black-box-cluster-tarn";
 
+/// The partitions of a topic, or why nobody describes them.
+type Described = Result<Vec<MetadataResponsePartition>, String>;
+
 /// Several nodes; ids count from 1.
 #[derive(Debug)]
 pub struct TarnCluster {
@@ -191,17 +194,7 @@ impl TarnCluster {
     /// # Panics
     /// When that takes too long.
     pub fn await_in_sync(&self, topic: &str) {
-        wait::until(SETTLE_LIMIT, &format!("all replicas of {topic}"), || {
-            let partitions = self.partitions(topic)?;
-            let whole = |p: &MetadataResponsePartition| {
-                p.isr_nodes.len() == p.replica_nodes.len() && p.leader_id.0 >= 0
-            };
-            if !partitions.is_empty() && partitions.iter().all(whole) {
-                Ok(())
-            } else {
-                Err(format!("{partitions:?}"))
-            }
-        });
+        await_in_sync(topic, SETTLE_LIMIT, || self.partitions(topic));
     }
 
     /// Partitions of a topic as the first node that answers describes them.
@@ -237,14 +230,7 @@ impl TarnCluster {
     /// When nobody does for too long.
     #[must_use]
     pub fn leader(&self, topic: &str, partition: i32) -> i32 {
-        let what = format!("{topic}-{partition} has a leader");
-        wait::until(SETTLE_LIMIT, &what, || {
-            let all = self.partitions(topic)?;
-            let one = all.iter().find(|p| p.partition_index == partition);
-            one.map(|p| p.leader_id.0)
-                .filter(|id| *id > 0)
-                .ok_or_else(|| format!("{all:?}"))
-        })
+        await_leader(topic, partition, || self.partitions(topic))
     }
 
     /// Who leads the metadata quorum.
@@ -325,7 +311,35 @@ impl TarnCluster {
     }
 }
 
-fn index(id: i32) -> usize {
+/// Waits until every replica of every partition is in sync, as `described` says.
+pub(crate) fn await_in_sync(topic: &str, limit: Duration, described: impl Fn() -> Described) {
+    wait::until(limit, &format!("all replicas of {topic}"), || {
+        let partitions = described()?;
+        let whole = |p: &MetadataResponsePartition| {
+            p.isr_nodes.len() == p.replica_nodes.len() && p.leader_id.0 > 0
+        };
+        if !partitions.is_empty() && partitions.iter().all(whole) {
+            Ok(())
+        } else {
+            Err(format!("{partitions:?}"))
+        }
+    });
+}
+
+/// Waits until somebody leads the partition, as `described` says.
+pub(crate) fn await_leader(topic: &str, partition: i32, described: impl Fn() -> Described) -> i32 {
+    let what = format!("{topic}-{partition} has a leader");
+    wait::until(SETTLE_LIMIT, &what, || {
+        let all = described()?;
+        let one = all.iter().find(|p| p.partition_index == partition);
+        one.map(|p| p.leader_id.0)
+            .filter(|id| *id > 0)
+            .ok_or_else(|| format!("{all:?}"))
+    })
+}
+
+/// The place of the node with this id in the list of its cluster.
+pub(crate) fn index(id: i32) -> usize {
     usize::try_from(id - 1).expect("node ids count from 1")
 }
 

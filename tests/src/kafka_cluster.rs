@@ -7,16 +7,18 @@ use std::time::Duration;
 
 use kafka_protocol::messages::metadata_response::MetadataResponsePartition;
 
-use crate::cluster::{self, SETTLE_LIMIT};
+use crate::cluster::{self, index};
 use crate::driver::Cluster;
 use crate::kafka::Kafka;
-use crate::wait;
 
 /// A broker that was killed is replaced after this time without a heartbeat.
 const SESSION: [(&str, &str); 2] = [
     ("broker.session.timeout.ms", "2000"),
     ("broker.heartbeat.interval.ms", "500"),
 ];
+
+/// A JVM that was killed starts, and fetches what it missed.
+const IN_SYNC_LIMIT: Duration = Duration::from_secs(90);
 
 /// Several nodes; ids count from 1.
 #[derive(Debug)]
@@ -83,14 +85,7 @@ impl KafkaCluster {
     /// When nobody does for too long.
     #[must_use]
     pub fn leader(&self, topic: &str, partition: i32) -> i32 {
-        let what = format!("{topic}-{partition} has a leader at the source");
-        wait::until(SETTLE_LIMIT, &what, || {
-            let all = self.partitions(topic)?;
-            let one = all.iter().find(|p| p.partition_index == partition);
-            one.map(|p| p.leader_id.0)
-                .filter(|id| *id > 0)
-                .ok_or_else(|| format!("{all:?}"))
-        })
+        cluster::await_leader(topic, partition, || self.partitions(topic))
     }
 
     /// Waits until every replica of every partition of the topic is in sync.
@@ -98,21 +93,6 @@ impl KafkaCluster {
     /// # Panics
     /// When that takes too long.
     pub fn await_in_sync(&self, topic: &str) {
-        let what = format!("all replicas of {topic} at the source");
-        wait::until(Duration::from_secs(90), &what, || {
-            let all = self.partitions(topic)?;
-            let whole = |p: &MetadataResponsePartition| {
-                p.isr_nodes.len() == p.replica_nodes.len() && p.leader_id.0 > 0
-            };
-            if !all.is_empty() && all.iter().all(whole) {
-                Ok(())
-            } else {
-                Err(format!("{all:?}"))
-            }
-        });
+        cluster::await_in_sync(topic, IN_SYNC_LIMIT, || self.partitions(topic));
     }
-}
-
-fn index(id: i32) -> usize {
-    usize::try_from(id - 1).expect("node ids count from 1")
 }

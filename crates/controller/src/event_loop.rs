@@ -35,7 +35,7 @@ use standing::Standing;
 
 use forwarding::Forwarding;
 use membership::Membership;
-pub(crate) use membership::{Unchanged, VoterRequest};
+pub(crate) use membership::{Step, Unchanged, VoterRequest};
 use queue::{Turn, Waiting};
 
 mod decisions;

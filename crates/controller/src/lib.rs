@@ -40,5 +40,7 @@ pub use driven::{Driver, QueuedDecision};
 pub use error::{ApiError, ControllerError};
 pub use formatting::{InitialVoter, write_initial_voters};
 pub use plan::{AlterHook, ConfigChange, ConfigOp, Ctx, Rules};
+pub use quorum::active::KRAFT_VERSION_FEATURE;
+pub use quorum::voter_records::KRAFT_VERSIONS;
 pub use settings::{Endpoint, Rebalance, Settings, Voter};
 pub use subscription::Subscription;

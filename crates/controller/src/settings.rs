@@ -32,6 +32,15 @@ pub struct Voter {
     pub port: u16,
 }
 
+impl Voter {
+    pub(crate) fn address(&self) -> HostPort {
+        HostPort {
+            host: self.host.clone(),
+            port: self.port,
+        }
+    }
+}
+
 /// How preferred leaders get their partitions back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rebalance {
@@ -58,11 +67,11 @@ impl Default for Rebalance {
 pub struct Settings {
     /// node.id.
     pub node_id: i32,
-    /// Whether process.roles has `controller`: this node is a voter then, else it observes.
+    /// Whether process.roles has `controller`: this node can be a voter then, else it observes.
     pub is_controller: bool,
     /// Whether process.roles has `broker`.
     pub is_broker: bool,
-    /// controller.quorum.voters; empty where the metadata log names the voters.
+    /// controller.quorum.voters; they count until the metadata log names the voters.
     pub voters: Vec<Voter>,
     /// controller.quorum.bootstrap.servers: whom a node asks for the leader that knows no voter.
     pub bootstrap: Vec<HostPort>,

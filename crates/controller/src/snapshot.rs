@@ -111,10 +111,10 @@ pub(crate) fn write_first(
 pub(crate) fn delete_first(log_dir: &Path) -> Result<(), ControllerError> {
     let path = log_dir.join(name(LogEnd::default()));
     match fs::remove_file(&path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(ControllerError::file("delete", &path, error))
-        }
-        _ => Ok(()),
+        // What is written next says that it is gone.
+        Ok(()) => atomic_file::sync_parent(&path),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(ControllerError::file("delete", &path, error)),
     }
 }
 

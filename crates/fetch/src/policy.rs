@@ -123,6 +123,8 @@ pub enum AfterError {
 /// A **mirror** asks as a consumer, takes records within what the source claims, and reports a
 /// divergence to its control plane. A **follower** asks with its replica id and epoch, appends
 /// whole batches, truncates on a diverging epoch, and reports its log end with its next request.
+///
+/// What a policy is only told of does nothing by default.
 pub trait FetchPolicy: Send + Sync + 'static {
     /// One partition.
     type Partition: FetchedPartition;
@@ -144,13 +146,15 @@ pub trait FetchPolicy: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Connection, Self::Error>> + Send;
 
     /// The broker answered a Fetch.
-    fn answered(&self);
+    fn answered(&self) {}
 
     /// The fetcher ends because of this.
     fn failed(&self, error: &Self::Error);
 
     /// A response names a broker, which may lead some partitions by now.
-    fn learn_broker(&self, endpoint: &NodeEndpoint);
+    fn learn_broker(&self, endpoint: &NodeEndpoint) {
+        let _ = endpoint;
+    }
 
     /// How the partition is asked for next. Called for partitions whose answer may be another one
     /// now, and for all every few seconds.
@@ -176,10 +180,15 @@ pub trait FetchPolicy: Send + Sync + 'static {
     fn next_try(&self, partitions: &[Arc<Self::Partition>]) -> Option<Instant>;
 
     /// Whether the leader has to be asked where its log begins before the partition can be fetched.
-    fn needs_start(&self, partition: &Self::Partition, now: Instant) -> bool;
+    fn needs_start(&self, partition: &Self::Partition, now: Instant) -> bool {
+        let _ = (partition, now);
+        false
+    }
 
-    /// Where the leader's log begins.
-    fn start_found(&self, partition: &Arc<Self::Partition>, start: Result<i64, NoOffset>);
+    /// Where the leader's log begins, for a partition that needed it.
+    fn start_found(&self, partition: &Arc<Self::Partition>, start: Result<i64, NoOffset>) {
+        let _ = (partition, start);
+    }
 
     /// The bounds of the leader's log, which does not have the offset that was asked for.
     fn out_of_range(&self, partition: &Arc<Self::Partition>, bounds: Result<LogBounds, NoOffset>);
@@ -224,10 +233,14 @@ pub trait FetchPolicy: Send + Sync + 'static {
     );
 
     /// Good responses, once nothing waits for it any more.
-    fn record_progress(&self, progress: Vec<(Arc<Self::Partition>, Self::Progress)>);
+    fn record_progress(&self, progress: Vec<(Arc<Self::Partition>, Self::Progress)>) {
+        let _ = progress;
+    }
 
     /// Complete responses left these out: the leader has nothing new, which is an answer too.
-    fn nothing_new<'a>(&self, partitions: impl Iterator<Item = &'a Arc<Self::Partition>>);
+    fn nothing_new<'a>(&self, partitions: impl Iterator<Item = &'a Arc<Self::Partition>>) {
+        let _ = partitions;
+    }
 
     /// The broker holds its responses back, or answers without anything.
     fn held_back(&self, partitions: &[Arc<Self::Partition>], reason: HeldBackReason);

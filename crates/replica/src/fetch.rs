@@ -184,6 +184,7 @@ pub async fn fetch(params: &FetchParams, reads: &[FetchRead]) -> Vec<FetchData> 
     }
     let answer = fetch_for(params, reads).await;
     for (read, data) in reads.iter().zip(&answer) {
+        read.partition.count_sent(replica.id, data.len());
         if data.error.is_none() {
             let bounds = LeaderBounds {
                 high_watermark: data.high_watermark,
@@ -407,9 +408,6 @@ impl Limits {
 
     fn read(&mut self, params: &FetchParams, read: &FetchRead) -> FetchData {
         let data = read_one(params, read, self.left, self.nothing_yet);
-        if let Reader::Replica(replica) = params.reader {
-            read.partition.count_sent(replica.id, data.len());
-        }
         self.left = self.left.saturating_sub(data.len());
         self.nothing_yet &= data.is_empty();
         data

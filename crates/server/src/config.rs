@@ -185,7 +185,8 @@ impl Config {
         named.or(own.clone().next()).unwrap_or_default()
     }
 
-    /// Whether the configuration names other nodes of the metadata quorum than this one.
+    /// Whether the metadata quorum may have other nodes than this one: another voter is named, or
+    /// addresses where a quorum is found.
     pub fn has_peers(&self) -> bool {
         let is_other = |voter: &Voter| voter.id != self.node_id;
         self.voters.iter().any(is_other) || !self.bootstrap_controllers.is_empty()

@@ -273,9 +273,12 @@ pub(crate) fn identity(config: &Config) -> Result<Identity, StartError> {
         }
         Some(id) => id,
         None if config.has_peers() => {
-            let reason = "is not formatted; the configuration names other controllers, and all \
-                nodes must be formatted for one cluster: `tarn storage format --cluster-id ID`"
-                .to_owned();
+            let reason =
+                "is not formatted, and may belong to a cluster that exists: `tarn storage \
+                format --cluster-id ID --config FILE`; where the file has no \
+                controller.quorum.voters, with --no-initial-controllers to join one, or with \
+                --standalone to begin one"
+                    .to_owned();
             let path = config.metadata_log_dir.clone();
             return Err(StartError::Format { path, reason });
         }

@@ -29,6 +29,7 @@ mod mirror;
 mod replication;
 
 pub(crate) use mirror::{Mirroring, mirror, rules};
+pub use replication::isr_writer;
 pub(crate) use replication::start_replication;
 
 /// What a controller that does not start means for the operator.
@@ -96,10 +97,7 @@ pub(crate) fn registration(
 
 /// The one creator of internal topics, with the broker's own identity. A replication factor below 1
 /// asks for 3, or for as many as there are brokers.
-pub(crate) fn topic_creator(
-    controller: &Controller,
-    replicas: &Arc<ReplicaManager>,
-) -> TopicCreator {
+pub fn topic_creator(controller: &Controller, replicas: &Arc<ReplicaManager>) -> TopicCreator {
     let (controller, replicas) = (controller.clone(), replicas.clone());
     Arc::new(move |topic: InternalTopic| {
         let (controller, replicas) = (controller.clone(), replicas.clone());

@@ -17,9 +17,11 @@ const ABORT: i16 = 0;
 const PID_RESET: i16 = 7;
 /// Partitions of one topic, where there are many.
 const PER_TOPIC: i32 = 100;
-/// The goals are 1, 3 and 15 s for 1, 1,000 and 10,000 partitions. A debug build on a machine that
-/// runs other tests beside gets more.
-const LIMIT: Duration = Duration::from_secs(60);
+/// The goals are 1, 3 and 15 s for 1, 1,000 and 10,000 partitions; a machine that runs other tests
+/// beside gets more.
+fn limit(partitions: i32) -> Duration {
+    Duration::from_secs(10) + Duration::from_millis(5) * partitions.unsigned_abs()
+}
 
 /// What is failed over at once.
 struct Group {
@@ -113,8 +115,9 @@ fn fail_over(partitions: i32, victims: &[Victim], span: Duration) {
         thread::sleep(moment);
         cluster.node(id).kill();
         let killed = Instant::now();
+        let limit = limit(partitions);
         let writable =
-            writable::write_to_each(&cluster, &group.topics, group.partitions, LIMIT) - killed;
+            writable::write_to_each(&cluster, &group.topics, group.partitions, limit) - killed;
         println!(
             "{partitions} partitions: {victim:?} {id} killed {moment:?} after the command, all \
              writable {writable:?} later"

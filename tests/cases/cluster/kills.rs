@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster, brokers};
 use tarn_tests::load::assert_sound;
-use tarn_tests::wait;
 
 use super::{await_more, load};
 
@@ -117,16 +116,17 @@ fn a_node_that_answers_tells_of_a_broker() {
         thread::scope(|scope| {
             for address in &addresses {
                 scope.spawn(move || {
-                    wait::until(SETTLE_LIMIT, "all brokers are told of", || {
-                        loop {
-                            match brokers(*address) {
-                                Ok(0) => panic!("{address} tells of no broker"),
-                                Ok(3) => return Ok(()),
-                                Ok(_) => {}
-                                Err(e) => return Err(format!("{e:#}")),
-                            }
+                    let since = Instant::now();
+                    // Asked all the time: the moment without a broker is short.
+                    loop {
+                        let told = brokers(*address);
+                        match told {
+                            Ok(0) => panic!("{address} tells of no broker"),
+                            Ok(3) => return,
+                            _ => assert!(since.elapsed() < SETTLE_LIMIT, "{address}: {told:?}"),
                         }
-                    });
+                        thread::sleep(Duration::from_millis(1));
+                    }
                 });
             }
         });

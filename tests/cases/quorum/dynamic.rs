@@ -2,16 +2,12 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use tarn_tests::ports::free_port;
 use tarn_tests::process::{self, Output, Scratch};
-use tarn_tests::{tarn, tools};
+use tarn_tests::{tarn, tools, wait};
 
 use super::{COMMAND_MAX, ELECTION_MAX, Kind, Node, all_caught_up, described, field, properties};
-
-/// For a controller that was started a moment ago, and for one whose leader was killed.
-const RETRY_EVERY: Duration = Duration::from_millis(500);
 
 fn random_id() -> String {
     let mut command = Command::new(tarn::program());
@@ -31,15 +27,14 @@ fn change(asked: &Node, node: &Node, arguments: &[&str]) -> Output {
         &config,
     ];
     let arguments = [&start, arguments].concat();
-    let since = Instant::now();
-    loop {
+    wait::until(ELECTION_MAX, &format!("{arguments:?}"), || {
         let output = tools::run("org.apache.kafka.tools.MetadataQuorumCommand", &arguments);
         if output.code == 0 {
-            return output;
+            Ok(output)
+        } else {
+            Err(format!("{output:?}"))
         }
-        assert!(since.elapsed() < ELECTION_MAX, "{arguments:?}: {output:?}");
-        std::thread::sleep(RETRY_EVERY);
-    }
+    })
 }
 
 fn directory_id(node: &Node) -> String {
@@ -119,25 +114,23 @@ fn kafkas_tool_adds_and_removes_controllers_between_kills() {
     new.port = port;
     new.restart();
     let address = format!("CONTROLLER://127.0.0.1:{port}");
-    let since = Instant::now();
-    while !described(&nodes[0], None).1.contains(&address) {
-        assert!(since.elapsed() < ELECTION_MAX, "{}", new.process.tail(20));
-    }
+    wait::until(ELECTION_MAX, "the new address is known", || {
+        let (_, status) = described(&nodes[0], None);
+        status.contains(&address).then_some(()).ok_or(status)
+    });
 
     // The one that was removed comes back, follows, and has no vote.
     killed.restart();
-    let since = Instant::now();
-    loop {
+    let status = wait::until(ELECTION_MAX, "the removed controller follows", || {
         let (_, status) = described(&new, None);
-        if field(&status, "CurrentObservers")
-            .unwrap()
-            .contains(&directory)
-        {
-            assert_voters(&status, &[&nodes[0], &nodes[1], &new]);
-            return;
+        let observers = field(&status, "CurrentObservers").unwrap();
+        if observers.contains(&directory) {
+            Ok(status)
+        } else {
+            Err(status)
         }
-        assert!(since.elapsed() < ELECTION_MAX, "{status}");
-    }
+    });
+    assert_voters(&status, &[&nodes[0], &nodes[1], &new]);
 }
 
 /// A real Kafka joins three of ours; with one of ours removed and one killed nothing is committed

@@ -24,10 +24,11 @@ use tarn_wire::{ErrorCode, Request, Str, Uuid};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::event_loop::{Command, Unchanged, VoterRequest};
+use crate::event_loop::{Command, Step, Unchanged, VoterRequest};
 use crate::quorum::active;
 use crate::quorum::voter_records::{self, KRAFT_VERSION, this_voter};
-use crate::{ApiError, Controller};
+use crate::settings::Voter as ConfiguredVoter;
+use crate::{ApiError, Controller, ControllerError};
 
 /// Longest wait until a change may be made (the one before is committed, the new voter has caught
 /// up) and is committed itself. Clients wait 30 s for an answer.
@@ -191,26 +192,38 @@ impl Controller {
         level: i16,
         validate_only: bool,
     ) -> Result<(), ApiError> {
+        let status = self.quorum_status().await?;
+        if status.leader != Some(self.settings.me()) {
+            let (epoch, leader) = (status.epoch, status.leader.unwrap_or(NodeId::NONE));
+            return Err(ControllerError::NotLeader { epoch, leader }.into());
+        }
+        let until = Instant::now() + CHANGE_WAIT_MAX;
         let refuse = |text: &str| Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, text));
         match (level, self.kraft_version()) {
-            (KRAFT_VERSION, KRAFT_VERSION) | (0, 0) => return Ok(()),
+            (0, 0) => return Ok(()),
+            (KRAFT_VERSION, KRAFT_VERSION) => return self.await_committed_voters(until).await,
             (KRAFT_VERSION, _) => {}
             (0, _) => {
                 return refuse("kraft.version cannot be lowered: the log names the voters");
             }
             _ => return refuse("kraft.version can be 0 or 1"),
         }
-        let status = self.quorum_status().await?;
-        if status.leader != Some(self.settings.me()) {
-            return Err(VoterChangeError::NotLeader.into());
-        }
-        let until = Instant::now() + CHANGE_WAIT_MAX;
         let change = VoterChange::Name(self.named_voters(&status, until).await?);
         let step = match validate_only {
             true => Step::Ask,
             false => Step::Commit,
         };
         self.change_voters(change, step, until).await
+    }
+
+    /// An earlier request may have written the set in force, and not have heard of its commit.
+    async fn await_committed_voters(&self, until: Instant) -> Result<(), ApiError> {
+        // Refused as pending until the set is committed, and then because it has names.
+        let named_again = VoterChange::Name(BTreeMap::new());
+        match self.change_voters(named_again, Step::Ask, until).await {
+            Err(error) if error.code == ErrorCode::INVALID_UPDATE_VERSION => Ok(()),
+            other => other,
+        }
     }
 
     /// The static voters with what they say of themselves.
@@ -228,14 +241,12 @@ impl Controller {
             let Some((known, directory)) = known.zip(progress.directory) else {
                 return Err(VoterChangeError::Lagging(progress.id).into());
             };
-            let address = HostPort {
-                host: known.host.clone(),
-                port: known.port,
-            };
             let voter = Voter {
                 directory,
                 endpoints: vec![endpoint(&listener, &known.host, known.port)],
-                kraft_versions: self.kraft_versions(progress.id, address, until).await?,
+                kraft_versions: self
+                    .kraft_versions(progress.id, known.address(), until)
+                    .await?,
             };
             named.insert(progress.id, voter);
         }
@@ -307,18 +318,18 @@ impl Controller {
             let (reply, answer) = oneshot::channel();
             let asked = VoterRequest {
                 change: change.clone(),
-                is_question: step == Step::Ask,
-                until_committed: step == Step::Commit,
+                step,
                 reply,
             };
             self.send(Command::Voters(asked))?;
-            // A set that is written needs its time to be committed, however little was left.
-            let answered = tokio::time::timeout_at(until + CHANGE_WAIT_MAX / 4, answer).await;
+            // A set that is written needs its time to be committed, however little was left; but a
+            // broker that passed the request on has to hear of it (`active::ANSWER_MAX`).
+            let answered = tokio::time::timeout_at(until + CHANGE_WAIT_MAX / 10, answer).await;
             let Ok(answered) = answered else {
                 return Err(ApiError::new(
                     ErrorCode::REQUEST_TIMED_OUT,
-                    "the voter set is written but not committed yet: look whether a majority of \
-                     the voters runs",
+                    "the change of the voter set is not known to be committed: look whether a \
+                     majority of the voters runs",
                 ));
             };
             let lost = Unchanged::Refused(VoterChangeError::NotLeader);
@@ -442,12 +453,8 @@ impl Controller {
                 return voter_records::address(&self.settings, voter);
             }
             let mut configured = self.settings.voters.iter();
-            configured
-                .find(|voter| voter.id == id)
-                .map(|voter| HostPort {
-                    host: voter.host.clone(),
-                    port: voter.port,
-                })
+            let configured = configured.find(|voter| voter.id == id);
+            configured.map(ConfiguredVoter::address)
         };
         let ids = voters.ids().into_iter();
         ids.filter_map(|id| Some((id, address(id)?))).collect()
@@ -463,20 +470,12 @@ fn listener(endpoint: &Endpoint) -> Listener {
     }
 }
 
-/// How far a change goes before it is answered.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Step {
-    /// Only whether it may be made.
-    Ask,
-    Write,
-    Commit,
-}
-
 fn outcome(done: Result<(), ApiError>) -> (i16, Option<Str>) {
     match done {
         Ok(()) => (ErrorCode::NONE.0, None),
         Err(error) => {
-            tracing::warn!(%error, "the voter set stays as it is");
+            // Whoever asked tells it, once.
+            tracing::debug!(%error, "a request about the voter set failed");
             (error.code.0, error.text())
         }
     }

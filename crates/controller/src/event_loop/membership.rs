@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tarn_metadata::Image;
 use tarn_raft::{Event, VoterChange, VoterChangeError, Voters};
 use tarn_types::now_ms;
@@ -28,11 +29,17 @@ const TELL_EVERY: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct VoterRequest {
     pub(crate) change: VoterChange,
-    /// Only whether it may be made is asked.
-    pub(crate) is_question: bool,
-    /// Answered when it is committed, and not when it is written.
-    pub(crate) until_committed: bool,
+    pub(crate) step: Step,
     pub(crate) reply: oneshot::Sender<Result<(), Unchanged>>,
+}
+
+/// How far a change goes before it is answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Only whether it may be made.
+    Ask,
+    Write,
+    Commit,
 }
 
 /// Why the voter set is as it was.
@@ -51,6 +58,8 @@ pub(super) struct Membership {
     /// The request of this node about itself.
     telling: Option<JoinHandle<()>>,
     told_at: Option<Instant>,
+    /// Why the last one was refused; the log has it once.
+    refusal: Arc<Mutex<String>>,
 }
 
 /// A set that is written and not committed yet.
@@ -82,7 +91,7 @@ impl EventLoop {
     /// Makes a change of the voter set, if this node may.
     pub(super) fn change_voters(&mut self, asked: VoterRequest) -> Result<(), ControllerError> {
         let voters = match self.core.plan_voters(&asked.change) {
-            Ok(voters) if !asked.is_question => voters,
+            Ok(voters) if asked.step != Step::Ask => voters,
             planned => {
                 let answer = planned.map(|_| ()).map_err(Unchanged::Refused);
                 drop(asked.reply.send(answer));
@@ -98,7 +107,7 @@ impl EventLoop {
             }
             written => written?,
         };
-        if asked.until_committed {
+        if asked.step == Step::Commit {
             self.membership.waiting.push(Written {
                 epoch,
                 end_offset,
@@ -228,10 +237,15 @@ impl EventLoop {
             return;
         };
         let (settings, epoch) = (self.settings.clone(), self.core.epoch());
+        let refusal = self.membership.refusal.clone();
         let told = runtime.spawn(async move {
             match active::tell(&settings, leader, address, epoch, change).await {
                 Ok(done) => info!(%leader, "{done}"),
-                Err(why) => warn!(%leader, why, "the voter set is not changed yet, trying on"),
+                Err(why) if *refusal.lock() == why => {}
+                Err(why) => {
+                    warn!(%leader, why, "the voter set is not changed yet, trying on");
+                    *refusal.lock() = why;
+                }
             }
         });
         self.membership.telling = Some(told);
@@ -260,8 +274,8 @@ impl EventLoop {
         }
     }
 
-    /// Whether the voter with this node's id and another disk is known to be gone: two brokers with
-    /// one id are not registered at once.
+    /// Whether the voter with this node's id and another disk may be gone: two brokers with one id
+    /// are not registered at once. Whether it still votes is asked before it is removed.
     fn has_replaced(&self) -> bool {
         !self.settings.is_broker || is_registered_here(&self.settings, &self.shared.image())
     }

@@ -4,11 +4,13 @@
 use std::time::Duration;
 
 use tarn_client::{ClientError, Connection, ConnectionOptions, HostPort, Peer};
-use tarn_raft::{Endpoint, Voter, VoterChange};
-use tarn_types::NodeId;
+use tarn_raft::{DirectoryId, Endpoint, Voter, VoterChange};
+use tarn_types::{NodeId, topics};
+use tarn_wire::messages::describe_quorum_request::{PartitionData, TopicData};
+use tarn_wire::messages::describe_quorum_response::{self, ReplicaState};
 use tarn_wire::messages::{
-    AddRaftVoterRequest, ApiVersionsRequest, RemoveRaftVoterRequest, UpdateRaftVoterRequest,
-    add_raft_voter_request as add, update_raft_voter_request as updated,
+    AddRaftVoterRequest, ApiVersionsRequest, DescribeQuorumRequest, RemoveRaftVoterRequest,
+    UpdateRaftVoterRequest, add_raft_voter_request as add, update_raft_voter_request as updated,
 };
 use tarn_wire::{ErrorCode, Request, Str, Uuid};
 
@@ -21,7 +23,7 @@ pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(25);
 /// Largest answer.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// The feature by which a node says whether it can be a voter of a set that the log names.
-pub(crate) const KRAFT_VERSION_FEATURE: &str = "kraft.version";
+pub const KRAFT_VERSION_FEATURE: &str = "kraft.version";
 
 async fn connect(
     settings: &Settings,
@@ -98,6 +100,7 @@ pub(crate) async fn tell(
             (response.error_code, response.error_message, done)
         }
         VoterChange::Remove(id, directory) => {
+            check_gone(settings, leader, &address, (id, directory)).await?;
             let request = RemoveRaftVoterRequest {
                 cluster_id,
                 voter_id: id.0,
@@ -121,6 +124,59 @@ pub(crate) async fn tell(
         ErrorCode::NONE => Ok(done),
         code => Err(text.map_or_else(|| code.message().to_owned(), |text| text.to_string())),
     }
+}
+
+/// Refuses when the voter with this node's id and another disk has fetched a moment ago: then two
+/// nodes have one id, and they would remove each other for ever.
+async fn check_gone(
+    settings: &Settings,
+    leader: NodeId,
+    address: &HostPort,
+    voter: (NodeId, DirectoryId),
+) -> Result<(), String> {
+    const UNKNOWN: &str = "the leader does not say who of the voters runs";
+    const ALIVE: &str = "the voter with this node's id and another disk ran a moment ago: if it \
+                         still runs, give each node an id of its own";
+    let silence = Duration::from_millis(u64::try_from(settings.fetch_timeout_ms).unwrap_or(0));
+    let metadata = TopicData {
+        topic_name: Str::from_static(topics::CLUSTER_METADATA),
+        partitions: vec![PartitionData::default()],
+        ..Default::default()
+    };
+    let request = DescribeQuorumRequest {
+        topics: vec![metadata],
+        ..Default::default()
+    };
+    // A new leader has not heard of anybody yet: it is asked again when a live voter has fetched.
+    for pause in [Duration::ZERO, silence] {
+        tokio::time::sleep(pause).await;
+        let response = ask(settings, leader, address.clone(), &request).await;
+        let response = response.map_err(|error| error.to_string())?;
+        let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        let described = partitions.next().ok_or(UNKNOWN)?;
+        let mut voters = described.current_voters.iter();
+        let leader_entry = voters.find(|voter| voter.replica_id == leader.0);
+        let now_ms = leader_entry.ok_or(UNKNOWN)?.last_fetch_timestamp;
+        match last_fetch_ms(described, voter) {
+            Some(at) if now_ms - at <= settings.fetch_timeout_ms => return Err(ALIVE.to_owned()),
+            Some(_) => return Ok(()),
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+/// When this voter fetched last, by the leader's clock; `None`: never since the leader was elected.
+fn last_fetch_ms(
+    quorum: &describe_quorum_response::PartitionData,
+    (id, directory): (NodeId, DirectoryId),
+) -> Option<i64> {
+    let mut voters = quorum.current_voters.iter();
+    let is_it = |voter: &&ReplicaState| {
+        voter.replica_id == id.0 && voter.replica_directory_id == Uuid(directory.0)
+    };
+    let fetched = voters.find(is_it).map(|voter| voter.last_fetch_timestamp);
+    fetched.filter(|at| *at >= 0)
 }
 
 fn update(
@@ -156,4 +212,27 @@ fn listeners<T>(voter: &Voter, form: impl Fn(Str, Str, u16) -> T) -> Vec<T> {
         form(name, Str::from(endpoint.host.as_str()), endpoint.port)
     };
     voter.endpoints.iter().map(listener).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_fetches_of_the_same_disk_show_that_a_voter_runs() {
+        let entry = |id: i32, dir: u8, at: i64| ReplicaState {
+            replica_id: id,
+            replica_directory_id: Uuid([dir; 16]),
+            last_fetch_timestamp: at,
+            ..Default::default()
+        };
+        let quorum = describe_quorum_response::PartitionData {
+            current_voters: vec![entry(1, 1, 10_000), entry(2, 2, 9_700), entry(3, 3, -1)],
+            ..Default::default()
+        };
+        let fetched = |id, dir| last_fetch_ms(&quorum, (NodeId(id), DirectoryId([dir; 16])));
+        assert_eq!(fetched(2, 2), Some(9_700));
+        assert_eq!(fetched(2, 9), None, "another disk");
+        assert_eq!(fetched(3, 3), None);
+    }
 }

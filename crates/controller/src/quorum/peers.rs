@@ -143,11 +143,7 @@ impl Peers {
         };
         let me = settings.me();
         for voter in settings.voters.iter().filter(|voter| voter.id != me) {
-            let address = HostPort {
-                host: voter.host.clone(),
-                port: voter.port,
-            };
-            peers.know(voter.id, address);
+            peers.know(voter.id, voter.address());
         }
         for (id, address) in bootstrap(settings) {
             peers.know(id, address.clone());

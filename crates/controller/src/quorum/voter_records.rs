@@ -18,7 +18,7 @@ use crate::{ControllerError, Settings};
 /// The kraft.version from which on the log names the voters.
 pub(crate) const KRAFT_VERSION: i16 = 1;
 /// Those that this node supports.
-pub(crate) const KRAFT_VERSIONS: (i16, i16) = (0, KRAFT_VERSION);
+pub const KRAFT_VERSIONS: (i16, i16) = (0, KRAFT_VERSION);
 
 /// The batch that puts this set in force.
 pub(crate) fn batch(

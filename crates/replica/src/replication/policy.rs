@@ -14,9 +14,7 @@ use tarn_fetch::{
     LogBounds, NextRequest, NoOffset, PartitionRequest, RequestLimits, Requested,
 };
 use tarn_types::{LeaderEpoch, TimeMs, TopicIdPartition, now_ms};
-use tarn_wire::fetch_stream::{
-    DivergingEpoch, FetchPartitionEnd, FetchPartitionStart, NodeEndpoint,
-};
+use tarn_wire::fetch_stream::{DivergingEpoch, FetchPartitionEnd, FetchPartitionStart};
 use tarn_wire::{ErrorCode, Str, Uuid};
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -166,14 +164,9 @@ impl FetchPolicy for FollowerPolicy {
         Ok(connection)
     }
 
-    fn answered(&self) {}
-
     fn failed(&self, error: &FetcherError) {
         debug!("a fetcher of followed partitions ended: {error}");
     }
-
-    /// Where brokers are is in the metadata.
-    fn learn_broker(&self, _: &NodeEndpoint) {}
 
     fn next_request(
         &self,
@@ -241,13 +234,6 @@ impl FetchPolicy for FollowerPolicy {
         let next = |p: &Arc<Partition>| p.blocked_until().max(p.throttled_until(now));
         partitions.iter().filter_map(next).min()
     }
-
-    /// An empty log begins where the leader says that it has nothing below.
-    fn needs_start(&self, _: &Partition, _: Instant) -> bool {
-        false
-    }
-
-    fn start_found(&self, _: &Arc<Partition>, _: Result<i64, NoOffset>) {}
 
     fn out_of_range(&self, partition: &Arc<Partition>, bounds: Result<LogBounds, NoOffset>) {
         let Some(epoch) = partition.take_out_of_range() else {
@@ -369,10 +355,6 @@ impl FetchPolicy for FollowerPolicy {
             self.block(partition, &error);
         }
     }
-
-    fn record_progress(&self, _: Vec<(Arc<Partition>, ())>) {}
-
-    fn nothing_new<'a>(&self, _: impl Iterator<Item = &'a Arc<Partition>>) {}
 
     fn held_back(&self, partitions: &[Arc<Partition>], reason: HeldBackReason) {
         debug!(

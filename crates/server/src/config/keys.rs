@@ -36,6 +36,14 @@ impl BrokerKey {
         self.def.dynamic && self.effect
     }
 
+    /// The same key, which Kafka shows only when it is set.
+    const fn shown_when_set(self) -> BrokerKey {
+        BrokerKey {
+            internal: true,
+            ..self
+        }
+    }
+
     /// The definition as the rules of the controller see it.
     fn alterable(&self) -> ConfigDef {
         ConfigDef {
@@ -70,20 +78,6 @@ const fn dynamic(
         def: ConfigDef::new(name, kind, default, doc).valid(valid),
         effect: true,
         internal: false,
-    }
-}
-
-/// A dynamic key that Kafka shows only when it is set.
-const fn shown_when_set(
-    name: &'static str,
-    kind: ConfigType,
-    default: Text,
-    valid: Validator,
-    doc: &'static str,
-) -> BrokerKey {
-    BrokerKey {
-        internal: true,
-        ..dynamic(name, kind, default, valid, doc)
     }
 }
 
@@ -140,13 +134,7 @@ const fn inert_internal(
     valid: Validator,
     feature: &'static str,
 ) -> BrokerKey {
-    BrokerKey {
-        def: ConfigDef::new(name, kind, default, feature)
-            .valid(valid)
-            .read_only(),
-        effect: false,
-        internal: true,
-    }
+    inert(name, kind, default, valid, feature).shown_when_set()
 }
 
 static BY_NAME: LazyLock<HashMap<&'static str, &'static BrokerKey>> =

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tarn_controller::plan::supported_features;
+use tarn_controller::{KRAFT_VERSION_FEATURE, KRAFT_VERSIONS};
 use tarn_metadata::MIRROR_VERSION;
 use tarn_wire::messages::api_versions_response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
@@ -12,11 +13,6 @@ use tarn_wire::{ApiKey, ErrorCode, Str};
 
 use crate::dispatch::{Call, ROUTES, Route};
 use crate::node::Node;
-
-/// The feature of dynamic voters (KIP-853).
-const KRAFT_VERSION: &str = "kraft.version";
-/// Its highest level.
-const KRAFT_VERSION_MAX: i16 = 1;
 
 /// The answer to an ApiVersions version nobody here knows: error 35 and the versions of
 /// ApiVersions, in the form of version 0.
@@ -74,7 +70,7 @@ pub(crate) async fn handle(
         finalized_features.push(finalized(MIRROR_VERSION, 1));
     }
     let level = node.controller.kraft_version();
-    finalized_features.extend((level > 0).then(|| finalized(KRAFT_VERSION, level)));
+    finalized_features.extend((level > 0).then(|| finalized(KRAFT_VERSION_FEATURE, level)));
     ApiVersionsResponse {
         api_keys,
         supported_features: supported(call.version, mirror),
@@ -102,9 +98,9 @@ fn supported(version: i16, mirror: bool) -> Vec<SupportedFeatureKey> {
         .collect();
     // The quorum's own feature: whether the metadata log names the voters.
     let kraft_version = SupportedFeatureKey {
-        name: Str::from_static(KRAFT_VERSION),
-        min_version: 0,
-        max_version: KRAFT_VERSION_MAX,
+        name: Str::from_static(KRAFT_VERSION_FEATURE),
+        min_version: KRAFT_VERSIONS.0,
+        max_version: KRAFT_VERSIONS.1,
         ..SupportedFeatureKey::default()
     };
     supported_features.extend((version >= 4).then_some(kraft_version));

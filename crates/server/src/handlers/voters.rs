@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use tarn_controller::KRAFT_VERSION_FEATURE;
 use tarn_wire::Request;
 use tarn_wire::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, DescribeQuorumRequest, DescribeQuorumResponse,
@@ -44,7 +45,7 @@ pub(crate) async fn update_features(
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
     let mut updates = request.feature_updates.iter();
-    if updates.any(|update| update.feature == "kraft.version")
+    if updates.any(|update| update.feature == KRAFT_VERSION_FEATURE)
         && let Some(response) = passed_on(node, call, &request).await
     {
         return response;

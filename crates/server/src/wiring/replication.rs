@@ -18,14 +18,10 @@ use crate::node::Node;
 /// Starts to follow the leaders of other brokers, and to keep the in-sync replicas of what is led
 /// here.
 pub(crate) fn start_replication(node: &Node) {
-    let writer = ControllerIsr {
-        controller: node.controller.clone(),
-        leader: node.id(),
-    };
+    let writer = isr_writer(&node.controller, node.id());
     let settings = settings(&node.config);
     let epoch = node.registration.epoch();
-    node.replicas
-        .start_replication(settings, epoch, Arc::new(writer));
+    node.replicas.start_replication(settings, epoch, writer);
 }
 
 fn settings(config: &Config) -> ReplicationConfig {
@@ -42,7 +38,14 @@ fn settings(config: &Config) -> ReplicationConfig {
     }
 }
 
-/// Has changes of in-sync replicas decided.
+/// Has changes decided that this broker proposes for the partitions it leads.
+pub fn isr_writer(controller: &Controller, leader: NodeId) -> Arc<dyn IsrWriter> {
+    Arc::new(ControllerIsr {
+        controller: controller.clone(),
+        leader,
+    })
+}
+
 struct ControllerIsr {
     controller: Controller,
     leader: NodeId,

@@ -1,7 +1,7 @@
 //! Broker keys of Kafka 4.3 that have an effect here. One row a key: name, type, default, range,
 //! update mode, meaning.
 
-use super::{BrokerKey, dynamic, read_only, shown_when_set};
+use super::{BrokerKey, dynamic, read_only};
 use tarn_metadata::config::ConfigType::{Boolean, Double, Int, List, Long, Short, String};
 use tarn_metadata::config::Validator::{
     Any, AtLeast, Between, ExactOrBetween, Fraction, ListOf, OneOf,
@@ -54,10 +54,10 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "Whether DeleteTopics is allowed."),
     dynamic("fetch.max.bytes", Int, Some("57671680"), AtLeast(1024),
         "Upper limit of the record bytes in one Fetch answer, whatever the client asks for."),
-    shown_when_set("follower.replication.throttled.rate", Long, Some(
+    dynamic("follower.replication.throttled.rate", Long, Some(
         "9223372036854775807"), AtLeast(1), "Bytes per second at which this broker fetches \
             for all its replicas together that follower.replication.throttled.replicas names, \
-            while they are behind (KIP-73)."),
+            while they are behind (KIP-73).").shown_when_set(),
     read_only("group.initial.rebalance.delay.ms", Int, Some("3000"), Any,
         "How long an empty group waits for more members before its first rebalance."),
     read_only("group.max.session.timeout.ms", Int, Some("1800000"), Any,
@@ -71,10 +71,10 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "Listener that brokers use among themselves."),
     read_only("leader.imbalance.check.interval.seconds", Long, Some("300"), AtLeast(1),
         "How often the controller looks for brokers that do not lead what they should."),
-    shown_when_set("leader.replication.throttled.rate", Long, Some(
+    dynamic("leader.replication.throttled.rate", Long, Some(
         "9223372036854775807"), AtLeast(1), "Bytes per second that this broker sends to \
             followers that are behind for all partitions together that \
-            leader.replication.throttled.replicas names (KIP-73)."),
+            leader.replication.throttled.replicas names (KIP-73).").shown_when_set(),
     read_only("listener.security.protocol.map", String, Some(
         "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"), Any,
             "Security protocol of each listener name."),

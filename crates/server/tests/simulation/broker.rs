@@ -5,21 +5,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_controller::plan::{
-    InDirectory, IsrChange, NewTopic, plan_directories, plan_isr_changes, plan_topic,
-};
-use tarn_controller::{ApiError, Controller, Driver, Settings};
-use tarn_coordinator::{InternalTopic, TopicCreator};
+use tarn_controller::{Controller, Driver, Settings};
 use tarn_fetch::PartitionRequest;
 use tarn_log::{LogError, MetaProperties};
 use tarn_metadata::Delta;
 use tarn_mirror::config::BrokerSettings;
 use tarn_mirror::service::{MirrorService, Seams};
 use tarn_replica::{
-    CleanerConfig, Durability, FollowerPolicy, IsrError, IsrProposal, IsrWriter, Located,
-    Partition, ReplicaConfig, ReplicaError, ReplicaManager, ReplicationConfig,
+    CleanerConfig, Durability, FollowerPolicy, Partition, ReplicaConfig, ReplicaError,
+    ReplicaManager, ReplicationConfig,
 };
-use tarn_types::{BoxFuture, NodeId, TopicIdPartition};
+use tarn_server::{isr_writer, topic_creator};
+use tarn_types::{NodeId, TopicIdPartition};
 use tarn_wire::messages::broker_registration_request::Listener;
 use tarn_wire::messages::{BrokerHeartbeatRequest, BrokerRegistrationRequest};
 use tarn_wire::{ErrorCode, Str, Uuid};
@@ -237,7 +234,7 @@ impl Broker {
             };
             let replicas = open(config, &controller).await;
             replicas.set_broker_epoch(epoch);
-            replicas.keep_isr(Arc::new(Writer(controller.clone(), id)));
+            replicas.keep_isr(isr_writer(&controller, id));
             let plane = Plane::new(replicas.clone(), source);
             let running = Running {
                 epoch,
@@ -411,90 +408,10 @@ fn mirrors(
     MirrorService::start_with(
         controller.clone(),
         replicas.clone(),
-        creator(controller),
+        topic_creator(controller, replicas),
         settings,
         plane.clone(),
         seams,
         |events| plane.bind(events),
     )
-}
-
-/// Creates internal topics.
-fn creator(controller: &Controller) -> TopicCreator {
-    let controller = controller.clone();
-    Arc::new(move |topic: InternalTopic| {
-        let controller = controller.clone();
-        Box::pin(async move {
-            let created = controller.submit("create internal topic", move |image, ctx| {
-                if image.topic(&topic.name).is_some() {
-                    return Ok((Vec::new(), ()));
-                }
-                let wanted = NewTopic {
-                    name: topic.name.clone(),
-                    id: None,
-                    partitions: topic.partitions,
-                    replication_factor: image.active_brokers().count().clamp(1, 3) as i16,
-                    assignments: Vec::new(),
-                    configs: topic.configs.clone(),
-                };
-                Ok((plan_topic(image, ctx, &wanted)?, ()))
-            });
-            created.await.map_err(|error: ApiError| error.to_string())
-        })
-    })
-}
-
-/// Takes changes of the ISR to the controller, as the server does.
-struct Writer(Controller, NodeId);
-
-fn undecided(error: &ApiError) -> IsrError {
-    match error.code {
-        ErrorCode::POLICY_VIOLATION => IsrError::Refused(error.message.clone()),
-        _ => IsrError::Unknown(error.message.clone()),
-    }
-}
-
-impl IsrWriter for Writer {
-    fn propose(
-        &self,
-        proposals: Vec<IsrProposal>,
-    ) -> BoxFuture<'static, Vec<Result<(), IsrError>>> {
-        let (controller, leader, count) = (self.0.clone(), self.1, proposals.len());
-        let change = |proposal: IsrProposal| IsrChange {
-            topic_id: proposal.topic_id,
-            partition: proposal.partition,
-            leader_epoch: proposal.leader_epoch,
-            partition_epoch: proposal.partition_epoch,
-            isr: proposal.isr,
-        };
-        let changes: Vec<IsrChange> = proposals.into_iter().map(change).collect();
-        Box::pin(async move {
-            let decided = controller.submit("change in-sync replicas", move |image, ctx| {
-                Ok::<_, ApiError>(plan_isr_changes(image, &ctx.rules, leader, &changes))
-            });
-            match decided.await {
-                Ok(outcomes) => outcomes
-                    .into_iter()
-                    .map(|outcome| outcome.map_err(|error| IsrError::Refused(error.message)))
-                    .collect(),
-                Err(error) => vec![Err(undecided(&error)); count],
-            }
-        })
-    }
-
-    fn place(&self, replicas: Vec<Located>) -> BoxFuture<'static, Result<(), IsrError>> {
-        let (controller, broker) = (self.0.clone(), self.1);
-        let place = |replica: &Located| InDirectory {
-            topic_id: replica.topic_id,
-            partition: replica.partition,
-            directory: replica.directory,
-        };
-        let found: Vec<InDirectory> = replicas.iter().map(place).collect();
-        Box::pin(async move {
-            let noted = controller.submit("note log directories", move |image, _| {
-                Ok::<_, ApiError>((plan_directories(image, broker, &found), ()))
-            });
-            noted.await.map_err(|error| undecided(&error))
-        })
-    }
 }

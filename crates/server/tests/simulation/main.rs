@@ -6,7 +6,7 @@
 //! logs in a directory of its own. What is simulated: messages, syncs, power cuts, and the clock,
 //! which stands while anything runs.
 //!
-//! `TARN_CLUSTER_SEED=n cargo test -p tarn-mirror --test simulation` replays one seed and tells
+//! `TARN_CLUSTER_SEED=n cargo test -p tarn-server --test simulation` replays one seed and tells
 //! what happens, `TARN_CLUSTER_SEEDS=n` runs so many, on two threads.
 
 use std::process::Command;

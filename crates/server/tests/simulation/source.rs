@@ -353,8 +353,10 @@ impl DataPlane for Plane {
         None
     }
 
+    /// `progress` keeps nothing.
     fn forget_partition(&self, _: &MirrorPartition) {}
 
+    /// Its fetchers read the source's logs without asking who leads them.
     fn source_metadata(&self, _: &Str, _: &[SourceTopic]) {}
 }
 

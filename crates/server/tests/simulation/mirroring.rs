@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use tarn_metadata::{DesiredState, Image, Membership};
 use tarn_mirror::revision::{Caller, ConnectionRevision, RevisionSetting};
 use tarn_mirror::service::{Body, MirrorService};
+use tarn_replica::Partition;
 use tarn_types::{NodeId, TopicIdPartition};
 use tarn_wire::messages as m;
 use tarn_wire::{ApiKey, Message, Str, encode_body};
@@ -217,7 +218,8 @@ pub(crate) fn unsettled(world: &World) -> Option<String> {
     None
 }
 
-/// M-1: each copy is what the source has, until it was stopped.
+/// M-1: each copy is what the source has; after a failover, up to the control batches that the stop
+/// wrote.
 pub(crate) fn check(world: &World) {
     let image = world.metadata.newest();
     for (member, key, leader) in members(&image) {
@@ -227,14 +229,23 @@ pub(crate) fn check(world: &World) {
         let theirs = theirs.batches.iter();
         let theirs = theirs.map(|b| (b.offset, Batch::new(&b.bytes, b.next_offset)));
         let same = ours.iter().copied().zip(theirs).take_while(|(a, b)| a == b);
-        let same = same.count();
-        if member.desired != DesiredState::Stopped {
-            let name = format!("{}-{}", member.topic, key.partition);
-            assert_eq!(
-                same,
-                ours.len(),
-                "M-1: {name} is no prefix of its source's log"
-            );
-        }
+        let own = ours.get(same.count());
+        let is_stopped = member.desired == DesiredState::Stopped;
+        assert!(
+            own.is_none_or(|(offset, _)| is_stopped && is_control(&replica, *offset)),
+            "M-1: {}-{} is no prefix of its source's log: {own:?}",
+            member.topic,
+            key.partition
+        );
     }
+}
+
+fn is_control(partition: &Partition, offset: i64) -> bool {
+    let log = partition.log();
+    let found = log.read(offset, 1, log.log_end_offset(), true);
+    let bytes = found.expect("can be read").expect("a batch").read();
+    let bytes = bytes.expect("can be read");
+    let mut batches = tarn_records::batches(&bytes);
+    let first = batches.next().expect("a batch").expect("a good batch");
+    first.header.is_control()
 }
