@@ -20,6 +20,7 @@ mod read_only;
 mod readd;
 mod readers;
 mod scale;
+mod security;
 mod server;
 mod source;
 mod tools;

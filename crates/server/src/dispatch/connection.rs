@@ -1,13 +1,13 @@
 //! What dispatch and handlers know of a connection and of its listener: who calls, from where, and
 //! what the connection has shown so far. Made when a connection begins and dropped with it; `net`
-//! hands it through without looking inside. A principal will stand here once there are any. Not
-//! here: sockets, frames and their limits (`net`).
+//! hands it through without looking inside. Not here: sockets, frames and their limits (`net`).
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tarn_mirror::revision::{ConnectionRevision, RevisionSetting};
+use tarn_security::Principal;
 
 use crate::net::budget::ByteBudget;
 use crate::net::meter::AnswerMeter;
@@ -34,6 +34,8 @@ pub(crate) struct ListenerContext {
 pub(crate) struct ConnectionContext {
     pub(crate) peer: SocketAddr,
     pub(crate) listener: Arc<ListenerContext>,
+    /// Who has proven to be the caller, by a certificate or a login. It never changes (KIP-368).
+    pub(crate) authenticated: OnceLock<Principal>,
     /// What the mirror APIs know of the caller: its software, and the revision it has proven.
     pub(crate) mirror: Mutex<ConnectionRevision>,
     /// Bounds the answer that is made now.
@@ -46,9 +48,15 @@ impl ConnectionContext {
         ConnectionContext {
             peer,
             listener: listener.clone(),
+            authenticated: OnceLock::new(),
             mirror: Mutex::new(ConnectionRevision::new(listener.revision)),
             meter: AnswerMeter::new(listener.answers.share(peer.ip()), listener.answer_bytes_max),
         }
+    }
+
+    /// Whose rights the requests have.
+    pub(crate) fn principal(&self) -> &Principal {
+        self.authenticated.get().unwrap_or(Principal::anonymous())
     }
 
     /// Whether a request may be one of a broker of this cluster. Until there are ACLs: by the

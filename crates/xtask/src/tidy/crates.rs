@@ -11,6 +11,7 @@ const LAYERS: &[&[&str]] = &[
     &["log"],
     &["metadata"],
     &["raft"],
+    &["security"],
     &["client"],
     &["controller"],
     &["fetch"],

@@ -1,0 +1,17 @@
+//! The `security` crate: who is at the other end of a connection, and what they may do.
+//!
+//! It turns Kafka's `ssl.*` and `sasl.*` keys into what a listener or a client needs, has the SASL
+//! mechanisms as steps from bytes to bytes, and decides by ACLs. It knows no Kafka request and opens
+//! no connection to a broker: `transport` encrypts, `client` and `server` carry the exchanges.
+//!
+//! No secret gets into an error, a log line or `Debug` output: whatever holds one is a [`Secret`].
+
+mod principal;
+mod properties;
+mod protocol;
+mod secret;
+
+pub use principal::Principal;
+pub use properties::{InvalidKey, Properties};
+pub use protocol::SecurityProtocol;
+pub use secret::Secret;

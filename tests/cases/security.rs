@@ -1,0 +1,1 @@
+//! TLS, SASL and ACLs: towards clients, between nodes, and towards the source of a mirror.
