@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use tarn_metadata::config::{ConfigDef, ConfigValue};
+use tarn_security::Properties;
 use tarn_types::NodeId;
 
 use keys::Key;
@@ -143,6 +144,13 @@ impl Config {
             .map(|(k, v)| (k.to_string(), v.to_string()))
             .collect();
         Config::load(None, &pairs).map(|(config, _)| config)
+    }
+
+    /// The keys of the file as a listener sees them: `listener.name.NAME.KEY` is its `KEY`.
+    pub fn listener_properties(&self, listener: &str) -> Properties {
+        let set = self.set.iter().map(|(key, set)| (key, &set.value));
+        let prefix = format!("listener.name.{}.", listener.to_lowercase());
+        set.collect::<Properties>().overridden_by(&prefix)
     }
 
     /// Whether a key was set in the file or by override.
