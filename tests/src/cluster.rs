@@ -24,6 +24,7 @@ use crate::driver::Cluster;
 use crate::ports::{Placement, placements};
 use crate::process::{self, Output, Scratch};
 use crate::raw::RawClient;
+use crate::settings::Settings;
 use crate::tarn::{Tarn, program, write_config};
 use crate::{segments, wait};
 
@@ -77,15 +78,31 @@ impl TarnCluster {
         settings: &[(&str, &str)],
         prepare: impl Fn(&Placement, &Path),
     ) -> Self {
-        let mut all = vec![
+        Self::start_each(placements, |placement, dir| {
+            prepare(placement, dir);
+            Settings::default().with("", settings.iter().copied())
+        })
+    }
+
+    /// As [`TarnCluster::start`], with settings of its own for each node, which `settings` makes
+    /// from its place and its empty folder.
+    ///
+    /// # Panics
+    /// When they do not find each other.
+    #[must_use]
+    pub fn start_each(
+        placements: Vec<Placement>,
+        settings: impl Fn(&Placement, &Path) -> Settings,
+    ) -> Self {
+        let replicated = [
             ("default.replication.factor", "3"),
             ("min.insync.replicas", "2"),
             ("offsets.topic.replication.factor", "3"),
         ];
-        all.extend_from_slice(settings);
         let start = |placement: &Placement| {
             let scratch = Scratch::new(&format!("node-{}", placement.id));
-            prepare(placement, scratch.path());
+            let own = settings(placement, scratch.path());
+            let all = [&replicated[..], &own.pairs()].concat();
             write_config(scratch.path(), placement, &all);
             let formatted = storage_format(scratch.path(), CLUSTER_ID);
             assert_eq!(formatted.code, 0, "{formatted:?}");

@@ -15,6 +15,7 @@ use crate::driver::Cluster;
 use crate::jars::{self, KAFKA_CURRENT, Logging};
 use crate::ports::{Placement, free_port, placements};
 use crate::process::{Process, Scratch};
+use crate::settings::with_settings;
 use crate::{raw, wait};
 
 const START_LIMIT: Duration = Duration::from_secs(90);
@@ -520,14 +521,6 @@ fn zookeeper_config(dir: &Path, port: u16) -> Result<String> {
     )
     .ok();
     Ok(config)
-}
-
-/// Later lines win over earlier ones with the same key, as in Java's properties.
-fn with_settings(mut config: String, settings: &[(&str, &str)]) -> String {
-    for (key, value) in settings {
-        writeln!(config, "{key}={value}").ok();
-    }
-    config
 }
 
 /// A fresh cluster id in Kafka's 22-character form. `A` in front keeps it from looking like an

@@ -24,6 +24,7 @@ pub mod raw;
 pub mod records;
 pub mod schema;
 pub mod segments;
+pub mod settings;
 pub mod tarn;
 pub mod tools;
 pub mod wait;

@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::driver::Cluster;
 use crate::ports::{Placement, placements};
 use crate::process::{self, Output, Process, Scratch};
+use crate::settings::with_settings;
 use crate::{raw, wait};
 
 const START_LIMIT: Duration = Duration::from_secs(30);
@@ -299,10 +300,7 @@ impl Tarn {
     /// When it cannot be written.
     #[must_use]
     pub fn mirror_config(&self, mirror: &str, source: &str, properties: &[(&str, &str)]) -> String {
-        let mut text = format!("bootstrap.servers={source}\n");
-        for (key, value) in properties {
-            text.push_str(&format!("{key}={value}\n"));
-        }
+        let text = with_settings(format!("bootstrap.servers={source}\n"), properties);
         let path = self.dir().join(format!("{mirror}.properties"));
         fs::write(&path, text).expect("mirror properties");
         path.display().to_string()
@@ -459,8 +457,6 @@ pub fn write_config(dir: &Path, placement: &Placement, settings: &[(&str, &str)]
     if !voters.is_empty() {
         text.push_str(&format!("controller.quorum.voters={voters}\n"));
     }
-    for (key, value) in settings {
-        text.push_str(&format!("{key}={value}\n"));
-    }
+    let text = with_settings(text, settings);
     fs::write(dir.join("server.properties"), text).expect("server.properties");
 }
