@@ -17,6 +17,7 @@ pub mod librdkafka;
 pub mod load;
 pub mod network;
 pub mod not_run;
+pub mod pki;
 pub mod ports;
 pub mod process;
 pub mod proxy;
