@@ -128,6 +128,9 @@ impl Peer {
 
 /// The text of an I/O error without the runtime's decoration.
 pub(crate) fn plain(e: &std::io::Error) -> String {
+    if let Some(cause) = tarn_security::tls::cause_at_client(e) {
+        return cause;
+    }
     let text = e.to_string();
     let text = text.split(" (os error").next().unwrap_or(&text);
     text.rsplit(": ").next().unwrap_or(text).to_lowercase()

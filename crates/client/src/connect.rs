@@ -4,7 +4,9 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use tarn_transport::{Security, SocketOptions, Transport};
+use tarn_security::ClientSecurity;
+use tarn_security::tls::cause_at_client;
+use tarn_transport::{SocketOptions, Transport};
 
 use crate::address::plain;
 use crate::{ClientError, HostPort, Peer, Result};
@@ -22,7 +24,7 @@ pub async fn refuses(address: &HostPort, limit: Duration) -> bool {
             return false;
         };
         for address in addresses {
-            match Transport::connect(address, &Security::Plaintext, &options).await {
+            match Transport::connect(address, None, &options).await {
                 Err(error) if error.kind() == ErrorKind::ConnectionRefused => {}
                 _ => return false,
             }
@@ -36,7 +38,7 @@ pub async fn refuses(address: &HostPort, limit: Duration) -> bool {
 /// one took, which is a round trip to whoever listens there. `limit` covers all of it.
 pub(crate) async fn connect(
     peer: &Peer,
-    security: &Security,
+    security: &ClientSecurity,
     receive_buffer: Option<u32>,
     limit: Duration,
 ) -> Result<(Transport, Duration)> {
@@ -45,12 +47,22 @@ pub(crate) async fn connect(
         receive_buffer: receive_buffer.map(|bytes| bytes as usize),
     };
     let work = async {
-        let mut last = None;
+        let target = match &security.tls {
+            Some(tls) => Some(tls.target(&peer.address.host).await.ok_or_else(|| {
+                ClientError::tls(peer, "its host is neither a DNS name nor an IP address")
+            })?),
+            None => None,
+        };
+        let (mut last, mut refusal) = (None, None);
         for address in peer.resolve(limit).await? {
-            match Transport::connect(address, security, &options).await {
+            match Transport::connect(address, target.as_ref(), &options).await {
                 Ok(connected) => return Ok(connected),
-                Err(e) => last = Some(e),
+                Err(e) => (refusal, last) = (cause_at_client(&e).or(refusal), Some(e)),
             }
+        }
+        // It says more than that nobody listens at another address of the host.
+        if let Some(cause) = refusal {
+            return Err(ClientError::tls(peer, cause));
         }
         let detail = last.as_ref().map_or_else(String::new, plain);
         Err(ClientError::Connect {
@@ -58,7 +70,11 @@ pub(crate) async fn connect(
             detail,
         })
     };
+    let what = match security.tls {
+        Some(_) => "take the connection and finish the TLS handshake",
+        None => "take the connection",
+    };
     tokio::time::timeout(limit, work)
         .await
-        .unwrap_or_else(|_| Err(ClientError::timed_out(peer, "take the connection", limit)))
+        .unwrap_or_else(|_| Err(ClientError::timed_out(peer, what, limit)))
 }

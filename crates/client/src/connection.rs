@@ -10,7 +10,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tarn_transport::{Security, Transport};
+use tarn_security::ClientSecurity;
+use tarn_transport::Transport;
 use tarn_wire::fetch_stream::{FetchEvent, FetchLimits, FetchStream};
 use tarn_wire::messages::{ApiVersionsRequest, ApiVersionsResponse, FetchRequest};
 use tarn_wire::{
@@ -36,7 +37,7 @@ pub struct ConnectionOptions {
     /// Sent in every request header.
     pub client_id: Str,
     /// How the connection is secured.
-    pub security: Security,
+    pub security: ClientSecurity,
     /// Limit for resolving, connecting and the handshake.
     pub connect_timeout: Duration,
     /// Limit for an answer to begin, and for each further piece of it.
@@ -51,7 +52,7 @@ impl Default for ConnectionOptions {
     fn default() -> Self {
         ConnectionOptions {
             client_id: Str::from("tarn"),
-            security: Security::Plaintext,
+            security: ClientSecurity::default(),
             connect_timeout: Duration::from_secs(10),
             request_timeout: Duration::from_secs(30),
             response_bytes_max: 100 * 1024 * 1024,
@@ -182,9 +183,30 @@ impl Connection {
     }
 
     fn not_kafka(&self, detail: impl ToString) -> ClientError {
+        if self.options.security.tls.is_some() {
+            return ClientError::tls(&self.peer, detail);
+        }
+        if self.inbound.is_tls_alert() {
+            let cause =
+                "it expects TLS and got plain text; set security.protocol to SSL or SASL_SSL";
+            return ClientError::tls(&self.peer, cause);
+        }
         ClientError::NotKafka {
             peer: self.peer.clone(),
             detail: detail.to_string(),
+        }
+    }
+
+    /// In TLS 1.3 a client is done with the handshake before the server judges its certificate. If
+    /// the first request finds the connection closed, the reason is still there to be read.
+    async fn why_unsent(&mut self, error: ClientError, limit: Duration) -> ClientError {
+        if self.options.security.tls.is_none() || !matches!(error, ClientError::Closed { .. }) {
+            return error;
+        }
+        let limit = Some(Limit::from_now(limit));
+        match self.inbound.fill(&mut self.stream, &self.peer, limit).await {
+            Err(ClientError::Closed { detail, .. }) => ClientError::tls(&self.peer, detail),
+            _ => error,
         }
     }
 
@@ -194,7 +216,9 @@ impl Connection {
         version: i16,
         limit: Duration,
     ) -> Result<ApiVersionsResponse> {
-        self.send_within(request, version, limit).await?;
+        if let Err(error) = self.send_within(request, version, limit).await {
+            return Err(self.why_unsent(error, limit).await);
+        }
         let frame = self
             .receive_frame(HANDSHAKE_BYTES_MAX)
             .await

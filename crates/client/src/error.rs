@@ -53,6 +53,14 @@ pub enum ClientError {
         /// What was seen.
         detail: String,
     },
+    /// One side refused the other in the TLS handshake, or only one side speaks TLS.
+    #[error("TLS with {peer} failed: {detail}")]
+    Tls {
+        /// Whom we wanted to reach.
+        peer: Peer,
+        /// The cause, and what to do.
+        detail: String,
+    },
     /// The connection ended while an answer was due.
     #[error("{peer} closed the connection: {detail}")]
     Closed {
@@ -160,6 +168,7 @@ impl ClientError {
             ClientError::BadAddress(_)
                 | ClientError::Unresolvable { .. }
                 | ClientError::Connect { .. }
+                | ClientError::Tls { .. }
                 | ClientError::NotKafka { .. }
                 | ClientError::NoBroker(_)
                 | ClientError::UnknownNode(_)
@@ -181,6 +190,13 @@ impl ClientError {
         match self {
             ClientError::Refused { code, .. } => Some(*code),
             _ => None,
+        }
+    }
+
+    pub(crate) fn tls(peer: &Peer, detail: impl ToString) -> Self {
+        ClientError::Tls {
+            peer: peer.clone(),
+            detail: detail.to_string(),
         }
     }
 

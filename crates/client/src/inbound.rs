@@ -65,6 +65,11 @@ impl Inbound {
         self.read.len()
     }
 
+    /// Whether they begin as an alert of TLS, with which a TLS listener answers plain text.
+    pub(crate) fn is_tls_alert(&self) -> bool {
+        self.read.starts_with(&[21, 3])
+    }
+
     /// Takes at most `max` of the bytes that are here.
     pub(crate) fn take(&mut self, max: usize) -> Bytes {
         self.read.split_to(max.min(self.read.len())).freeze()

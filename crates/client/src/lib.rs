@@ -31,7 +31,7 @@ pub use connection::{Connection, ConnectionOptions};
 pub use error::{ClientError, FOREIGN_TEXT_BYTES_MAX, text_cut};
 pub use handle::Handle;
 pub use lookup::CoordinatorKind;
-pub use tarn_transport::Security;
+pub use tarn_security::ClientSecurity;
 pub use versions::Versions;
 
 /// What calls of this crate give.

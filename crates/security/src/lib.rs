@@ -6,12 +6,16 @@
 //!
 //! No secret gets into an error, a log line or `Debug` output: whatever holds one is a [`Secret`].
 
+mod client;
 mod principal;
 mod properties;
 mod protocol;
 mod secret;
+pub mod tls;
 
+pub use client::ClientSecurity;
 pub use principal::Principal;
 pub use properties::{InvalidKey, Properties};
 pub use protocol::SecurityProtocol;
 pub use secret::Secret;
+pub use tls::{ClientTls, ServerTls};

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use tarn_metadata::config::{ConfigDef, ConfigValue};
-use tarn_security::Properties;
+use tarn_security::{Properties, SecurityProtocol};
 use tarn_types::NodeId;
 
 use keys::Key;
@@ -82,6 +82,8 @@ pub struct Config {
     pub controller_listeners: Vec<Listener>,
     /// Advertised broker listeners, same names as `listeners`. Port 0 = the bound port.
     pub advertised_listeners: Vec<Listener>,
+    /// `listener.security.protocol.map`; it has every listener, and those of the controllers.
+    protocols: BTreeMap<String, SecurityProtocol>,
     /// `controller.quorum.voters`, possibly empty (the node is then the only voter).
     pub voters: Vec<Voter>,
     /// `controller.quorum.bootstrap.servers`: host and port of each.
@@ -151,6 +153,12 @@ impl Config {
         let set = self.set.iter().map(|(key, set)| (key, &set.value));
         let prefix = format!("listener.name.{}.", listener.to_lowercase());
         set.collect::<Properties>().overridden_by(&prefix)
+    }
+
+    /// The protocol of a listener of this node, or of one in `controller.listener.names`.
+    pub fn protocol_of(&self, listener: &str) -> SecurityProtocol {
+        let protocol = self.protocols.get(&listener.to_ascii_uppercase());
+        protocol.copied().unwrap_or_default()
     }
 
     /// Whether a key was set in the file or by override.

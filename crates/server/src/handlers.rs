@@ -25,4 +25,5 @@ pub(crate) mod mirrors;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod produce;
 pub(crate) mod quorum;
+mod tls_keys;
 pub(crate) mod voters;

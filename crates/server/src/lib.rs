@@ -22,6 +22,7 @@ mod net;
 mod node;
 mod server;
 pub mod storage;
+mod tls;
 mod turn;
 mod wiring;
 

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use tarn_metadata::{ConfigResource, Image, ResourceType};
 
-use crate::config::Config;
 use crate::config::keys::{self, Key};
+use crate::config::{Config, Listener};
 
 /// The settings. Each field is one key of the table.
 #[derive(Debug)]
@@ -83,6 +83,18 @@ pub(crate) fn number(config: &Config, image: &Image, key: Key<i64>) -> i64 {
     let set = set_at_run_time(config, image, key.name());
     set.and_then(|text| key.parse(&text))
         .unwrap_or_else(|| config.number(key))
+}
+
+/// Value of a listener's own form of a key, by the same order; `None` when that is not set.
+pub(crate) fn number_of_listener(
+    config: &Config,
+    image: &Image,
+    listener: &Listener,
+    key: Key<i64>,
+) -> Option<i64> {
+    let name = listener.key(key.name());
+    let in_file = || Some(config.set.get(&name)?.value.clone());
+    key.parse(&set_at_run_time(config, image, &name).or_else(in_file)?)
 }
 
 /// Text of a key, by the same order.

@@ -5,6 +5,8 @@ pub(crate) mod budget;
 mod cold;
 pub(crate) mod connection;
 pub(crate) mod frames;
+pub(crate) mod handshake;
 pub(crate) mod listener;
 pub(crate) mod meter;
+mod rate;
 pub(crate) mod write;

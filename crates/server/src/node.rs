@@ -21,6 +21,7 @@ use crate::fetch_session::SessionCache;
 use crate::live::Live;
 use crate::net::listener::ConnectionCounter;
 use crate::server::registration::Registration;
+use crate::tls::TlsListeners;
 use crate::wiring::Mirroring;
 
 /// Error code with which the prototype refuses writes to a mirror topic.
@@ -49,6 +50,8 @@ pub(crate) struct Node {
     pub(crate) live: Live,
     /// Open connections and their caps.
     pub(crate) connections: Arc<ConnectionCounter>,
+    /// Keys and certificates of the listeners.
+    pub(crate) tls: Arc<TlsListeners>,
 }
 
 /// How long a request waits for the partitions to follow a change it made.

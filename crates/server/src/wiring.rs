@@ -70,7 +70,7 @@ pub(crate) fn registration(
         name: Str::from(l.name.as_str()),
         host: Str::from(l.host.as_str()),
         port: l.port,
-        security_protocol: 0,
+        security_protocol: l.protocol as i16,
         ..WireListener::default()
     };
     let feature = |feature: &SupportedFeature| Feature {

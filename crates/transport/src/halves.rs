@@ -1,28 +1,27 @@
 //! The two halves of a [`Transport`](crate::Transport): reading, and writing without waiting.
-//! Neither locks, copies nor allocates; see the head of the crate for what a TLS variant has to
-//! keep.
+//! Those of a plain one neither lock, copy nor allocate. Not here: TLS itself (`session`).
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, Interest, ReadBuf};
 use tokio::net::tcp;
 
 use crate::FileSender;
+use crate::session::Session;
 
 /// The half that reads.
 #[derive(Debug)]
-pub struct ReadHalf<'a>(ReadKind<'a>);
-
-#[derive(Debug)]
-enum ReadKind<'a> {
-    Plain(tcp::ReadHalf<'a>),
+pub struct ReadHalf<'a> {
+    tcp: tcp::ReadHalf<'a>,
+    session: Option<&'a Mutex<Session>>,
 }
 
 impl<'a> ReadHalf<'a> {
-    pub(crate) fn plain(tcp: tcp::ReadHalf<'a>) -> ReadHalf<'a> {
-        ReadHalf(ReadKind::Plain(tcp))
+    pub(crate) fn new(tcp: tcp::ReadHalf<'a>, session: Option<&'a Mutex<Session>>) -> Self {
+        ReadHalf { tcp, session }
     }
 }
 
@@ -32,8 +31,10 @@ impl AsyncRead for ReadHalf<'_> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().0 {
-            ReadKind::Plain(tcp) => Pin::new(tcp).poll_read(cx, buf),
+        let ReadHalf { tcp, session } = self.get_mut();
+        match session {
+            Some(session) => session.lock().poll_read(tcp, cx, buf),
+            None => Pin::new(tcp).poll_read(cx, buf),
         }
     }
 }
@@ -42,21 +43,18 @@ impl AsyncRead for ReadHalf<'_> {
 /// shared reference: several parts of one task may write, by turns.
 #[derive(Debug)]
 pub struct WriteHalf<'a> {
-    kind: WriteKind<'a>,
-    /// False only in tests, for what a transport without a file sender makes its users do.
+    tcp: tcp::WriteHalf<'a>,
+    session: Option<&'a Mutex<Session>>,
+    /// False with TLS, and in tests of what that makes its users do.
     sends_files: bool,
 }
 
-#[derive(Debug)]
-enum WriteKind<'a> {
-    Plain(tcp::WriteHalf<'a>),
-}
-
 impl<'a> WriteHalf<'a> {
-    pub(crate) fn plain(tcp: tcp::WriteHalf<'a>) -> WriteHalf<'a> {
+    pub(crate) fn new(tcp: tcp::WriteHalf<'a>, session: Option<&'a Mutex<Session>>) -> Self {
         WriteHalf {
-            kind: WriteKind::Plain(tcp),
-            sends_files: true,
+            tcp,
+            session,
+            sends_files: session.is_none(),
         }
     }
 
@@ -65,8 +63,9 @@ impl<'a> WriteHalf<'a> {
     /// # Errors
     /// `WouldBlock` when none can; see [`WriteHalf::writable`]. Others are of the connection.
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        match &self.kind {
-            WriteKind::Plain(tcp) => tcp.try_write(bytes),
+        match self.session {
+            Some(_) => self.try_write_vectored(&[IoSlice::new(bytes)]),
+            None => self.tcp.try_write(bytes),
         }
     }
 
@@ -75,8 +74,9 @@ impl<'a> WriteHalf<'a> {
     /// # Errors
     /// As [`WriteHalf::try_write`].
     pub fn try_write_vectored(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
-        match &self.kind {
-            WriteKind::Plain(tcp) => tcp.try_write_vectored(pieces),
+        match self.session {
+            Some(session) => session.lock().try_write(self.tcp.as_ref(), pieces),
+            None => self.tcp.try_write_vectored(pieces),
         }
     }
 
@@ -86,8 +86,9 @@ impl<'a> WriteHalf<'a> {
     /// # Errors
     /// `WouldBlock` when something is left; see [`WriteHalf::writable`].
     pub fn try_flush(&self) -> io::Result<()> {
-        match &self.kind {
-            WriteKind::Plain(_) => Ok(()),
+        match self.session {
+            Some(session) => session.lock().try_flush(self.tcp.as_ref()),
+            None => Ok(()),
         }
     }
 
@@ -96,9 +97,7 @@ impl<'a> WriteHalf<'a> {
     /// # Errors
     /// Those of the runtime.
     pub async fn writable(&self) -> io::Result<()> {
-        match &self.kind {
-            WriteKind::Plain(tcp) => tcp.writable().await,
-        }
+        self.tcp.writable().await
     }
 
     /// Returns when the peer has closed its side, also behind bytes that were not read yet; reads
@@ -106,9 +105,7 @@ impl<'a> WriteHalf<'a> {
     pub async fn hung_up(&self) {
         #[cfg(any(target_os = "linux", target_os = "android"))]
         {
-            let ready = match &self.kind {
-                WriteKind::Plain(tcp) => tcp.ready(Interest::PRIORITY).await,
-            };
+            let ready = self.tcp.ready(Interest::PRIORITY).await;
             if ready.is_err() || ready.is_ok_and(|ready| ready.is_read_closed()) {
                 return;
             }
@@ -120,12 +117,7 @@ impl<'a> WriteHalf<'a> {
     /// How ranges of files are sent without copying them; `None` when they must be read and
     /// written, because the bytes are changed on their way.
     pub fn file_sender(&self) -> Option<FileSender<'_>> {
-        if !self.sends_files {
-            return None;
-        }
-        match &self.kind {
-            WriteKind::Plain(tcp) => Some(FileSender::new(tcp.as_ref())),
-        }
+        self.sends_files.then(|| FileSender::new(self.tcp.as_ref()))
     }
 
     /// For tests: as if this transport could not have the kernel send files.

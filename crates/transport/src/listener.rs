@@ -3,16 +3,17 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
+use rustls::{ServerConfig, ServerConnection};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-use crate::{Security, SocketOptions, Transport};
+use crate::{SocketOptions, TlsError, Transport};
 
 /// A bound address on which connections arrive.
 #[derive(Debug)]
 pub struct Listener {
     tcp: TcpListener,
-    security: Security,
 }
 
 impl Listener {
@@ -20,7 +21,7 @@ impl Listener {
     ///
     /// # Errors
     /// Those of the socket.
-    pub fn bind(address: SocketAddr, backlog: u32, security: Security) -> io::Result<Listener> {
+    pub fn bind(address: SocketAddr, backlog: u32) -> io::Result<Listener> {
         let socket = if address.is_ipv4() {
             TcpSocket::new_v4()?
         } else {
@@ -29,7 +30,7 @@ impl Listener {
         socket.set_reuseaddr(true)?;
         socket.bind(address)?;
         let tcp = socket.listen(backlog)?;
-        Ok(Listener { tcp, security })
+        Ok(Listener { tcp })
     }
 
     /// The address that was bound, with the port that the system chose for port 0.
@@ -46,8 +47,7 @@ impl Listener {
     /// Those of the socket; most concern one connection only, and the next call goes on.
     pub async fn accept(&self) -> io::Result<(Incoming, SocketAddr)> {
         let (tcp, peer) = self.tcp.accept().await?;
-        let security = self.security.clone();
-        Ok((Incoming { tcp, security }, peer))
+        Ok((Incoming { tcp }, peer))
     }
 }
 
@@ -55,21 +55,33 @@ impl Listener {
 #[derive(Debug)]
 pub struct Incoming {
     tcp: TcpStream,
-    security: Security,
 }
 
 impl Incoming {
-    /// Makes it usable. Belongs into the task of the connection, under a time limit: a handshake
-    /// waits for the peer, and who accepts must not.
-    ///
-    /// # Errors
-    /// Those of the handshake; a plain connection has none.
-    pub async fn establish(self, options: &SocketOptions) -> io::Result<Transport> {
+    /// Makes it usable as it is.
+    pub fn plain(self, options: &SocketOptions) -> Transport {
         // A socket that refuses an option still works; the options only tune it.
         let _ = self.tcp.set_nodelay(true);
         let _ = options.apply(&self.tcp);
-        match self.security {
-            Security::Plaintext => Ok(Transport::plain(self.tcp)),
-        }
+        Transport::plain(self.tcp)
+    }
+
+    /// Waits for the first byte; false when the peer closes instead, as a health check does. Until
+    /// then a connection needs no TLS session.
+    pub async fn speaks(&self) -> bool {
+        self.tcp.peek(&mut [0]).await.is_ok_and(|len| len > 0)
+    }
+
+    /// Shakes hands. Belongs under a time limit, and not into the task that accepts.
+    ///
+    /// # Errors
+    /// A [`TlsError`].
+    pub async fn encrypted(
+        self,
+        options: SocketOptions,
+        config: Arc<ServerConfig>,
+    ) -> io::Result<Transport> {
+        let tls = ServerConnection::new(config).map_err(TlsError::Protocol)?;
+        self.plain(&options).encrypted(tls.into()).await
     }
 }

@@ -1,17 +1,22 @@
 //! [`Transport`]: an open connection, used as a whole (`AsyncRead` and `AsyncWrite`) or in two
 //! halves, and how one is opened to an address.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection, Connection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream};
 
-use crate::{ReadHalf, Security, WriteHalf};
+use crate::session::{Session, when_writable};
+use crate::{ReadHalf, TlsError, WriteHalf};
 
 /// Sizes of the kernel's buffers of a connection, bytes. One that is set switches off the tuning
 /// that the kernel does by itself.
@@ -36,19 +41,32 @@ impl SocketOptions {
     }
 }
 
+/// Whom a client expects at the other end, and how it tells.
+#[derive(Clone, Debug)]
+pub struct TlsTarget {
+    /// Keys, certificates and who is believed.
+    pub config: Arc<ClientConfig>,
+    /// The host; a name is told to the server (SNI).
+    pub name: ServerName<'static>,
+}
+
 /// An open connection.
 #[derive(Debug)]
-pub struct Transport(Kind);
-
-#[derive(Debug)]
-enum Kind {
-    /// TCP without any security.
-    Plain(TcpStream),
+pub struct Transport {
+    tcp: TcpStream,
+    /// `None` = plain.
+    session: Option<Box<Mutex<Session>>>,
 }
 
 impl Transport {
     pub(crate) fn plain(tcp: TcpStream) -> Transport {
-        Transport(Kind::Plain(tcp))
+        Transport { tcp, session: None }
+    }
+
+    pub(crate) async fn encrypted(mut self, tls: Connection) -> io::Result<Transport> {
+        let session = Session::open(tls, &self.tcp).await?;
+        self.session = Some(Box::new(Mutex::new(session)));
+        Ok(self)
     }
 
     /// Connects to `address`; gives how long the network took for it too, which is a round trip to
@@ -58,7 +76,7 @@ impl Transport {
     /// Those of the socket and of the handshake.
     pub async fn connect(
         address: SocketAddr,
-        security: &Security,
+        tls: Option<&TlsTarget>,
         options: &SocketOptions,
     ) -> io::Result<(Transport, Duration)> {
         let begun = Instant::now();
@@ -72,18 +90,40 @@ impl Transport {
         let tcp = socket.connect(address).await?;
         tcp.set_nodelay(true)?;
         let round_trip = begun.elapsed();
-        match security {
-            Security::Plaintext => Ok((Transport::plain(tcp), round_trip)),
-        }
+        let transport = Transport::plain(tcp);
+        let Some(TlsTarget { config, name }) = tls.cloned() else {
+            return Ok((transport, round_trip));
+        };
+        let tls = ClientConnection::new(config, name).map_err(TlsError::Protocol)?;
+        // Boxed: its kilobytes would be part of every future that may connect.
+        Ok((Box::pin(transport.encrypted(tls.into())).await?, round_trip))
+    }
+
+    /// The certificate that the peer has proven to own, DER.
+    pub fn peer_certificate(&self) -> Option<Vec<u8>> {
+        self.session.as_ref()?.lock().peer_certificate()
     }
 
     /// Two halves, of which one reads and one writes, for two parts of one task.
     pub fn split(&mut self) -> (ReadHalf<'_>, WriteHalf<'_>) {
-        match &mut self.0 {
-            Kind::Plain(tcp) => {
-                let (read, write) = tcp.split();
-                (ReadHalf::plain(read), WriteHalf::plain(write))
-            }
+        let (read, write) = self.tcp.split();
+        let session = self.session.as_deref();
+        (ReadHalf::new(read, session), WriteHalf::new(write, session))
+    }
+
+    fn parts(&mut self) -> (&mut TcpStream, Option<&mut Session>) {
+        (
+            &mut self.tcp,
+            self.session.as_deref_mut().map(Mutex::get_mut),
+        )
+    }
+}
+
+impl Drop for Transport {
+    fn drop(&mut self) {
+        if let (tcp, Some(session)) = self.parts() {
+            // OpenSSL reports an error for an end that was not announced.
+            let _ = session.try_close(tcp);
         }
     }
 }
@@ -94,8 +134,9 @@ impl AsyncRead for Transport {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().0 {
-            Kind::Plain(tcp) => Pin::new(tcp).poll_read(cx, buf),
+        match self.get_mut().parts() {
+            (tcp, None) => Pin::new(tcp).poll_read(cx, buf),
+            (tcp, Some(session)) => session.poll_read(tcp, cx, buf),
         }
     }
 }
@@ -106,20 +147,26 @@ impl AsyncWrite for Transport {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.get_mut().0 {
-            Kind::Plain(tcp) => Pin::new(tcp).poll_write(cx, buf),
+        match self.get_mut().parts() {
+            (tcp, None) => Pin::new(tcp).poll_write(cx, buf),
+            (tcp, Some(session)) => {
+                when_writable(tcp, cx, || session.try_write(tcp, &[IoSlice::new(buf)]))
+            }
         }
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().0 {
-            Kind::Plain(tcp) => Pin::new(tcp).poll_flush(cx),
+        match self.get_mut().parts() {
+            (tcp, None) => Pin::new(tcp).poll_flush(cx),
+            (tcp, Some(session)) => when_writable(tcp, cx, || session.try_flush(tcp)),
         }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().0 {
-            Kind::Plain(tcp) => Pin::new(tcp).poll_shutdown(cx),
+        let (tcp, session) = self.get_mut().parts();
+        if let Some(session) = session {
+            ready!(when_writable(tcp, cx, || session.try_close(tcp)))?;
         }
+        Pin::new(tcp).poll_shutdown(cx)
     }
 }

@@ -126,7 +126,7 @@ fn definition(
 ) -> Result<Option<&'static ConfigDef>, ApiError> {
     match resource.kind {
         ResourceType::TOPIC => topic_config_refusal(key).map(Some),
-        ResourceType::BROKER => match config::find(ctx.rules.broker_configs, key) {
+        ResourceType::BROKER => match config::find(ctx.rules.broker_configs, base_key(key)) {
             None => Err(ApiError::new(
                 ErrorCode::INVALID_CONFIG,
                 format!("unknown broker configuration: {key}"),
@@ -138,10 +138,36 @@ fn definition(
                 );
                 Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
             }
-            Some(def) => Ok(Some(def)),
+            Some(def) => check_scope(resource, key).map(|()| Some(def)),
         },
         _ => Ok(None),
     }
+}
+
+/// The `KEY` of `listener.name.NAME.KEY`; any other key as it is.
+fn base_key(key: &str) -> &str {
+    let own = key
+        .strip_prefix("listener.name.")
+        .and_then(|rest| rest.split_once('.'));
+    own.map_or(key, |(_, base)| base)
+}
+
+/// Keys of TLS change for one listener of one broker, limits on connections also for a listener,
+/// and no other key does.
+fn check_scope(resource: &ConfigResource, key: &str) -> Result<(), ApiError> {
+    let base = base_key(key);
+    let (is_tls, is_of_listener) = (base.starts_with("ssl."), base != key);
+    let is_limit = matches!(base, "max.connections" | "max.connection.creation.rate");
+    let message = if is_tls && (!is_of_listener || resource.name.is_empty()) {
+        format!("set listener.name.NAME.{base} for one broker: it cannot change for all at once")
+    } else if is_of_listener && !is_tls && !is_limit {
+        format!("configuration {base} cannot be changed for one listener")
+    } else if key.contains(char::is_uppercase) {
+        format!("write the name of the listener before {base} in lower case")
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
 }
 
 fn new_value(
@@ -153,7 +179,7 @@ fn new_value(
     if op.change == ConfigChange::Delete
         && !present.contains_key(&op.key)
         && resource.kind == ResourceType::BROKER
-        && config::find(ctx.rules.broker_configs, &op.key).is_some()
+        && config::find(ctx.rules.broker_configs, base_key(&op.key)).is_some()
     {
         // Kafka's tools clear what they may have set, also where it has no effect here.
         return Ok(None);

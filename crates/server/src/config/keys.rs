@@ -8,6 +8,7 @@
 mod effective;
 mod inert;
 mod own;
+mod tls;
 mod typed;
 pub(crate) mod unserved;
 
@@ -162,7 +163,11 @@ pub(crate) fn weaker_spellings(name: &str) -> &'static [&'static str] {
 
 /// All keys: Kafka's with effect, ours, Kafka's without effect.
 pub(crate) fn all() -> impl Iterator<Item = &'static BrokerKey> {
-    effective::KEYS.iter().chain(own::KEYS).chain(inert::KEYS)
+    effective::KEYS
+        .iter()
+        .chain(tls::KEYS)
+        .chain(own::KEYS)
+        .chain(inert::KEYS)
 }
 
 /// Finds a key. Per-listener forms (`listener.name.NAME.KEY`) are looked up by the key inside.
@@ -204,7 +209,7 @@ mod tests {
 
     #[test]
     fn kafkas_keys_are_all_there() {
-        assert_eq!(effective::KEYS.len() + inert::KEYS.len(), 363);
+        assert_eq!(all().count() - own::KEYS.len(), 363);
         for name in [
             "log.retention.ms",
             "ssl.keystore.password",

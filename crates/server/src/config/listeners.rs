@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use tarn_security::SecurityProtocol;
 use tarn_types::NodeId;
 
 /// A named socket address as the configuration writes it: `NAME://HOST:PORT`.
@@ -14,6 +15,15 @@ pub struct Listener {
     pub host: String,
     /// Port; 0 = any free port.
     pub port: u16,
+    /// What `listener.security.protocol.map` says of its name.
+    pub protocol: SecurityProtocol,
+}
+
+impl Listener {
+    /// Its own form of a key: `listener.name.external.KEY`.
+    pub(crate) fn key(&self, key: &str) -> String {
+        format!("listener.name.{}.{key}", self.name.to_lowercase())
+    }
 }
 
 /// One voter of the metadata quorum: `ID@HOST:PORT`.
@@ -36,7 +46,8 @@ pub(super) fn list(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// Parses a list of `NAME://HOST:PORT`. Names and ports must be unique (port 0 excepted).
+/// Parses a list of `NAME://HOST:PORT`. Names and ports must be unique (port 0 excepted). The
+/// caller fills in the protocols.
 pub(super) fn parse_listeners(text: &str) -> Result<Vec<Listener>, String> {
     let mut out: Vec<Listener> = Vec::new();
     for item in list(text) {
@@ -70,6 +81,7 @@ fn parse_listener(item: &str) -> Result<Listener, String> {
         name: name.to_ascii_uppercase(),
         host,
         port,
+        protocol: SecurityProtocol::default(),
     })
 }
 
@@ -85,24 +97,19 @@ pub(super) fn parse_address(address: &str) -> Option<(String, u16)> {
     Some((host.to_owned(), port))
 }
 
-/// Parses `NAME:PROTOCOL` pairs; unknown protocols are refused, those of later versions are kept
-/// (they matter only when a listener uses them).
-pub(super) fn parse_protocol_map(text: &str) -> Result<BTreeMap<String, String>, String> {
+/// Parses `NAME:PROTOCOL` pairs.
+pub(super) fn parse_protocol_map(text: &str) -> Result<BTreeMap<String, SecurityProtocol>, String> {
     let mut map = BTreeMap::new();
     for item in list(text) {
         let (name, protocol) = item
             .split_once(':')
             .ok_or_else(|| format!("`{item}` is not a pair NAME:PROTOCOL"))?;
-        let protocol = protocol.trim().to_ascii_uppercase();
-        if !matches!(
-            protocol.as_str(),
-            "PLAINTEXT" | "SSL" | "SASL_PLAINTEXT" | "SASL_SSL"
-        ) {
+        let Some(protocol) = SecurityProtocol::parse(protocol) else {
             return Err(format!(
                 "`{protocol}` is not a security protocol; allowed are PLAINTEXT, SSL, \
                  SASL_PLAINTEXT, SASL_SSL"
             ));
-        }
+        };
         map.insert(name.trim().to_ascii_uppercase(), protocol);
     }
     Ok(map)
@@ -140,7 +147,8 @@ mod tests {
             Listener {
                 name: "PLAINTEXT".into(),
                 host: String::new(),
-                port: 9092
+                port: 9092,
+                protocol: SecurityProtocol::Plaintext,
             }
         );
         assert_eq!(
@@ -148,7 +156,8 @@ mod tests {
             Listener {
                 name: "CONTROLLER".into(),
                 host: "::1".into(),
-                port: 9093
+                port: 9093,
+                protocol: SecurityProtocol::Plaintext,
             }
         );
         assert_eq!(got[2].name, "INTERNAL");

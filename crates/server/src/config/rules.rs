@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use tarn_security::SecurityProtocol;
 use tarn_types::NodeId;
 
 use super::listeners::{self, Listener, Voter};
@@ -57,7 +58,8 @@ pub(super) fn build(set: Set) -> Result<Config, ConfigError> {
     };
     let metadata_log_dir =
         text_of(&set, "metadata.log.dir").map_or_else(|| first.clone(), PathBuf::from);
-    Ok(Config {
+    with_protocols(Config {
+        protocols: BTreeMap::new(),
         node_id,
         is_broker: roles.broker,
         is_controller: roles.controller,
@@ -71,6 +73,54 @@ pub(super) fn build(set: Set) -> Result<Config, ConfigError> {
         log_dirs,
         set,
     })
+}
+
+/// Gives each listener its security protocol.
+fn with_protocols(mut config: Config) -> Result<Config, ConfigError> {
+    const KEY: &str = "listener.security.protocol.map";
+    let set = &config.set;
+    let mut map = listeners::parse_protocol_map(text_of(set, KEY).unwrap_or_default())
+        .map_err(|e| invalid(set, KEY, e))?;
+    let controllers = text_of(set, "controller.listener.names").unwrap_or_default();
+    let controllers = listeners::list(&controllers.to_ascii_uppercase());
+    let is_plain = |name| {
+        map.get(name)
+            .is_none_or(|own| *own == SecurityProtocol::Plaintext)
+    };
+    let mut names = config.listeners.iter().map(|l| &l.name).chain(&controllers);
+    // Whoever secures one listener has to say that the controller's stays open.
+    if !set.contains_key(KEY) && names.all(is_plain) {
+        for name in &controllers {
+            map.entry(name.clone()).or_default();
+        }
+    }
+    let protocol_of = |name: &str| {
+        map.get(name).copied().ok_or_else(|| {
+            let add = format!("add {name}:PLAINTEXT, or {name}:SSL");
+            invalid(
+                set,
+                KEY,
+                format!("no security protocol for listener {name}; {add}"),
+            )
+        })
+    };
+    for name in &controllers {
+        protocol_of(name)?;
+    }
+    let all = [
+        &mut config.listeners,
+        &mut config.controller_listeners,
+        &mut config.advertised_listeners,
+        &mut config.advertised_controller_listeners,
+    ];
+    for listener in all.into_iter().flatten() {
+        listener.protocol = protocol_of(&listener.name)?;
+        if listener.protocol.has_sasl() {
+            return Err(invalid(set, KEY, "SASL is not supported yet"));
+        }
+    }
+    config.protocols = map;
+    Ok(config)
 }
 
 fn node_id(set: &Set) -> Result<NodeId, ConfigError> {
@@ -135,34 +185,6 @@ fn split_listeners(set: &Set, roles: Roles) -> Result<(Vec<Listener>, Vec<Listen
             "controller.listener.names",
             "is not set; name the listener of the controller, for example CONTROLLER",
         ));
-    }
-    let map_text = text_of(set, "listener.security.protocol.map").unwrap_or_default();
-    let mut map = listeners::parse_protocol_map(map_text)
-        .map_err(|e| invalid(set, "listener.security.protocol.map", e))?;
-    if !set.contains_key("listener.security.protocol.map") {
-        for name in &controller_names {
-            map.entry(name.clone())
-                .or_insert_with(|| "PLAINTEXT".to_owned());
-        }
-    }
-    for listener in &all {
-        match map.get(&listener.name).map(String::as_str) {
-            Some("PLAINTEXT") => {}
-            Some(protocol) => {
-                let message = format!(
-                    "listener {} asks for {protocol}; only PLAINTEXT is supported yet",
-                    listener.name
-                );
-                return Err(invalid(set, "listeners", message));
-            }
-            None => {
-                let message = format!(
-                    "no security protocol for listener {}; add {}:PLAINTEXT",
-                    listener.name, listener.name
-                );
-                return Err(invalid(set, "listener.security.protocol.map", message));
-            }
-        }
     }
     let (controller, broker): (Vec<_>, Vec<_>) = all
         .into_iter()

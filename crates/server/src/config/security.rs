@@ -56,10 +56,7 @@ const FAMILIES: &[(&str, &str)] = &[
     ("authorisation", NO_ACLS),
     ("authentication", "this version asks nobody who they are"),
     ("SASL", NO_SASL),
-    (
-        "TLS",
-        "this version has no TLS: everything is readable on the wire",
-    ),
+    ("TLS", "no security provider of Java can run here"),
     ("delegation tokens", "this version has no delegation tokens"),
     ("policy classes", NO_POLICIES),
 ];
@@ -119,9 +116,7 @@ mod tests {
             ("allow.everyone.if.no.acl.found", "false"),
             ("sasl.enabled.mechanisms", "SCRAM-SHA-512"),
             ("security.inter.broker.protocol", "SSL"),
-            ("ssl.keystore.location", "/etc/kafka/keystore.p12"),
-            ("ssl.client.auth", "required"),
-            ("listener.name.external.ssl.client.auth", "required"),
+            ("security.providers", "com.example.Provider"),
             (
                 "listener.name.external.plain.sasl.jaas.config",
                 "PlainLoginModule required;",

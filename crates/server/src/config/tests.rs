@@ -115,11 +115,30 @@ fn a_bad_value_names_file_line_and_range() {
 }
 
 #[test]
-fn other_security_protocols_are_refused_with_a_sentence() {
-    let error = load("listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT\n")
-        .unwrap_err()
-        .to_string();
-    assert!(error.contains("only PLAINTEXT is supported yet"), "{error}");
+fn a_listener_has_the_protocol_that_the_map_gives_it() {
+    let map = "listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT\n";
+    let (config, _) = load(map).unwrap();
+    assert_eq!(config.listeners[0].protocol, SecurityProtocol::Ssl);
+    assert_eq!(
+        config.advertised_listeners[0].protocol,
+        SecurityProtocol::Ssl
+    );
+    assert_eq!(
+        config.protocol_of("controller"),
+        SecurityProtocol::Plaintext
+    );
+    // As in Kafka: beside a secured listener, that of the controller is not plain by default.
+    let error = Config::from_pairs(&[
+        ("node.id", "1"),
+        ("process.roles", "broker,controller"),
+        ("controller.listener.names", "CONTROLLER"),
+        ("listeners", "SSL://:1,CONTROLLER://:2"),
+    ]);
+    let error = error.unwrap_err().to_string();
+    assert!(
+        error.contains("no security protocol for listener CONTROLLER"),
+        "{error}"
+    );
 }
 
 #[test]

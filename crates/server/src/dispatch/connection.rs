@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tarn_mirror::revision::{ConnectionRevision, RevisionSetting};
-use tarn_security::Principal;
+use tarn_security::{Principal, SecurityProtocol};
 
 use crate::net::budget::ByteBudget;
 use crate::net::meter::AnswerMeter;
@@ -17,6 +17,8 @@ use crate::net::meter::AnswerMeter;
 pub(crate) struct ListenerContext {
     /// Listener name.
     pub(crate) name: Arc<str>,
+    /// How its connections are secured.
+    pub(crate) protocol: SecurityProtocol,
     /// Whether it is a controller listener.
     pub(crate) controller: bool,
     /// Whether only brokers of this cluster use it.
@@ -77,6 +79,7 @@ mod tests {
         let from = |peer: &str, inter_broker: bool| {
             let listener = ListenerContext {
                 name: Arc::from("L"),
+                protocol: SecurityProtocol::Plaintext,
                 controller: false,
                 inter_broker,
                 revision: RevisionSetting::Auto,

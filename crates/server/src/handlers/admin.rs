@@ -18,7 +18,7 @@ use tarn_wire::messages::{
 };
 use tarn_wire::{ErrorCode, Str};
 
-use super::broker_loggers;
+use super::{broker_loggers, tls_keys};
 use crate::dispatch::Call;
 use crate::node::Node;
 
@@ -113,9 +113,10 @@ pub(crate) async fn create_partitions(
 /// IncrementalAlterConfigs (44).
 pub(crate) async fn incremental_alter_configs(
     node: &Arc<Node>,
-    _call: &Call,
-    request: IncrementalAlterConfigsRequest,
+    call: &Call,
+    mut request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
+    let refused = tls_keys::refuse_incremental(node, call, &mut request).await;
     for resource in &request.resources {
         warn_synced(
             node,
@@ -154,6 +155,7 @@ pub(crate) async fn incremental_alter_configs(
                 stored.next()
             }
         })
+        .chain(refused)
         .collect();
     response
 }
@@ -161,9 +163,10 @@ pub(crate) async fn incremental_alter_configs(
 /// AlterConfigs (33).
 pub(crate) async fn alter_configs(
     node: &Arc<Node>,
-    _call: &Call,
-    request: AlterConfigsRequest,
+    call: &Call,
+    mut request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
+    let refused = tls_keys::refuse_replacing(node, call, &mut request).await;
     for resource in &request.resources {
         warn_synced(
             node,
@@ -172,7 +175,8 @@ pub(crate) async fn alter_configs(
             resource.configs.iter().map(|config| &config.name),
         );
     }
-    let response = node.controller.alter_configs(request).await;
+    let mut response = node.controller.alter_configs(request).await;
+    response.responses.extend(refused);
     node.wait_applied().await;
     response
 }

@@ -391,7 +391,28 @@ fn broker(
         layers[..=own].rotate_right(1);
         entry(def, key.doc(), layers, !key.is_dynamic(), request)
     });
-    Ok(described.collect())
+    let of_listeners = listener_keys(node, image).into_iter().filter_map(|name| {
+        let key = keys::find(name).filter(|_| is_asked(resource, name))?;
+        let mut layers = broker_layers(node, image, name);
+        layers.extend(broker_layers(node, image, key.def.name));
+        Some(DescribeConfigsResourceResult {
+            name: Str::from(name),
+            ..entry(&key.def, key.doc(), layers, !key.is_dynamic(), request)
+        })
+    });
+    Ok(described.chain(of_listeners).collect())
+}
+
+/// The keys `listener.name.*` that are set for this broker, in any way.
+fn listener_keys<'a>(node: &'a Node, image: &'a Image) -> std::collections::BTreeSet<&'a str> {
+    let set = [node.id().to_string(), String::new()]
+        .map(|name| image.configs(&ConfigResource::new(ResourceType::BROKER, name)));
+    let dynamic = set.into_iter().flatten().flat_map(|keys| keys.keys());
+    let all = dynamic
+        .map(Str::as_str)
+        .chain(node.config.set.keys().map(String::as_str));
+    all.filter(|name| name.starts_with("listener.name."))
+        .collect()
 }
 
 /// The values that hold for all brokers, set at run time.
@@ -413,7 +434,10 @@ fn cluster_wide(
             value: Some(value.clone()),
             source: Source::DynamicDefaultBroker,
         }];
-        Some(entry(&key.def, key.doc(), layers, false, request))
+        Some(DescribeConfigsResourceResult {
+            name: name.clone(),
+            ..entry(&key.def, key.doc(), layers, false, request)
+        })
     })
     .collect()
 }

@@ -2,6 +2,7 @@
 //! blocking threads, so that a reader of old data never holds up the connections of an async
 //! worker; small ones are copied out when they are there. Not here: sending.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, IoSliceMut};
@@ -60,12 +61,23 @@ pub(super) fn copy_if_warm(range: &FileRange, bytes_max: u64) -> Option<Bytes> {
     (read == Ok(len)).then(|| Bytes::from(bytes))
 }
 
-/// The bytes of a range, which the caller bounds. Only what is in memory is read here; the rest is
-/// read on a blocking thread.
-pub(super) async fn copy(range: FileRange) -> io::Result<Bytes> {
-    if let Some(bytes) = copy_if_warm(&range, range.len) {
-        return Ok(bytes);
+/// Shows the bytes of a range, which the caller bounds, to `user` when all of them are in memory.
+/// They stand in a buffer of the thread, which is neither allocated nor cleared for each range.
+pub(super) fn lend_if_warm<T>(range: &FileRange, user: impl FnOnce(&[u8]) -> T) -> Option<T> {
+    thread_local! {
+        static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     }
+    let len = usize::try_from(range.len).ok()?;
+    BUFFER.with_borrow_mut(|buffer| {
+        buffer.resize(len.max(buffer.len()), 0);
+        let (file, mut into) = (&*range.file, [IoSliceMut::new(&mut buffer[..len])]);
+        let read = rustix::io::preadv2(file, &mut into, range.offset, ReadWriteFlags::NOWAIT);
+        (read == Ok(len)).then(|| user(&buffer[..len]))
+    })
+}
+
+/// The bytes of a range, which the caller bounds, read on a blocking thread.
+pub(super) async fn copy(range: FileRange) -> io::Result<Bytes> {
     let loads = loads_of(&range.file)?;
     let _permit = loads.acquire().await.map_err(io::Error::other)?;
     let read = tokio::task::spawn_blocking(move || {

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::budget::{ByteBudget, Charge};
 use super::frames::{FrameReader, ReadEnd, ReadLimits};
+use super::handshake::Handshake;
 use super::listener::ConnectionPermit;
 use super::write::{try_write_inline, write_frame};
 use crate::dispatch::{self, Answer, ConnectionContext, ListenerContext};
@@ -40,6 +41,8 @@ const HELD_BYTES_MAX: usize = 16 * 1024;
 pub(crate) struct ConnectionSettings {
     /// What dispatch knows of the listener.
     pub(crate) listener: Arc<ListenerContext>,
+    /// `None` = plain text.
+    pub(crate) handshake: Option<Handshake>,
     pub(crate) limits: ReadLimits,
     /// Bytes of requests in memory.
     pub(crate) requests: ByteBudget,
@@ -73,19 +76,11 @@ pub(crate) async fn serve(
     settings: ConnectionSettings,
     stop: CancellationToken,
 ) {
-    let established = tokio::select! {
-        () = stop.cancelled() => return,
-        established = establish(incoming, &settings) => established,
-    };
-    let mut transport = match established {
-        Ok(transport) => transport,
-        Err(error) => {
-            let listener = &settings.listener.name;
-            tracing::debug!(%peer, %listener, %error, "the connection could not be established");
-            return;
-        }
-    };
     let context = Arc::new(ConnectionContext::new(&settings.listener, peer));
+    let established = establish(incoming, &context, &settings);
+    let Some(mut transport) = stop.run_until_cancelled(established).await.flatten() else {
+        return;
+    };
     let (mut read_half, write_half) = transport.split();
     let write_half = &write_half;
     let queued = AtomicUsize::new(0);
@@ -166,12 +161,21 @@ impl From<String> for End {
     }
 }
 
-/// Makes an accepted connection usable; a handshake may take no longer than a request.
-async fn establish(incoming: Incoming, settings: &ConnectionSettings) -> io::Result<Transport> {
-    let limit = settings.limits.frame_time_max;
-    tokio::time::timeout(limit, incoming.establish(&settings.socket))
-        .await
-        .unwrap_or_else(|late| Err(late.into()))
+/// Makes an accepted connection usable, and notes whose certificate it has shown.
+async fn establish(
+    incoming: Incoming,
+    context: &ConnectionContext,
+    settings: &ConnectionSettings,
+) -> Option<Transport> {
+    let Some(handshake) = &settings.handshake else {
+        return Some(incoming.plain(&settings.socket));
+    };
+    let done = handshake.run(incoming, context.peer, &context.listener, settings.socket);
+    let (transport, principal) = done.await?;
+    if let Some(principal) = principal {
+        context.authenticated.get_or_init(|| principal);
+    }
+    Some(transport)
 }
 
 /// The way of answers out of the reading side.

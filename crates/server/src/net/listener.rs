@@ -1,16 +1,17 @@
-//! Binding and accepting: caps on connections in total and per address, back-off when the process
-//! runs out of descriptors.
+//! Binding and accepting: caps on connections in total, per address, per listener and per second;
+//! back-off when the process runs out of descriptors.
 
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
-use tarn_transport::{Incoming, Listener, Security};
+use tarn_transport::{Incoming, Listener};
 use tokio_util::sync::CancellationToken;
 
+use super::rate::Rate;
 use crate::log_limit::LogLimit;
 
 /// Pause after an accept that failed for want of descriptors or memory; the client waits in the
@@ -29,20 +30,45 @@ pub(crate) struct ConnectionCaps {
     pub(crate) per_ip: usize,
     /// `max.connections.per.ip.overrides`.
     pub(crate) overrides: HashMap<IpAddr, usize>,
+    /// `max.connection.creation.rate`.
+    pub(crate) per_second: u32,
+    /// By the name of the listener.
+    pub(crate) listeners: HashMap<String, ListenerCaps>,
+}
+
+/// Caps of one listener, beside those of all.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct ListenerCaps {
+    /// `listener.name.NAME.max.connections`.
+    pub(crate) open: Option<usize>,
+    /// `listener.name.NAME.max.connection.creation.rate`.
+    pub(crate) per_second: Option<u32>,
+    /// Only nodes use it, and they do not wait behind a flood of clients.
+    pub(crate) is_for_nodes: bool,
+}
+
+/// Open connections.
+#[derive(Debug, Default)]
+struct Open {
+    total: usize,
+    by_ip: HashMap<IpAddr, usize>,
+    by_listener: HashMap<Arc<str>, usize>,
 }
 
 /// Counts open connections; shared by all listeners.
 #[derive(Debug)]
 pub(crate) struct ConnectionCounter {
     caps: RwLock<ConnectionCaps>,
-    open: Mutex<(usize, HashMap<IpAddr, usize>)>,
+    open: Mutex<Open>,
+    rate: Mutex<Rate>,
 }
 
 impl ConnectionCounter {
     pub(crate) fn new(caps: ConnectionCaps) -> Arc<ConnectionCounter> {
         Arc::new(ConnectionCounter {
             caps: RwLock::new(caps),
-            open: Mutex::new((0, HashMap::new())),
+            open: Mutex::default(),
+            rate: Mutex::default(),
         })
     }
 
@@ -51,8 +77,21 @@ impl ConnectionCounter {
         *self.caps.write() = caps;
     }
 
+    /// Counts a new connection of `listener`, whose own count is `rate`; gives how long it waits.
+    fn delay(&self, listener: &str, rate: &mut Rate) -> Duration {
+        let (caps, now) = (self.caps.read(), Instant::now());
+        let own = caps.listeners.get(listener).copied().unwrap_or_default();
+        let of_all = (!own.is_for_nodes).then(|| self.rate.lock().delay(caps.per_second, now));
+        let of_listener = own.per_second.map(|cap| rate.delay(cap, now));
+        of_all.max(of_listener).unwrap_or_default()
+    }
+
     /// A permit for a connection from `peer`, or `None` when a cap is reached.
-    pub(crate) fn admit(self: &Arc<Self>, peer: IpAddr) -> Option<ConnectionPermit> {
+    pub(crate) fn admit(
+        self: &Arc<Self>,
+        listener: &Arc<str>,
+        peer: IpAddr,
+    ) -> Option<ConnectionPermit> {
         let ip = counted_as(peer);
         let mut open = self.open.lock();
         let caps = self.caps.read();
@@ -61,14 +100,21 @@ impl ConnectionCounter {
             .get(&peer.to_canonical())
             .copied()
             .unwrap_or(caps.per_ip);
-        if open.0 >= caps.total || open.1.get(&ip).copied().unwrap_or(0) >= per_ip {
+        if open.total >= caps.total || open.by_ip.get(&ip).copied().unwrap_or(0) >= per_ip {
             return None;
         }
-        open.0 += 1;
-        *open.1.entry(ip).or_insert(0) += 1;
+        let cap = caps.listeners.get(&**listener).and_then(|own| own.open);
+        let of_listener = open.by_listener.entry(listener.clone()).or_default();
+        if cap.is_some_and(|cap| *of_listener >= cap) {
+            return None;
+        }
+        *of_listener += 1;
+        open.total += 1;
+        *open.by_ip.entry(ip).or_insert(0) += 1;
         Some(ConnectionPermit {
             counter: self.clone(),
             ip,
+            listener: listener.clone(),
         })
     }
 }
@@ -88,16 +134,20 @@ fn counted_as(peer: IpAddr) -> IpAddr {
 pub(crate) struct ConnectionPermit {
     counter: Arc<ConnectionCounter>,
     ip: IpAddr,
+    listener: Arc<str>,
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut open = self.counter.open.lock();
-        open.0 = open.0.saturating_sub(1);
-        if let Some(count) = open.1.get_mut(&self.ip) {
+        open.total = open.total.saturating_sub(1);
+        if let Some(count) = open.by_listener.get_mut(&self.listener) {
+            *count -= 1;
+        }
+        if let Some(count) = open.by_ip.get_mut(&self.ip) {
             *count -= 1;
             if *count == 0 {
-                open.1.remove(&self.ip);
+                open.by_ip.remove(&self.ip);
             }
         }
     }
@@ -106,9 +156,9 @@ impl Drop for ConnectionPermit {
 /// Binds `host:port`; an empty host binds all interfaces, IPv4 and IPv6 where the machine has both.
 pub(crate) async fn bind(host: &str, port: u16, backlog: u32) -> io::Result<Listener> {
     if host.is_empty() {
-        return match listen(SocketAddr::from(([0u16; 8], port)), backlog) {
+        return match Listener::bind(SocketAddr::from(([0u16; 8], port)), backlog) {
             Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
-                listen(SocketAddr::from(([0u8; 4], port)), backlog)
+                Listener::bind(SocketAddr::from(([0u8; 4], port)), backlog)
             }
             bound => bound,
         };
@@ -118,7 +168,7 @@ pub(crate) async fn bind(host: &str, port: u16, backlog: u32) -> io::Result<List
         format!("`{host}` does not resolve"),
     );
     for address in tokio::net::lookup_host((host, port)).await? {
-        match listen(address, backlog) {
+        match Listener::bind(address, backlog) {
             Ok(listener) => return Ok(listener),
             Err(error) => last = error,
         }
@@ -126,34 +176,39 @@ pub(crate) async fn bind(host: &str, port: u16, backlog: u32) -> io::Result<List
     Err(last)
 }
 
-fn listen(address: SocketAddr, backlog: u32) -> io::Result<Listener> {
-    Listener::bind(address, backlog, Security::Plaintext)
-}
-
 static REFUSED: LogLimit = LogLimit::new();
 
 /// Accepts until `stop`; `serve` gets every admitted connection and must not block.
 pub(crate) async fn accept_loop(
     listener: Listener,
+    name: Arc<str>,
     counter: Arc<ConnectionCounter>,
     stop: CancellationToken,
     serve: impl Fn(Incoming, SocketAddr, ConnectionPermit),
 ) {
     let mut short = 0_u64;
+    let mut rate = Rate::default();
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => return,
             accepted = listener.accept() => accepted,
         };
         match accepted {
-            Ok((incoming, peer)) => match counter.admit(peer.ip()) {
-                Some(permit) => serve(incoming, peer, permit),
+            Ok((incoming, peer)) => match counter.admit(&name, peer.ip()) {
+                Some(permit) => {
+                    // Those behind it wait in the backlog, where they cost this process nothing.
+                    let delay = counter.delay(&name, &mut rate);
+                    if !delay.is_zero() {
+                        stop.run_until_cancelled(tokio::time::sleep(delay)).await;
+                    }
+                    serve(incoming, peer, permit);
+                }
                 // Dropping it closes it: the client sees a refused connection and tries
                 // again later.
                 None => {
                     if let Some(suppressed) = REFUSED.pass() {
                         tracing::warn!(
-                            %peer, suppressed,
+                            %peer, listener = %name, suppressed,
                             "connection refused: too many connections (max.connections, \
                              max.connections.per.ip)"
                         );
@@ -182,28 +237,40 @@ mod tests {
             total,
             per_ip,
             overrides: HashMap::new(),
+            per_second: u32::MAX,
+            listeners: HashMap::new(),
         })
     }
 
     #[test]
     fn caps_hold_and_permits_come_back() {
-        let counter = counter(3, 2);
+        let (counter, name) = (counter(3, 2), Arc::from("L"));
         let a: IpAddr = "10.0.0.1".parse().unwrap();
         let b: IpAddr = "10.0.0.2".parse().unwrap();
-        let first = counter.admit(a).unwrap();
-        let _second = counter.admit(a).unwrap();
-        assert!(counter.admit(a).is_none(), "per address");
-        let _third = counter.admit(b).unwrap();
-        assert!(counter.admit(b).is_none(), "in total");
+        let first = counter.admit(&name, a).unwrap();
+        let _second = counter.admit(&name, a).unwrap();
+        assert!(counter.admit(&name, a).is_none(), "per address");
+        let _third = counter.admit(&name, b).unwrap();
+        assert!(counter.admit(&name, b).is_none(), "in total");
         drop(first);
-        assert!(counter.admit(a).is_some());
+        assert!(counter.admit(&name, a).is_some());
     }
 
     #[test]
     fn ipv6_is_counted_per_network() {
-        let counter = counter(10, 1);
-        let _one = counter.admit("2001:db8::1".parse().unwrap()).unwrap();
-        assert!(counter.admit("2001:db8::2".parse().unwrap()).is_none());
-        assert!(counter.admit("2001:db8:0:1::1".parse().unwrap()).is_some());
+        let (counter, name) = (counter(10, 1), Arc::from("L"));
+        let _one = counter
+            .admit(&name, "2001:db8::1".parse().unwrap())
+            .unwrap();
+        assert!(
+            counter
+                .admit(&name, "2001:db8::2".parse().unwrap())
+                .is_none()
+        );
+        assert!(
+            counter
+                .admit(&name, "2001:db8:0:1::1".parse().unwrap())
+                .is_some()
+        );
     }
 }

@@ -9,7 +9,7 @@ use std::io::{self, IoSlice};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use tarn_transport::{FileSender, WriteHalf};
+use tarn_transport::{FileSender, RECORD_BYTES_MAX, WriteHalf};
 use tarn_wire::{FileRange, Frame, Segment};
 
 use super::cold;
@@ -24,8 +24,8 @@ const COPIES_HELD_BYTES_MAX: usize = 256 * 1024;
 /// Most bytes in one `sendfile`; other tasks of the worker get their turn in between.
 const SENDFILE_BYTES_MAX: u64 = 4 << 20;
 /// Most bytes of a file that are read into memory at once, where the transport cannot have the
-/// kernel send them: several TLS records, and little memory for each connection.
-const READ_BYTES_MAX: u64 = 128 * 1024;
+/// kernel send them: what a TLS session takes at once, and what the processor's cache still holds.
+const READ_BYTES_MAX: u64 = 256 * 1024;
 
 /// Writes a whole frame. `stall_max`: how long the peer may take nothing before the connection
 /// counts as dead.
@@ -141,20 +141,33 @@ impl Out<'_> {
     /// For a transport that changes the bytes on their way: reads the range piece by piece and
     /// writes each behind what stands in `pieces`. One piece is in memory at a time.
     async fn copy_file(&self, pieces: &mut Vec<Bytes>, range: FileRange) -> io::Result<()> {
-        let mut offset = range.offset;
+        while !try_hand_over(self.transport, pieces)? {
+            self.writable().await?;
+        }
         let end = range.offset + range.len;
-        while offset < end {
-            let len = (end - offset).min(READ_BYTES_MAX);
-            let piece = FileRange {
-                file: range.file.clone(),
-                offset,
-                len,
+        let mut piece = range;
+        while piece.offset < end {
+            piece.len = (end - piece.offset).min(READ_BYTES_MAX);
+            let taken = match cold::lend_if_warm(&piece, |bytes| self.transport.try_write(bytes)) {
+                Some(Ok(0)) => return Err(io::ErrorKind::WriteZero.into()),
+                Some(Ok(taken)) => taken,
+                Some(Err(error)) if is_temporary(&error) => self.writable().await.map(|()| 0)?,
+                Some(Err(error)) => return Err(error),
+                None => {
+                    pieces.push(cold::copy(piece.clone()).await?);
+                    piece.len as usize
+                }
             };
-            pieces.push(cold::copy(piece).await?);
-            self.write_inline(pieces).await?;
-            offset += len;
+            piece.offset += taken as u64;
+            // The next piece is read when there is room for it; the last one leaves together with
+            // what follows the range.
+            if piece.offset < end {
+                self.write_inline(pieces).await?;
+            }
             // A reader that keeps up would hold the worker for the whole answer.
-            tokio::task::yield_now().await;
+            for _ in 0..taken.div_ceil(RECORD_BYTES_MAX) {
+                tokio::task::consume_budget().await;
+            }
         }
         Ok(())
     }
@@ -173,6 +186,18 @@ pub(super) fn try_write_inline(
     transport: &WriteHalf<'_>,
     pieces: &mut Vec<Bytes>,
 ) -> io::Result<bool> {
+    if !try_hand_over(transport, pieces)? {
+        return Ok(false);
+    }
+    match transport.try_flush() {
+        Ok(()) => Ok(true),
+        Err(error) if is_temporary(&error) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// As [`try_write_inline`], but a TLS session may keep the bytes to send them with the next ones.
+fn try_hand_over(transport: &WriteHalf<'_>, pieces: &mut Vec<Bytes>) -> io::Result<bool> {
     let mut at = 0;
     while at < pieces.len() {
         let written = match &pieces[at..] {
@@ -206,11 +231,7 @@ pub(super) fn try_write_inline(
         }
     }
     pieces.clear();
-    match transport.try_flush() {
-        Ok(()) => Ok(true),
-        Err(error) if is_temporary(&error) => Ok(false),
-        Err(error) => Err(error),
-    }
+    Ok(true)
 }
 
 #[cfg(test)]
@@ -218,7 +239,7 @@ mod tests {
     use std::io::Write;
     use std::sync::Arc;
 
-    use tarn_transport::{Listener, Security, SocketOptions, Transport};
+    use tarn_transport::{Listener, SocketOptions, Transport};
     use tokio::io::AsyncReadExt;
 
     use super::*;
@@ -242,13 +263,13 @@ mod tests {
     async fn connected() -> (Transport, Transport) {
         let options = SocketOptions::default();
         let address = "127.0.0.1:0".parse().unwrap();
-        let listener = Listener::bind(address, 8, Security::Plaintext).unwrap();
+        let listener = Listener::bind(address, 8).unwrap();
         let address = listener.local_addr().unwrap();
         let (client, accepted) = tokio::join!(
-            Transport::connect(address, &Security::Plaintext, &options),
+            Transport::connect(address, None, &options),
             listener.accept(),
         );
-        let server = accepted.unwrap().0.establish(&options).await.unwrap();
+        let server = accepted.unwrap().0.plain(&options);
         (server, client.unwrap().0)
     }
 

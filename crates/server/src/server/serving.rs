@@ -92,13 +92,15 @@ pub(super) fn serve(served: &ServedNode, sockets: Vec<Socket>, serving: &Serving
     for socket in sockets {
         let listener = ListenerContext {
             inter_broker: config.is_for_brokers_only(&socket.name),
-            name: socket.name,
+            protocol: config.protocol_of(&socket.name),
+            name: socket.name.clone(),
             controller: socket.controller,
             revision,
             answers: serving.answers.clone(),
             answer_bytes_max: config.number(keys::RESPONSE_MAX_BYTES).max(0) as usize,
         };
         let settings = ConnectionSettings {
+            handshake: node.tls.handshake(&listener.name),
             listener: Arc::new(listener),
             limits: limits.clone(),
             requests: serving.requests.clone(),
@@ -123,6 +125,7 @@ pub(super) fn serve(served: &ServedNode, sockets: Vec<Socket>, serving: &Serving
         };
         serving.connections.spawn(listener::accept_loop(
             socket.listener,
+            socket.name,
             serving.counter.clone(),
             serving.closing.clone(),
             serve,

@@ -20,7 +20,7 @@ use crate::fetch_session::SessionLimits;
 use crate::live;
 use crate::net::budget::{ByteBudget, Shares};
 use crate::net::frames::ReadLimits;
-use crate::net::listener::ConnectionCaps;
+use crate::net::listener::{ConnectionCaps, ListenerCaps};
 use std::time::Duration;
 
 /// Shortest time-out of the quorum: twice the time after which the controller looks at the clock.
@@ -186,7 +186,20 @@ pub(crate) fn caps(config: &Config, image: &Image) -> ConnectionCaps {
         let (host, number) = item.trim().rsplit_once(':')?;
         Some((host.parse().ok()?, number.trim().parse().ok()?))
     });
+    let of_listener = |listener: &Listener| {
+        let own = |key| live::number_of_listener(config, image, listener, key);
+        let caps = ListenerCaps {
+            open: own(keys::MAX_CONNECTIONS).map(|cap| cap as usize),
+            per_second: own(keys::MAX_CONNECTION_CREATION_RATE).map(|cap| cap as u32),
+            is_for_nodes: config.controller_listeners.contains(listener)
+                || config.is_for_brokers_only(&listener.name),
+        };
+        (listener.name.clone(), caps)
+    };
+    let listeners = config.listeners.iter().chain(&config.controller_listeners);
     ConnectionCaps {
+        per_second: cap(keys::MAX_CONNECTION_CREATION_RATE) as u32,
+        listeners: listeners.map(of_listener).collect(),
         total: cap(keys::MAX_CONNECTIONS).min(shares(config).connections),
         per_ip: cap(keys::MAX_CONNECTIONS_PER_IP),
         overrides: overrides.collect(),

@@ -20,6 +20,7 @@ use crate::live::Live;
 use crate::net::listener;
 use crate::node::{Applied, Node};
 use crate::storage::{self, FirstVoters};
+use crate::tls::TlsListeners;
 use crate::wiring::{self, Mirroring};
 
 /// How often a start that waits for the metadata quorum says so.
@@ -30,6 +31,10 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
     let shares = settings::shares(&config);
     tarn_log::set_open_files_max(shares.log_files);
     tracing::info!(limit, ?shares, "open files");
+    let tls = {
+        let config = config.clone();
+        blocking(move || TlsListeners::open(config)).await?
+    };
     let (bound, sockets) = bind_all(&config).await?;
     let identity = {
         let config = config.clone();
@@ -56,6 +61,7 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
         serving: Serving::new(&config, &controller.image()),
         controller,
         config,
+        tls,
     };
     let server = assembly.serve(&identity, &mut dirs, sockets).await;
     let (node, followers) = server.inspect_err(|_| assembly.serving.abort())?;
@@ -78,6 +84,7 @@ struct Assembly {
     advertised: Vec<Listener>,
     controller: Controller,
     serving: Serving,
+    tls: Arc<TlsListeners>,
 }
 
 impl Assembly {
@@ -90,6 +97,15 @@ impl Assembly {
         sockets: Vec<Socket>,
     ) -> Result<(Arc<Node>, Followers), StartError> {
         let (quorum, clients): (Vec<_>, Vec<_>) = sockets.into_iter().partition(|s| s.controller);
+        self.tls.refresh(&self.controller).await;
+        // From now on: a node that waits for its quorum may be waiting for a new certificate.
+        let follow = self.tls.clone().follow(self.controller.clone());
+        let follow = self
+            .serving
+            .closing
+            .clone()
+            .run_until_cancelled_owned(follow);
+        self.serving.connections.spawn(follow);
         let is_alone = self.controller.is_only_voter();
         let (node, served) = if self.config.is_broker && !is_alone {
             let alone = self.controller_alone().await?;
@@ -107,6 +123,8 @@ impl Assembly {
             serving::serve(&served, quorum, &self.serving);
             (node, served)
         };
+        // The metadata that came meanwhile may name other stores.
+        self.tls.refresh(&self.controller).await;
         let followers = Followers::start(&node);
         if self.config.is_broker {
             wiring::start_replication(&node);
@@ -200,6 +218,7 @@ impl Assembly {
             stop: self.serving.closing.clone(),
             live: Live::new(config, &image),
             connections: self.serving.counter.clone(),
+            tls: self.tls.clone(),
             config: config.clone(),
         })
     }

@@ -141,9 +141,12 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "Default of the topic key segment.bytes."),
     dynamic("log.segment.delete.delay.ms", Long, Some("60000"), AtLeast(0),
         "Default of the topic key file.delete.delay.ms."),
+    dynamic("max.connection.creation.rate", Int, Some("2147483647"), AtLeast(0),
+        "Most new connections a second, those of listeners only for nodes left out; more wait to \
+         be accepted. Behind listener.name.NAME. it bounds that listener."),
     dynamic("max.connections", Int, Some("2147483647"), AtLeast(0),
         "Most connections that this broker keeps open, lowered to what the descriptors leave room \
-         for; more are closed at once."),
+         for; more are closed at once. Behind listener.name.NAME. it bounds that listener."),
     dynamic("max.connections.per.ip", Int, Some("4096"), AtLeast(0),
         "Most connections from one address (an IPv6 network of /64 counts as one); more are closed \
          at once. Kafka has no such limit by default."),

@@ -5,7 +5,7 @@ use super::{BrokerKey, inert, inert_dynamic, inert_internal};
 use tarn_metadata::config::ConfigType::{
     Boolean, Class, Double, Int, List, Long, Password, Short, String,
 };
-use tarn_metadata::config::Validator::{Any, AtLeast, Between, Fraction, ListOf, NonEmpty, OneOf};
+use tarn_metadata::config::Validator::{Any, AtLeast, Between, Fraction, ListOf, NonEmpty};
 
 #[rustfmt::skip]
 pub(super) const KEYS: &[BrokerKey] = &[
@@ -175,8 +175,6 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "timing of background tasks"),
     inert_dynamic("log.local.retention.bytes", Long, Some("-2"), AtLeast(-2), "tiered storage"),
     inert_dynamic("log.local.retention.ms", Long, Some("-2"), AtLeast(-2), "tiered storage"),
-    inert_dynamic("max.connection.creation.rate", Int, Some("2147483647"), AtLeast(0),
-        "connection rate limits"),
     inert("metadata.log.segment.bytes", Int, Some("1073741824"), AtLeast(8388608),
         "tuning of the metadata log"),
     inert("metadata.log.segment.ms", Long, Some("604800000"), Any, "tuning of the metadata log"),
@@ -353,30 +351,6 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "30000"), Any, "connections to remote controllers"),
     inert("socket.connection.setup.timeout.ms", Long, Some("10000"), Any,
         "connections to remote controllers"),
-    inert("ssl.allow.dn.changes", Boolean, Some("false"), Any, "TLS"),
-    inert("ssl.allow.san.changes", Boolean, Some("false"), Any, "TLS"),
-    inert_dynamic("ssl.cipher.suites", List, Some(""), Any, "TLS"),
-    inert_dynamic("ssl.client.auth", String, Some("none"), OneOf(&[
-        "required", "requested", "none"]), "TLS"),
-    inert_dynamic("ssl.enabled.protocols", List, Some("TLSv1.2,TLSv1.3"), Any, "TLS"),
-    inert_dynamic("ssl.endpoint.identification.algorithm", String, Some("https"), Any, "TLS"),
-    inert_dynamic("ssl.engine.factory.class", Class, None, Any, "TLS"),
-    inert_dynamic("ssl.key.password", Password, None, Any, "TLS"),
-    inert_dynamic("ssl.keymanager.algorithm", String, Some("SunX509"), Any, "TLS"),
-    inert_dynamic("ssl.keystore.certificate.chain", Password, None, Any, "TLS"),
-    inert_dynamic("ssl.keystore.key", Password, None, Any, "TLS"),
-    inert_dynamic("ssl.keystore.location", String, None, Any, "TLS"),
-    inert_dynamic("ssl.keystore.password", Password, None, Any, "TLS"),
-    inert_dynamic("ssl.keystore.type", String, Some("JKS"), Any, "TLS"),
-    inert("ssl.principal.mapping.rules", String, Some("DEFAULT"), Any, "TLS"),
-    inert_dynamic("ssl.protocol", String, Some("TLSv1.3"), Any, "TLS"),
-    inert_dynamic("ssl.provider", String, None, Any, "TLS"),
-    inert_dynamic("ssl.secure.random.implementation", String, None, Any, "TLS"),
-    inert_dynamic("ssl.trustmanager.algorithm", String, Some("PKIX"), Any, "TLS"),
-    inert_dynamic("ssl.truststore.certificates", Password, None, Any, "TLS"),
-    inert_dynamic("ssl.truststore.location", String, None, Any, "TLS"),
-    inert_dynamic("ssl.truststore.password", Password, None, Any, "TLS"),
-    inert_dynamic("ssl.truststore.type", String, Some("JKS"), Any, "TLS"),
     inert("telemetry.max.bytes", Int, Some("1048576"), AtLeast(1), "client telemetry"),
     inert("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Some(
         "10000"), AtLeast(1), "transactions"),

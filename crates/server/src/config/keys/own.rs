@@ -39,6 +39,9 @@ pub(super) const KEYS: &[BrokerKey] = &[
     read_only("socket.frame.timeout.ms", Int, Some("60000"), AtLeast(1000),
         "A request that began to arrive must be complete after this time, the wait for memory \
          included; else its connection is closed."),
+    read_only("ssl.handshake.timeout.ms", Int, Some("10000"), AtLeast(100),
+        "A connection to a TLS listener must have finished its handshake this long after it was \
+         accepted; else it is closed."),
     read_only("request.max.elements", Int, Some("100000"), AtLeast(1000),
         "Most elements in the lists of one request, nested ones included; a request with more is \
          refused by closing its connection."),

@@ -159,6 +159,7 @@ pub(crate) const LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS: Key<i64> =
     int("log.flush.offset.checkpoint.interval.ms");
 pub(crate) const LOG_OPEN_FILES_MAX: Key<i64> = int("log.open.files.max");
 pub(crate) const LOG_RETENTION_CHECK_INTERVAL_MS: Key<i64> = int("log.retention.check.interval.ms");
+pub(crate) const MAX_CONNECTION_CREATION_RATE: Key<i64> = live_int("max.connection.creation.rate");
 pub(crate) const MAX_CONNECTIONS: Key<i64> = live_int("max.connections");
 pub(crate) const MAX_CONNECTIONS_PER_IP: Key<i64> = live_int("max.connections.per.ip");
 pub(crate) const MAX_CONNECTIONS_PER_IP_OVERRIDES: Key<Text> =
@@ -224,5 +225,6 @@ pub(crate) const SOCKET_LISTEN_BACKLOG_SIZE: Key<i64> = int("socket.listen.backl
 pub(crate) const SOCKET_RECEIVE_BUFFER_BYTES: Key<i64> = int("socket.receive.buffer.bytes");
 pub(crate) const SOCKET_REQUEST_MAX_BYTES: Key<i64> = int("socket.request.max.bytes");
 pub(crate) const SOCKET_SEND_BUFFER_BYTES: Key<i64> = int("socket.send.buffer.bytes");
+pub(crate) const SSL_HANDSHAKE_TIMEOUT_MS: Key<i64> = int("ssl.handshake.timeout.ms");
 pub(crate) const SOCKET_UNREAD_RESPONSE_MAX_BYTES: Key<i64> =
     int("socket.unread.response.max.bytes");

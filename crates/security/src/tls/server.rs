@@ -1,0 +1,151 @@
+//! The TLS of one listener, and who a client is by its certificate. Not here: accepting, and which
+//! keys belong to which listener.
+
+use std::sync::Arc;
+
+use rustls::ServerConfig;
+use rustls::server::NoServerSessionStorage;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+
+use super::certificate::Certificate;
+use super::mapping::MappingRules;
+use super::reloading::{Loaded, Reloading};
+use super::stores::{self, KEYSTORE_LOCATION, TRUSTSTORE_LOCATION};
+use super::suites::Offer;
+use super::trust::{ClientVerifier, Trust};
+use crate::{InvalidKey, Principal, Properties};
+
+const CLIENT_AUTH: &str = "ssl.client.auth";
+
+/// What the `ssl.*` keys of a listener say. Clones share everything.
+#[derive(Clone, Debug)]
+pub struct ServerTls(Arc<Reloading<Server>>);
+
+struct Server {
+    config: Arc<ServerConfig>,
+    identity: Arc<CertifiedKey>,
+    rules: MappingRules,
+}
+
+impl ServerTls {
+    /// Reads the stores of the listener with this name.
+    pub fn new(listener: &str, properties: &Properties) -> Result<ServerTls, InvalidKey> {
+        let stores = Reloading::new(format!("listener {listener}"), properties)?;
+        Ok(ServerTls(Arc::new(stores)))
+    }
+
+    /// For the next handshake.
+    pub fn config(&self) -> Arc<ServerConfig> {
+        self.0.current().config.clone()
+    }
+
+    /// Later handshakes use these keys and the files as they are now, if they can be used; the log
+    /// says so, and when the certificate expires. Reads files.
+    pub fn refresh(&self, properties: &Properties) {
+        self.0.reconfigure(properties);
+        self.0.refresh();
+    }
+
+    /// Whether an operator may change to these keys: they can be used, and whoever knew the
+    /// listener by its subject or one of its names still does. Reads files.
+    pub fn check_change(&self, properties: &Properties) -> Result<(), InvalidKey> {
+        let (old, new) = (self.0.current(), Server::load(properties)?);
+        let (old, new) = (old.certificate()?, new.certificate()?);
+        let [had, has] = [&old, &new].map(|own| own.alternative_names().unwrap_or_default());
+        let loses_name = had.iter().any(|name| !has.contains(name));
+        for (key, differs, how) in [
+            (
+                "ssl.allow.dn.changes",
+                old.subject() != new.subject(),
+                "has another subject than",
+            ),
+            (
+                "ssl.allow.san.changes",
+                loses_name,
+                "lacks an alternative name of",
+            ),
+        ] {
+            if differs
+                && !properties
+                    .get(key)
+                    .is_some_and(|on| on.eq_ignore_ascii_case("true"))
+            {
+                let reason = format!("is not true, and the new certificate {how} the old one");
+                return Err(InvalidKey::new(key, reason));
+            }
+        }
+        Ok(())
+    }
+
+    /// The owner of a certificate that a handshake has proven, or why there is none.
+    pub fn principal(&self, certificate: &[u8]) -> Result<Principal, String> {
+        let subject = Certificate::parse(certificate)
+            .map_err(|error| error.to_string())?
+            .subject();
+        match self.0.current().rules.user(&subject) {
+            Some(user) => Ok(Principal::user(&user)),
+            None => Err(format!(
+                "none of ssl.principal.mapping.rules matches {subject:?}"
+            )),
+        }
+    }
+}
+
+impl Server {
+    fn certificate(&self) -> Result<Certificate<'_>, InvalidKey> {
+        let own = self
+            .identity
+            .cert
+            .first()
+            .and_then(|der| Certificate::parse(der).ok());
+        own.ok_or_else(|| InvalidKey::new(KEYSTORE_LOCATION, "holds no certificate"))
+    }
+}
+
+impl Loaded for Server {
+    fn load(properties: &Properties) -> Result<Server, InvalidKey> {
+        let Offer { provider, versions } = Offer::new(properties)?;
+        let identity = stores::identity(properties, &provider)?.ok_or_else(|| {
+            let reason = "is not set; a TLS listener needs a key and its certificate";
+            InvalidKey::new(KEYSTORE_LOCATION, reason)
+        })?;
+        let builder = ServerConfig::builder_with_provider(provider.clone())
+            .with_protocol_versions(&versions)
+            .map_err(Offer::refused)?;
+        let client_auth = properties.get(CLIENT_AUTH).unwrap_or("none").to_lowercase();
+        let builder = match (&*client_auth, stores::truststore(properties)?) {
+            ("none", _) => builder.with_no_client_auth(),
+            ("requested" | "required", Some(trusted)) => {
+                let trust = Trust::of_truststore(trusted, &provider);
+                let verifier = ClientVerifier::new(trust, provider, client_auth == "required");
+                builder.with_client_cert_verifier(Arc::new(verifier))
+            }
+            // Kafka would let in the customers of every public authority.
+            ("requested" | "required", None) => {
+                let reason = "is not set; ssl.client.auth needs the authority of the clients";
+                return Err(InvalidKey::new(TRUSTSTORE_LOCATION, reason));
+            }
+            _ => {
+                return Err(InvalidKey::new(
+                    CLIENT_AUTH,
+                    "write required, requested or none",
+                ));
+            }
+        };
+        let mut config =
+            builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.clone())));
+        config.ignore_client_order = true;
+        // No resumption: Kafka's connections are few and long, and each shows its certificate.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        Ok(Server {
+            config: Arc::new(config),
+            identity,
+            rules: MappingRules::new(properties)?,
+        })
+    }
+
+    fn identity(&self) -> Option<&CertifiedKey> {
+        Some(&self.identity)
+    }
+}

@@ -1,0 +1,203 @@
+//! The TLS listeners of this node: which keys each has, from the file and from the metadata, and
+//! when their stores are read again. Not here: what a key means (`tarn_security::tls`), and
+//! handshakes (`net::handshake`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tarn_controller::Controller;
+use tarn_metadata::{ConfigResource, Image, ResourceType};
+use tarn_security::{InvalidKey, Properties, ServerTls};
+use tarn_wire::Str;
+
+use crate::config::{Config, ConfigError, Listener, keys};
+use crate::error::StartError;
+use crate::net::handshake::{Handshake, HandshakeThreads};
+
+/// How often keys and store files are looked at.
+const REFRESH_EVERY: Duration = Duration::from_secs(1);
+const CLIENT_AUTH: &str = "ssl.client.auth";
+
+/// The `ssl.*` keys of listeners that `kafka-configs` has set for one broker.
+pub(crate) type DynamicKeys = BTreeMap<Str, Str>;
+
+/// All TLS listeners, of broker and controller; often none.
+pub(crate) struct TlsListeners {
+    config: Config,
+    listeners: Vec<(Listener, Handshake)>,
+}
+
+impl TlsListeners {
+    /// Reads the stores that the file names.
+    pub(crate) fn open(config: Config) -> Result<Arc<TlsListeners>, StartError> {
+        refuse_unheeded(&config)?;
+        let mut listeners: Vec<(Listener, Handshake)> = Vec::new();
+        let time_max = Duration::from_millis(config.number(keys::SSL_HANDSHAKE_TIMEOUT_MS) as u64);
+        let all = config.listeners.iter().chain(&config.controller_listeners);
+        for listener in all.filter(|listener| listener.protocol.has_tls()) {
+            let properties = properties(&config, listener, &DynamicKeys::new());
+            let tls = properties.and_then(|keys| ServerTls::new(&listener.name, &keys));
+            let tls = tls.map_err(|error| located(&config, listener, &error))?;
+            warn_of_client_auth(&config, listener);
+            let threads =
+                match listeners.first() {
+                    Some((_, first)) => first.threads.clone(),
+                    None => Arc::new(HandshakeThreads::start().map_err(|error| {
+                        StartError::Component {
+                            component: "the threads of TLS handshakes",
+                            reason: error.to_string(),
+                        }
+                    })?),
+                };
+            listeners.push((
+                listener.clone(),
+                Handshake {
+                    tls,
+                    threads,
+                    time_max,
+                },
+            ));
+        }
+        Ok(Arc::new(TlsListeners { config, listeners }))
+    }
+
+    /// How connections of the listener with this name begin; `None` = in plain text.
+    pub(crate) fn handshake(&self, name: &str) -> Option<Handshake> {
+        let found = self.listeners.iter().find(|(own, _)| own.name == name);
+        found.map(|(_, handshake)| handshake.clone())
+    }
+
+    /// What `image` has for this node.
+    pub(crate) fn dynamic_keys(&self, image: &Image) -> DynamicKeys {
+        let own = ConfigResource::new(ResourceType::BROKER, self.config.node_id.to_string());
+        let all = image.configs(&own).into_iter().flat_map(|keys| keys.iter());
+        let tls = all.filter(|(key, _)| is_listener_key(key));
+        tls.map(|(key, value)| (key.clone(), value.clone()))
+            .collect()
+    }
+
+    /// Whether `wanted` may take the place of what `image` has. Reads files.
+    pub(crate) fn check_change(&self, image: &Image, wanted: &DynamicKeys) -> Result<(), String> {
+        let present = self.dynamic_keys(image);
+        let is_of = |listener: &Listener, key: &str| key.starts_with(&listener.key(""));
+        let is_changed = |key: &&Str| wanted.get(*key) != present.get(*key);
+        for key in wanted.keys().filter(is_changed) {
+            if !self.listeners.iter().any(|(own, _)| is_of(own, key)) {
+                let key = tarn_client::text_cut(key);
+                return Err(format!(
+                    "{key} names no TLS listener of this broker in lower case"
+                ));
+            }
+        }
+        for (listener, handshake) in &self.listeners {
+            // Also keys that stay: setting the same location again is Kafka's way to reload.
+            let is_meant =
+                |key: &Str| is_of(listener, key) && (is_changed(&key) || *wanted == present);
+            if wanted.keys().chain(present.keys()).any(is_meant) {
+                properties(&self.config, listener, wanted)
+                    .and_then(|keys| handshake.tls.check_change(&keys))
+                    .map_err(|error| format!("listener {}: {error}", listener.name))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Brings every listener in line with the newest image and with its files.
+    pub(crate) async fn refresh(self: &Arc<Self>, controller: &Controller) {
+        if self.listeners.is_empty() {
+            return;
+        }
+        let (this, dynamic) = (self.clone(), self.dynamic_keys(&controller.image()));
+        let work = tokio::task::spawn_blocking(move || {
+            for (listener, handshake) in &this.listeners {
+                if let Ok(properties) = properties(&this.config, listener, &dynamic) {
+                    handshake.tls.refresh(&properties);
+                }
+            }
+        });
+        // It fails only when the runtime ends.
+        let _ = work.await;
+    }
+
+    /// Refreshes again and again, until it is dropped.
+    pub(crate) async fn follow(self: Arc<Self>, controller: Controller) {
+        while !self.listeners.is_empty() {
+            tokio::time::sleep(REFRESH_EVERY).await;
+            self.refresh(&controller).await;
+        }
+    }
+}
+
+/// Whether it is `listener.name.NAME.ssl.*`.
+pub(crate) fn is_listener_key(key: &str) -> bool {
+    key.starts_with("listener.name.") && key.contains(".ssl.")
+}
+
+/// Refuses keys that promise a check of clients which no listener would make.
+fn refuse_unheeded(config: &Config) -> Result<(), ConfigError> {
+    let all = || config.listeners.iter().chain(&config.controller_listeners);
+    let plain = || all().filter(|listener| !listener.protocol.has_tls());
+    for (key, set) in &config.set {
+        let meets_no_tls = plain().any(|listener| *key == listener.key(CLIENT_AUTH))
+            || (key == CLIENT_AUTH && plain().count() == all().count());
+        let reason = if is_listener_key(key) && *key != key.to_lowercase() {
+            "would be ignored; write the name of the listener in lower case"
+        } else if meets_no_tls && set.value.trim() == "required" {
+            "asks for protection that a listener without TLS does not give; map the listener to \
+             SSL in listener.security.protocol.map, or remove the key"
+        } else {
+            continue;
+        };
+        return Err(ConfigError::Invalid {
+            location: set.location.clone(),
+            message: format!("`{key}` {reason}"),
+        });
+    }
+    Ok(())
+}
+
+/// The keys of one listener: its own from the metadata, its own from the file, those of all.
+fn properties(
+    config: &Config,
+    listener: &Listener,
+    dynamic: &DynamicKeys,
+) -> Result<Properties, InvalidKey> {
+    let file = config.listener_properties(&listener.name);
+    // KIP-684: beside a login only the listener's own key asks for certificates.
+    let file = file
+        .iter()
+        .filter(|(key, _)| *key != CLIENT_AUTH || !listener.protocol.has_sasl());
+    let dynamic = dynamic
+        .iter()
+        .map(|(key, value)| (key.as_str(), value.as_str()));
+    Ok(file
+        .chain(dynamic)
+        .collect::<Properties>()
+        .overridden_by(&listener.key("")))
+}
+
+fn warn_of_client_auth(config: &Config, listener: &Listener) {
+    let key = listener.key(CLIENT_AUTH);
+    let is_asked = config
+        .set
+        .get(CLIENT_AUTH)
+        .is_some_and(|set| set.value.trim() != "none");
+    if listener.protocol.has_sasl() && is_asked && !config.is_set(&key) {
+        tracing::warn!(
+            key,
+            "{CLIENT_AUTH} does not hold for a SASL_SSL listener; set its own key"
+        );
+    }
+}
+
+fn located(config: &Config, listener: &Listener, error: &InvalidKey) -> ConfigError {
+    let set = config
+        .set
+        .get(&listener.key(&error.key))
+        .or(config.set.get(&error.key));
+    ConfigError::Invalid {
+        location: set.map_or("configuration", |set| &set.location).to_owned(),
+        message: format!("listener {}: {error}", listener.name),
+    }
+}
