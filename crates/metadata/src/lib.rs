@@ -27,7 +27,7 @@ pub use error::MetadataError;
 pub use image::{
     BrokerEndpoint, BrokerFeature, BrokerImage, ConfigResource, Configs, DesiredState, Image,
     METADATA_VERSION, MIRROR_VERSION, Membership, PartitionImage, ProducerIds, QuotaKey,
-    ResourceType, TopicImage, Topics,
+    ResourceType, ScramCredential, ScramUsers, TopicImage, Topics,
 };
 pub use names::{TopicNameProblem, check_topic_name, collision_key, names_collide};
 pub use record::Record;

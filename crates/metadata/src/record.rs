@@ -13,7 +13,8 @@ use tarn_wire::messages::{
     EndTransactionRecord, FeatureLevelRecord, FenceBrokerRecord, MirrorMembershipRecord,
     NoOpRecord, PartitionChangeRecord, PartitionEpochRecord, PartitionRecord, ProducerIdsRecord,
     RegisterBrokerRecord, RegisterControllerRecord, RemoveAccessControlEntryRecord,
-    RemoveTopicRecord, TopicRecord, UnfenceBrokerRecord, UnregisterBrokerRecord,
+    RemoveTopicRecord, RemoveUserScramCredentialRecord, TopicRecord, UnfenceBrokerRecord,
+    UnregisterBrokerRecord, UserScramCredentialRecord,
 };
 use tarn_wire::{Message, Reader, RecordMessage, Writer};
 
@@ -113,6 +114,10 @@ records! {
     AccessControlEntry(AccessControlEntryRecord),
     /// An ACL is removed.
     RemoveAccessControlEntry(RemoveAccessControlEntryRecord),
+    /// A user gets a password for a SCRAM mechanism.
+    UserScramCredential(UserScramCredentialRecord),
+    /// A user loses it.
+    RemoveUserScramCredential(RemoveUserScramCredentialRecord),
     /// Eligible leader replicas are forgotten.
     ClearElr(ClearElrRecord),
     /// Nothing.

@@ -10,6 +10,7 @@ mod client;
 mod principal;
 mod properties;
 mod protocol;
+pub mod sasl;
 mod secret;
 pub mod tls;
 
@@ -17,5 +18,6 @@ pub use client::ClientSecurity;
 pub use principal::Principal;
 pub use properties::{InvalidKey, Properties};
 pub use protocol::SecurityProtocol;
+pub use sasl::{Login, LoginRules};
 pub use secret::Secret;
 pub use tls::{ClientTls, ServerTls};

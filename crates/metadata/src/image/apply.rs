@@ -96,6 +96,14 @@ impl Image {
                     .insert(NodeId(record.controller_id), record.clone());
                 Ok(())
             }
+            Record::UserScramCredential(record) => {
+                Arc::make_mut(&mut self.scram_users).set(record);
+                Ok(())
+            }
+            Record::RemoveUserScramCredential(record) => {
+                Arc::make_mut(&mut self.scram_users).remove(record);
+                Ok(())
+            }
             Record::ClientQuota(record) => self.set_quota(record, delta),
             Record::AccessControlEntry(record) => {
                 Arc::make_mut(&mut self.acls).insert(record.id, record.clone());

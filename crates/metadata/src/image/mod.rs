@@ -6,6 +6,7 @@
 mod apply;
 mod cluster;
 mod membership;
+mod scram;
 mod snapshot;
 mod topic;
 
@@ -18,6 +19,7 @@ use tarn_wire::{Str, Uuid};
 
 pub use cluster::{BrokerEndpoint, BrokerFeature, BrokerImage, ProducerIds};
 pub use membership::{DesiredState, Membership};
+pub use scram::{ScramCredential, ScramUsers};
 pub use topic::{PartitionImage, TopicImage, Topics};
 
 /// Name of Kafka's metadata feature.
@@ -97,6 +99,7 @@ pub struct Image {
     producer_ids: ProducerIds,
     acls: Arc<BTreeMap<Uuid, AccessControlEntryRecord>>,
     quotas: Arc<BTreeMap<QuotaKey, f64>>,
+    scram_users: Arc<ScramUsers>,
 }
 
 impl Image {
@@ -238,5 +241,10 @@ impl Image {
     /// Client quotas.
     pub fn quotas(&self) -> &BTreeMap<QuotaKey, f64> {
         &self.quotas
+    }
+
+    /// Who can log in with SCRAM. No delta tells of them: each login reads the newest image.
+    pub fn scram_users(&self) -> &ScramUsers {
+        &self.scram_users
     }
 }

@@ -102,6 +102,7 @@ impl Image {
             };
             Record::from(record)
         }));
+        records.extend(self.scram_users.to_records());
     }
 }
 

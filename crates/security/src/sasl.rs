@@ -1,0 +1,25 @@
+//! SASL mechanisms as steps from bytes to bytes: [`Login`] for a client, [`Authenticator`] for a
+//! listener. Not here: the requests that carry these bytes, deadlines, and the end of a session
+//! (`client` and `server`).
+//!
+//! What takes long (deriving a key from a password, asking an identity provider) runs on blocking
+//! threads, one job at a time for each login or listener.
+
+mod authenticator;
+mod aws;
+mod jaas;
+mod keys;
+mod login;
+mod mechanism;
+mod oauth;
+mod plain;
+mod rules;
+mod scram;
+#[cfg(test)]
+mod tests;
+
+pub use authenticator::{Authenticator, Identity, Rejection, ServerExchange, ServerStep};
+pub use login::{ClientExchange, Login, LoginError};
+pub use mechanism::Mechanism;
+pub use rules::LoginRules;
+pub use scram::{SCRAM_ITERATIONS, ScramHash, scram_user_record};

@@ -1,0 +1,220 @@
+//! The client's side of a login: what its keys ask for, and the order of the steps. Not here: the
+//! messages of each mechanism, and when a connection logs in again (`client`).
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::aws::AwsSigner;
+use super::mechanism::NO_DELEGATION_TOKENS;
+use super::oauth::retriever::Retriever;
+use super::scram::client::ScramClient;
+use super::scram::random_text;
+use super::{LoginRules, Mechanism, jaas, keys, plain};
+use crate::{InvalidKey, Properties, Secret};
+
+const MECHANISM: &str = "sasl.mechanism";
+pub(super) const LOGIN_HANDLER: &str = "sasl.login.callback.handler.class";
+
+/// Why a client cannot log in, in words that hold no secret.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct LoginError(String);
+
+impl LoginError {
+    pub(super) fn new(reason: impl Into<String>) -> LoginError {
+        LoginError(reason.into())
+    }
+}
+
+/// How a client proves who it is. Clones share the token, or the key derived from the password.
+#[derive(Clone)]
+pub struct Login {
+    mechanism: Mechanism,
+    credentials: Arc<Credentials>,
+}
+
+enum Credentials {
+    Plain { user: String, password: Secret },
+    Scram(ScramClient),
+    OAuthBearer(Retriever),
+    AwsMskIam(AwsSigner),
+}
+
+impl fmt::Debug for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Login({})", self.mechanism.name())
+    }
+}
+
+impl Login {
+    /// Checks the `sasl.*` keys of a client. Does no I/O.
+    pub fn new(properties: &Properties, rules: &LoginRules) -> Result<Login, InvalidKey> {
+        let mechanism = Mechanism::parse(properties.get(MECHANISM).unwrap_or("GSSAPI"))
+            .map_err(|reason| InvalidKey::new(MECHANISM, reason))?;
+        let options = jaas::options(properties, mechanism)?;
+        check_classes(properties, mechanism)?;
+        let credentials = match mechanism {
+            Mechanism::Plain => {
+                let (user, password) = user_and_password(&options, mechanism)?;
+                Credentials::Plain { user, password }
+            }
+            Mechanism::Scram(hash) => {
+                let (user, password) = user_and_password(&options, mechanism)?;
+                Credentials::Scram(ScramClient::new(hash, user, password))
+            }
+            Mechanism::OAuthBearer => {
+                Credentials::OAuthBearer(Retriever::new(properties, &options, rules)?)
+            }
+            Mechanism::AwsMskIam => Credentials::AwsMskIam(AwsSigner::new(&options, rules)?),
+        };
+        Ok(Login {
+            mechanism,
+            credentials: Arc::new(credentials),
+        })
+    }
+
+    /// Its mechanism.
+    pub fn mechanism(&self) -> Mechanism {
+        self.mechanism
+    }
+
+    /// An exchange with the broker on `host`, and its first message. Waits only for a token, and
+    /// for that no longer than the `sasl.login.*.timeout.ms` say.
+    pub async fn begin(&self, host: &str) -> Result<(ClientExchange<'_>, Secret), LoginError> {
+        let (awaited, message, sent) = match &*self.credentials {
+            Credentials::Plain { user, password } => (
+                Awaited::Consent,
+                plain::message(user, password),
+                Some(password.clone()),
+            ),
+            Credentials::Scram(client) => {
+                let nonce = random_text().map_err(LoginError::new)?;
+                let message = client.first_message(&nonce);
+                (Awaited::ScramChallenge(client, nonce), message, None)
+            }
+            Credentials::OAuthBearer(retriever) => {
+                let token = retriever.token().await?;
+                (
+                    Awaited::TokenVerdict(retriever),
+                    retriever.message(&token),
+                    Some(token),
+                )
+            }
+            Credentials::AwsMskIam(signer) => {
+                let message = signer.message(host, jiff::Timestamp::now())?;
+                (Awaited::Consent, message, None)
+            }
+        };
+        Ok((ClientExchange { awaited, sent }, Secret::new(message)))
+    }
+}
+
+fn check_classes(properties: &Properties, mechanism: Mechanism) -> Result<(), InvalidKey> {
+    let (handler, login) = match mechanism {
+        Mechanism::Plain | Mechanism::Scram(_) => ("SaslClientCallbackHandler", "DefaultLogin"),
+        Mechanism::OAuthBearer => (
+            "OAuthBearerSaslClientCallbackHandler",
+            "OAuthBearerRefreshingLogin",
+        ),
+        Mechanism::AwsMskIam => ("IAMClientCallbackHandler", "DefaultLogin"),
+    };
+    keys::class(properties, "sasl.client.callback.handler.class", &[handler])?;
+    keys::class(properties, "sasl.login.class", &[login])?;
+    if mechanism != Mechanism::OAuthBearer {
+        keys::class(
+            properties,
+            LOGIN_HANDLER,
+            &["AbstractLogin$DefaultLoginCallbackHandler"],
+        )?;
+    }
+    Ok(())
+}
+
+fn user_and_password(
+    options: &Properties,
+    mechanism: Mechanism,
+) -> Result<(String, Secret), InvalidKey> {
+    if keys::flag(options, "tokenauth") {
+        return Err(jaas::invalid(NO_DELEGATION_TOKENS));
+    }
+    let option = |name| {
+        options
+            .raw(name)
+            .filter(|v| !v.is_empty() && !v.contains('\0'))
+    };
+    match (option("username"), option("password")) {
+        (Some(user), Some(password)) => Ok((user.to_owned(), Secret::new(password))),
+        _ => Err(jaas::invalid(format!(
+            "{} needs a user; write {} required username=\"NAME\" password=\"PASSWORD\";",
+            mechanism.name(),
+            jaas::module_of(mechanism)
+        ))),
+    }
+}
+
+/// One login of a client. It ends with the second answer at the latest.
+pub struct ClientExchange<'a> {
+    awaited: Awaited<'a>,
+    /// The secret that the broker was sent as it is.
+    sent: Option<Secret>,
+}
+
+/// What the broker's next answer is to be.
+enum Awaited<'a> {
+    /// Any answer without an error.
+    Consent,
+    /// Salt and iterations, for the exchange with this nonce.
+    ScramChallenge(&'a ScramClient, String),
+    /// This proof that the broker knows the user.
+    ScramVerifier(Secret),
+    /// Nothing, or the complaint about a token.
+    TokenVerdict(&'a Retriever),
+    /// The error that follows such a complaint.
+    Failure,
+}
+
+impl ClientExchange<'_> {
+    /// Takes an answer without an error code; gives the next message, or `None` when the client has
+    /// logged in.
+    pub async fn step(&mut self, answer: &[u8]) -> Result<Option<Secret>, LoginError> {
+        let answer = String::from_utf8_lossy(answer);
+        match std::mem::replace(&mut self.awaited, Awaited::Failure) {
+            Awaited::Consent => Ok(None),
+            Awaited::ScramChallenge(client, nonce) => {
+                let (message, verifier) = client.final_message(&nonce, &answer).await?;
+                self.awaited = Awaited::ScramVerifier(verifier);
+                Ok(Some(Secret::new(message)))
+            }
+            Awaited::ScramVerifier(expected) => {
+                if Secret::new(answer.split(',').next().unwrap_or_default()) == expected {
+                    return Ok(None);
+                }
+                Err(LoginError::new(
+                    "the broker did not prove that it knows the user (wrong SCRAM signature); \
+                     check that the address is the right one",
+                ))
+            }
+            Awaited::TokenVerdict(_) if answer.is_empty() => Ok(None),
+            Awaited::TokenVerdict(retriever) => {
+                retriever.token_refused();
+                Ok(Some(Secret::new("\x01")))
+            }
+            Awaited::Failure => Err(LoginError::new("the broker refused the token")),
+        }
+    }
+
+    /// Takes an answer with an error code; gives the broker's text without the secret, which a
+    /// broker may quote.
+    pub fn refused(self, text: &str) -> String {
+        if let Awaited::TokenVerdict(retriever) = self.awaited {
+            retriever.token_refused();
+        }
+        match &self.sent {
+            // The word alone cannot be blanked out: a gap in a well-known sentence gives it away.
+            Some(secret) if text.contains(secret.expose()) => {
+                "Authentication failed: the credentials were not accepted".to_owned()
+            }
+            _ => text.to_owned(),
+        }
+    }
+}

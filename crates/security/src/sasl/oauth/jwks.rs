@@ -1,0 +1,141 @@
+//! The public keys of an identity provider (RFC 7517): when they are fetched, and which of them may
+//! have signed a token. Not here: claims.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use jsonwebtoken::Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
+use jsonwebtoken::{Algorithm, DecodingKey};
+use serde_json::Value;
+
+use super::cache::{Cache, RENEWAL_WAIT_MAX};
+use super::endpoint::Endpoint;
+use super::jwt::Jwt;
+use crate::sasl::keys;
+use crate::{InvalidKey, Properties};
+
+/// Signatures that one token may cost; more than one only if it does not name its key.
+const KEYS_TRIED_MAX: usize = 4;
+
+struct PublicKey {
+    id: Option<String>,
+    /// They follow from the key, never from the token: else a public key would do as the secret of
+    /// an HMAC.
+    algorithms: Vec<Algorithm>,
+    key: DecodingKey,
+}
+
+impl PublicKey {
+    /// `None` for a key of another kind or use, of which a provider may publish some.
+    fn parse(jwk: &Value) -> Option<PublicKey> {
+        let text = |name: &str| jwk[name].as_str();
+        let number = |name: &str| Some(text(name)?.trim_end_matches('='));
+        let point = || Some(DecodingKey::from_ec_components(number("x")?, number("y")?));
+        let (key, mut algorithms) = match (text("kty")?, text("crv")) {
+            ("RSA", _) => (
+                DecodingKey::from_rsa_components(number("n")?, number("e")?),
+                vec![RS256, RS384, RS512, PS256, PS384, PS512],
+            ),
+            ("EC", Some("P-256")) => (point()?, vec![ES256]),
+            ("EC", Some("P-384")) => (point()?, vec![ES384]),
+            ("OKP", Some("Ed25519")) => {
+                (DecodingKey::from_ed_components(number("x")?), vec![EdDSA])
+            }
+            _ => return None,
+        };
+        if let Some(only) = text("alg") {
+            algorithms.retain(|algorithm| only.parse().ok() == Some(*algorithm));
+        }
+        matches!(text("use"), None | Some("sig")).then_some(PublicKey {
+            id: text("kid").map(str::to_owned),
+            algorithms,
+            key: key.ok()?,
+        })
+    }
+}
+
+pub(super) struct KeySet {
+    keys: Vec<PublicKey>,
+    fetched: Instant,
+}
+
+impl KeySet {
+    fn fetch(endpoint: &Endpoint) -> Result<KeySet, String> {
+        let set: Value = serde_json::from_str(&endpoint.get()?).unwrap_or_default();
+        let keys = set["keys"].as_array();
+        let keys = keys.ok_or_else(|| endpoint.failed("gave no JSON Web Key Set"))?;
+        Ok(KeySet {
+            keys: keys.iter().filter_map(PublicKey::parse).collect(),
+            fetched: Instant::now(),
+        })
+    }
+
+    fn named(&self, id: Option<&str>) -> impl Iterator<Item = &PublicKey> {
+        self.keys
+            .iter()
+            .filter(move |key| id.is_none() || key.id.as_deref() == id)
+    }
+
+    pub(super) fn has_signed(&self, token: &Jwt<'_>) -> bool {
+        let Some(Ok(algorithm)) = token.header["alg"].as_str().map(str::parse) else {
+            return false;
+        };
+        let keys = self.named(token.header["kid"].as_str());
+        let keys = keys.filter(|key| key.algorithms.contains(&algorithm));
+        keys.take(KEYS_TRIED_MAX).any(|key| {
+            let signed = token.signed.as_bytes();
+            jsonwebtoken::crypto::verify(token.signature, signed, &key.key, algorithm)
+                .unwrap_or(false)
+        })
+    }
+}
+
+/// The keys behind `sasl.oauthbearer.jwks.endpoint.url`. They are fetched when a login needs them,
+/// so that a provider that is down keeps no broker from starting.
+pub(super) struct Jwks {
+    endpoint: Arc<Endpoint>,
+    cache: Cache<KeySet>,
+    refresh_after: Duration,
+    /// Between two requests while there are no keys.
+    first_pause: Duration,
+    /// Between two requests later on: any stranger can name a key that is not known.
+    pause: Duration,
+}
+
+impl Jwks {
+    pub(super) fn new(endpoint: Endpoint, properties: &Properties) -> Result<Jwks, InvalidKey> {
+        let duration = |name: &str, default_ms: u32| {
+            let key = format!("sasl.oauthbearer.jwks.endpoint.{name}");
+            let set = keys::number(properties, &key, 0..=u32::MAX)?;
+            Ok(Duration::from_millis(set.unwrap_or(default_ms).into()))
+        };
+        Ok(Jwks {
+            endpoint: Arc::new(endpoint),
+            cache: Cache::new(),
+            refresh_after: duration("refresh.ms", 3_600_000)?,
+            first_pause: duration("retry.backoff.ms", 100)?,
+            pause: duration("retry.backoff.max.ms", 10_000)?,
+        })
+    }
+
+    /// The keys for a token that names `id`. While the provider fails, the last keys stay in force.
+    pub(super) async fn keys(&self, id: Option<&str>) -> Result<Arc<KeySet>, String> {
+        let endpoint = self.endpoint.clone();
+        let fetch = move || KeySet::fetch(&endpoint);
+        let Some(known) = self.cache.get() else {
+            return self.cache.renew(self.first_pause, fetch).await;
+        };
+        let renewal = self.cache.renew(self.pause, move || {
+            fetch().inspect_err(|error| tracing::warn!(%error, "the last keys stay in force"))
+        });
+        if known.named(id).next().is_none() {
+            return renewal.await;
+        }
+        if known.fetched.elapsed() >= self.refresh_after
+            && let Ok(Ok(new)) = tokio::time::timeout(RENEWAL_WAIT_MAX, renewal).await
+        {
+            return Ok(new);
+        }
+        Ok(known)
+    }
+}

@@ -1,0 +1,46 @@
+//! What a login may reach of this machine and its network. The keys of a mirror arrive by a request,
+//! so only the broker's own file can allow that (CVE-2025-27817). Not here: references to secrets.
+
+use super::keys;
+use crate::{InvalidKey, Properties};
+
+const ALLOWED_URLS: &str = "sasl.oauthbearer.allowed.urls";
+pub(super) const AWS_ENVIRONMENT: &str = "sasl.aws.environment.credentials.enable";
+
+/// What the broker's own file allows. By default: nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LoginRules {
+    urls: Vec<String>,
+    any_url: bool,
+    pub(super) aws_environment: bool,
+}
+
+impl LoginRules {
+    /// By the keys of the broker's file.
+    pub fn of(broker: &Properties) -> LoginRules {
+        LoginRules {
+            urls: keys::list(broker, ALLOWED_URLS),
+            any_url: false,
+            aws_environment: keys::flag(broker, AWS_ENVIRONMENT),
+        }
+    }
+
+    /// For a tool: it runs with the rights of the person who wrote its configuration.
+    pub fn unrestricted() -> LoginRules {
+        LoginRules {
+            urls: Vec::new(),
+            any_url: true,
+            aws_environment: true,
+        }
+    }
+
+    /// URLs are compared as whole texts: a prefix could be left by `..` or `@`.
+    pub(super) fn check_url(&self, key: &str, url: &str) -> Result<(), InvalidKey> {
+        if self.any_url || self.urls.iter().any(|allowed| allowed == url) {
+            return Ok(());
+        }
+        let reason =
+            format!("the URL is not allowed; add it to {ALLOWED_URLS} in the file of each broker");
+        Err(InvalidKey::new(key, reason))
+    }
+}

@@ -1,0 +1,1 @@
+//! Mechanisms against the examples of their RFCs, and keys that are refused.
