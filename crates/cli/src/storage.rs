@@ -5,6 +5,8 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use tarn_security::Secret;
+use tarn_security::sasl::scram_user_record;
 use tarn_server::Config;
 use tarn_server::storage::{self, FirstVoters};
 
@@ -32,6 +34,10 @@ pub(crate) enum StorageCommand {
         /// The metadata quorum exists; the node follows it, and can become a voter.
         #[arg(short = 'N', long, group = "first voters")]
         no_initial_controllers: bool,
+        /// A user that the cluster begins with: SCRAM-SHA-512=[name=alice,password=SECRET]. May be
+        /// repeated; give the same to each controller.
+        #[arg(short = 'S', long, value_name = "CREDENTIAL", value_parser = secret)]
+        add_scram: Vec<Secret>,
     },
     /// Print a fresh cluster id.
     RandomUuid,
@@ -41,6 +47,11 @@ pub(crate) enum StorageCommand {
         #[arg(short, long, value_name = "FILE")]
         config: PathBuf,
     },
+}
+
+/// Refuses nothing: clap would quote the value.
+fn secret(text: &str) -> Result<Secret, std::convert::Infallible> {
+    Ok(Secret::new(text))
 }
 
 /// Runs the command.
@@ -70,6 +81,7 @@ fn run(command: StorageCommand) -> Result<Output, Output> {
             standalone,
             initial_controllers,
             no_initial_controllers,
+            add_scram,
         } => {
             let config = load(&config)?;
             let first = match initial_controllers {
@@ -78,8 +90,14 @@ fn run(command: StorageCommand) -> Result<Output, Output> {
                 None if no_initial_controllers => FirstVoters::Joined,
                 None => FirstVoters::Configured,
             };
-            let dirs = storage::format(&config, &cluster_id, &first, ignore_formatted)
-                .map_err(|e| (e.to_string(), e.exit_code()))?;
+            let users = add_scram
+                .iter()
+                .map(|text| scram_user_record(text.expose()));
+            let users: Result<Vec<_>, _> = users.collect();
+            let users = users.map_err(|reason| (format!("--add-scram: {reason}"), 1))?;
+            let dirs =
+                storage::format_with_users(&config, &cluster_id, &first, &users, ignore_formatted)
+                    .map_err(|e| (e.to_string(), e.exit_code()))?;
             Ok((formatted(&dirs), 0))
         }
         StorageCommand::Info { config } => Ok(described(&storage::info(&load(&config)?))),

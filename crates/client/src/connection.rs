@@ -6,6 +6,8 @@
 //! ([`Connection::next_fetch_event`]); the next request may be sent before that answer is complete.
 //! For many users of one connection see `handle`.
 
+mod login;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -26,6 +28,8 @@ use crate::connect::connect;
 use crate::inbound::{Inbound, Limit};
 use crate::versions::Versions;
 use crate::{ClientError, Peer, Result};
+
+pub(crate) use login::LoginSession;
 
 /// Requests that may wait for an answer on one connection.
 const IN_FLIGHT_MAX: usize = 128;
@@ -85,6 +89,8 @@ pub struct Connection {
     /// Set while a frame is being written and after any error: the stream may be in the middle of a
     /// frame.
     torn: bool,
+    /// `None` without a login, or with one that has no end.
+    session: Option<LoginSession>,
 }
 
 /// A Fetch answer that is being taken piece by piece.
@@ -96,7 +102,7 @@ struct ActiveFetch {
 }
 
 impl Connection {
-    /// Connects and negotiates versions.
+    /// Connects, negotiates versions and logs in.
     ///
     /// # Errors
     /// Says whether the name does not resolve, nobody listens, nobody answers, or whoever answers
@@ -121,8 +127,10 @@ impl Connection {
             inbound: Inbound::new(),
             fetch: None,
             torn: false,
+            session: None,
         };
         connection.handshake(limit).await?;
+        connection.log_in().await?;
         Ok(connection)
     }
 
@@ -271,11 +279,13 @@ impl Connection {
         self.receive::<R>().await
     }
 
-    /// Sends a request without waiting for its answer.
+    /// Sends a request without waiting for its answer; behind others only while
+    /// [`Connection::may_pipeline`].
     ///
     /// # Errors
     /// Any [`ClientError`].
     pub async fn send<R: Request>(&mut self, request: &R, version: i16) -> Result<()> {
+        self.renew_login().await?;
         self.send_within(request, version, self.options.request_timeout)
             .await
     }
@@ -285,6 +295,7 @@ impl Connection {
     /// # Errors
     /// Any [`ClientError`].
     pub async fn send_fetch(&mut self, request: &FetchRequest, version: i16) -> Result<()> {
+        self.renew_login().await?;
         let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
         self.send_within(request, version, self.options.request_timeout + wait)
             .await
@@ -483,15 +494,13 @@ impl Connection {
         Ok(())
     }
 
-    /// Takes the connection apart for the task of a shared handle.
-    pub(crate) fn into_parts(self) -> (Transport, Peer, ConnectionOptions, Versions, Inbound) {
-        (
-            self.stream,
-            self.peer,
-            self.options,
-            self.versions,
-            self.inbound,
-        )
+    pub(crate) fn options(&self) -> &ConnectionOptions {
+        &self.options
+    }
+
+    /// Lends its parts to the task of a shared handle.
+    pub(crate) fn parts(&mut self) -> (&mut Transport, &mut Inbound, Option<LoginSession>) {
+        (&mut self.stream, &mut self.inbound, self.session)
     }
 }
 

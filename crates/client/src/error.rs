@@ -69,6 +69,14 @@ pub enum ClientError {
         /// What was seen.
         detail: String,
     },
+    /// The broker refused the login, or there is nothing to log in with.
+    #[error("cannot log in at {peer}: {detail}")]
+    Login {
+        /// Whom we wanted to reach.
+        peer: Peer,
+        /// What the broker or the identity provider said.
+        detail: String,
+    },
     /// The broker lacks a request or offers only versions we do not speak.
     #[error("{peer} does not support {api} {wanted} (it offers {offered})")]
     Unsupported {
@@ -173,6 +181,7 @@ impl ClientError {
                 | ClientError::NoBroker(_)
                 | ClientError::UnknownNode(_)
                 | ClientError::BackingOff(_)
+                | ClientError::Login { .. }
         )
     }
 

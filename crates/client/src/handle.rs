@@ -2,7 +2,8 @@
 //!
 //! A task of its own writes requests as they come and hands answers back in the order of the
 //! requests. The task ends with the last clone of the handle, or when the connection breaks;
-//! whoever waits then gets an error at once.
+//! whoever waits then gets an error at once. When a new login is due, requests wait until the
+//! earlier ones are answered and the task has logged in.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,10 +15,10 @@ use parking_lot::Mutex;
 use tarn_transport::Transport;
 use tarn_wire::{ApiKey, Frame, Request, Str, VersionRange, decode_response_header};
 use tokio::io::{ReadHalf, WriteHalf};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::AbortHandle;
 
-use crate::connection::{Connection, decode, encode, encode_raw, write_frame};
+use crate::connection::{Connection, LoginSession, decode, encode, encode_raw, write_frame};
 use crate::inbound::Inbound;
 use crate::versions::Versions;
 use crate::{ClientError, Peer, Result};
@@ -65,17 +66,18 @@ impl Handle {
     /// Makes a connection sharable. `idle_max` closes it after that time without any request;
     /// `None` never does.
     pub fn new(connection: Connection, idle_max: Option<Duration>) -> Handle {
-        let (stream, peer, options, versions, inbound) = connection.into_parts();
-        let (read_half, write_half) = tokio::io::split(stream);
+        let (peer, versions) = (connection.peer().clone(), connection.versions().clone());
+        let options = connection.options().clone();
         let (calls, queue) = mpsc::channel(QUEUE_MAX);
         let driver = Driver {
             peer: peer.clone(),
             waiting: Arc::default(),
+            answered: Notify::new(),
             response_bytes_max: options.response_bytes_max,
             request_timeout: options.request_timeout,
             idle_max,
         };
-        let task = tokio::spawn(driver.run(read_half, write_half, inbound, queue)).abort_handle();
+        let task = tokio::spawn(driver.run(connection, queue)).abort_handle();
         let shared = Shared {
             peer,
             versions,
@@ -203,73 +205,101 @@ impl Handle {
 struct Driver {
     peer: Peer,
     waiting: Arc<Mutex<VecDeque<Waiting>>>,
+    /// Told when a request leaves `waiting`.
+    answered: Notify,
     response_bytes_max: usize,
     request_timeout: Duration,
     idle_max: Option<Duration>,
 }
 
 impl Driver {
-    async fn run(
-        self,
-        mut read_half: ReadHalf<Transport>,
-        mut write_half: WriteHalf<Transport>,
-        mut inbound: Inbound,
-        mut queue: mpsc::Receiver<Call>,
-    ) {
-        let error = tokio::select! {
-            error = self.read_answers(&mut read_half, &mut inbound) => error,
-            error = self.write_calls(&mut write_half, &mut queue) => error,
+    async fn run(self, mut connection: Connection, mut queue: mpsc::Receiver<Call>) {
+        let mut held = None;
+        let error = loop {
+            let (stream, inbound, session) = connection.parts();
+            let (mut read_half, mut write_half) = tokio::io::split(stream);
+            let next = tokio::select! {
+                error = self.read_answers(&mut read_half, inbound) => Err(error),
+                next = self.write_calls(&mut write_half, held.take(), &mut queue, session) => next,
+            };
+            match next {
+                Ok(call) => held = Some(call),
+                Err(error) => break error,
+            }
+            drop((read_half, write_half));
+            if let Err(error) = connection.renew_login().await {
+                break error;
+            }
         };
         queue.close();
         for waiting in self.waiting.lock().drain(..) {
             let _ = waiting.answer.send(Err(error.clone()));
         }
-        while let Ok(call) = queue.try_recv() {
+        while let Some(call) = held.take().or_else(|| queue.try_recv().ok()) {
             let _ = call.answer.send(Err(error.clone()));
         }
     }
 
+    /// Writes `first`, then calls as they come. Gives the call that has to wait for a new login;
+    /// no answer is outstanding then.
     async fn write_calls(
         &self,
-        stream: &mut WriteHalf<Transport>,
+        stream: &mut WriteHalf<&mut Transport>,
+        first: Option<Call>,
         queue: &mut mpsc::Receiver<Call>,
-    ) -> ClientError {
-        loop {
-            let next = match self.idle_max {
-                None => queue.recv().await,
-                Some(limit) => match tokio::time::timeout(limit, queue.recv()).await {
-                    Ok(next) => next,
-                    Err(_) if self.waiting.lock().is_empty() => {
-                        return ClientError::closed(&self.peer, "it was idle");
-                    }
-                    Err(_) => continue,
-                },
-            };
-            let Some(call) = next else {
-                return ClientError::closed(&self.peer, "nobody uses it any more");
-            };
-            if self.waiting.lock().len() >= IN_FLIGHT_MAX {
-                let full = ClientError::closed(
-                    &self.peer,
-                    format!("{IN_FLIGHT_MAX} requests have no answer yet"),
-                );
-                let _ = call.answer.send(Err(full));
-                continue;
-            }
-            // Enqueued before it is written: the answer cannot overtake it.
-            self.waiting.lock().push_back(Waiting {
-                correlation_id: call.correlation_id,
-                answer: call.answer,
-            });
-            if let Err(e) = write_frame(stream, &call.frame).await {
-                return ClientError::closed(&self.peer, crate::address::plain(&e));
-            }
+        session: Option<LoginSession>,
+    ) -> Result<Call> {
+        if let Some(call) = first {
+            self.write_call(stream, call).await?;
         }
+        loop {
+            let call = self.next_call(queue).await?;
+            if let Some(session) = session.filter(|s| !s.may_pipeline(self.request_timeout)) {
+                while !self.waiting.lock().is_empty() {
+                    self.answered.notified().await;
+                }
+                if session.is_due() {
+                    return Ok(call);
+                }
+            }
+            self.write_call(stream, call).await?;
+        }
+    }
+
+    async fn next_call(&self, queue: &mut mpsc::Receiver<Call>) -> Result<Call> {
+        let next = loop {
+            let Some(limit) = self.idle_max else {
+                break queue.recv().await;
+            };
+            match tokio::time::timeout(limit, queue.recv()).await {
+                Ok(next) => break next,
+                Err(_) if self.waiting.lock().is_empty() => {
+                    return Err(ClientError::closed(&self.peer, "it was idle"));
+                }
+                Err(_) => {}
+            }
+        };
+        next.ok_or_else(|| ClientError::closed(&self.peer, "nobody uses it any more"))
+    }
+
+    async fn write_call(&self, stream: &mut WriteHalf<&mut Transport>, call: Call) -> Result<()> {
+        if self.waiting.lock().len() >= IN_FLIGHT_MAX {
+            let full = format!("{IN_FLIGHT_MAX} requests have no answer yet");
+            let _ = call.answer.send(Err(ClientError::closed(&self.peer, full)));
+            return Ok(());
+        }
+        // Enqueued before it is written: the answer cannot overtake it.
+        self.waiting.lock().push_back(Waiting {
+            correlation_id: call.correlation_id,
+            answer: call.answer,
+        });
+        let written = write_frame(stream, &call.frame).await;
+        written.map_err(|e| ClientError::closed(&self.peer, crate::address::plain(&e)))
     }
 
     async fn read_answers(
         &self,
-        stream: &mut ReadHalf<Transport>,
+        stream: &mut ReadHalf<&mut Transport>,
         inbound: &mut Inbound,
     ) -> ClientError {
         loop {
@@ -279,6 +309,7 @@ impl Driver {
                     match first {
                         Some(first) if first.correlation_id == correlation_id => {
                             let _ = first.answer.send(Ok(frame));
+                            self.answered.notify_one();
                         }
                         first => {
                             let due = first.as_ref().map_or(-1, |f| f.correlation_id);
@@ -303,7 +334,7 @@ impl Driver {
 
     async fn read_one(
         &self,
-        stream: &mut ReadHalf<Transport>,
+        stream: &mut ReadHalf<&mut Transport>,
         inbound: &mut Inbound,
     ) -> Result<(i32, Bytes)> {
         let (len, correlation_id) = inbound

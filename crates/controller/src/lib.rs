@@ -38,7 +38,7 @@ mod tail_check;
 pub use controller::Controller;
 pub use driven::{Driver, QueuedDecision};
 pub use error::{ApiError, ControllerError};
-pub use formatting::{InitialVoter, write_initial_voters};
+pub use formatting::{InitialVoter, write_initial_users, write_initial_voters};
 pub use plan::{AlterHook, ConfigChange, ConfigOp, Ctx, Rules};
 pub use quorum::active::KRAFT_VERSION_FEATURE;
 pub use quorum::voter_records::KRAFT_VERSIONS;

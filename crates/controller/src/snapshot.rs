@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use tarn_metadata::{Image, Replay};
+use tarn_metadata::{Image, Record, Replay};
 use tarn_raft::{LogEnd, Voters};
 use tarn_records::{
     BatchBuilder, BatchView, ControlType, control_batch, parse_control_record, records,
@@ -109,12 +109,16 @@ pub(crate) fn write_first(
 
 /// Deletes that snapshot, if it is there.
 pub(crate) fn delete_first(log_dir: &Path) -> Result<(), ControllerError> {
-    let path = log_dir.join(name(LogEnd::default()));
-    match fs::remove_file(&path) {
+    delete(&log_dir.join(name(LogEnd::default())))
+}
+
+/// Deletes a file, if it is there.
+pub(crate) fn delete(path: &Path) -> Result<(), ControllerError> {
+    match fs::remove_file(path) {
         // What is written next says that it is gone.
-        Ok(()) => atomic_file::sync_parent(&path),
+        Ok(()) => atomic_file::sync_parent(path),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(ControllerError::file("delete", &path, error)),
+        Err(error) => Err(ControllerError::file("delete", path, error)),
     }
 }
 
@@ -125,6 +129,18 @@ fn write_at(
     voters: &Voters,
     now_ms: i64,
 ) -> Result<LogEnd, ControllerError> {
+    let content = encode(end, &image.to_records(), voters, now_ms)?;
+    atomic_file::replace(&log_dir.join(name(end)), &content)?;
+    Ok(end)
+}
+
+/// The bytes of a snapshot with these records.
+pub(crate) fn encode(
+    end: LogEnd,
+    records: &[Record],
+    voters: &Voters,
+    now_ms: i64,
+) -> Result<Vec<u8>, ControllerError> {
     let mut content = Vec::new();
     let mut offset = 0;
     let header = SnapshotHeaderRecord {
@@ -147,7 +163,7 @@ fn write_at(
         push(&mut content, &mut offset, end.epoch, voters)?;
     }
     let mut batch = BatchBuilder::new();
-    for record in image.to_records() {
+    for record in records {
         batch.add(now_ms, None, Some(&record.encode()?), &[]);
         if batch.size() >= BATCH_BYTES {
             push(&mut content, &mut offset, end.epoch, batch.build()?)?;
@@ -169,8 +185,7 @@ fn write_at(
         now_ms,
     )?;
     push(&mut content, &mut offset, end.epoch, footer)?;
-    atomic_file::replace(&log_dir.join(name(end)), &content)?;
-    Ok(end)
+    Ok(content)
 }
 
 /// Deletes snapshots older than the newest `keep` and whatever half-written one is left; gives the

@@ -9,6 +9,7 @@ mod limits_page;
 mod listeners;
 mod properties;
 mod rules;
+mod sasl;
 mod security;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use keys::Key;
 pub use limits_page::limits_page;
 pub(crate) use listeners::{Listener, Voter};
 pub use properties::parse as parse_properties;
+pub(crate) use sasl::{EnabledMechanism, ListenerSasl};
 
 /// Why a configuration cannot be used. The text names file, line, key and the allowed range.
 #[derive(Debug, thiserror::Error)]

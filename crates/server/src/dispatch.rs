@@ -92,7 +92,31 @@ pub(crate) struct Call {
     elements_max: usize,
 }
 
+/// The requests of a login have no lists; this is for tagged fields.
+const LOGIN_ELEMENTS_MAX: usize = 16;
+
 impl Call {
+    /// A request of a login, which goes past the routes; `None` when the frame holds no `R`.
+    pub(crate) fn of_login<R: Request>(
+        connection: &Arc<ConnectionContext>,
+        frame: Bytes,
+    ) -> Option<(Call, R)> {
+        let (header, body) = tarn_wire::decode_request_header(frame).ok()?;
+        if header.key != R::KEY || !R::VERSIONS.contains(header.version) {
+            return None;
+        }
+        let call = Call {
+            key: header.key,
+            version: header.version,
+            correlation_id: header.correlation_id,
+            client_id: None,
+            connection: connection.clone(),
+            elements_max: LOGIN_ELEMENTS_MAX,
+        };
+        let request = call.decode(body).ok()?;
+        Some((call, request))
+    }
+
     /// Counts `bytes` more of the answer, before they are encoded and kept. The code is for the
     /// part that then stays out of the answer.
     pub(crate) fn reserve(&self, bytes: usize) -> Result<(), ErrorCode> {

@@ -25,5 +25,6 @@ pub(crate) mod mirrors;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod produce;
 pub(crate) mod quorum;
+pub(crate) mod sasl;
 mod tls_keys;
 pub(crate) mod voters;

@@ -4,8 +4,9 @@
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use tarn_controller::{Endpoint, InitialVoter, write_initial_voters};
+use tarn_controller::{Endpoint, InitialVoter, write_initial_users, write_initial_voters};
 use tarn_log::{LogError, MetaProperties};
+use tarn_metadata::Record;
 use tarn_types::NodeId;
 use tarn_wire::{Str, Uuid};
 
@@ -166,6 +167,17 @@ pub fn format(
     first: &FirstVoters,
     ignore_formatted: bool,
 ) -> Result<Vec<FormattedDir>, StartError> {
+    format_with_users(config, cluster_id, first, &[], ignore_formatted)
+}
+
+/// As [`format`]; a cluster that this node begins has these SCRAM credentials from its start.
+pub fn format_with_users(
+    config: &Config,
+    cluster_id: &str,
+    first: &FirstVoters,
+    users: &[Record],
+    ignore_formatted: bool,
+) -> Result<Vec<FormattedDir>, StartError> {
     let dirs = directories(config);
     if Uuid::from_str(cluster_id).is_err() {
         let reason =
@@ -203,7 +215,9 @@ pub fn format(
             let holds_metadata = path == config.metadata_log_dir;
             if holds_metadata {
                 // Before the directory counts as formatted.
-                write_initial_voters(&path, &voters).map_err(|error| StartError::LogDir {
+                let written = write_initial_voters(&path, &voters)
+                    .and_then(|()| write_initial_users(&path, users));
+                written.map_err(|error| StartError::LogDir {
                     path: path.clone(),
                     reason: error.to_string(),
                 })?;

@@ -7,5 +7,6 @@
 mod cluster;
 mod configs;
 mod reassignments;
+mod scram;
 mod topics;
 mod voters;

@@ -16,6 +16,7 @@ use super::decisions::Group;
 use super::standing::{Leading, PendingGroup};
 use super::{EventLoop, Standing};
 use crate::ControllerError;
+use crate::formatting::initial_users;
 use crate::journal::{Batches, EncodedDecision};
 use crate::plan::METADATA_VERSION_LEVEL;
 use crate::snapshot::control_value;
@@ -182,6 +183,7 @@ impl EventLoop {
                 .iter()
                 .map(|(name, feature_level)| level(name.clone(), *feature_level)),
         );
+        records.extend(initial_users(&self.settings.metadata_dir)?);
         let Standing::Leading(leading) = &self.standing else {
             return Ok(());
         };

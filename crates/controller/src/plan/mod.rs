@@ -15,6 +15,7 @@ mod partitions;
 mod producer_ids;
 mod reassignment;
 mod replicas;
+mod scram;
 mod topics;
 
 use std::collections::BTreeMap;
@@ -46,6 +47,7 @@ pub use leaders::{
 pub use partitions::{plan_partitions, read_only_refusal};
 pub use producer_ids::{PRODUCER_ID_BLOCK, plan_producer_ids};
 pub use reassignment::plan_reassignment;
+pub(crate) use scram::{ScramChanges, plan_scram_user};
 pub use topics::{NewTopic, plan_deletion, plan_topic};
 
 /// One change of one configuration key.

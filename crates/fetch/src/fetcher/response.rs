@@ -99,6 +99,7 @@ impl<P: FetchPolicy> Fetcher<P> {
                         };
                         if self.may_pipeline(current.index)
                             && self.pipelining.is_due(coming)
+                            && connection.may_pipeline()
                             && let Some(estimate) = self.policy.estimate(response)
                         {
                             self.send_next(connection, current.index, estimate, negotiated)

@@ -8,6 +8,7 @@
 mod effective;
 mod inert;
 mod own;
+mod sasl;
 mod tls;
 mod typed;
 pub(crate) mod unserved;
@@ -165,6 +166,7 @@ pub(crate) fn weaker_spellings(name: &str) -> &'static [&'static str] {
 pub(crate) fn all() -> impl Iterator<Item = &'static BrokerKey> {
     effective::KEYS
         .iter()
+        .chain(sasl::KEYS)
         .chain(tls::KEYS)
         .chain(own::KEYS)
         .chain(inert::KEYS)

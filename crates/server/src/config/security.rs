@@ -18,7 +18,6 @@ struct Guard {
 
 const NO_ACLS: &str =
     "this version checks no permissions: everybody who reaches the port is served";
-const NO_SASL: &str = "this version has no SASL: nobody is asked who they are";
 const NO_POLICIES: &str = "this version runs no classes: what the policy forbids would be allowed";
 
 /// Single keys. Whole families follow in [`FAMILIES`].
@@ -39,11 +38,6 @@ const GUARDS: &[Guard] = &[
         lacks: NO_ACLS,
     },
     Guard {
-        key: "sasl.enabled.mechanisms",
-        harmless: &[],
-        lacks: NO_SASL,
-    },
-    Guard {
         key: "security.inter.broker.protocol",
         harmless: &["PLAINTEXT"],
         lacks: "this version encrypts nothing and asks nobody who they are",
@@ -54,8 +48,15 @@ const GUARDS: &[Guard] = &[
 /// what the broker cannot do.
 const FAMILIES: &[(&str, &str)] = &[
     ("authorisation", NO_ACLS),
-    ("authentication", "this version asks nobody who they are"),
-    ("SASL", NO_SASL),
+    (
+        "authentication",
+        "this version runs no classes: a caller is named by its certificate or its login",
+    ),
+    (
+        "SASL",
+        "this version gets tokens by client credentials or from a file only",
+    ),
+    ("GSSAPI", "this version has no GSSAPI (Kerberos)"),
     ("TLS", "no security provider of Java can run here"),
     ("delegation tokens", "this version has no delegation tokens"),
     ("policy classes", NO_POLICIES),
@@ -114,16 +115,16 @@ mod tests {
             ),
             ("super.users", "User:admin"),
             ("allow.everyone.if.no.acl.found", "false"),
-            ("sasl.enabled.mechanisms", "SCRAM-SHA-512"),
+            ("sasl.kerberos.service.name", "kafka"),
             ("security.inter.broker.protocol", "SSL"),
             ("security.providers", "com.example.Provider"),
             (
-                "listener.name.external.plain.sasl.jaas.config",
-                "PlainLoginModule required;",
+                "listener.name.external.oauthbearer.sasl.oauthbearer.assertion.file",
+                "assertion.jwt",
             ),
-            ("sasl.jaas.config", "PlainLoginModule required;"),
+            ("delegation.token.secret.key", "secret"),
             ("create.topic.policy.class.name", "com.example.Policy"),
-            ("connections.max.reauth.ms", "3600000"),
+            ("principal.builder.class", "com.example.Builder"),
         ] {
             assert!(lack(key, value).is_some(), "{key}={value}");
         }

@@ -65,6 +65,7 @@ pub(crate) static ROUTES: &[Route] = &[
     route!(SyncGroupRequest, h::groups::sync_group),
     route!(DescribeGroupsRequest, h::groups::describe_groups),
     route!(ListGroupsRequest, h::groups::list_groups),
+    route!(SaslHandshakeRequest, h::sasl::handshake),
     route!(ApiVersionsRequest, h::api_versions::handle),
     route!(
         CreateTopicsRequest,
@@ -84,6 +85,7 @@ pub(crate) static ROUTES: &[Route] = &[
     route!(DescribeConfigsRequest, h::describe_configs::handle),
     route!(AlterConfigsRequest, h::admin::alter_configs),
     route!(DescribeLogDirsRequest, h::describe_log_dirs::handle),
+    route!(SaslAuthenticateRequest, h::sasl::authenticate),
     route!(CreatePartitionsRequest, h::admin::create_partitions),
     route!(DeleteGroupsRequest, h::groups::delete_groups),
     route!(ElectLeadersRequest, h::admin::elect_leaders),
@@ -104,10 +106,8 @@ pub(crate) static ROUTES: &[Route] = &[
         DescribeClientQuotasRequest,
         h::absent::describe_client_quotas
     ),
-    route!(
-        DescribeUserScramCredentialsRequest,
-        h::absent::describe_user_scram_credentials
-    ),
+    route!(DescribeUserScramCredentialsRequest, h::sasl::describe_users),
+    route!(AlterUserScramCredentialsRequest, h::sasl::alter_users),
     route!(VoteRequest, h::quorum::vote),
     route!(BeginQuorumEpochRequest, h::quorum::begin_quorum_epoch),
     route!(EndQuorumEpochRequest, h::quorum::end_quorum_epoch),

@@ -1,4 +1,4 @@
-//! APIs whose subject this broker does not have: ACLs, transactions, quotas, SCRAM credentials,
+//! APIs whose subject this broker does not have: ACLs, transactions, quotas,
 //! reassignments, the consumer group protocol of KIP-848. Each answers what a Kafka answers that
 //! has none of them, so that tools and clients need no special case.
 
@@ -8,12 +8,10 @@ use std::sync::Arc;
 use tarn_wire::messages::create_acls_response::AclCreationResult;
 use tarn_wire::messages::delete_acls_response::DeleteAclsFilterResult;
 use tarn_wire::messages::describe_client_quotas_request::ComponentData;
-use tarn_wire::messages::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;
 use tarn_wire::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, CreateAclsRequest,
     CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest,
     DescribeAclsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
-    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     ListTransactionsRequest, ListTransactionsResponse,
 };
 use tarn_wire::{ErrorCode, Str};
@@ -173,42 +171,6 @@ fn check_components(components: &[ComponentData]) -> Result<(), (ErrorCode, Stri
         return invalid("ip cannot be combined with user or client-id".to_owned());
     }
     Ok(())
-}
-
-/// DescribeUserScramCredentials (50): none.
-pub(crate) async fn describe_user_scram_credentials(
-    _node: &Arc<Node>,
-    _call: &Call,
-    request: DescribeUserScramCredentialsRequest,
-) -> DescribeUserScramCredentialsResponse {
-    let mut asked: BTreeMap<Str, usize> = BTreeMap::new();
-    for user in request.users.unwrap_or_default() {
-        *asked.entry(user.name).or_default() += 1;
-    }
-    let missing = |(user, times): (Str, usize)| {
-        let (code, text) = if times > 1 {
-            (
-                ErrorCode::DUPLICATE_RESOURCE,
-                format!("user {user} stands twice in the request"),
-            )
-        } else {
-            (
-                ErrorCode::RESOURCE_NOT_FOUND,
-                format!("user {user} has no SCRAM credentials"),
-            )
-        };
-        DescribeUserScramCredentialsResult {
-            user,
-            error_code: code.0,
-            error_message: Some(Str::from(text)),
-            ..DescribeUserScramCredentialsResult::default()
-        }
-    };
-    DescribeUserScramCredentialsResponse {
-        error_message: None,
-        results: asked.into_iter().map(missing).collect(),
-        ..DescribeUserScramCredentialsResponse::default()
-    }
 }
 
 /// ConsumerGroupHeartbeat (68): served so that a client with `group.protocol=consumer` hears at

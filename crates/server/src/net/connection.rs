@@ -5,6 +5,8 @@
 //! is kept by a short queue. While that queue is empty, answers leave straight from the reading
 //! side, and those of produce requests that arrived together leave together.
 
+mod login;
+
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -24,9 +26,11 @@ use super::frames::{FrameReader, ReadEnd, ReadLimits};
 use super::handshake::Handshake;
 use super::listener::ConnectionPermit;
 use super::write::{try_write_inline, write_frame};
-use crate::dispatch::{self, Answer, ConnectionContext, ListenerContext};
+use crate::config::ListenerSasl;
+use crate::dispatch::{self, Answer, ConnectionContext, ListenerContext, Refusal};
 use crate::log_limit::LogLimit;
 use crate::node::Node;
+use login::{LoginDue, LoginExchange};
 
 /// Answers of one connection that may be outstanding; beyond it the connection is not read.
 const ANSWERS_OUTSTANDING_MAX: usize = 16;
@@ -43,6 +47,8 @@ pub(crate) struct ConnectionSettings {
     pub(crate) listener: Arc<ListenerContext>,
     /// `None` = plain text.
     pub(crate) handshake: Option<Handshake>,
+    /// `None` = callers do not log in.
+    pub(crate) sasl: Option<Arc<ListenerSasl>>,
     pub(crate) limits: ReadLimits,
     /// Bytes of requests in memory.
     pub(crate) requests: ByteBudget,
@@ -278,7 +284,24 @@ async fn read_requests(
     let mut reader = FrameReader::new(settings.limits.clone());
     let share = settings.requests.share(context.peer.ip());
     let mut stopping = pin!(node.stop.cancelled());
+    let mut session = None;
+    let mut login_due = settings.sasl.as_deref().map(LoginDue::First);
     loop {
+        if let Some(due) = login_due.take() {
+            let login = LoginExchange {
+                node,
+                context,
+                share: &share,
+                reader: &mut reader,
+                read_half,
+                answers: &mut answers,
+            };
+            // Boxed, so that it adds nothing to connections that are past it.
+            session = match Box::pin(login.run(due)).await {
+                Ok(session) => session,
+                Err(end) => return end,
+            };
+        }
         let read = tokio::select! {
             biased;
             read = reader.next(read_half, &share) => read,
@@ -288,6 +311,12 @@ async fn read_requests(
             Ok(frame) => frame,
             Err(end) => return read_ended(context, &end),
         };
+        if let Some(session) = &session
+            && !session.admits(&frame.bytes)
+        {
+            login_due = Some(LoginDue::Again(*session, frame.bytes));
+            continue;
+        }
         let waits = dispatch::waits(&frame.bytes);
         let handled = tokio::select! {
             biased;
@@ -304,14 +333,7 @@ async fn read_requests(
             Err(refusal) => {
                 // What was answered before still leaves.
                 let _ = answers.flush().await;
-                if let Some(suppressed) = refusal.log_limit().pass() {
-                    tracing::warn!(
-                        peer = %context.peer, listener = %settings.listener.name, reason = %refusal,
-                        suppressed,
-                        "request refused, connection closed"
-                    );
-                }
-                return refusal.to_string().into();
+                return refused(context, &refusal);
             }
         };
         let more = reader.peek().is_some_and(dispatch::is_decided_at_once);
@@ -320,6 +342,17 @@ async fn read_requests(
             return error.to_string().into();
         }
     }
+}
+
+/// Notes why a request gets no answer.
+fn refused(context: &ConnectionContext, refusal: &Refusal) -> End {
+    if let Some(suppressed) = refusal.log_limit().pass() {
+        tracing::warn!(
+            peer = %context.peer, listener = %context.listener.name, reason = %refusal, suppressed,
+            "request refused, connection closed"
+        );
+    }
+    refusal.to_string().into()
 }
 
 /// Notes why no further frame comes.

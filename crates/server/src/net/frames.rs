@@ -8,6 +8,7 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::mem::MaybeUninit;
+use std::ops::RangeInclusive;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -87,6 +88,8 @@ const PREFIX_BYTES: usize = 4;
 #[derive(Debug)]
 pub(crate) struct FrameReader {
     limits: ReadLimits,
+    /// The lengths that the next frame may have.
+    lengths: RangeInclusive<usize>,
     /// Bytes that were read and belong to no frame given out yet.
     pending: BytesMut,
     timer: ReadTimer,
@@ -96,6 +99,7 @@ impl FrameReader {
     pub(crate) fn new(limits: ReadLimits) -> FrameReader {
         FrameReader {
             timer: ReadTimer::new(limits.idle),
+            lengths: FRAME_BYTES_MIN..=limits.frame_bytes_max,
             limits,
             pending: BytesMut::new(),
         }
@@ -133,6 +137,20 @@ impl FrameReader {
         Ok(frame)
     }
 
+    /// Reads one frame of a login: it may be shorter than any request, and has a bound of its own.
+    /// The connection ends when this is cancelled.
+    pub(crate) async fn next_of_login<R: AsyncRead + Unpin>(
+        &mut self,
+        r: &mut R,
+        budget: &BudgetShare,
+        bytes_max: usize,
+    ) -> Result<ReadFrame, ReadEnd> {
+        let of_requests = std::mem::replace(&mut self.lengths, 0..=bytes_max);
+        let frame = self.next(r, budget).await;
+        self.lengths = of_requests;
+        frame
+    }
+
     /// The length of the next frame, once it is here.
     fn announced(&self) -> Result<Option<usize>, ReadEnd> {
         let Some(prefix) = self.pending.first_chunk::<PREFIX_BYTES>() else {
@@ -141,9 +159,9 @@ impl FrameReader {
         let announced = i32::from_be_bytes(*prefix);
         usize::try_from(announced)
             .ok()
-            .filter(|len| (FRAME_BYTES_MIN..=self.limits.frame_bytes_max).contains(len))
+            .filter(|len| self.lengths.contains(len))
             .map(Some)
-            .ok_or(ReadEnd::BadLength(announced, self.limits.frame_bytes_max))
+            .ok_or(ReadEnd::BadLength(announced, *self.lengths.end()))
     }
 
     async fn small<R: AsyncRead + Unpin>(

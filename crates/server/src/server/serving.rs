@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::settings;
-use crate::config::{Config, keys};
+use crate::config::{Config, ListenerSasl, keys};
 use crate::dispatch::ListenerContext;
 use crate::net::budget::ByteBudget;
 use crate::net::connection::{self, ConnectionSettings};
@@ -22,6 +22,7 @@ pub(super) struct Socket {
     pub(super) listener: tarn_transport::Listener,
     pub(super) name: Arc<str>,
     pub(super) controller: bool,
+    pub(super) sasl: Option<ListenerSasl>,
 }
 
 /// What all listeners share.
@@ -102,6 +103,7 @@ pub(super) fn serve(served: &ServedNode, sockets: Vec<Socket>, serving: &Serving
         let settings = ConnectionSettings {
             handshake: node.tls.handshake(&listener.name),
             listener: Arc::new(listener),
+            sasl: socket.sasl.map(Arc::new),
             limits: limits.clone(),
             requests: serving.requests.clone(),
             unread_bytes_max: config.number(keys::SOCKET_UNREAD_RESPONSE_MAX_BYTES).max(1) as usize,

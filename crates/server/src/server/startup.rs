@@ -287,6 +287,7 @@ async fn bind_all(config: &Config) -> Result<(Vec<BoundListener>, Vec<Socket>), 
             listener,
             name: Arc::from(wanted.name.as_str()),
             controller,
+            sasl: config.listener_sasl(wanted)?,
         });
     }
     Ok((bound, sockets))

@@ -11,6 +11,7 @@ use ureq::http::{Response, Uri};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 use crate::sasl::{LoginRules, jaas, keys};
+use crate::tls::{provider, trusted_certificates};
 use crate::{InvalidKey, Properties, Secret};
 
 /// Longest token response or key set.
@@ -23,6 +24,8 @@ pub(super) struct Endpoint {
     /// Errors name the key, since a URL may hold a password.
     key: &'static str,
     url: String,
+    /// Of JAAS: they may name a truststore.
+    options: Properties,
     connect_timeout: Duration,
     read_timeout: Duration,
 }
@@ -46,10 +49,11 @@ impl Endpoint {
                 "write an https://, http:// or file:/// URL",
             ));
         }
-        if options.iter().any(|(name, _)| name.starts_with("ssl.")) {
+        let is_unread =
+            |name: &str| name.starts_with("ssl.") && !name.starts_with("ssl.truststore.");
+        if options.iter().any(|(name, _)| is_unread(name)) {
             return Err(jaas::invalid(
-                "ssl.* options are not read here; add the identity provider's CA to those of the \
-                 system, or name it in the environment variable SSL_CERT_FILE",
+                "of the ssl.* options only ssl.truststore.* are read; take the others out",
             ));
         }
         let timeout = |key| {
@@ -59,6 +63,7 @@ impl Endpoint {
         Ok(Some(Endpoint {
             key,
             url: url.to_owned(),
+            options: options.clone(),
             connect_timeout: timeout("sasl.login.connect.timeout.ms")?,
             read_timeout: timeout("sasl.login.read.timeout.ms")?,
         }))
@@ -73,12 +78,12 @@ impl Endpoint {
         match self.file().map(std::fs::File::open) {
             Some(Ok(file)) => self.content(file),
             Some(Err(error)) => Err(self.failed(format!("cannot be opened: {error}"))),
-            None => self.body(self.agent().get(&self.url).call()),
+            None => self.body(self.agent()?.get(&self.url).call()),
         }
     }
 
     pub(super) fn post_form(&self, authorization: &Secret, form: &str) -> Result<String, String> {
-        let request = self.agent().post(&self.url);
+        let request = self.agent()?.post(&self.url);
         let request = request
             .header("Authorization", authorization.expose())
             .header("Accept", "application/json")
@@ -91,18 +96,23 @@ impl Endpoint {
         format!("{} {what}", self.key)
     }
 
-    /// Made for each request: they are minutes apart, and the system's CAs may have changed.
-    fn agent(&self) -> Agent {
+    /// Made for each request: they are minutes apart, and the trusted CAs may have changed.
+    fn agent(&self) -> Result<Agent, String> {
         let roots = match self.url.starts_with("http:") {
             true => Vec::new(),
-            false => rustls_native_certs::load_native_certs().certs,
+            false => trusted_certificates(&self.options).map_err(|invalid| {
+                self.failed(format!(
+                    "cannot be trusted: check the option {}",
+                    invalid.key
+                ))
+            })?,
         };
         let roots = roots
             .iter()
             .map(|der| Certificate::from_der(der).to_owned());
         let tls = TlsConfig::builder()
             .root_certs(RootCerts::Specific(Arc::new(roots.collect())))
-            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()));
+            .unversioned_rustls_crypto_provider(Arc::new(provider()));
         let config = Agent::config_builder()
             .tls_config(tls.build())
             .proxy(None)
@@ -110,7 +120,7 @@ impl Endpoint {
             .http_status_as_error(false)
             .timeout_connect(Some(self.connect_timeout))
             .timeout_global(Some(self.connect_timeout + self.read_timeout));
-        config.build().into()
+        Ok(config.build().into())
     }
 
     fn body(&self, answer: Result<Response<ureq::Body>, ureq::Error>) -> Result<String, String> {

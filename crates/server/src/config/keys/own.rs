@@ -2,7 +2,7 @@
 //! mirroring.
 
 use super::{BrokerKey, dynamic, inert, read_only};
-use tarn_metadata::config::ConfigType::{Boolean, Int, Long, String};
+use tarn_metadata::config::ConfigType::{Boolean, Int, List, Long, String};
 use tarn_metadata::config::ConfigValue;
 use tarn_metadata::config::Validator::{Any, AtLeast, Between, OneOf, Rule};
 use tarn_mirror::revision::RevisionSetting;
@@ -49,6 +49,14 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "Most new partitions that one CreateTopics or CreatePartitions request may ask for, all \
          its topics together, as in Kafka; more are refused with POLICY_VIOLATION. Topics that a \
          mirror copies are not bound by it."),
+    read_only("sasl.server.login.timeout.ms", Int, Some("20000"), AtLeast(1),
+        "A connection to a SASL listener must have logged in this long after it began (after its \
+         TLS handshake); else it is closed. The same holds for each later login."),
+    read_only("sasl.oauthbearer.allowed.urls", List, Some(""), Any,
+        "The only URLs from which this node and its mirrors fetch tokens and keys, each in full."),
+    read_only("sasl.aws.environment.credentials.enable", Boolean, Some("false"), Any,
+        "Whether a mirror may sign AWS_MSK_IAM logins with the credentials in the environment of \
+         this process."),
     read_only("response.max.bytes", Int, Some("67108864"), AtLeast(65536),
         "Longest answer whose length its request does not bound (descriptions, committed offsets); \
          what does not fit is answered with POLICY_VIOLATION."),

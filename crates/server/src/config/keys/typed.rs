@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 
 use tarn_metadata::config::ConfigType::{self, Boolean, Double, Int, List, Long, Short, String};
 
-use super::{BrokerKey, effective, own};
+use super::{BrokerKey, effective, own, sasl};
 
 /// A broker key whose value is read as a `T`: `i64` and `bool` for keys with a default,
 /// `Option<i64>` for an integer that may have no value, `&str` for text (lists and doubles too).
@@ -37,7 +37,7 @@ type Text = &'static str;
 
 /// The row of a key with effect.
 const fn row(name: &str) -> &'static BrokerKey {
-    let tables: [&'static [BrokerKey]; 2] = [effective::KEYS, own::KEYS];
+    let tables: [&'static [BrokerKey]; 3] = [effective::KEYS, own::KEYS, sasl::KEYS];
     let mut table = 0;
     while table < tables.len() {
         let mut at = 0;
@@ -121,6 +121,9 @@ pub(crate) const AUTO_LEADER_REBALANCE_ENABLE: Key<bool> = flag("auto.leader.reb
 pub(crate) const BROKER_HEARTBEAT_INTERVAL_MS: Key<i64> = int("broker.heartbeat.interval.ms");
 pub(crate) const BROKER_RACK: Key<Text> = text("broker.rack");
 pub(crate) const BROKER_SESSION_TIMEOUT_MS: Key<i64> = int("broker.session.timeout.ms");
+pub(crate) const CONNECTION_FAILED_AUTHENTICATION_DELAY_MS: Key<i64> =
+    int("connection.failed.authentication.delay.ms");
+pub(crate) const CONNECTIONS_MAX_REAUTH_MS: Key<i64> = int("connections.max.reauth.ms");
 pub(crate) const CONTROLLER_QUORUM_AUTO_JOIN_ENABLE: Key<bool> =
     flag("controller.quorum.auto.join.enable");
 pub(crate) const CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS: Key<i64> =
@@ -220,6 +223,8 @@ pub(crate) const REPLICA_SELECTOR_CLASS: Key<Text> = text("replica.selector.clas
 pub(crate) const REQUEST_MAX_ELEMENTS: Key<i64> = int("request.max.elements");
 pub(crate) const REQUEST_PARTITIONS_MAX: Key<i64> = int("request.partitions.max");
 pub(crate) const RESPONSE_MAX_BYTES: Key<i64> = int("response.max.bytes");
+pub(crate) const SASL_SERVER_LOGIN_TIMEOUT_MS: Key<i64> = int("sasl.server.login.timeout.ms");
+pub(crate) const SASL_SERVER_MAX_RECEIVE_SIZE: Key<i64> = int("sasl.server.max.receive.size");
 pub(crate) const SOCKET_FRAME_TIMEOUT_MS: Key<i64> = int("socket.frame.timeout.ms");
 pub(crate) const SOCKET_LISTEN_BACKLOG_SIZE: Key<i64> = int("socket.listen.backlog.size");
 pub(crate) const SOCKET_RECEIVE_BUFFER_BYTES: Key<i64> = int("socket.receive.buffer.bytes");
