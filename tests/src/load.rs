@@ -10,7 +10,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use rdkafka::client::ClientContext;
-use rdkafka::config::ClientConfig;
+use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Rebalance};
 use rdkafka::message::{BorrowedMessage, DeliveryResult, Message};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer, ProducerContext};
@@ -30,6 +30,9 @@ const MEMBER_SILENCE_MAX: Duration = Duration::from_secs(25);
 const SESSION_MS: &str = "10000";
 /// A member commits each time it has read so many more offsets of a partition.
 const COMMIT_EVERY: i64 = 50;
+
+/// Names what producers log, as librdkafka's `debug` does: `eos,topic`.
+const PRODUCER_DEBUG: &str = "TARN_TEST_PRODUCER_DEBUG";
 
 /// What runs.
 #[derive(Clone, Debug)]
@@ -255,7 +258,13 @@ fn config(plan: &Plan) -> ClientConfig {
 
 struct Deliveries(Shared);
 
-impl ClientContext for Deliveries {}
+impl ClientContext for Deliveries {
+    fn log(&self, _: RDKafkaLogLevel, facility: &str, line: &str) {
+        if std::env::var_os(PRODUCER_DEBUG).is_some() {
+            eprintln!("{:?} {facility} {line}", thread::current().id());
+        }
+    }
+}
 
 impl ProducerContext for Deliveries {
     type DeliveryOpaque = ();
@@ -289,6 +298,10 @@ fn produce(plan: &Plan, id: u32, seen: &Shared, stopping: &Arc<AtomicBool>) {
         config.set("socket.timeout.ms", &limit);
         config.set("request.timeout.ms", &limit);
     }
+    if let Ok(contexts) = std::env::var(PRODUCER_DEBUG) {
+        config.set("debug", contexts);
+        config.set_log_level(RDKafkaLogLevel::Debug);
+    }
     let producer: BaseProducer<Deliveries> = config
         .set("enable.idempotence", "true")
         .create_with_context(Deliveries(Arc::clone(seen)))
@@ -308,7 +321,7 @@ fn produce(plan: &Plan, id: u32, seen: &Shared, stopping: &Arc<AtomicBool>) {
         if let Err((error, _)) = producer.send(one) {
             lock(seen)
                 .errors
-                .push(format!("{value} was not sent: {error}"));
+                .push(format!("{} was not sent: {error}", value.trim_end()));
             return;
         }
         sequence += 1;

@@ -173,10 +173,7 @@ impl Producers {
             .or_insert_with(|| Entry::new(h.producer_epoch));
         entry.set_epoch(h.producer_epoch);
         if h.base_sequence != NO_SEQUENCE {
-            if entry.batches.len() == BATCHES_PER_PRODUCER {
-                entry.batches.pop_front();
-            }
-            entry.batches.push_back(BatchMeta {
+            entry.remember(BatchMeta {
                 last_sequence: h.last_sequence(),
                 last_offset: h.last_offset(),
                 offset_delta: h.last_offset_delta,
@@ -287,25 +284,32 @@ impl Producers {
         self.open.iter().filter_map(describe).collect()
     }
 
-    /// Content of a `.snapshot`.
+    /// Content of a `.snapshot`. Kafka writes the last batch of each producer only, and after a
+    /// restart refuses the retry of an earlier one, which ends that producer. Here each remembered
+    /// batch is an entry, the newest last: who reads as Kafka does keeps that one.
     pub(crate) fn to_snapshot(&self) -> Vec<u8> {
         let mut out = SNAPSHOT_VERSION.to_be_bytes().to_vec();
-        out.extend_from_slice(&[0; 4]);
-        out.extend_from_slice(&(self.entries.len() as i32).to_be_bytes());
+        out.resize(SNAPSHOT_HEADER_BYTES, 0);
         let mut ids: Vec<_> = self.entries.keys().copied().collect();
         ids.sort_unstable();
         for id in ids {
             let e = &self.entries[&id];
-            let last = e.batches.back().copied();
-            out.extend_from_slice(&id.to_be_bytes());
-            out.extend_from_slice(&e.epoch.to_be_bytes());
-            out.extend_from_slice(&last.map_or(NO_SEQUENCE, |b| b.last_sequence).to_be_bytes());
-            out.extend_from_slice(&last.map_or(-1, |b| b.last_offset).to_be_bytes());
-            out.extend_from_slice(&last.map_or(0, |b| b.offset_delta).to_be_bytes());
-            out.extend_from_slice(&e.last_timestamp.to_be_bytes());
-            out.extend_from_slice(&e.coordinator_epoch.to_be_bytes());
-            out.extend_from_slice(&e.txn_first.unwrap_or(-1).to_be_bytes());
+            let earlier = e.batches.iter().rev().skip(1).rev();
+            let earlier = earlier.map(|batch| (Some(batch), batch.timestamp));
+            for (batch, timestamp) in earlier.chain([(e.batches.back(), e.last_timestamp)]) {
+                let last_sequence = batch.map_or(NO_SEQUENCE, |b| b.last_sequence);
+                out.extend_from_slice(&id.to_be_bytes());
+                out.extend_from_slice(&e.epoch.to_be_bytes());
+                out.extend_from_slice(&last_sequence.to_be_bytes());
+                out.extend_from_slice(&batch.map_or(-1, |b| b.last_offset).to_be_bytes());
+                out.extend_from_slice(&batch.map_or(0, |b| b.offset_delta).to_be_bytes());
+                out.extend_from_slice(&timestamp.to_be_bytes());
+                out.extend_from_slice(&e.coordinator_epoch.to_be_bytes());
+                out.extend_from_slice(&e.txn_first.unwrap_or(-1).to_be_bytes());
+            }
         }
+        let count = (out.len() - SNAPSHOT_HEADER_BYTES) / SNAPSHOT_ENTRY_BYTES;
+        out[6..SNAPSHOT_HEADER_BYTES].copy_from_slice(&(count as i32).to_be_bytes());
         let crc = crc32c(&out[6..]);
         out[2..6].copy_from_slice(&crc.to_be_bytes());
         out
@@ -351,12 +355,15 @@ impl Producers {
         };
         let i32_at = |at: usize| i32::from_be_bytes([e[at], e[at + 1], e[at + 2], e[at + 3]]);
         let producer_id = i64_at(0);
-        let mut entry = Entry::new(i16::from_be_bytes([e[8], e[9]]));
+        let epoch = i16::from_be_bytes([e[8], e[9]]);
+        let entry = self.entries.entry(producer_id);
+        let entry = entry.or_insert_with(|| Entry::new(epoch));
+        entry.set_epoch(epoch);
         let (last_sequence, last_offset) = (i32_at(10), i64_at(14));
         entry.last_timestamp = i64_at(26);
         if last_offset >= 0 && last_sequence != NO_SEQUENCE {
             let offset_delta = i32_at(22);
-            entry.batches.push_back(BatchMeta {
+            entry.remember(BatchMeta {
                 last_sequence,
                 last_offset,
                 offset_delta,
@@ -369,7 +376,6 @@ impl Producers {
             entry.txn_first = Some(txn_first);
             self.open.insert(txn_first, producer_id);
         }
-        self.entries.insert(producer_id, entry);
     }
 }
 
@@ -382,6 +388,12 @@ impl Entry {
             last_timestamp: -1,
             txn_first: None,
         }
+    }
+    fn remember(&mut self, batch: BatchMeta) {
+        if self.batches.len() == BATCHES_PER_PRODUCER {
+            self.batches.pop_front();
+        }
+        self.batches.push_back(batch);
     }
     fn set_epoch(&mut self, epoch: i16) {
         if self.epoch != epoch {

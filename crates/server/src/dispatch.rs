@@ -6,6 +6,7 @@
 
 mod connection;
 pub(crate) mod failures;
+mod refused_batches;
 mod routes;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use crate::net::budget::Charge;
 use crate::node::Node;
 
 pub(crate) use connection::{ConnectionContext, ListenerContext};
+pub(crate) use refused_batches::RefusedBatches;
 pub(crate) use routes::ROUTES;
 
 /// What a handler gives back.

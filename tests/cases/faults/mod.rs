@@ -9,4 +9,5 @@ mod limits;
 mod protocol;
 mod prototype;
 mod records;
+mod retries;
 mod shortage;

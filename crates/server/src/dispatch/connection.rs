@@ -9,6 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tarn_mirror::revision::{ConnectionRevision, RevisionSetting};
 
+use super::RefusedBatches;
 use crate::net::budget::ByteBudget;
 use crate::net::meter::AnswerMeter;
 
@@ -38,6 +39,8 @@ pub(crate) struct ConnectionContext {
     pub(crate) mirror: Mutex<ConnectionRevision>,
     /// Bounds the answer that is made now.
     pub(crate) meter: AnswerMeter,
+    /// What its producers have to send again.
+    pub(crate) refused: Mutex<RefusedBatches>,
 }
 
 impl ConnectionContext {
@@ -48,6 +51,7 @@ impl ConnectionContext {
             listener: listener.clone(),
             mirror: Mutex::new(ConnectionRevision::new(listener.revision)),
             meter: AnswerMeter::new(listener.answers.share(peer.ip()), listener.answer_bytes_max),
+            refused: Mutex::default(),
         }
     }
 

@@ -261,7 +261,7 @@ type PartRefusal = (ErrorCode, String, Option<(NodeId, LeaderEpoch)>);
 
 fn append(node: &Node, call: &Call, asked: &Asked, part: Part, frame: &mut BytesMut) -> Outcome {
     let (topic, index) = (part.topic, part.index);
-    match try_append(node, call, asked, part, frame) {
+    match append_in_order(node, call, asked, part, frame) {
         Ok((partition, info)) => Outcome {
             topic,
             response: PartitionProduceResponse {
@@ -287,6 +287,34 @@ fn append(node: &Node, call: &Call, asked: &Asked, part: Part, frame: &mut Bytes
             }
         }
     }
+}
+
+/// Appends, unless the producer has to send the batch before this one again.
+fn append_in_order(
+    node: &Node,
+    call: &Call,
+    asked: &Asked,
+    part: Part,
+    frame: &mut BytesMut,
+) -> Result<(Arc<Partition>, AppendInfo), PartRefusal> {
+    let (partition, range) = ((&asked.topics[part.topic], part.index), part.range.clone());
+    let header = |frame: &[u8]| BatchHeader::parse(frame.get(range.clone()?)?).ok();
+    // Only the task of this connection takes the lock.
+    let mut refused = call.connection.refused.lock();
+    let appended = if !refused.is_empty()
+        && let Some(code) = header(frame).and_then(|batch| refused.take(partition, &batch))
+    {
+        let text = "the batch before this one was refused: send both again";
+        Err((code, text.to_owned(), None))
+    } else {
+        try_append(node, call, asked, part, frame)
+    };
+    if let Err((code, ..)) = &appended
+        && let Some(batch) = header(frame)
+    {
+        refused.note(partition, &batch, *code);
+    }
+    appended
 }
 
 fn try_append(
