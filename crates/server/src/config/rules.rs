@@ -115,9 +115,6 @@ fn with_protocols(mut config: Config) -> Result<Config, ConfigError> {
     ];
     for listener in all.into_iter().flatten() {
         listener.protocol = protocol_of(&listener.name)?;
-        if listener.protocol.has_sasl() {
-            return Err(invalid(set, KEY, "SASL is not supported yet"));
-        }
     }
     config.protocols = map;
     Ok(config)
