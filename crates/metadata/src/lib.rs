@@ -13,6 +13,7 @@
 //!   error.
 //! * Images are immutable and cheap to clone; readers never wait.
 
+pub mod acl;
 pub mod config;
 mod delta;
 mod error;
@@ -25,9 +26,9 @@ pub use config::InvalidConfig;
 pub use delta::{Change, Delta, TopicChange};
 pub use error::MetadataError;
 pub use image::{
-    BrokerEndpoint, BrokerFeature, BrokerImage, ConfigResource, Configs, DesiredState, Image,
-    METADATA_VERSION, MIRROR_VERSION, Membership, PartitionImage, ProducerIds, QuotaKey,
-    ResourceType, ScramCredential, ScramUsers, TopicImage, Topics,
+    Acls, BrokerEndpoint, BrokerFeature, BrokerImage, ConfigResource, Configs, DesiredState, Image,
+    METADATA_VERSION, MIRROR_VERSION, Membership, PartitionImage, PatternAcls, ProducerIds,
+    QuotaKey, ResourceType, ScramCredential, ScramUsers, TopicImage, Topics,
 };
 pub use names::{TopicNameProblem, check_topic_name, collision_key, names_collide};
 pub use record::Record;

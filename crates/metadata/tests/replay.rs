@@ -237,11 +237,11 @@ fn acl(image: &Image, a: u8, c: u8) -> Vec<Record> {
     if c % 3 == 0 {
         return image
             .acls()
-            .keys()
+            .iter()
             .next()
-            .map(|id| {
+            .map(|(id, _)| {
                 RemoveAccessControlEntryRecord {
-                    id: *id,
+                    id,
                     ..Default::default()
                 }
                 .into()
@@ -255,6 +255,10 @@ fn acl(image: &Image, a: u8, c: u8) -> Vec<Record> {
             resource_name: name(a),
             principal: "User:x".into(),
             host: "*".into(),
+            resource_type: 2,
+            pattern_type: 3,
+            operation: 3,
+            permission_type: 3,
             ..Default::default()
         }
         .into(),

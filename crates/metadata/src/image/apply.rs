@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::messages::{
-    BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, FeatureLevelRecord,
-    MirrorMembershipRecord, PartitionChangeRecord, PartitionEpochRecord, PartitionRecord,
-    ProducerIdsRecord, RegisterBrokerRecord, RemoveTopicRecord, TopicRecord,
+    AccessControlEntryRecord, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord,
+    FeatureLevelRecord, MirrorMembershipRecord, PartitionChangeRecord, PartitionEpochRecord,
+    PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord, RemoveTopicRecord, TopicRecord,
 };
 use tarn_wire::{Message, Str, Uuid};
 
@@ -17,6 +17,7 @@ use super::{
     BrokerEndpoint, BrokerFeature, BrokerImage, ConfigResource, DesiredState, Image, Membership,
     PartitionImage, ProducerIds, ResourceType, TopicImage,
 };
+use crate::acl::Acl;
 use crate::{Change, Delta, MetadataError, Record};
 
 /// "Unchanged" in [`PartitionChangeRecord`]'s leader field.
@@ -105,11 +106,7 @@ impl Image {
                 Ok(())
             }
             Record::ClientQuota(record) => self.set_quota(record, delta),
-            Record::AccessControlEntry(record) => {
-                Arc::make_mut(&mut self.acls).insert(record.id, record.clone());
-                delta.acls = true;
-                Ok(())
-            }
+            Record::AccessControlEntry(record) => self.add_acl(record, delta),
             Record::RemoveAccessControlEntry(record) => {
                 Arc::make_mut(&mut self.acls).remove(&record.id);
                 delta.acls = true;
@@ -123,6 +120,21 @@ impl Image {
             | Record::EndTransaction(_)
             | Record::AbortTransaction(_) => Ok(()),
         }
+    }
+
+    /// An ACL that is not understood is an error: it may be one that denies.
+    fn add_acl(
+        &mut self,
+        record: &AccessControlEntryRecord,
+        delta: &mut Delta,
+    ) -> Result<(), MetadataError> {
+        let acl = Acl::from_record(record).map_err(|error| MetadataError::Contradiction {
+            record: AccessControlEntryRecord::NAME,
+            reason: error.to_string(),
+        })?;
+        Arc::make_mut(&mut self.acls).insert(record.id, acl);
+        delta.acls = true;
+        Ok(())
     }
 
     fn create_topic(

@@ -1,8 +1,9 @@
 //! The image: everything the cluster knows about itself at one offset of the metadata log.
 //!
 //! Owns the data and its look-ups. How records change it is in `apply.rs`, how it becomes records
-//! again in `snapshot.rs`, the parts are in `topic.rs`, `cluster.rs` and `membership.rs`.
+//! again in `snapshot.rs`, the parts are in `topic.rs`, `cluster.rs`, `membership.rs` and `acls.rs`.
 
+mod acls;
 mod apply;
 mod cluster;
 mod membership;
@@ -14,9 +15,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tarn_types::NodeId;
-use tarn_wire::messages::{AccessControlEntryRecord, RegisterControllerRecord};
+use tarn_wire::messages::RegisterControllerRecord;
 use tarn_wire::{Str, Uuid};
 
+pub use acls::{Acls, PatternAcls};
 pub use cluster::{BrokerEndpoint, BrokerFeature, BrokerImage, ProducerIds};
 pub use membership::{DesiredState, Membership};
 pub use scram::{ScramCredential, ScramUsers};
@@ -97,7 +99,7 @@ pub struct Image {
     features: Arc<BTreeMap<Str, i16>>,
     memberships: Arc<BTreeMap<Str, Arc<Membership>>>,
     producer_ids: ProducerIds,
-    acls: Arc<BTreeMap<Uuid, AccessControlEntryRecord>>,
+    acls: Arc<Acls>,
     quotas: Arc<BTreeMap<QuotaKey, f64>>,
     scram_users: Arc<ScramUsers>,
 }
@@ -233,8 +235,8 @@ impl Image {
         self.producer_ids
     }
 
-    /// ACLs by id.
-    pub fn acls(&self) -> &BTreeMap<Uuid, AccessControlEntryRecord> {
+    /// All ACLs.
+    pub fn acls(&self) -> &Arc<Acls> {
         &self.acls
     }
 

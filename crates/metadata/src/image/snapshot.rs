@@ -85,7 +85,7 @@ impl Image {
                 .into(),
             );
         }
-        records.extend(self.acls.values().cloned().map(Record::from));
+        records.extend(self.acls.iter().map(|(id, acl)| acl.to_record(id)));
         records.extend(self.quotas.iter().map(|((entity, key), value)| {
             let part = |(kind, name): &(tarn_wire::Str, Option<tarn_wire::Str>)| {
                 client_quota_record::EntityData {
