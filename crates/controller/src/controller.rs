@@ -257,6 +257,11 @@ impl Controller {
         let _ = caught_up.wait_for(|reached| *reached).await;
     }
 
+    /// Whether [`Controller::wait_caught_up`] would not wait.
+    pub fn is_caught_up(&self) -> bool {
+        self.shared.is_caught_up()
+    }
+
     /// Whether other nodes belong to this cluster, or may come. A lone node with both roles takes
     /// no registration and no heartbeat from outside before its kraft.version is 1.
     pub fn expects_others(&self) -> bool {

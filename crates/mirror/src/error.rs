@@ -106,10 +106,13 @@ pub enum MirrorError {
     NotCoordinator,
     /// Only brokers may ask this, and the caller is not known to be one.
     #[error(
-        "{0} is accepted from brokers of this cluster only: on the listener of \
-         inter.broker.listener.name or from this host"
+        "{0} is accepted from brokers of this cluster only: with CLUSTER_ACTION, or without an \
+         authorizer on the listener of inter.broker.listener.name or from this host"
     )]
     BrokersOnly(&'static str),
+    /// The caller lacks a right on the mirror.
+    #[error("{0}")]
+    NotAllowed(String),
     /// A write that leaves a fence out.
     #[error(
         "a mirror state is written under a leader epoch, a state epoch and a change offset; the \
@@ -172,6 +175,7 @@ mod april {
     pub(super) const MIRROR_TOPIC_NOT_PAUSED: i16 = 140;
     pub(super) const MIRROR_TOPIC_BEING_REMOVED: i16 = 141;
     pub(super) const MIRROR_NOT_EMPTY: i16 = 142;
+    pub(super) const MIRROR_AUTHORIZATION_FAILED: i16 = 143;
 }
 
 /// Numbers of mirror errors in the July 2026 revision.
@@ -183,6 +187,7 @@ mod july {
     pub(super) const MIRROR_TOPIC_NOT_PAUSED: i16 = 141;
     pub(super) const MIRROR_TOPIC_BEING_STOPPED: i16 = 142;
     pub(super) const CLUSTER_MIRROR_NOT_EMPTY: i16 = 143;
+    pub(super) const CLUSTER_MIRROR_AUTHORIZATION_FAILED: i16 = 144;
     pub(super) const INVALID_CLUSTER_MIRROR_STATES: i16 = 145;
     pub(super) const MIRROR_TOPIC_NOT_STOPPED: i16 = 146;
 }
@@ -218,6 +223,10 @@ impl MirrorError {
             E::NotEmpty { .. } => (april::MIRROR_NOT_EMPTY, july::CLUSTER_MIRROR_NOT_EMPTY),
             E::InvalidStates(_) | E::Loop(_) => (invalid, july::INVALID_CLUSTER_MIRROR_STATES),
             E::TopicNotStopped(_) => (invalid, july::MIRROR_TOPIC_NOT_STOPPED),
+            E::NotAllowed(_) => (
+                april::MIRROR_AUTHORIZATION_FAILED,
+                july::CLUSTER_MIRROR_AUTHORIZATION_FAILED,
+            ),
             other => return other.stock_code(),
         };
         if revision == ProtocolRevision::April2026 {
@@ -300,6 +309,7 @@ mod tests {
                 MirrorError::TopicBeingRemoved(x()),
             ),
             ("the mirror is not empty", not_empty),
+            ("no right on the mirror", MirrorError::NotAllowed(x())),
             (
                 "the state does not fit; a loop of mirrors",
                 MirrorError::InvalidStates(x()),

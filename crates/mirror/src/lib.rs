@@ -35,6 +35,7 @@ mod prepare;
 pub mod seam;
 mod source;
 
+mod access;
 mod commands;
 pub mod config;
 mod describe;
@@ -56,6 +57,7 @@ mod store;
 mod supervise;
 mod transition;
 
+pub use access::check_alteration;
 pub use commands::synced_keys;
 pub use durable::{DURABLE_WRITES, DurableWrites, Moment};
 pub use fetcher::FetchPlane;

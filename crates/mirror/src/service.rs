@@ -5,6 +5,7 @@ mod answers;
 mod control;
 mod reply;
 mod requests;
+mod rights;
 mod states;
 mod wanted;
 
@@ -17,6 +18,7 @@ use tarn_controller::{AlterHook, ApiError, ConfigChange, ConfigOp, Controller, S
 use tarn_coordinator::{ReplicaStore, Runtime, RuntimeConfig, TopicCreator};
 use tarn_metadata::{Change, Image};
 use tarn_replica::ReplicaManager;
+use tarn_security::acl::{Operation, Resource, Rights};
 use tarn_types::{Clock, system_clock};
 use tarn_wire::{ApiKey, ProtocolRevision, Str};
 use tokio_util::sync::CancellationToken;
@@ -273,7 +275,13 @@ impl MirrorService {
         memory: &mut ConnectionRevision,
     ) -> MirrorReply {
         memory.note_mirror_key();
-        if requests::is_for_brokers(key) && !caller.is_broker {
+        let is_broker = || {
+            caller
+                .rights
+                .check(Operation::ClusterAction, Resource::CLUSTER)
+                && caller.is_broker
+        };
+        if requests::is_for_brokers(key) && !is_broker() {
             let error = MirrorError::BrokersOnly(key.name());
             return reply::refusal(key, self.assumed(memory, caller, &[]), &error);
         }
@@ -290,7 +298,15 @@ impl MirrorService {
         if !self.tools.settings.enabled {
             return reply::refusal(key, revision, &MirrorError::FeatureOff);
         }
-        self.serve(key, revision, request).await
+        // A broker that asks what this one leads has checked the rights of its own caller.
+        let rights = match caller.is_broker && request.is_from_broker_of_ours() {
+            true => &Rights::ALL,
+            false => &caller.rights,
+        };
+        if let Err(error) = rights::check(rights, &request) {
+            return reply::refusal(key, revision, &error);
+        }
+        self.serve(key, revision, rights, request).await
     }
 
     /// The revision of an answer; what the request proves is remembered.
@@ -404,9 +420,10 @@ pub fn alter_hook() -> AlterHook {
 
 /// For stock APIs, whose clients know no mirror error: the July numbers would be foreign, so
 /// unknown ones become an invalid request.
-fn api_error(error: MirrorError) -> ApiError {
+pub(crate) fn api_error(error: MirrorError) -> ApiError {
     let code = match &error {
         MirrorError::UnknownMirror(_) => tarn_wire::ErrorCode::INVALID_REQUEST,
+        MirrorError::NotAllowed(_) => tarn_wire::ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
         other => tarn_wire::ErrorCode(other.code(ProtocolRevision::April2026)),
     };
     ApiError::new(code, error.to_string())

@@ -6,6 +6,7 @@
 //!
 //! No secret gets into an error, a log line or `Debug` output: whatever holds one is a [`Secret`].
 
+pub mod acl;
 mod client;
 mod principal;
 mod properties;

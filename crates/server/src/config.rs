@@ -4,6 +4,7 @@
 //! Not here: topic keys (`tarn_metadata::config`) and mirror keys (`tarn_mirror`). Nothing here is
 //! global: two configurations live side by side.
 
+mod authorizer;
 pub(crate) mod keys;
 mod limits_page;
 mod listeners;
@@ -16,6 +17,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use tarn_metadata::config::{ConfigDef, ConfigValue};
+use tarn_security::acl::Authorizer;
 use tarn_security::{Properties, SecurityProtocol};
 use tarn_types::NodeId;
 
@@ -92,6 +94,8 @@ pub struct Config {
     pub bootstrap_controllers: Vec<(String, u16)>,
     /// Where the other controllers reach this one.
     pub advertised_controller_listeners: Vec<Listener>,
+    /// Who decides about rights; `None` = everybody may do everything.
+    pub(crate) authorizer: Option<Authorizer>,
     /// `log.dirs` (or `log.dir`), at least one.
     pub log_dirs: Vec<PathBuf>,
     /// Where `__cluster_metadata-0` lives: `metadata.log.dir` or the first of `log.dirs`.

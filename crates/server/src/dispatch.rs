@@ -11,6 +11,7 @@ mod routes;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tarn_security::acl::Rights;
 use tarn_types::BoxFuture;
 use tarn_wire::{
     ApiKey, ErrorCode, ErrorForm, Frame, Message, Reader, Request, Str, VersionRange, WireError,
@@ -180,8 +181,8 @@ pub(crate) enum Decision {
 
 /// What a route does with a body.
 pub(crate) enum Run {
-    /// Mostly decided without waiting for anything.
-    Now(fn(&Arc<Node>, Call, Bytes) -> Result<Decision, Refusal>),
+    /// Mostly decided without waiting for anything. The handler checks the rights.
+    Now(fn(&Arc<Node>, Rights, Call, Bytes) -> Result<Decision, Refusal>),
     /// May wait before it is decided.
     Waiting(fn(Arc<Node>, Call, Bytes) -> Deciding),
 }
@@ -293,7 +294,7 @@ pub(crate) async fn handle(
         elements_max: node.live.elements_max,
     };
     let answer = match route.run {
-        Run::Now(run) => match run(node, call, body)? {
+        Run::Now(run) => match run(node, node.rights(&call), call, body)? {
             Decision::Made(answer) => Ok(answer),
             Decision::Pending(decision) => decision.await,
         },

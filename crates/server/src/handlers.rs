@@ -3,9 +3,9 @@
 //! runs.
 
 pub(crate) mod absent;
+pub(crate) mod acls;
 pub(crate) mod admin;
 pub(crate) mod api_versions;
-pub(crate) mod authorized;
 pub(crate) mod broker_loggers;
 pub(crate) mod create_topics;
 pub(crate) mod delete_records;

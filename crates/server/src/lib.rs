@@ -9,6 +9,7 @@
 //! client makes a task panic; answers of one connection leave in the order of its requests; every
 //! task belongs to the server and ends with it.
 
+mod access;
 mod config;
 mod decompression;
 mod dispatch;

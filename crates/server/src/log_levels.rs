@@ -11,8 +11,9 @@ use parking_lot::Mutex;
 /// The target that stands for all others.
 pub(crate) const ROOT: &str = "root";
 
-/// Crates whose levels can be set, beside [`ROOT`]; some of them log nothing yet.
-const TARGETS: [&str; 12] = [
+/// The audit log and the crates whose levels can be set, beside [`ROOT`]; some log nothing yet.
+const TARGETS: [&str; 13] = [
+    crate::access::audit::TARGET,
     "tarn_cli",
     "tarn_client",
     "tarn_controller",

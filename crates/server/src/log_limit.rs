@@ -18,12 +18,19 @@ const WINDOW_MS: u64 = 60_000;
 pub(crate) struct LogLimit {
     /// Window and lines in it, in one number: window << 32 | lines asked for.
     state: AtomicU64,
+    lines_max: u64,
 }
 
 impl LogLimit {
     pub(crate) const fn new() -> LogLimit {
+        LogLimit::of(LINES_MAX)
+    }
+
+    /// With another number of lines than [`LINES_MAX`].
+    pub(crate) const fn of(lines_max: u64) -> LogLimit {
         LogLimit {
             state: AtomicU64::new(0),
+            lines_max,
         }
     }
 
@@ -52,9 +59,9 @@ impl LogLimit {
             .unwrap_or_default();
         let (last, lines) = (before >> 32, before & u64::from(u32::MAX));
         match last == window {
-            true if lines >= LINES_MAX => None,
+            true if lines >= self.lines_max => None,
             true => Some(0),
-            false => Some(lines.saturating_sub(LINES_MAX)),
+            false => Some(lines.saturating_sub(self.lines_max)),
         }
     }
 }

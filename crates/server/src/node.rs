@@ -9,14 +9,16 @@ use tarn_controller::Controller;
 use tarn_group::GroupCoordinator;
 use tarn_metadata::Image;
 use tarn_replica::{ReplicaError, ReplicaManager};
+use tarn_security::acl::{Operation, Requester, Resource, Rights};
 use tarn_types::NodeId;
 use tarn_wire::{ErrorCode, Str};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::access::audit;
 use crate::config::{Config, Listener};
 use crate::decompression::Decompression;
-use crate::dispatch::ConnectionContext;
+use crate::dispatch::{Call, ConnectionContext};
 use crate::fetch_session::SessionCache;
 use crate::live::Live;
 use crate::net::listener::ConnectionCounter;
@@ -106,10 +108,32 @@ impl Node {
         self.config.node_id
     }
 
-    /// Whether a request may be one of another broker of this cluster: it comes from this host, or
-    /// on the listener that only brokers use. Where there is none, any will do while there are
-    /// others.
-    pub(crate) fn may_be_broker(&self, connection: &ConnectionContext) -> bool {
+    /// What the sender of a request may do now.
+    #[inline]
+    pub(crate) fn rights(&self, call: &Call) -> Rights {
+        let Some(authorizer) = &self.config.authorizer else {
+            return Rights::ALL;
+        };
+        let requester = Requester {
+            principal: call.connection.principal().clone(),
+            host: call.connection.peer.ip().to_canonical(),
+            api: call.key.name(),
+        };
+        let caught_up = self.controller.is_caught_up();
+        let acls = caught_up.then(|| self.image().acls().clone());
+        authorizer.rights(requester, acls, audit::denied)
+    }
+
+    /// Whether a request may be one of another broker of this cluster: its sender has
+    /// CLUSTER_ACTION. Without an authoriser it comes from this host, or on the listener that only
+    /// brokers use. Where there is none, any will do while there are others.
+    pub(crate) fn may_be_broker(&self, call: &Call) -> bool {
+        if self.config.authorizer.is_some() {
+            return self
+                .rights(call)
+                .may(Operation::ClusterAction, Resource::CLUSTER);
+        }
+        let connection = &call.connection;
         let for_brokers = |name: &str| self.config.is_for_brokers_only(name);
         let no_other_way = !self.config.listeners.iter().any(|l| for_brokers(&l.name));
         let others = |id| id != self.id();

@@ -38,8 +38,11 @@ impl Controller {
             validate_only: request.validate_only,
         };
         let plan = move |image: &Image, ctx: &Ctx, index: usize, resource: &ConfigResource| {
-            let ops: Result<Vec<ConfigOp>, ApiError> =
-                request.resources[index].configs.iter().map(op).collect();
+            let ops: Result<Vec<ConfigOp>, ApiError> = request.resources[index]
+                .configs
+                .iter()
+                .map(ConfigOp::try_from)
+                .collect();
             plan_alter(image, ctx, resource, &ops?)
         };
         let outcomes = self.alter_resources(alteration, plan).await;
@@ -213,30 +216,34 @@ fn alter_each(
     Ok((records, outcomes))
 }
 
-fn op(config: &AlterableConfig) -> Result<ConfigOp, ApiError> {
-    let value = || match &config.value {
-        Some(value) => Ok(value.clone()),
-        None => Err(ApiError::new(
-            ErrorCode::INVALID_REQUEST,
-            format!("configuration {} has no value", config.name),
-        )),
-    };
-    let change = match config.config_operation {
-        0 => ConfigChange::Set(value()?),
-        1 => ConfigChange::Delete,
-        2 => ConfigChange::Append(value()?),
-        3 => ConfigChange::Subtract(value()?),
-        other => {
-            return Err(ApiError::new(
+impl TryFrom<&AlterableConfig> for ConfigOp {
+    type Error = ApiError;
+
+    fn try_from(config: &AlterableConfig) -> Result<ConfigOp, ApiError> {
+        let value = || match &config.value {
+            Some(value) => Ok(value.clone()),
+            None => Err(ApiError::new(
                 ErrorCode::INVALID_REQUEST,
-                format!("configuration operation {other} is not known"),
-            ));
-        }
-    };
-    Ok(ConfigOp {
-        key: config.name.clone(),
-        change,
-    })
+                format!("configuration {} has no value", config.name),
+            )),
+        };
+        let change = match config.config_operation {
+            0 => ConfigChange::Set(value()?),
+            1 => ConfigChange::Delete,
+            2 => ConfigChange::Append(value()?),
+            3 => ConfigChange::Subtract(value()?),
+            other => {
+                return Err(ApiError::new(
+                    ErrorCode::INVALID_REQUEST,
+                    format!("configuration operation {other} is not known"),
+                ));
+            }
+        };
+        Ok(ConfigOp {
+            key: config.name.clone(),
+            change,
+        })
+    }
 }
 
 fn update_features(

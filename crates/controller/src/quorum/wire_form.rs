@@ -151,9 +151,9 @@ fn refused(settings: &Settings, code: i16) -> String {
         ErrorCode::INVALID_VOTER_KEY => "another node answers at its address: check ids and \
                                          addresses in controller.quorum.voters"
             .to_owned(),
-        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "it has no other nodes yet and takes none in: \
-                                                    kafka-features.sh upgrade --feature \
-                                                    kraft.version=1"
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "it has no other nodes yet and takes none in \
+            (kafka-features.sh upgrade --feature kraft.version=1), or this node's principal is \
+            not among its super.users"
             .to_owned(),
         code => format!("it refused: {} ({})", code.name(), code.message()),
     }

@@ -6,19 +6,22 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use parking_lot::Mutex;
+use tarn_security::acl::Rights;
 use tarn_wire::{ProtocolRevision, Str};
 
 /// Bytes of a client id that tell callers apart; the rest of a longer one is not kept.
 pub(super) const CLIENT_ID_BYTES_MAX: usize = 128;
 
 /// Who sends a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Caller {
     /// Its address, without the port.
     pub address: IpAddr,
     /// Its client id, empty when it gave none.
     pub client_id: Str,
-    /// It came in on the inter-broker listener or from this host.
+    /// What it may do.
+    pub rights: Rights,
+    /// It may send what only brokers send.
     pub is_broker: bool,
     /// A client of this product (`client_software_name` in ApiVersions): it proves its revision on
     /// each connection, and what it speaks says nothing about others.
@@ -135,6 +138,7 @@ mod tests {
         Caller {
             address: IpAddr::from(address),
             client_id: Str::from(client_id),
+            rights: Rights::ALL,
             is_broker: false,
             is_own_product: false,
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use tarn_client::text_cut;
 use tarn_metadata::{DesiredState, Image, Membership};
+use tarn_security::acl::{Operation, Resource, Rights};
 use tarn_wire::messages as m;
 use tarn_wire::messages::{
     describe_cluster_mirrors_response as july, describe_mirrors_response as april,
@@ -13,6 +14,7 @@ use tarn_wire::{ApiKey, ProtocolRevision, Str, Uuid};
 
 use super::requests::MirrorRequest;
 use super::{MirrorReply, MirrorService, reply, states};
+use crate::access::need;
 use crate::config::MirrorConfig;
 use crate::describe::elsewhere;
 use crate::describe::{self, DescribedPartition, DescribedTopic, Notice};
@@ -48,11 +50,12 @@ impl MirrorService {
         &self,
         key: ApiKey,
         revision: ProtocolRevision,
+        rights: &Rights,
         request: MirrorRequest,
     ) -> MirrorReply {
         let image = self.tools.metadata.image();
         match request {
-            MirrorRequest::List { names } => self.list(revision, names),
+            MirrorRequest::List { names } => self.list(revision, rights, names),
             MirrorRequest::Describe {
                 mirrors,
                 operations,
@@ -67,7 +70,8 @@ impl MirrorService {
                     none: lookups_only,
                     led_here_only,
                 };
-                self.describe(revision, asked, cluster_id, lookups).await
+                self.describe(revision, rights, asked, cluster_id, lookups)
+                    .await
             }
             MirrorRequest::ReadStates(request) => {
                 states::read(&self.tools.store, &image, request, revision).await
@@ -84,10 +88,11 @@ impl MirrorService {
         }
     }
 
-    fn list(&self, revision: ProtocolRevision, with_names: bool) -> MirrorReply {
+    fn list(&self, revision: ProtocolRevision, rights: &Rights, with_names: bool) -> MirrorReply {
         let image = self.tools.metadata.image();
         let product = self.tools.settings.product.clone();
-        let mirrors = describe::list(&image, &self.tools);
+        let mut mirrors = describe::list(&image, &self.tools);
+        mirrors.retain(|mirror| is_visible(rights, &mirror.name));
         if revision == ProtocolRevision::April2026 {
             let mirrors = mirrors
                 .into_iter()
@@ -130,6 +135,7 @@ impl MirrorService {
     async fn describe(
         &self,
         revision: ProtocolRevision,
+        rights: &Rights,
         asked: AskedMirrors,
         cluster_id: Option<Str>,
         lookups: Lookups,
@@ -144,7 +150,8 @@ impl MirrorService {
         let names = if none {
             Vec::new()
         } else if names.is_empty() {
-            image.mirrors().map(|(n, _)| n.clone()).collect()
+            let all = image.mirrors().map(|(n, _)| n.clone());
+            all.filter(|name| is_visible(rights, name)).collect()
         } else {
             // Named again, a mirror is described once: each description costs what the mirror has
             // partitions.
@@ -152,7 +159,7 @@ impl MirrorService {
             let is_new = |name: &Str| seen.insert(name.clone());
             names.into_iter().filter(is_new).collect()
         };
-        let mirrors = self.described(&image, names, led_here_only).await;
+        let mirrors = self.described(&image, rights, names, led_here_only).await;
         if revision == ProtocolRevision::April2026 {
             let name = |state: MirrorState| match led_here_only {
                 true => state.name(),
@@ -168,12 +175,12 @@ impl MirrorService {
             return MirrorReply::new(ApiKey::DESCRIBE_MIRRORS, response);
         }
         let lookup_results = match cluster_id {
-            Some(cluster) => self.look_up(&cluster, lookups).await,
+            Some(cluster) => self.look_up(rights, &cluster, lookups).await,
             None => Vec::new(),
         };
         let mirrors = mirrors
             .into_iter()
-            .map(|mirror| july_mirror(mirror, revision, operations))
+            .map(|mirror| july_mirror(mirror, revision, operations.then_some(rights)))
             .collect();
         let response = m::DescribeClusterMirrorsResponse {
             mirrors,
@@ -189,6 +196,7 @@ impl MirrorService {
     async fn described(
         &self,
         image: &Image,
+        rights: &Rights,
         names: Vec<Str>,
         led_here_only: bool,
     ) -> Vec<Described> {
@@ -197,7 +205,10 @@ impl MirrorService {
         let until = describe::stored_until();
         let mut mirrors = Vec::with_capacity(names.len());
         for name in names {
-            let (topics, notices) = if exists(&name) {
+            let allowed = need(rights, Operation::Describe, Resource::mirror(&name));
+            let (topics, notices) = if let Err(error) = allowed {
+                (Err(error), Vec::new())
+            } else if exists(&name) {
                 let topics = describe::topics(tools, &self.life, refresher, &name, until).await;
                 (Ok(topics), describe::notices(tools, refresher, &name))
             } else {
@@ -229,7 +240,9 @@ impl MirrorService {
     /// Topics of a mirror that have a FAILED partition, whoever leads it.
     pub(super) async fn failed_topics(&self, mirror: &Str) -> BTreeSet<Str> {
         let image = self.tools.metadata.image();
-        let described = self.described(&image, vec![mirror.clone()], false).await;
+        let described = self
+            .described(&image, &Rights::ALL, vec![mirror.clone()], false)
+            .await;
         let topics = described.into_iter().flat_map(|m| m.topics).flatten();
         let is_failed = |p: &DescribedPartition| p.state == MirrorState::Failed;
         let failed = topics.filter(|topic| topic.partitions.iter().any(is_failed));
@@ -240,6 +253,7 @@ impl MirrorService {
     /// all. Nothing if no mirror of ours has it as its source.
     async fn look_up(
         &self,
+        rights: &Rights,
         cluster: &str,
         lookups: Vec<(Uuid, Vec<i32>)>,
     ) -> Vec<july::LookupResult> {
@@ -248,11 +262,11 @@ impl MirrorService {
             let config = MirrorConfig::of(&image, name, &self.tools.settings);
             config.source_cluster_id().is_some_and(|id| *id == *cluster)
         };
-        let mirrors: Vec<Str> = image
+        let (mirrors, hidden): (Vec<Str>, Vec<Str>) = image
             .mirrors()
             .map(|(n, _)| n.clone())
             .filter(from_there)
-            .collect();
+            .partition(|name| is_visible(rights, name));
         if mirrors.is_empty() {
             return Vec::new();
         }
@@ -274,12 +288,17 @@ impl MirrorService {
             let member = image
                 .topic_by_id(&topic_id)
                 .and_then(|topic| image.membership(&topic.name));
+            // What the caller may not know must not read as "never mirrored".
+            let least = match member.is_some_and(|m| hidden.contains(&m.mirror)) {
+                true => LookupAnswer::Unknown,
+                false => LookupAnswer::None,
+            };
             let answer = |partition: i32| {
                 let one = |mirror: &Str| {
                     let joined = member.filter(|m| m.mirror == *mirror);
                     answer_of(joined.map(|m| &**m), stored.next())
                 };
-                let answer = mirrors.iter().map(one).fold(LookupAnswer::None, worse);
+                let answer = mirrors.iter().map(one).fold(least, worse);
                 july::LookupPartition {
                     partition_index: partition,
                     last_mirror_epoch: answer.epoch(),
@@ -295,6 +314,10 @@ impl MirrorService {
         }
         results
     }
+}
+
+fn is_visible(rights: &Rights, mirror: &str) -> bool {
+    rights.may(Operation::Describe, Resource::mirror(mirror))
 }
 
 /// What one mirror says of one partition: its membership if it is a member, and what the store
@@ -390,14 +413,10 @@ fn april_partition(
     }
 }
 
-/// Operations of a mirror by their ACL code (CREATE 5, DELETE 6, ALTER 7, DESCRIBE 8,
-/// DESCRIBE_CONFIGS 10, ALTER_CONFIGS 11). Without an authoriser all of them are allowed.
-const OPERATIONS: i32 = 1 << 5 | 1 << 6 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 11;
-
 fn july_mirror(
     mirror: Described,
     revision: ProtocolRevision,
-    operations: bool,
+    operations_of: Option<&Rights>,
 ) -> july::DescribedMirror {
     let exists = mirror.topics.is_ok();
     let (error_code, topics) = match mirror.topics {
@@ -421,12 +440,11 @@ fn july_mirror(
     };
     july::DescribedMirror {
         error_code,
-        mirror_name: mirror.name,
-        authorized_operations: if operations && exists {
-            OPERATIONS
-        } else {
-            july::DescribedMirror::default().authorized_operations
+        authorized_operations: match operations_of.filter(|_| exists) {
+            Some(rights) => rights.operations(Resource::mirror(&mirror.name)),
+            None => july::DescribedMirror::default().authorized_operations,
         },
+        mirror_name: mirror.name,
         topics: topics
             .into_iter()
             .filter(|t| !t.partitions.is_empty())

@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tarn_metadata::{Image, Record};
+use tarn_security::acl::Rights;
 use tarn_types::{LeaderEpoch, TopicIdPartition};
 use tarn_wire::messages::BumpLeaderEpochsRequest;
 use tarn_wire::{ApiKey, ProtocolRevision, Str, Uuid};
 
 use super::requests::MirrorRequest;
+use super::rights::{admit_found, refuse_members};
 use super::{MirrorReply, MirrorService, reply};
 use crate::commands::{
     self, AddTopic, AddTopics, BumpRefusal, Change, ChangeTopics, CreateMirror, Decision,
@@ -53,6 +55,7 @@ impl MirrorService {
         &self,
         key: ApiKey,
         revision: ProtocolRevision,
+        rights: &Rights,
         request: MirrorRequest,
     ) -> MirrorReply {
         match request {
@@ -93,14 +96,14 @@ impl MirrorService {
             MirrorRequest::Bump(request) => reply::bumped(revision, self.bump(&request).await),
             MirrorRequest::Add(request) => {
                 let name = request.mirror.clone();
-                topics_reply(key, revision, &name, self.add(request).await)
+                topics_reply(key, revision, &name, self.add(rights, request).await)
             }
             MirrorRequest::Change(mut request) => {
                 let name = request.mirror.clone();
                 request.resume_always = revision.is_july_or_later();
-                topics_reply(key, revision, &name, self.change(request).await)
+                topics_reply(key, revision, &name, self.change(rights, request).await)
             }
-            other => self.answer(key, revision, other).await,
+            other => self.answer(key, revision, rights, other).await,
         }
     }
 
@@ -169,7 +172,11 @@ impl MirrorService {
             .map(|_| ())
     }
 
-    async fn add(&self, mut request: AddTopics) -> Result<Vec<TopicResult>, MirrorError> {
+    async fn add(
+        &self,
+        rights: &Rights,
+        mut request: AddTopics,
+    ) -> Result<Vec<TopicResult>, MirrorError> {
         let patterns = prepared(&request.patterns).await?;
         let exclude = prepared(&request.exclude_patterns).await?;
         // What the decision matches against.
@@ -186,7 +193,8 @@ impl MirrorService {
         let _compiled_before = config.prepare_patterns().await;
         // Patterns that are only to be stored need no source: discovery looks for their topics.
         if !request.topics.is_empty() || !patterns.is_empty() {
-            request.topics = self.ask_source(&request, (&patterns, &exclude)).await?;
+            let found = self.ask_source(&request, (&patterns, &exclude)).await?;
+            admit_found(rights, &mut request, found);
         }
         if request.validate_only {
             return add_topics(&self.tools.metadata.image(), &mut DryPlanner, &request)
@@ -330,7 +338,11 @@ impl MirrorService {
         Ok(topics)
     }
 
-    async fn change(&self, mut request: ChangeTopics) -> Result<Vec<TopicResult>, MirrorError> {
+    async fn change(
+        &self,
+        rights: &Rights,
+        mut request: ChangeTopics,
+    ) -> Result<Vec<TopicResult>, MirrorError> {
         let literal: BTreeSet<Str> = request.patterns.iter().cloned().collect();
         let patterns = prepared(&request.patterns).await?;
         // Only a resume looks at it.
@@ -345,14 +357,17 @@ impl MirrorService {
             commands::choose(&of_image, &of_request, &literal, &is_chosen)
         });
         request.topics.extend(members.await);
+        let refused = refuse_members(rights, &mut request);
+        let with_refused = |results| [results, refused].concat();
         if request.validate_only {
-            return change_topics(&image, &request).map(|d| d.topics);
+            return change_topics(&image, &request).map(|d| with_refused(d.topics));
         }
         let decide = move |image: &Image, _: &mut dyn Planner| change_topics(image, &request);
         self.tools
             .metadata
             .decide(durable::CHANGE_TOPICS, Box::new(decide))
             .await
+            .map(with_refused)
     }
 }
 

@@ -272,6 +272,7 @@ pub(crate) fn own_tool() -> Caller {
     Caller {
         address: [127, 0, 0, 1].into(),
         client_id: Str::from("tarn-mirrors"),
+        rights: tarn_security::acl::Rights::ALL,
         is_broker: true,
         is_own_product: true,
     }

@@ -188,6 +188,7 @@ pub(crate) fn tool(address: [u8; 4], client_id: &str) -> Caller {
     Caller {
         address: address.into(),
         client_id: Str::from(client_id),
+        rights: tarn_security::acl::Rights::ALL,
         is_broker: false,
         is_own_product: false,
     }

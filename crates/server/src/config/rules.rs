@@ -13,7 +13,7 @@ use super::{Config, ConfigError, SetValue, text_of, value_of};
 type Set = BTreeMap<String, SetValue>;
 
 /// An error about `key`, at the place where it was set.
-fn invalid(set: &Set, key: &str, message: impl std::fmt::Display) -> ConfigError {
+pub(super) fn invalid(set: &Set, key: &str, message: impl std::fmt::Display) -> ConfigError {
     let location = set
         .get(key)
         .map_or_else(|| "configuration".to_owned(), |set| set.location.clone());
@@ -61,6 +61,7 @@ pub(super) fn build(set: Set) -> Result<Config, ConfigError> {
     with_protocols(Config {
         protocols: BTreeMap::new(),
         node_id,
+        authorizer: super::authorizer::build(&set)?,
         is_broker: roles.broker,
         is_controller: roles.controller,
         listeners,

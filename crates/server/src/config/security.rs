@@ -16,38 +16,18 @@ struct Guard {
     lacks: &'static str,
 }
 
-const NO_ACLS: &str =
-    "this version checks no permissions: everybody who reaches the port is served";
 const NO_POLICIES: &str = "this version runs no classes: what the policy forbids would be allowed";
 
 /// Single keys. Whole families follow in [`FAMILIES`].
-const GUARDS: &[Guard] = &[
-    Guard {
-        key: "authorizer.class.name",
-        harmless: &[],
-        lacks: NO_ACLS,
-    },
-    Guard {
-        key: "super.users",
-        harmless: &[],
-        lacks: NO_ACLS,
-    },
-    Guard {
-        key: "allow.everyone.if.no.acl.found",
-        harmless: &["true"],
-        lacks: NO_ACLS,
-    },
-    Guard {
-        key: "security.inter.broker.protocol",
-        harmless: &["PLAINTEXT"],
-        lacks: "this version encrypts nothing and asks nobody who they are",
-    },
-];
+const GUARDS: &[Guard] = &[Guard {
+    key: "security.inter.broker.protocol",
+    harmless: &["PLAINTEXT"],
+    lacks: "this version encrypts nothing and asks nobody who they are",
+}];
 
 /// Features of keys without effect (the meaning in the table of keys) that protect something, and
 /// what the broker cannot do.
 const FAMILIES: &[(&str, &str)] = &[
-    ("authorisation", NO_ACLS),
     (
         "authentication",
         "this version runs no classes: a caller is named by its certificate or its login",
@@ -109,12 +89,6 @@ mod tests {
     #[test]
     fn keys_that_ask_for_protection_are_refused() {
         for (key, value) in [
-            (
-                "authorizer.class.name",
-                "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-            ),
-            ("super.users", "User:admin"),
-            ("allow.everyone.if.no.acl.found", "false"),
             ("sasl.kerberos.service.name", "kafka"),
             ("security.inter.broker.protocol", "SSL"),
             ("security.providers", "com.example.Provider"),
@@ -129,8 +103,6 @@ mod tests {
             assert!(lack(key, value).is_some(), "{key}={value}");
         }
         for (key, value) in [
-            ("authorizer.class.name", ""),
-            ("allow.everyone.if.no.acl.found", "true"),
             ("security.inter.broker.protocol", "PLAINTEXT"),
             ("ssl.client.auth", "none"),
             ("sasl.enabled.mechanisms", "GSSAPI"),

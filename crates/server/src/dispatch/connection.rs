@@ -61,7 +61,7 @@ impl ConnectionContext {
         self.authenticated.get().unwrap_or(Principal::anonymous())
     }
 
-    /// Whether a request may be one of a broker of this cluster. Until there are ACLs: by the
+    /// Whether a request may be one of a broker of this cluster. Without an authoriser: by the
     /// listener that only brokers use, or from this host.
     pub(crate) fn is_from_broker(&self) -> bool {
         self.listener.inter_broker || self.peer.ip().to_canonical().is_loopback()

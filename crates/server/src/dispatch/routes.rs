@@ -1,137 +1,133 @@
-//! The table: which API is implemented, and by which handler. What is not here is not announced.
+//! The table: which API is implemented, who may use it, and which handler answers. What is not
+//! here is not announced.
 
-use std::sync::Arc;
-
-use bytes::Bytes;
-use tarn_types::BoxFuture;
 use tarn_wire::{ApiKey, Request, messages};
 
-use super::{Answer, Call, Refusal, Route, Run};
+use super::{Answer, Route, Run};
+use crate::access::{self, Verdict, anybody, cluster, configs, groups, topics};
 use crate::handlers as h;
-use crate::node::Node;
 
-/// A row whose handler takes a decoded request and gives a response.
+/// A row whose handler takes a decoded request and gives a response. There is no row without a word
+/// on rights: it names a gate of `access`, or says `in_handler`, and then the handler gets them.
 macro_rules! route {
-    ($request:ident, $handler:path) => {
-        route!($request, $handler, None)
-    };
-    ($request:ident, $handler:path, $accepted_max:expr) => {
+    ($request:ident, in_handler, $handler:path $(, $accepted_max:expr)?) => {
         Route {
             key: messages::$request::KEY,
-            accepted_max: $accepted_max,
-            run: Run::Waiting(
-                |node: Arc<Node>,
-                 call: Call,
-                 body: Bytes|
-                 -> BoxFuture<'static, Result<Answer, Refusal>> {
-                    Box::pin(async move {
-                        let request = call.decode::<messages::$request>(body)?;
-                        let response = $handler(&node, &call, request).await;
-                        call.encode(&response).map(Answer::Ready)
-                    })
-                },
-            ),
+            accepted_max: route!(@max $($accepted_max)?),
+            run: Run::Waiting(|node, call, body| {
+                Box::pin(async move {
+                    let request = call.decode::<messages::$request>(body)?;
+                    let response = $handler(&node, &call, node.rights(&call), request).await;
+                    call.encode(&response).map(Answer::Ready)
+                })
+            }),
         }
     };
+    ($request:ident, $gate:path, $handler:path $(, $accepted_max:expr)?) => {
+        Route {
+            key: messages::$request::KEY,
+            accepted_max: route!(@max $($accepted_max)?),
+            run: Run::Waiting(|node, call, body| {
+                Box::pin(async move {
+                    let mut request = call.decode::<messages::$request>(body)?;
+                    let amend = match access::decide(&node, &call, &mut request, $gate) {
+                        Verdict::Pass => None,
+                        Verdict::Amend(amend) => Some(amend),
+                        Verdict::Refuse(answer) => return call.encode(&answer).map(Answer::Ready),
+                    };
+                    let mut response = $handler(&node, &call, request).await;
+                    if let Some(amend) = amend {
+                        amend(&mut response);
+                    }
+                    call.encode(&response).map(Answer::Ready)
+                })
+            }),
+        }
+    };
+    (@max) => { None };
+    (@max $accepted_max:expr) => { $accepted_max };
 }
 
-/// A row whose handler does its own decoding.
+/// A row whose handler does its own decoding, and so checks the rights too.
 macro_rules! raw_route {
     ($key:expr, $handler:path) => {
         Route {
             key: $key,
             accepted_max: None,
-            run: Run::Waiting(|node, call, body| Box::pin($handler(node, call, body))),
+            run: Run::Waiting(|node, call, body| {
+                let rights = node.rights(&call);
+                Box::pin($handler(node, call, rights, body))
+            }),
         }
     };
 }
 
 /// All APIs that are implemented, ascending by key.
+#[rustfmt::skip]
 pub(crate) static ROUTES: &[Route] = &[
     Route {
         key: ApiKey::PRODUCE,
         accepted_max: None,
         run: Run::Now(h::produce::handle),
     },
-    route!(FetchRequest, h::fetch::handle, Some(19)),
-    route!(ListOffsetsRequest, h::list_offsets::handle),
-    route!(MetadataRequest, h::metadata::handle),
-    route!(OffsetCommitRequest, h::groups::offset_commit),
-    route!(OffsetFetchRequest, h::groups::offset_fetch),
-    route!(FindCoordinatorRequest, h::find_coordinator::handle),
-    route!(JoinGroupRequest, h::groups::join_group),
-    route!(HeartbeatRequest, h::groups::heartbeat),
-    route!(LeaveGroupRequest, h::groups::leave_group),
-    route!(SyncGroupRequest, h::groups::sync_group),
-    route!(DescribeGroupsRequest, h::groups::describe_groups),
-    route!(ListGroupsRequest, h::groups::list_groups),
-    route!(SaslHandshakeRequest, h::sasl::handshake),
-    route!(ApiVersionsRequest, h::api_versions::handle),
-    route!(
-        CreateTopicsRequest,
-        h::create_topics::handle,
-        Some(super::CREATE_TOPICS_WITH_MIRROR)
-    ),
-    route!(DeleteTopicsRequest, h::admin::delete_topics),
-    route!(DeleteRecordsRequest, h::delete_records::handle),
-    route!(InitProducerIdRequest, h::init_producer_id::handle),
-    route!(
-        OffsetForLeaderEpochRequest,
-        h::offset_for_leader_epoch::handle
-    ),
-    route!(DescribeAclsRequest, h::absent::describe_acls),
-    route!(CreateAclsRequest, h::absent::create_acls),
-    route!(DeleteAclsRequest, h::absent::delete_acls),
-    route!(DescribeConfigsRequest, h::describe_configs::handle),
-    route!(AlterConfigsRequest, h::admin::alter_configs),
-    route!(DescribeLogDirsRequest, h::describe_log_dirs::handle),
-    route!(SaslAuthenticateRequest, h::sasl::authenticate),
-    route!(CreatePartitionsRequest, h::admin::create_partitions),
-    route!(DeleteGroupsRequest, h::groups::delete_groups),
-    route!(ElectLeadersRequest, h::admin::elect_leaders),
-    route!(
-        IncrementalAlterConfigsRequest,
-        h::admin::incremental_alter_configs
-    ),
-    route!(
-        AlterPartitionReassignmentsRequest,
-        h::admin::alter_partition_reassignments
-    ),
-    route!(
-        ListPartitionReassignmentsRequest,
-        h::admin::list_partition_reassignments
-    ),
-    route!(OffsetDeleteRequest, h::groups::offset_delete),
-    route!(
-        DescribeClientQuotasRequest,
-        h::absent::describe_client_quotas
-    ),
-    route!(DescribeUserScramCredentialsRequest, h::sasl::describe_users),
-    route!(AlterUserScramCredentialsRequest, h::sasl::alter_users),
-    route!(VoteRequest, h::quorum::vote),
-    route!(BeginQuorumEpochRequest, h::quorum::begin_quorum_epoch),
-    route!(EndQuorumEpochRequest, h::quorum::end_quorum_epoch),
-    route!(DescribeQuorumRequest, h::voters::describe),
-    route!(UpdateFeaturesRequest, h::voters::update_features),
-    route!(FetchSnapshotRequest, h::quorum::fetch_snapshot),
-    route!(DescribeClusterRequest, h::describe_cluster::handle),
-    route!(DescribeProducersRequest, h::describe_producers::handle),
-    route!(BrokerRegistrationRequest, h::quorum::broker_registration),
-    route!(BrokerHeartbeatRequest, h::quorum::broker_heartbeat),
-    route!(UnregisterBrokerRequest, h::admin::unregister_broker),
-    route!(ListTransactionsRequest, h::absent::list_transactions),
-    route!(
-        ConsumerGroupHeartbeatRequest,
-        h::absent::consumer_group_heartbeat
-    ),
-    route!(ListConfigResourcesRequest, h::list_config_resources::handle),
-    route!(
-        DescribeTopicPartitionsRequest,
-        h::describe_topic_partitions::handle
-    ),
-    route!(AddRaftVoterRequest, h::voters::add),
-    route!(RemoveRaftVoterRequest, h::voters::remove),
-    route!(UpdateRaftVoterRequest, h::voters::update),
+    route!(FetchRequest, in_handler, h::fetch::handle, Some(19)),
+    route!(ListOffsetsRequest, topics::list_offsets, h::list_offsets::handle),
+    route!(MetadataRequest, in_handler, h::metadata::handle),
+    route!(OffsetCommitRequest, groups::commit, h::groups::offset_commit),
+    route!(OffsetFetchRequest, groups::offsets, h::groups::offset_fetch),
+    route!(FindCoordinatorRequest, groups::coordinator, h::find_coordinator::handle),
+    route!(JoinGroupRequest, groups::member, h::groups::join_group),
+    route!(HeartbeatRequest, groups::member, h::groups::heartbeat),
+    route!(LeaveGroupRequest, groups::member, h::groups::leave_group),
+    route!(SyncGroupRequest, groups::member, h::groups::sync_group),
+    route!(DescribeGroupsRequest, groups::describe, h::groups::describe_groups),
+    route!(ListGroupsRequest, groups::list, h::groups::list_groups),
+    route!(SaslHandshakeRequest, anybody, h::sasl::handshake),
+    route!(ApiVersionsRequest, anybody, h::api_versions::handle),
+    route!(CreateTopicsRequest, topics::create,
+        h::create_topics::handle, Some(super::CREATE_TOPICS_WITH_MIRROR)),
+    route!(DeleteTopicsRequest, topics::delete, h::admin::delete_topics),
+    route!(DeleteRecordsRequest, topics::delete_records, h::delete_records::handle),
+    route!(InitProducerIdRequest, cluster::producer_id, h::init_producer_id::handle),
+    route!(OffsetForLeaderEpochRequest, topics::epoch_ends, h::offset_for_leader_epoch::handle),
+    route!(DescribeAclsRequest, cluster::describe, h::acls::describe),
+    route!(CreateAclsRequest, cluster::alter, h::acls::create),
+    route!(DeleteAclsRequest, cluster::alter, h::acls::delete),
+    route!(DescribeConfigsRequest, configs::describe, h::describe_configs::handle),
+    route!(AlterConfigsRequest, configs::replace, h::admin::alter_configs),
+    route!(DescribeLogDirsRequest, cluster::describe, h::describe_log_dirs::handle),
+    route!(SaslAuthenticateRequest, anybody, h::sasl::authenticate),
+    route!(CreatePartitionsRequest, topics::grow, h::admin::create_partitions),
+    route!(DeleteGroupsRequest, groups::delete, h::groups::delete_groups),
+    route!(ElectLeadersRequest, cluster::alter, h::admin::elect_leaders),
+    route!(IncrementalAlterConfigsRequest, configs::alter, h::admin::incremental_alter_configs),
+    route!(AlterPartitionReassignmentsRequest, cluster::alter,
+        h::admin::alter_partition_reassignments),
+    route!(ListPartitionReassignmentsRequest, cluster::describe,
+        h::admin::list_partition_reassignments),
+    route!(OffsetDeleteRequest, groups::delete_offsets, h::groups::offset_delete),
+    route!(DescribeClientQuotasRequest, cluster::describe_configs,
+        h::absent::describe_client_quotas),
+    route!(DescribeUserScramCredentialsRequest, cluster::describe, h::sasl::describe_users),
+    route!(AlterUserScramCredentialsRequest, cluster::alter, h::sasl::alter_users),
+    route!(VoteRequest, cluster::action, h::quorum::vote),
+    route!(BeginQuorumEpochRequest, cluster::action, h::quorum::begin_quorum_epoch),
+    route!(EndQuorumEpochRequest, cluster::action, h::quorum::end_quorum_epoch),
+    route!(DescribeQuorumRequest, cluster::describe_quorum, h::voters::describe),
+    route!(UpdateFeaturesRequest, cluster::alter_quorum, h::voters::update_features),
+    route!(FetchSnapshotRequest, cluster::action, h::quorum::fetch_snapshot),
+    route!(DescribeClusterRequest, cluster::nodes, h::describe_cluster::handle),
+    route!(DescribeProducersRequest, topics::producers, h::describe_producers::handle),
+    route!(BrokerRegistrationRequest, cluster::action, h::quorum::broker_registration),
+    route!(BrokerHeartbeatRequest, cluster::action, h::quorum::broker_heartbeat),
+    route!(UnregisterBrokerRequest, cluster::alter, h::admin::unregister_broker),
+    route!(ListTransactionsRequest, cluster::transactions, h::absent::list_transactions),
+    route!(ConsumerGroupHeartbeatRequest, groups::member, h::absent::consumer_group_heartbeat),
+    route!(ListConfigResourcesRequest, configs::list, h::list_config_resources::handle),
+    route!(DescribeTopicPartitionsRequest, in_handler, h::describe_topic_partitions::handle),
+    route!(AddRaftVoterRequest, cluster::alter_quorum, h::voters::add),
+    route!(RemoveRaftVoterRequest, cluster::alter_quorum, h::voters::remove),
+    route!(UpdateRaftVoterRequest, cluster::action, h::voters::update),
     raw_route!(ApiKey::CREATE_MIRROR, h::mirrors::handle),
     raw_route!(ApiKey::ADD_TOPICS_TO_MIRROR, h::mirrors::handle),
     raw_route!(ApiKey::REMOVE_TOPICS_FROM_MIRROR, h::mirrors::handle),
@@ -143,7 +139,7 @@ pub(crate) static ROUTES: &[Route] = &[
     raw_route!(ApiKey::RESUME_MIRROR_TOPICS, h::mirrors::handle),
     raw_route!(ApiKey::DELETE_MIRROR, h::mirrors::handle),
     raw_route!(ApiKey::BUMP_LEADER_EPOCHS, h::mirrors::handle),
-    route!(AppendMetadataRequest, h::quorum::append_metadata),
+    route!(AppendMetadataRequest, cluster::action, h::quorum::append_metadata),
 ];
 
 #[cfg(test)]

@@ -1,26 +1,19 @@
-//! APIs whose subject this broker does not have: ACLs, transactions, quotas,
+//! APIs whose subject this broker does not have: transactions, quotas,
 //! reassignments, the consumer group protocol of KIP-848. Each answers what a Kafka answers that
 //! has none of them, so that tools and clients need no special case.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tarn_wire::messages::create_acls_response::AclCreationResult;
-use tarn_wire::messages::delete_acls_response::DeleteAclsFilterResult;
 use tarn_wire::messages::describe_client_quotas_request::ComponentData;
 use tarn_wire::messages::{
-    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, CreateAclsRequest,
-    CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest,
-    DescribeAclsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
-    ListTransactionsRequest, ListTransactionsResponse,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse, ListTransactionsRequest, ListTransactionsResponse,
 };
 use tarn_wire::{ErrorCode, Str};
 
 use crate::dispatch::Call;
 use crate::node::Node;
-
-/// Text that goes with [`ErrorCode::SECURITY_DISABLED`].
-const NO_AUTHORIZER: Str = Str::from_static("No Authorizer is configured.");
 
 /// States of a transaction that ListTransactions may be asked for.
 const TRANSACTION_STATES: [&str; 8] = [
@@ -43,53 +36,6 @@ const QUOTA_ENTITIES: [&str; 3] = ["user", "client-id", "ip"];
 const MATCH_EXACT: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;
 const MATCH_ANY: i8 = 2;
-
-/// DescribeAcls (29).
-pub(crate) async fn describe_acls(
-    _node: &Arc<Node>,
-    _call: &Call,
-    _request: DescribeAclsRequest,
-) -> DescribeAclsResponse {
-    DescribeAclsResponse {
-        error_code: ErrorCode::SECURITY_DISABLED.0,
-        error_message: Some(NO_AUTHORIZER),
-        ..DescribeAclsResponse::default()
-    }
-}
-
-/// CreateAcls (30).
-pub(crate) async fn create_acls(
-    _node: &Arc<Node>,
-    _call: &Call,
-    request: CreateAclsRequest,
-) -> CreateAclsResponse {
-    let refused = || AclCreationResult {
-        error_code: ErrorCode::SECURITY_DISABLED.0,
-        error_message: Some(NO_AUTHORIZER),
-        ..AclCreationResult::default()
-    };
-    CreateAclsResponse {
-        results: request.creations.iter().map(|_| refused()).collect(),
-        ..CreateAclsResponse::default()
-    }
-}
-
-/// DeleteAcls (31).
-pub(crate) async fn delete_acls(
-    _node: &Arc<Node>,
-    _call: &Call,
-    request: DeleteAclsRequest,
-) -> DeleteAclsResponse {
-    let refused = || DeleteAclsFilterResult {
-        error_code: ErrorCode::SECURITY_DISABLED.0,
-        error_message: Some(NO_AUTHORIZER),
-        ..DeleteAclsFilterResult::default()
-    };
-    DeleteAclsResponse {
-        filter_results: request.filters.iter().map(|_| refused()).collect(),
-        ..DeleteAclsResponse::default()
-    }
-}
 
 /// Whether a pattern of transactional ids can be read. It is not compiled, because there is nothing
 /// that it could match: what a pattern of 4 KiB can ask for takes half a second.

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use tarn_client::HostPort;
+use tarn_security::acl::Rights;
 use tarn_types::NodeId;
 use tarn_wire::messages::describe_cluster_response::DescribeClusterBroker;
 use tarn_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use tarn_wire::{ErrorCode, Str};
 
-use super::authorized;
+use crate::access;
 use crate::dispatch::Call;
 use crate::node::Node;
 
@@ -58,7 +59,9 @@ pub(crate) async fn handle(
         cluster_id: node.cluster_id.clone(),
         controller_id: controller_id(node, here).await.0,
         brokers,
-        cluster_authorized_operations: authorized::cluster(
+        // The gate narrows them for a caller who has fewer.
+        cluster_authorized_operations: access::cluster_operations(
+            &Rights::ALL,
             request.include_cluster_authorized_operations,
         ),
         ..DescribeClusterResponse::default()

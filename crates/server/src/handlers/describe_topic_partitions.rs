@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tarn_metadata::Image;
+use tarn_metadata::{Image, PartitionImage};
+use tarn_security::acl::Operation::Describe;
+use tarn_security::acl::{Resource, Rights};
 use tarn_types::{NodeId, topics};
 use tarn_wire::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -11,13 +13,14 @@ use tarn_wire::messages::describe_topic_partitions_response::{
 use tarn_wire::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 use tarn_wire::{ErrorCode, Str, Uuid};
 
-use super::{authorized, metadata};
+use super::metadata;
 use crate::dispatch::Call;
 use crate::node::Node;
 
 pub(crate) async fn handle(
     node: &Arc<Node>,
     _call: &Call,
+    rights: Rights,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let image = node.image();
@@ -26,6 +29,7 @@ pub(crate) async fn handle(
         image
             .topics()
             .iter()
+            .filter(|topic| rights.may(Describe, Resource::topic(&topic.name)))
             .map(|topic| topic.name.clone())
             .collect()
     } else {
@@ -56,7 +60,7 @@ pub(crate) async fn handle(
             });
             break;
         }
-        let (topic, stopped_at) = describe(&image, name.clone(), first, left);
+        let (topic, stopped_at) = describe(&image, &rights, name.clone(), first, left);
         left -= topic.partitions.len().min(left);
         topics.push(topic);
         if let Some(partition_index) = stopped_at {
@@ -79,10 +83,20 @@ pub(crate) async fn handle(
 /// stopped.
 fn describe(
     image: &Image,
+    rights: &Rights,
     name: Str,
     first: i32,
     limit: usize,
 ) -> (DescribeTopicPartitionsResponseTopic, Option<i32>) {
+    if !rights.check(Describe, Resource::topic(&name)) {
+        let refused = DescribeTopicPartitionsResponseTopic {
+            error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED.0,
+            name: Some(name),
+            ..DescribeTopicPartitionsResponseTopic::default()
+        };
+        return (refused, None);
+    }
+    let topic_authorized_operations = rights.operations(Resource::topic(&name));
     let Some(topic) = image.topic(&name) else {
         let error = match tarn_metadata::check_topic_name(&name) {
             Ok(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
@@ -93,7 +107,7 @@ fn describe(
             is_internal: topics::is_internal(&name),
             name: Some(name),
             topic_id: Uuid::ZERO,
-            topic_authorized_operations: authorized::topic(true),
+            topic_authorized_operations,
             ..DescribeTopicPartitionsResponseTopic::default()
         };
         return (missing, None);
@@ -105,26 +119,7 @@ fn describe(
         .enumerate()
         .skip(from)
         .take(limit)
-        .map(
-            |(index, partition)| DescribeTopicPartitionsResponsePartition {
-                error_code: if partition.leader.is_known() {
-                    ErrorCode::NONE.0
-                } else {
-                    ErrorCode::LEADER_NOT_AVAILABLE.0
-                },
-                partition_index: index as i32,
-                leader_id: partition.leader.0,
-                leader_epoch: partition.leader_epoch.0,
-                replica_nodes: NodeId::numbers(&partition.replicas),
-                isr_nodes: NodeId::numbers(&partition.isr),
-                eligible_leader_replicas: Some(NodeId::numbers(
-                    &partition.eligible_leader_replicas,
-                )),
-                last_known_elr: Some(NodeId::numbers(&partition.last_known_elr)),
-                offline_replicas: metadata::offline(image, &partition.replicas),
-                ..DescribeTopicPartitionsResponsePartition::default()
-            },
-        )
+        .map(|(index, partition)| describe_partition(image, index, partition))
         .collect();
     let end = from.saturating_add(partitions.len());
     let stopped_at = (end < topic.partitions.len()).then_some(end as i32);
@@ -134,8 +129,31 @@ fn describe(
         topic_id: topic.id,
         is_internal: topics::is_internal(&topic.name),
         partitions,
-        topic_authorized_operations: authorized::topic(true),
+        topic_authorized_operations,
         ..DescribeTopicPartitionsResponseTopic::default()
     };
     (described, stopped_at)
+}
+
+fn describe_partition(
+    image: &Image,
+    index: usize,
+    partition: &PartitionImage,
+) -> DescribeTopicPartitionsResponsePartition {
+    DescribeTopicPartitionsResponsePartition {
+        error_code: if partition.leader.is_known() {
+            ErrorCode::NONE.0
+        } else {
+            ErrorCode::LEADER_NOT_AVAILABLE.0
+        },
+        partition_index: index as i32,
+        leader_id: partition.leader.0,
+        leader_epoch: partition.leader_epoch.0,
+        replica_nodes: NodeId::numbers(&partition.replicas),
+        isr_nodes: NodeId::numbers(&partition.isr),
+        eligible_leader_replicas: Some(NodeId::numbers(&partition.eligible_leader_replicas)),
+        last_known_elr: Some(NodeId::numbers(&partition.last_known_elr)),
+        offline_replicas: metadata::offline(image, &partition.replicas),
+        ..DescribeTopicPartitionsResponsePartition::default()
+    }
 }

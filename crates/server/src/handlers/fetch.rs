@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
-use tarn_replica::{FetchData, FetchParams, FetchRead, Isolation, Reader};
+use tarn_replica::{FetchData, FetchParams, FetchRead, Isolation, Partition, Reader};
+use tarn_security::acl::{Operation, Resource, Rights};
 use tarn_types::{LeaderEpoch, NodeId, now_ms};
 use tarn_wire::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
@@ -14,6 +15,8 @@ use tarn_wire::messages::fetch_response::{
 use tarn_wire::messages::{FetchRequest, FetchResponse};
 use tarn_wire::{ErrorCode, Records, Str, Uuid};
 
+use crate::access::cluster::Refusable;
+use crate::access::{Access, Named};
 use crate::dispatch::Call;
 use crate::fetch_session::{Asked, LastSent, PartitionKey, Plan, TopicKey, Wanted};
 use crate::node::Node;
@@ -34,20 +37,20 @@ struct Piece {
     data: FetchData,
 }
 
-pub(crate) async fn handle(node: &Arc<Node>, call: &Call, request: FetchRequest) -> FetchResponse {
+pub(crate) async fn handle(
+    node: &Arc<Node>,
+    call: &Call,
+    rights: Rights,
+    request: FetchRequest,
+) -> FetchResponse {
     if call.connection.listener.controller {
-        return node.controller.fetch_metadata(request).await;
+        return metadata_log(node, rights, request).await;
     }
     let begun =
         params(node, call, &request).and_then(|params| Ok((params, begin(node, call, &request)?)));
     let (mut params, plan) = match begun {
         Ok(begun) => begun,
-        Err(error) => {
-            return FetchResponse {
-                error_code: error.0,
-                ..FetchResponse::default()
-            };
-        }
+        Err(error) => return request.refusal(error, None),
     };
     let (session_id, incremental) = (plan.session_id, plan.incremental);
     let mut pieces: Vec<Option<Piece>> = Vec::with_capacity(plan.partitions.len());
@@ -56,11 +59,8 @@ pub(crate) async fn handle(node: &Arc<Node>, call: &Call, request: FetchRequest)
     let mut turn = Turn::default();
     for (key, wanted) in plan.partitions {
         turn.spend(1).await;
-        let found = match &key.0 {
-            TopicKey::Name(name) => node.replicas.partition(name, key.1),
-            TopicKey::Id(id) => node.replicas.partition_by_id(id, key.1),
-        };
-        match found {
+        let rights = &rights;
+        match find(Access { node, call, rights }, params.reader, &key) {
             Ok(partition) => {
                 read_keys.push((pieces.len(), key));
                 pieces.push(None);
@@ -78,11 +78,13 @@ pub(crate) async fn handle(node: &Arc<Node>, call: &Call, request: FetchRequest)
                 params.max_wait_ms = 0;
                 pieces.push(Some(Piece {
                     key,
-                    data: failed(error.code()),
+                    data: failed(error),
                 }));
             }
         }
     }
+    // A long poll keeps no old ACLs in memory.
+    drop(rights);
     let answers = tokio::select! {
         answers = tarn_replica::fetch(&params, &reads) => answers,
         () = node.stop.cancelled() => {
@@ -101,6 +103,42 @@ pub(crate) async fn handle(node: &Arc<Node>, call: &Call, request: FetchRequest)
     respond(node, call, session_id, pieces)
 }
 
+/// Only nodes read the metadata log: it has the credentials of users and mirrors.
+async fn metadata_log(node: &Node, rights: Rights, request: FetchRequest) -> FetchResponse {
+    if !rights.check(Operation::ClusterAction, Resource::CLUSTER) {
+        return request.refusal(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, None);
+    }
+    node.controller.fetch_metadata(request).await
+}
+
+/// The partition, if the caller may read it. Each request asks this for all partitions of its
+/// session, so that a session does not outlive a right.
+fn find(
+    access: Access<'_>,
+    reader: Reader,
+    key: &PartitionKey,
+) -> Result<Arc<Partition>, ErrorCode> {
+    let named = match &key.0 {
+        TopicKey::Name(name) => Named::Name(name),
+        TopicKey::Id(id) => Named::Id(id),
+    };
+    if reader == Reader::Consumer {
+        access
+            .topic_refusal(Operation::Read, named)
+            .map_or(Ok(()), Err)?;
+    } else if !access
+        .rights
+        .check(Operation::ClusterAction, Resource::CLUSTER)
+    {
+        return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    }
+    let found = match named {
+        Named::Name(name) => access.node.replicas.partition(name, key.1),
+        Named::Id(id) => access.node.replicas.partition_by_id(id, key.1),
+    };
+    found.map_err(|error| error.code())
+}
+
 /// First version whose callers read from followers too (KIP-392).
 const RACK_FROM: i16 = 11;
 /// First version in which a follower names itself with its epoch (KIP-903).
@@ -113,8 +151,9 @@ fn params(node: &Node, call: &Call, request: &FetchRequest) -> Result<FetchParam
     } else {
         Reader::from_wire(state.replica_id, state.replica_epoch)
     };
-    // A follower reads what nobody else sees yet, and its word moves the high watermark.
-    if reader != Reader::Consumer && !node.may_be_broker(&call.connection) {
+    // A follower reads what nobody else sees yet, and its word moves the high watermark. With an
+    // authoriser `find` refuses each partition instead, as Kafka does.
+    if reader != Reader::Consumer && node.config.authorizer.is_none() && !node.may_be_broker(call) {
         return Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     }
     Ok(FetchParams {

@@ -12,11 +12,11 @@ use crate::dispatch::Call;
 use crate::node::Node;
 
 /// First version with a list of keys, each with its own error.
-const SEVERAL_KEYS_FROM: i16 = 4;
+pub(crate) const SEVERAL_KEYS_FROM: i16 = 4;
 /// Key type of a group.
-const GROUP_KEY: i8 = 0;
+pub(crate) const GROUP_KEY: i8 = 0;
 /// Key type of a transactional id.
-const TRANSACTION_KEY: i8 = 1;
+pub(crate) const TRANSACTION_KEY: i8 = 1;
 
 /// Id, host and port of a coordinator, or why there is none.
 type Found = Result<(NodeId, Str, i32), Refused>;
@@ -24,7 +24,7 @@ type Found = Result<(NodeId, Str, i32), Refused>;
 /// The code of an answer without a coordinator, and its text.
 type Refused = (ErrorCode, Str);
 
-fn refused(code: ErrorCode) -> Refused {
+pub(crate) fn refused(code: ErrorCode) -> Refused {
     (code, Str::from_static(code.message()))
 }
 
@@ -79,7 +79,7 @@ async fn refusal(node: &Node, key_type: i8) -> Option<Refused> {
     }
 }
 
-fn coordinator(key: Str, found: Found) -> Coordinator {
+pub(crate) fn coordinator(key: Str, found: Found) -> Coordinator {
     match found {
         Ok((node, host, port)) => Coordinator {
             key,
@@ -100,7 +100,7 @@ fn coordinator(key: Str, found: Found) -> Coordinator {
     }
 }
 
-fn response(mut found: Vec<Coordinator>, several: bool) -> FindCoordinatorResponse {
+pub(crate) fn response(mut found: Vec<Coordinator>, several: bool) -> FindCoordinatorResponse {
     if several {
         return FindCoordinatorResponse {
             coordinators: found,

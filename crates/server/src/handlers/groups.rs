@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use tarn_group::RequestContext;
+use tarn_security::acl::{Resource, Rights};
 use tarn_wire::messages::{
     DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
     HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
@@ -13,7 +14,6 @@ use tarn_wire::messages::{
 };
 use tarn_wire::{ErrorCode, Str};
 
-use super::authorized;
 use crate::dispatch::Call;
 use crate::node::Node;
 
@@ -69,7 +69,8 @@ pub(crate) async fn describe_groups(
     let mut response = described.await;
     for group in &mut response.groups {
         if asked && group.error_code == ErrorCode::NONE.0 {
-            group.authorized_operations = authorized::GROUP;
+            // The gate narrows them for a caller who has fewer.
+            group.authorized_operations = Rights::ALL.operations(Resource::group(&group.group_id));
         }
     }
     response

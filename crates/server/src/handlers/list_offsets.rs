@@ -31,7 +31,7 @@ pub(crate) async fn handle(
 ) -> ListOffsetsResponse {
     let isolation = Isolation::from_wire(request.isolation_level);
     let mut turn = Turn::default();
-    let is_consumer = request.replica_id < 0 || !node.may_be_broker(&call.connection);
+    let is_consumer = request.replica_id < 0 || !node.may_be_broker(call);
     if is_consumer {
         wait_visible(node, &request).await;
     }

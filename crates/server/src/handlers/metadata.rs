@@ -5,14 +5,18 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use tarn_metadata::{Image, PartitionImage, TopicImage, check_topic_name};
+use tarn_security::acl::Operation::Describe;
+use tarn_security::acl::{Resource, Rights};
 use tarn_types::{NodeId, topics};
+use tarn_wire::messages::metadata_request::MetadataRequestTopic;
 use tarn_wire::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use tarn_wire::messages::{MetadataRequest, MetadataResponse};
 use tarn_wire::{ErrorCode, Str, Uuid};
 
-use super::{authorized, create_topics};
+use super::create_topics;
+use crate::access::{self, OPERATIONS_OMITTED};
 use crate::dispatch::Call;
 use crate::node::Node;
 use crate::turn::Turn;
@@ -22,17 +26,41 @@ const BY_ID_FROM: i16 = 12;
 /// First version that can forbid the creation of topics.
 const AUTO_CREATE_FLAG_FROM: i16 = 4;
 
+const DENIED: ErrorCode = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
+
+/// What decides how one request sees the topics.
+#[derive(Clone, Copy)]
+struct View<'a> {
+    /// Leaders that have hung up.
+    lost: &'a [NodeId],
+    rights: &'a Rights,
+    with_operations: bool,
+}
+
+impl View<'_> {
+    fn operations(self, topic: &str) -> i32 {
+        match self.with_operations {
+            true => self.rights.operations(Resource::topic(topic)),
+            false => OPERATIONS_OMITTED,
+        }
+    }
+}
+
 pub(crate) async fn handle(
     node: &Arc<Node>,
     call: &Call,
+    rights: Rights,
     request: MetadataRequest,
 ) -> MetadataResponse {
-    let with_operations = request.include_topic_authorized_operations;
     let asked = match &request.topics {
         Some(topics) if call.version == 0 && topics.is_empty() => None,
         topics => topics.as_ref(),
     };
-    let lost = node.replicas.lost_leaders();
+    let view = View {
+        lost: &node.replicas.lost_leaders(),
+        rights: &rights,
+        with_operations: request.include_topic_authorized_operations,
+    };
     let mut turn = Turn::default();
     let create = call.version < AUTO_CREATE_FLAG_FROM || request.allow_auto_topic_creation;
     let (image, topics) = match asked {
@@ -41,38 +69,31 @@ pub(crate) async fn handle(
             let mut topics = Vec::with_capacity(image.topics().len());
             for topic in image.topics().iter() {
                 turn.spend(1 + topic.partitions.len()).await;
-                topics.push(describe(&image, topic, &lost, with_operations));
+                if rights.may(Describe, Resource::topic(&topic.name)) {
+                    topics.push(describe(&image, topic, view));
+                }
             }
             (image, topics)
         }
         Some(asked) => {
-            // A topic that is named again is answered once, as Kafka does.
-            let (mut names, mut ids) = (Vec::new(), Vec::new());
-            let (mut seen_names, mut seen_ids) = (HashSet::new(), HashSet::new());
-            for topic in asked {
-                match &topic.name {
-                    Some(name) if seen_names.insert(name.as_str()) => names.push(name),
-                    None if seen_ids.insert(topic.topic_id) => ids.push(topic.topic_id),
-                    _ => {}
-                }
-            }
+            let (names, mut ids) = distinct(asked);
             if !ids.is_empty() && call.version < BY_ID_FROM {
                 ids.clear();
             }
             let created = if create {
-                create_missing(node, &names, &mut turn).await
+                create_missing(node, &rights, &names, &mut turn).await
             } else {
                 HashMap::new()
             };
             let image = node.image();
             let mut topics = Vec::with_capacity(names.len() + ids.len());
             for name in names {
-                let topic = by_name(node, &image, name, &lost, &created, with_operations);
+                let topic = by_name(node, &image, name, &created, view);
                 turn.spend(1 + topic.partitions.len()).await;
                 topics.push(topic);
             }
             for id in ids {
-                let topic = by_id(&image, &id, &lost, with_operations);
+                let topic = by_id(&image, &id, view);
                 turn.spend(1 + topic.partitions.len()).await;
                 topics.push(topic);
             }
@@ -84,11 +105,26 @@ pub(crate) async fn handle(
         cluster_id: Some(node.cluster_id.clone()),
         controller_id: node.id().0,
         topics,
-        cluster_authorized_operations: authorized::cluster(
+        cluster_authorized_operations: access::cluster_operations(
+            &rights,
             request.include_cluster_authorized_operations,
         ),
         ..MetadataResponse::default()
     }
+}
+
+/// A topic that is named again is answered once, as Kafka does.
+fn distinct(asked: &[MetadataRequestTopic]) -> (Vec<&Str>, Vec<Uuid>) {
+    let (mut names, mut ids) = (Vec::new(), Vec::new());
+    let (mut seen_names, mut seen_ids) = (HashSet::new(), HashSet::new());
+    for topic in asked {
+        match &topic.name {
+            Some(name) if seen_names.insert(name.as_str()) => names.push(name),
+            None if seen_ids.insert(topic.topic_id) => ids.push(topic.topic_id),
+            _ => {}
+        }
+    }
+    (names, ids)
 }
 
 /// The brokers that are not fenced. When there is none, such as a moment after all of them were
@@ -118,6 +154,7 @@ fn brokers(node: &Node, image: &Image, listener: &str) -> Vec<MetadataResponseBr
 /// error of what could not be made, and none for what was made.
 async fn create_missing(
     node: &Arc<Node>,
+    rights: &Rights,
     names: &[&Str],
     turn: &mut Turn,
 ) -> HashMap<Str, ErrorCode> {
@@ -127,42 +164,47 @@ async fn create_missing(
     let image = node.image();
     let most = node.live.topics_created_max;
     let mut missing: Vec<Str> = Vec::new();
+    let mut outcomes = HashMap::new();
     for name in names {
         if missing.len() >= most {
             break;
         }
         turn.spend(1).await;
+        if image.topic(name).is_some() || !rights.may(Describe, Resource::topic(name)) {
+            continue;
+        }
+        if !access::check_creation(rights, name) {
+            outcomes.insert(Str::clone(name), DENIED);
+            continue;
+        }
         // A topic that a mirror wants must come with the source's id: a local one would stand in
         // its way.
         let is_wanted = || {
             let mirror = node.mirror.as_ref();
             mirror.is_some_and(|mirror| mirror.service.wants_topic(&image, name))
         };
-        if image.topic(name).is_none()
-            && check_topic_name(name).is_ok()
-            && !topics::is_internal(name)
-            && !is_wanted()
-        {
+        if check_topic_name(name).is_ok() && !topics::is_internal(name) && !is_wanted() {
             missing.push(name.detach());
         }
     }
-    if missing.is_empty() {
-        return HashMap::new();
+    if !missing.is_empty() {
+        outcomes.extend(create_topics::create_with_defaults(node, missing).await);
     }
-    let created = create_topics::create_with_defaults(node, missing).await;
-    created.into_iter().collect()
+    outcomes
 }
 
 fn by_name(
     node: &Node,
     image: &Image,
     name: &Str,
-    lost: &[NodeId],
     created: &HashMap<Str, ErrorCode>,
-    with_operations: bool,
+    view: View<'_>,
 ) -> MetadataResponseTopic {
+    if !view.rights.check(Describe, Resource::topic(name)) {
+        return missing(DENIED, Some(name.clone()), Uuid::ZERO);
+    }
     if let Some(topic) = image.topic(name) {
-        let mut described = describe(image, topic, lost, with_operations);
+        let mut described = describe(image, topic, view);
         // Metadata knows the topic a moment before its logs are open; the client is told to come
         // back.
         let is_opening = |(index, partition): (usize, &Arc<PartitionImage>)| {
@@ -181,17 +223,19 @@ fn by_name(
             .copied()
             .unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
     };
-    missing(error, Some(name.clone()), Uuid::ZERO)
+    let mut topic = missing(error, Some(name.clone()), Uuid::ZERO);
+    if error != DENIED {
+        topic.topic_authorized_operations = view.operations(name);
+    }
+    topic
 }
 
-fn by_id(
-    image: &Image,
-    id: &Uuid,
-    lost: &[NodeId],
-    with_operations: bool,
-) -> MetadataResponseTopic {
+fn by_id(image: &Image, id: &Uuid, view: View<'_>) -> MetadataResponseTopic {
     match image.topic_by_id(id) {
-        Some(topic) => describe(image, topic, lost, with_operations),
+        Some(topic) if !view.rights.check(Describe, Resource::topic(&topic.name)) => {
+            missing(DENIED, None, *id)
+        }
+        Some(topic) => describe(image, topic, view),
         None => missing(ErrorCode::UNKNOWN_TOPIC_ID, None, *id),
     }
 }
@@ -203,21 +247,16 @@ fn missing(error: ErrorCode, name: Option<Str>, topic_id: Uuid) -> MetadataRespo
         name,
         topic_id,
         partitions: Vec::new(),
-        topic_authorized_operations: authorized::topic(false),
+        topic_authorized_operations: OPERATIONS_OMITTED,
         ..MetadataResponseTopic::default()
     }
 }
 
 /// Where a leader has just hung up and another is about to be elected, the answer names none: a
 /// client then asks again soon.
-fn describe(
-    image: &Image,
-    topic: &TopicImage,
-    lost: &[NodeId],
-    with_operations: bool,
-) -> MetadataResponseTopic {
+fn describe(image: &Image, topic: &TopicImage, view: View<'_>) -> MetadataResponseTopic {
     let leader_of = |partition: &PartitionImage| {
-        let is_lost = lost.contains(&partition.leader);
+        let is_lost = view.lost.contains(&partition.leader);
         if is_lost {
             NodeId::NONE
         } else {
@@ -249,7 +288,7 @@ fn describe(
         topic_id: topic.id,
         is_internal: topics::is_internal(&topic.name),
         partitions,
-        topic_authorized_operations: authorized::topic(with_operations),
+        topic_authorized_operations: view.operations(&topic.name),
         ..MetadataResponseTopic::default()
     }
 }

@@ -6,12 +6,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tarn_mirror::revision::Caller;
+use tarn_security::acl::Rights;
 use tarn_wire::ErrorCode;
 
 use crate::dispatch::{Answer, Call, Refusal, failures};
 use crate::node::Node;
 
-pub(crate) async fn handle(node: Arc<Node>, call: Call, body: Bytes) -> Result<Answer, Refusal> {
+pub(crate) async fn handle(
+    node: Arc<Node>,
+    call: Call,
+    rights: Rights,
+    body: Bytes,
+) -> Result<Answer, Refusal> {
     let Some(mirror) = &node.mirror else {
         return Err(Refusal::Unsupported {
             key: call.key,
@@ -25,7 +31,8 @@ pub(crate) async fn handle(node: Arc<Node>, call: Call, body: Bytes) -> Result<A
     let caller = Caller {
         address: call.connection.peer.ip().to_canonical(),
         client_id: call.client_id.clone().unwrap_or_default(),
-        is_broker: node.may_be_broker(&call.connection),
+        rights,
+        is_broker: node.may_be_broker(&call),
         is_own_product: memory.is_own_product(),
     };
     let reply = mirror

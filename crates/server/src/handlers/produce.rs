@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use tarn_log::{AppendInfo, CheckedBatch, PRODUCED_BYTES_MAX};
 use tarn_records::{BatchHeader, Compression, Compressor, StreamPace, Unpaced};
 use tarn_replica::{AppendOrigin, Partition, ReplicaError};
+use tarn_security::acl::{Operation, Resource, Rights};
 use tarn_types::{BoxFuture, LeaderEpoch, NodeId, now_ms, topics};
 use tarn_wire::messages::produce_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, TopicProduceResponse,
@@ -17,6 +18,7 @@ use tarn_wire::messages::produce_response::{
 use tarn_wire::messages::{ProduceRequest, ProduceResponse};
 use tarn_wire::{ErrorCode, Records, Str, Uuid};
 
+use crate::access::{Access, Named};
 use crate::dispatch::{Answer, Call, Decision, Refusal};
 use crate::node::Node;
 
@@ -42,11 +44,17 @@ const INLINE_MEMORY_BYTES_MAX: usize = 4 << 20;
 struct Part {
     topic: usize,
     index: i32,
-    target: Result<Arc<Partition>, ReplicaError>,
+    target: Result<Arc<Partition>, NoTarget>,
     /// Position of the batch in the frame.
     range: Option<Range<usize>>,
     /// What came out of checking it apart.
     checked: Option<Result<Prepared, ReplicaError>>,
+}
+
+/// Why a part goes nowhere. Its records are never read, and so never decompressed.
+enum NoTarget {
+    Forbidden(ErrorCode),
+    NotHere(ReplicaError),
 }
 
 /// Result for one partition, complete except for the wait.
@@ -59,11 +67,21 @@ struct Outcome {
 
 type Wait = BoxFuture<'static, Result<(), ReplicaError>>;
 
-pub(crate) fn handle(node: &Arc<Node>, call: Call, body: Bytes) -> Result<Decision, Refusal> {
+pub(crate) fn handle(
+    node: &Arc<Node>,
+    rights: Rights,
+    call: Call,
+    body: Bytes,
+) -> Result<Decision, Refusal> {
     let request: ProduceRequest = call.decode(body.clone())?;
     let wait_ms_max = node.live.produce_wait_ms_max();
     let by_id = call.version >= BY_ID_FROM;
-    let (topics, mut parts) = plan(node, &request, by_id, &body);
+    let access = Access {
+        node,
+        call: &call,
+        rights: &rights,
+    };
+    let (topics, mut parts) = plan(access, &request, by_id, &body);
     let asked = Asked {
         acks: request.acks,
         timeout: Duration::from_millis(i64::from(request.timeout_ms).clamp(0, wait_ms_max) as u64),
@@ -213,24 +231,47 @@ fn append_all(
     })))
 }
 
-/// Resolves partitions and notes where in the frame each batch stands.
+/// The error of a request with a batch of a transaction whose id the caller may not write. The
+/// batches decide: a request can leave the id out (CVE-2018-17196).
+fn transaction_refusal(rights: &Rights, request: &ProduceRequest) -> Option<ErrorCode> {
+    if rights.are_all() {
+        return None;
+    }
+    let parts = request.topic_data.iter().flat_map(|it| &it.partition_data);
+    let mut batches = parts.filter_map(|part| part.records.as_ref()?.as_bytes());
+    batches.find(|batch| BatchHeader::parse(batch).is_ok_and(|it| it.is_transactional()))?;
+    let id = request
+        .transactional_id
+        .as_deref()
+        .map(Resource::transactional_id);
+    let allowed = id.is_some_and(|id| rights.check(Operation::Write, id));
+    (!allowed).then_some(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+}
+
+/// Checks rights, resolves partitions and notes where in the frame each batch stands.
 fn plan(
-    node: &Node,
+    access: Access<'_>,
     request: &ProduceRequest,
     by_id: bool,
     body: &Bytes,
 ) -> (Vec<(Str, Uuid)>, Vec<Part>) {
     let mut topics = Vec::with_capacity(request.topic_data.len());
     let mut parts = Vec::new();
+    let replicas = &access.node.replicas;
+    let of_all = transaction_refusal(access.rights, request);
     for data in &request.topic_data {
         let topic = topics.len();
         topics.push((data.name.detach(), data.topic_id));
+        let named = Named::either(by_id, &data.name, &data.topic_id);
+        let refusal = of_all.or_else(|| access.topic_refusal(Operation::Write, named));
         for partition in &data.partition_data {
-            let target = if by_id {
-                node.replicas
-                    .partition_by_id(&data.topic_id, partition.index)
-            } else {
-                node.replicas.partition(&data.name, partition.index)
+            let find = || match named {
+                Named::Name(name) => replicas.partition(name, partition.index),
+                Named::Id(id) => replicas.partition_by_id(id, partition.index),
+            };
+            let target = match refusal {
+                Some(code) => Err(NoTarget::Forbidden(code)),
+                None => find().map_err(NoTarget::NotHere),
             };
             let range = partition
                 .records
@@ -309,6 +350,10 @@ fn try_append(
         ));
     }
     let partition = part.target.map_err(|error| {
+        let error = match error {
+            NoTarget::Forbidden(code) => return (code, code.message().to_owned(), None),
+            NoTarget::NotHere(error) => error,
+        };
         let image = node.image();
         let known = image
             .partition(name, part.index)

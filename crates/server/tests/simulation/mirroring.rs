@@ -32,6 +32,7 @@ pub(crate) fn caller(client_id: &'static str) -> Caller {
     Caller {
         address: [127, 0, 0, 1].into(),
         client_id: Str::from_static(client_id),
+        rights: tarn_security::acl::Rights::ALL,
         is_broker: true,
         is_own_product: true,
     }

@@ -11,6 +11,8 @@ use tarn_metadata::config::Validator::{
 pub(super) const KEYS: &[BrokerKey] = &[
     read_only("advertised.listeners", List, None, Any, "Addresses that clients are told to use, \
         one for each listener name; default: the listeners themselves."),
+    read_only("authorizer.class.name", String, Some(""), Any,
+        "org.apache.kafka.metadata.authorizer.StandardAuthorizer switches ACLs on."),
     read_only("auto.create.topics.enable", Boolean, Some("true"), Any,
         "Whether Metadata for an unknown topic may create it."),
     read_only("auto.leader.rebalance.enable", Boolean, Some("true"), Any,

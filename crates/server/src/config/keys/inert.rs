@@ -17,7 +17,6 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "11"), AtLeast(1), "log directory moves"),
     inert("alter.log.dirs.replication.quota.window.size.seconds", Int, Some(
         "1"), AtLeast(1), "log directory moves"),
-    inert("authorizer.class.name", String, Some(""), Any, "authorisation"),
     inert_dynamic("background.threads", Int, Some("10"), AtLeast(1),
         "thread counts, which the runtime chooses"),
     inert("client.quota.callback.class", Class, None, Any, "quotas"),

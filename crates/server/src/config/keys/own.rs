@@ -9,6 +9,11 @@ use tarn_mirror::revision::RevisionSetting;
 
 #[rustfmt::skip]
 pub(super) const KEYS: &[BrokerKey] = &[
+    // Kafka leaves these two to its authoriser, and has them in no table.
+    read_only("allow.everyone.if.no.acl.found", Boolean, Some("false"), Any,
+        "Whether a resource that no ACL covers is open to everybody, or to super users only."),
+    read_only("super.users", String, Some(""), Any,
+        "Principals that may do everything, with semicolons between them: User:alice;User:bob."),
     read_only("log.ack.durability", String, Some("disk"), OneOf(&[
         "disk", "page-cache"]), "When acks=all is answered: after the records are on disk, or once \
             they are in the page cache as Kafka does."),

@@ -115,6 +115,9 @@ const fn live_text(name: &str) -> Key<Text> {
     key
 }
 
+pub(crate) const ALLOW_EVERYONE_IF_NO_ACL_FOUND: Key<bool> = flag("allow.everyone.if.no.acl.found");
+pub(crate) const AUTHORIZER_CLASS_NAME: Key<Text> = text("authorizer.class.name");
+pub(crate) const SUPER_USERS: Key<Text> = text("super.users");
 pub(crate) const AUTO_CREATE_TOPICS_ENABLE: Key<bool> = flag("auto.create.topics.enable");
 pub(crate) const AUTO_CREATE_TOPICS_REQUEST_MAX: Key<i64> = int("auto.create.topics.request.max");
 pub(crate) const AUTO_LEADER_REBALANCE_ENABLE: Key<bool> = flag("auto.leader.rebalance.enable");
