@@ -168,10 +168,7 @@ fn errors_have_their_texts_and_exit_codes() {
         &[("security.protocol", "SASL_SSL")],
     );
     let refused = fails(&["--create", "--mirror", "s", "--mirror-config", &secured]);
-    assert!(
-        refused.contains("security.protocol") && refused.contains("SASL_SSL"),
-        "{refused}"
-    );
+    assert!(refused.contains("sasl.jaas.config"), "{refused}");
     let odd = tarn.mirror_config("o", &source.bootstrap(), &[("no.such.key", "1")]);
     let refused = fails(&["--create", "--mirror", "o", "--mirror-config", &odd]);
     assert!(refused.contains("no.such.key"), "{refused}");

@@ -402,8 +402,11 @@ fn launch(
             command
         }
     };
-    command.arg("KafkaNode");
     let config = dir.join("server.properties");
+    // A setting that begins with `-D` is one that Kafka takes as a system property only.
+    let settings = fs::read_to_string(&config)?;
+    command.args(settings.lines().filter(|line| line.starts_with("-D")));
+    command.arg("KafkaNode");
     if has_kraft(version) {
         command.arg("kraft").arg(config);
         if let Some(cluster_id) = first_as {

@@ -40,16 +40,22 @@ impl Settings {
 
     /// With one more listener on a free port of 127.0.0.1, advertised as `localhost`.
     #[must_use]
-    pub fn listener(mut self, name: &str, protocol: &str) -> Self {
+    pub fn listener(self, name: &str, protocol: &str) -> Self {
         let port = free_port();
+        self.listener_at(name, protocol, port, port)
+    }
+
+    /// As [`Settings::listener`], at `port`; clients are sent to `front`, where a relay may be.
+    #[must_use]
+    pub fn listener_at(mut self, name: &str, protocol: &str, port: u16, front: u16) -> Self {
         if self.ports.is_empty() {
             self = self.set(PROTOCOL_MAP, PLAIN_PROTOCOLS);
         }
-        self.ports.insert(name.to_owned(), port);
+        self.ports.insert(name.to_owned(), front);
         self.set("listeners+", format!("{name}://127.0.0.1:{port}"))
             .set(
                 "advertised.listeners+",
-                format!("{name}://localhost:{port}"),
+                format!("{name}://localhost:{front}"),
             )
             .set(&format!("{PROTOCOL_MAP}+"), format!("{name}:{protocol}"))
     }

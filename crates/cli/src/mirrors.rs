@@ -88,7 +88,8 @@ pub(crate) async fn run_line(style: ToolStyle, arguments: &[String]) -> Result<(
 /// # Errors
 /// The cluster cannot be reached or answers with an error.
 pub(crate) async fn describe(bootstrap: &str, mirror: &str) -> Result<Vec<PartitionRow>, CliError> {
-    let destination = Destination::connect(bootstrap, ProtocolRevision::April2026).await?;
+    let plain = tarn_security::ClientSecurity::default();
+    let destination = Destination::connect(bootstrap, &plain, ProtocolRevision::April2026).await?;
     Ok(destination.describe(Some(mirror)).await?.rows)
 }
 

@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use tarn_security::{ClientSecurity, InvalidKey, LoginRules, Properties, Providers};
 use tarn_server::parse_properties;
 
 use crate::CliError;
@@ -26,4 +27,11 @@ pub(crate) fn read(path: &Path) -> Result<Vec<(String, String)>, CliError> {
         }
     }
     Ok(out)
+}
+
+/// How the tool secures a connection, by keys that its own user wrote.
+pub(crate) fn security(written: Vec<(String, String)>) -> Result<ClientSecurity, InvalidKey> {
+    let written: Properties = written.into_iter().collect();
+    let resolved = Providers::of_tool(&written)?.resolve_all(&written)?;
+    ClientSecurity::new(&resolved, &LoginRules::unrestricted())
 }

@@ -47,6 +47,20 @@ impl FromStr for HostPort {
 }
 
 impl HostPort {
+    /// Whether this is the `HOST:PORT` of a pattern, in which the host may be `*.DOMAIN` and the
+    /// port `*`.
+    pub fn matches(&self, pattern: &str) -> bool {
+        let (own, pattern) = (self.host.to_ascii_lowercase(), pattern.to_ascii_lowercase());
+        let Some((host, port)) = pattern.rsplit_once(':') else {
+            return false;
+        };
+        let is_host = match host.strip_prefix('*') {
+            Some(domain) => domain.starts_with('.') && own.ends_with(domain),
+            None => own == host.trim_matches(['[', ']']),
+        };
+        is_host && (port == "*" || port.parse() == Ok(self.port))
+    }
+
     /// Parses a list separated by commas; empty items are skipped.
     ///
     /// # Errors
@@ -139,6 +153,23 @@ pub(crate) fn plain(e: &std::io::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pattern_matches_whole_labels_and_one_port_or_all() {
+        let matches =
+            |address: &str, pattern| address.parse::<HostPort>().unwrap().matches(pattern);
+        assert!(matches("B1.kafka.example:9", "*.kafka.example:9"));
+        assert!(matches("[::1]:9", "[::1]:*"));
+        for pattern in [
+            "*.kafka.example:9",
+            "*kafka.example:9",
+            "mykafka.example:8",
+            "*",
+            "",
+        ] {
+            assert!(!matches("mykafka.example:9", pattern), "{pattern}");
+        }
+    }
 
     #[test]
     fn an_address_is_read_in_every_written_form() {

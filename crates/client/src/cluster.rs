@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tarn_security::Credentials;
 use tarn_types::NodeId;
 use tarn_wire::messages::metadata_request::MetadataRequestTopic;
 use tarn_wire::messages::{MetadataRequest, MetadataResponse};
@@ -47,6 +48,10 @@ pub struct ClusterOptions {
     pub bootstrap: Vec<HostPort>,
     /// For every connection.
     pub connection: ConnectionOptions,
+    /// Takes the place of the security of `connection`, and is asked before each connection.
+    pub credentials: Option<Credentials>,
+    /// The only addresses that are connected to ([`HostPort::matches`]); empty allows all.
+    pub allowed_addresses: Vec<String>,
     /// First pause after a failed connection attempt.
     pub reconnect_backoff: Duration,
     /// Longest pause after failed connection attempts.
@@ -64,6 +69,8 @@ impl ClusterOptions {
         ClusterOptions {
             bootstrap,
             connection: ConnectionOptions::default(),
+            credentials: None,
+            allowed_addresses: Vec::new(),
             reconnect_backoff: Duration::from_millis(50),
             reconnect_backoff_max: Duration::from_secs(1),
             idle_max: Some(Duration::from_secs(540)),
@@ -259,7 +266,15 @@ impl Cluster {
         *self.inner.round_trip_min.lock()
     }
 
-    async fn open(&self, peer: Peer, options: ConnectionOptions) -> Result<Connection> {
+    async fn open(&self, peer: Peer, mut options: ConnectionOptions) -> Result<Connection> {
+        let allowed = &self.inner.options.allowed_addresses;
+        if !allowed.is_empty() && !allowed.iter().any(|one| peer.address.matches(one)) {
+            let detail = "it is not among the addresses that this broker allows".to_owned();
+            return Err(ClientError::Connect { peer, detail });
+        }
+        if let Some(credentials) = &self.inner.options.credentials {
+            options.security = credentials.current().await?;
+        }
         let connection = Connection::open(peer, options).await?;
         let mut min = self.inner.round_trip_min.lock();
         let known = min.unwrap_or(Duration::MAX);

@@ -16,6 +16,9 @@ pub enum ClientError {
     /// A configured address is not `host:port`.
     #[error("`{0}` is not an address of the form host:port")]
     BadAddress(String),
+    /// The keys that secure the connection cannot be used.
+    #[error(transparent)]
+    Credentials(#[from] tarn_security::InvalidKey),
     /// The name of the host is not known.
     #[error("{peer} does not resolve{}", hint(detail))]
     Unresolvable {
@@ -174,6 +177,7 @@ impl ClientError {
         matches!(
             self,
             ClientError::BadAddress(_)
+                | ClientError::Credentials(_)
                 | ClientError::Unresolvable { .. }
                 | ClientError::Connect { .. }
                 | ClientError::Tls { .. }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tarn_client::HostPort;
 use tarn_raft::Voters;
+use tarn_security::ClientSecurity;
 use tarn_types::NodeId;
 use tarn_wire::{Str, Uuid};
 
@@ -98,6 +99,10 @@ pub struct Settings {
     pub partition_dirs: Vec<Uuid>,
     /// Where this controller is reached; the first is the one that controllers use.
     pub endpoints: Vec<Endpoint>,
+    /// The listener on which a node without `endpoints` reaches controllers.
+    pub listener: Str,
+    /// How connections to controllers are secured.
+    pub security: ClientSecurity,
     /// metadata.log.segment.bytes.
     pub segment_bytes: u32,
     /// metadata.log.max.record.bytes.between.snapshots.
@@ -138,6 +143,8 @@ impl Settings {
             directory_id: Uuid::ZERO,
             partition_dirs: Vec::new(),
             endpoints: Vec::new(),
+            listener: Str::default(),
+            security: ClientSecurity::default(),
             segment_bytes: 64 << 20,
             snapshot_after_bytes: 20 << 20,
             snapshot_after_records: 200_000,

@@ -10,6 +10,7 @@ pub mod broker;
 pub mod compiled;
 mod keys;
 pub mod patterns;
+mod security;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 
 use tarn_metadata::config::{ConfigDef, ConfigValue, split_list};
 use tarn_metadata::{ConfigResource, Image, ResourceType};
+use tarn_security::properties_file::shown_key;
 use tarn_wire::Str;
 
 pub use self::broker::BrokerSettings;
@@ -59,21 +61,17 @@ pub fn canonical(key: &str) -> &str {
 
 /// Checks one key and value of a create or alter. Gives the canonical key.
 pub fn validate(key: &str, value: &str) -> Result<&'static str, MirrorError> {
-    let Some(def) = definition(key) else {
-        return Err(MirrorError::InvalidConfig(format!(
-            "Unknown mirror configuration: {key}"
-        )));
-    };
-    let parsed = def
-        .parse(value)
+    let def = known(key)?;
+    def.parse(value)
         .map_err(|e| MirrorError::InvalidConfig(e.to_string()))?;
-    if def.name == "security.protocol" && parsed != ConfigValue::Text("PLAINTEXT".into()) {
-        return Err(MirrorError::InvalidConfig(format!(
-            "security.protocol={value} is not supported: this version reaches a source over \
-             PLAINTEXT only"
-        )));
-    }
     Ok(def.name)
+}
+
+/// As [`definition`], with the refusal of an unknown key.
+pub(crate) fn known(key: &str) -> Result<&'static ConfigDef, MirrorError> {
+    definition(key).ok_or_else(|| {
+        MirrorError::InvalidConfig(format!("Unknown mirror configuration: {}", shown_key(key)))
+    })
 }
 
 /// What to do when a topic is gone at the source (docs/mirroring.md §5.1).
@@ -87,10 +85,17 @@ pub enum DeletionPolicy {
 
 /// The configuration of one mirror: canonical key → value as written. Values are validated when
 /// written; a value that no longer parses (written by another version) reads as its default.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct MirrorConfig {
     values: BTreeMap<String, String>,
     defaults: BTreeMap<String, String>,
+}
+
+/// The keys alone: values may be secrets.
+impl std::fmt::Debug for MirrorConfig {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.values.keys()).finish()
+    }
 }
 
 impl MirrorConfig {
@@ -299,6 +304,8 @@ impl MirrorConfig {
             cluster_id: self.source_cluster_id(),
             connection: ConnectionSettings {
                 bootstrap_servers: self.bootstrap_servers(),
+                credentials: self.credentials(broker),
+                allowed_addresses: broker.allowed_addresses.clone(),
                 request_timeout_ms: self.int32("request.timeout.ms"),
                 connect_timeout_ms: self.number("socket.connection.setup.timeout.ms"),
                 connect_timeout_ms_max: self.number("socket.connection.setup.timeout.max.ms"),

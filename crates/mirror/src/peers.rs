@@ -10,6 +10,7 @@ use tarn_metadata::Image;
 use tarn_types::{BoxFuture, NodeId};
 use tarn_wire::{Message, Request, Str, decode_exact, encode_body};
 
+use crate::config::BrokerSettings;
 use crate::metadata::Metadata;
 
 /// How long it may take to connect to another broker.
@@ -66,15 +67,11 @@ pub(crate) struct NetworkPeers {
 }
 
 impl NetworkPeers {
-    /// Connects when first asked. `listener` is `inter.broker.listener.name`; `None` takes the
-    /// first one that a broker has.
-    pub(crate) fn new(
-        metadata: Arc<dyn Metadata>,
-        cluster_id: Str,
-        listener: Option<Str>,
-    ) -> NetworkPeers {
+    /// Connects when first asked.
+    pub(crate) fn new(metadata: Arc<dyn Metadata>, broker: &BrokerSettings) -> NetworkPeers {
         let connection = ConnectionOptions {
             client_id: Str::from("tarn-broker"),
+            security: broker.inter_broker_security.clone(),
             connect_timeout: CONNECT_LIMIT,
             request_timeout: ANSWER_LIMIT,
             ..ConnectionOptions::default()
@@ -83,7 +80,7 @@ impl NetworkPeers {
         let cluster = || {
             Cluster::new(ClusterOptions {
                 connection: connection.clone(),
-                cluster_id: Some(cluster_id.clone()),
+                cluster_id: Some(broker.cluster_id.clone()),
                 ..ClusterOptions::new(Vec::new())
             })
         };
@@ -91,7 +88,7 @@ impl NetworkPeers {
             states: cluster(),
             descriptions: cluster(),
             metadata,
-            listener,
+            listener: broker.inter_broker_listener.clone(),
         }
     }
 }

@@ -16,6 +16,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use tarn_security::Credentials;
 use tarn_types::{BoxFuture, LeaderEpoch, NodeId, TopicIdPartition};
 use tarn_wire::{Str, Uuid};
 
@@ -55,6 +56,10 @@ impl fmt::Display for MirrorPartition {
 pub struct ConnectionSettings {
     /// `bootstrap.servers`, each `host:port`, never empty.
     pub bootstrap_servers: Vec<Str>,
+    /// `security.protocol`, `ssl.*` and `sasl.*`; `None` for plain text.
+    pub credentials: Option<Credentials>,
+    /// `mirror.source.allowed.addresses` of the broker.
+    pub allowed_addresses: Vec<String>,
     /// `request.timeout.ms`.
     pub request_timeout_ms: i32,
     /// `socket.connection.setup.timeout.ms`.

@@ -120,11 +120,8 @@ impl MirrorService {
             writes: seams.writes.clone(),
         });
         let node = settings.broker_id;
-        let network = || -> Arc<dyn Peers> {
-            let listener = settings.inter_broker_listener.clone();
-            let cluster_id = settings.cluster_id.clone();
-            Arc::new(NetworkPeers::new(metadata.clone(), cluster_id, listener))
-        };
+        let network =
+            || -> Arc<dyn Peers> { Arc::new(NetworkPeers::new(metadata.clone(), &settings)) };
         let around = (seams.peers.unwrap_or_else(network), seams.writes);
         let tools = Tools {
             settings: Arc::new(settings),

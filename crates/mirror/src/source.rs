@@ -267,6 +267,8 @@ fn cluster_of(settings: &SourceSettings) -> Result<Cluster, String> {
     }
     let mut options = ClusterOptions::new(bootstrap);
     options.connection = connection_options(settings);
+    options.credentials = settings.connection.credentials.clone();
+    options.allowed_addresses = settings.connection.allowed_addresses.clone();
     options.reconnect_backoff = RECONNECT_BACKOFF;
     options.reconnect_backoff_max = RECONNECT_BACKOFF_MAX;
     options.idle_max = positive_ms(settings.connection.idle_ms_max);

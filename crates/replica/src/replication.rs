@@ -84,6 +84,7 @@ impl ReplicaManager {
             policy: self.follower_policy(config),
             fetchers: FetcherManager::default(),
             broker_epochs: HashMap::new(),
+            refusal_told_at: None,
         };
         self.tasks.spawn(followers.run());
     }
@@ -125,8 +126,13 @@ impl ReplicaManager {
     }
 }
 
+/// How often the log says that TLS or the login fails; unlike a dead leader, nothing else tells it.
+const REFUSAL_TOLD_EVERY: Duration = Duration::from_secs(60);
+
 /// The task that keeps the fetchers in line with the metadata.
 struct Followers {
+    /// When the log last said that a leader and this broker do not trust each other.
+    refusal_told_at: Option<Instant>,
     manager: Arc<ReplicaManager>,
     policy: Arc<FollowerPolicy>,
     fetchers: FetcherManager<FollowerPolicy>,
@@ -199,6 +205,15 @@ impl Followers {
             Outcome::Ended(end) => match end.error {
                 None => return,
                 Some(error) if end.answered => warn!(broker = broker.0, "no more answers: {error}"),
+                Some(FetcherError::Client(
+                    error @ (ClientError::Tls { .. } | ClientError::Login { .. }),
+                )) if self
+                    .refusal_told_at
+                    .is_none_or(|at| at.elapsed() > REFUSAL_TOLD_EVERY) =>
+                {
+                    self.refusal_told_at = Some(Instant::now());
+                    warn!(broker = broker.0, "cannot replicate, trying on: {error}");
+                }
                 Some(error) => debug!(broker = broker.0, "no answer: {error}"),
             },
         }

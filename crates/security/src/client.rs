@@ -1,6 +1,6 @@
 //! How a client secures its connections. Not here: TLS and logins themselves.
 
-use crate::{ClientTls, Login};
+use crate::{ClientTls, InvalidKey, Login, LoginRules, Properties, SecurityProtocol};
 
 /// The default is plain text.
 #[derive(Clone, Debug, Default)]
@@ -9,4 +9,21 @@ pub struct ClientSecurity {
     pub tls: Option<ClientTls>,
     /// Proves who calls.
     pub login: Option<Login>,
+}
+
+impl ClientSecurity {
+    /// What the keys of a Kafka client ask for, by their `security.protocol`. Reads the stores, so
+    /// it may block.
+    pub fn new(keys: &Properties, rules: &LoginRules) -> Result<ClientSecurity, InvalidKey> {
+        const KEY: &str = "security.protocol";
+        let protocol = SecurityProtocol::parse(keys.raw(KEY).unwrap_or("PLAINTEXT"));
+        let unknown = || InvalidKey::new(KEY, "write PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL");
+        let protocol = protocol.ok_or_else(unknown)?;
+        let login = protocol.has_sasl().then(|| Login::new(keys, rules));
+        let tls = protocol.has_tls().then(|| ClientTls::new(keys));
+        Ok(ClientSecurity {
+            login: login.transpose()?,
+            tls: tls.transpose()?,
+        })
+    }
 }

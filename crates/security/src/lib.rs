@@ -8,17 +8,22 @@
 
 pub mod acl;
 mod client;
+mod credentials;
 mod principal;
 mod properties;
+pub mod properties_file;
 mod protocol;
+mod providers;
 pub mod sasl;
 mod secret;
 pub mod tls;
 
 pub use client::ClientSecurity;
+pub use credentials::{Credentials, RemoteRules};
 pub use principal::Principal;
 pub use properties::{InvalidKey, Properties};
 pub use protocol::SecurityProtocol;
+pub use providers::Providers;
 pub use sasl::{Login, LoginRules};
 pub use secret::Secret;
 pub use tls::{ClientTls, ServerTls};

@@ -5,28 +5,32 @@
 //! global: two configurations live side by side.
 
 mod authorizer;
+mod between_nodes;
 pub(crate) mod keys;
 mod limits_page;
 mod listeners;
-mod properties;
+mod references;
 mod rules;
 mod sasl;
 mod security;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use tarn_metadata::config::{ConfigDef, ConfigValue};
 use tarn_security::acl::Authorizer;
-use tarn_security::{Properties, SecurityProtocol};
+use tarn_security::properties_file::shown_key;
+use tarn_security::{Properties, Providers, RemoteRules, SecurityProtocol};
 use tarn_types::NodeId;
 
 use keys::Key;
 
+pub(crate) use between_nodes::BetweenNodes;
 pub use limits_page::limits_page;
 pub(crate) use listeners::{Listener, Voter};
-pub use properties::parse as parse_properties;
 pub(crate) use sasl::{EnabledMechanism, ListenerSasl};
+pub use tarn_security::properties_file::parse as parse_properties;
 
 /// Why a configuration cannot be used. The text names file, line, key and the allowed range.
 #[derive(Debug, thiserror::Error)]
@@ -63,12 +67,19 @@ pub struct ConfigWarning {
 }
 
 /// Text of a key that was set, and where.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct SetValue {
-    /// The value as written.
+    /// The value, with its references resolved.
     pub value: String,
     /// `FILE:LINE` or `--override`.
     pub location: String,
+}
+
+/// The place alone: the value may be a secret.
+impl std::fmt::Debug for SetValue {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "set at {}", self.location)
+    }
 }
 
 /// The typed configuration of one node.
@@ -102,6 +113,8 @@ pub struct Config {
     pub metadata_log_dir: PathBuf,
     /// Every key that was set in the file or by override, last one wins.
     pub set: BTreeMap<String, SetValue>,
+    /// What configuration that arrives by a request may name on this node.
+    pub(crate) remote_rules: Arc<RemoteRules>,
 }
 
 impl Config {
@@ -118,7 +131,7 @@ impl Config {
                 source,
             })?;
             let located = |line: usize| format!("{}:{line}", path.display());
-            let entries = properties::parse(&bytes).map_err(|error| ConfigError::Invalid {
+            let entries = parse_properties(&bytes).map_err(|error| ConfigError::Invalid {
                 location: located(error.line),
                 message: error.message,
             })?;
@@ -141,8 +154,12 @@ impl Config {
                 },
             );
         }
+        let written = references::resolve(&mut set)?;
         let warnings = check_values(&set)?;
-        Ok((rules::build(set)?, warnings))
+        let mut config = rules::build(set)?;
+        between_nodes::check(&config)?;
+        config.remote_rules = Arc::new(references::remote_rules(&config, &written, path)?);
+        Ok((config, warnings))
     }
 
     /// A configuration from `(key, value)` pairs alone: for embedded servers (demo, tests).
@@ -194,17 +211,6 @@ impl Config {
         let flag = value_of(&self.set, key.name()).and_then(|value| value.as_bool());
         debug_assert!(flag.is_some(), "{} was not checked", key.name());
         flag.unwrap_or_default()
-    }
-
-    /// Name of the listener on which other brokers reach this one: `inter.broker.listener.name`,
-    /// else the first.
-    pub(crate) fn listener_between_brokers(&self) -> &str {
-        let named = self.text(keys::INTER_BROKER_LISTENER_NAME);
-        let own = self.listeners.iter().map(|l| l.name.as_str());
-        let named = own
-            .clone()
-            .find(|own| named.is_some_and(|n| n.eq_ignore_ascii_case(own)));
-        named.or(own.clone().next()).unwrap_or_default()
     }
 
     /// Whether the metadata quorum may have other nodes than this one: another voter is named, or
@@ -262,9 +268,12 @@ fn check_values(set: &BTreeMap<String, SetValue>) -> Result<Vec<ConfigWarning>, 
     security::check(set)?;
     let mut warnings = Vec::new();
     let mut inert: Vec<&str> = Vec::new();
-    for (name, set) in set {
+    for (name, set) in set
+        .iter()
+        .filter(|(name, _)| !Providers::is_declaration(name))
+    {
         let Some(key) = keys::find(name) else {
-            let message = format!("unknown key `{name}`, ignored");
+            let message = format!("unknown key `{}`, ignored", shown_key(name));
             warnings.push(ConfigWarning {
                 location: set.location.clone(),
                 message,

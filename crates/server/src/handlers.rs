@@ -21,6 +21,7 @@ pub(crate) mod init_producer_id;
 pub(crate) mod list_config_resources;
 pub(crate) mod list_offsets;
 pub(crate) mod metadata;
+mod mirror_keys;
 pub(crate) mod mirrors;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod produce;

@@ -32,6 +32,8 @@ const READ_ONLY_TOPIC: i16 = 134;
 /// One node, as handlers see it.
 pub(crate) struct Node {
     pub(crate) config: Config,
+    /// How connections to other nodes are secured.
+    pub(crate) between_nodes: crate::config::BetweenNodes,
     pub(crate) cluster_id: Str,
     pub(crate) controller: Controller,
     pub(crate) replicas: Arc<ReplicaManager>,

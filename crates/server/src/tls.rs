@@ -26,6 +26,8 @@ pub(crate) type DynamicKeys = BTreeMap<Str, Str>;
 pub(crate) struct TlsListeners {
     config: Config,
     listeners: Vec<(Listener, Handshake)>,
+    /// Why the references of each listener could not be resolved the last time.
+    unresolved: parking_lot::Mutex<BTreeMap<String, Option<InvalidKey>>>,
 }
 
 impl TlsListeners {
@@ -59,7 +61,11 @@ impl TlsListeners {
                 },
             ));
         }
-        Ok(Arc::new(TlsListeners { config, listeners }))
+        Ok(Arc::new(TlsListeners {
+            config,
+            listeners,
+            unresolved: Default::default(),
+        }))
     }
 
     /// How connections of the listener with this name begin; `None` = in plain text.
@@ -111,13 +117,24 @@ impl TlsListeners {
         let (this, dynamic) = (self.clone(), self.dynamic_keys(&controller.image()));
         let work = tokio::task::spawn_blocking(move || {
             for (listener, handshake) in &this.listeners {
-                if let Ok(properties) = properties(&this.config, listener, &dynamic) {
+                if let Some(properties) = this.resolved(listener, &dynamic) {
                     handshake.tls.refresh(&properties);
                 }
             }
         });
         // It fails only when the runtime ends.
         let _ = work.await;
+    }
+
+    /// The keys of a listener. A reference that leads nowhere is told once, and changes nothing.
+    fn resolved(&self, listener: &Listener, dynamic: &DynamicKeys) -> Option<Properties> {
+        let resolved = properties(&self.config, listener, dynamic);
+        let (name, error) = (&listener.name, resolved.as_ref().err().cloned());
+        let told = self.unresolved.lock().insert(name.clone(), error.clone());
+        if let Some(error) = error.filter(|error| told.flatten().as_ref() != Some(error)) {
+            tracing::warn!(listener = name, %error, "the listener keeps its former keys");
+        }
+        resolved.ok()
     }
 
     /// Refreshes again and again, until it is dropped.
@@ -168,13 +185,13 @@ fn properties(
     let file = file
         .iter()
         .filter(|(key, _)| *key != CLIENT_AUTH || !listener.protocol.has_sasl());
-    let dynamic = dynamic
+    let prefix = listener.key("");
+    let file = file.collect::<Properties>().overridden_by(&prefix);
+    let own = dynamic
         .iter()
-        .map(|(key, value)| (key.as_str(), value.as_str()));
-    Ok(file
-        .chain(dynamic)
-        .collect::<Properties>()
-        .overridden_by(&listener.key("")))
+        .filter_map(|(key, value)| Some((key.strip_prefix(&prefix)?, value.as_str())));
+    let own = config.remote_rules.resolve(&own.collect())?;
+    Ok(file.iter().chain(own.iter()).collect())
 }
 
 fn warn_of_client_auth(config: &Config, listener: &Listener) {

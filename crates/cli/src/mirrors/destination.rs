@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tarn_client::{Cluster, ClusterOptions, ConnectionOptions, Handle, HostPort, MetadataTopics};
+use tarn_security::ClientSecurity;
 use tarn_types::NodeId;
 use tarn_wire::messages as m;
 use tarn_wire::{Message, ProtocolRevision, Request, Str, decode_exact, encode_body};
@@ -73,9 +74,10 @@ fn addresses(text: &str) -> Result<Vec<HostPort>, CliError> {
 }
 
 /// A client of the cluster at `addresses`.
-pub(crate) fn cluster(addresses: Vec<HostPort>) -> Cluster {
+pub(crate) fn cluster(addresses: Vec<HostPort>, security: &ClientSecurity) -> Cluster {
     let connection = ConnectionOptions {
         client_id: Str::from("tarn-mirrors"),
+        security: security.clone(),
         connect_timeout: CONNECT_LIMIT,
         request_timeout: RESPONSE_LIMIT,
         ..ConnectionOptions::default()
@@ -142,12 +144,16 @@ impl Destination {
     /// a Tarn, which accepts both.
     pub(crate) async fn connect(
         bootstrap: &str,
+        security: &ClientSecurity,
         tarn_revision: ProtocolRevision,
     ) -> Result<Self, CliError> {
         let addresses = addresses(bootstrap)?;
-        let probe = cluster(addresses.clone()).any().await.map_err(|e| {
-            CliError::failed(format!("Cannot reach the cluster at {bootstrap}: {e}"))
-        })?;
+        let probe = cluster(addresses.clone(), security)
+            .any()
+            .await
+            .map_err(|e| {
+                CliError::failed(format!("Cannot reach the cluster at {bootstrap}: {e}"))
+            })?;
         if probe.versions().range(m::ListMirrorsRequest::KEY).is_none() {
             return Err(CliError::failed(format!(
                 "The cluster at {bootstrap} does not know mirrors; --bootstrap-server names the \
@@ -170,7 +176,7 @@ impl Destination {
         };
         // The probe has proven July 2026 on its connection, so it is not used again.
         Ok(Self {
-            cluster: cluster(addresses),
+            cluster: cluster(addresses, security),
             implementation,
             tarn_revision,
         })

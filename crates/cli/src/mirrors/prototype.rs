@@ -1,13 +1,13 @@
 //! What clusters of the prototype leave to the tool: it resolves patterns, asks the source for its
 //! cluster id and creates topics. Both revisions of the prototype are supported.
 //!
-//! Not here: connections to a source with TLS or SASL, and everything at a Tarn, which does all
-//! this itself.
+//! Not here: everything at a Tarn, which does all this itself.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tarn_client::{Cluster, HostPort, MetadataTopics};
+use tarn_security::{ClientSecurity, LoginRules, Properties};
 use tarn_wire::messages as m;
 use tarn_wire::{ProtocolRevision, Str, Uuid};
 
@@ -24,6 +24,8 @@ const SOURCE_LIMIT: Duration = Duration::from_secs(15);
 /// tool of April 2026 waits as long.
 const TOPIC_CREATION_WAIT: Duration = Duration::from_secs(1);
 const TOPIC_ALREADY_EXISTS: i16 = tarn_wire::ErrorCode::TOPIC_ALREADY_EXISTS.0;
+/// What a mirror logs in with that names no mechanism.
+const DEFAULT_MECHANISM: (&str, &str) = ("sasl.mechanism", "PLAIN");
 /// Mirror key with the addresses of the source.
 const BOOTSTRAP_KEY: &str = "bootstrap.servers";
 /// Mirror key with the cluster id of the source.
@@ -61,13 +63,11 @@ async fn connect_source(mirror: &str, config: &[(String, String)]) -> Result<Clu
             .find(|(k, _)| k == key)
             .map(|(_, v)| v.as_str())
     };
-    if let Some(protocol) =
-        value("security.protocol").filter(|p| !p.eq_ignore_ascii_case("PLAINTEXT"))
-    {
-        return Err(unreachable(format!(
-            "security.protocol {protocol} is not supported yet, only PLAINTEXT"
-        )));
-    }
+    // Others may have written these keys: they get no reference resolved and no token of this user.
+    let written = config.iter().map(|(key, value)| (&**key, &**value));
+    let keys = [DEFAULT_MECHANISM].into_iter().chain(written).collect();
+    let security = ClientSecurity::new(&keys, &LoginRules::of(&Properties::default()))
+        .map_err(|error| unreachable(error.to_string()))?;
     let bootstrap = value(BOOTSTRAP_KEY).ok_or_else(|| {
         CliError::failed(format!(
             "Mirror '{mirror}' not found or has no configuration"
@@ -75,6 +75,7 @@ async fn connect_source(mirror: &str, config: &[(String, String)]) -> Result<Clu
     })?;
     let cluster = destination::cluster(
         HostPort::parse_list(bootstrap).map_err(|e| unreachable(e.to_string()))?,
+        &security,
     );
     match tokio::time::timeout(SOURCE_LIMIT, cluster.metadata(&MetadataTopics::None)).await {
         Ok(Ok(_)) => Ok(cluster),

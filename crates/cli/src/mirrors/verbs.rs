@@ -31,9 +31,11 @@ const INCLUDE_KEY: &str = "mirror.topics.include";
 
 /// Runs one checked command.
 pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliError> {
-    if let Some(path) = &options.command_config {
-        check_command_config(&properties::read(path)?)?;
-    }
+    let security = match &options.command_config {
+        Some(path) => properties::security(properties::read(path)?)
+            .map_err(|error| CliError::failed(format!("--command-config: {error}")))?,
+        None => Default::default(),
+    };
     // Read before any request is sent, so that an invalid file changes nothing.
     let config = options
         .mirror_config
@@ -42,7 +44,7 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
         .transpose()?
         .unwrap_or_default();
     let revision = style.revision(options.verb);
-    let destination = Destination::connect(&options.bootstrap, revision).await?;
+    let destination = Destination::connect(&options.bootstrap, &security, revision).await?;
     let mirror = options.mirror.as_deref().unwrap_or_default();
     match options.verb {
         Verb::Create => {
@@ -68,19 +70,6 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
         }
     }
     Ok(())
-}
-
-/// Refuses a `--command-config` that asks for TLS or SASL: the tool connects to the destination in
-/// plain text only, and must not ignore a security setting.
-fn check_command_config(config: &[(String, String)]) -> Result<(), CliError> {
-    match config.iter().find(|(key, value)| {
-        key == "security.protocol" && !value.trim().eq_ignore_ascii_case("PLAINTEXT")
-    }) {
-        Some((_, value)) => Err(CliError::failed(format!(
-            "--command-config: security.protocol {value} is not supported yet, only PLAINTEXT"
-        ))),
-        None => Ok(()),
-    }
 }
 
 /// What alter changes: keys of `--mirror-config` and `--add-config` are set, keys of

@@ -20,6 +20,7 @@ use crate::quorum::messages::{
     PieceAsk, VoteAnswer,
 };
 use crate::quorum::peers::Peers;
+use crate::quorum::voter_records;
 use crate::{ControllerError, snapshot};
 
 /// Fetches that may wait for news at once; further ones are answered at once.
@@ -169,7 +170,10 @@ impl EventLoop {
     /// A node says where it, or the leader, is reached. Where the configuration names the voters,
     /// it alone says that.
     fn learn_address(&mut self, id: NodeId, address: HostPort) {
-        if self.core.voters().is_dynamic() && id != self.settings.me() {
+        if let tarn_raft::Voters::Dynamic(voters) = self.core.voters()
+            && id != self.settings.me()
+        {
+            let address = voter_records::on_own_listener(&self.settings, voters.get(&id), address);
             self.replication.peers.know(id, address);
         }
     }

@@ -32,6 +32,7 @@ async fn connect(
 ) -> Result<Connection, ClientError> {
     let options = ConnectionOptions {
         client_id: Str::from(format!("controller-{}", settings.node_id)),
+        security: settings.security.clone(),
         connect_timeout: CONNECT_MAX,
         request_timeout: ANSWER_MAX,
         response_bytes_max: RESPONSE_BYTES_MAX,

@@ -488,6 +488,7 @@ impl Lane {
         let timeout = request_timeout(&self.settings);
         let options = ConnectionOptions {
             client_id: Str::from(format!("controller-{}", self.settings.node_id)),
+            security: self.settings.security.clone(),
             connect_timeout: timeout,
             request_timeout: timeout,
             response_bytes_max: RESPONSE_BYTES_MAX,

@@ -142,13 +142,30 @@ pub(crate) fn this_voter(settings: &Settings) -> Voter {
 
 /// Where a voter is reached by this node: on the listener that has the name of its own first one.
 pub(crate) fn address(settings: &Settings, voter: &Voter) -> Option<HostPort> {
-    let own = settings.endpoints.first().map(|own| own.name.as_str());
+    let own = settings
+        .endpoints
+        .first()
+        .map_or(&settings.listener, |own| &own.name);
     let mut endpoints = voter.endpoints.iter();
-    let same = endpoints.find(|endpoint| Some(endpoint.listener.as_str()) == own);
+    let same = endpoints.find(|endpoint| endpoint.listener == own.as_str());
     same.or(voter.endpoints.first()).map(|endpoint| HostPort {
         host: Str::from(endpoint.host.as_str()),
         port: endpoint.port,
     })
+}
+
+/// The address to use for a node that is said to be at `told`. While a cluster changes to TLS, the
+/// speaker may use another listener of that voter than this node does.
+pub(crate) fn on_own_listener(
+    settings: &Settings,
+    voter: Option<&Voter>,
+    told: HostPort,
+) -> HostPort {
+    let is_told = |at: &Endpoint| at.host == told.host.as_str() && at.port == told.port;
+    let known = voter.filter(|voter| voter.endpoints.iter().any(is_told));
+    known
+        .and_then(|voter| address(settings, voter))
+        .unwrap_or(told)
 }
 
 #[cfg(test)]

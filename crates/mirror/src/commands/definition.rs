@@ -24,8 +24,8 @@ const SYNCED_PREFIX: &str = ".synced.";
 /// for callers that have proven nothing.
 const CREATOR: &str = ".creator";
 
-/// A create request.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// A create request. It holds secrets, and so has no `Debug`.
+#[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct CreateMirror {
     /// Name asked for.
     pub name: Str,
@@ -133,7 +133,7 @@ pub(crate) fn creators_revision(image: &Image, mirrors: &[Str]) -> Option<Protoc
 }
 
 /// One operation of IncrementalAlterConfigs on a mirror.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) enum AlterOp {
     /// SET.
     Set(Str),
@@ -158,11 +158,7 @@ pub(crate) fn alter_mirror(
     let before = MirrorConfig::new(stored.iter().map(|(k, v)| (k.as_str(), v.as_str())));
     let mut changes: BTreeMap<&'static str, Option<String>> = BTreeMap::new();
     for (key, op) in ops {
-        let Some(def) = config::definition(key) else {
-            return Err(MirrorError::InvalidConfig(format!(
-                "Unknown mirror configuration: {key}"
-            )));
-        };
+        let def = config::known(key)?;
         let current = || {
             before
                 .get(def.name)

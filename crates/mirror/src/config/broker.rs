@@ -2,14 +2,16 @@
 //! filled by the server, which owns their keys.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use tarn_security::{ClientSecurity, RemoteRules};
 use tarn_types::NodeId;
 use tarn_wire::Str;
 
 use crate::transition::RetryPolicy;
 
 /// What this broker is, and how it mirrors.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct BrokerSettings {
     /// This broker.
     pub broker_id: NodeId,
@@ -18,6 +20,12 @@ pub struct BrokerSettings {
     /// `inter.broker.listener.name`: where the other brokers are asked for the states that they
     /// coordinate. `None` = on the first listener that they have.
     pub inter_broker_listener: Option<Str>,
+    /// How connections to that listener are secured.
+    pub inter_broker_security: ClientSecurity,
+    /// The files, variables and token endpoints that a mirror may name.
+    pub remote_rules: Arc<RemoteRules>,
+    /// `mirror.source.allowed.addresses`.
+    pub allowed_addresses: Vec<String>,
     /// `tarn <version>`: told to tools in ListMirrors.
     pub product: Str,
     /// `mirror.enable`.
@@ -48,6 +56,9 @@ impl BrokerSettings {
             broker_id,
             cluster_id,
             inter_broker_listener: None,
+            inter_broker_security: ClientSecurity::default(),
+            remote_rules: Arc::default(),
+            allowed_addresses: Vec::new(),
             product: Str::from(concat!("tarn ", env!("CARGO_PKG_VERSION"))),
             enabled: true,
             state_topic_partitions: crate::placement::STATE_TOPIC_PARTITIONS,

@@ -2,7 +2,7 @@
 //! [`tarn_metadata::config`].
 
 use tarn_metadata::config::ConfigType::{
-    Boolean, Class, Int, List, Long, Password, String as Text,
+    Boolean, Class, Double, Int, List, Long, Password, String as Text,
 };
 use tarn_metadata::config::{ConfigDef, ConfigValue, Importance, Validator};
 
@@ -360,6 +360,90 @@ pub static KEYS: &[ConfigDef] = &[
         Text,
         None,
         "Kerberos service name of the source.",
+    ),
+    key(
+        "sasl.login.connect.timeout.ms",
+        Int,
+        None,
+        "Longest wait for a connection to the token endpoint.",
+    ),
+    key(
+        "sasl.login.read.timeout.ms",
+        Int,
+        None,
+        "Longest wait for the answer of the token endpoint.",
+    ),
+    key(
+        "sasl.login.refresh.window.factor",
+        Double,
+        Some("0.8"),
+        "Part of a token's life after which a new one is fetched.",
+    ),
+    key(
+        "sasl.login.refresh.window.jitter",
+        Double,
+        None,
+        "Kept for compatibility, not used.",
+    ),
+    key(
+        "sasl.login.refresh.min.period.seconds",
+        Int,
+        None,
+        "Kept for compatibility, not used.",
+    ),
+    key(
+        "sasl.login.refresh.buffer.seconds",
+        Int,
+        None,
+        "Kept for compatibility, not used.",
+    ),
+    key(
+        "sasl.login.retry.backoff.ms",
+        Long,
+        None,
+        "Kept for compatibility, not used.",
+    ),
+    key(
+        "sasl.login.retry.backoff.max.ms",
+        Long,
+        None,
+        "Kept for compatibility, not used.",
+    ),
+    key(
+        "sasl.oauthbearer.token.endpoint.url",
+        Text,
+        None,
+        "Where tokens come from; one of the broker's sasl.oauthbearer.allowed.urls.",
+    ),
+    key(
+        "sasl.oauthbearer.client.credentials.client.id",
+        Text,
+        None,
+        "Who asks for tokens.",
+    ),
+    key(
+        "sasl.oauthbearer.client.credentials.client.secret",
+        Password,
+        None,
+        "The secret of who asks for tokens.",
+    ),
+    key(
+        "sasl.oauthbearer.scope",
+        Text,
+        None,
+        "The scope that tokens are asked for.",
+    ),
+    key(
+        "sasl.oauthbearer.header.urlencode",
+        Boolean,
+        Some("false"),
+        "Whether client id and secret are URL-encoded for the token endpoint.",
+    ),
+    key(
+        "sasl.oauthbearer.jwt.retriever.class",
+        Class,
+        None,
+        "One of Kafka's own classes that fetch tokens; no class is run.",
     ),
     key(
         "ssl.protocol",

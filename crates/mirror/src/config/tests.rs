@@ -47,7 +47,7 @@ fn unknown_and_malformed_keys_are_refused_with_text() {
     assert!(text("mirror.fetch.min.bytes", "x").contains("mirror.fetch.min.bytes"));
     assert!(text("bootstrap.servers", "nohost").contains("host:port"));
     assert!(text("mirror.topics.include", "a(").contains("Invalid topic pattern"));
-    assert!(text("security.protocol", "SSL").contains("PLAINTEXT only"));
+    assert!(text("security.protocol", "TLS").contains("SASL_SSL"));
     assert!(validate("security.protocol", "PLAINTEXT").is_ok());
     assert!(validate("bootstrap.servers", "a:9092, [::1]:9093").is_ok());
 }
@@ -80,6 +80,12 @@ fn passwords_are_redacted_unless_the_broker_says_otherwise() {
     };
     assert_eq!((find(false).value, find(false).sensitive), (None, true));
     assert_eq!(find(true).value.as_deref(), Some("secret"));
+    let mut config = config.clone();
+    config.set("security.protocol", "OF_A_LATER_VERSION");
+    let broker = BrokerSettings::new(NodeId(1), Str::from("us"));
+    let settings = config.source_settings(&Str::from("m"), &broker);
+    assert!(settings.connection.credentials.is_some(), "not plain text");
+    assert!(!format!("{config:?} {settings:?}").contains("secret"));
 }
 
 #[test]

@@ -33,7 +33,7 @@ pub(crate) async fn within<T>(
         Ok(answer) => answer,
         Err(_) => Err(SourceError::Unreachable(format!(
             "no answer within {} s",
-            ms / 1_000
+            ms.div_ceil(1_000)
         ))),
     }
 }

@@ -148,11 +148,14 @@ impl MirrorService {
             check_create(&image, &request).map(|definition| (definition, request))
         })
         .await?;
+        let began = tokio::time::Instant::now();
+        definition.check_security(&self.tools.settings).await?;
+        let left_ms = PREFLIGHT_MS_MAX.saturating_sub(began.elapsed().as_millis() as u64);
         let source = self
             .tools
             .data
             .probe(definition.source_settings(&name, &self.tools.settings));
-        match ask::within(PREFLIGHT_MS_MAX, source.cluster()).await {
+        match ask::within(left_ms, source.cluster()).await {
             Ok(cluster) => request.found_cluster_id = cluster.cluster_id.map(|id| id.detach()),
             Err(_) if allow_unreachable => {}
             Err(error) => return Err(unreachable(&name, &error)),
@@ -170,6 +173,23 @@ impl MirrorService {
             .decide(durable::CREATE_MIRROR, Box::new(decide))
             .await
             .map(|_| ())
+    }
+
+    /// Refuses a change after which this broker could not use the security keys of a mirror. One
+    /// that leaves them alone always passes: a failover changes patterns.
+    pub async fn check_security(
+        &self,
+        mirror: &str,
+        change: impl FnOnce(&mut MirrorConfig),
+    ) -> Result<(), MirrorError> {
+        let broker = &self.tools.settings;
+        let before = MirrorConfig::of(&self.tools.metadata.image(), mirror, broker);
+        let mut after = before.clone();
+        change(&mut after);
+        if before.is_empty() || before.credentials(broker) == after.credentials(broker) {
+            return Ok(());
+        }
+        after.check_security(broker).await
     }
 
     async fn add(

@@ -15,8 +15,9 @@ use crate::revision::RevisionSetting;
 /// All mirror bodies are version 0.
 pub(super) const VERSION: i16 = 0;
 
-/// A request, whatever its revision.
-#[derive(Clone, Debug, PartialEq)]
+/// A request, whatever its revision. Create holds secrets, so only tests can print one.
+#[derive(Clone, PartialEq)]
+#[cfg_attr(test, derive(Debug))]
 pub(super) enum MirrorRequest {
     /// 94.
     Create {
@@ -107,7 +108,8 @@ struct Form {
 }
 
 /// A request, and the revision it proves.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, PartialEq)]
+#[cfg_attr(test, derive(Debug))]
 pub(super) struct Parsed {
     /// The request.
     pub request: MirrorRequest,

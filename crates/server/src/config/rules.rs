@@ -73,6 +73,7 @@ pub(super) fn build(set: Set) -> Result<Config, ConfigError> {
         metadata_log_dir,
         log_dirs,
         set,
+        remote_rules: Default::default(),
     })
 }
 

@@ -1,4 +1,4 @@
-//! Keys that ask for protection which this broker does not give: any value but a harmless one ends
+//! Keys that ask for protection which this broker does not give: any value but the default ends
 //! the start. A broker that only warned would serve everybody while its operator believes
 //! otherwise.
 //!
@@ -8,22 +8,7 @@ use std::collections::BTreeMap;
 
 use super::{ConfigError, SetValue, keys};
 
-/// A key, the values that ask for nothing (beside its default and the empty one), and what the
-/// broker cannot do.
-struct Guard {
-    key: &'static str,
-    harmless: &'static [&'static str],
-    lacks: &'static str,
-}
-
 const NO_POLICIES: &str = "this version runs no classes: what the policy forbids would be allowed";
-
-/// Single keys. Whole families follow in [`FAMILIES`].
-const GUARDS: &[Guard] = &[Guard {
-    key: "security.inter.broker.protocol",
-    harmless: &["PLAINTEXT"],
-    lacks: "this version encrypts nothing and asks nobody who they are",
-}];
 
 /// Features of keys without effect (the meaning in the table of keys) that protect something, and
 /// what the broker cannot do.
@@ -50,15 +35,6 @@ fn lack(key: &str, value: &str) -> Option<&'static str> {
     }
     let row = keys::find(key);
     let is_default = row.is_some_and(|row| row.def.default == Some(value));
-    // `listener.name.NAME.KEY` asks for the same as KEY.
-    let name = row.map_or(key, |row| row.def.name);
-    if let Some(guard) = GUARDS.iter().find(|guard| guard.key == name) {
-        let is_harmless = guard
-            .harmless
-            .iter()
-            .any(|ok| ok.eq_ignore_ascii_case(value));
-        return (!is_harmless && !is_default).then_some(guard.lacks);
-    }
     let row = row.filter(|row| !row.effect && !is_default)?;
     let family = FAMILIES.iter().find(|(feature, _)| *feature == row.def.doc);
     family.map(|(_, lacks)| *lacks)
@@ -90,7 +66,6 @@ mod tests {
     fn keys_that_ask_for_protection_are_refused() {
         for (key, value) in [
             ("sasl.kerberos.service.name", "kafka"),
-            ("security.inter.broker.protocol", "SSL"),
             ("security.providers", "com.example.Provider"),
             (
                 "listener.name.external.oauthbearer.sasl.oauthbearer.assertion.file",

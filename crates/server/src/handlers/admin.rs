@@ -18,7 +18,7 @@ use tarn_wire::messages::{
 };
 use tarn_wire::{ErrorCode, Str};
 
-use super::{broker_loggers, tls_keys};
+use super::{broker_loggers, mirror_keys, tls_keys};
 use crate::dispatch::Call;
 use crate::node::Node;
 
@@ -116,7 +116,8 @@ pub(crate) async fn incremental_alter_configs(
     call: &Call,
     mut request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let refused = tls_keys::refuse_incremental(node, call, &mut request).await;
+    let mut refused = tls_keys::refuse_incremental(node, call, &mut request).await;
+    refused.extend(mirror_keys::refuse_incremental(node, &mut request).await);
     for resource in &request.resources {
         warn_synced(
             node,
@@ -166,7 +167,8 @@ pub(crate) async fn alter_configs(
     call: &Call,
     mut request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    let refused = tls_keys::refuse_replacing(node, call, &mut request).await;
+    let mut refused = tls_keys::refuse_replacing(node, call, &mut request).await;
+    refused.extend(mirror_keys::refuse_replacing(node, &mut request).await);
     for resource in &request.resources {
         warn_synced(
             node,

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -200,7 +201,8 @@ pub(super) fn remember(config: &Config, dirs: &[Arc<LogDir>]) {
         .map(|(id, path)| format!("{id} {path}\n"))
         .collect();
     let path = config.metadata_log_dir.join(SEEN);
-    if let Err(error) = fs::write(&path, text) {
+    let file = tarn_log::private::create_file(&path);
+    if let Err(error) = file.and_then(|mut file| file.write_all(text.as_bytes())) {
         tracing::warn!(
             path = %path.display(), %error,
             "where the log directories are could not be noted"

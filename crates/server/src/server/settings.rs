@@ -88,6 +88,9 @@ fn quorum(config: &Config, bound: &[BoundListener], settings: &mut Settings) {
     };
     let advertised = config.advertised_controller_listeners.iter();
     settings.endpoints = advertised.map(endpoint).collect();
+    let listener = Str::from(config.listener_of_controllers());
+    settings.endpoints.sort_by_key(|own| own.name != listener);
+    settings.listener = listener;
     let timeout_ms = |key: Key<i64>| config.number(key).max(QUORUM_TIMEOUT_MS_MIN);
     settings.election_timeout_ms = timeout_ms(keys::CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS);
     settings.fetch_timeout_ms = timeout_ms(keys::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS);

@@ -13,7 +13,7 @@ use tarn_wire::{Str, Uuid};
 use super::registration::{self, Registration};
 use super::serving::{self, ServedNode, Serving, Socket};
 use super::{BoundListener, Followers, Server, directories, settings};
-use crate::config::{Config, Listener, keys};
+use crate::config::{BetweenNodes, Config, Listener, keys};
 use crate::error::StartError;
 use crate::fetch_session::SessionCache;
 use crate::live::Live;
@@ -36,6 +36,10 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
         blocking(move || TlsListeners::open(config)).await?
     };
     let (bound, sockets) = bind_all(&config).await?;
+    let between_nodes = {
+        let config = config.clone();
+        blocking(move || Ok(BetweenNodes::load(&config)?)).await?
+    };
     let identity = {
         let config = config.clone();
         blocking(move || storage::identity(&config)).await?
@@ -52,10 +56,12 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
         .iter()
         .filter_map(|dir| tarn_replica::directory_id(dir));
     settings.partition_dirs = ids.collect();
+    settings.security = between_nodes.controllers.clone();
     let controller = Controller::start(settings)
         .await
         .map_err(|error| wiring::controller_failed(&config, error))?;
     let assembly = Assembly {
+        between_nodes,
         advertised: with_bound_ports(&config, &bound),
         cluster_id: Str::from(identity.cluster_id.as_str()),
         serving: Serving::new(&config, &controller.image()),
@@ -78,6 +84,7 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
 
 /// What a node is made of.
 struct Assembly {
+    between_nodes: BetweenNodes,
     config: Config,
     cluster_id: Str,
     /// Advertised listeners with the ports that were really bound.
@@ -176,7 +183,8 @@ impl Assembly {
             false => (Registration::none(), Vec::new()),
         };
         let replicas = start_replicas(config, controller, std::mem::take(dirs), missing).await?;
-        let mirror = wiring::mirror(config, &self.cluster_id, &replicas, controller);
+        let security = &self.between_nodes.brokers;
+        let mirror = wiring::mirror(config, security, &self.cluster_id, &replicas, controller);
         Ok(self.assemble(replicas, mirror, registration))
     }
 
@@ -204,6 +212,7 @@ impl Assembly {
         let (config, controller) = (&self.config, &self.controller);
         let image = controller.image();
         Arc::new(Node {
+            between_nodes: self.between_nodes.clone(),
             cluster_id: self.cluster_id.clone(),
             controller: controller.clone(),
             groups: wiring::groups(settings::groups(config), &replicas, controller),

@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use tarn_controller::{Controller, Rules};
 use tarn_metadata::ResourceType;
+use tarn_metadata::config::split_list;
 use tarn_mirror::FetchPlane;
 use tarn_mirror::RetryPolicy;
 use tarn_mirror::config::BrokerSettings;
 use tarn_mirror::service::{MirrorService, alter_hook};
 use tarn_replica::ReplicaManager;
+use tarn_security::ClientSecurity;
 use tarn_wire::Str;
 
 use crate::config::Config;
@@ -43,6 +45,7 @@ pub(crate) fn rules() -> Rules {
 /// Starts mirroring, unless it is switched off. Waits for no source.
 pub(crate) fn mirror(
     config: &Config,
+    between_brokers: &ClientSecurity,
     cluster_id: &str,
     replicas: &Arc<ReplicaManager>,
     controller: &Controller,
@@ -51,7 +54,10 @@ pub(crate) fn mirror(
         return None;
     }
     let plane = FetchPlane::new(replicas.clone());
-    let settings = broker_settings(config, cluster_id);
+    let settings = BrokerSettings {
+        inter_broker_security: between_brokers.clone(),
+        ..broker_settings(config, cluster_id)
+    };
     let service = MirrorService::start(
         controller.clone(),
         replicas.clone(),
@@ -95,6 +101,9 @@ fn broker_settings(config: &Config, cluster_id: &str) -> BrokerSettings {
     };
     settings.callers_max = config.number(keys::MIRROR_WIRE_DIALECT_CALLERS_MAX) as usize;
     settings.show_sensitive = config.flag(keys::MIRROR_DESCRIBE_CONFIGS_SENSITIVE_VALUES);
+    settings.remote_rules = config.remote_rules.clone();
+    let addresses = config.text(keys::MIRROR_SOURCE_ALLOWED_ADDRESSES);
+    settings.allowed_addresses = split_list(addresses.unwrap_or_default());
     settings.defaults = mirror_defaults(config);
     settings
 }

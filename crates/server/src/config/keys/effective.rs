@@ -32,6 +32,9 @@ pub(super) const KEYS: &[BrokerKey] = &[
              `producer` keeps what the producer chose."),
     dynamic("compression.zstd.level", Int, Some("3"), Between(-131072, 22),
         "Default of the topic key compression.zstd.level."),
+    read_only("config.providers", List, Some(""), Any,
+        "Further names for the providers file, directory and env, each with its \
+         config.providers.NAME.class."),
     read_only("connections.max.idle.ms", Long, Some("600000"), Any,
         "A connection without a request for this long is closed."),
     read_only("controller.listener.names", List, None, Any, "Names of the listeners that the \
@@ -220,6 +223,10 @@ pub(super) const KEYS: &[BrokerKey] = &[
          (KIP-392); any other value leaves them with the leader."),
     read_only("request.timeout.ms", Int, Some("30000"), Any,
         "Longest wait of a request between brokers."),
+    read_only("sasl.mechanism.controller.protocol", String, Some("GSSAPI"), Any,
+        "SASL mechanism with which this node logs in to controllers."),
+    read_only("sasl.mechanism.inter.broker.protocol", String, Some("GSSAPI"), Any,
+        "SASL mechanism with which this broker logs in to other brokers."),
     read_only("security.inter.broker.protocol", String, Some(
         "PLAINTEXT"), OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT",
             "SASL_SSL"]), "Security protocol between brokers when inter.broker.listener.name is \

@@ -22,7 +22,6 @@ pub(super) const KEYS: &[BrokerKey] = &[
     inert("client.quota.callback.class", Class, None, Any, "quotas"),
     inert_dynamic("compression.lz4.level", Int, Some("9"), Between(1, 17),
         "levels of lz4: there is one here"),
-    inert_dynamic("config.providers", List, Some(""), Any, "configuration providers"),
     inert("controlled.shutdown.enable", Boolean, Some("true"), Any,
         "registration with a remote controller"),
     inert_internal("controller.performance.always.log.threshold.ms", Long, Some(
@@ -277,8 +276,6 @@ pub(super) const KEYS: &[BrokerKey] = &[
     inert_dynamic("sasl.login.refresh.window.jitter", Double, Some("0.05"), Any, "token tuning"),
     inert("sasl.login.retry.backoff.max.ms", Long, Some("10000"), Any, "token tuning"),
     inert("sasl.login.retry.backoff.ms", Long, Some("100"), Any, "token tuning"),
-    inert("sasl.mechanism.controller.protocol", String, Some("GSSAPI"), Any, "SASL"),
-    inert_dynamic("sasl.mechanism.inter.broker.protocol", String, Some("GSSAPI"), Any, "SASL"),
     inert("sasl.oauthbearer.assertion.algorithm", String, Some("RS256"), Any, "SASL"),
     inert("sasl.oauthbearer.assertion.claim.aud", String, None, Any, "SASL"),
     inert("sasl.oauthbearer.assertion.claim.exp.seconds", Int, Some(

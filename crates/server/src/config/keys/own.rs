@@ -134,6 +134,16 @@ pub(super) const KEYS: &[BrokerKey] = &[
             looked at."),
     dynamic("mirror.fetch.backoff.ms", Long, Some("1000"), AtLeast(0),
         "Pause of a fetcher after an error."),
+    read_only("config.providers.allowed.paths", List, Some(""), Any,
+        "Directories below which references in this file may name files."),
+    read_only("config.providers.remote.allowed.paths", List, Some(""), Any,
+        "Directories below which mirrors may name stores, and keys that are set by a request may \
+         refer to files."),
+    read_only("config.providers.remote.allowed.variables", List, Some(""), Any,
+        "Environment variables to which keys that are set by a request may refer."),
+    read_only("mirror.source.allowed.addresses", List, Some(""), Any,
+        "The only addresses that mirrors connect to, each HOST:PORT; the host may be *.DOMAIN and \
+         the port *. Empty allows all."),
     read_only("mirror.truncation.backoff.ms", Long, Some("5000"), AtLeast(0),
         "Pause before a truncation or a reset marker is tried again."),
     read_only("mirror.failed.retry.initial.backoff.ms", Long, Some(

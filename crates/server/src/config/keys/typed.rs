@@ -152,6 +152,13 @@ pub(crate) const GROUP_MAX_SESSION_TIMEOUT_MS: Key<i64> = int("group.max.session
 pub(crate) const GROUP_MAX_SIZE: Key<i64> = int("group.max.size");
 pub(crate) const GROUP_MIN_SESSION_TIMEOUT_MS: Key<i64> = int("group.min.session.timeout.ms");
 pub(crate) const INTER_BROKER_LISTENER_NAME: Key<Text> = text("inter.broker.listener.name");
+pub(crate) const SECURITY_INTER_BROKER_PROTOCOL: Key<Text> = text("security.inter.broker.protocol");
+pub(crate) const SASL_MECHANISM_INTER_BROKER_PROTOCOL: Key<Text> =
+    text("sasl.mechanism.inter.broker.protocol");
+pub(crate) const SASL_MECHANISM_CONTROLLER_PROTOCOL: Key<Text> =
+    text("sasl.mechanism.controller.protocol");
+pub(crate) const MIRROR_SOURCE_ALLOWED_ADDRESSES: Key<Text> =
+    text("mirror.source.allowed.addresses");
 pub(crate) const LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS: Key<i64> =
     int("leader.imbalance.check.interval.seconds");
 pub(crate) const LOG_ACK_DURABILITY: Key<Text> = text("log.ack.durability");

@@ -2,7 +2,7 @@
 //! has: continuations, `\u` escapes, `=`, `:` or blanks as separators). It knows nothing of keys.
 
 /// One entry, in the order of the text.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Entry {
     /// Unescaped key.
     pub key: String,
@@ -10,6 +10,22 @@ pub struct Entry {
     pub value: String,
     /// Line on which the entry begins, from 1.
     pub line: usize,
+}
+
+impl std::fmt::Debug for Entry {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "the entry of line {}", self.line)
+    }
+}
+
+/// An unknown key as a message may name it. Where the `\` at the end of a line was forgotten, the
+/// next line of a private key is read as a key.
+pub fn shown_key(key: &str) -> &str {
+    let is_name = key.contains('.') || key.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
+    match is_name {
+        true => key,
+        false => "[hidden: it may be part of a value whose line before lacks the closing \\]",
+    }
 }
 
 /// A line that is not properties text.
@@ -104,12 +120,8 @@ fn unescape(text: &str) -> Result<String, String> {
                         .filter(|_| {
                             digits.len() == 4 && digits.bytes().all(|b| b.is_ascii_hexdigit())
                         })
-                        .ok_or_else(|| {
-                            format!(
-                                "`\\u{digits}` is not an escape: four hexadecimal \
-                            digits must follow `\\u`"
-                            )
-                        })?;
+                        // The digits are not quoted: they may be part of a password.
+                        .ok_or("four hexadecimal digits must follow `\\u`")?;
                     match (high.take(), unit) {
                         (None, 0xD800..=0xDBFF) => {
                             high = Some(unit);

@@ -1,0 +1,143 @@
+//! The security keys of a client that somebody else configured: a mirror. They are judged and
+//! resolved before each new connection, and at no other time. So a changed file counts without a
+//! word to the broker, and what does not connect (a start, a failover) never waits for one.
+//!
+//! Not here: what the keys mean (`client.rs`), and which files are allowed (`providers.rs`).
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+
+use crate::{ClientSecurity, InvalidKey, LoginRules, Properties, Providers};
+
+/// Keys whose values are paths.
+const FILE_KEYS: [&str; 2] = ["ssl.keystore.location", "ssl.truststore.location"];
+/// Keys that may hold references. The value of any other key may be quoted in an error.
+const SECRET_KEYS: [&str; 9] = [
+    "sasl.jaas.config",
+    "sasl.oauthbearer.client.credentials.client.id",
+    "sasl.oauthbearer.client.credentials.client.secret",
+    "ssl.key.password",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.key",
+    "ssl.keystore.password",
+    "ssl.truststore.certificates",
+    "ssl.truststore.password",
+];
+/// Longest wait for files to be read and keys to be decrypted.
+const LOAD_MAX: Duration = Duration::from_secs(10);
+
+/// What a broker's own file allows the clients that requests configure. By default: nothing.
+#[derive(Clone, Debug)]
+pub struct RemoteRules {
+    /// Files and variables.
+    pub providers: Providers,
+    /// Where tokens come from.
+    pub login: LoginRules,
+}
+
+impl Default for RemoteRules {
+    fn default() -> RemoteRules {
+        RemoteRules {
+            providers: Providers::default(),
+            login: LoginRules::of(&Properties::default()),
+        }
+    }
+}
+
+impl RemoteRules {
+    /// Keys from a request, with their references replaced. Reads files, so it may block.
+    pub fn resolve(&self, written: &Properties) -> Result<Properties, InvalidKey> {
+        for (key, value) in written.iter() {
+            if !SECRET_KEYS.contains(&key) && self.providers.has_reference(value) {
+                let reason = format!("references are resolved in {} only", SECRET_KEYS.join(", "));
+                return Err(InvalidKey::new(key, reason));
+            }
+        }
+        self.providers.resolve_all(written)
+    }
+}
+
+/// The keys as they were last resolved, and what was made of them.
+type Loaded = Option<(Properties, ClientSecurity)>;
+
+/// Keys as they were written, references included. Two with the same keys are equal.
+#[derive(Clone, Debug)]
+pub struct Credentials {
+    written: Arc<Properties>,
+    rules: Arc<RemoteRules>,
+    loaded: Arc<Mutex<Loaded>>,
+}
+
+impl PartialEq for Credentials {
+    fn eq(&self, other: &Credentials) -> bool {
+        self.written == other.written
+    }
+}
+
+impl Eq for Credentials {}
+
+impl Credentials {
+    /// Reads and checks nothing yet.
+    pub fn new(written: Properties, rules: Arc<RemoteRules>) -> Credentials {
+        Credentials {
+            written: Arc::new(written),
+            rules,
+            loaded: Arc::default(),
+        }
+    }
+
+    /// What a connection that is opened now uses.
+    pub async fn current(&self) -> Result<ClientSecurity, InvalidKey> {
+        self.current_within(LOAD_MAX).await
+    }
+
+    async fn current_within(&self, limit: Duration) -> Result<ClientSecurity, InvalidKey> {
+        let this = self.clone();
+        let load = async {
+            // The thread holds the lock: a disk that hangs costs one thread, not one for each try.
+            let mut loaded = self.loaded.clone().lock_owned().await;
+            tokio::task::spawn_blocking(move || this.load(&mut loaded)).await
+        };
+        if let Ok(Ok(outcome)) = tokio::time::timeout(limit, load).await {
+            return outcome;
+        }
+        let reason = format!("its keys and files could not be read within {limit:?}");
+        Err(InvalidKey::new("security.protocol", reason))
+    }
+
+    fn load(&self, loaded: &mut Loaded) -> Result<ClientSecurity, InvalidKey> {
+        for key in FILE_KEYS {
+            if let Some(path) = self.written.get(key) {
+                let allowed = self.rules.providers.allowed_file(Path::new(path));
+                allowed.map_err(|reason| InvalidKey::new(key, reason))?;
+            }
+        }
+        let resolved = self.rules.resolve(&self.written)?;
+        // The same one again keeps its token and its salted password.
+        if let Some((_, security)) = loaded.as_ref().filter(|(keys, _)| *keys == resolved) {
+            return Ok(security.clone());
+        }
+        let security = ClientSecurity::new(&resolved, &self.rules.login)?;
+        *loaded = Some((resolved, security.clone()));
+        Ok(security)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn nobody_waits_for_ever_behind_a_read_that_hangs() {
+        let credentials = Credentials::new(Properties::default(), Arc::default());
+        let _hanging = credentials.loaded.lock().await;
+        let error = credentials
+            .current_within(Duration::from_millis(10))
+            .await
+            .unwrap_err();
+        assert!(error.reason.contains("within 10ms"), "{error}");
+    }
+}

@@ -1,0 +1,278 @@
+//! References in values, as Kafka's configuration providers spell them (`${file:PATH:KEY}`,
+//! `${directory:PATH:FILE}`, `${env:NAME}`), and which files and variables they may name. Not here:
+//! which keys may hold a reference, and when it is read again.
+//!
+//! Whoever configures a mirror chooses where its login is sent. So what arrives by a request has
+//! lists of its own, and never reaches what the broker's own file names (CVE-2024-31141).
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::{Component, Path, PathBuf};
+use std::sync::LazyLock;
+
+use regex::{Captures, Regex};
+use tarn_metadata::config::split_list;
+
+use crate::{InvalidKey, Properties, Secret, properties_file};
+
+/// Directories that references in the broker's own file may name.
+const OWN_PATHS: &str = "config.providers.allowed.paths";
+/// Directories that configuration from a request may name.
+const REMOTE_PATHS: &str = "config.providers.remote.allowed.paths";
+/// Variables that configuration from a request may name.
+const REMOTE_VARIABLES: &str = "config.providers.remote.allowed.variables";
+/// Largest file that a reference reads.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+/// Most references in one value.
+const REFERENCES_MAX: usize = 64;
+
+/// Provider, path if there is one, and key.
+static REFERENCE: LazyLock<Option<Regex>> =
+    LazyLock::new(|| Regex::new(r"\$\{([^${}:]+):(?:([^}:]*):)?([^}]*)\}").ok());
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Provider {
+    File,
+    Directory,
+    Environment,
+}
+
+/// Each provider with the name that it always has here, and Kafka's class.
+const PROVIDERS: [(Provider, &str, &str); 3] = [
+    (Provider::File, "file", "FileConfigProvider"),
+    (Provider::Directory, "directory", "DirectoryConfigProvider"),
+    (Provider::Environment, "env", "EnvVarConfigProvider"),
+];
+const CLASS_PREFIX: &str = "org.apache.kafka.common.config.provider.";
+
+enum Reference<'a> {
+    /// A key of a properties file, or a whole file.
+    File(PathBuf, Option<&'a str>),
+    Variable(&'a str),
+}
+
+/// What the references of one origin may name. The default is that of requests to a broker that
+/// allows nothing.
+#[derive(Clone, Debug)]
+pub struct Providers {
+    names: BTreeMap<String, Provider>,
+    /// The key that lists `directories`.
+    paths_key: &'static str,
+    directories: Vec<PathBuf>,
+    /// Files and directories that are refused even below `directories`.
+    reserved: Vec<PathBuf>,
+    /// `None` allows all.
+    variables: Option<Vec<String>>,
+}
+
+impl Default for Providers {
+    fn default() -> Providers {
+        let names = PROVIDERS.map(|(provider, name, _)| (name.to_owned(), provider));
+        Providers {
+            names: names.into(),
+            paths_key: REMOTE_PATHS,
+            directories: Vec::new(),
+            reserved: Vec::new(),
+            variables: Some(Vec::new()),
+        }
+    }
+}
+
+impl Providers {
+    /// For the references in a broker's own file.
+    pub fn of_broker(file: &Properties) -> Result<Providers, InvalidKey> {
+        Ok(Providers {
+            names: names(file)?,
+            paths_key: OWN_PATHS,
+            directories: directories(file, OWN_PATHS)?,
+            reserved: Vec::new(),
+            variables: None,
+        })
+    }
+
+    /// For the references in the file of a tool, which may read whatever its user may.
+    pub fn of_tool(file: &Properties) -> Result<Providers, InvalidKey> {
+        let mut providers = Providers::of_broker(file)?;
+        if providers.directories.is_empty() {
+            providers.directories.push("/".into());
+        }
+        Ok(providers)
+    }
+
+    /// For configuration that arrives by a request at the broker with this file, as it is written.
+    /// It can name neither `reserved`, nor a file to which the broker's own refers.
+    pub fn of_requests(file: &Properties, reserved: Vec<PathBuf>) -> Result<Providers, InvalidKey> {
+        let mut providers = Providers {
+            names: names(file)?,
+            paths_key: REMOTE_PATHS,
+            directories: directories(file, REMOTE_PATHS)?,
+            reserved,
+            variables: Some(split_list(file.get(REMOTE_VARIABLES).unwrap_or_default())),
+        };
+        for found in file.iter().flat_map(|(_, value)| candidates(value)) {
+            if let Some(Reference::File(path, _)) = providers.reference(&found) {
+                providers.reserved.push(path);
+            }
+        }
+        Ok(providers)
+    }
+
+    /// Whether a key declares a provider: `config.providers.NAME.class`.
+    pub fn is_declaration(key: &str) -> bool {
+        key.starts_with("config.providers.") && key.ends_with(".class")
+    }
+
+    /// Whether a value holds a reference.
+    pub fn has_reference(&self, value: &str) -> bool {
+        candidates(value).any(|found| self.reference(&found).is_some())
+    }
+
+    /// As in Kafka, what names no provider is no reference: it may be part of a password.
+    fn reference<'a>(&self, found: &Captures<'a>) -> Option<Reference<'a>> {
+        let part = |index| found.get(index).map_or("", |part| part.as_str());
+        let (path, key) = (Path::new(part(2)), part(3));
+        Some(match self.names.get(part(1))? {
+            Provider::File => Reference::File(path.to_owned(), Some(key)),
+            Provider::Directory => Reference::File(path.join(key), None),
+            Provider::Environment => Reference::Variable(key),
+        })
+    }
+
+    /// The value of `key` with each reference replaced, once. Reads files, so it may block.
+    pub fn resolve(&self, key: &str, value: &str) -> Result<Secret, InvalidKey> {
+        let references = candidates(value)
+            .filter_map(|found| Some((found.get(0)?.range(), self.reference(&found)?)));
+        let (mut resolved, mut copied) = (String::new(), 0);
+        for (count, (range, reference)) in references.enumerate() {
+            if count == REFERENCES_MAX {
+                let reason = format!("a value may hold at most {REFERENCES_MAX} references");
+                return Err(InvalidKey::new(key, reason));
+            }
+            let text = match reference {
+                Reference::File(path, key) => self.read(&path, key),
+                Reference::Variable(name) => self.variable(name),
+            };
+            resolved.push_str(&value[copied..range.start]);
+            resolved.push_str(&text.map_err(|reason| InvalidKey::new(key, reason))?);
+            copied = range.end;
+        }
+        Ok(Secret::new(resolved + &value[copied..]))
+    }
+
+    /// [`Providers::resolve`] for every key.
+    pub fn resolve_all(&self, written: &Properties) -> Result<Properties, InvalidKey> {
+        let one = |(key, value)| Ok((key, self.resolve(key, value)?.expose().to_owned()));
+        written.iter().map(one).collect()
+    }
+
+    fn variable(&self, name: &str) -> Result<String, String> {
+        if let Some(allowed) = &self.variables
+            && !allowed.iter().any(|allowed| allowed == name)
+        {
+            return Err(format!(
+                "the variable {name} is not allowed: name it in {REMOTE_VARIABLES} of every broker"
+            ));
+        }
+        std::env::var(name).map_err(|_| format!("the variable {name} is not set"))
+    }
+
+    fn read(&self, path: &Path, key: Option<&str>) -> Result<String, String> {
+        let (shown, mut bytes) = (path.display(), Vec::new());
+        File::open(self.allowed_file(path)?)
+            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+            .map_err(|error| format!("cannot read {shown}: {error}"))?;
+        if bytes.len() as u64 > FILE_BYTES_MAX {
+            return Err(format!("{shown} has more than {FILE_BYTES_MAX} bytes"));
+        }
+        let Some(key) = key else {
+            return String::from_utf8(bytes).map_err(|_| format!("{shown} is not UTF-8 text"));
+        };
+        let entries = properties_file::parse(&bytes)
+            .map_err(|error| format!("{shown}:{}: {}", error.line, error.message))?;
+        let entry = entries.into_iter().rfind(|entry| entry.key == key);
+        let value = entry.map(|entry| entry.value);
+        value.ok_or_else(|| format!("{shown} has no key {key}"))
+    }
+
+    /// Where `path` leads, if that is an ordinary file that may be read.
+    pub(crate) fn allowed_file(&self, path: &Path) -> Result<PathBuf, String> {
+        let (shown, key) = (path.display(), self.paths_key);
+        if !path.is_absolute() {
+            return Err(format!(
+                "`{shown}` is not an absolute path (a reference is ${{file:/PATH:KEY}})"
+            ));
+        }
+        let outside = || format!("{shown} is not below a directory that {key} names");
+        // By its spelling first, so that no answer tells whether a file elsewhere exists.
+        let climbs = path.components().any(|part| part == Component::ParentDir);
+        if climbs || !self.directories.iter().any(|dir| path.starts_with(dir)) {
+            return Err(outside());
+        }
+        let real = fs::canonicalize(path).map_err(|e| format!("cannot read {shown}: {e}"))?;
+        // Each time anew: Kubernetes changes a mounted secret by turning a link.
+        let holds = |dir: &PathBuf| fs::canonicalize(dir).is_ok_and(|dir| real.starts_with(dir));
+        if !self.directories.iter().any(holds) {
+            return Err(outside());
+        }
+        if self.reserved.iter().any(holds) {
+            return Err(format!("{shown} is the broker's own: use another file"));
+        }
+        // A pipe or a device would never end.
+        if !real.is_file() {
+            return Err(format!("{shown} is not an ordinary file"));
+        }
+        Ok(real)
+    }
+}
+
+/// What has the form of a reference. Most values have none, and cost no compiled expression.
+fn candidates(value: &str) -> impl Iterator<Item = Captures<'_>> {
+    let pattern = value.contains("${").then(|| REFERENCE.as_ref()).flatten();
+    pattern.into_iter().flat_map(|p| p.captures_iter(value))
+}
+
+/// The providers under their own names, and under those that `config.providers` declares.
+fn names(file: &Properties) -> Result<BTreeMap<String, Provider>, InvalidKey> {
+    let is_parameter = |key: &str| key.starts_with("config.providers.") && key.contains(".param.");
+    if let Some((key, _)) = file.iter().find(|(key, _)| is_parameter(key)) {
+        let reason = format!(
+            "providers take no parameters here: use {OWN_PATHS}, {REMOTE_PATHS} and \
+             {REMOTE_VARIABLES}"
+        );
+        return Err(InvalidKey::new(key, reason));
+    }
+    let mut names = Providers::default().names;
+    for name in split_list(file.get("config.providers").unwrap_or_default()) {
+        let key = format!("config.providers.{name}.class");
+        let known = PROVIDERS
+            .iter()
+            .find(|(_, own, class)| match file.get(&key) {
+                Some(named) => named.strip_prefix(CLASS_PREFIX) == Some(class),
+                None => *own == name,
+            });
+        let Some((provider, ..)) = known else {
+            let classes = PROVIDERS.map(|(_, _, class)| class).join(", ");
+            let reason = format!("must be {CLASS_PREFIX} followed by one of {classes}");
+            return Err(InvalidKey::new(&key, reason));
+        };
+        names.insert(name, *provider);
+    }
+    Ok(names)
+}
+
+fn directories(file: &Properties, key: &str) -> Result<Vec<PathBuf>, InvalidKey> {
+    // The empty path would be the beginning of every path.
+    let absolute = |dir: String| match Path::new(&dir).is_absolute() {
+        true => Ok(PathBuf::from(dir)),
+        false => Err(InvalidKey::new(
+            key,
+            format!("`{dir}` is not an absolute path"),
+        )),
+    };
+    let listed = split_list(file.get(key).unwrap_or_default());
+    listed.into_iter().map(absolute).collect()
+}
+
+#[cfg(test)]
+mod tests;
