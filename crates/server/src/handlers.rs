@@ -3,9 +3,9 @@
 //! runs.
 
 pub(crate) mod absent;
+pub(crate) mod acls;
 pub(crate) mod admin;
 pub(crate) mod api_versions;
-pub(crate) mod authorized;
 pub(crate) mod broker_loggers;
 pub(crate) mod create_topics;
 pub(crate) mod delete_records;
@@ -21,6 +21,7 @@ pub(crate) mod init_producer_id;
 pub(crate) mod list_config_resources;
 pub(crate) mod list_offsets;
 pub(crate) mod metadata;
+mod mirror_keys;
 pub(crate) mod mirrors;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod produce;

@@ -1,4 +1,4 @@
-//! Keys that ask for protection which this broker does not give: any value but a harmless one ends
+//! Keys that ask for protection which this broker does not give: any value but the default ends
 //! the start. A broker that only warned would serve everybody while its operator believes
 //! otherwise.
 //!
@@ -8,46 +8,11 @@ use std::collections::BTreeMap;
 
 use super::{ConfigError, SetValue, keys};
 
-/// A key, the values that ask for nothing (beside its default and the empty one), and what the
-/// broker cannot do.
-struct Guard {
-    key: &'static str,
-    harmless: &'static [&'static str],
-    lacks: &'static str,
-}
-
-const NO_ACLS: &str =
-    "this version checks no permissions: everybody who reaches the port is served";
 const NO_POLICIES: &str = "this version runs no classes: what the policy forbids would be allowed";
-
-/// Single keys. Whole families follow in [`FAMILIES`].
-const GUARDS: &[Guard] = &[
-    Guard {
-        key: "authorizer.class.name",
-        harmless: &[],
-        lacks: NO_ACLS,
-    },
-    Guard {
-        key: "super.users",
-        harmless: &[],
-        lacks: NO_ACLS,
-    },
-    Guard {
-        key: "allow.everyone.if.no.acl.found",
-        harmless: &["true"],
-        lacks: NO_ACLS,
-    },
-    Guard {
-        key: "security.inter.broker.protocol",
-        harmless: &["PLAINTEXT"],
-        lacks: "this version encrypts nothing and asks nobody who they are",
-    },
-];
 
 /// Features of keys without effect (the meaning in the table of keys) that protect something, and
 /// what the broker cannot do.
 const FAMILIES: &[(&str, &str)] = &[
-    ("authorisation", NO_ACLS),
     (
         "authentication",
         "this version runs no classes: a caller is named by its certificate or its login",
@@ -70,15 +35,6 @@ fn lack(key: &str, value: &str) -> Option<&'static str> {
     }
     let row = keys::find(key);
     let is_default = row.is_some_and(|row| row.def.default == Some(value));
-    // `listener.name.NAME.KEY` asks for the same as KEY.
-    let name = row.map_or(key, |row| row.def.name);
-    if let Some(guard) = GUARDS.iter().find(|guard| guard.key == name) {
-        let is_harmless = guard
-            .harmless
-            .iter()
-            .any(|ok| ok.eq_ignore_ascii_case(value));
-        return (!is_harmless && !is_default).then_some(guard.lacks);
-    }
     let row = row.filter(|row| !row.effect && !is_default)?;
     let family = FAMILIES.iter().find(|(feature, _)| *feature == row.def.doc);
     family.map(|(_, lacks)| *lacks)
@@ -109,14 +65,7 @@ mod tests {
     #[test]
     fn keys_that_ask_for_protection_are_refused() {
         for (key, value) in [
-            (
-                "authorizer.class.name",
-                "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-            ),
-            ("super.users", "User:admin"),
-            ("allow.everyone.if.no.acl.found", "false"),
             ("sasl.kerberos.service.name", "kafka"),
-            ("security.inter.broker.protocol", "SSL"),
             ("security.providers", "com.example.Provider"),
             (
                 "listener.name.external.oauthbearer.sasl.oauthbearer.assertion.file",
@@ -129,8 +78,6 @@ mod tests {
             assert!(lack(key, value).is_some(), "{key}={value}");
         }
         for (key, value) in [
-            ("authorizer.class.name", ""),
-            ("allow.everyone.if.no.acl.found", "true"),
             ("security.inter.broker.protocol", "PLAINTEXT"),
             ("ssl.client.auth", "none"),
             ("sasl.enabled.mechanisms", "GSSAPI"),

@@ -9,6 +9,11 @@ use tarn_mirror::revision::RevisionSetting;
 
 #[rustfmt::skip]
 pub(super) const KEYS: &[BrokerKey] = &[
+    // Kafka leaves these two to its authoriser, and has them in no table.
+    read_only("allow.everyone.if.no.acl.found", Boolean, Some("false"), Any,
+        "Whether a resource that no ACL covers is open to everybody, or to super users only."),
+    read_only("super.users", String, Some(""), Any,
+        "Principals that may do everything, with semicolons between them: User:alice;User:bob."),
     read_only("log.ack.durability", String, Some("disk"), OneOf(&[
         "disk", "page-cache"]), "When acks=all is answered: after the records are on disk, or once \
             they are in the page cache as Kafka does."),
@@ -129,6 +134,16 @@ pub(super) const KEYS: &[BrokerKey] = &[
             looked at."),
     dynamic("mirror.fetch.backoff.ms", Long, Some("1000"), AtLeast(0),
         "Pause of a fetcher after an error."),
+    read_only("config.providers.allowed.paths", List, Some(""), Any,
+        "Directories below which references in this file may name files."),
+    read_only("config.providers.remote.allowed.paths", List, Some(""), Any,
+        "Directories below which mirrors may name stores, and keys that are set by a request may \
+         refer to files."),
+    read_only("config.providers.remote.allowed.variables", List, Some(""), Any,
+        "Environment variables to which keys that are set by a request may refer."),
+    read_only("mirror.source.allowed.addresses", List, Some(""), Any,
+        "The only addresses that mirrors connect to, each HOST:PORT; the host may be *.DOMAIN and \
+         the port *. Empty allows all."),
     read_only("mirror.truncation.backoff.ms", Long, Some("5000"), AtLeast(0),
         "Pause before a truncation or a reset marker is tried again."),
     read_only("mirror.failed.retry.initial.backoff.ms", Long, Some(
