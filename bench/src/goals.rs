@@ -16,6 +16,8 @@ pub mod measure {
     pub const PROCESSOR_S_PER_1000_REQUESTS: &str = "processor s/1,000 requests";
     /// User and system time of the processes under test, as a share of one core.
     pub const PERCENT_OF_A_CORE: &str = "% of a core";
+    /// Full TLS handshakes for a second of user and system time of the broker.
+    pub const HANDSHAKES_PER_PROCESSOR_S: &str = "handshakes/processor s";
     /// 10^6 bytes a second of wall time.
     pub const MB_PER_S: &str = "MB/s";
     /// 10^9 bytes a second of wall time.
@@ -238,12 +240,13 @@ pub fn find(id: &str) -> Option<Goal> {
     all().into_iter().find(|goal| goal.id == id)
 }
 
-/// Every goal: those of the broker, of three nodes, and of the mirror.
+/// Every goal: those of the broker, of three nodes, of the mirror, and of TLS.
 #[must_use]
 pub fn all() -> Vec<Goal> {
     let mut goals = broker_goals();
     goals.extend(cluster_goals());
     goals.extend(mirror_goals());
+    goals.extend(tls_goals());
     goals
 }
 
@@ -423,6 +426,41 @@ fn stock_client_goals() -> Vec<Goal> {
             "Kafka's own consumer tool at its defaults, each broker with its own",
             ("processor time ≥ 4× less", "6×"),
             vec![less("", PROCESSOR_S_PER_GB, ratio(4.0), ratio(6.0))],
+        ),
+    ]
+}
+
+fn tls_goals() -> Vec<Goal> {
+    use measure::*;
+    let (kafka, ratio) = (Some(Side::Kafka), Bound::ratio);
+    vec![
+        goal(
+            "S1",
+            kafka,
+            "processor time per GB produced over TLS, Kafka's own tool",
+            ("≥ 2.5× less", "4×"),
+            vec![less("", PROCESSOR_S_PER_GB, ratio(2.5), ratio(4.0))],
+        ),
+        goal(
+            "S2",
+            kafka,
+            "processor time per GB consumed over TLS, Kafka's own tool",
+            ("≥ 2× less", "4×"),
+            vec![less("", PROCESSOR_S_PER_GB, ratio(2.0), ratio(4.0))],
+        ),
+        goal(
+            "S3",
+            kafka,
+            "full TLS handshakes per processor second",
+            ("≥ 3×", "6×"),
+            vec![more("", HANDSHAKES_PER_PROCESSOR_S, ratio(3.0), ratio(6.0))],
+        ),
+        goal(
+            "S4",
+            Some(Side::Mm2),
+            "processor time per GB mirrored over TLS, whole destination side",
+            ("≥ 6× less", "10×"),
+            vec![less("", PROCESSOR_S_PER_GB, ratio(6.0), ratio(10.0))],
         ),
     ]
 }
@@ -716,7 +754,7 @@ mod tests {
     fn every_goal_of_the_two_tables_is_here_once() {
         let ids: Vec<&str> = all().iter().map(|goal| goal.id).collect();
         let expected = "P1 P2 P3 P4 P6 P7 P8 P9 P10 P11 P12 P13 P14 R1 R2 R3 R4 R5 R6 \
-                        X1 X2 X3 X4 X5 X6 X7 X8 X10 X11 X12";
+                        X1 X2 X3 X4 X5 X6 X7 X8 X10 X11 X12 S1 S2 S3 S4";
         assert_eq!(ids.join(" "), expected);
     }
 }

@@ -15,9 +15,11 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Map, Value, json};
 use tarn_tests::jars::{self, Logging};
 use tarn_tests::kafka::Kafka;
+use tarn_tests::pki::Keys;
 use tarn_tests::ports::free_port;
 use tarn_tests::process::{Process, Scratch};
 
+use crate::mirroring::source::Source;
 use crate::scenario::{Ctx, RivalSettings};
 
 /// Its jars in the cache.
@@ -111,6 +113,7 @@ pub struct Mm2 {
     worker: Process,
     rest: u16,
     source: String,
+    source_keys: Keys,
     tuning: Tuning,
     topics: Vec<String>,
     _scratch: Scratch,
@@ -121,7 +124,7 @@ impl Mm2 {
     ///
     /// # Errors
     /// The worker does not come up.
-    pub fn start(ctx: &Ctx, source: &str, tuning: Tuning) -> Result<Self> {
+    pub fn start(ctx: &Ctx, source: &Source, tuning: Tuning) -> Result<Self> {
         let kafka = ctx.kafka(&[]);
         let mut mm2 = Self::start_before(ctx, source, &kafka.bootstrap(), 1, tuning)?;
         mm2.kafka = Some(kafka);
@@ -135,7 +138,7 @@ impl Mm2 {
     /// The worker does not come up.
     pub fn start_before(
         ctx: &Ctx,
-        source: &str,
+        source: &Source,
         target: &str,
         replicas: usize,
         tuning: Tuning,
@@ -169,7 +172,8 @@ impl Mm2 {
             replicas,
             worker,
             rest,
-            source: source.to_owned(),
+            source: source.bootstrap(),
+            source_keys: source.client_keys().clone(),
             tuning,
             topics: Vec::new(),
             _scratch: scratch,
@@ -241,6 +245,9 @@ impl Mm2 {
         ];
         for (key, value) in entries.iter().chain(self.tuning.connector()) {
             config.insert((*key).to_owned(), json!(value));
+        }
+        for (key, value) in &self.source_keys {
+            config.insert(format!("source.cluster.{key}"), json!(value));
         }
         let path = format!("/connectors/{CONNECTOR}/config");
         let (status, body) = self.call("PUT", &path, &Value::Object(config).to_string())?;

@@ -116,6 +116,8 @@ impl Report {
         self.goals(&mut text, &of('R'));
         text.push_str("### Mirror: Tarn beside MirrorMaker 2 and its destination Kafka\n\n");
         self.goals(&mut text, &of('X'));
+        text.push_str("### TLS: Tarn beside Kafka and MirrorMaker 2\n\n");
+        self.goals(&mut text, &of('S'));
         self.push_note(&mut text, "method")?;
         text.push_str("## The machine\n\n");
         self.machine(&mut text, files)?;

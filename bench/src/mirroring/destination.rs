@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use tarn_tests::raw::RawClient;
-use tarn_tests::segments;
 use tarn_tests::tarn::Tarn;
+use tarn_tests::{pki, segments};
 
 use super::source::Source;
 use super::wire::{self, Topic};
@@ -47,14 +47,14 @@ impl Destination {
         match side {
             Side::Tarn => {
                 let tarn = ctx.tarn(settings);
-                tarn.create_mirror(MIRROR, &source.bootstrap(), &[]);
+                tarn.create_mirror(
+                    MIRROR,
+                    &source.bootstrap(),
+                    &pki::pairs(source.client_keys()),
+                );
                 Ok(Self::Tarn(Box::new(tarn)))
             }
-            Side::Mm2 => Ok(Self::Mm2(Box::new(Mm2::start(
-                ctx,
-                &source.bootstrap(),
-                tuning,
-            )?))),
+            Side::Mm2 => Ok(Self::Mm2(Box::new(Mm2::start(ctx, source, tuning)?))),
             Side::Kafka => bail!("a Kafka alone mirrors nothing"),
         }
     }

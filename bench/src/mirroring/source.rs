@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
 use tarn_tests::kafka::Kafka;
+use tarn_tests::pki::Keys;
 use tarn_tests::raw::RawClient;
 
 use super::fill::{self, Payload};
@@ -21,16 +22,28 @@ const LOOK: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub struct Source {
     kafka: Kafka,
+    client: Keys,
 }
 
 impl Source {
     /// Starts it empty, with Kafka's defaults; nothing expires while the rounds last.
     #[must_use]
     pub fn start(ctx: &Ctx) -> Self {
+        Self::start_with(ctx, &[], Keys::new())
+    }
+
+    /// With more settings, and with keys for the clients that copy from it.
+    #[must_use]
+    pub fn start_with(ctx: &Ctx, settings: &[(&str, &str)], client: Keys) -> Self {
         ctx.progress("starting the source Kafka");
-        Self {
-            kafka: ctx.kafka(&[("log.retention.ms", "-1")]),
-        }
+        let kafka = ctx.kafka(&[&[("log.retention.ms", "-1")], settings].concat());
+        Self { kafka, client }
+    }
+
+    /// What a mirror sets beside the address, or in its place.
+    #[must_use]
+    pub fn client_keys(&self) -> &Keys {
+        &self.client
     }
 
     /// The node.

@@ -71,14 +71,24 @@ enum System {
 impl Broker {
     /// Starts a fresh one; `tarn` are Tarn's settings.
     pub(crate) fn start(ctx: &Ctx, side: Side, tarn: &[(&str, &str)]) -> Result<Self> {
+        Self::start_with(ctx, side, tarn, &[])
+    }
+
+    /// As [`Broker::start`], with settings that `both` sides get.
+    pub(crate) fn start_with(
+        ctx: &Ctx,
+        side: Side,
+        tarn: &[(&str, &str)],
+        both: &[(&str, &str)],
+    ) -> Result<Self> {
         let (system, bootstrap, pid) = match side {
             Side::Tarn => {
-                let mut tarn = ctx.tarn(tarn);
+                let mut tarn = ctx.tarn(&[tarn, both].concat());
                 let (bootstrap, pid) = (tarn.bootstrap(), tarn.process().id());
                 (System::Tarn(tarn), bootstrap, pid)
             }
             Side::Kafka | Side::Mm2 => {
-                let kafka = ctx.kafka(kafka_settings(ctx));
+                let kafka = ctx.kafka(&[kafka_settings(ctx), both].concat());
                 let (bootstrap, pid) = (kafka.bootstrap(), kafka.process().id());
                 (System::Kafka(kafka), bootstrap, pid)
             }

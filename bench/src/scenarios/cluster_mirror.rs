@@ -137,7 +137,7 @@ impl Destination {
         if side == Side::Mm2 {
             let tuning = mm2::for_throughput(ctx);
             let bootstrap = nodes.bootstrap();
-            let mm2 = Mm2::start_before(ctx, &source.bootstrap(), &bootstrap, NODES, tuning)?;
+            let mm2 = Mm2::start_before(ctx, source, &bootstrap, NODES, tuning)?;
             return Ok(Self {
                 nodes,
                 mm2: Some(mm2),

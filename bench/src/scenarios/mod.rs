@@ -35,6 +35,9 @@ pub mod mirror_copy;
 pub mod mirror_fanin;
 pub mod mirror_lag;
 
+// TLS at a broker and towards a source (S1–S4).
+pub mod tls;
+
 // Mirrors over a WAN link (X8).
 pub mod wan;
 
@@ -66,6 +69,9 @@ pub fn all() -> Vec<&'static dyn Scenario> {
         &mirror_lag::MirrorLag,
         &mirror_fanin::MirrorFanIn,
         &mirror_bystander::MirrorBystander,
+        // TLS.
+        &tls::TlsBroker,
+        &tls::TlsMirror,
         // WAN link.
         &wan::WanLink,
     ]

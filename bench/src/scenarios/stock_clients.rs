@@ -65,10 +65,11 @@ struct Stock;
 impl Rounds for Stock {
     fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
         let broker = Broker::start(ctx, side, &[])?;
+        let to = ["--bootstrap-server", broker.bootstrap()];
         ctx.progress("warm-up");
         broker.cluster.create_topic("warm-up", PARTITIONS, &[])?;
         let warm = broker.warm_up(KAFKA_WARM_RECORDS, TARN_WARM_RECORDS);
-        produce(&broker, "warm-up", ctx.scaled(warm, RECORDS_LEAST))?;
+        produce(&to, "warm-up", ctx.scaled(warm, RECORDS_LEAST))?;
         broker.cluster.create_topic("load", PARTITIONS, &[])?;
         let records = ctx.scaled(RECORDS, RECORDS_LEAST);
         ctx.warm_cache(records * VALUE_BYTES as u64)?;
@@ -76,8 +77,7 @@ impl Rounds for Stock {
 
         ctx.progress("the stock producer");
         let meter = broker.meter();
-        let produced =
-            broker.profiled(ctx, "stock-produce", || produce(&broker, "load", records))?;
+        let produced = broker.profiled(ctx, "stock-produce", || produce(&to, "load", records))?;
         let (used_s, _) = meter.read();
         let mut samples = vec![
             Sample::new("P13", "", measure::PROCESSOR_S_PER_GB, used_s / gigabytes),
@@ -90,7 +90,7 @@ impl Rounds for Stock {
         ctx.progress("the stock consumer");
         let meter = broker.meter();
         let megabytes_per_s =
-            broker.profiled(ctx, "stock-consume", || consume(&broker, "load", records))?;
+            broker.profiled(ctx, "stock-consume", || consume(&to, "load", records))?;
         let (used_s, _) = meter.read();
         samples.extend([
             Sample::new("P14", "", measure::PROCESSOR_S_PER_GB, used_s / gigabytes),
@@ -102,18 +102,19 @@ impl Rounds for Stock {
 
 /// What the producer tool says at its end.
 #[derive(Debug, PartialEq)]
-struct Produced {
-    megabytes_per_s: f64,
+pub(super) struct Produced {
+    pub(super) megabytes_per_s: f64,
     p50_ms: f64,
     p99_ms: f64,
     p999_ms: f64,
 }
 
-fn produce(broker: &Broker, topic: &str, records: u64) -> Result<Produced> {
+/// `to`: the arguments that say how the broker is reached.
+pub(super) fn produce(to: &[&str], topic: &str, records: u64) -> Result<Produced> {
     let (records, size) = (records.to_string(), VALUE_BYTES.to_string());
-    let bootstrap = format!("bootstrap.servers={}", broker.bootstrap());
     let said = tool(
         "org.apache.kafka.tools.ProducerPerformance",
+        to,
         &[
             "--topic",
             topic,
@@ -123,8 +124,7 @@ fn produce(broker: &Broker, topic: &str, records: u64) -> Result<Produced> {
             &size,
             "--throughput",
             "-1",
-            "--producer-props",
-            &bootstrap,
+            "--command-property",
             "acks=all",
         ],
     )?;
@@ -149,18 +149,12 @@ fn produced(line: &str, record_bytes: usize) -> Option<Produced> {
     })
 }
 
-fn consume(broker: &Broker, topic: &str, records: u64) -> Result<f64> {
+pub(super) fn consume(to: &[&str], topic: &str, records: u64) -> Result<f64> {
     let records = records.to_string();
     let said = tool(
         "org.apache.kafka.tools.ConsumerPerformance",
-        &[
-            "--bootstrap-server",
-            broker.bootstrap(),
-            "--topic",
-            topic,
-            "--num-records",
-            &records,
-        ],
+        to,
+        &["--topic", topic, "--num-records", &records],
     )?;
     consumed(&said, &records).with_context(|| format!("the consumer tool said: {said}"))
 }
@@ -182,11 +176,11 @@ fn consumed(said: &str, records: &str) -> Option<f64> {
     Some(mebibytes * f64::from(1 << 20) / 1e6)
 }
 
-fn tool(class: &str, arguments: &[&str]) -> Result<String> {
+fn tool(class: &str, to: &[&str], arguments: &[&str]) -> Result<String> {
     let scratch = process::Scratch::new("stock-client");
     let logging = Logging::write(scratch.path(), "WARN");
     let mut command = jars::java_full(KAFKA_CURRENT, TOOL_HEAP_MB, &logging);
-    command.arg(class).args(arguments);
+    command.arg(class).args(to).args(arguments);
     let output = process::run(command, TOOL_LIMIT)?;
     anyhow::ensure!(
         output.code == 0,
