@@ -25,6 +25,12 @@ pub fn is_synced(id: &Uuid) -> bool {
     id.0[6] >> 4 == SYNCED_ID_VERSION
 }
 
+/// The id of a copied ACL, from a hash that the mirror made.
+pub fn synced_id(mut hash: [u8; 16]) -> Uuid {
+    hash[6] = SYNCED_ID_VERSION << 4 | hash[6] & 0x0f;
+    Uuid(hash)
+}
+
 macro_rules! coded {
     ($(#[$doc:meta])* $name:ident $what:literal {
         $($variant:ident $code:literal $text:literal,)*

@@ -6,6 +6,7 @@
 //! under their canonical spelling, that of April 2026; July 2026 differs in `mirror.acls.include`
 //! alone.
 
+pub(crate) mod acl_rules;
 pub mod broker;
 pub mod compiled;
 mod keys;
@@ -286,6 +287,18 @@ impl MirrorConfig {
     /// The lists behind [`MirrorConfig::topic_patterns`], as written.
     pub(crate) fn topic_lists(&self) -> (Vec<String>, Vec<String>) {
         (self.list(TOPICS_INCLUDE), self.list(TOPICS_EXCLUDE))
+    }
+
+    /// The rules by which ACLs are copied; `None` unless this mirror's own keys ask for that.
+    pub(crate) fn acl_rules(&self) -> Option<Vec<String>> {
+        const INCLUDE: &str = "mirror.acl.include";
+        const ENABLE: &str = "mirror.acl.sync.enable";
+        let is_on = match self.get(ENABLE) {
+            Some(_) => self.flag(ENABLE),
+            None => self.get(INCLUDE).is_some(),
+        };
+        // Not through the table of keys, which would compile them here.
+        is_on.then(|| split_list(self.get(INCLUDE).unwrap_or("*")))
     }
 
     /// Topic configs that are not synchronised.

@@ -1,10 +1,11 @@
 //! The refresh of each mirror from its source (docs/mirroring.md §5.1): cluster id, growth,
-//! deletion, re-creation, wanted topics, patterns, topic configs, epochs.
+//! deletion, re-creation, wanted topics, patterns, topic configs, ACLs, epochs.
 //!
 //! Every mirror has its own task, so a dead source stalls no other mirror; the task ends with its
 //! mirror. Topics whose desired state is PAUSED or STOPPED are never touched. What is decided is
 //! pure ([`plan`]); nothing destructive follows from an absence.
 
+mod acls;
 pub(crate) mod ask;
 mod configs;
 mod discovery;

@@ -13,9 +13,11 @@
 //! * Absence is not a value: `None` means "not known yet", never zero and never "deleted".
 //! * Every future of this seam ends: each implementation bounds its own network waits.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use tarn_metadata::acl::{Acl, InvalidAcl};
 use tarn_security::Credentials;
 use tarn_types::{BoxFuture, LeaderEpoch, NodeId, TopicIdPartition};
 use tarn_wire::{Str, Uuid};
@@ -209,6 +211,15 @@ pub struct SourceTopicConfigs {
     pub entries: Result<SourceEntries, String>,
 }
 
+/// All ACLs of the source.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceAcls {
+    /// Those that can exist here.
+    pub valid: Vec<Acl>,
+    /// Principal and resource of the others, with the reason.
+    pub invalid: BTreeMap<String, InvalidAcl>,
+}
+
 /// A mirror the source runs itself, as far as it matters for loops.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceMirror {
@@ -249,6 +260,8 @@ pub trait Source: Send + Sync + 'static {
         &self,
         names: Vec<Str>,
     ) -> BoxFuture<'_, Result<Vec<SourceTopicConfigs>, SourceError>>;
+    /// Its ACLs. A source without an authorizer gives an error, not an empty list.
+    fn acls(&self) -> BoxFuture<'_, Result<SourceAcls, SourceError>>;
     /// Mirrors the source runs whose source is `cluster_id`, with topics that are not stopped.
     /// Empty when the source has no mirroring.
     fn mirrors_from(

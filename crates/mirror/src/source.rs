@@ -6,6 +6,7 @@
 //! source says is not trusted: names are checked, partitions must be contiguous, an absence is
 //! asked for twice.
 
+mod acls;
 mod content;
 mod epoch_ends;
 mod offsets;
@@ -25,7 +26,7 @@ use tarn_wire::{ErrorCode, Str};
 
 use crate::lookup::{self, Lookups};
 use crate::seam::{
-    ConnectionSettings, Reachability, Source, SourceCluster, SourceError, SourceMirror,
+    ConnectionSettings, Reachability, Source, SourceAcls, SourceCluster, SourceError, SourceMirror,
     SourceSettings, SourceTopic, SourceTopicConfigs, TopicAnswer,
 };
 
@@ -336,6 +337,10 @@ impl Source for SourceClient {
         names: Vec<Str>,
     ) -> BoxFuture<'_, Result<Vec<SourceTopicConfigs>, SourceError>> {
         Box::pin(topics::configs(self, names))
+    }
+
+    fn acls(&self) -> BoxFuture<'_, Result<SourceAcls, SourceError>> {
+        Box::pin(acls::all(self))
     }
 
     fn mirrors_from(

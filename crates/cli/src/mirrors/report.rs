@@ -82,7 +82,7 @@ pub(crate) struct TarnFields {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct NoticeRow {
     pub(crate) mirror: String,
-    /// `refresh`, `topic`, `configs` and `join` report a problem, `carried` does not.
+    /// `refresh`, `topic`, `configs`, `join` and `acl` report a problem, `carried` does not.
     pub(crate) kind: String,
     /// The topic, or the step of the refresh.
     pub(crate) item: String,

@@ -28,6 +28,8 @@ pub struct BrokerSettings {
     pub allowed_addresses: Vec<String>,
     /// `tarn <version>`: told to tools in ListMirrors.
     pub product: Str,
+    /// Whether this broker checks rights.
+    pub has_authorizer: bool,
     /// `mirror.enable`.
     pub enabled: bool,
     /// `mirror.state.topic.num.partitions`.
@@ -60,6 +62,7 @@ impl BrokerSettings {
             remote_rules: Arc::default(),
             allowed_addresses: Vec::new(),
             product: Str::from(concat!("tarn ", env!("CARGO_PKG_VERSION"))),
+            has_authorizer: true,
             enabled: true,
             state_topic_partitions: crate::placement::STATE_TOPIC_PARTITIONS,
             state_topic_replication_factor: None,

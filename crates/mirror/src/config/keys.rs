@@ -6,6 +6,7 @@ use tarn_metadata::config::ConfigType::{
 };
 use tarn_metadata::config::{ConfigDef, ConfigValue, Importance, Validator};
 
+use super::acl_rules::AclRules;
 use super::patterns::Patterns;
 
 /// Longest `bootstrap.servers`, in entries.
@@ -41,6 +42,14 @@ fn regexes(value: &ConfigValue) -> Result<(), String> {
     }
 }
 
+fn acl_rules(value: &ConfigValue) -> Result<(), String> {
+    match value {
+        ConfigValue::List(list) => AclRules::new(list).map(|_| ()),
+        _ => Err("must be a list of rules".into()),
+    }
+}
+
+const ACL_RULES: Validator = Validator::Rule(acl_rules, "must be a list of rules");
 const ADDRESSES: Validator = Validator::Rule(addresses, "must be a list of host:port");
 const REGEXES: Validator =
     Validator::Rule(regexes, "must be a list of names or regular expressions");
@@ -232,14 +241,15 @@ pub static KEYS: &[ConfigDef] = &[
         "mirror.acl.include",
         List,
         Some("*"),
-        "ACL rules that are synchronised.",
+        "ACLs that are copied, each rule resourceType;name;operation;permissionType;principal.",
     )
+    .valid(ACL_RULES)
     .importance(Importance::Low),
     key(
         "mirror.acl.sync.enable",
         Boolean,
         Some("false"),
-        "Synchronise ACLs although mirror.acl.include is not set.",
+        "Whether ACLs are copied. When it is not set, they are if mirror.acl.include is.",
     )
     .importance(Importance::Low),
     key(

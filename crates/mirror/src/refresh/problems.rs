@@ -31,6 +31,8 @@ pub(crate) enum ProblemKind {
     Configs,
     /// A topic that matches the patterns and cannot join; the item is the topic.
     Join,
+    /// An ACL that does not follow the source; the item is the ACL.
+    Acl,
 }
 
 impl ProblemKind {
@@ -41,6 +43,7 @@ impl ProblemKind {
             ProblemKind::Topic => "topic",
             ProblemKind::Configs => "configs",
             ProblemKind::Join => "join",
+            ProblemKind::Acl => "acl",
         }
     }
 }

@@ -3,9 +3,9 @@
 //! the other steps alone.
 //!
 //! What the steps do with members is in [`super::members`], with the source's other topics in
-//! [`super::discovery`], with configs in [`super::configs`].
+//! [`super::discovery`], with configs in [`super::configs`], with ACLs in [`super::acls`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use tarn_client::text_cut;
 use tarn_metadata::{DesiredState, Image};
 use tarn_types::{TimeMs, TopicIdPartition};
-use tarn_wire::Str;
+use tarn_wire::{Str, Uuid};
 use tracing::{info, warn};
 
 use super::ask::{self, NAMES_PER_REQUEST_MAX};
@@ -49,6 +49,8 @@ const LOG_AGAIN_MS: i64 = 60_000;
 #[derive(Default)]
 pub(super) struct RefreshState {
     absences: BTreeMap<Str, Absence>,
+    /// Copied ACLs that the last answer of the source did not have.
+    missing_acls: BTreeSet<Uuid>,
     /// When everything is refreshed again, epoch ms.
     full_due_ms: i64,
     /// Refreshes in a row that could not ask the source.
@@ -215,8 +217,16 @@ impl Refresher {
             if step(&mut found, "topic configs", synced) {
                 found.complete(ProblemKind::Configs);
             }
+            let missing = &mut state.missing_acls;
+            let synced = self.sync_acls(mirror, source, &config, missing, &mut found);
+            let synced = ask::within(STEP_MS_MAX, synced).await;
+            if step(&mut found, "ACLs", synced) {
+                found.complete(ProblemKind::Acl);
+            }
         } else {
+            state.missing_acls.clear();
             // The coordinator tells them now.
+            found.complete(ProblemKind::Acl);
             found.complete(ProblemKind::Join);
             found.complete(ProblemKind::Configs);
             running.status.lock().wanted.clear();

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tarn_metadata::acl::{Acl, AclResourceType, Operation, PatternType, Permission};
 use tarn_mirror::seam::{FailureKind, FetchFailure, MirrorPartition};
 use tarn_mirror::{DURABLE_WRITES, DurableWrites, Moment};
 use tarn_records::ControlType;
@@ -202,6 +203,18 @@ async fn act_once(world: &World, write: &str) {
             let configs = vec![(Str::from("retention.ms"), Str::from("1234567"))];
             world.plane.0.lock().configs.insert(Str::from("t"), configs);
         }
+        "synchronise ACLs" => {
+            world.plane.0.lock().acls.valid.push(Acl {
+                resource_type: AclResourceType::Topic,
+                resource_name: "t".into(),
+                pattern_type: PatternType::Literal,
+                principal: "User:alice".into(),
+                host: "*".into(),
+                operation: Operation::Read,
+                permission: Permission::Allow,
+            });
+            alter(world, "mirror.acl.sync.enable", "true").await;
+        }
         other => panic!("no test ends the process at this write: {other}"),
     }
 }
@@ -236,6 +249,7 @@ async fn holds(world: &World, write: &str) -> bool {
         "create a wanted topic" => state("wanted").await == "MIRRORING",
         "discover mirror topics" => state("found-a").await == "MIRRORING",
         "synchronise topic configs" => config("t"),
+        "synchronise ACLs" => image.acls().len() == 1,
         "exclude a deleted topic" => {
             let list = image
                 .mirror(MIRROR)

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tarn_mirror::seam::{
     DataPlane, FetchProgress, MirrorPartition, PartitionAssignment, PersistIntent, PrepareOutcome,
-    PrepareRequest, Reachability, Source, SourceCluster, SourceEntries, SourceError, SourceMirror,
-    SourcePartition, SourceSettings, SourceTopic, SourceTopicConfigs, TopicAnswer,
+    PrepareRequest, Reachability, Source, SourceAcls, SourceCluster, SourceEntries, SourceError,
+    SourceMirror, SourcePartition, SourceSettings, SourceTopic, SourceTopicConfigs, TopicAnswer,
 };
 use tarn_types::{BoxFuture, LeaderEpoch, NodeId};
 use tarn_wire::{Str, Uuid};
@@ -27,6 +27,7 @@ pub(crate) struct Script {
     pub(crate) no_lists: Option<String>,
     /// What the mirror's own connections remember of a source that is back by now.
     pub(crate) remembered: Option<String>,
+    pub(crate) acls: SourceAcls,
     pub(crate) down: Option<String>,
     pub(crate) cluster_id: Option<Str>,
     pub(crate) loops: Vec<SourceMirror>,
@@ -157,6 +158,10 @@ impl Source for Scripted {
             };
             names.iter().map(one).collect()
         }))
+    }
+
+    fn acls(&self) -> BoxFuture<'_, Result<SourceAcls, SourceError>> {
+        now(self.ask(|s| s.acls.clone()))
     }
 
     fn mirrors_from(&self, _: Str) -> BoxFuture<'_, Result<Vec<SourceMirror>, SourceError>> {

@@ -56,6 +56,7 @@ pub(crate) fn mirror(
     let plane = FetchPlane::new(replicas.clone());
     let settings = BrokerSettings {
         inter_broker_security: between_brokers.clone(),
+        has_authorizer: config.authorizer.is_some(),
         ..broker_settings(config, cluster_id)
     };
     let service = MirrorService::start(

@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use tarn_mirror::seam::{
     DataPlane, FailureKind, FetchEvents, FetchFailure, FetchProgress, MirrorPartition,
     PartitionAssignment, PersistIntent, PrepareOutcome, PrepareRequest, Reachability, Source,
-    SourceEntries, SourceError, SourceMirror, SourcePartition, SourceSettings, SourceTopic,
-    SourceTopicConfigs, TopicAnswer,
+    SourceAcls, SourceEntries, SourceError, SourceMirror, SourcePartition, SourceSettings,
+    SourceTopic, SourceTopicConfigs, TopicAnswer,
 };
 use tarn_records::BatchBuilder;
 use tarn_replica::{Partition, ReplicaManager};
@@ -175,6 +175,10 @@ impl Source for Way {
             };
             names.into_iter().map(answer).collect()
         }))
+    }
+
+    fn acls(&self) -> BoxFuture<'_, Result<SourceAcls, SourceError>> {
+        now(self.0.ask(|_| SourceAcls::default()))
     }
 
     fn mirrors_from(&self, _: Str) -> BoxFuture<'_, Result<Vec<SourceMirror>, SourceError>> {

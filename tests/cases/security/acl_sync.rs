@@ -1,0 +1,126 @@
+//! A mirror copies the ACLs of a real Kafka, and touches no others (field reports O22, O23).
+
+use std::time::Duration;
+
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use serde_json::json;
+use tarn_tests::kafka::Kafka;
+use tarn_tests::raw::RawClient;
+use tarn_tests::tarn::Tarn;
+use tarn_tests::{jars, wait};
+
+use super::AUTHORIZER;
+
+const LIMIT: Duration = Duration::from_secs(60);
+const ANY: i8 = 1;
+const TOPIC: i8 = 2;
+const GROUP: i8 = 3;
+const CLUSTER: i8 = 4;
+const ALL: i8 = 2;
+const ALLOW: i8 = 3;
+
+fn allow(port: u16, resource_type: i8, name: &'static str) {
+    let acl = AclCreation::default()
+        .with_resource_type(resource_type)
+        .with_resource_name(name.into())
+        .with_principal("User:alice".into())
+        .with_host("*".into())
+        .with_operation(ALL)
+        .with_permission_type(ALLOW);
+    let request = CreateAclsRequest::default().with_creations(vec![acl]);
+    let answer = RawClient::connect(port).unwrap().call(2, &request).unwrap();
+    assert_eq!(answer.results[0].error_code, 0);
+}
+
+fn delete_all(port: u16) {
+    let filter = DeleteAclsFilter::default()
+        .with_resource_type_filter(ANY)
+        .with_resource_name_filter(None)
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_operation(ANY)
+        .with_permission_type(ANY);
+    let request = DeleteAclsRequest::default().with_filters(vec![filter]);
+    let answer = RawClient::connect(port).unwrap().call(2, &request).unwrap();
+    assert_eq!(answer.filter_results[0].error_code, 0);
+}
+
+/// Waits until exactly these resources have ACLs.
+fn await_acls(tarn: &Tarn, names: &[&str]) {
+    let request = DescribeAclsRequest::default()
+        .with_resource_type_filter(ANY)
+        .with_resource_name_filter(None)
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_operation(ANY)
+        .with_permission_type(ANY);
+    let mut client = RawClient::connect(tarn.port()).unwrap();
+    wait::until(LIMIT, &format!("ACLs of {names:?}"), || {
+        let resources = client.call(2, &request).unwrap().resources;
+        let mut found: Vec<&str> = resources.iter().map(|r| &*r.resource_name).collect();
+        found.sort_unstable();
+        (found == names).then_some(()).ok_or(format!("{found:?}"))
+    });
+}
+
+fn await_told(tarn: &Tarn, mirror: &str, words: [&str; 2]) {
+    wait::until(LIMIT, &format!("describe says {words:?}"), || {
+        let said = tarn.mirrors(&["--describe", "--mirror", mirror]).stderr;
+        let is_it = |line: &str| words.iter().all(|word| line.contains(word));
+        said.lines().any(is_it).then_some(()).ok_or(said)
+    });
+}
+
+#[test]
+fn acls_follow_the_source_until_a_topic_fails_over() {
+    let rights = [
+        ("authorizer.class.name", AUTHORIZER),
+        ("super.users", "User:ANONYMOUS"),
+    ];
+    let source = Kafka::start_with(jars::KAFKA_CURRENT, &rights);
+    let mut tarn = Tarn::start_with(&rights);
+    for topic in ["first", "moved", "orders", "unasked"] {
+        source.cluster().create_topic(topic, 1, json!({}));
+    }
+    for topic in ["both", "moved", "orders"] {
+        allow(source.port(), TOPIC, topic);
+    }
+    allow(source.port(), GROUP, "readers");
+    allow(source.port(), CLUSTER, "kafka-cluster");
+    allow(tarn.port(), TOPIC, "local");
+    let mirror = |name, from: &Kafka, topics, keys: &[(&str, &str)]| {
+        let keys = [keys, &[("mirror.metadata.refresh.interval.ms", "300")]].concat();
+        tarn.create_mirror(name, &from.bootstrap(), &keys);
+        tarn.add_topics(name, topics);
+    };
+    mirror("unasked", &source, "unasked", &[]);
+    mirror(
+        "groups",
+        &source,
+        "first|moved",
+        &[("mirror.acls.include", "GROUP;read.*")],
+    );
+    await_acls(&tarn, &["local", "readers"]);
+
+    let all = [("mirror.acl.sync.enable", "true")];
+    mirror("all", &source, "orders", &all);
+    await_acls(&tarn, &["both", "local", "moved", "orders", "readers"]);
+    await_told(&tarn, "all", ["kafka-cluster", "name its resource type"]);
+
+    let open = crate::fixture::unique("open");
+    Kafka::shared().cluster().create_topic(&open, 1, json!({}));
+    mirror("open", Kafka::shared(), &open, &all);
+    await_told(&tarn, "open", ["ACLs", "no authorizer"]);
+
+    // An operator keeps one ACL, and a mirror with a topic that failed over keeps another.
+    allow(tarn.port(), TOPIC, "both");
+    tarn.mirrors_ok(&["--remove", "--mirror", "groups", "--topic", "moved"]);
+    tarn.kill();
+    delete_all(source.port());
+    tarn.restart();
+    await_acls(&tarn, &["both", "local", "readers"]);
+    await_told(&tarn, "groups", ["ACLs", "have failed over"]);
+    tarn.check_healthy();
+}
