@@ -22,6 +22,10 @@ func client(options ...kgo.Opt) *kgo.Client {
 }
 
 func main() {
+	if os.Args[1] == "secured" {
+		secured(os.Args[2], os.Args[3:])
+		return
+	}
 	if len(os.Args) > 3 {
 		steady(os.Args[2], os.Args[3])
 		return
