@@ -11,6 +11,7 @@
 mod demo;
 mod error;
 mod logging;
+mod mirror_acls;
 mod mirrors;
 mod properties;
 mod server;
@@ -57,6 +58,8 @@ enum Command {
     /// The same with the words of kafka-cluster-mirrors.sh.
     #[command(disable_help_flag = true)]
     ClusterMirrors(ToolArguments),
+    /// Add, remove and list the ACLs of mirrors, which kafka-acls.sh cannot name.
+    MirrorAcls(mirror_acls::MirrorAclsArguments),
     /// Show a mirror at work: an embedded source and destination with sample topics and a live
     /// producer.
     Demo(demo::DemoArguments),
@@ -89,6 +92,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
             CalledAs::Tarn,
             text(&a.arguments),
         ),
+        Command::MirrorAcls(a) => mirror_acls::main(&a),
         Command::Demo(a) => demo::main(&a),
     }
 }

@@ -17,9 +17,12 @@ mod tool_style;
 mod topic_results;
 mod verbs;
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use tarn_client::Cluster;
+use tarn_security::ClientSecurity;
 use tarn_wire::ProtocolRevision;
 
 use destination::Destination;
@@ -27,7 +30,7 @@ use options::{Options, Parsed};
 pub(crate) use report::{PartitionRow, describe_table};
 pub(crate) use tool_style::{CalledAs, ToolStyle};
 
-use crate::{CliError, KAFKA_VERSION};
+use crate::{CliError, KAFKA_VERSION, properties};
 
 /// How long a command may take; `--wait` adds its own limit.
 const COMMAND_LIMIT: Duration = Duration::from_secs(60);
@@ -60,7 +63,7 @@ pub(crate) fn main(style: ToolStyle, called_as: CalledAs, arguments: Vec<String>
 }
 
 /// Prints the error of a command and gives the exit code.
-fn finish(outcome: Result<(), CliError>) -> ExitCode {
+pub(crate) fn finish(outcome: Result<(), CliError>) -> ExitCode {
     let Err(error) = outcome else {
         return ExitCode::SUCCESS;
     };
@@ -88,9 +91,24 @@ pub(crate) async fn run_line(style: ToolStyle, arguments: &[String]) -> Result<(
 /// # Errors
 /// The cluster cannot be reached or answers with an error.
 pub(crate) async fn describe(bootstrap: &str, mirror: &str) -> Result<Vec<PartitionRow>, CliError> {
-    let plain = tarn_security::ClientSecurity::default();
+    let plain = ClientSecurity::default();
     let destination = Destination::connect(bootstrap, &plain, ProtocolRevision::April2026).await?;
     Ok(destination.describe(Some(mirror)).await?.rows)
+}
+
+/// What the file of `--command-config` asks for.
+fn security(command_config: Option<&Path>) -> Result<ClientSecurity, CliError> {
+    let Some(path) = command_config else {
+        return Ok(ClientSecurity::default());
+    };
+    properties::security(properties::read(path)?)
+        .map_err(|error| CliError::failed(format!("--command-config: {error}")))
+}
+
+/// A client by `--bootstrap-server` and `--command-config`.
+pub(crate) fn client(bootstrap: &str, command_config: Option<&Path>) -> Result<Cluster, CliError> {
+    let addresses = destination::addresses(bootstrap)?;
+    Ok(destination::cluster(addresses, &security(command_config)?))
 }
 
 async fn run(style: ToolStyle, options: &Options) -> Result<(), CliError> {

@@ -60,7 +60,7 @@ pub(crate) struct ConfigRow {
 }
 
 /// Addresses of `--bootstrap-server`; an empty host is this machine.
-fn addresses(text: &str) -> Result<Vec<HostPort>, CliError> {
+pub(super) fn addresses(text: &str) -> Result<Vec<HostPort>, CliError> {
     let with_host = |part: &str| {
         if part.starts_with(':') {
             format!("localhost{part}")

@@ -31,11 +31,7 @@ const INCLUDE_KEY: &str = "mirror.topics.include";
 
 /// Runs one checked command.
 pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliError> {
-    let security = match &options.command_config {
-        Some(path) => properties::security(properties::read(path)?)
-            .map_err(|error| CliError::failed(format!("--command-config: {error}")))?,
-        None => Default::default(),
-    };
+    let security = super::security(options.command_config.as_deref())?;
     // Read before any request is sent, so that an invalid file changes nothing.
     let config = options
         .mirror_config

@@ -1,0 +1,234 @@
+//! `tarn mirror-acls`: adds, removes and lists the ACLs of mirrors, whose resource type the stock
+//! `kafka-acls.sh` cannot name. The options have that tool's names. Not here: all other ACLs.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use tarn_client::Handle;
+use tarn_security::acl::{
+    ANY, Acl, AclFields, AclResourceType, MATCH, Operation, PatternType, Permission,
+};
+use tarn_wire::{ErrorCode, Str, messages as m};
+
+use crate::{CliError, mirrors};
+
+const MIRROR: AclResourceType = AclResourceType::ClusterMirror;
+
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("action").required(true))]
+#[command(group = clap::ArgGroup::new("who").multiple(true))]
+pub(crate) struct MirrorAclsArguments {
+    /// Brokers of the cluster, as HOST:PORT.
+    #[arg(long)]
+    bootstrap_server: String,
+    /// File with the security keys of a client.
+    #[arg(long)]
+    command_config: Option<PathBuf>,
+    /// Add one ACL for each principal and operation.
+    #[arg(long, group = "action", requires_all = ["cluster_mirror", "who", "operation"])]
+    add: bool,
+    /// Remove what --add with the same options adds.
+    #[arg(long, group = "action", requires_all = ["cluster_mirror", "who", "operation"])]
+    remove: bool,
+    /// List the ACLs of all mirrors, or those that cover --cluster-mirror.
+    #[arg(long, group = "action", conflicts_with_all = ["who", "operation"])]
+    list: bool,
+    /// Name of a mirror, a prefix, or * for all.
+    #[arg(long)]
+    cluster_mirror: Option<String>,
+    /// literal or prefixed.
+    #[arg(long, default_value = "literal", value_parser = pattern_type)]
+    resource_pattern_type: PatternType,
+    /// Who gets the right, such as User:alice.
+    #[arg(long, group = "who")]
+    allow_principal: Vec<String>,
+    /// Who is denied it.
+    #[arg(long, group = "who")]
+    deny_principal: Vec<String>,
+    /// The address of --allow-principal.
+    #[arg(long, default_value = "*")]
+    allow_host: String,
+    /// The address of --deny-principal.
+    #[arg(long, default_value = "*")]
+    deny_host: String,
+    /// Create, Alter, Delete, Describe, AlterConfigs, DescribeConfigs or All.
+    #[arg(long, value_parser = operation)]
+    operation: Vec<Operation>,
+}
+
+fn pattern_type(text: &str) -> Result<PatternType, String> {
+    one_of(PatternType::VALUES, text)
+}
+
+fn operation(text: &str) -> Result<Operation, String> {
+    use Operation::{All, Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs};
+    one_of(
+        &[
+            Create,
+            Alter,
+            Delete,
+            Describe,
+            AlterConfigs,
+            DescribeConfigs,
+            All,
+        ],
+        text,
+    )
+}
+
+/// `AlterConfigs` and `ALTER_CONFIGS` are the same.
+fn one_of<T: Copy + ToString>(values: &[T], text: &str) -> Result<T, String> {
+    let bare = |name: &str| name.replace('_', "").to_uppercase();
+    let names: Vec<String> = values.iter().map(T::to_string).collect();
+    let found = names.iter().position(|name| bare(name) == bare(text));
+    found
+        .map(|at| values[at])
+        .ok_or_else(|| format!("use one of {}", names.join(", ")))
+}
+
+/// Runs the command.
+pub(crate) fn main(arguments: &MirrorAclsArguments) -> ExitCode {
+    mirrors::finish(crate::block_on(run(arguments)).and_then(|outcome| outcome))
+}
+
+async fn run(arguments: &MirrorAclsArguments) -> Result<(), CliError> {
+    let cluster = mirrors::client(
+        &arguments.bootstrap_server,
+        arguments.command_config.as_deref(),
+    )?;
+    let broker = cluster.any().await.map_err(CliError::failed)?;
+    if arguments.list {
+        list(&broker, arguments.cluster_mirror.as_deref()).await
+    } else if arguments.add {
+        add(&broker, &named(arguments)?).await
+    } else {
+        remove(&broker, &named(arguments)?).await
+    }
+}
+
+/// The ACLs that the options name.
+fn named(arguments: &MirrorAclsArguments) -> Result<Vec<Acl>, CliError> {
+    let mut acls = Vec::new();
+    for (permission, principals, host) in [
+        (
+            Permission::Allow,
+            &arguments.allow_principal,
+            &arguments.allow_host,
+        ),
+        (
+            Permission::Deny,
+            &arguments.deny_principal,
+            &arguments.deny_host,
+        ),
+    ] {
+        for principal in principals {
+            for operation in &arguments.operation {
+                let acl = Acl::new(AclFields {
+                    resource_type: MIRROR.code(),
+                    resource_name: arguments.cluster_mirror.as_deref().unwrap_or_default(),
+                    pattern_type: arguments.resource_pattern_type.code(),
+                    principal,
+                    host,
+                    operation: operation.code(),
+                    permission: permission.code(),
+                });
+                acls.push(acl.map_err(CliError::failed)?);
+            }
+        }
+    }
+    Ok(acls)
+}
+
+fn check(code: i16, text: Option<&str>) -> Result<(), CliError> {
+    match ErrorCode(code) {
+        ErrorCode::NONE => Ok(()),
+        code => Err(CliError::Failed(format!(
+            "{}: {}",
+            code.name(),
+            text.unwrap_or(code.message())
+        ))),
+    }
+}
+
+async fn add(broker: &Handle, acls: &[Acl]) -> Result<(), CliError> {
+    let creation = |acl: &Acl| m::create_acls_request::AclCreation {
+        resource_type: acl.resource_type.code(),
+        resource_name: acl.resource_name.clone(),
+        resource_pattern_type: acl.pattern_type.code(),
+        principal: acl.principal.clone(),
+        host: acl.host.clone(),
+        operation: acl.operation.code(),
+        permission_type: acl.permission.code(),
+        ..Default::default()
+    };
+    let request = m::CreateAclsRequest {
+        creations: acls.iter().map(creation).collect(),
+        ..Default::default()
+    };
+    let answer = broker.call(&request).await.map_err(CliError::failed)?;
+    for (acl, result) in acls.iter().zip(answer.results) {
+        check(result.error_code, result.error_message.as_deref())?;
+        println!("Added {acl}");
+    }
+    Ok(())
+}
+
+/// An ACL that is not there is an error: after a typing mistake the right would still be in force.
+async fn remove(broker: &Handle, acls: &[Acl]) -> Result<(), CliError> {
+    let filter = |acl: &Acl| m::delete_acls_request::DeleteAclsFilter {
+        resource_type_filter: acl.resource_type.code(),
+        resource_name_filter: Some(acl.resource_name.clone()),
+        pattern_type_filter: acl.pattern_type.code(),
+        principal_filter: Some(acl.principal.clone()),
+        host_filter: Some(acl.host.clone()),
+        operation: acl.operation.code(),
+        permission_type: acl.permission.code(),
+        ..Default::default()
+    };
+    let request = m::DeleteAclsRequest {
+        filters: acls.iter().map(filter).collect(),
+        ..Default::default()
+    };
+    let answer = broker.call(&request).await.map_err(CliError::failed)?;
+    let mut outcome = Ok(());
+    for (acl, result) in acls.iter().zip(answer.filter_results) {
+        check(result.error_code, result.error_message.as_deref())?;
+        if result.matching_acls.is_empty() {
+            eprintln!("Not found, see --list: {acl}");
+            outcome = Err(CliError::Partly);
+        } else {
+            println!("Removed {acl}");
+        }
+    }
+    outcome
+}
+
+async fn list(broker: &Handle, mirror: Option<&str>) -> Result<(), CliError> {
+    let request = m::DescribeAclsRequest {
+        resource_type_filter: MIRROR.code(),
+        resource_name_filter: mirror.map(Str::from),
+        pattern_type_filter: MATCH,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+        ..Default::default()
+    };
+    let answer = broker.call(&request).await.map_err(CliError::failed)?;
+    check(answer.error_code, answer.error_message.as_deref())?;
+    for pattern in &answer.resources {
+        for entry in &pattern.acls {
+            let acl = Acl::new(AclFields {
+                resource_type: pattern.resource_type,
+                resource_name: &pattern.resource_name,
+                pattern_type: pattern.pattern_type,
+                principal: &entry.principal,
+                host: &entry.host,
+                operation: entry.operation,
+                permission: entry.permission_type,
+            });
+            println!("{}", acl.map_err(CliError::failed)?);
+        }
+    }
+    Ok(())
+}
