@@ -1,7 +1,7 @@
 //! The image: everything the cluster knows about itself at one offset of the metadata log.
 //!
 //! Owns the data and its look-ups. How records change it is in `apply.rs`, how it becomes records
-//! again in `snapshot.rs`, the parts are in `topic.rs`, `cluster.rs`, `membership.rs` and `acls.rs`.
+//! again in `snapshot.rs`, the parts are in the other files of this folder.
 
 mod acls;
 mod apply;

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use tarn_controller::{ConfigChange, ConfigOp};
 use tarn_metadata::ResourceType;
-use tarn_security::acl::Operation::{self, AlterConfigs, Describe, DescribeConfigs};
+use tarn_security::acl::Operation::{self, AlterConfigs, ClusterAction, Describe, DescribeConfigs};
 use tarn_security::acl::Resource;
 use tarn_wire::{ErrorCode, Str, messages as m};
 
@@ -35,7 +35,12 @@ fn change_refusal(
     name: &Str,
     ops: impl FnOnce() -> Vec<ConfigOp>,
 ) -> Option<Refused> {
-    let refused = refusal(access, AlterConfigs, kind, name);
+    // Kafka's controllers ask for another right than its brokers.
+    let operation = match ResourceType(kind) {
+        ResourceType::BROKER_LOGGER if access.call.connection.listener.controller => ClusterAction,
+        _ => AlterConfigs,
+    };
+    let refused = refusal(access, operation, kind, name);
     if refused.is_some() || ResourceType(kind) != ResourceType::MIRROR {
         return refused;
     }

@@ -76,7 +76,7 @@ pub(crate) async fn handle(
             (image, topics)
         }
         Some(asked) => {
-            let (names, mut ids) = distinct(asked);
+            let (names, mut ids) = distinct(asked, call.version);
             if !ids.is_empty() && call.version < BY_ID_FROM {
                 ids.clear();
             }
@@ -114,11 +114,13 @@ pub(crate) async fn handle(
 }
 
 /// A topic that is named again is answered once, as Kafka does.
-fn distinct(asked: &[MetadataRequestTopic]) -> (Vec<&Str>, Vec<Uuid>) {
+fn distinct(asked: &[MetadataRequestTopic], version: i16) -> (Vec<&Str>, Vec<Uuid>) {
     let (mut names, mut ids) = (Vec::new(), Vec::new());
     let (mut seen_names, mut seen_ids) = (HashSet::new(), HashSet::new());
     for topic in asked {
-        match &topic.name {
+        // An id wins: the Java client sends an empty name with it.
+        let has_id = version >= BY_ID_FROM && !topic.topic_id.is_zero();
+        match topic.name.as_ref().filter(|_| !has_id) {
             Some(name) if seen_names.insert(name.as_str()) => names.push(name),
             None if seen_ids.insert(topic.topic_id) => ids.push(topic.topic_id),
             _ => {}

@@ -233,10 +233,8 @@ fn append_all(
 
 /// The error of a request with a batch of a transaction whose id the caller may not write. The
 /// batches decide: a request can leave the id out (CVE-2018-17196).
-fn transaction_refusal(rights: &Rights, request: &ProduceRequest) -> Option<ErrorCode> {
-    if rights.are_all() {
-        return None;
-    }
+fn transaction_refusal(access: Access<'_>, request: &ProduceRequest) -> Option<ErrorCode> {
+    access.node.config.authorizer.as_ref()?;
     let parts = request.topic_data.iter().flat_map(|it| &it.partition_data);
     let mut batches = parts.filter_map(|part| part.records.as_ref()?.as_bytes());
     batches.find(|batch| BatchHeader::parse(batch).is_ok_and(|it| it.is_transactional()))?;
@@ -244,7 +242,7 @@ fn transaction_refusal(rights: &Rights, request: &ProduceRequest) -> Option<Erro
         .transactional_id
         .as_deref()
         .map(Resource::transactional_id);
-    let allowed = id.is_some_and(|id| rights.check(Operation::Write, id));
+    let allowed = id.is_some_and(|id| access.rights.check(Operation::Write, id));
     (!allowed).then_some(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
 }
 
@@ -258,7 +256,7 @@ fn plan(
     let mut topics = Vec::with_capacity(request.topic_data.len());
     let mut parts = Vec::new();
     let replicas = &access.node.replicas;
-    let of_all = transaction_refusal(access.rights, request);
+    let of_all = transaction_refusal(access, request);
     for data in &request.topic_data {
         let topic = topics.len();
         topics.push((data.name.detach(), data.topic_id));
