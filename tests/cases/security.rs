@@ -1,1 +1,3 @@
 //! TLS, SASL and ACLs: towards clients, between nodes, and towards the source of a mirror.
+
+mod acls;

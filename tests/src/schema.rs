@@ -4,6 +4,8 @@
 //!
 //! Shares no code with the server's codec, so that a fault there is not repeated here.
 
+pub mod json;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
