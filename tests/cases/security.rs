@@ -1,3 +1,5 @@
 //! TLS, SASL and ACLs: towards clients, between nodes, and towards the source of a mirror.
 
 mod acls;
+mod tls;
+mod tls_limits;

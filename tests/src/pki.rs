@@ -127,7 +127,11 @@ impl Authority {
 #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
 #[must_use]
 pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+    let mut provider = rustls::crypto::ring::default_provider();
+    // In Java's order.
+    provider.kx_groups = vec![X25519, SECP256R1, SECP384R1];
+    Arc::new(provider)
 }
 
 const THIS_HOST: &[&str] = &["localhost", "127.0.0.1"];

@@ -67,6 +67,21 @@ impl Process {
         kib.expect("a resident size") * 1024
     }
 
+    /// The processor time that it has used, in steps of 10 ms.
+    ///
+    /// # Panics
+    /// When it does not run any more.
+    #[must_use]
+    pub fn processor_time(&self) -> Duration {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.id())).expect("its stat");
+        let fields = stat.rsplit_once(") ").expect("its name").1.split(' ');
+        let ticks = fields
+            .skip(11)
+            .take(2)
+            .map(|n| n.parse::<u64>().expect("ticks"));
+        Duration::from_millis(ticks.sum::<u64>() * 10)
+    }
+
     /// How many sockets it holds open.
     ///
     /// # Panics

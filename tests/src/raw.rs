@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -67,6 +68,7 @@ pub fn id_bytes(text: &str) -> [u8; 16] {
 #[derive(Debug)]
 pub struct RawClient {
     stream: TcpStream,
+    tls: Option<Box<rustls::ClientConnection>>,
     correlation_id: i32,
 }
 
@@ -98,8 +100,38 @@ impl RawClient {
         stream.set_nodelay(true)?;
         Ok(Self {
             stream,
+            tls: None,
             correlation_id: 0,
         })
+    }
+
+    /// Connects to a TLS listener of `localhost`, and shakes hands.
+    ///
+    /// # Errors
+    /// When that fails. In TLS 1.3 a refused client certificate shows at the first call only.
+    pub fn connect_tls(port: u16, config: &Arc<rustls::ClientConfig>) -> Result<Self> {
+        let mut client = Self::connect(port)?;
+        let mut tls = rustls::ClientConnection::new(config.clone(), "localhost".try_into()?)?;
+        while tls.is_handshaking() || tls.wants_write() {
+            tls.complete_io(&mut client.stream)?;
+        }
+        client.tls = Some(Box::new(tls));
+        Ok(client)
+    }
+
+    /// Its TLS session, and the socket below.
+    ///
+    /// # Panics
+    /// When it is plain.
+    pub fn session(&mut self) -> rustls::Stream<'_, rustls::ClientConnection, TcpStream> {
+        rustls::Stream::new(self.tls.as_mut().expect("TLS"), &mut self.stream)
+    }
+
+    fn read_exact(&mut self, into: &mut [u8]) -> std::io::Result<()> {
+        match self.tls {
+            Some(_) => self.session().read_exact(into),
+            None => self.stream.read_exact(into),
+        }
     }
 
     /// Changes how long a read waits.
@@ -115,6 +147,10 @@ impl RawClient {
     /// # Errors
     /// The other side has closed.
     pub fn send_bytes(&mut self, bytes: &[u8]) -> Result<()> {
+        if self.tls.is_some() {
+            self.session().write_all(bytes)?;
+            return Ok(self.session().flush()?);
+        }
         Ok(self.stream.write_all(bytes)?)
     }
 
@@ -124,14 +160,12 @@ impl RawClient {
     /// Closed, timed out, or an absurd length.
     pub fn read_frame(&mut self) -> Result<Bytes> {
         let mut length = [0; 4];
-        self.stream.read_exact(&mut length).context("no answer")?;
+        self.read_exact(&mut length).context("no answer")?;
         let length =
             usize::try_from(i32::from_be_bytes(length)).context("negative frame length")?;
         ensure!(length <= ANSWER_BYTES_MAX, "frame of {length} bytes");
         let mut frame = vec![0; length];
-        self.stream
-            .read_exact(&mut frame)
-            .context("half an answer")?;
+        self.read_exact(&mut frame).context("half an answer")?;
         Ok(frame.into())
     }
 
@@ -142,8 +176,8 @@ impl RawClient {
     pub fn is_closed(&mut self, limit: Duration) -> Result<bool> {
         self.set_read_limit(limit)?;
         let mut byte = [0];
-        match self.stream.read(&mut byte) {
-            Ok(n) => Ok(n == 0),
+        match self.read_exact(&mut byte) {
+            Ok(()) => Ok(false),
             Err(e)
                 if matches!(
                     e.kind(),

@@ -25,3 +25,6 @@ pub use client::ClientTls;
 pub use server::ServerTls;
 pub use stores::trusted_certificates;
 pub use suites::provider;
+
+#[cfg(test)]
+mod tests;

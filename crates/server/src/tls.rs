@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use tarn_controller::Controller;
 use tarn_metadata::{ConfigResource, Image, ResourceType};
-use tarn_security::{InvalidKey, Properties, ServerTls};
+use tarn_security::{ClientTls, InvalidKey, Properties, ServerTls};
 use tarn_wire::Str;
 
-use crate::config::{Config, ConfigError, Listener, keys};
+use crate::config::{BetweenNodes, Config, ConfigError, Listener, keys};
 use crate::error::StartError;
 use crate::net::handshake::{Handshake, HandshakeThreads};
 
@@ -26,13 +26,20 @@ pub(crate) type DynamicKeys = BTreeMap<Str, Str>;
 pub(crate) struct TlsListeners {
     config: Config,
     listeners: Vec<(Listener, Handshake)>,
+    /// The same keys, for connections to other nodes.
+    between_nodes: BetweenNodes,
+    /// Refreshes take turns, so that an older image never follows a newer one.
+    turn: parking_lot::Mutex<()>,
     /// Why the references of each listener could not be resolved the last time.
     unresolved: parking_lot::Mutex<BTreeMap<String, Option<InvalidKey>>>,
 }
 
 impl TlsListeners {
     /// Reads the stores that the file names.
-    pub(crate) fn open(config: Config) -> Result<Arc<TlsListeners>, StartError> {
+    pub(crate) fn open(
+        config: Config,
+        between_nodes: BetweenNodes,
+    ) -> Result<Arc<TlsListeners>, StartError> {
         refuse_unheeded(&config)?;
         let mut listeners: Vec<(Listener, Handshake)> = Vec::new();
         let time_max = Duration::from_millis(config.number(keys::SSL_HANDSHAKE_TIMEOUT_MS) as u64);
@@ -42,28 +49,22 @@ impl TlsListeners {
             let tls = properties.and_then(|keys| ServerTls::new(&listener.name, &keys));
             let tls = tls.map_err(|error| located(&config, listener, &error))?;
             warn_of_client_auth(&config, listener);
-            let threads =
-                match listeners.first() {
-                    Some((_, first)) => first.threads.clone(),
-                    None => Arc::new(HandshakeThreads::start().map_err(|error| {
-                        StartError::Component {
-                            component: "the threads of TLS handshakes",
-                            reason: error.to_string(),
-                        }
-                    })?),
-                };
-            listeners.push((
-                listener.clone(),
-                Handshake {
-                    tls,
-                    threads,
-                    time_max,
-                },
-            ));
+            let threads = match listeners.first() {
+                Some((_, first)) => first.threads.clone(),
+                None => Arc::new(HandshakeThreads::start().map_err(cannot_start)?),
+            };
+            let handshake = Handshake {
+                tls,
+                threads,
+                time_max,
+            };
+            listeners.push((listener.clone(), handshake));
         }
         Ok(Arc::new(TlsListeners {
+            between_nodes,
             config,
             listeners,
+            turn: Default::default(),
             unresolved: Default::default(),
         }))
     }
@@ -101,29 +102,73 @@ impl TlsListeners {
             let is_meant =
                 |key: &Str| is_of(listener, key) && (is_changed(&key) || *wanted == present);
             if wanted.keys().chain(present.keys()).any(is_meant) {
-                properties(&self.config, listener, wanted)
-                    .and_then(|keys| handshake.tls.check_change(&keys))
+                self.check_listener(listener, &handshake.tls, &present, wanted)
                     .map_err(|error| format!("listener {}: {error}", listener.name))?;
             }
         }
         Ok(())
     }
 
-    /// Brings every listener in line with the newest image and with its files.
-    pub(crate) async fn refresh(self: &Arc<Self>, controller: &Controller) {
-        if self.listeners.is_empty() {
-            return;
+    fn check_listener(
+        &self,
+        listener: &Listener,
+        tls: &ServerTls,
+        present: &DynamicKeys,
+        wanted: &DynamicKeys,
+    ) -> Result<(), String> {
+        let new = properties(&self.config, listener, wanted).map_err(|e| e.to_string())?;
+        tls.check_change(&new).map_err(|e| e.to_string())?;
+        if self.client_side(listener).is_some()
+            && let Ok(old) = properties(&self.config, listener, present)
+            && !tls.nodes_stay_connected(&old, &new)
+        {
+            let text = "nodes with the new keys and nodes with the old ones would refuse each \
+                        other; first let all of them trust both authorities";
+            return Err(text.to_owned());
         }
-        let (this, dynamic) = (self.clone(), self.dynamic_keys(&controller.image()));
-        let work = tokio::task::spawn_blocking(move || {
-            for (listener, handshake) in &this.listeners {
-                if let Some(properties) = this.resolved(listener, &dynamic) {
-                    handshake.tls.refresh(&properties);
-                }
+        Ok(())
+    }
+
+    /// With what this node connects to that listener of other nodes, if it does.
+    fn client_side(&self, listener: &Listener) -> Option<&ClientTls> {
+        if listener.name == self.config.listener_between_brokers() {
+            return self.between_nodes.brokers.tls.as_ref();
+        }
+        let controllers = self.between_nodes.controllers.tls.as_ref();
+        controllers.filter(|_| listener.name == self.config.listener_of_controllers())
+    }
+
+    /// Brings every listener in line with the newest image and with its files. One whose keys
+    /// cannot be used keeps its former ones and says why in the log; the error names it.
+    pub(crate) async fn refresh(
+        self: &Arc<Self>,
+        controller: &Controller,
+    ) -> Result<(), StartError> {
+        if self.listeners.is_empty() {
+            return Ok(());
+        }
+        let (this, controller) = (self.clone(), controller.clone());
+        let work = tokio::task::spawn_blocking(move || this.refresh_all(&controller));
+        work.await.map_err(cannot_start)?
+    }
+
+    fn refresh_all(&self, controller: &Controller) -> Result<(), StartError> {
+        let _turn = self.turn.lock();
+        let (dynamic, mut outcome) = (self.dynamic_keys(&controller.image()), Ok(()));
+        for (listener, handshake) in &self.listeners {
+            let keys = self.resolved(listener, &dynamic);
+            if let Some((client, keys)) = self.client_side(listener).zip(keys.as_ref()) {
+                client.reconfigure(keys);
             }
-        });
-        // It fails only when the runtime ends.
-        let _ = work.await;
+            if !keys.is_some_and(|keys| handshake.tls.refresh(&keys)) {
+                outcome = Err(cannot_start(format!(
+                    "the ssl keys of listener {}, with those that kafka-configs has set, cannot \
+                     be used (see above); put their files back",
+                    listener.name
+                )));
+            }
+        }
+        outcome
     }
 
     /// The keys of a listener. A reference that leads nowhere is told once, and changes nothing.
@@ -141,7 +186,8 @@ impl TlsListeners {
     pub(crate) async fn follow(self: Arc<Self>, controller: Controller) {
         while !self.listeners.is_empty() {
             tokio::time::sleep(REFRESH_EVERY).await;
-            self.refresh(&controller).await;
+            // The log has told why.
+            let _ = self.refresh(&controller).await;
         }
     }
 }
@@ -205,6 +251,13 @@ fn warn_of_client_auth(config: &Config, listener: &Listener) {
             key,
             "{CLIENT_AUTH} does not hold for a SASL_SSL listener; set its own key"
         );
+    }
+}
+
+fn cannot_start(reason: impl ToString) -> StartError {
+    StartError::Component {
+        component: "the TLS listeners",
+        reason: reason.to_string(),
     }
 }
 

@@ -110,6 +110,7 @@ fn of_certificate(error: &CertificateError) -> String {
         E::ExpiredContext { not_after, .. } => {
             return format!("has expired, at {}; it must be renewed", moment(*not_after));
         }
+        E::Expired => "has expired; it must be renewed",
         E::NotValidYetContext { not_before, .. } => {
             return format!(
                 "is not valid before {}; check the clocks",
@@ -152,6 +153,7 @@ fn of_certificate(error: &CertificateError) -> String {
             "is not trusted: it is of X.509 version 1, so that the truststore must hold the \
              authority that signed it directly (not with SHA-1), or the certificate itself"
         }
+        _ if is_other("EndEntityUsedAsCa") => "is not trusted: its issuer lacks CA:TRUE",
         _ if is_other("CaUsedAsEndEntity") => {
             "is that of an authority; issue it without CA:TRUE, or add it to the truststore"
         }

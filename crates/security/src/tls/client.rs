@@ -57,6 +57,12 @@ impl ClientTls {
     }
 }
 
+/// A client with these keys that verifies no host name.
+pub(super) fn for_any_host(properties: &Properties) -> Result<Arc<ClientConfig>, InvalidKey> {
+    let properties = properties.iter().chain([(IDENTIFICATION, "")]).collect();
+    Ok(Client::load(&properties)?.config)
+}
+
 impl Loaded for Client {
     fn load(properties: &Properties) -> Result<Client, InvalidKey> {
         let algorithm = properties.raw(IDENTIFICATION).unwrap_or("https").trim();

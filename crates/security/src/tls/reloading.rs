@@ -74,10 +74,10 @@ impl<T: Loaded> Reloading<T> {
     }
 
     /// Looks at keys and files, unless another thread does: a disk that does not answer holds one
-    /// thread at most.
-    pub(super) fn refresh(&self) {
+    /// thread at most. True when the newest ones are known to be in force.
+    pub(super) fn refresh(&self) -> bool {
         let Some(mut look) = self.last_look.try_lock() else {
-            return;
+            return false;
         };
         let (owner, properties) = (&self.owner, self.wanted.load_full());
         let found = fingerprint(&properties);
@@ -102,6 +102,7 @@ impl<T: Loaded> Reloading<T> {
             look.expiry_told = Some(Instant::now());
             self.tell_expiry();
         }
+        look.failed.is_none()
     }
 
     fn tell_expiry(&self) {

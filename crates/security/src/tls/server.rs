@@ -3,11 +3,14 @@
 
 use std::sync::Arc;
 
-use rustls::ServerConfig;
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{
+    ClientConnection, Connection, NamedGroup, ServerConfig, ServerConnection, SignatureScheme,
+};
 
 use super::certificate::Certificate;
+use super::client;
 use super::mapping::MappingRules;
 use super::reloading::{Loaded, Reloading};
 use super::stores::{self, KEYSTORE_LOCATION, TRUSTSTORE_LOCATION};
@@ -39,11 +42,11 @@ impl ServerTls {
         self.0.current().config.clone()
     }
 
-    /// Later handshakes use these keys and the files as they are now, if they can be used; the log
-    /// says so, and when the certificate expires. Reads files.
-    pub fn refresh(&self, properties: &Properties) {
+    /// Later handshakes use these keys and the files as they are now; false when they cannot be
+    /// used. The log says why, and when the certificate expires. Reads files.
+    pub fn refresh(&self, properties: &Properties) -> bool {
         self.0.reconfigure(properties);
-        self.0.refresh();
+        self.0.refresh()
     }
 
     /// Whether an operator may change to these keys: they can be used, and whoever knew the
@@ -77,6 +80,15 @@ impl ServerTls {
         Ok(())
     }
 
+    /// For a listener that nodes use: whether a node with the `new` keys and one with the `old`
+    /// ones still reach each other, if two with the old ones did. Reads files.
+    pub fn nodes_stay_connected(&self, old: &Properties, new: &Properties) -> bool {
+        let connects = |client, server| shake_hands(client, server).is_some();
+        !connects(old, self.config())
+            || (connects(new, self.config())
+                && Server::load(new).is_ok_and(|server| connects(old, server.config)))
+    }
+
     /// The owner of a certificate that a handshake has proven, or why there is none.
     pub fn principal(&self, certificate: &[u8]) -> Result<Principal, String> {
         let subject = Certificate::parse(certificate)
@@ -89,6 +101,28 @@ impl ServerTls {
             )),
         }
     }
+}
+
+/// A handshake in memory; `None` when it fails.
+fn shake_hands(client: &Properties, server: Arc<ServerConfig>) -> Option<()> {
+    /// Three round trips; no handshake needs more.
+    const FLIGHTS: usize = 6;
+    let (client, host) = (
+        client::for_any_host(client).ok()?,
+        std::net::Ipv4Addr::LOCALHOST,
+    );
+    let mut from = Connection::from(ClientConnection::new(client, host.into()).ok()?);
+    let mut to = Connection::from(ServerConnection::new(server).ok()?);
+    for _ in 0..FLIGHTS {
+        let mut flight = Vec::new();
+        from.write_tls(&mut flight).ok()?;
+        let mut rest = &flight[..];
+        while !rest.is_empty() && to.read_tls(&mut rest).ok()? > 0 {
+            to.process_new_packets().ok()?;
+        }
+        std::mem::swap(&mut from, &mut to);
+    }
+    (!from.is_handshaking() && !to.is_handshaking()).then_some(())
 }
 
 impl Server {
@@ -104,11 +138,24 @@ impl Server {
 
 impl Loaded for Server {
     fn load(properties: &Properties) -> Result<Server, InvalidKey> {
-        let Offer { provider, versions } = Offer::new(properties)?;
+        let Offer {
+            mut provider,
+            versions,
+        } = Offer::new(properties)?;
         let identity = stores::identity(properties, &provider)?.ok_or_else(|| {
             let reason = "is not set; a TLS listener needs a key and its certificate";
             InvalidKey::new(KEYSTORE_LOCATION, reason)
         })?;
+        // rustls takes P-384 whenever a client knows it, for a second round trip and ten times the
+        // work, which any stranger could ask for. Only a listener with such a key offers it.
+        if identity
+            .key
+            .choose_scheme(&[SignatureScheme::ECDSA_NISTP384_SHA384])
+            .is_none()
+        {
+            let groups = &mut Arc::make_mut(&mut provider).kx_groups;
+            groups.retain(|group| group.name() != NamedGroup::secp384r1);
+        }
         let builder = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&versions)
             .map_err(Offer::refused)?;

@@ -36,7 +36,12 @@ const JAVA_CHOICES: &[(&str, &[&str])] = &[
     reason = "ring has no post-quantum key exchange; Kafka needs none"
 )]
 pub fn provider() -> CryptoProvider {
-    ring::default_provider()
+    use ring::kx_group::{SECP256R1, SECP384R1, X25519};
+    CryptoProvider {
+        // The cheapest first, as Java has them.
+        kx_groups: vec![X25519, SECP256R1, SECP384R1],
+        ..ring::default_provider()
+    }
 }
 
 /// What a side offers.

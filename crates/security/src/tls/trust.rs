@@ -12,6 +12,7 @@
 //! Name constraints are not evaluated for the last two, so that an authority with constraints rules
 //! them out. The authorities of the machine get the rules of the web alone.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -29,7 +30,7 @@ use x509_parser::prelude::GeneralName;
 use super::certificate::Certificate;
 
 /// Most certificates that a peer may send behind its own; Java has the same bound.
-pub(super) const INTERMEDIATES_MAX: usize = 9;
+const INTERMEDIATES_MAX: usize = 9;
 /// Most bytes of names of authorities that a listener tells its clients. Java refuses a longer
 /// message; a client that is told none sends the certificate that it has.
 const HINT_BYTES_MAX: usize = 30 * 1024;
@@ -81,7 +82,7 @@ impl Trust {
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
-        check_chain: impl FnOnce() -> Result<(), Error>,
+        check_chain: impl FnOnce(&[CertificateDer<'_>]) -> Result<(), Error>,
     ) -> Result<(), Error> {
         if intermediates.len() > INTERMEDIATES_MAX {
             let text = format!("it sent more than {INTERMEDIATES_MAX} certificates of authorities");
@@ -99,7 +100,7 @@ impl Trust {
         {
             return Ok(own.check_validity(now)?);
         }
-        check_chain().map_err(|error| match error {
+        check_chain(&without_repeats(intermediates)).map_err(|error| match error {
             // That nobody vouches for it matters more than its form.
             Error::InvalidCertificate(CertificateError::Other(_)) if own.names_as_issuer(&own) => {
                 CertificateError::UnknownIssuer.into()
@@ -177,6 +178,20 @@ impl Trust {
     }
 }
 
+/// Leaves out certificates whose subject came before, but for one (an authority that is signed
+/// twice). webpki tries every order of those with one subject: tens of thousands for nine.
+fn without_repeats<'a>(intermediates: &[CertificateDer<'a>]) -> Vec<CertificateDer<'a>> {
+    let (mut subjects, mut kept) = (BTreeSet::new(), Vec::new());
+    for der in intermediates {
+        if let Ok(own) = Certificate::parse(der)
+            && (subjects.insert(own.subject_der().to_vec()) || kept.len() == subjects.len())
+        {
+            kept.push(der.clone());
+        }
+    }
+    kept
+}
+
 /// Whether `name` is `host`, or a wildcard for its first label below at least two others.
 fn covers(name: &str, host: &str) -> bool {
     match (name.strip_prefix("*."), host.split_once('.')) {
@@ -213,7 +228,7 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let trust = &self.trust;
-        trust.check(leaf, intermediates, now, || {
+        trust.check(leaf, intermediates, now, |intermediates| {
             let (own, roots) = (ParsedCertificate::try_from(leaf)?, &trust.authorities);
             let algorithms = trust.algorithms.all;
             verify_server_cert_signed_by_trust_anchor(&own, roots, intermediates, now, algorithms)
@@ -293,15 +308,16 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.trust.check(leaf, intermediates, now, || {
-            let chains = self
-                .chains
-                .as_ref()
-                .ok_or(CertificateError::UnknownIssuer)?;
-            chains
-                .verify_client_cert(leaf, intermediates, now)
-                .map(|_| ())
-        })?;
+        self.trust
+            .check(leaf, intermediates, now, |intermediates| {
+                let chains = self
+                    .chains
+                    .as_ref()
+                    .ok_or(CertificateError::UnknownIssuer)?;
+                chains
+                    .verify_client_cert(leaf, intermediates, now)
+                    .map(|_| ())
+            })?;
         Ok(ClientCertVerified::assertion())
     }
 

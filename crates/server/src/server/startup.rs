@@ -31,14 +31,14 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
     let shares = settings::shares(&config);
     tarn_log::set_open_files_max(shares.log_files);
     tracing::info!(limit, ?shares, "open files");
-    let tls = {
-        let config = config.clone();
-        blocking(move || TlsListeners::open(config)).await?
-    };
     let (bound, sockets) = bind_all(&config).await?;
     let between_nodes = {
         let config = config.clone();
         blocking(move || Ok(BetweenNodes::load(&config)?)).await?
+    };
+    let tls = {
+        let (config, between_nodes) = (config.clone(), between_nodes.clone());
+        blocking(move || TlsListeners::open(config, between_nodes)).await?
     };
     let identity = {
         let config = config.clone();
@@ -104,7 +104,8 @@ impl Assembly {
         sockets: Vec<Socket>,
     ) -> Result<(Arc<Node>, Followers), StartError> {
         let (quorum, clients): (Vec<_>, Vec<_>) = sockets.into_iter().partition(|s| s.controller);
-        self.tls.refresh(&self.controller).await;
+        // Newer metadata may mend what fails here.
+        let _ = self.tls.refresh(&self.controller).await;
         // From now on: a node that waits for its quorum may be waiting for a new certificate.
         let follow = self.tls.clone().follow(self.controller.clone());
         let follow = self
@@ -130,8 +131,6 @@ impl Assembly {
             serving::serve(&served, quorum, &self.serving);
             (node, served)
         };
-        // The metadata that came meanwhile may name other stores.
-        self.tls.refresh(&self.controller).await;
         let followers = Followers::start(&node);
         if self.config.is_broker {
             wiring::start_replication(&node);
@@ -177,6 +176,8 @@ impl Assembly {
         dirs: &mut Dirs,
     ) -> Result<Arc<Node>, StartError> {
         let (config, controller) = (&self.config, &self.controller);
+        // The keys of the file alone may let in whom later changes have shut out.
+        self.tls.refresh(controller).await?;
         let (registration, missing) = match config.is_broker {
             true => self.join_as_broker(identity, dirs).await?,
             // No partition is ever here, and no leader of the quorum has to be waited for.
