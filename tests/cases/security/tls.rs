@@ -456,7 +456,7 @@ fn brokers_change_their_authority_step_by_step_and_go_on_replicating() {
     // Followers connect only now, and the first certificate would not do.
     nodes.node(1).cluster().call(
         "create_topic",
-        json!({"topic": "t", "partitions": 1, "replicas": 3}),
+        json!({"topic": "t", "partitions": 1, "rf": 3}),
     );
     nodes.cluster().produce_many("t", 1, 10, 100, json!({}));
     assert_eq!(nodes.partitions("t").unwrap()[0].replica_nodes.len(), 3);
