@@ -58,7 +58,7 @@ impl Authority {
     pub fn new(name: &str) -> Self {
         let mut params = params(name, &[]);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+        let issuer = CertifiedIssuer::self_signed(params, new_key()).unwrap();
         let own = Identity::new(issuer.as_ref(), issuer.key());
         Self { issuer, own }
     }
@@ -87,7 +87,7 @@ impl Authority {
         let mut params = params(name, THIS_HOST);
         params.use_authority_key_identifier_extension = true;
         change(&mut params);
-        let key = KeyPair::generate().unwrap();
+        let key = new_key();
         Identity::new(&params.signed_by(&key, &self.issuer).unwrap(), &key)
     }
 
@@ -134,6 +134,12 @@ pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(provider)
 }
 
+/// A key on P-256; rcgen would choose P-384, which makes handshakes ten times as dear.
+#[must_use]
+pub fn new_key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()
+}
+
 const THIS_HOST: &[&str] = &["localhost", "127.0.0.1"];
 
 fn params(name: &str, hosts: &[&str]) -> CertificateParams {
@@ -159,7 +165,7 @@ impl Identity {
     /// As [`Authority::issue`], but signed by itself.
     #[must_use]
     pub fn self_signed(name: &str) -> Self {
-        let key = KeyPair::generate().unwrap();
+        let key = new_key();
         Self::new(&params(name, THIS_HOST).self_signed(&key).unwrap(), &key)
     }
 

@@ -229,6 +229,11 @@ impl Config {
         named && self.listeners.iter().any(|l| l.name != listener)
     }
 
+    /// Whether no client uses this listener: it is a controller's, or one for brokers only.
+    pub(crate) fn is_for_nodes_only(&self, listener: &Listener) -> bool {
+        self.controller_listeners.contains(listener) || self.is_for_brokers_only(&listener.name)
+    }
+
     /// Default of a topic key on this broker: the strongest broker key that is set, converted to
     /// the topic's unit; else the topic key's default.
     pub fn topic_default(&self, def: &ConfigDef) -> Option<String> {

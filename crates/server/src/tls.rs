@@ -49,7 +49,12 @@ impl TlsListeners {
             let tls = properties.and_then(|keys| ServerTls::new(&listener.name, &keys));
             let tls = tls.map_err(|error| located(&config, listener, &error))?;
             warn_of_client_auth(&config, listener);
-            let threads = match listeners.first() {
+            // Nodes give up on a connection soon; they do not stand in line behind clients.
+            let is_for_nodes = config.is_for_nodes_only(listener);
+            let alike = listeners
+                .iter()
+                .find(|(own, _)| config.is_for_nodes_only(own) == is_for_nodes);
+            let threads = match alike {
                 Some((_, first)) => first.threads.clone(),
                 None => Arc::new(HandshakeThreads::start().map_err(cannot_start)?),
             };

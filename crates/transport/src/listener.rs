@@ -82,6 +82,7 @@ impl Incoming {
         config: Arc<ServerConfig>,
     ) -> io::Result<Transport> {
         let tls = ServerConnection::new(config).map_err(TlsError::Protocol)?;
-        self.plain(&options).encrypted(tls.into()).await
+        let handshake = self.plain(&options).encrypted(tls.into());
+        handshake.await
     }
 }

@@ -46,19 +46,23 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Shakes hands. The caller limits the time.
-    pub(crate) async fn open(tls: Connection, tcp: &TcpStream) -> io::Result<Session> {
-        let mut session = Session {
+    /// Before the handshake.
+    pub(crate) fn new(mut tls: Connection) -> Session {
+        tls.set_buffer_limit(Some(UNSENT_BYTES_MAX));
+        Session {
             tls,
             unread: Vec::new(),
             unsent_bytes: 0,
-        };
-        session.tls.set_buffer_limit(Some(UNSENT_BYTES_MAX));
-        match session.shake_hands(tcp).await {
-            Ok(()) => Ok(session),
+        }
+    }
+
+    /// Shakes hands. The caller limits the time.
+    pub(crate) async fn open(&mut self, tcp: &TcpStream) -> io::Result<()> {
+        match self.shake_hands(tcp).await {
+            Ok(()) => Ok(()),
             Err(error) if TlsError::within(&error).is_some() => {
                 // The alert tells the peer why.
-                let _ = session.try_flush(tcp);
+                let _ = self.try_flush(tcp);
                 Err(error)
             }
             Err(_) => Err(TlsError::ClosedInHandshake.into()),

@@ -63,10 +63,14 @@ impl Transport {
         Transport { tcp, session: None }
     }
 
-    pub(crate) async fn encrypted(mut self, tls: Connection) -> io::Result<Transport> {
-        let session = Session::open(tls, &self.tcp).await?;
-        self.session = Some(Box::new(Mutex::new(session)));
-        Ok(self)
+    /// No `async fn`: its future would keep room for copies of `tls`, kilobytes for each stranger.
+    pub(crate) fn encrypted(mut self, tls: Connection) -> impl Future<Output = io::Result<Self>> {
+        let mut session = Box::new(Mutex::new(Session::new(tls)));
+        async move {
+            session.get_mut().open(&self.tcp).await?;
+            self.session = Some(session);
+            Ok(self)
+        }
     }
 
     /// Connects to `address`; gives how long the network took for it too, which is a round trip to
@@ -95,8 +99,8 @@ impl Transport {
             return Ok((transport, round_trip));
         };
         let tls = ClientConnection::new(config, name).map_err(TlsError::Protocol)?;
-        // Boxed: its kilobytes would be part of every future that may connect.
-        Ok((Box::pin(transport.encrypted(tls.into())).await?, round_trip))
+        let handshake = transport.encrypted(tls.into());
+        Ok((handshake.await?, round_trip))
     }
 
     /// The certificate that the peer has proven to own, DER.

@@ -46,6 +46,10 @@ pub(super) fn await_line(tarn: &mut Tarn, words: &str) {
 
 /// Sets a key of a broker; gives the text of the refusal, or nothing.
 pub(super) fn alter(tarn: &Tarn, broker: &str, key: &str, value: &str) -> String {
+    alter_at(tarn.port(), broker, key, value)
+}
+
+fn alter_at(port: u16, broker: &str, key: &str, value: &str) -> String {
     let change = AlterableConfig::default()
         .with_name(key.to_owned().into())
         .with_value(Some(value.to_owned().into()));
@@ -54,7 +58,7 @@ pub(super) fn alter(tarn: &Tarn, broker: &str, key: &str, value: &str) -> String
         .with_resource_name(broker.to_owned().into())
         .with_configs(vec![change]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let mut client = RawClient::connect(tarn.port()).unwrap();
+    let mut client = RawClient::connect(port).unwrap();
     let answer = client.call(1, &request).unwrap().responses.remove(0);
     let text = answer.error_message.unwrap_or_default().to_string();
     assert_eq!(answer.error_code == 0, text.is_empty(), "{key}: {text}");
@@ -83,7 +87,10 @@ fn stores_of_manuals(scratch: &Scratch) -> [Keys; 2] {
     let chain = ["signed", "ca.crt"].map(|name| fs::read(dir.join(name)).unwrap());
     fs::write(dir.join("chain"), chain.concat()).unwrap();
     run(&format!("keytool -importcert -noprompt -file chain {OWN}"));
-    run("keytool -genkeypair -keyalg EC -dname CN=localhost -keystore ec.jks -storepass $P");
+    run(
+        "keytool -genkeypair -keyalg EC -groupname secp384r1 -dname CN=localhost \
+         -keystore ec.jks -storepass $P",
+    );
     let rsa = [
         Store::Jks.keys("keystore", &dir.join("rsa.jks")),
         Store::Pem.keys("truststore", &dir.join("ca.crt")),
@@ -375,6 +382,8 @@ fn kafka_configs_changes_stores_that_work_and_no_others() {
         );
         assert!(said.contains(words), "{words}: {said}");
     }
+    let said = alter_at(tarn.controller_address().port(), "1", LOCATION, "absent");
+    assert!(said.contains("cannot read"), "{said}");
     let bootstrap = tarn.bootstrap();
     let configs = |arguments: &[&str]| {
         let broker = ["--bootstrap-server", &bootstrap, "--broker", "1"];

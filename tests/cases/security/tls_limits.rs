@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{FetchRequest, TopicName};
 use kafka_protocol::protocol::Encodable;
-use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, IsCa};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection};
@@ -90,7 +90,7 @@ impl Target {
 
     /// A client whose nine authorities have one name, so that any order of them might be a chain.
     fn with_maze_of_authorities(&self) -> Arc<ClientConfig> {
-        let keys = [(); 10].map(|()| KeyPair::generate().unwrap());
+        let keys = [(); 10].map(|()| pki::new_key());
         let mut params = CertificateParams::default();
         let chain = keys.iter().map(|key| {
             let certificate = params.self_signed(key).unwrap().der().clone();

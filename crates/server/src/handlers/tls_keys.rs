@@ -25,20 +25,21 @@ pub(super) async fn refuse_incremental(
     for resource in std::mem::take(&mut request.resources) {
         let changes = || resource.configs.iter().filter(|c| is_listener_key(&c.name));
         let name = &resource.resource_name;
-        let checked = if !is_tried(call, resource.resource_type, name) || changes().count() == 0 {
-            Ok(())
-        } else if changes().any(|change| ![SET, DELETE].contains(&change.config_operation)) {
-            Err("the ssl keys of a listener can only be set and deleted".to_owned())
-        } else {
-            let mut keys = node.tls.dynamic_keys(&node.image());
-            for change in changes() {
-                match (change.config_operation, &change.value) {
-                    (SET, Some(value)) => keys.insert(change.name.clone(), value.clone()),
-                    _ => keys.remove(&change.name),
-                };
-            }
-            check(node, name, keys).await
-        };
+        let checked =
+            if !is_tried(node, call, resource.resource_type, name) || changes().count() == 0 {
+                Ok(())
+            } else if changes().any(|change| ![SET, DELETE].contains(&change.config_operation)) {
+                Err("the ssl keys of a listener can only be set and deleted".to_owned())
+            } else {
+                let mut keys = node.tls.dynamic_keys(&node.image());
+                for change in changes() {
+                    match (change.config_operation, &change.value) {
+                        (SET, Some(value)) => keys.insert(change.name.clone(), value.clone()),
+                        _ => keys.remove(&change.name),
+                    };
+                }
+                check(node, name, keys).await
+            };
         match checked {
             Ok(()) => request.resources.push(resource),
             Err(text) => refused.push(
@@ -69,7 +70,7 @@ pub(super) async fn refuse_replacing(
             .collect();
         let name = &resource.resource_name;
         let may_change = !keys.is_empty() || is_own(node, name);
-        let checked = match is_tried(call, resource.resource_type, name) && may_change {
+        let checked = match is_tried(node, call, resource.resource_type, name) && may_change {
             true => check(node, name, keys).await,
             false => Ok(()),
         };
@@ -87,11 +88,12 @@ pub(super) async fn refuse_replacing(
     refused
 }
 
-/// What comes to a controller's listener was tried by its broker, or is meant to pass it by.
-fn is_tried(call: &Call, kind: i8, name: &str) -> bool {
+/// What comes to a controller's listener for another node was tried by that one, or is meant to
+/// mend one that does not start.
+fn is_tried(node: &Node, call: &Call, kind: i8, name: &str) -> bool {
     ResourceType(kind) == ResourceType::BROKER
         && !name.is_empty()
-        && !call.connection.listener.controller
+        && (is_own(node, name) || !call.connection.listener.controller)
 }
 
 fn is_own(node: &Node, broker: &str) -> bool {

@@ -194,8 +194,7 @@ pub(crate) fn caps(config: &Config, image: &Image) -> ConnectionCaps {
         let caps = ListenerCaps {
             open: own(keys::MAX_CONNECTIONS).map(|cap| cap as usize),
             per_second: own(keys::MAX_CONNECTION_CREATION_RATE).map(|cap| cap as u32),
-            is_for_nodes: config.controller_listeners.contains(listener)
-                || config.is_for_brokers_only(&listener.name),
+            is_for_nodes: config.is_for_nodes_only(listener),
         };
         (listener.name.clone(), caps)
     };
