@@ -3,3 +3,4 @@
 mod acls;
 mod tls;
 mod tls_limits;
+mod sasl;

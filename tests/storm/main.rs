@@ -7,6 +7,7 @@
 //! long run named.
 
 mod ceilings;
+mod logins;
 mod mutate;
 mod requests;
 #[path = "../../crates/wire/tests/sample/mod.rs"]

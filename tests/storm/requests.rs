@@ -25,7 +25,7 @@ const WARM_UP: u64 = 3_000;
 /// How many requests go out between two looks at the broker.
 const LOOK_EVERY: u64 = 500;
 /// Bytes of key, version and correlation id.
-const FIXED_BYTES: usize = 8;
+pub(crate) const FIXED_BYTES: usize = 8;
 const CORRELATION_ID: i32 = 77;
 /// Correlation id of the request that follows each one: its answer says that the broker is done
 /// with it.
@@ -34,12 +34,19 @@ const PRODUCE: i16 = 0;
 /// Longest wait for the mark.
 const STALL_MAX: Duration = Duration::from_secs(30);
 
+/// Keys that keep a random request from waiting for long.
+pub(crate) const SHORT_WAITS: [(&str, &str); 3] = [
+    ("fetch.wait.max.ms", "20"),
+    ("produce.wait.max.ms", "500"),
+    ("group.max.rebalance.timeout.ms", "1000"),
+];
+
 /// An API and version, and how a request of it is made.
-struct Kind {
+pub(crate) struct Kind {
     name: &'static str,
-    key: i16,
-    version: i16,
-    frame: fn(&mut Gen, i16, i16) -> Option<Vec<u8>>,
+    pub(crate) key: i16,
+    pub(crate) version: i16,
+    pub(crate) frame: fn(&mut Gen, i16, i16) -> Option<Vec<u8>>,
 }
 
 /// Gathers what a listener announces.
@@ -83,7 +90,7 @@ fn frame<M: Message + Sample>(g: &mut Gen, key: i16, version: i16) -> Option<Vec
     Some(w.finish().to_bytes()?.to_vec())
 }
 
-fn kinds(port: u16) -> Vec<Kind> {
+pub(crate) fn kinds(port: u16) -> Vec<Kind> {
     let announced = raw::api_versions(port).expect("versions");
     let mut found = Kinds {
         announced: &announced,
@@ -108,7 +115,7 @@ fn hex(bytes: &[u8]) -> String {
 
 /// Sends a frame and the mark behind it. True when the mark was answered, false when the connection
 /// was closed.
-fn survives(client: &mut RawClient, frame: &[u8]) -> Result<bool, String> {
+pub(crate) fn survives(client: &mut RawClient, frame: &[u8]) -> Result<bool, String> {
     let mark = [
         &18_i16.to_be_bytes()[..],
         &0_i16.to_be_bytes(),
@@ -141,11 +148,7 @@ fn survives(client: &mut RawClient, frame: &[u8]) -> Result<bool, String> {
 #[test]
 fn a_broker_stands_in_the_storm() {
     let (seed, count) = (crate::seed(), crate::count());
-    let mut tarn = Tarn::start_with(&[
-        ("fetch.wait.max.ms", "20"),
-        ("produce.wait.max.ms", "500"),
-        ("group.max.rebalance.timeout.ms", "1000"),
-    ]);
+    let mut tarn = Tarn::start_with(&SHORT_WAITS);
     let ports = tarn.ports();
     let kinds: Vec<(u16, Vec<Kind>)> = ports.iter().map(|port| (*port, kinds(*port))).collect();
     create_topic(ports[0], "storm", 3);

@@ -1,0 +1,187 @@
+//! Sessions that end (KIP-368): Kafka's client at our listener, and our mirror at Kafka's. A relay
+//! shows that connections go on, since both would hide a closed one by opening another.
+
+use std::time::{Duration, Instant};
+
+use kafka_protocol::messages::{FetchRequest, RequestHeader};
+use kafka_protocol::protocol::{Decodable, HeaderVersion};
+use serde_json::{Value, json};
+use tarn_tests::driver::Cluster;
+use tarn_tests::jars::KAFKA_CURRENT;
+use tarn_tests::kafka::Kafka;
+use tarn_tests::ports::free_port;
+use tarn_tests::proxy::{self, Frames};
+use tarn_tests::raw::RawClient;
+use tarn_tests::settings::Settings;
+use tarn_tests::tarn::Tarn;
+use tarn_tests::{sasl, wait};
+
+use super::{
+    LISTENER, MECHANISMS, PASSWORD, assert_refused, client_keys, connect, is_served, scram,
+    settings, start,
+};
+use crate::fixture::{SOON, assert_same_bytes};
+
+const REAUTH: &str = "connections.max.reauth.ms";
+const FETCH: i16 = 1;
+const HANDSHAKE: i16 = 17;
+const API_VERSIONS: i16 = 18;
+
+/// The same settings, with the SASL listener advertised behind a relay; and the relay's address.
+fn relayed(settings: &Settings) -> (Settings, String, Frames) {
+    let port = free_port();
+    let (direct, address) = (settings.bootstrap(LISTENER), format!("127.0.0.1:{port}"));
+    let pairs = settings.pairs().into_iter();
+    let pairs = pairs.map(|(key, value)| (key, value.replace(&direct, &address)));
+    (
+        Settings::default().with("", pairs),
+        address,
+        proxy::relay(port, settings.port(LISTENER)),
+    )
+}
+
+fn count(frames: &[Vec<u8>], key: i16) -> usize {
+    frames
+        .iter()
+        .filter(|frame| frame.starts_with(&key.to_be_bytes()))
+        .count()
+}
+
+/// Logins that were not the first of their connection.
+fn renewals(frames: &[Vec<u8>]) -> usize {
+    count(frames, HANDSHAKE).saturating_sub(count(frames, API_VERSIONS))
+}
+
+#[test]
+fn a_session_ends_unless_the_same_user_logs_in_again_in_the_same_way() {
+    let settings = settings()
+        .set(REAUTH, 3_600_000)
+        .with("listener.name.login.oauthbearer.", [(REAUTH, 300)]);
+    let (tarn, port) = start(&settings);
+    let alice = |client: &mut RawClient| sasl::plain(client, "alice", PASSWORD).unwrap();
+    let (mut client, began) = (connect(port), Instant::now());
+    assert_eq!([alice(&mut client), alice(&mut client)], [3_600_000; 2]);
+    assert!(began.elapsed() >= Duration::from_secs(1) && is_served(&mut client));
+    assert_refused(port, "cannot change its user", |client| {
+        alice(client);
+        sasl::plain(client, "bob", "bobs")
+    });
+    assert_refused(port, "error 33", |client| {
+        alice(client);
+        sasl::handshake(client, "SCRAM-SHA-256")
+    });
+    assert_refused(port, "invalid user name or password", |client| {
+        scram(client, "n,,n=alice,r=nonce", PASSWORD).unwrap();
+        sasl::set_scram_user(tarn.port(), "alice", "changed");
+        scram(client, "n,,n=alice,r=nonce", PASSWORD)
+    });
+    // {"alg":"none"}.{"sub":"a","exp":1e300}.
+    let token = "eyJhbGciOiJub25lIn0.eyJzdWIiOiJhIiwiZXhwIjoxZTMwMH0.";
+    let mut client = connect(port);
+    assert_eq!(sasl::bearer(&mut client, "n,,", token).unwrap(), 300);
+    wait::until(SOON, "the session ends", || {
+        (!is_served(&mut client))
+            .then_some(())
+            .ok_or("served".to_owned())
+    });
+}
+
+#[test]
+fn kafkas_producer_logs_in_again_with_each_mechanism() {
+    let (settings, bootstrap, relay) = relayed(&settings().set(REAUTH, 1500));
+    let mut tarn = Tarn::start_with(&settings.pairs());
+    sasl::set_scram_user(tarn.port(), "alice", PASSWORD);
+    tarn.cluster().create_topic("t", 1, json!({}));
+    let (cluster, mut sent) = (Cluster { bootstrap }, 0);
+    let props = |mechanism, password| {
+        client_keys(mechanism, password)
+            .pairs()
+            .into_iter()
+            .collect::<Value>()
+    };
+    for mechanism in MECHANISMS {
+        let name = format!("again-{mechanism}");
+        cluster.call(
+            "producer_open",
+            json!({"name": name, "props": props(mechanism, PASSWORD)}),
+        );
+        let mut frames = Vec::new();
+        wait::until(SOON * 2, &name, || {
+            cluster.call("produce", json!({"name": name, "topic": "t", "count": 20}));
+            sent += 20;
+            frames.extend(relay.take());
+            (renewals(&frames) > 0)
+                .then_some(())
+                .ok_or("no new login".to_owned())
+        });
+        cluster.call("producer_close", json!({"name": name}));
+        drop(relay.take());
+    }
+    assert_eq!(tarn.cluster().end_offset("t", 0), sent);
+    let mut wrong = json!({"topic": "t", "count": 1, "props": props("SCRAM-SHA-512", "wrong")});
+    wrong["props"]["enable.idempotence"] = json!("false");
+    let said = format!("{:?}", cluster.try_call("produce", wrong));
+    assert!(said.contains("SaslAuthenticationException"), "{said}");
+    tarn.check_healthy();
+}
+
+#[test]
+fn a_mirror_keeps_its_connections_to_kafka_beyond_their_sessions() {
+    // Half of it is what Kafka may be late in reading a request.
+    const LIFETIME: Duration = Duration::from_secs(14);
+    let direct = settings().set(REAUTH, LIFETIME.as_millis());
+    let (settings, bootstrap, relay) = relayed(&direct);
+    let source = Kafka::start_with(KAFKA_CURRENT, &settings.pairs());
+    sasl::set_scram_user(source.port(), "alice", PASSWORD);
+    wait::until(SOON, "Kafka knows the user", || {
+        scram(
+            &mut connect(direct.port(LISTENER)),
+            "n,,n=alice,r=nonce",
+            PASSWORD,
+        )
+        .map_err(|error| error.to_string())
+    });
+    let mut tarn = Tarn::start();
+    // Each mechanism has a mirror and a topic of its name.
+    for name in MECHANISMS {
+        source.cluster().create_topic(name, 1, json!({}));
+        tarn.create_mirror(name, &bootstrap, &client_keys(name, PASSWORD).pairs());
+        tarn.add_topics(name, name);
+    }
+    let copy = |tarn: &Tarn| {
+        for name in MECHANISMS {
+            source.cluster().produce_many(name, 1, 10, 100, json!({}));
+            tarn.await_caught_up(&source.cluster(), name, 1, SOON);
+            assert_same_bytes(&source, tarn, name, 0);
+        }
+    };
+    copy(&tarn);
+    let before = relay.take();
+    std::thread::sleep(LIFETIME);
+    copy(&tarn);
+    let frames = relay.take();
+    assert!(renewals(&frames) >= MECHANISMS.len() && count(&frames, FETCH) > 0);
+    assert!(before.iter().any(|frame| opens_fetch_session(frame)));
+    assert!(
+        !frames.iter().any(|frame| opens_fetch_session(frame)),
+        "a fetcher connected again"
+    );
+    let log = tarn.process().output();
+    assert!(
+        !log.contains("closed the connection") && !log.contains("cannot log in"),
+        "{log}"
+    );
+}
+
+/// A fetcher does so with the first Fetch of each connection.
+fn opens_fetch_session(mut frame: &[u8]) -> bool {
+    if !frame.starts_with(&FETCH.to_be_bytes()) {
+        return false;
+    }
+    let version = i16::from_be_bytes([frame[2], frame[3]]);
+    RequestHeader::decode(&mut frame, FetchRequest::header_version(version)).expect("header");
+    FetchRequest::decode(&mut frame, version)
+        .expect("Fetch")
+        .session_epoch
+        == 0
+}
