@@ -27,6 +27,8 @@ use crate::{ClientError, Peer, Result};
 const QUEUE_MAX: usize = 64;
 /// Requests that may wait for an answer.
 const IN_FLIGHT_MAX: usize = 1024;
+/// The handshake and the login used the first few.
+const CORRELATION_ID_FIRST: i32 = 8;
 
 /// A shared connection. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -83,8 +85,7 @@ impl Handle {
             versions,
             client_id: options.client_id,
             request_timeout: options.request_timeout,
-            // The handshake used the first few.
-            next_correlation_id: AtomicI32::new(8),
+            next_correlation_id: AtomicI32::new(CORRELATION_ID_FIRST),
             calls,
             task,
         };
@@ -231,12 +232,32 @@ impl Driver {
                 break error;
             }
         };
+        let error = self.explained(error, &connection);
         queue.close();
         for waiting in self.waiting.lock().drain(..) {
             let _ = waiting.answer.send(Err(error.clone()));
         }
         while let Some(call) = held.take().or_else(|| queue.try_recv().ok()) {
             let _ = call.answer.send(Err(error.clone()));
+        }
+    }
+
+    /// A SASL listener answers ApiVersions, and closes without a word at the first other request.
+    fn explained(&self, error: ClientError, connection: &Connection) -> ClientError {
+        let first = self
+            .waiting
+            .lock()
+            .front()
+            .map(|first| first.correlation_id);
+        let has_login = connection.options().security.login.is_some();
+        match error {
+            ClientError::Closed { detail, .. }
+                if first == Some(CORRELATION_ID_FIRST) && !has_login =>
+            {
+                let hint = "if its listener expects a SASL login, set security.protocol";
+                ClientError::closed(&self.peer, format!("{detail} ({hint})"))
+            }
+            error => error,
         }
     }
 

@@ -1,8 +1,9 @@
 //! The login of a connection, and the next one before its session ends (KIP-368). Not here: the
 //! mechanisms (`tarn_security::sasl`).
 //!
-//! A broker judges a session when it reads a request, and takes a new login however late. So no timer
-//! is needed: a connection logs in again in front of the first request after half of its session.
+//! A broker judges a session when it reads a request, and takes a new login however late. So no
+//! timer is needed: a connection logs in again in front of the first request after half of its
+//! session.
 
 use std::time::Duration;
 

@@ -185,7 +185,8 @@ mod tests {
         }
     }
 
-    /// Made by `SigV4QueryAuth(credentials, "kafka-cluster", "eu-west-1", 900)` of botocore 1.43.11.
+    /// Made by `SigV4QueryAuth(credentials, "kafka-cluster", "eu-west-1", 900)` of botocore
+    /// 1.43.11.
     #[test]
     fn a_message_is_signed_as_by_amazons_own_library() {
         let host = "b-1.demo.abc123.c2.kafka.eu-west-1.amazonaws.com";

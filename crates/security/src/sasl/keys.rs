@@ -1,4 +1,5 @@
-//! Reads `sasl.*` keys that hold numbers, lists and names of Java classes. Not here: what they mean.
+//! Reads `sasl.*` keys that hold numbers, lists and names of Java classes. Not here: what they
+//! mean.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;

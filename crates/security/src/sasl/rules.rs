@@ -1,5 +1,6 @@
-//! What a login may reach of this machine and its network. The keys of a mirror arrive by a request,
-//! so only the broker's own file can allow that (CVE-2025-27817). Not here: references to secrets.
+//! What a login may reach of this machine and its network. The keys of a mirror arrive by a
+//! request, so only the broker's own file can allow that (CVE-2025-27817). Not here: references to
+//! secrets.
 
 use super::keys;
 use crate::{InvalidKey, Properties};

@@ -114,8 +114,8 @@ pub(super) fn unescape(escaped: &str) -> Option<String> {
     (escape(&name) == escaped && !name.contains('\0')).then_some(name)
 }
 
-/// Splits `n,a=AUTHORIZATION_ID,REST` (RFC 5801), with which OAUTHBEARER begins too. The id is empty
-/// when there is none. `None` also for a client that wants channel binding.
+/// Splits `n,a=AUTHORIZATION_ID,REST` (RFC 5801), with which OAUTHBEARER begins too. The id is
+/// empty when there is none. `None` also for a client that wants channel binding.
 pub(super) fn split_gs2_header(message: &str) -> Option<(String, &str)> {
     match message.strip_prefix("n,")?.split_once(',')? {
         ("", rest) => Some((String::new(), rest)),

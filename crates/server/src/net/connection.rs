@@ -52,6 +52,8 @@ pub(crate) struct ConnectionSettings {
     pub(crate) limits: ReadLimits,
     /// Bytes of requests in memory.
     pub(crate) requests: ByteBudget,
+    /// Bytes of the frames of logins in memory.
+    pub(crate) logins: ByteBudget,
     /// `socket.unread.response.max.bytes`.
     pub(crate) unread_bytes_max: usize,
     /// `socket.send.buffer.bytes` and `socket.receive.buffer.bytes`, when they were set by hand.
@@ -291,7 +293,8 @@ async fn read_requests(
             let login = LoginExchange {
                 node,
                 context,
-                share: &share,
+                share: settings.logins.share(context.peer.ip()),
+                charge: None,
                 reader: &mut reader,
                 read_half,
                 answers: &mut answers,

@@ -12,10 +12,17 @@ use tokio_util::task::TaskTracker;
 use super::settings;
 use crate::config::{Config, ListenerSasl, keys};
 use crate::dispatch::ListenerContext;
-use crate::net::budget::ByteBudget;
+use crate::net::budget::{ByteBudget, Shares};
 use crate::net::connection::{self, ConnectionSettings};
 use crate::net::listener::{self, ConnectionCounter};
 use crate::node::Node;
+
+/// Bytes of large login frames in memory. Strangers must not use up the budget of requests.
+const LOGIN_BYTES_MAX: u64 = 32 << 20;
+const LOGIN_SHARES: Shares = Shares {
+    connection_percent: 10,
+    address_percent: 10,
+};
 
 /// A listener that is bound but not served yet.
 pub(super) struct Socket {
@@ -38,6 +45,7 @@ pub(super) struct Serving {
     pub(super) counter: Arc<ConnectionCounter>,
     /// Bytes of requests in memory.
     requests: ByteBudget,
+    logins: ByteBudget,
     /// Bytes of large answers in memory.
     answers: ByteBudget,
 }
@@ -47,6 +55,7 @@ impl Serving {
         let (requests, answers) = settings::budgets(config);
         Serving {
             requests,
+            logins: ByteBudget::new(LOGIN_BYTES_MAX, LOGIN_SHARES),
             answers,
             closing: CancellationToken::new(),
             stop: CancellationToken::new(),
@@ -106,6 +115,7 @@ pub(super) fn serve(served: &ServedNode, sockets: Vec<Socket>, serving: &Serving
             sasl: socket.sasl.map(Arc::new),
             limits: limits.clone(),
             requests: serving.requests.clone(),
+            logins: serving.logins.clone(),
             unread_bytes_max: config.number(keys::SOCKET_UNREAD_RESPONSE_MAX_BYTES).max(1) as usize,
             socket: settings::socket_options(config),
         };

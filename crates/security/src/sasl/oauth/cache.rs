@@ -1,6 +1,6 @@
 //! The last thing that an identity provider gave: a token, or its keys. However many connections
-//! want a new one, one blocking job asks at a time, with a pause between two. Not here: when a value
-//! is too old.
+//! want a new one, one blocking job asks at a time, with a pause between two. Not here: when a
+//! value is too old.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! A URL of an identity provider (`https:`, `http:`, `file:`), and reading from it, which blocks. No
-//! redirect is followed, and no error quotes what was read (CVE-2025-27817). Not here: what the
+//! A URL of an identity provider (`https:`, `http:`, `file:`), and reading from it, which blocks.
+//! No redirect is followed, and no error quotes what was read (CVE-2025-27817). Not here: what the
 //! content means.
 
 use std::io::Read;

@@ -1,5 +1,5 @@
-//! Where a client's token comes from (client credentials, a file, or made up for a test cluster), and
-//! when it gets a new one. Not here: whether a token is good; the broker says that.
+//! Where a client's token comes from (client credentials, a file, or made up for a test cluster),
+//! and when it gets a new one. Not here: whether a token is good; the broker says that.
 
 use std::sync::Arc;
 use std::time::Duration;

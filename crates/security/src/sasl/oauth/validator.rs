@@ -1,5 +1,5 @@
-//! Whether a listener takes a token: the signature first, then times, issuer and audience. Not here:
-//! the provider's keys (`jwks.rs`).
+//! Whether a listener takes a token: the signature first, then times, issuer and audience. Not
+//! here: the provider's keys (`jwks.rs`).
 
 use super::endpoint::Endpoint;
 use super::jwks::Jwks;

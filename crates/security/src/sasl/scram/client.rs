@@ -1,5 +1,6 @@
 //! The messages of a SCRAM client. The broker is not trusted: it has to prove that it knows the
-//! user, and it can make the derivation neither cheap nor endless. Not here: the order of the steps.
+//! user, and it can make the derivation neither cheap nor endless. Not here: the order of the
+//! steps.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The messages of a SCRAM server; pure. Not here: the order of the steps, and where nonces come from.
+//! The messages of a SCRAM server; pure. Not here: the order of the steps, and where nonces come
+//! from.
 
 use std::sync::Arc;
 

@@ -20,7 +20,7 @@ use super::{Answers, End, read_ended};
 use crate::config::{EnabledMechanism, ListenerSasl};
 use crate::dispatch::{self, Answer, Call, ConnectionContext};
 use crate::log_limit::LogLimit;
-use crate::net::budget::BudgetShare;
+use crate::net::budget::{BudgetShare, Charge};
 use crate::net::frames::FrameReader;
 use crate::node::Node;
 
@@ -64,7 +64,9 @@ type Outcome<'a> = Result<Option<LoginSession<'a>>, End>;
 pub(super) struct LoginExchange<'a, 'r, 'w> {
     pub(super) node: &'a Arc<Node>,
     pub(super) context: &'a Arc<ConnectionContext>,
-    pub(super) share: &'a BudgetShare,
+    pub(super) share: BudgetShare,
+    /// Of the last frame, which is in memory until the next one is read.
+    pub(super) charge: Option<Charge>,
     pub(super) reader: &'a mut FrameReader,
     pub(super) read_half: &'a mut ReadHalf<'r>,
     pub(super) answers: &'a mut Answers<'w>,
@@ -130,6 +132,7 @@ impl LoginExchange<'_, '_, '_> {
             let step = exchange
                 .step(&message, self.node.image().scram_users())
                 .await;
+            drop(message);
             let step = step.and_then(|step| {
                 step.identity
                     .iter()
@@ -278,13 +281,14 @@ impl LoginExchange<'_, '_, '_> {
     }
 
     async fn read(&mut self, bytes_max: usize) -> Result<Bytes, End> {
+        self.charge = None;
         let frame = self
             .reader
-            .next_of_login(self.read_half, self.share, bytes_max)
+            .next_of_login(self.read_half, &self.share, bytes_max)
             .await;
-        frame
-            .map(|frame| frame.bytes)
-            .map_err(|end| read_ended(self.context, &end))
+        let frame = frame.map_err(|end| read_ended(self.context, &end))?;
+        self.charge = frame.charge;
+        Ok(frame.bytes)
     }
 
     async fn put(&mut self, answer: Answer) -> Result<(), End> {
