@@ -1,5 +1,5 @@
-//! Owns an identity provider on loopback: a token endpoint for client credentials, and the keys of its
-//! tokens as a JWKS. It shares no code with Tarn, and a real Kafka takes its tokens.
+//! Owns an identity provider on loopback: a token endpoint for client credentials, and the keys of
+//! its tokens as a JWKS. It shares no code with Tarn, and a real Kafka takes its tokens.
 //!
 //! Not here: the keys that make a broker or a client use it.
 

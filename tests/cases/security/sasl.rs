@@ -1,5 +1,5 @@
-//! Logins: a listener under attack, its tokens, its SCRAM users, and sessions that end, on both sides.
-//! Here is the node that these cases share.
+//! Logins: a listener under attack, its tokens, its SCRAM users, and sessions that end, on both
+//! sides. Here is the node that these cases share.
 
 mod attacks;
 mod sessions;

@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 use kafka_protocol::messages::{ApiVersionsRequest, SaslHandshakeRequest};
 use tarn_tests::raw::{self, RawClient};
 use tarn_tests::sasl::{self, PLAIN_MODULE, Scram};
+use tarn_tests::settings::Settings;
+use tarn_tests::tarn::Tarn;
 
 use super::{PASSWORD, assert_refused, client_keys, connect, is_served, scram, settings, start};
 use crate::fixture::SOON;
@@ -15,7 +17,8 @@ const MALFORMED: &str = "error 58: Authentication failed: the message does not h
 const DELAY: &str = "connection.failed.authentication.delay.ms";
 const DEADLINE: &str = "sasl.server.login.timeout.ms";
 
-/// CVE-2024-56128. Each bent message carries a true proof, so only the check in question refuses it.
+/// CVE-2024-56128. Each bent message carries a true proof, so only the check in question refuses
+/// it.
 #[test]
 fn scram_takes_only_the_nonce_and_the_binding_of_its_exchange() {
     let (_tarn, port) = start(&settings().set(DELAY, 0));
@@ -223,4 +226,54 @@ fn a_login_has_a_deadline_however_it_is_drawn_out() {
     let pause = Duration::from_millis(100);
     assert!((0..150).any(|_| slow.send_bytes(&[0]).is_err() || slow.is_closed(pause).unwrap()));
     assert!(silent.is_closed(SOON).unwrap() && halfway.is_closed(SOON).unwrap());
+}
+
+/// They announce more than the budget of requests, and more than their address has for logins.
+#[test]
+fn strangers_hold_up_neither_large_requests_nor_small_logins() {
+    let (_tarn, port) = start(
+        &settings()
+            .set(DEADLINE, 600_000)
+            .set("queued.max.request.bytes", 2 << 20),
+    );
+    let stranger = |_| {
+        let mut client = connect(port);
+        sasl::handshake(&mut client, "PLAIN").unwrap();
+        client.send_bytes(&65_536_u32.to_be_bytes()).unwrap();
+        client
+    };
+    let strangers: Vec<RawClient> = (0..100).map(stranger).collect();
+    let mut client = connect(port);
+    sasl::plain(&mut client, "alice", PASSWORD).unwrap();
+    client.call_body(18, 0, &vec![0; 400_000], 1, 0).unwrap();
+
+    let mut large = connect(port);
+    large.send_body(18, 0, &[0; 16_000], 1).unwrap();
+    large.set_read_limit(Duration::from_millis(200)).unwrap();
+    large
+        .read_answer(0)
+        .expect_err("a large frame waits for memory");
+    drop(strangers);
+    large.set_read_limit(SOON).unwrap();
+    large.read_answer(0).unwrap();
+}
+
+#[test]
+fn a_mirror_at_the_wrong_kind_of_listener_is_told_so() {
+    let ((source, port), tarn) = (start(&settings()), Tarn::start());
+    for (port, keys, why) in [
+        (port, Settings::default(), "expects a SASL login"),
+        (
+            source.port(),
+            client_keys("PLAIN", PASSWORD),
+            "expects no SASL login",
+        ),
+    ] {
+        let file = tarn.mirror_config("m", &format!("localhost:{port}"), &keys.pairs());
+        let said = tarn.mirrors(&["--create", "--mirror", "m", "--mirror-config", &file]);
+        assert!(
+            said.code != 0 && format!("{said:?}").contains(why),
+            "{said:?}"
+        );
+    }
 }

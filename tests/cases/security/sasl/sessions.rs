@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 use kafka_protocol::messages::{FetchRequest, RequestHeader};
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use serde_json::{Value, json};
+use tarn_tests::cluster::TarnCluster;
 use tarn_tests::driver::Cluster;
 use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
-use tarn_tests::ports::free_port;
+use tarn_tests::ports::{free_port, placements};
 use tarn_tests::proxy::{self, Frames};
 use tarn_tests::raw::RawClient;
 use tarn_tests::settings::Settings;
@@ -23,6 +24,9 @@ use super::{
 use crate::fixture::{SOON, assert_same_bytes};
 
 const REAUTH: &str = "connections.max.reauth.ms";
+/// Of the sessions that must not end. A broker may be late by half of it in reading a request.
+const LIFETIME: Duration = Duration::from_secs(12);
+const SESSION_ENDED: &str = "the session has ended";
 const FETCH: i16 = 1;
 const HANDSHAKE: i16 = 17;
 const API_VERSIONS: i16 = 18;
@@ -57,7 +61,7 @@ fn a_session_ends_unless_the_same_user_logs_in_again_in_the_same_way() {
     let settings = settings()
         .set(REAUTH, 3_600_000)
         .with("listener.name.login.oauthbearer.", [(REAUTH, 300)]);
-    let (tarn, port) = start(&settings);
+    let (mut tarn, port) = start(&settings);
     let alice = |client: &mut RawClient| sasl::plain(client, "alice", PASSWORD).unwrap();
     let (mut client, began) = (connect(port), Instant::now());
     assert_eq!([alice(&mut client), alice(&mut client)], [3_600_000; 2]);
@@ -84,6 +88,7 @@ fn a_session_ends_unless_the_same_user_logs_in_again_in_the_same_way() {
             .then_some(())
             .ok_or("served".to_owned())
     });
+    assert!(tarn.process().output().contains(SESSION_ENDED));
 }
 
 #[test]
@@ -127,8 +132,6 @@ fn kafkas_producer_logs_in_again_with_each_mechanism() {
 
 #[test]
 fn a_mirror_keeps_its_connections_to_kafka_beyond_their_sessions() {
-    // Half of it is what Kafka may be late in reading a request.
-    const LIFETIME: Duration = Duration::from_secs(14);
     let direct = settings().set(REAUTH, LIFETIME.as_millis());
     let (settings, bootstrap, relay) = relayed(&direct);
     let source = Kafka::start_with(KAFKA_CURRENT, &settings.pairs());
@@ -171,6 +174,50 @@ fn a_mirror_keeps_its_connections_to_kafka_beyond_their_sessions() {
         !log.contains("closed the connection") && !log.contains("cannot log in"),
         "{log}"
     );
+}
+
+#[test]
+fn followers_and_voters_keep_their_connections_beyond_their_sessions() {
+    let protocols = "PLAINTEXT:PLAINTEXT,LOGIN:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT";
+    let of_voters = format!(
+        "{} required username=n password=p user_n=p;",
+        sasl::PLAIN_MODULE
+    );
+    let nodes = [(); 3].map(|()| {
+        let settings = settings()
+            .set(REAUTH, LIFETIME.as_millis())
+            .set("listener.security.protocol.map", protocols)
+            .set("inter.broker.listener.name", LISTENER)
+            .set("sasl.mechanism.inter.broker.protocol", "SCRAM-SHA-512")
+            .set("sasl.mechanism.controller.protocol", "PLAIN")
+            .set("listener.name.controller.sasl.enabled.mechanisms", "PLAIN")
+            .set(
+                "listener.name.controller.plain.sasl.jaas.config",
+                &of_voters,
+            );
+        relayed(&settings)
+    });
+    let mut tarn =
+        TarnCluster::start_each(placements(3), |at, _| nodes[at.id as usize - 1].0.clone());
+    sasl::set_scram_user(tarn.node(2).port(), "alice", PASSWORD);
+    tarn.cluster().call(
+        "create_topic",
+        json!({"topic": "t", "partitions": 3, "rf": 3}),
+    );
+    for pause in [Duration::ZERO, LIFETIME] {
+        std::thread::sleep(pause);
+        tarn.cluster().produce_many("t", 3, 30, 100, json!({}));
+        tarn.assert_same_bytes("t", 3);
+    }
+    let frames: Vec<_> = nodes
+        .iter()
+        .flat_map(|(_, _, relay)| relay.take())
+        .collect();
+    assert!(renewals(&frames) > 0);
+    for id in tarn.ids() {
+        let log = tarn.node(id).process().output();
+        assert!(!log.contains(SESSION_ENDED), "{log}");
+    }
 }
 
 /// A fetcher does so with the first Fetch of each connection.
