@@ -60,7 +60,7 @@ fn over_a_wan_link_fetches_are_pipelined_and_the_copy_is_exact() {
 
 /// Whether a request is a Fetch from an offset that is not our log end: only then it says nothing
 /// of our last epoch.
-fn is_pipelined(frame: &[u8]) -> bool {
+pub(crate) fn is_pipelined(frame: &[u8]) -> bool {
     let number = |at: usize| i16::from_be_bytes([frame[at], frame[at + 1]]);
     if frame.len() < 4 || number(0) != FETCH_KEY {
         return false;

@@ -28,7 +28,7 @@ APIs of cluster mirroring. What is served has been since 0.1.0, the first versio
   partition. Accepted without being announced: Fetch 19.
 * *Served*: *as absent* means that what the API is for is not there, and that the answers are those
   of a Kafka that has none of it:
-  ListTransactions, DescribeClientQuotas, DescribeUserScramCredentials (empty),
+  ListTransactions, DescribeClientQuotas (empty),
   ConsumerGroupHeartbeat (UNSUPPORTED_VERSION). A transactional id is refused with
   TRANSACTIONAL_ID_AUTHORIZATION_FAILED by FindCoordinator and InitProducerId, because that is the
   one code that every client takes for final; the text says why.

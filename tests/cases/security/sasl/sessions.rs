@@ -22,6 +22,7 @@ use super::{
     settings, start,
 };
 use crate::fixture::{SOON, assert_same_bytes};
+use crate::wan_link::is_pipelined;
 
 const REAUTH: &str = "connections.max.reauth.ms";
 /// Of the sessions that must not end. A broker may be late by half of it in reading a request.
@@ -33,6 +34,10 @@ const API_VERSIONS: i16 = 18;
 
 /// The same settings, with the SASL listener advertised behind a relay; and the relay's address.
 fn relayed(settings: &Settings) -> (Settings, String, Frames) {
+    relayed_with(settings, Duration::ZERO)
+}
+
+fn relayed_with(settings: &Settings, delay: Duration) -> (Settings, String, Frames) {
     let port = free_port();
     let (direct, address) = (settings.bootstrap(LISTENER), format!("127.0.0.1:{port}"));
     let pairs = settings.pairs().into_iter();
@@ -40,7 +45,7 @@ fn relayed(settings: &Settings) -> (Settings, String, Frames) {
     (
         Settings::default().with("", pairs),
         address,
-        proxy::relay(port, settings.port(LISTENER)),
+        proxy::far_relay(port, settings.port(LISTENER), delay),
     )
 }
 
@@ -174,6 +179,38 @@ fn a_mirror_keeps_its_connections_to_kafka_beyond_their_sessions() {
         !log.contains("closed the connection") && !log.contains("cannot log in"),
         "{log}"
     );
+}
+
+/// One Fetch follows the other without a pause for longer than a session lasts.
+#[test]
+#[ignore = "takes a minute, and its time limits need a quiet machine; see docs/testing.md"]
+fn pipelined_fetches_make_room_for_a_new_login() {
+    let direct = settings().set(REAUTH, 10_000);
+    let (settings, bootstrap, relay) = relayed_with(&direct, Duration::from_millis(500));
+    let source = Kafka::start_with(KAFKA_CURRENT, &settings.pairs());
+    source.cluster().create_topic("far", 1, json!({}));
+    source
+        .cluster()
+        .produce_many("far", 1, 2000, 50_000, json!({}));
+    let keys = client_keys("PLAIN", PASSWORD)
+        .set("mirror.socket.timeout.ms", 5000)
+        .set("mirror.fetch.response.max.bytes", 4 << 20);
+    let tarn = Tarn::start();
+    tarn.create_mirror("m", &bootstrap, &keys.pairs());
+    tarn.add_topics("m", "far");
+    tarn.await_caught_up(&source.cluster(), "far", 1, SOON * 4);
+    assert_same_bytes(&source, &tarn, "far", 0);
+    let frames = relay.take();
+    let pipelined = frames.iter().filter(|frame| is_pipelined(frame)).count();
+    let opened = frames
+        .iter()
+        .filter(|frame| opens_fetch_session(frame))
+        .count();
+    eprintln!(
+        "{pipelined} pipelined, {opened} fetch sessions, {} new logins",
+        renewals(&frames)
+    );
+    assert!(pipelined > 20 && opened == 1);
 }
 
 #[test]
