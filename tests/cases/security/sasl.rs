@@ -7,12 +7,15 @@ mod tokens;
 mod users;
 
 use std::fmt::Debug;
+use std::process::Command;
 
 use kafka_protocol::messages::MetadataRequest;
-use tarn_tests::raw::RawClient;
+use tarn_tests::ports::Placement;
+use tarn_tests::process::{self, Scratch};
+use tarn_tests::raw::{self, RawClient};
 use tarn_tests::sasl::{self, OAUTH_MODULE, PLAIN_MODULE, SCRAM_MODULE};
 use tarn_tests::settings::Settings;
-use tarn_tests::tarn::Tarn;
+use tarn_tests::tarn::{self, Tarn};
 
 use crate::fixture::SOON;
 
@@ -63,6 +66,29 @@ fn start(settings: &Settings) -> (Tarn, u16) {
     let tarn = Tarn::start_with(&settings.pairs());
     sasl::set_scram_user(tarn.port(), "alice", PASSWORD);
     (tarn, settings.port(LISTENER))
+}
+
+/// A node whose format has made alice a SCRAM user; it is not waited for.
+fn launch_formatted(settings: &Settings, placement: &Placement) -> Tarn {
+    let scratch = Scratch::new("tarn");
+    tarn::write_config(scratch.path(), placement, &settings.pairs());
+    let mut format = Command::new(tarn::program());
+    format.args([
+        "storage",
+        "format",
+        "--cluster-id",
+        &raw::id_text([7; 16]),
+        "--config",
+    ]);
+    format.arg(scratch.path().join("server.properties"));
+    for bits in [256, 512] {
+        format.args([
+            "--add-scram",
+            &format!("SCRAM-SHA-{bits}=[name=alice,password={PASSWORD}]"),
+        ]);
+    }
+    assert_eq!(process::run(format, SOON).unwrap().code, 0);
+    Tarn::launch_in(scratch, placement)
 }
 
 fn connect(port: u16) -> RawClient {

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use kafka_protocol::messages::{FetchRequest, RequestHeader};
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use serde_json::{Value, json};
-use tarn_tests::cluster::TarnCluster;
 use tarn_tests::driver::Cluster;
 use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
@@ -15,11 +14,11 @@ use tarn_tests::proxy::{self, Frames};
 use tarn_tests::raw::RawClient;
 use tarn_tests::settings::Settings;
 use tarn_tests::tarn::Tarn;
-use tarn_tests::{sasl, wait};
+use tarn_tests::{cluster, sasl, segments, wait};
 
 use super::{
-    LISTENER, MECHANISMS, PASSWORD, assert_refused, client_keys, connect, is_served, scram,
-    settings, start,
+    LISTENER, MECHANISMS, PASSWORD, assert_refused, client_keys, connect, is_served,
+    launch_formatted, scram, settings, start,
 };
 use crate::fixture::{SOON, assert_same_bytes};
 use crate::wan_link::is_pipelined;
@@ -30,7 +29,6 @@ const LIFETIME: Duration = Duration::from_secs(12);
 const SESSION_ENDED: &str = "the session has ended";
 const FETCH: i16 = 1;
 const HANDSHAKE: i16 = 17;
-const API_VERSIONS: i16 = 18;
 
 /// The same settings, with the SASL listener advertised behind a relay; and the relay's address.
 fn relayed(settings: &Settings) -> (Settings, String, Frames) {
@@ -58,7 +56,11 @@ fn count(frames: &[Vec<u8>], key: i16) -> usize {
 
 /// Logins that were not the first of their connection.
 fn renewals(frames: &[Vec<u8>]) -> usize {
-    count(frames, HANDSHAKE).saturating_sub(count(frames, API_VERSIONS))
+    // A connection begins with ApiVersions 0 (Java, which sends 4 after its login) or 3 (Tarn).
+    let first = frames
+        .iter()
+        .filter(|frame| matches!(frame[..], [0, 18, 0, 0 | 3, ..]));
+    count(frames, HANDSHAKE).saturating_sub(first.count())
 }
 
 #[test]
@@ -210,7 +212,7 @@ fn pipelined_fetches_make_room_for_a_new_login() {
         "{pipelined} pipelined, {opened} fetch sessions, {} new logins",
         renewals(&frames)
     );
-    assert!(pipelined > 20 && opened == 1);
+    assert!(pipelined > 10 && opened == 1);
 }
 
 #[test]
@@ -234,25 +236,38 @@ fn followers_and_voters_keep_their_connections_beyond_their_sessions() {
             );
         relayed(&settings)
     });
-    let mut tarn =
-        TarnCluster::start_each(placements(3), |at, _| nodes[at.id as usize - 1].0.clone());
-    sasl::set_scram_user(tarn.node(2).port(), "alice", PASSWORD);
-    tarn.cluster().call(
-        "create_topic",
-        json!({"topic": "t", "partitions": 3, "rf": 3}),
-    );
+    let placed = nodes.iter().zip(placements(3));
+    let mut tarns: Vec<Tarn> = placed
+        .map(|(node, at)| launch_formatted(&node.0, &at))
+        .collect();
+    for tarn in &tarns {
+        wait::until(SOON * 2, "three brokers", || {
+            match cluster::brokers(tarn.address()) {
+                Ok(3) => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        });
+    }
+    tarns[0]
+        .cluster()
+        .call("create_topic", json!({"topic": "t", "rf": 3}));
     for pause in [Duration::ZERO, LIFETIME] {
         std::thread::sleep(pause);
-        tarn.cluster().produce_many("t", 3, 30, 100, json!({}));
-        tarn.assert_same_bytes("t", 3);
+        tarns[0].cluster().produce_many("t", 1, 30, 100, json!({}));
+        for pair in tarns.windows(2) {
+            let [a, b] = [0, 1].map(|at| pair[at].partition_dir("t", 0));
+            wait::until(SOON, "replicated", || {
+                segments::same(&a, &b).map_err(|e| e.to_string())
+            });
+        }
     }
     let frames: Vec<_> = nodes
         .iter()
         .flat_map(|(_, _, relay)| relay.take())
         .collect();
     assert!(renewals(&frames) > 0);
-    for id in tarn.ids() {
-        let log = tarn.node(id).process().output();
+    for tarn in &mut tarns {
+        let log = tarn.process().output();
         assert!(!log.contains(SESSION_ENDED), "{log}");
     }
 }

@@ -1,20 +1,20 @@
 //! SCRAM users: made by a format and by Kafka's tool, refused as Kafka refuses them, and kept.
 
-use std::process::Command;
-
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
 use kafka_protocol::messages::{
     AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
 };
 use tarn_tests::kafka::Kafka;
 use tarn_tests::ports::placements;
-use tarn_tests::process::{self, Scratch};
+use tarn_tests::process::Scratch;
 use tarn_tests::sasl::upsertion;
 use tarn_tests::settings::{Settings, with_settings};
 use tarn_tests::tarn::{self, Tarn};
-use tarn_tests::{raw, tools};
+use tarn_tests::tools;
 
-use super::{LISTENER, PASSWORD, assert_refused, client_keys, connect, scram, settings};
+use super::{
+    LISTENER, PASSWORD, assert_refused, client_keys, connect, launch_formatted, scram, settings,
+};
 use crate::fixture::SOON;
 
 fn deletion(user: &'static str, mechanism: i8) -> ScramCredentialDeletion {
@@ -32,26 +32,8 @@ fn codes(port: u16, request: &AlterUserScramCredentialsRequest) -> Vec<i16> {
 
 #[test]
 fn the_user_of_a_format_makes_the_others_with_kafka_configs() {
-    let (settings, scratch, placement) =
-        (settings(), Scratch::new("tarn"), placements(1).remove(0));
-    tarn::write_config(scratch.path(), &placement, &settings.pairs());
-    let mut format = Command::new(tarn::program());
-    format.args([
-        "storage",
-        "format",
-        "--cluster-id",
-        &raw::id_text([7; 16]),
-        "--config",
-    ]);
-    format.arg(scratch.path().join("server.properties"));
-    for bits in [256, 512] {
-        format.args([
-            "--add-scram",
-            &format!("SCRAM-SHA-{bits}=[name=alice,password={PASSWORD}]"),
-        ]);
-    }
-    assert_eq!(process::run(format, SOON).unwrap().code, 0);
-    let mut tarn = Tarn::launch_in(scratch, &placement);
+    let settings = settings();
+    let mut tarn = launch_formatted(&settings, &placements(1)[0]);
     tarn.await_ready();
 
     let (file, port) = (tarn.dir().join("admin.properties"), settings.port(LISTENER));
