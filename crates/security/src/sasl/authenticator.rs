@@ -155,6 +155,13 @@ impl Authenticator {
         matches!(&self.verifier, Verifier::OAuthBearer(validator) if validator.is_unsecured())
     }
 
+    /// Follows the keys of its identity provider until it is cancelled; ends at once without one.
+    pub async fn keep_keys_fresh(&self) {
+        if let Verifier::OAuthBearer(validator) = &self.verifier {
+            validator.keep_keys_fresh().await;
+        }
+    }
+
     /// An exchange that waits for the client's first message.
     pub fn begin(&self) -> ServerExchange<'_> {
         ServerExchange {

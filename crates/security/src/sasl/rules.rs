@@ -3,6 +3,7 @@
 //! secrets.
 
 use super::keys;
+use super::oauth::retriever::TOKEN_URL;
 use crate::{InvalidKey, Properties};
 
 const ALLOWED_URLS: &str = "sasl.oauthbearer.allowed.urls";
@@ -19,8 +20,16 @@ pub struct LoginRules {
 impl LoginRules {
     /// By the keys of the broker's file.
     pub fn of(broker: &Properties) -> LoginRules {
+        // A mirror could send the token of the node itself, a super user, to any host.
+        let is_own = |url: &str| {
+            broker
+                .iter()
+                .any(|(key, own)| key.ends_with(TOKEN_URL) && own.trim() == url)
+        };
+        let mut urls = keys::list(broker, ALLOWED_URLS);
+        urls.retain(|url| !(url.starts_with("file:") && is_own(url)));
         LoginRules {
-            urls: keys::list(broker, ALLOWED_URLS),
+            urls,
             any_url: false,
             aws_environment: keys::flag(broker, AWS_ENVIRONMENT),
         }
@@ -40,8 +49,10 @@ impl LoginRules {
         if self.any_url || self.urls.iter().any(|allowed| allowed == url) {
             return Ok(());
         }
-        let reason =
-            format!("the URL is not allowed; add it to {ALLOWED_URLS} in the file of each broker");
+        let reason = format!(
+            "the URL is not allowed; add it to {ALLOWED_URLS} in the file of each broker \
+             (the token file of a node itself is never allowed)"
+        );
         Err(InvalidKey::new(key, reason))
     }
 }

@@ -296,6 +296,32 @@ async fn a_token_file_is_followed_and_never_quoted() {
     }
 }
 
+#[tokio::test]
+async fn a_token_that_one_broker_refused_serves_the_others_while_there_is_no_new_one() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "token").unwrap();
+    let url = format!("file://{}", file.path().display());
+    let login = login(Mechanism::OAuthBearer, "", &[(TOKEN_URL, &url)]);
+    let (exchange, message) = login.begin("host").await.unwrap();
+    exchange.refused("no keys");
+    drop(file);
+    // Beyond the pause in which the last outcome counts.
+    tokio::time::sleep(Duration::from_millis(1100)).await;
+    assert_eq!(first_message(&login).await.unwrap(), message.expose());
+}
+
+#[test]
+fn the_token_file_of_a_node_cannot_be_allowed() {
+    let own = format!("listener.name.nodes.oauthbearer.{TOKEN_URL}");
+    let keys = [
+        ("sasl.oauthbearer.allowed.urls", "file:///own,file:///other"),
+        (&own, "file:///own"),
+    ];
+    let rules = LoginRules::of(&keys.into_iter().collect());
+    assert!(rules.check_url(TOKEN_URL, "file:///own").is_err());
+    assert!(rules.check_url(TOKEN_URL, "file:///other").is_ok());
+}
+
 /// The runtime has one thread, and the provider accepts on it.
 #[tokio::test]
 async fn a_silent_provider_is_asked_once_for_all_who_wait_and_blocks_no_worker() {

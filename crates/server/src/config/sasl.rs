@@ -1,6 +1,7 @@
 //! The `sasl.*` keys of the file as one listener needs them. Not here: what a mechanism reads
 //! (`tarn_security::sasl`), and the logins of this node at others.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_security::sasl::{Authenticator, Mechanism};
@@ -21,6 +22,15 @@ pub(crate) struct ListenerSasl {
     pub(crate) failure_delay: Duration,
 }
 
+impl ListenerSasl {
+    /// Follows the keys of the identity provider, if there is one, until it is cancelled.
+    pub(crate) async fn keep_keys_fresh(self: Arc<Self>) {
+        for mechanism in &self.mechanisms {
+            mechanism.authenticator.keep_keys_fresh().await;
+        }
+    }
+}
+
 /// One of `sasl.enabled.mechanisms`.
 #[derive(Debug)]
 pub(crate) struct EnabledMechanism {
@@ -35,6 +45,7 @@ impl Config {
         &self,
         listener: &Listener,
     ) -> Result<Option<ListenerSasl>, ConfigError> {
+        self.check_prefixes()?;
         let invalid = |invalid: InvalidKey| ConfigError::Invalid {
             location: format!("listener {}", listener.name),
             message: invalid.to_string(),
@@ -77,6 +88,33 @@ impl Config {
         }))
     }
 
+    /// A key behind a prefix that nothing reads would leave, say, the issuer unchecked.
+    fn check_prefixes(&self) -> Result<(), ConfigError> {
+        for (key, set) in &self.set {
+            let Some(name) = keys::find(key).map(|row| row.def.name) else {
+                continue;
+            };
+            let is_of_login =
+                name.starts_with("sasl.") || name == keys::CONNECTIONS_MAX_REAUTH_MS.name();
+            let prefix = key.strip_suffix(name).unwrap_or_default();
+            // `listener.name.NAME.MECHANISM.`
+            let mechanism = prefix.split_terminator('.').nth(3).map(Mechanism::parse);
+            let reason = match mechanism {
+                _ if !is_of_login => continue,
+                Some(Err(reason)) => reason,
+                _ if prefix.contains(char::is_uppercase) => {
+                    "write the listener and the mechanism in small letters".to_owned()
+                }
+                _ => continue,
+            };
+            return Err(ConfigError::Invalid {
+                location: set.location.clone(),
+                message: format!("{key}: {reason}"),
+            });
+        }
+        Ok(())
+    }
+
     /// An operator who enables mechanisms believes that callers have to log in.
     fn check_no_login_expected(&self, listener: &Listener) -> Result<(), InvalidKey> {
         const KEY: &str = "sasl.enabled.mechanisms";
@@ -84,10 +122,14 @@ impl Config {
         // A controller's file often repeats the keys of the brokers.
         let is_for_others = !self.is_broker || all.any(|other| other.protocol.has_sasl());
         let properties = self.listener_properties(&listener.name);
-        if is_for_others || matches!(properties.get(KEY), None | Some("GSSAPI")) {
+        let is_own = self.is_set(&format!(
+            "listener.name.{}.{KEY}",
+            listener.name.to_lowercase()
+        ));
+        if is_for_others && !is_own || matches!(properties.get(KEY), None | Some("GSSAPI")) {
             return Ok(());
         }
-        let reason = "no listener asks for a login; map one to SASL_SSL or SASL_PLAINTEXT in \
+        let reason = "this listener asks for no login; map it to SASL_SSL or SASL_PLAINTEXT in \
                       listener.security.protocol.map, or remove the key";
         Err(InvalidKey::new(KEY, reason))
     }

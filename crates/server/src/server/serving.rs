@@ -119,6 +119,13 @@ pub(super) fn serve(served: &ServedNode, sockets: Vec<Socket>, serving: &Serving
             unread_bytes_max: config.number(keys::SOCKET_UNREAD_RESPONSE_MAX_BYTES).max(1) as usize,
             socket: settings::socket_options(config),
         };
+        if let Some(sasl) = settings.sasl.clone() {
+            let follow = serving
+                .closing
+                .clone()
+                .run_until_cancelled_owned(sasl.keep_keys_fresh());
+            serving.connections.spawn(follow);
+        }
         let (served, tasks, stop_all) = (
             served.clone(),
             serving.connections.clone(),

@@ -26,11 +26,21 @@ fn trusting(provider: &IdentityProvider) -> Settings {
         .set("sasl.oauthbearer.expected.audience", AUDIENCE)
 }
 
+fn await_key_requests(provider: &IdentityProvider, count: usize) {
+    wait::until(SOON, "the broker asks for keys", || {
+        match provider.requests("/jwks") {
+            seen if seen >= count => Ok(()),
+            seen => Err(seen.to_string()),
+        }
+    });
+}
+
 #[test]
 fn a_token_is_taken_only_as_its_provider_made_it_for_this_cluster() {
     let provider = IdentityProvider::start();
     let (mut tarn, port) =
         start(&trusting(&provider).with(JWKS, [("retry.backoff.max.ms", 600_000)]));
+    await_key_requests(&provider, 1);
     let refused = |why, token: &str| assert_refused(port, why, |c| sasl::bearer(c, "n,,", token));
     let good = provider.token_with("alice", |_, claims| {
         claims["aud"] = json!(["other", AUDIENCE])
@@ -100,10 +110,13 @@ fn keys_follow_the_provider_and_outlast_its_outage() {
     assert_refused(port, "cannot get the keys", |c| {
         sasl::bearer(c, "n,,", &old)
     });
-    for is_down in [false, true, false] {
+    // The keys come without a login, and are there when the first one meets the next outage.
+    for is_down in [false, true] {
         provider.set_down(is_down);
-        log_in(&old).unwrap();
+        await_key_requests(&provider, provider.requests("/jwks") + 2);
     }
+    log_in(&old).unwrap();
+    provider.set_down(false);
     provider.rotate_to_rsa();
     wait::until(SOON, "the old key is withdrawn", || {
         log_in(&old).err().ok_or("taken".to_owned())
@@ -152,7 +165,7 @@ fn a_mirror_fetches_tokens_only_where_the_brokers_file_allows_it() {
     );
     refused(&allowed[1], &trust, "HTTP 302");
     refused(&allowed[2], &trust, "no bearer token");
-    assert_eq!(provider.requests("/token") + provider.requests("/jwks"), 0);
+    assert_eq!(provider.requests("/token"), 0);
     refused(
         &allowed[0],
         &format!("{trust} clientSecret=wrong"),

@@ -121,6 +121,7 @@ fn bad_credentials_are_refused_as_by_kafka() {
 #[test]
 fn a_login_that_cannot_be_given_ends_the_start_with_a_sentence() {
     let mechanisms = "sasl.enabled.mechanisms";
+    let issuer = [("sasl.oauthbearer.expected.issuer", "x")];
     let voter = settings()
         .set(
             "listener.security.protocol.map",
@@ -150,7 +151,19 @@ fn a_login_that_cannot_be_given_ends_the_start_with_a_sentence() {
         (settings().set(super::VALIDATOR, ""), "without a signature"),
         (
             Settings::default().set(mechanisms, "PLAIN"),
-            "no listener asks for a login",
+            "asks for no login",
+        ),
+        (
+            settings().with("listener.name.controller.", [(mechanisms, "PLAIN")]),
+            "asks for no login",
+        ),
+        (
+            settings().with("listener.name.LOGIN.", issuer),
+            "small letters",
+        ),
+        (
+            settings().with("listener.name.login.oauth.", issuer),
+            "not known",
         ),
         (voter, "only after an election"),
     ] {

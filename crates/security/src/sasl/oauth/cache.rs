@@ -8,9 +8,6 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwapOption;
 use tokio::sync::Mutex;
 
-/// How long a login waits for a new value while the old one would still do.
-pub(super) const RENEWAL_WAIT_MAX: Duration = Duration::from_secs(1);
-
 struct Attempt<T> {
     ended: Instant,
     outcome: Result<Arc<T>, String>,
@@ -32,10 +29,6 @@ impl<T: Send + Sync + 'static> Cache<T> {
     /// What the last attempt that succeeded gave.
     pub(super) fn get(&self) -> Option<Arc<T>> {
         self.value.load_full()
-    }
-
-    pub(super) fn forget(&self) {
-        self.value.store(None);
     }
 
     /// Runs `fetch`, unless an attempt ended less than `pause` ago: then its outcome counts. The

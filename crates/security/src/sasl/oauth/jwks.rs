@@ -2,13 +2,13 @@
 //! have signed a token. Not here: claims.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use jsonwebtoken::Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
 use jsonwebtoken::{Algorithm, DecodingKey};
 use serde_json::Value;
 
-use super::cache::{Cache, RENEWAL_WAIT_MAX};
+use super::cache::Cache;
 use super::endpoint::Endpoint;
 use super::jwt::Jwt;
 use crate::sasl::keys;
@@ -16,6 +16,8 @@ use crate::{InvalidKey, Properties};
 
 /// Signatures that one token may cost; more than one only if it does not name its key.
 const KEYS_TRIED_MAX: usize = 4;
+/// Between two requests in the background, whatever the keys say.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
 
 struct PublicKey {
     id: Option<String>,
@@ -56,7 +58,6 @@ impl PublicKey {
 
 pub(super) struct KeySet {
     keys: Vec<PublicKey>,
-    fetched: Instant,
 }
 
 impl KeySet {
@@ -66,7 +67,6 @@ impl KeySet {
         let keys = keys.ok_or_else(|| endpoint.failed("gave no JSON Web Key Set"))?;
         Ok(KeySet {
             keys: keys.iter().filter_map(PublicKey::parse).collect(),
-            fetched: Instant::now(),
         })
     }
 
@@ -90,8 +90,7 @@ impl KeySet {
     }
 }
 
-/// The keys behind `sasl.oauthbearer.jwks.endpoint.url`. They are fetched when a login needs them,
-/// so that a provider that is down keeps no broker from starting.
+/// The keys behind `sasl.oauthbearer.jwks.endpoint.url`.
 pub(super) struct Jwks {
     endpoint: Arc<Endpoint>,
     cache: Cache<KeySet>,
@@ -118,24 +117,40 @@ impl Jwks {
         })
     }
 
+    /// Fetches the keys now and after each `refresh.ms`, for ever. The first login at a standby may
+    /// come in the very outage that has taken the provider down.
+    pub(super) async fn keep_fresh(&self) {
+        let mut backoff = self.first_pause;
+        loop {
+            let wait = match self.renew(self.first_pause).await {
+                Ok(_) => {
+                    backoff = self.first_pause;
+                    self.refresh_after
+                }
+                Err(error) => {
+                    let has_keys = self.cache.get().is_some();
+                    tracing::warn!(%error, has_keys, "no new keys of the identity provider");
+                    backoff = (backoff.max(PAUSE_MIN) * 2).min(self.pause);
+                    backoff
+                }
+            };
+            tokio::time::sleep(wait.max(PAUSE_MIN)).await;
+        }
+    }
+
     /// The keys for a token that names `id`. While the provider fails, the last keys stay in force.
     pub(super) async fn keys(&self, id: Option<&str>) -> Result<Arc<KeySet>, String> {
+        match self.cache.get() {
+            Some(known) if known.named(id).next().is_some() => Ok(known),
+            Some(_) => self.renew(self.pause).await,
+            None => self.renew(self.first_pause).await,
+        }
+    }
+
+    async fn renew(&self, pause: Duration) -> Result<Arc<KeySet>, String> {
         let endpoint = self.endpoint.clone();
-        let fetch = move || KeySet::fetch(&endpoint);
-        let Some(known) = self.cache.get() else {
-            return self.cache.renew(self.first_pause, fetch).await;
-        };
-        let renewal = self.cache.renew(self.pause, move || {
-            fetch().inspect_err(|error| tracing::warn!(%error, "the last keys stay in force"))
-        });
-        if known.named(id).next().is_none() {
-            return renewal.await;
-        }
-        if known.fetched.elapsed() >= self.refresh_after
-            && let Ok(Ok(new)) = tokio::time::timeout(RENEWAL_WAIT_MAX, renewal).await
-        {
-            return Ok(new);
-        }
-        Ok(known)
+        self.cache
+            .renew(pause, move || KeySet::fetch(&endpoint))
+            .await
     }
 }

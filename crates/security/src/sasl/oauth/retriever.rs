@@ -2,13 +2,14 @@
 //! and when it gets a new one. Not here: whether a token is good; the broker says that.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use tarn_types::now_ms;
 
-use super::cache::{Cache, RENEWAL_WAIT_MAX};
+use super::cache::Cache;
 use super::endpoint::Endpoint;
 use super::jwt::{self, Jwt};
 use crate::sasl::aws::percent_encoded;
@@ -16,7 +17,7 @@ use crate::sasl::login::LOGIN_HANDLER;
 use crate::sasl::{LoginError, LoginRules, jaas, keys};
 use crate::{InvalidKey, Properties, Secret};
 
-const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
+pub(in crate::sasl) const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const CLIENT_ID: &str = "sasl.oauthbearer.client.credentials.client.id";
 const CLIENT_SECRET: &str = "sasl.oauthbearer.client.credentials.client.secret";
 const SIGNED: &str = "OAuthBearerLoginCallbackHandler";
@@ -29,6 +30,8 @@ const RETRIEVERS: [&str; 3] = [
 
 /// Between two requests for a token.
 const PAUSE: Duration = Duration::from_secs(1);
+/// How long a login waits for a new token while the old one would still do.
+const RENEWAL_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Assumed of a token that does not tell its lifetime.
 const LIFETIME_SECONDS_DEFAULT: i64 = 60;
 
@@ -47,7 +50,7 @@ enum Source {
 
 struct Token {
     text: Secret,
-    renew_at_ms: i64,
+    renew_at_ms: AtomicI64,
     expires_at_ms: i64,
 }
 
@@ -107,7 +110,7 @@ impl Retriever {
             now_ms() + 2 * (RENEWAL_WAIT_MAX.as_millis() as i64) < token.expires_at_ms
         };
         let token = match self.cache.get().filter(|known| outlasts_wait(known)) {
-            Some(known) if now_ms() < known.renew_at_ms => known,
+            Some(known) if now_ms() < known.renew_at_ms.load(Ordering::Relaxed) => known,
             Some(known) => match tokio::time::timeout(RENEWAL_WAIT_MAX, renewal).await {
                 Ok(Ok(new)) => new,
                 _ => known,
@@ -123,8 +126,11 @@ impl Retriever {
     }
 
     /// The provider may have withdrawn the token or its key: the next login asks for another one.
+    /// If it gets none, this one stays, since other brokers may still take it.
     pub(in crate::sasl) fn token_refused(&self) {
-        self.cache.forget();
+        if let Some(token) = self.cache.get() {
+            token.renew_at_ms.store(i64::MIN, Ordering::Relaxed);
+        }
     }
 
     pub(in crate::sasl) fn message(&self, token: &Secret) -> String {
@@ -179,7 +185,9 @@ impl Source {
         };
         Ok(Token {
             text: Secret::new(text),
-            renew_at_ms: now_ms.saturating_add((lifetime_ms as f64 * renew_factor) as i64),
+            renew_at_ms: now_ms
+                .saturating_add((lifetime_ms as f64 * renew_factor) as i64)
+                .into(),
             expires_at_ms: now_ms.saturating_add(lifetime_ms),
         })
     }

@@ -82,6 +82,12 @@ impl Validator {
         self.jwks.is_none()
     }
 
+    pub(in crate::sasl) async fn keep_keys_fresh(&self) {
+        if let Some(jwks) = &self.jwks {
+            jwks.keep_fresh().await;
+        }
+    }
+
     pub(in crate::sasl) async fn check(&self, message: &str) -> Result<Identity, Rejection> {
         let (authorization_id, token) = parse_message(message).ok_or_else(Rejection::malformed)?;
         let parse = || Jwt::parse(token).ok_or_else(|| invalid_token("the token is no JWT"));

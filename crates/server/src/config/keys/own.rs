@@ -58,7 +58,7 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "A connection to a SASL listener must have logged in this long after it began (after its \
          TLS handshake); else it is closed. The same holds for each later login."),
     read_only("sasl.oauthbearer.allowed.urls", List, Some(""), Any,
-        "The only URLs from which this node and its mirrors fetch tokens and keys, each in full."),
+        "The only URLs from which listeners fetch keys and mirrors tokens, each in full."),
     read_only("sasl.aws.environment.credentials.enable", Boolean, Some("false"), Any,
         "Whether a mirror may sign AWS_MSK_IAM logins with the credentials in the environment of \
          this process."),

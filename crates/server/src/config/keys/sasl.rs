@@ -39,10 +39,10 @@ pub(super) const KEYS: &[BrokerKey] = &[
     read_only("sasl.oauthbearer.expected.issuer", String, None, Any,
         "A token must name this issuer."),
     read_only("sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, Some("3600000"), Any,
-        "Age from which the keys of the identity provider are fetched again."),
+        "How often the keys of the identity provider are fetched."),
     read_only("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", Long, Some("10000"), Any,
-        "Shortest time between two requests for the keys of the identity provider, once there are \
-         some; a token of a key that is not known is refused meanwhile."),
+        "Longest pause after a failed request for the keys of the identity provider. Tokens of a \
+         key that is not known cause one request in this time, and are refused meanwhile."),
     read_only("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", Long, Some("100"), Any,
         "Shortest time between two requests for the keys of the identity provider while there are \
          none."),
@@ -57,7 +57,7 @@ pub(super) const KEYS: &[BrokerKey] = &[
     read_only("sasl.oauthbearer.sub.claim.name", String, Some("sub"), Any,
         "The claim of a token that holds the name of the user."),
     read_only("sasl.oauthbearer.token.endpoint.url", String, None, Any,
-        "Where this node gets its own token; one of sasl.oauthbearer.allowed.urls."),
+        "Where this node gets its own token."),
     read_only("sasl.server.callback.handler.class", Class, None, Any, STOCK_CLASS),
     read_only("sasl.server.max.receive.size", Int, Some("65536"), AtLeast(1),
         "Longest frame of a login (Kafka: 524288); before a mechanism is chosen, 16384. A longer \
