@@ -317,11 +317,10 @@ fn ten_thousand_idle_connections_need_less_than_200_mib() {
     let rests: Vec<_> = sockets.iter_mut().map(shake_hands).collect();
     check("in the handshake");
     for (socket, rest) in sockets.iter_mut().zip(rests) {
+        // One by one: how much of a burst is under way at once depends on the scheduler.
         socket.write_all(&rest).unwrap();
+        socket.read_exact(&mut [0; 100]).unwrap();
     }
-    sockets
-        .iter_mut()
-        .for_each(|socket| socket.read_exact(&mut [0; 100]).unwrap());
     check("after a request");
     drop(sockets);
     wait::until(LIMIT, "all are gone", || {

@@ -9,7 +9,7 @@ mod login;
 
 use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -103,8 +103,15 @@ pub(crate) async fn serve(
         unread_bytes_max: settings.unread_bytes_max,
         sender,
     };
-    let reading = read_requests(&mut read_half, &node, &context, &settings, answers);
-    let writing = async {
+    // Pinned where they are made: a future that is passed on by value takes its room twice.
+    let reading = pin!(read_requests(
+        &mut read_half,
+        &node,
+        &context,
+        &settings,
+        answers
+    ));
+    let writing = pin!(async {
         while let Some(outstanding) = receiver.recv().await {
             let frame = match outstanding.answer {
                 Answer::Ready(frame) => Some(frame),
@@ -120,7 +127,7 @@ pub(crate) async fn serve(
             queued.fetch_sub(1, Ordering::Relaxed);
         }
         Ok(())
-    };
+    });
     let reason = tokio::select! {
         () = stop.cancelled() => "the server stops".to_owned(),
         reason = both_sides(reading, writing) => reason,
@@ -131,10 +138,9 @@ pub(crate) async fn serve(
 /// Runs both sides of a connection until nothing is left to do, or until its peer has hung up and
 /// had its grace; gives the reason.
 async fn both_sides(
-    reading: impl Future<Output = End>,
-    writing: impl Future<Output = io::Result<()>>,
+    mut reading: Pin<&mut impl Future<Output = End>>,
+    mut writing: Pin<&mut impl Future<Output = io::Result<()>>>,
 ) -> String {
-    let (mut reading, mut writing) = (pin!(reading), pin!(writing));
     let end = tokio::select! {
         written = &mut writing => {
             return written.err().map_or_else(|| "nothing left to write".to_owned(),
