@@ -48,21 +48,21 @@ use Outcome::{Copied, Failed, Told};
 /// The n-th is done to partition n: these bytes at this place of the second batch.
 const FORGERIES: &[(&str, usize, &[u8], Outcome)] = &[
     ("nothing", 0, &[], Copied),
-    ("checksum", CRC, &[1, 2, 3, 4], Failed("")),
-    ("negative length", 8, &[0xff; 4], Failed("")),
-    ("endless length", 8, &i32::MAX.to_be_bytes(), Told("")),
-    ("offset going back", 0, &1_i64.to_be_bytes(), Failed("")),
+    ("checksum", CRC, &[1, 2, 3, 4], Failed("CRC")),
+    ("negative length", 8, &[0xff; 4], Failed("impossible length")),
+    ("endless length", 8, &i32::MAX.to_be_bytes(), Told("a batch of 2147483647")),
+    ("offset going back", 0, &1_i64.to_be_bytes(), Failed("below the log end")),
     (
         "offset jumping",
         0,
         &(1_i64 << 40).to_be_bytes(),
-        Failed(""),
+        Failed("beyond the end"),
     ),
-    ("negative delta", 23, &(-2_i32).to_be_bytes(), Failed("")),
-    ("magic 0", 16, &[0], Failed("")),
-    ("magic 1", 16, &[1], Failed("")),
-    ("magic 9", 16, &[9], Failed("")),
-    ("last epoch", 12, &i32::MAX.to_be_bytes(), Failed("")),
+    ("negative delta", 23, &(-2_i32).to_be_bytes(), Failed("last delta -2")),
+    ("magic 0", 16, &[0], Failed("v0 or v1")),
+    ("magic 1", 16, &[1], Failed("v0 or v1")),
+    ("magic 9", 16, &[9], Failed("magic 9")),
+    ("last epoch", 12, &i32::MAX.to_be_bytes(), Failed("epoch 2147483647")),
     (
         "last producer id",
         43,
@@ -241,13 +241,6 @@ fn a_forged_batch_stops_its_partition_and_no_other() {
     let (topic, relay) = mirrored(&tarn, Lie::Batches, partitions);
     relay.is_lying.store(true, Ordering::SeqCst);
     (0..partitions).for_each(|partition| write(kafka.port(), &topic, partition));
-    thread::sleep(Duration::from_secs(8));
-    for r in tarn.describe(&topic) {
-        println!(
-            "{} {} {} {}",
-            r["partition"], r["state"], r["destinationOffset"], r["errorMessage"]
-        );
-    } //TMP
     for (partition, (name, _, _, outcome)) in FORGERIES.iter().enumerate() {
         wait::until(SOON, &format!("{name}: {outcome:?}"), || {
             let row = &tarn.describe(&topic)[partition];
@@ -282,10 +275,10 @@ fn a_forged_answer_holds_up_its_mirror_and_no_other() {
     let mut tarn = Tarn::start_with(&[("mirror.source.allowed.addresses", "localhost:*")]);
     let kafka = Kafka::shared();
     let lies = [
-        (Lie::TooLarge, Some("")),
-        (Lie::Endless, Some("")),
-        (Lie::BrokenRecord, Some("")),
-        (Lie::NotUtf8, Some("")),
+        (Lie::TooLarge, Some("2147483647 bytes")),
+        (Lie::Endless, Some("within")),
+        (Lie::BrokenRecord, Some("TLS")),
+        (Lie::NotUtf8, Some("not UTF-8")),
         (Lie::OtherHost, Some("not among the addresses")),
         (Lie::Names, None),
         (Lie::MillionTopics, None),
@@ -295,7 +288,7 @@ fn a_forged_answer_holds_up_its_mirror_and_no_other() {
     for ((topic, relay), _) in &mirrors {
         relay.is_lying.store(true, Ordering::SeqCst);
         // New connections, so that the new address counts.
-        let change = "request.timeout.ms=29000";
+        let change = match relay.lie { Lie::Endless => "request.timeout.ms=4000", _ => "request.timeout.ms=29000" };
         tarn.mirrors_ok(&["--alter", "--mirror", topic, "--add-config", change]);
     }
     let assert_copies = |topic: &str| {

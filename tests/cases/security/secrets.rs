@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use base64::Engine;
@@ -102,8 +102,10 @@ impl Site {
         let (scratch, alone) = (Scratch::new("tarn"), placements(1).remove(0));
         write_config(scratch.path(), &alone, &own.pairs());
         let script =
-            format!("umask 0; TARN_LOG=trace OPEN={NEVER}-env CLOSED={NEVER} exec \"$0\" \"$@\"");
-        run_under(scratch.path(), &["sh".into(), "-c".into(), script]);
+            format!("umask 0; TARN_LOG=trace OPEN={NEVER}-env CLOSED={NEVER} exec \"$@\"");
+        // In a file, because the harness writes the command into the log.
+fs::write(scratch.path().join("start.sh"), script).unwrap();
+run_under(scratch.path(), &["sh".into(), "start.sh".into()]);
         let mut tarn = Tarn::launch_in(scratch, &alone);
         tarn.await_ready();
         let client = Settings::default()
@@ -380,7 +382,7 @@ fn a_request_reads_no_file_and_no_variable_that_the_broker_has_not_allowed() {
         "config.providers.allowed.paths=",
         "--config",
     ]);
-    command.arg(Path::join(tarn.dir(), "server.properties"));
+    command.arg(tarn.dir().join("server.properties")).env("OPEN", "x");
     let said = process::run(command, SOON).unwrap();
     assert!(
         said.code != 0 && said.stderr.contains("providers.allowed.paths"),

@@ -341,19 +341,19 @@ pub static KEYS: &[ConfigDef] = &[
         "sasl.client.callback.handler.class",
         Class,
         None,
-        "Kept for compatibility, not used.",
+        "No class is run: one whose work is built in is accepted, any other is refused.",
     ),
     key(
         "sasl.login.callback.handler.class",
         Class,
         None,
-        "Kept for compatibility, not used.",
+        "No class is run: one whose work is built in is accepted, any other is refused.",
     ),
     key(
         "sasl.login.class",
         Class,
         None,
-        "Kept for compatibility, not used.",
+        "No class is run: one whose work is built in is accepted, any other is refused.",
     ),
     key(
         "sasl.kerberos.service.name",
@@ -557,7 +557,7 @@ pub static KEYS: &[ConfigDef] = &[
         "ssl.engine.factory.class",
         Class,
         None,
-        "Kept for compatibility, not used.",
+        "No class is run: any but Kafka's default is refused.",
     ),
 ];
 

@@ -39,8 +39,7 @@ pub(super) fn controller(
     bound: &[BoundListener],
     hooks: Rules,
 ) -> Settings {
-    let broker_values: BTreeMap<String, String> = config
-        .static_pairs()
+    let broker_values: BTreeMap<String, String> = without_secrets(config)
         .map(|(k, v)| (k.to_owned(), v.trim().to_owned()))
         .collect();
     let mut settings = Settings::single(
@@ -71,6 +70,12 @@ pub(super) fn controller(
         ..hooks
     };
     settings
+}
+
+/// The keys of the file for components that need no secret. An unknown key may be a misspelt one.
+fn without_secrets(config: &Config) -> impl Iterator<Item = (&str, &str)> {
+    let is_open = |(name, _): &(&str, &str)| keys::find(name).is_some_and(|key| !key.def.sensitive);
+    config.static_pairs().filter(is_open)
 }
 
 /// Where the metadata quorum is, and where this node is in it.
@@ -141,8 +146,7 @@ pub(super) fn replicas(config: &Config) -> ReplicaConfig {
         .is_some_and(|class| class.ends_with("RackAwareReplicaSelector"));
     replica.stall_offline_after =
         Duration::from_millis(config.number(keys::LOG_DIR_STALL_TIMEOUT_MS).max(1) as u64);
-    replica.broker_values = config
-        .static_pairs()
+    replica.broker_values = without_secrets(config)
         .map(|(k, v)| (Str::from(k), Str::from(v.trim())))
         .collect();
     replica

@@ -27,12 +27,12 @@ fn faults(pair: &Pair) -> Vec<(Settings, &'static str)> {
             "OAUTHBEARER",
         ),
         (pair.to("EXPIRED", "SSL"), "expired"),
-        (pair.to("SELF", "SSL"), "trust"),
+        (pair.to("SELF", "SSL"), "not trusted"),
         (pair.to("ELSEWHERE", "SSL"), "elsewhere.example"),
         (pair.to("MUTUAL", "SSL"), "ssl.keystore"),
         (pair.to("MUTUAL", "PLAINTEXT"), "TLS"),
-        (pair.to("LOGIN", "SSL"), "security.protocol"),
-        (pair.to("SECURE", "SSL"), "SASL"),
+        (pair.to("LOGIN", "SSL"), "SASL_PLAINTEXT?"),
+        (pair.to("SECURE", "SSL"), "expects a SASL login"),
         (pair.token_file(), "expired"),
     ]
 }
@@ -127,7 +127,7 @@ fn each_fault_is_refused_at_create_told_at_run_time_and_heals() {
             .set("ssl.endpoint.identification.algorithm", "")
     };
     alter(&pair, &unverified("SELF"));
-    assert_told_and_healed(&pair, "trust", || alter(&pair, &unverified("ELSEWHERE")));
+    assert_told_and_healed(&pair, "not trusted", || alter(&pair, &unverified("ELSEWHERE")));
     assert_eq!(pair.tarn.process().output().matches(ANY_HOST).count(), 1);
     pair.tarn.check_healthy();
 }
