@@ -4,3 +4,7 @@ mod acls;
 mod tls;
 mod tls_limits;
 mod sasl;
+mod between_nodes;
+mod hostile_source;
+mod secrets;
+mod sources;

@@ -125,7 +125,7 @@ impl Refresher {
                 .map(|(_, m)| m.change_offset)
                 .max()
                 .unwrap_or(-1);
-            warn_of_any_host(name, mirrors.get(name).map(|r| &r.config), &config);
+            warn_of_weaknesses(name, mirrors.get(name).map(|r| &r.config), &config);
             match mirrors.get_mut(name) {
                 Some(running) => {
                     if running.config != config {
@@ -196,14 +196,12 @@ impl Refresher {
     }
 }
 
-/// One warning when host name verification is switched off, and one at each start.
-fn warn_of_any_host(mirror: &Str, before: Option<&MirrorConfig>, config: &MirrorConfig) {
-    if config.accepts_any_host() && !before.is_some_and(MirrorConfig::accepts_any_host) {
-        tracing::warn!(
-            %mirror,
-            "host name verification is off (ssl.endpoint.identification.algorithm is empty): \
-             whoever has a certificate of a trusted authority can pose as the source"
-        );
+/// One warning for each weakness when it is configured, and one at each start.
+fn warn_of_weaknesses(mirror: &Str, before: Option<&MirrorConfig>, config: &MirrorConfig) {
+    for text in config.weaknesses() {
+        if !before.is_some_and(|before| before.weaknesses().contains(&text)) {
+            tracing::warn!(%mirror, "{text}");
+        }
     }
 }
 

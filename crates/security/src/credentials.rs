@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::Mutex;
 
+use crate::sasl::{Mechanism, jaas};
 use crate::{ClientSecurity, InvalidKey, LoginRules, Properties, Providers};
 
 /// Keys whose values are paths.
@@ -57,6 +58,16 @@ impl RemoteRules {
             }
         }
         self.providers.resolve_all(written)
+    }
+
+    fn check_stores(&self, keys: &Properties) -> Result<(), InvalidKey> {
+        for key in FILE_KEYS {
+            if let Some(path) = keys.get(key) {
+                let allowed = self.providers.allowed_file(Path::new(path));
+                allowed.map_err(|reason| InvalidKey::new(key, reason))?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -109,13 +120,19 @@ impl Credentials {
     }
 
     fn load(&self, loaded: &mut Loaded) -> Result<ClientSecurity, InvalidKey> {
-        for key in FILE_KEYS {
-            if let Some(path) = self.written.get(key) {
-                let allowed = self.rules.providers.allowed_file(Path::new(path));
-                allowed.map_err(|reason| InvalidKey::new(key, reason))?;
-            }
-        }
         let resolved = self.rules.resolve(&self.written)?;
+        self.rules.check_stores(&resolved)?;
+        // The trust store for a token endpoint is an option of the JAAS entry.
+        if let Ok(options) = jaas::options(&resolved, Mechanism::OAuthBearer) {
+            self.rules.check_stores(&options).map_err(|error| {
+                // Without the path, which is part of a secret value.
+                let reason = format!(
+                    "its option {} names no file that config.providers.remote.allowed.paths allows",
+                    error.key
+                );
+                InvalidKey::new("sasl.jaas.config", reason)
+            })?;
+        }
         // The same one again keeps its token and its salted password.
         if let Some((_, security)) = loaded.as_ref().filter(|(keys, _)| *keys == resolved) {
             return Ok(security.clone());

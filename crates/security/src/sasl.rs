@@ -7,7 +7,7 @@
 
 mod authenticator;
 mod aws;
-mod jaas;
+pub(crate) mod jaas;
 mod keys;
 mod login;
 mod mechanism;

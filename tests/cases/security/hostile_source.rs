@@ -49,20 +49,45 @@ use Outcome::{Copied, Failed, Told};
 const FORGERIES: &[(&str, usize, &[u8], Outcome)] = &[
     ("nothing", 0, &[], Copied),
     ("checksum", CRC, &[1, 2, 3, 4], Failed("CRC")),
-    ("negative length", 8, &[0xff; 4], Failed("impossible length")),
-    ("endless length", 8, &i32::MAX.to_be_bytes(), Told("a batch of 2147483647")),
-    ("offset going back", 0, &1_i64.to_be_bytes(), Failed("below the log end")),
+    (
+        "negative length",
+        8,
+        &[0xff; 4],
+        Failed("impossible length"),
+    ),
+    (
+        "endless length",
+        8,
+        &i32::MAX.to_be_bytes(),
+        Told("a batch of 2147483647"),
+    ),
+    (
+        "offset going back",
+        0,
+        &1_i64.to_be_bytes(),
+        Failed("below the log end"),
+    ),
     (
         "offset jumping",
         0,
         &(1_i64 << 40).to_be_bytes(),
         Failed("beyond the end"),
     ),
-    ("negative delta", 23, &(-2_i32).to_be_bytes(), Failed("last delta -2")),
+    (
+        "negative delta",
+        23,
+        &(-2_i32).to_be_bytes(),
+        Failed("last delta -2"),
+    ),
     ("magic 0", 16, &[0], Failed("v0 or v1")),
     ("magic 1", 16, &[1], Failed("v0 or v1")),
     ("magic 9", 16, &[9], Failed("magic 9")),
-    ("last epoch", 12, &i32::MAX.to_be_bytes(), Failed("epoch 2147483647")),
+    (
+        "last epoch",
+        12,
+        &i32::MAX.to_be_bytes(),
+        Failed("epoch 2147483647"),
+    ),
     (
         "last producer id",
         43,
@@ -173,10 +198,11 @@ fn serve(relay: &Weak<Relay>, mut mirror: Tls) -> Result<()> {
         let relay = relay.upgrade().context("the case is over")?;
         let lie = relay.is_lying.load(Ordering::SeqCst).then_some(relay.lie);
         match (key, lie) {
-            (METADATA, Some(Lie::MillionTopics)) => {
+            // Once: each costs seconds in a debug build.
+            (METADATA, Some(Lie::MillionTopics))
+                if relay.is_lying.swap(false, Ordering::SeqCst) =>
+            {
                 answer = million_topics(&answer[..HEADER_BYTES]);
-                // Once: each costs seconds in a debug build.
-                relay.is_lying.store(false, Ordering::SeqCst);
             }
             // The first letter of the broker's host.
             (METADATA, Some(Lie::NotUtf8)) => answer[HEADER_BYTES + 10] = 0xff,
@@ -288,7 +314,10 @@ fn a_forged_answer_holds_up_its_mirror_and_no_other() {
     for ((topic, relay), _) in &mirrors {
         relay.is_lying.store(true, Ordering::SeqCst);
         // New connections, so that the new address counts.
-        let change = match relay.lie { Lie::Endless => "request.timeout.ms=4000", _ => "request.timeout.ms=29000" };
+        let change = match relay.lie {
+            Lie::Endless => "request.timeout.ms=4000",
+            _ => "request.timeout.ms=29000",
+        };
         tarn.mirrors_ok(&["--alter", "--mirror", topic, "--add-config", change]);
     }
     let assert_copies = |topic: &str| {
@@ -303,6 +332,10 @@ fn a_forged_answer_holds_up_its_mirror_and_no_other() {
         }
     }
     for ((_, relay), _) in &mirrors {
+        wait::until(SOON, "the million topics are asked for", || {
+            let is_due = relay.lie == Lie::MillionTopics && relay.is_lying.load(Ordering::SeqCst);
+            (!is_due).then_some(()).ok_or(String::new())
+        });
         relay.is_lying.store(false, Ordering::SeqCst);
     }
     for ((topic, _), _) in &mirrors {

@@ -101,11 +101,10 @@ impl Site {
             .set(&format!("{NEVER}/LineOfAPrivateKey"), "");
         let (scratch, alone) = (Scratch::new("tarn"), placements(1).remove(0));
         write_config(scratch.path(), &alone, &own.pairs());
-        let script =
-            format!("umask 0; TARN_LOG=trace OPEN={NEVER}-env CLOSED={NEVER} exec \"$@\"");
+        let script = format!("umask 0; TARN_LOG=trace OPEN={NEVER}-env CLOSED={NEVER} exec \"$@\"");
         // In a file, because the harness writes the command into the log.
-fs::write(scratch.path().join("start.sh"), script).unwrap();
-run_under(scratch.path(), &["sh".into(), "start.sh".into()]);
+        fs::write(scratch.path().join("start.sh"), script).unwrap();
+        run_under(scratch.path(), &["sh".into(), "start.sh".into()]);
         let mut tarn = Tarn::launch_in(scratch, &alone);
         tarn.await_ready();
         let client = Settings::default()
@@ -350,6 +349,11 @@ fn a_request_reads_no_file_and_no_variable_that_the_broker_has_not_allowed() {
         (password, site.reference("mirrors/link", "store"), outside),
         (password, "${directory:/proc/self:environ}".into(), outside),
         (password, "${env:CLOSED}".into(), "remote.allowed.variables"),
+        (
+            "sasl.jaas.config",
+            format!("{OAUTH} ssl.truststore.location=\"/etc/passwd\";"),
+            outside,
+        ),
         ("ssl.truststore.location", site.path("other"), outside),
         (
             "ssl.keystore.location",
@@ -382,7 +386,9 @@ fn a_request_reads_no_file_and_no_variable_that_the_broker_has_not_allowed() {
         "config.providers.allowed.paths=",
         "--config",
     ]);
-    command.arg(tarn.dir().join("server.properties")).env("OPEN", "x");
+    command
+        .arg(tarn.dir().join("server.properties"))
+        .env("OPEN", "x");
     let said = process::run(command, SOON).unwrap();
     assert!(
         said.code != 0 && said.stderr.contains("providers.allowed.paths"),

@@ -8,6 +8,12 @@ use crate::error::MirrorError;
 
 const PROTOCOL: &str = "security.protocol";
 const MECHANISM: &str = "sasl.mechanism";
+const STORES: [&str; 4] = [
+    "ssl.keystore.key",
+    "ssl.keystore.location",
+    "ssl.truststore.certificates",
+    "ssl.truststore.location",
+];
 
 /// Whether a key has a say in TLS or in the login.
 fn is_security_key(key: &str) -> bool {
@@ -42,10 +48,31 @@ impl MirrorConfig {
         loaded.map_err(|error| MirrorError::InvalidConfig(error.to_string()))
     }
 
-    /// Whether it takes a trusted certificate that was made out to another host.
-    pub(crate) fn accepts_any_host(&self) -> bool {
-        let algorithm = self.get("ssl.endpoint.identification.algorithm");
-        self.protocol().is_some_and(SecurityProtocol::has_tls)
-            && algorithm.is_some_and(|name| name.trim().is_empty())
+    /// What Kafka's clients accept as well, although it protects less than it seems to.
+    pub(crate) fn weaknesses(&self) -> Vec<&'static str> {
+        let Some(protocol) = self.protocol() else {
+            return Vec::new();
+        };
+        let is_set = |key| self.get(key).is_some_and(|value| !value.trim().is_empty());
+        let is_emptied = |key| self.get(key).is_some() && !is_set(key);
+        let all = [
+            (
+                protocol.has_tls() && is_emptied("ssl.endpoint.identification.algorithm"),
+                "host name verification is off (ssl.endpoint.identification.algorithm is empty): \
+                 whoever has a certificate of a trusted authority can pose as the source",
+            ),
+            (
+                !protocol.has_tls() && STORES.into_iter().any(is_set),
+                "its ssl stores are not used and nothing is encrypted: set security.protocol to \
+                 SSL or SASL_SSL",
+            ),
+            (
+                !protocol.has_sasl() && is_set("sasl.jaas.config"),
+                "its sasl.jaas.config is not used: set security.protocol to SASL_SSL",
+            ),
+        ];
+        all.into_iter()
+            .filter_map(|(holds, text)| holds.then_some(text))
+            .collect()
     }
 }

@@ -40,7 +40,7 @@ pub(super) fn module_of(mechanism: Mechanism) -> &'static str {
 }
 
 /// The options of the module; none when the key is not set.
-pub(super) fn options(
+pub(crate) fn options(
     properties: &Properties,
     mechanism: Mechanism,
 ) -> Result<Properties, InvalidKey> {

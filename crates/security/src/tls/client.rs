@@ -75,7 +75,8 @@ impl Loaded for Client {
         let identity = stores::identity(properties, &provider)?;
         let trust = match stores::truststore(properties)? {
             Some(trusted) => Trust::of_truststore(trusted, &provider),
-            None => Trust::of_system(stores::system_roots()?, &provider),
+            // A machine without authorities trusts nobody. A lone node starts on it all the same.
+            None => Trust::of_system(stores::system_roots().unwrap_or_default(), &provider),
         };
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&versions)

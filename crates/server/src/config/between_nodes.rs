@@ -73,6 +73,13 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
                 format!("no listener of this broker is called {name}; add it to `listeners`"),
             )
         }
+        (Some(key), None) if config.is_broker && key.name() == choices[1].name() => {
+            let name = config.listener_between_brokers();
+            match config.protocol_of(name).name() {
+                mapped if mapped == name => return Ok(()),
+                mapped => (key, format!("listener {name} is mapped to {mapped}")),
+            }
+        }
         _ => return Ok(()),
     };
     Err(invalid(&config.set, key.name(), message))
@@ -149,6 +156,11 @@ mod tests {
         for (lines, words) in [
             (sasl, "sasl.mechanism.inter.broker.protocol"),
             ("security.inter.broker.protocol=SSL", "is called SSL"),
+            (
+                "security.inter.broker.protocol=SSL|listeners=SSL://:1,C://:3|\
+                 listener.security.protocol.map=SSL:SASL_PLAINTEXT,C:PLAINTEXT,D:PLAINTEXT",
+                "is mapped to",
+            ),
             ("inter.broker.listener.name=C", "is called C"),
             (
                 &format!("{sasl}|inter.broker.listener.name=PLAINTEXT"),

@@ -121,13 +121,17 @@ fn each_fault_is_refused_at_create_told_at_run_time_and_heals() {
     alter(&pair, &pair.token_file());
     assert_told_and_healed(&pair, "expired", || pair.write_token(3600));
 
-    assert!(!pair.tarn.process().output().contains(ANY_HOST));
+    let log = pair.tarn.process().output();
+    assert!(log.contains("nothing is encrypted") && log.contains("sasl.jaas.config is not used"));
+    assert!(!log.contains(ANY_HOST));
     let unverified = |to| {
         pair.to(to, "SSL")
             .set("ssl.endpoint.identification.algorithm", "")
     };
     alter(&pair, &unverified("SELF"));
-    assert_told_and_healed(&pair, "not trusted", || alter(&pair, &unverified("ELSEWHERE")));
+    assert_told_and_healed(&pair, "not trusted", || {
+        alter(&pair, &unverified("ELSEWHERE"))
+    });
     assert_eq!(pair.tarn.process().output().matches(ANY_HOST).count(), 1);
     pair.tarn.check_healthy();
 }
