@@ -99,9 +99,14 @@ fn emit_message(out: &mut String, message: &Message, all: &[Message]) {
 fn emit_struct(out: &mut String, message: &Message, s: &Struct) {
     let plain_default = s.fields.iter().all(has_plain_default);
     let derive_default = if plain_default { "Default, " } else { "" };
+    let has_secret = s.fields.iter().any(|field| is_secret(message, field));
+    let derive_debug = if has_secret { "" } else { "Debug, " };
+    if has_secret {
+        emit_debug(out, message, s);
+    }
     writeln!(
         out,
-        "#[derive({derive_default}Clone, Debug, PartialEq)]\npub struct {} {{",
+        "#[derive({derive_default}Clone, {derive_debug}PartialEq)]\npub struct {} {{",
         s.name
     )
     .unwrap();
@@ -134,6 +139,36 @@ fn emit_struct(out: &mut String, message: &Message, s: &Struct) {
     if message.kind == Kind::Response {
         emit_error_form(out, s);
     }
+}
+
+/// Whether a field may hold a password, a token or a key.
+fn is_secret(message: &Message, field: &Field) -> bool {
+    const SETTING_KEYS: [&str; 4] = [
+        "AlterConfigsRequest",
+        "ConfigRecord",
+        "CreateMirrorRequest",
+        "IncrementalAlterConfigsRequest",
+    ];
+    match field.name.as_str() {
+        "AuthBytes" | "Hmac" | "SaltedPassword" | "ServerKey" | "StoredKey" => true,
+        "Value" => SETTING_KEYS.contains(&message.name.as_str()),
+        _ => false,
+    }
+}
+
+/// `Debug` without the secrets.
+fn emit_debug(out: &mut String, message: &Message, s: &Struct) {
+    writeln!(
+        out,
+        "impl std::fmt::Debug for {0} {{ fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> \
+         std::fmt::Result {{ f.debug_struct(\"{0}\")",
+        s.name
+    )
+    .unwrap();
+    for field in s.fields.iter().filter(|field| !is_secret(message, field)) {
+        writeln!(out, ".field(\"{0}\", &self.{0})", field.ident()).unwrap();
+    }
+    out.push_str(".finish_non_exhaustive() } }\n");
 }
 
 /// The form of a struct in an answer that only tells an error; see `ErrorForm`.

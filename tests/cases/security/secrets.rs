@@ -395,3 +395,31 @@ fn a_request_reads_no_file_and_no_variable_that_the_broker_has_not_allowed() {
         "{said:?}"
     );
 }
+
+/// No log line or panic prints a message today. One that does tomorrow shows no secret.
+#[test]
+fn messages_print_without_their_secrets() {
+    use tarn_wire::messages as m;
+    macro_rules! printed {
+        ($message:path, $field:ident: $value:expr) => {{
+            type Message = $message;
+            format!(
+                "{:?}",
+                Message {
+                    $field: $value,
+                    ..Default::default()
+                }
+            )
+        }};
+    }
+    let value = || Some(NEVER.into());
+    let all = [
+        printed!(m::ConfigRecord, value: value()),
+        printed!(m::create_mirror_request::MirrorConfig, value: value()),
+        printed!(m::alter_configs_request::AlterableConfig, value: value()),
+        printed!(m::incremental_alter_configs_request::AlterableConfig, value: value()),
+        printed!(m::SaslAuthenticateRequest, auth_bytes: NEVER.into()),
+        printed!(m::UserScramCredentialRecord, server_key: NEVER.into()),
+    ];
+    assert_free_of(&[NEVER], &all.concat(), "Debug");
+}

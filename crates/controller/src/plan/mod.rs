@@ -60,7 +60,7 @@ pub struct ConfigOp {
 }
 
 /// What to do with a configuration key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub enum ConfigChange {
     /// Set this value.
     Set(Str),
@@ -70,6 +70,18 @@ pub enum ConfigChange {
     Append(Str),
     /// Take these elements out of a list.
     Subtract(Str),
+}
+
+/// Without the value, which may be a secret.
+impl std::fmt::Debug for ConfigChange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Set(_) => "Set",
+            Self::Delete => "Delete",
+            Self::Append(_) => "Append",
+            Self::Subtract(_) => "Subtract",
+        })
+    }
 }
 
 /// Checks, and may rewrite, the changes of one resource before they become records; set by the

@@ -86,7 +86,7 @@ pub type Configs = BTreeMap<Str, Str>;
 pub type QuotaKey = (Vec<(Str, Option<Str>)>, Str);
 
 /// Everything the cluster knows about itself at one offset. Cloning copies pointers only.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Default, PartialEq)]
 pub struct Image {
     /// Offset of the last record in here; meaningful once `epoch` > 0.
     offset: i64,
@@ -102,6 +102,26 @@ pub struct Image {
     acls: Arc<Acls>,
     quotas: Arc<BTreeMap<QuotaKey, f64>>,
     scram_users: Arc<ScramUsers>,
+}
+
+/// Without the values of configurations and the SCRAM users: they hold secrets.
+impl std::fmt::Debug for Image {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let keys = self.configs.iter().map(|(of, set)| (of, set.keys()));
+        f.debug_struct("Image")
+            .field("offset", &self.offset)
+            .field("epoch", &self.epoch)
+            .field("topics", &self.topics)
+            .field("brokers", &self.brokers)
+            .field("controllers", &self.controllers)
+            .field("features", &self.features)
+            .field("memberships", &self.memberships)
+            .field("producer_ids", &self.producer_ids)
+            .field("acls", &self.acls)
+            .field("quotas", &self.quotas)
+            .field("configs", &keys.collect::<Vec<_>>())
+            .finish_non_exhaustive()
+    }
 }
 
 impl Image {
