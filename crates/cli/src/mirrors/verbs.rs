@@ -353,6 +353,22 @@ async fn remove_stored_patterns(destination: &Destination, mirror: &str, options
     if removed.is_empty() {
         return;
     }
+    // A stop needs only the rights that stored the pattern. An alter needs more, and is for
+    // clusters that do not take this request of July 2026.
+    if destination.implementation == Implementation::Tarn {
+        let stop = m::StopMirrorTopicsRequest {
+            mirror_name: mirror.into(),
+            patterns: removed.iter().map(Str::from).collect(),
+            ..Default::default()
+        };
+        if destination
+            .call(&stop)
+            .await
+            .is_ok_and(|it| it.error_code == 0)
+        {
+            return;
+        }
+    }
     if let Err(e) = destination
         .alter(
             mirror,

@@ -12,6 +12,7 @@ use super::carried::{self, carried_configs, carried_record};
 use super::definition::{config_record, merged, synced_key, synced_keys};
 use super::members;
 use super::plan::Planner;
+use crate::config::patterns::exactly;
 use crate::config::{TOPICS_EXCLUDE, definition};
 use crate::error::MirrorError;
 
@@ -167,7 +168,8 @@ pub(crate) fn exclude_topic(image: &Image, mirror: &str, topic: &str) -> Vec<Rec
         .and_then(|d| d.default)
         .unwrap_or_default();
     let before = stored.get(TOPICS_EXCLUDE).map_or(default, |v| v.as_str());
-    let after = merged(before, &[topic.to_owned()], &[]);
+    // As a pattern, `a.b` would fail over the member `a-b`.
+    let after = merged(before, &[exactly(topic)], &[]);
     if split_list(before) == split_list(&after) {
         return Vec::new();
     }

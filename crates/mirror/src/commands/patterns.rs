@@ -11,7 +11,7 @@ use tarn_wire::Str;
 
 use super::definition::{config_record, merged};
 use super::topics::AddTopics;
-use crate::config::patterns::{PatternError, Patterns};
+use crate::config::patterns::{PatternError, Patterns, exactly};
 use crate::config::{MirrorConfig, TOPICS_EXCLUDE, TOPICS_INCLUDE};
 use crate::error::MirrorError;
 
@@ -142,7 +142,9 @@ impl<'a> PatternChange<'a> {
         }
         include.retain(|pattern| !is_refused(pattern));
         let exclude = strings(&self.request.stored_exclude);
-        let no_more: Vec<String> = include.iter().chain(&done).cloned().collect();
+        let mut no_more: Vec<String> = include.iter().chain(&done).cloned().collect();
+        let dotted = done.iter().filter(|name| name.contains('.'));
+        no_more.extend(dotted.map(|name| exactly(name)));
         let lists = [
             (TOPICS_INCLUDE, &self.include, &include, &exclude),
             (TOPICS_EXCLUDE, &self.exclude, &exclude, &no_more),

@@ -60,6 +60,20 @@ fn is_plain(pattern: &str) -> bool {
     pattern.bytes().all(plain)
 }
 
+/// A dot that matches only a dot.
+const DOT: &str = "[.]";
+
+/// The entry that matches this name of a topic and no other.
+pub(crate) fn exactly(name: &str) -> String {
+    name.replace('.', DOT)
+}
+
+fn is_exact(pattern: &str) -> bool {
+    pattern
+        .split(DOT)
+        .all(|part| is_plain(part) && !part.contains('.'))
+}
+
 impl Patterns {
     /// Compiles a list; empty parts are dropped.
     pub fn new<S: AsRef<str>>(list: &[S]) -> Result<Patterns, PatternError> {
@@ -73,6 +87,7 @@ impl Patterns {
             return Err(fail("…", &reason));
         }
         let mut patterns = Patterns::default();
+        let mut exact = Vec::new();
         let (mut alternatives, mut bytes) = (Vec::new(), 0);
         for pattern in list.iter().map(|s| s.as_ref().trim()) {
             if pattern.is_empty() {
@@ -88,6 +103,7 @@ impl Patterns {
             match is_plain(pattern) {
                 true if pattern.contains('.') => patterns.dotted.push(pattern.to_owned()),
                 true => {}
+                false if is_exact(pattern) => exact.push(pattern.replace(DOT, ".")),
                 false => {
                     bytes += pattern.len();
                     alternatives.push(pattern);
@@ -103,6 +119,7 @@ impl Patterns {
         for pattern in &alternatives {
             check_syntax(pattern)?;
         }
+        patterns.names.extend(exact);
         patterns.regex = compile(&alternatives)?;
         Ok(patterns)
     }

@@ -13,7 +13,7 @@ use super::problems::{Found, ProblemKind};
 use crate::commands::{AddTopic, AddTopics, Planner, TopicAtSource, add_topics};
 use crate::config::compiled::blocking;
 use crate::config::patterns::Patterns;
-use crate::config::{MirrorConfig, TOPICS_EXCLUDE};
+use crate::config::{MirrorConfig, TOPICS_EXCLUDE, definition};
 use crate::durable;
 use crate::error::MirrorError;
 use crate::seam::{Source, SourceError, SourceTopic};
@@ -33,7 +33,7 @@ impl Refresher {
             .topic_patterns()
             .map_err(|e| SourceError::Other(e.to_string()))?;
         if config.get(TOPICS_EXCLUDE).is_some() {
-            self.stop_excluded(mirror, image, &exclude).await;
+            self.stop_excluded(mirror, (config, image), &exclude).await;
         }
         if include.is_empty() {
             return Ok(());
@@ -96,15 +96,27 @@ impl Refresher {
         Ok(())
     }
 
-    async fn stop_excluded(&self, mirror: &Str, image: &Image, exclude: &Arc<Patterns>) {
+    async fn stop_excluded(
+        &self,
+        mirror: &Str,
+        (config, image): (&MirrorConfig, &Image),
+        exclude: &Arc<Patterns>,
+    ) {
         let mut topics: Vec<Str> = image
             .members_of(mirror)
             .filter(|(_, m)| m.desired == DesiredState::Mirroring)
             .map(|(topic, _)| topic.clone())
             .collect();
-        let exclude = exclude.clone();
+        let (exclude, mut chosen) = (exclude.clone(), config.topic_lists().1);
         let topics = blocking(move || {
             topics.retain(|topic| exclude.matches(topic));
+            if !topics.is_empty() {
+                // The default entry is copied into every written list; nobody chose it.
+                let default = definition(TOPICS_EXCLUDE).and_then(|def| def.default);
+                chosen.retain(|entry| Some(entry.as_str()) != default);
+                let chosen = Patterns::shared(&chosen).unwrap_or_default();
+                topics.retain(|topic| chosen.matches(topic));
+            }
             topics
         })
         .await;

@@ -159,7 +159,8 @@ impl MirrorService {
             let is_new = |name: &Str| seen.insert(name.clone());
             names.into_iter().filter(is_new).collect()
         };
-        let mirrors = self.described(&image, rights, names, led_here_only).await;
+        let mut mirrors = self.described(&image, rights, names, led_here_only).await;
+        hide_acls(rights, &mut mirrors);
         if revision == ProtocolRevision::April2026 {
             let name = |state: MirrorState| match led_here_only {
                 true => state.name(),
@@ -313,6 +314,15 @@ impl MirrorService {
             });
         }
         results
+    }
+}
+
+/// Notices of the sync of ACLs quote ACLs, so they need what DescribeAcls needs.
+fn hide_acls(rights: &Rights, mirrors: &mut [Described]) {
+    if !rights.may(Operation::Describe, Resource::CLUSTER) {
+        for mirror in mirrors {
+            mirror.notices.retain(|notice| notice.kind != "acl");
+        }
     }
 }
 

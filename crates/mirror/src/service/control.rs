@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tarn_metadata::config::split_list;
 use tarn_metadata::{Image, Record};
 use tarn_security::acl::Rights;
 use tarn_types::{LeaderEpoch, TopicIdPartition};
@@ -48,6 +49,17 @@ async fn prepared(list: &[Str]) -> Result<Arc<Patterns>, MirrorError> {
     let list = list.iter().map(Str::to_string).collect();
     let refused = |error: PatternError| MirrorError::InvalidRequest(error.to_string());
     Patterns::prepared(list).await.map_err(refused)
+}
+
+/// Refuses patterns with which a stored list could not be compiled any more: that would end the
+/// discovery of topics for all users of the mirror.
+async fn check_stored(list: Vec<String>, more: &[Str]) -> Result<(), MirrorError> {
+    if more.is_empty() {
+        return Ok(());
+    }
+    let more = more.iter().flat_map(|pattern| split_list(pattern));
+    let all: BTreeSet<Str> = more.chain(list).map(Str::from).collect();
+    prepared(&Vec::from_iter(all)).await.map(drop)
 }
 
 impl MirrorService {
@@ -211,6 +223,9 @@ impl MirrorService {
         }
         let config = MirrorConfig::of(&image, &mirror, &self.tools.settings);
         let _compiled_before = config.prepare_patterns().await;
+        let (included, excluded) = config.topic_lists();
+        check_stored(included, &request.stored_include).await?;
+        check_stored(excluded, &request.stored_exclude).await?;
         // Patterns that are only to be stored need no source: discovery looks for their topics.
         if !request.topics.is_empty() || !patterns.is_empty() {
             let found = self.ask_source(&request, (&patterns, &exclude)).await?;
@@ -378,6 +393,14 @@ impl MirrorService {
         });
         request.topics.extend(members.await);
         let refused = refuse_members(rights, &mut request);
+        let config = MirrorConfig::of(&image, &request.mirror, &self.tools.settings);
+        if let Err(error) = check_stored(config.topic_lists().1, &request.stored_patterns).await {
+            if request.topics.is_empty() {
+                return Err(error);
+            }
+            tracing::warn!(%error, "the topics are failed over, but no pattern is stored");
+            request.stored_patterns.clear();
+        }
         let with_refused = |results| [results, refused].concat();
         if request.validate_only {
             return change_topics(&image, &request).map(|d| with_refused(d.topics));

@@ -37,7 +37,11 @@ pub(super) fn check(rights: &Rights, request: &MirrorRequest) -> Result<(), Mirr
         }
         MirrorRequest::Change(change) => {
             need(rights, Alter, Resource::mirror(&change.mirror))?;
-            need_patterns(rights, change.stored_patterns.iter().map(Str::as_str))
+            match change.topics.is_empty() {
+                true => need_patterns(rights, change.stored_patterns.iter().map(Str::as_str)),
+                // `refuse_members` looks at them.
+                false => Ok(()),
+            }
         }
         // The prototype asked for ALTER at first, and for DELETE later.
         MirrorRequest::Delete { mirror, .. } => match Resource::mirror(mirror) {
@@ -92,6 +96,10 @@ pub(super) fn admit_found(rights: &Rights, request: &mut AddTopics, mut found: V
 /// Takes the forbidden topics out of a change, and gives their results. Each is named: a failover
 /// must not look complete, and who may alter a mirror may describe its topics anyway.
 pub(super) fn refuse_members(rights: &Rights, request: &mut ChangeTopics) -> Vec<TopicResult> {
+    // A pattern that is too wide is not stored, and holds up no failover of the named topics.
+    if need_patterns(rights, request.stored_patterns.iter().map(Str::as_str)).is_err() {
+        request.stored_patterns.clear();
+    }
     let mut refused = Vec::new();
     request.topics.retain(|(name, _)| {
         let refuse = |error| refused.push(TopicResult::refused(name, error));

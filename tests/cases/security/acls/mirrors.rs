@@ -7,7 +7,7 @@ use tarn_tests::process::{self, Output};
 use tarn_tests::raw::{self, RawClient};
 use tarn_tests::settings::Settings;
 use tarn_tests::tarn::{Tarn, program};
-use tarn_tests::tools;
+use tarn_tests::{tools, wait};
 
 use super::{
     CLUSTER_DENIED, LIMIT, PASSWORD, PLAIN_MODULE, TOPIC_DENIED, call, create_topic, error, grant,
@@ -340,6 +340,63 @@ fn no_side_door_lets_a_mirror_do_what_its_user_may_not() {
         assert_eq!(world.create("n", "mirror.acl.sync.enable", "true"), code);
         world.grant(&["allow alter cluster"]);
     }
+}
+
+#[test]
+fn a_user_fails_over_her_own_topics_and_no_others() {
+    let mut world = World::new();
+    let mut source = RawClient::connect(world.source.port()).unwrap();
+    for topic in ["team.a", "team.b", "__x"] {
+        create_topic(&mut source, topic);
+    }
+    world.tarn.add_topics("m", "team-.*|__x");
+    world.grant(&[
+        "allow all topic team.*",
+        "allow alter mirror m",
+        "allow describe_configs mirror m",
+    ]);
+    let run = |line: &str| {
+        let output = world.tool("ann", &format!("cluster-mirrors --mirror m {line}"));
+        assert_eq!((output.code, &*output.stderr), (0, ""), "{line}");
+        output.stdout
+    };
+    let is_in = |topic: &str, state| {
+        world
+            .tarn
+            .await_state("m", state, LIMIT, |row| row["topic"] == topic)
+    };
+    run("--start --topics team[.].*");
+
+    // Neither a pattern that is too wide nor one that is invalid is stored, or holds her up.
+    for pattern in ["team.b".to_owned(), format!("team[.]{}", "b".repeat(5_000))] {
+        let stop = json!({"MirrorName": "m", "Topics": [{"TopicName": "team.b"}],
+            "Patterns": [pattern]});
+        assert_eq!(results(&world.call("StopMirrorTopics", stop)), ["team.b=0"]);
+    }
+    is_in("team.b", "STOPPED");
+
+    // Deleting writes the exclude list. The refresh that finds `team.c` has obeyed it.
+    let mut ann = log_in(world.settings.port("USERS"), "ann");
+    wait::until(LIMIT, "the deleted topic is excluded", || {
+        // Again, in case a refresh brought it back before it was excluded.
+        call(
+            &mut ann,
+            "DeleteTopics",
+            5,
+            json!({"TopicNames": ["team.a"]}),
+        );
+        let config = run("--describe --config");
+        config.contains("__.*,team[.]a").then_some(()).ok_or(config)
+    });
+    create_topic(&mut source, "team.c");
+    for topic in ["team.c", "team-a", "team-b", "__x"] {
+        is_in(topic, "MIRRORING");
+    }
+
+    let again = json!({"MirrorName": "m", "Topics": [{"TopicName": "team.a"}]});
+    assert_eq!(world.code("AddTopicsToMirror", again), 0);
+    run("--stop --topics team[.].*");
+    assert!(!run("--describe --config").contains("team"));
 }
 
 /// The commands of docs/security.md §4.
