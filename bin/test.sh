@@ -35,6 +35,7 @@ missing() { # the things that are missing, one a line
   command -v cc >/dev/null || echo cc
   command -v make >/dev/null || echo make
   command -v valgrind >/dev/null || echo valgrind
+  command -v openssl >/dev/null || echo openssl
   python3 -c 'import venv, ensurepip' 2>/dev/null || echo python
   command -v npm >/dev/null || echo node
   command -v go >/dev/null || echo go
@@ -80,6 +81,7 @@ for thing in $(missing); do
     cc|make) echo "the tests need a C compiler and make: install gcc and make, or run this as root" >&2; exit 1 ;;
     jdk|maven) echo "the black-box tests need a JDK of version 17 or newer and Maven: install them, or run this as root" >&2; black_box_reason="no $thing" ;;
     python|node|go) echo "the cases with clients of every language need Python 3 with venv, Node.js with npm, and Go 1.24: install $thing, or run this as root" >&2 ;;
+    openssl) echo "the tests make key stores with openssl: install it, or run this as root" >&2; exit 1 ;;
     valgrind) echo "the regression gates and memcheck need valgrind: install it, or run this as root" >&2 ;;
   esac
 done

@@ -1,7 +1,15 @@
 //! TLS, SASL and ACLs: towards clients, between nodes, and towards the source of a mirror.
 
 mod acl_sync;
+mod acls;
+mod between_nodes;
 mod clients;
 mod guide;
+mod hostile_source;
+mod sasl;
+mod secrets;
+mod sources;
+mod tls;
+mod tls_limits;
 
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";

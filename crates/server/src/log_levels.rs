@@ -25,6 +25,7 @@ const TARGETS: [&str; 13] = [
     "tarn_raft",
     "tarn_records",
     "tarn_replica",
+    "tarn_security",
     "tarn_server",
 ];
 

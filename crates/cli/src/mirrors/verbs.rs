@@ -31,11 +31,7 @@ const INCLUDE_KEY: &str = "mirror.topics.include";
 
 /// Runs one checked command.
 pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliError> {
-    let security = match &options.command_config {
-        Some(path) => properties::security(properties::read(path)?)
-            .map_err(|error| CliError::failed(format!("--command-config: {error}")))?,
-        None => Default::default(),
-    };
+    let security = super::security(options.command_config.as_deref())?;
     // Read before any request is sent, so that an invalid file changes nothing.
     let config = options
         .mirror_config
@@ -356,6 +352,22 @@ async fn remove_stored_patterns(destination: &Destination, mirror: &str, options
         .collect();
     if removed.is_empty() {
         return;
+    }
+    // A stop needs only the rights that stored the pattern. An alter needs more, and is for
+    // clusters that do not take this request of July 2026.
+    if destination.implementation == Implementation::Tarn {
+        let stop = m::StopMirrorTopicsRequest {
+            mirror_name: mirror.into(),
+            patterns: removed.iter().map(Str::from).collect(),
+            ..Default::default()
+        };
+        if destination
+            .call(&stop)
+            .await
+            .is_ok_and(|it| it.error_code == 0)
+        {
+            return;
+        }
     }
     if let Err(e) = destination
         .alter(

@@ -57,6 +57,12 @@ impl ClientTls {
     }
 }
 
+/// A client with these keys that verifies no host name.
+pub(super) fn for_any_host(properties: &Properties) -> Result<Arc<ClientConfig>, InvalidKey> {
+    let properties = properties.iter().chain([(IDENTIFICATION, "")]).collect();
+    Ok(Client::load(&properties)?.config)
+}
+
 impl Loaded for Client {
     fn load(properties: &Properties) -> Result<Client, InvalidKey> {
         let algorithm = properties.raw(IDENTIFICATION).unwrap_or("https").trim();
@@ -69,7 +75,8 @@ impl Loaded for Client {
         let identity = stores::identity(properties, &provider)?;
         let trust = match stores::truststore(properties)? {
             Some(trusted) => Trust::of_truststore(trusted, &provider),
-            None => Trust::of_system(stores::system_roots()?, &provider),
+            // A machine without authorities trusts nobody. A lone node starts on it all the same.
+            None => Trust::of_system(stores::system_roots().unwrap_or_default(), &provider),
         };
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&versions)

@@ -1,15 +1,12 @@
 //! The last thing that an identity provider gave: a token, or its keys. However many connections
-//! want a new one, one blocking job asks at a time, with a pause between two. Not here: when a value
-//! is too old.
+//! want a new one, one blocking job asks at a time, with a pause between two. Not here: when a
+//! value is too old.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use tokio::sync::Mutex;
-
-/// How long a login waits for a new value while the old one would still do.
-pub(super) const RENEWAL_WAIT_MAX: Duration = Duration::from_secs(1);
 
 struct Attempt<T> {
     ended: Instant,
@@ -32,10 +29,6 @@ impl<T: Send + Sync + 'static> Cache<T> {
     /// What the last attempt that succeeded gave.
     pub(super) fn get(&self) -> Option<Arc<T>> {
         self.value.load_full()
-    }
-
-    pub(super) fn forget(&self) {
-        self.value.store(None);
     }
 
     /// Runs `fetch`, unless an attempt ended less than `pause` ago: then its outcome counts. The

@@ -1,5 +1,5 @@
-//! Whether a listener takes a token: the signature first, then times, issuer and audience. Not here:
-//! the provider's keys (`jwks.rs`).
+//! Whether a listener takes a token: the signature first, then times, issuer and audience. Not
+//! here: the provider's keys (`jwks.rs`).
 
 use super::endpoint::Endpoint;
 use super::jwks::Jwks;
@@ -80,6 +80,12 @@ impl Validator {
 
     pub(in crate::sasl) fn is_unsecured(&self) -> bool {
         self.jwks.is_none()
+    }
+
+    pub(in crate::sasl) async fn keep_keys_fresh(&self) {
+        if let Some(jwks) = &self.jwks {
+            jwks.keep_fresh().await;
+        }
     }
 
     pub(in crate::sasl) async fn check(&self, message: &str) -> Result<Identity, Rejection> {
