@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tarn_metadata::config::split_list;
-use tarn_metadata::{Image, Record};
+use tarn_metadata::{DesiredState, Image, Record};
 use tarn_security::acl::Rights;
 use tarn_types::{LeaderEpoch, TopicIdPartition};
 use tarn_wire::messages::BumpLeaderEpochsRequest;
@@ -30,6 +31,9 @@ use crate::seam::{Source, SourceError, SourceTopic, TopicAnswer};
 
 /// Topics in one controller decision.
 const TOPICS_PER_DECISION_MAX: usize = 500;
+
+/// How long a delete waits for the last step of a failover.
+const STOPPED_MARK_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Validation without placement: nothing is created.
 struct DryPlanner;
@@ -91,6 +95,7 @@ impl MirrorService {
                 mirror,
                 state_validation_offset,
             } => {
+                self.wait_marked_stopped(&mirror).await;
                 let decide = move |image: &Image, _: &mut dyn Planner| {
                     Ok(Decision::without_topics(delete_mirror(
                         image,
@@ -117,6 +122,20 @@ impl MirrorService {
             }
             other => self.answer(key, revision, rights, other).await,
         }
+    }
+
+    /// Describe shows STOPPED a moment before the metadata says so. A delete that follows at once
+    /// waits for that, and is refused only if the failover takes longer.
+    async fn wait_marked_stopped(&self, mirror: &str) {
+        let is_stopping = || {
+            let image = self.tools.metadata.image();
+            let members = || image.members_of(mirror).map(|(_, member)| member);
+            members().all(|it| it.desired == DesiredState::Stopped)
+                && members().any(|it| !it.stopped)
+        };
+        let mut progress = self.tools.replicas.progress();
+        let marked = progress.wait_for(|_| !is_stopping());
+        let _ = tokio::time::timeout(STOPPED_MARK_WAIT_MAX, marked).await;
     }
 
     /// Raises leader epochs of mirror topics; gives what was refused, and how many were asked for.
