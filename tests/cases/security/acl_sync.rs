@@ -1,4 +1,4 @@
-//! A mirror copies the ACLs of a real Kafka, and touches no others (field reports O22, O23).
+//! A mirror copies the ACLs of a real Kafka, and touches no others.
 
 use std::time::Duration;
 
@@ -8,16 +8,18 @@ use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAcl
 use serde_json::json;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::RawClient;
+use tarn_tests::settings::with_settings;
 use tarn_tests::tarn::Tarn;
 use tarn_tests::{jars, wait};
 
-use super::AUTHORIZER;
+use super::{AUTHORIZER, sasl};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const ANY: i8 = 1;
 const TOPIC: i8 = 2;
 const GROUP: i8 = 3;
 const CLUSTER: i8 = 4;
+const CLUSTER_MIRROR: i8 = 8;
 const ALL: i8 = 2;
 const ALLOW: i8 = 3;
 
@@ -80,7 +82,8 @@ fn acls_follow_the_source_until_a_topic_fails_over() {
         ("super.users", "User:ANONYMOUS"),
     ];
     let source = Kafka::start_with(jars::KAFKA_CURRENT, &rights);
-    let mut tarn = Tarn::start_with(&rights);
+    let settings = sasl::settings().with("", rights);
+    let mut tarn = Tarn::start_with(&settings.pairs());
     for topic in ["first", "moved", "orders", "unasked"] {
         source.cluster().create_topic(topic, 1, json!({}));
     }
@@ -108,6 +111,20 @@ fn acls_follow_the_source_until_a_topic_fails_over() {
     mirror("all", &source, "orders", &all);
     await_acls(&tarn, &["both", "local", "moved", "orders", "readers"]);
     await_told(&tarn, "all", ["kafka-cluster", "name its resource type"]);
+
+    // The right to describe a mirror is no right to read ACLs.
+    allow(tarn.port(), CLUSTER_MIRROR, "all");
+    let (login, file) = (
+        sasl::client_keys("PLAIN", sasl::PASSWORD),
+        tarn.dir().join("alice"),
+    );
+    std::fs::write(&file, with_settings(String::new(), &login.pairs())).unwrap();
+    let describe = ["--describe", "--command-config", file.to_str().unwrap()];
+    let said = Tarn::mirrors_at(&settings.bootstrap(sasl::LISTENER), tarn.dir(), &describe);
+    assert!(
+        said.stdout.contains("orders") && !said.stderr.contains("kafka-cluster"),
+        "{said:?}"
+    );
 
     let open = crate::fixture::unique("open");
     Kafka::shared().cluster().create_topic(&open, 1, json!({}));

@@ -19,15 +19,15 @@ use tarn_tests::tarn::{self, Tarn};
 
 use crate::fixture::SOON;
 
-const LISTENER: &str = "LOGIN";
-const PASSWORD: &str = "alices-secret-51d0";
+pub(super) const LISTENER: &str = "LOGIN";
+pub(super) const PASSWORD: &str = "alices-secret-51d0";
 const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
 const VALIDATOR: &str = "listener.name.login.oauthbearer.sasl.server.callback.handler.class";
 const UNSECURED: &str = "org.apache.kafka.common.security.oauthbearer.internals.unsecured.\
     OAuthBearerUnsecuredValidatorCallbackHandler";
 
 /// A listener with all mechanisms, for Kafka and Tarn alike. PLAIN knows alice and bob.
-fn settings() -> Settings {
+pub(super) fn settings() -> Settings {
     let with_jaas = |settings: Settings, mechanism: &str| {
         let key = format!(
             "listener.name.login.{}.sasl.jaas.config",
@@ -54,7 +54,7 @@ fn jaas(mechanism: &str, password: &str) -> String {
 }
 
 /// The keys of a client or a mirror that logs in as alice.
-fn client_keys(mechanism: &str, password: &str) -> Settings {
+pub(super) fn client_keys(mechanism: &str, password: &str) -> Settings {
     Settings::default()
         .set("security.protocol", "SASL_PLAINTEXT")
         .set("sasl.mechanism", mechanism)

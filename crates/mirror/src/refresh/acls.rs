@@ -85,9 +85,9 @@ impl Refresher {
     }
 }
 
-/// From the first failover on, nothing that happens at the source changes a right: who locks writers
-/// out there, or tidies up, must not reach applications that moved. That holds for all ACLs, since a
-/// part of them could allow what the rest denies. It is a problem to tell while topics are copied.
+/// From the first failover on, nothing that happens at the source changes a right: who locks
+/// writers out there, or tidies up, must not reach applications that moved. That holds for all
+/// ACLs, since a part of them could allow what the rest denies. The error is for describe.
 fn follows_source(image: &Image, mirror: &str) -> Result<bool, SourceError> {
     let any = |desired| {
         let mut members = image.members_of(mirror);

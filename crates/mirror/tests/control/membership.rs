@@ -30,7 +30,7 @@ async fn create_checks_the_source_first_and_stores_its_cluster_id() {
         .create("m", &[bootstrap, ("security.protocol", "SASL_SSL")])
         .await;
     assert!(
-        ssl.error_code == 40 && refused(&ssl).contains("PLAINTEXT"),
+        ssl.error_code == 40 && refused(&ssl).contains("sasl.jaas.config"),
         "{ssl:?}"
     );
     assert_eq!(world.create("m", &[]).await.error_code, 42);
