@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 pub(crate) const ROOT: &str = "root";
 
 /// The audit log and the crates whose levels can be set, beside [`ROOT`]; some log nothing yet.
-const TARGETS: [&str; 13] = [
+const TARGETS: [&str; 14] = [
     crate::access::audit::TARGET,
     "tarn_cli",
     "tarn_client",
