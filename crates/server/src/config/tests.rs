@@ -273,12 +273,13 @@ fn only_keys_that_take_effect_at_once_can_be_altered() {
         "max.connections.per.ip",
         "mirror.fetch.max.bytes",
         "log.retention.ms",
+        "ssl.keystore.location",
     ] {
         assert!(find(name), "{name}");
     }
     for name in [
         "num.io.threads",
-        "ssl.keystore.location",
+        "ssl.principal.mapping.rules",
         "listeners",
         "mirror.num.replica.fetchers",
     ] {
