@@ -279,7 +279,7 @@ fn only_keys_that_take_effect_at_once_can_be_altered() {
     }
     for name in [
         "num.io.threads",
-        "sasl.enabled.mechanisms",
+        "ssl.principal.mapping.rules",
         "listeners",
         "mirror.num.replica.fetchers",
     ] {
