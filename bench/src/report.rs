@@ -494,7 +494,7 @@ mod tests {
             p1.contains("| 4.00× |") && p1.ends_with("**missed** | 1 + 1 |"),
             "{p1}"
         );
-        assert!(report.contains("29 of 30 goals: not measured"));
+        assert!(report.contains("33 of 34 goals: not measured"));
         assert!(report.contains("![P1](performance/P1.svg)"));
     }
 

@@ -82,7 +82,6 @@ async fn something_that_is_not_a_kafka_is_called_so() {
         (&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], true),
         (&b""[..], false),
         (&b"\0\0\0\x08\0\0\0\0\0\0\0\0"[..], true),
-        (&b"\x15\x03\x03\0\x02\x02\x50"[..], false),
     ] {
         let port = listener(answer, keep).await;
         let error = Connection::open(peer(port), options()).await.unwrap_err();
@@ -91,6 +90,16 @@ async fn something_that_is_not_a_kafka_is_called_so() {
             "{answer:?}: {error}"
         );
     }
+}
+
+#[tokio::test]
+async fn an_alert_of_tls_says_which_key_to_set() {
+    let port = listener(b"\x15\x03\x03\0\x02\x02\x50", false).await;
+    let error = Connection::open(peer(port), options()).await.unwrap_err();
+    assert!(
+        error.to_string().contains("set security.protocol to SSL"),
+        "{error}"
+    );
 }
 
 #[tokio::test]

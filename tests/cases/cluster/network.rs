@@ -154,6 +154,11 @@ fn faults_of_the_network_lose_nothing_and_leave_other_partitions_alone() {
     await_more(&everywhere, 100);
     let mut isolated = Vec::new();
     for round in 0..number_of("TARN_TEST_NETWORK_FAULTS", FAULTS) {
+        // A partition that still suffers from the last fault says nothing about the next one.
+        for (id, load) in cluster.ids().zip(&without) {
+            cluster.await_in_sync(&format!("without-{id}"));
+            await_more(load, 10);
+        }
         let fault = ROUNDS[round % ROUNDS.len()];
         let partition = i32::try_from(round).unwrap() % PARTITIONS;
         let host = match round % 2 {

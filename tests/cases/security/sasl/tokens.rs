@@ -142,7 +142,11 @@ fn a_mirror_fetches_tokens_only_where_the_brokers_file_allows_it() {
         of_listener,
     ));
     let allowed = ["/token", "/moved", "/page"].map(|path| provider.url(path));
-    let mut tarn = Tarn::start_with(&[("sasl.oauthbearer.allowed.urls", &allowed.join(","))]);
+    let folder = file.parent().unwrap().to_str().unwrap();
+    let mut tarn = Tarn::start_with(&[
+        ("sasl.oauthbearer.allowed.urls", &allowed.join(",")),
+        ("config.providers.remote.allowed.paths", folder),
+    ]);
     let create = |url: &str, options: &str| {
         let jaas =
             format!("{OAUTH_MODULE} required clientId=m clientSecret={CLIENT_SECRET} {options};");
