@@ -122,6 +122,8 @@ pub struct ReplicaManager {
     progress: watch::Sender<Progress>,
     /// One image is applied at a time, in order.
     pub(crate) applying: tokio::sync::Mutex<()>,
+    /// Offset of the image by which the logs were opened at the start.
+    opened_at: i64,
     pub(crate) tasks: TaskTracker,
     pub(crate) cancel: CancellationToken,
     pub(crate) halted: CancellationToken,
@@ -209,6 +211,7 @@ impl ReplicaManager {
                 complete: -1,
             }),
             applying: tokio::sync::Mutex::new(()),
+            opened_at: image.offset(),
             tasks: TaskTracker::new(),
             cancel: CancellationToken::new(),
             halted: CancellationToken::new(),
@@ -326,8 +329,17 @@ impl ReplicaManager {
     /// returns when the opened and deleted logs are done.
     pub async fn apply(&self, image: Arc<Image>, delta: &Delta) {
         let _one_at_a_time = self.applying.lock().await;
-        self.shared.image.store(image.clone());
+        let before = self.shared.image.swap(image.clone());
         let mut to_delete = Vec::new();
+        // The first delta of a subscription names what exists, not what was deleted while the logs
+        // were opened. Such a log would be served for the next topic of its name.
+        if before.offset() == self.opened_at && image.offset() > self.opened_at {
+            let ids = before.topics().iter().map(|topic| topic.id);
+            for id in ids.filter(|id| image.topic_by_id(id).is_none()) {
+                let gone = self.hosted.remove_topic(&id);
+                to_delete.extend(gone.into_iter().map(|one| (id, true, one)));
+            }
+        }
         let mut to_open = Vec::new();
         for (id, change) in &delta.topics {
             let gone = if change.change == Change::Deleted {

@@ -153,3 +153,12 @@ fn a_promise_that_is_not_kept_is_noticed() {
         assert!(said.contains(told), "{broken}: {said}");
     }
 }
+
+/// 14286: a topic is deleted while a broker opens its logs, and made anew. The two others: all who
+/// know that the ISR has shrunk crash, and the check took the ISR of before.
+#[test]
+fn seeds_that_failed_once_pass() {
+    for seed in [13_397, 13_755, 14_286] {
+        run(seed, "judged");
+    }
+}

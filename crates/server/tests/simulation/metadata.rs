@@ -56,6 +56,7 @@ struct Pending {
 pub(crate) struct Metadata {
     pub(crate) quorum: Cluster,
     decided: BTreeMap<u64, Decided>,
+    committed: Arc<Image>,
     pending: Vec<Pending>,
     rules: Arc<Rules>,
     /// When the active controller last heard each broker, and the epoch that it leads.
@@ -68,6 +69,7 @@ impl Metadata {
         Metadata {
             quorum,
             decided: BTreeMap::new(),
+            committed: Arc::default(),
             pending: Vec::new(),
             rules: Arc::new(Rules {
                 default_replication_factor: 3,
@@ -110,6 +112,15 @@ impl Metadata {
         furthest.map_or_else(Arc::default, |(id, node)| {
             self.image_at(*id, node.applied.end)
         })
+    }
+
+    /// As [`Metadata::newest`], but it does not go back when all who knew of a commit have crashed.
+    pub(crate) fn committed(&mut self) -> Arc<Image> {
+        let newest = self.newest();
+        if newest.offset() > self.committed.offset() {
+            self.committed = newest;
+        }
+        self.committed.clone()
     }
 
     pub(crate) fn leader(&self) -> Option<(i32, NodeId)> {

@@ -507,7 +507,7 @@ impl World {
                 }
             }
         }
-        let image = self.metadata.newest();
+        let image = self.metadata.committed();
         for topic in image.topics().iter() {
             for (index, partition) in topic.partitions.iter().enumerate() {
                 let key = TopicIdPartition::new(topic.id, index as i32);
