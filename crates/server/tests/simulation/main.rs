@@ -154,11 +154,11 @@ fn a_promise_that_is_not_kept_is_noticed() {
     }
 }
 
-/// 14286: a topic is deleted while a broker opens its logs, and made anew. The two others: all who
+/// 14286: a topic is deleted while a broker opens its logs, and made anew. The others: all who
 /// know that the ISR has shrunk crash, and the check took the ISR of before.
 #[test]
 fn seeds_that_failed_once_pass() {
-    for seed in [13_397, 13_755, 14_286] {
+    for seed in [13_397, 13_755, 14_286, 18_185, 19_731] {
         run(seed, "judged");
     }
 }
