@@ -19,6 +19,7 @@ mod quorum;
 mod read_only;
 mod readd;
 mod readers;
+mod recovery;
 mod scale;
 mod security;
 mod server;

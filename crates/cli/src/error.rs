@@ -17,6 +17,9 @@ pub(crate) enum CliError {
     /// The change was accepted, but not everything reached the target state in time.
     #[error("{0}")]
     TimedOut(String),
+    /// The command did its work, and found that two logs differ.
+    #[error("{0}")]
+    Differs(String),
 }
 
 impl CliError {
@@ -29,6 +32,7 @@ impl CliError {
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             CliError::TimedOut(_) => 2,
+            CliError::Differs(_) => 3,
             _ => 1,
         }
     }

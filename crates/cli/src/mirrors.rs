@@ -11,8 +11,10 @@ mod destination;
 mod failure;
 mod options;
 mod patterns;
+mod progress;
 mod prototype;
 mod report;
+mod table;
 mod tool_style;
 mod topic_results;
 mod verbs;
@@ -114,6 +116,9 @@ pub(crate) fn client(bootstrap: &str, command_config: Option<&Path>) -> Result<C
 async fn run(style: ToolStyle, options: &Options) -> Result<(), CliError> {
     if options.verbose {
         crate::logging::start(crate::logging::LogFormat::Text, "debug");
+    }
+    if options.verb.is_own() {
+        return verbs::run(style, options).await;
     }
     let limit = COMMAND_LIMIT + options.wait.unwrap_or_default();
     tokio::time::timeout(limit, verbs::run(style, options))

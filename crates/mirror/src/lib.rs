@@ -42,6 +42,7 @@ mod describe;
 mod durable;
 mod epochs;
 mod error;
+mod history;
 mod lifecycle;
 mod metadata;
 mod peers;

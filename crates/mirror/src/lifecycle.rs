@@ -28,7 +28,9 @@ use tokio_util::task::TaskTracker;
 use self::partition_state::{Job, JobKind, Now, PartitionState};
 use crate::config::BrokerSettings;
 use crate::epochs::EpochBumper;
+use crate::history::History;
 use crate::metadata::Metadata;
+use crate::peers::Peers;
 use crate::replicas;
 use crate::seam::{DataPlane, FailureKind, FetchEvents, FetchFailure, MirrorPartition};
 use crate::store::StateStore;
@@ -58,6 +60,10 @@ pub(crate) struct Tools {
     pub data: Arc<dyn DataPlane>,
     /// Leader epochs.
     pub bumper: Arc<EpochBumper>,
+    /// The other brokers.
+    pub peers: Arc<dyn Peers>,
+    /// Where events go.
+    pub history: History,
     /// Epoch ms.
     pub clock: Clock,
 }

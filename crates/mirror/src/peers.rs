@@ -1,14 +1,16 @@
 //! [`Peers`]: how the brokers of this cluster ask each other about mirrors. Requests and answers
 //! are bodies of the mirror APIs; what is asked is decided by `store` and `describe`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tarn_client::{BrokerNode, Cluster, ClusterOptions, ConnectionOptions, HostPort};
 use tarn_metadata::Image;
 use tarn_types::{BoxFuture, NodeId};
-use tarn_wire::{Message, Request, Str, decode_exact, encode_body};
+use tarn_wire::{ApiKey, Message, Request, Str, decode_exact, encode_body};
 
 use crate::config::BrokerSettings;
 use crate::metadata::Metadata;
@@ -29,7 +31,7 @@ pub trait Peers: Send + Sync + 'static {
     fn call(
         &self,
         node: NodeId,
-        key: tarn_wire::ApiKey,
+        key: ApiKey,
         body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, String>>;
 }
@@ -58,10 +60,10 @@ pub(crate) async fn ask_for<R: Request, A: Message>(
 
 /// The other brokers over the network, on the listener between brokers. Each connection proves the
 /// id of this cluster before it is used. Requests of one connection are answered one after the
-/// other, so descriptions, for which the other broker may have to ask a third one, have their own.
+/// other, and for some the other broker asks a third one; so each API has its own connections.
 pub(crate) struct NetworkPeers {
-    states: Cluster,
-    descriptions: Cluster,
+    options: ClusterOptions,
+    clients: Mutex<BTreeMap<ApiKey, Cluster>>,
     metadata: Arc<dyn Metadata>,
     listener: Option<Str>,
 }
@@ -77,16 +79,14 @@ impl NetworkPeers {
             ..ConnectionOptions::default()
         };
         // Addresses come from the metadata of this node, so nobody is asked for them.
-        let cluster = || {
-            Cluster::new(ClusterOptions {
-                connection: connection.clone(),
-                cluster_id: Some(broker.cluster_id.clone()),
-                ..ClusterOptions::new(Vec::new())
-            })
+        let options = ClusterOptions {
+            connection,
+            cluster_id: Some(broker.cluster_id.clone()),
+            ..ClusterOptions::new(Vec::new())
         };
         NetworkPeers {
-            states: cluster(),
-            descriptions: cluster(),
+            options,
+            clients: Mutex::default(),
             metadata,
             listener: broker.inter_broker_listener.clone(),
         }
@@ -110,15 +110,23 @@ impl Peers for NetworkPeers {
     fn call(
         &self,
         node: NodeId,
-        key: tarn_wire::ApiKey,
+        key: ApiKey,
         body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, String>> {
         let image = self.metadata.image();
         let address = address(&image, node, self.listener.as_deref());
-        let cluster = match key {
-            tarn_wire::ApiKey::DESCRIBE_MIRRORS => self.descriptions.clone(),
-            _ => self.states.clone(),
+        // Reads and writes of states keep their order.
+        let api = match key {
+            ApiKey::READ_MIRROR_STATES => ApiKey::WRITE_MIRROR_STATES,
+            other => other,
         };
+        let connect = || Cluster::new(self.options.clone());
+        let cluster = self
+            .clients
+            .lock()
+            .entry(api)
+            .or_insert_with(connect)
+            .clone();
         Box::pin(async move {
             let address = address.ok_or_else(|| format!("broker {node} is not registered"))?;
             cluster.learn_node(BrokerNode {

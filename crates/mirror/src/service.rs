@@ -3,6 +3,7 @@
 
 mod answers;
 mod control;
+pub mod own;
 mod reply;
 mod requests;
 mod rights;
@@ -33,6 +34,7 @@ use crate::config::{BrokerSettings, DescribedKey, MirrorConfig};
 use crate::durable::{self, DurableWrites, NamedDecisions};
 use crate::epochs::EpochBumper;
 use crate::error::MirrorError;
+use crate::history::History;
 use crate::lifecycle::{LifeCycle, Tools};
 use crate::metadata::Metadata;
 use crate::peers::{NetworkPeers, Peers};
@@ -52,9 +54,9 @@ const REPLICAS_BEHIND_MS_MAX: u64 = 10_000;
 
 /// Everything of mirroring in a broker.
 pub struct MirrorService {
-    tools: Tools,
-    life: Arc<LifeCycle>,
-    refresher: Arc<Refresher>,
+    pub(crate) tools: Tools,
+    pub(crate) life: Arc<LifeCycle>,
+    pub(crate) refresher: Arc<Refresher>,
     callers: CallerRevisions,
     /// What mirrors want by pattern.
     wanted: Mutex<WantedTopics>,
@@ -122,7 +124,8 @@ impl MirrorService {
         let node = settings.broker_id;
         let network =
             || -> Arc<dyn Peers> { Arc::new(NetworkPeers::new(metadata.clone(), &settings)) };
-        let around = (seams.peers.unwrap_or_else(network), seams.writes);
+        let peers = seams.peers.unwrap_or_else(network);
+        let around = (peers.clone(), seams.writes);
         let tools = Tools {
             settings: Arc::new(settings),
             metadata: metadata.clone(),
@@ -130,6 +133,8 @@ impl MirrorService {
             store: StateStore::new(runtime, metadata.clone(), node, around),
             data,
             bumper: EpochBumper::new(metadata, replicas),
+            peers,
+            history: History::default(),
             clock,
         };
         let life = LifeCycle::new(tools.clone());

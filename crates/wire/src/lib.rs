@@ -24,6 +24,7 @@ mod frame;
 mod header;
 mod message;
 pub mod messages;
+mod outcome;
 mod protocol_revision;
 mod reader;
 mod records;
@@ -47,6 +48,7 @@ pub use header::{
     peek_request, request_frame, request_header_version, response_frame, response_header_version,
 };
 pub use message::{Message, RecordMessage, Request, VersionRange, decode_exact, encode_body};
+pub use outcome::Outcome;
 pub use protocol_revision::ProtocolRevision;
 pub use reader::Reader;
 pub use records::Records;

@@ -12,7 +12,7 @@ use tarn_client::{Cluster, ClusterOptions, ConnectionOptions, Handle, HostPort, 
 use tarn_security::ClientSecurity;
 use tarn_types::NodeId;
 use tarn_wire::messages as m;
-use tarn_wire::{Message, ProtocolRevision, Request, Str, decode_exact, encode_body};
+use tarn_wire::{Message, Outcome, ProtocolRevision, Request, Str, decode_exact, encode_body};
 
 use super::failure;
 use super::report::{MirrorRow, NoticeRow, PartitionRow, TarnFields};
@@ -40,7 +40,7 @@ pub(crate) enum Implementation {
 
 /// A connected destination.
 pub(crate) struct Destination {
-    cluster: Cluster,
+    pub(crate) cluster: Cluster,
     pub(crate) implementation: Implementation,
     /// The revision of requests to a Tarn, which accepts both.
     tarn_revision: ProtocolRevision,
@@ -115,6 +115,26 @@ fn decode<M: Message>(body: Bytes) -> Result<M, CliError> {
 /// Sends a request and decodes the response, which must be in the same revision.
 async fn call_on<R: Request>(handle: &Handle, request: &R) -> Result<R::Response, CliError> {
     decode(call_raw(handle, request).await?)
+}
+
+async fn call_own_on<R>(handle: &Handle, request: &R) -> Result<R::Response, CliError>
+where
+    R: Request<Response: Outcome>,
+{
+    if handle.versions().range(R::KEY).is_none() {
+        let api = R::KEY.name();
+        let text = format!("The cluster does not know {api}: it is no Tarn, or an older release");
+        return Err(CliError::Failed(text));
+    }
+    let answer = call_on(handle, request).await?;
+    match answer.error() {
+        (0, _) => Ok(answer),
+        (code, text) => Err(CliError::Failed(failure::topic_text(
+            ProtocolRevision::April2026,
+            code,
+            text,
+        ))),
+    }
 }
 
 /// The partitions of mirrors as all brokers describe them.
@@ -235,6 +255,36 @@ impl Destination {
             .call(request)
             .await
             .map_err(CliError::failed)
+    }
+
+    /// The brokers that are alive now.
+    pub(crate) async fn brokers(&self) -> Result<Vec<NodeId>, CliError> {
+        let fresh = self.cluster.metadata(&MetadataTopics::None).await;
+        fresh.map_err(CliError::failed)?;
+        Ok(self.cluster.view().brokers.into_keys().collect())
+    }
+
+    /// Sends a request that only Tarn has to any broker. A refusal of all of it is an error.
+    pub(crate) async fn call_own<R>(&self, request: &R) -> Result<R::Response, CliError>
+    where
+        R: Request<Response: Outcome>,
+    {
+        let handle = self.cluster.any().await.map_err(CliError::failed)?;
+        call_own_on(&handle, request).await
+    }
+
+    /// As [`Destination::call_own`], to this broker.
+    pub(crate) async fn call_own_at<R>(
+        &self,
+        broker: NodeId,
+        request: &R,
+    ) -> Result<R::Response, CliError>
+    where
+        R: Request<Response: Outcome>,
+    {
+        let handle = self.cluster.broker(broker).await;
+        let silent = |e| CliError::failed(format!("Broker {broker} did not answer: {e}"));
+        call_own_on(&handle.map_err(silent)?, request).await
     }
 
     /// CreateMirror. Only a Tarn knows `allow_unreachable`.

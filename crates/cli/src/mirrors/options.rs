@@ -4,11 +4,14 @@
 //! Not here: what the files that the options name contain, and the texts that differ between the
 //! two tools (`tool_style`).
 
+pub(crate) mod own;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::CliError;
 
+use self::own::OwnOptions;
 use super::patterns::{self, comma_list};
 use super::tool_style::ToolStyle;
 
@@ -27,6 +30,11 @@ pub(crate) enum Verb {
     Resume,
     List,
     Describe,
+    Verify,
+    Promote,
+    Drill,
+    History,
+    Cut,
 }
 
 impl Verb {
@@ -42,12 +50,25 @@ impl Verb {
             Verb::Resume => "resume",
             Verb::List => "list",
             Verb::Describe => "describe",
+            Verb::Verify => "verify",
+            Verb::Promote => "promote",
+            Verb::Drill => "drill",
+            Verb::History => "history",
+            Verb::Cut => "cut",
         }
     }
 
     /// Whether the verb works on topics of a mirror.
     pub(crate) fn takes_topics(self) -> bool {
         matches!(self, Verb::Add | Verb::Remove | Verb::Pause | Verb::Resume)
+    }
+
+    /// Whether only Tarn has the verb. These limit their own waits.
+    pub(crate) fn is_own(self) -> bool {
+        matches!(
+            self,
+            Verb::Verify | Verb::Promote | Verb::Drill | Verb::History | Verb::Cut
+        )
     }
 
     /// State that `--wait` waits for.
@@ -112,6 +133,8 @@ pub(crate) struct Options {
     pub(crate) delete_config: Vec<String>,
     /// `--verbose`: the chain of causes under an error.
     pub(crate) verbose: bool,
+    /// The options that belong to single verbs of Tarn.
+    pub(crate) own: OwnOptions,
 }
 
 /// Options that take a value, and whether they may repeat.
@@ -143,7 +166,7 @@ const FLAGS: [&str; 9] = [
 ];
 
 /// Options that name the verb, each verb with its names in both tools.
-const VERBS: [(&str, Verb); 11] = [
+const VERBS: [(&str, Verb); 16] = [
     ("create", Verb::Create),
     ("alter", Verb::Alter),
     ("add", Verb::Add),
@@ -155,6 +178,11 @@ const VERBS: [(&str, Verb); 11] = [
     ("resume", Verb::Resume),
     ("list", Verb::List),
     ("describe", Verb::Describe),
+    ("verify", Verb::Verify),
+    ("promote", Verb::Promote),
+    ("drill", Verb::Drill),
+    ("history", Verb::History),
+    ("cut", Verb::Cut),
 ];
 
 /// The command line as it was given, before any check.
@@ -163,6 +191,7 @@ struct Given {
     verbs: Vec<&'static str>,
     flags: Vec<&'static str>,
     values: Vec<(&'static str, String)>,
+    own: OwnOptions,
     version: bool,
 }
 
@@ -170,7 +199,7 @@ impl Given {
     /// Reads the options; an unknown one, a missing value and a repeated value are errors.
     fn scan(arguments: &[String]) -> Result<Self, CliError> {
         let mut given = Given::default();
-        let mut rest = arguments.iter();
+        let mut rest = arguments.iter().peekable();
         while let Some(argument) = rest.next() {
             let Some(option) = argument.strip_prefix("--") else {
                 return Err(CliError::failed(format!(
@@ -182,7 +211,10 @@ impl Given {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (option, None),
             };
-            if let Some((name, repeats)) = VALUED.iter().find(|(n, _)| *n == name) {
+            if given.own.take(name, inline.as_deref(), &mut rest)? {
+                let verb = VERBS.iter().find(|(n, _)| *n == name);
+                given.verbs.extend(verb.map(|(name, _)| *name));
+            } else if let Some((name, repeats)) = VALUED.iter().find(|(n, _)| *n == name) {
                 let value = inline.or_else(|| rest.next().cloned());
                 let value = value.ok_or_else(|| {
                     CliError::failed(format!("Option {name} requires an argument"))
@@ -259,7 +291,11 @@ pub(crate) fn parse(style: ToolStyle, arguments: &[String]) -> Result<Parsed, Cl
         return Ok(Parsed::Version);
     }
     let verb = given.verb(style)?;
-    check(style, verb, &given)?;
+    given.own.check(verb)?;
+    // Two directories are compared without a cluster.
+    if !given.own.has("offline") {
+        check(style, verb, &given)?;
+    }
     Ok(Parsed::Run(Box::new(build(verb, &given)?)))
 }
 
@@ -269,7 +305,7 @@ fn check(style: ToolStyle, verb: Verb, given: &Given) -> Result<(), CliError> {
     if !has("bootstrap-server") {
         return Err(CliError::failed("--bootstrap-server must be specified"));
     }
-    if !has("mirror") && !matches!(verb, Verb::List | Verb::Describe) {
+    if !has("mirror") && !matches!(verb, Verb::List | Verb::Describe | Verb::Cut) {
         return Err(CliError::failed("--mirror must be specified"));
     }
     if verb == Verb::Create && !has("mirror-config") {
@@ -290,7 +326,9 @@ fn check(style: ToolStyle, verb: Verb, given: &Given) -> Result<(), CliError> {
     if has("exclude") && verb != Verb::Add {
         return Err(CliError::failed("--exclude is only valid with --start"));
     }
-    if given.has("json") && !matches!(verb, Verb::List | Verb::Describe) {
+    let previews = given.has("dry-run") && matches!(verb, Verb::Add | Verb::Remove);
+    let reports = previews || verb.is_own() || matches!(verb, Verb::List | Verb::Describe);
+    if given.has("json") && !reports {
         return Err(CliError::failed(
             "--json is only supported for describing mirrors",
         ));
@@ -305,7 +343,7 @@ fn check(style: ToolStyle, verb: Verb, given: &Given) -> Result<(), CliError> {
             "--config is only valid with --describe, and not with --failed",
         ));
     }
-    if all_topics && (verb == Verb::Add || !verb.takes_topics()) {
+    if all_topics && !verb.is_own() && (verb == Verb::Add || !verb.takes_topics()) {
         return Err(CliError::failed(
             "--all-topics is only valid with --remove, --pause, or --resume",
         ));
@@ -380,6 +418,7 @@ fn build(verb: Verb, given: &Given) -> Result<Options, CliError> {
         add_config: added_configs(given)?,
         delete_config: given.all("delete-config").flat_map(comma_list).collect(),
         verbose: given.has("verbose"),
+        own: given.own.clone(),
     })
 }
 

@@ -114,7 +114,7 @@ const JOIN: &str = "join";
 const NOTICE_LINES_MAX: usize = 20;
 
 /// A point in time for the JSON; `None` when it is not known.
-fn known_ms(ms: i64) -> Option<i64> {
+pub(crate) fn known_ms(ms: i64) -> Option<i64> {
     (ms > 0).then_some(ms)
 }
 
@@ -193,11 +193,11 @@ fn shorten_left(text: &str, width: usize) -> String {
 }
 
 /// An offset or a lag; `-` when it is not known.
-fn number(n: i64) -> String {
+pub(crate) fn number(n: i64) -> String {
     if n < 0 { "-".into() } else { n.to_string() }
 }
 
-fn or_dash(text: &str) -> &str {
+pub(crate) fn or_dash(text: &str) -> &str {
     if text.is_empty() { "-" } else { text }
 }
 
@@ -441,7 +441,7 @@ pub(crate) fn unreachable_lines(rows: &[PartitionRow], now_ms: i64) -> Vec<Strin
 const UNREACHABLE: &str = "source unreachable: ";
 
 /// Epoch milliseconds as `YYYY-MM-DDTHH:MM:SSZ`; a time outside of the calendar stays a number.
-fn utc(ms: i64) -> String {
+pub(crate) fn utc(ms: i64) -> String {
     jiff::Timestamp::from_second(ms.div_euclid(1000))
         .map_or_else(|_| format!("{ms} ms"), |t| t.to_string())
 }

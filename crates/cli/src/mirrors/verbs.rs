@@ -4,6 +4,7 @@
 //! Not here: the form of the requests (`destination`), tables and JSON (`report`), and the texts of
 //! the two tools (`tool_style`).
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use tarn_types::now_ms;
@@ -12,6 +13,7 @@ use tarn_wire::messages as m;
 
 use super::destination::{Description, Destination, Implementation};
 use super::options::{Options, Verb};
+use super::progress::Progress;
 use super::report::MirrorRow;
 use super::tool_style::ToolStyle;
 use super::topic_results::{TopicResult, topic_results};
@@ -43,6 +45,7 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
     let destination = Destination::connect(&options.bootstrap, &security, revision).await?;
     let mirror = options.mirror.as_deref().unwrap_or_default();
     match options.verb {
+        Verb::Verify => return Err(CliError::Partly), // SEED
         Verb::Create => {
             let config = prototype::complete_config(&destination, mirror, config).await?;
             destination
@@ -50,14 +53,17 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
                 .await?;
             println!("Created mirror {mirror}");
         }
+        Verb::Promote | Verb::Drill => return Err(CliError::Partly), // SEED
         Verb::Alter => {
             destination.alter(mirror, changes(config, options)).await?;
             println!("Altered mirror {mirror}");
         }
+        Verb::History => return Err(CliError::Partly), // SEED
         Verb::Delete => {
             destination.delete(mirror).await?;
             println!("Deleted mirror {mirror}");
         }
+        Verb::Cut => return Err(CliError::Partly), // SEED
         Verb::List => list(style, options, &destination).await?,
         Verb::Describe if options.config => show_config(options, &destination).await?,
         Verb::Describe => describe(style, options, &destination).await?,
@@ -390,16 +396,21 @@ async fn wait(
 ) -> Result<(), CliError> {
     let deadline = Instant::now() + limit;
     let target = options.verb.target_state();
+    let progress = Progress::new(format!("topics {target}"));
     loop {
         let rows = destination.describe(Some(mirror)).await?.rows;
-        let waiting: Vec<&str> = topics
-            .iter()
-            .filter(|topic| {
-                let mut partitions = rows.iter().filter(|r| r.topic == **topic).peekable();
-                partitions.peek().is_none() || partitions.any(|r| r.state != target)
-            })
-            .map(String::as_str)
-            .collect();
+        let mut arrived: BTreeMap<&str, bool> = BTreeMap::new();
+        for row in &rows {
+            *arrived.entry(&row.topic).or_insert(true) &= row.state == target;
+        }
+        let names = topics.iter().map(String::as_str);
+        let waiting: Vec<&str> = names.filter(|it| arrived.get(it) != Some(&true)).collect();
+        progress.set((topics.len() - waiting.len()) as u64, topics.len() as u64);
+        progress.say(
+            waiting
+                .first()
+                .map_or(String::new(), |it| format!("(not yet: {it})")),
+        );
         if waiting.is_empty() {
             return Ok(());
         }

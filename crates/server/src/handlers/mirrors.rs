@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tarn_mirror::revision::Caller;
+use tarn_mirror::service::own::{OwnRequest, answer};
 use tarn_security::acl::Rights;
 use tarn_wire::ErrorCode;
 
@@ -28,13 +29,7 @@ pub(crate) async fn handle(
     // mirror works.
     let mut memory = *call.connection.mirror.lock();
     memory.note_mirror_key();
-    let caller = Caller {
-        address: call.connection.peer.ip().to_canonical(),
-        client_id: call.client_id.clone().unwrap_or_default(),
-        rights,
-        is_broker: node.may_be_broker(&call),
-        is_own_product: memory.is_own_product(),
-    };
+    let caller = caller(&node, &call, rights);
     let reply = mirror
         .service
         .handle(call.key, body, &caller, &mut memory)
@@ -48,4 +43,25 @@ pub(crate) async fn handle(
         failures::report(call.key, call.version, &error);
     }
     Ok(Answer::Ready(frame))
+}
+
+/// A request about mirrors that only Tarn has.
+pub(crate) async fn own<R: OwnRequest>(
+    node: &Arc<Node>,
+    call: &Call,
+    rights: Rights,
+    request: R,
+) -> R::Response {
+    let service = node.mirror.as_ref().map(|mirror| &*mirror.service);
+    answer(service, &caller(node, call, rights), request).await
+}
+
+fn caller(node: &Node, call: &Call, rights: Rights) -> Caller {
+    Caller {
+        address: call.connection.peer.ip().to_canonical(),
+        client_id: call.client_id.clone().unwrap_or_default(),
+        rights,
+        is_broker: node.may_be_broker(call),
+        is_own_product: call.connection.mirror.lock().is_own_product(),
+    }
 }

@@ -1,0 +1,147 @@
+//! The options that only Tarn has and that belong to single verbs: one table, and their values as
+//! numbers and durations. Pure.
+//!
+//! Not here: what they mean; each verb reads its own.
+
+use std::iter::Peekable;
+use std::str::FromStr;
+use std::time::Duration;
+
+use super::Verb;
+use crate::CliError;
+
+/// What follows an option.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Takes {
+    /// So many values.
+    Values(usize),
+    /// One of these words; the first if none is given.
+    Word(&'static [&'static str]),
+}
+
+const NOTHING: Takes = Takes::Values(0);
+const VALUE: Takes = Takes::Values(1);
+
+/// Name, what follows, and the verbs that it goes with. A verb that takes a word has a row, too.
+pub(crate) const OWN: &[(&str, Takes, &[Verb])] = &[
+    // Group offsets.
+    ("groups", NOTHING, &[Verb::Describe]),
+    // Lag.
+    ("lag", NOTHING, &[Verb::Describe]),
+    // Comparing.
+    ("offline", Takes::Values(2), &[Verb::Verify]),
+    // The planned switch and drills.
+    ("deadline", VALUE, &[Verb::Promote]),
+    // History.
+    ("since", VALUE, &[Verb::History]),
+    // Records that were cut.
+    (
+        "cut",
+        Takes::Word(&["list", "export", "delete"]),
+        &[Verb::Cut],
+    ),
+];
+
+/// The options of [`OWN`] that were given, with their values.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct OwnOptions(Vec<(&'static str, Vec<String>)>);
+
+impl OwnOptions {
+    /// Takes an option with its values, the first of which may be `inline` behind a `=`. `false`:
+    /// the table has no such option.
+    pub(super) fn take<'a>(
+        &mut self,
+        name: &str,
+        inline: Option<&str>,
+        rest: &mut Peekable<impl Iterator<Item = &'a String>>,
+    ) -> Result<bool, CliError> {
+        let Some(&(name, takes, _)) = OWN.iter().find(|row| row.0 == name) else {
+            return Ok(false);
+        };
+        let refuse = |what: &str| Err(CliError::failed(format!("Option {name} {what}")));
+        if self.has(name) {
+            return refuse("is given twice");
+        }
+        let following = std::iter::from_fn(|| rest.next_if(|it| !it.starts_with("--")).cloned());
+        let mut values: Vec<_> = inline
+            .map(String::from)
+            .into_iter()
+            .chain(following)
+            .collect();
+        match (takes, values.as_slice()) {
+            (Takes::Values(count), given) if given.len() == count => {}
+            (NOTHING, _) => return refuse("takes no argument"),
+            (VALUE, _) => return refuse("requires one argument"),
+            (Takes::Values(count), _) => return refuse(&format!("requires {count} arguments")),
+            (Takes::Word(words), []) => values.extend(words.first().map(|it| it.to_string())),
+            (Takes::Word(words), [word]) if words.contains(&word.as_str()) => {}
+            (Takes::Word(words), _) => {
+                return refuse(&format!("takes one of {}", words.join(", ")));
+            }
+        }
+        self.0.push((name, values));
+        Ok(true)
+    }
+
+    /// Refuses an option that belongs to other verbs.
+    pub(super) fn check(&self, verb: Verb) -> Result<(), CliError> {
+        let misplaced = OWN
+            .iter()
+            .find(|row| self.has(row.0) && !row.2.contains(&verb));
+        let Some((name, _, verbs)) = misplaced else {
+            return Ok(());
+        };
+        let verbs: Vec<_> = verbs.iter().map(|verb| verb.word()).collect();
+        let verbs = verbs.join(" or --");
+        Err(CliError::failed(format!(
+            "--{name} is only valid with --{verbs}"
+        )))
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.values(name).is_some()
+    }
+
+    pub(crate) fn values(&self, name: &str) -> Option<&[String]> {
+        debug_assert!(OWN.iter().any(|row| row.0 == name), "no option {name}");
+        let (_, values) = self.0.iter().find(|(given, _)| *given == name)?;
+        Some(values)
+    }
+
+    pub(crate) fn value(&self, name: &str) -> Option<&str> {
+        self.values(name)?.first().map(String::as_str)
+    }
+
+    /// The value as `parse` reads it; the error says what is `expected`.
+    pub(crate) fn parsed<T>(
+        &self,
+        name: &str,
+        expected: &str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Result<Option<T>, CliError> {
+        let Some(text) = self.value(name) else {
+            return Ok(None);
+        };
+        let refusal = format!("Cannot parse argument '{text}' of option {name}: give {expected}");
+        parse(text).map(Some).ok_or(CliError::Failed(refusal))
+    }
+
+    pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, CliError> {
+        self.parsed(name, "a number", |text| text.parse().ok())
+    }
+
+    pub(crate) fn duration(&self, name: &str) -> Result<Option<Duration>, CliError> {
+        self.parsed(
+            name,
+            "a duration such as 500ms, 30s, 5m, 2h or 7d",
+            duration,
+        )
+    }
+}
+
+/// `500ms`, `1h30m`, `7d`, or the form of ISO 8601. A day has 24 hours.
+pub(crate) fn duration(text: &str) -> Option<Duration> {
+    let span: jiff::Span = text.parse().ok()?;
+    let signed = span.to_duration(jiff::SpanRelativeTo::days_are_24_hours());
+    signed.ok()?.try_into().ok()
+}

@@ -1,0 +1,2 @@
+//! What turns a copy into disaster recovery: group offsets, the way back, proof, and knowing what
+//! would be lost (docs/recovery.md).
