@@ -376,6 +376,39 @@ pub enum FailureKind {
     Permanent,
 }
 
+/// Who shares a rate on one broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ThrottleScope {
+    /// The partitions that `mirror.replication.throttled.replicas` lists, of all mirrors.
+    Broker,
+    /// The partitions of one mirror.
+    Mirror,
+    /// The partitions of one topic.
+    Topic,
+}
+
+impl ThrottleScope {
+    /// As describe shows it.
+    pub fn name(self) -> &'static str {
+        match self {
+            ThrottleScope::Broker => "broker",
+            ThrottleScope::Mirror => "mirror",
+            ThrottleScope::Topic => "topic",
+        }
+    }
+}
+
+/// A rate that applies to a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AppliedThrottle {
+    /// Who shares it.
+    pub scope: ThrottleScope,
+    /// The rate.
+    pub bytes_per_second: i64,
+    /// The partition is behind and waits for it.
+    pub holds_back: bool,
+}
+
 /// What is known of the fetching of one partition. Kept after the partition was removed from
 /// fetching, until [`DataPlane::forget_partition`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -386,9 +419,22 @@ pub struct FetchProgress {
     pub source_log_start: Option<i64>,
     /// Epoch ms of the last good answer for this partition.
     pub last_fetch_ms: Option<i64>,
-    /// How far the local log is behind in time: now − time it was last seen caught up; 0 while
-    /// caught up. `None` before the first answer.
+    /// Epoch ms at which the last request went out whose answer told or confirmed the source's high
+    /// watermark: whatever the source had committed by then lies below it.
+    pub source_end_ms: Option<i64>,
+    /// Whatever the source had committed at this time, epoch ms, is in the local log.
+    pub complete_until_ms: Option<i64>,
+    /// Offsets between the local log end and that high watermark.
+    pub lag_records: Option<i64>,
+    /// Their size, estimated from the records that were copied; `None` while there are none.
+    pub lag_bytes: Option<i64>,
+    /// Age of the oldest record that is missing here, or may be; 0 only while none is known to be.
+    /// `None` before the first answer.
     pub lag_ms: Option<i64>,
+    /// Epoch ms since when the source's end is not known: more may be missing than the lags say.
+    pub lag_unknown_since_ms: Option<i64>,
+    /// The rate that holds the partition back, else the lowest that applies to it.
+    pub throttle: Option<AppliedThrottle>,
     /// Batches were appended since the assignment was added (clears the failure record).
     pub appended: bool,
     /// Bytes appended since the broker started.

@@ -170,6 +170,7 @@ impl ProgressTracker {
     /// For describe.
     pub(super) fn snapshot(&self, now_ms: i64) -> FetchProgress {
         let mut progress = self.progress.clone();
+        progress.source_end_ms = progress.last_fetch_ms;
         progress.lag_ms = self
             .caught_up_ms
             .map(|since| match (self.caught_up, &progress.error) {
