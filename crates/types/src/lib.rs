@@ -1,10 +1,11 @@
 //! Types that several crates share: partitions by name and by id, leader epochs, node ids, time,
-//! boxed futures, the table of internal topics.
+//! boxed futures, counters, the table of internal topics.
 //!
 //! A type belongs here when at least two crates pass it to each other and none of them owns its
 //! meaning. No I/O but the time of day ([`now_ms`]). Not here: what goes over the wire
 //! (`tarn_wire`), what a record batch holds (`tarn_records`).
 
+mod counters;
 mod epoch;
 mod future;
 mod node;
@@ -12,6 +13,7 @@ mod partition;
 mod time;
 pub mod topics;
 
+pub use counters::{Counter, DurationHistogram};
 pub use epoch::LeaderEpoch;
 pub use future::BoxFuture;
 pub use node::NodeId;

@@ -9,6 +9,10 @@ pub const TRANSACTION_STATE: &str = "__transaction_state";
 pub const SHARE_GROUP_STATE: &str = "__share_group_state";
 /// Stored states of mirrored partitions.
 pub const MIRROR_STATE: &str = "__mirror_state";
+/// Events of mirrors.
+pub const MIRROR_HISTORY: &str = "__mirror_history";
+/// Where the logs of mirrored partitions last ended at their sources.
+pub const MIRROR_SOURCE_ENDS: &str = "__mirror_source_ends";
 /// The metadata log, which is no topic of clients: it has one partition, and no record of it names
 /// it as a topic.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
@@ -17,11 +21,13 @@ pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 pub const CLUSTER_METADATA_DIR: &str = "__cluster_metadata-0";
 
 /// All of them.
-const INTERNAL: [&str; 5] = [
+const INTERNAL: [&str; 7] = [
     CONSUMER_OFFSETS,
     TRANSACTION_STATE,
     SHARE_GROUP_STATE,
     MIRROR_STATE,
+    MIRROR_HISTORY,
+    MIRROR_SOURCE_ENDS,
     CLUSTER_METADATA,
 ];
 

@@ -173,10 +173,16 @@ fn emit_debug(out: &mut String, message: &Message, s: &Struct) {
 
 /// The form of a struct in an answer that only tells an error; see `ErrorForm`.
 fn emit_error_form(out: &mut String, s: &Struct) {
+    let mut errors = String::new();
     let mut body = String::new();
     for field in &s.fields {
         let ident = field.ident();
         let is_code = field.name == "ErrorCode" && field.ty == Type::Primitive("int16".to_owned());
+        if is_code {
+            errors += "if self.error_code != 0 { _f(crate::ErrorCode(self.error_code)); }\n";
+        } else if !matches!(field.ty, Type::Primitive(_)) {
+            writeln!(errors, "self.{ident}.each_error(_f);").unwrap();
+        }
         let kept = if is_code {
             "c.0".to_owned()
         } else {
@@ -204,7 +210,8 @@ fn emit_error_form(out: &mut String, s: &Struct) {
         out,
         "impl ErrorForm for {0} {{ fn error_form(&self, v: i16, c: crate::ErrorCode) -> \
          {0} {{ {0} {{\n\
-         {body}unknown_tagged: Tags::new() }} }} }}",
+         {body}unknown_tagged: Tags::new() }} }}\n\
+         fn each_error(&self, _f: &mut impl FnMut(crate::ErrorCode)) {{ {errors} }} }}",
         s.name
     )
     .unwrap();

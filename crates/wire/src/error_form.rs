@@ -18,6 +18,9 @@ const TEXT_BYTES_MAX: usize = 1024;
 pub trait ErrorForm: Sized {
     /// The form in `version`.
     fn error_form(&self, version: i16, code: ErrorCode) -> Self;
+
+    /// Calls `found` with each error that it tells, at the top and in its parts.
+    fn each_error(&self, _found: &mut impl FnMut(ErrorCode)) {}
 }
 
 macro_rules! kept {
@@ -63,10 +66,22 @@ impl<T: ErrorForm> ErrorForm for Vec<T> {
             .map(|item| item.error_form(version, code))
             .collect()
     }
+
+    fn each_error(&self, found: &mut impl FnMut(ErrorCode)) {
+        for item in self {
+            item.each_error(found);
+        }
+    }
 }
 
 impl<T: ErrorForm> ErrorForm for Option<T> {
     fn error_form(&self, version: i16, code: ErrorCode) -> Self {
         self.as_ref().map(|item| item.error_form(version, code))
+    }
+
+    fn each_error(&self, found: &mut impl FnMut(ErrorCode)) {
+        if let Some(item) = self {
+            item.each_error(found);
+        }
     }
 }

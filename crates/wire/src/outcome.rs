@@ -26,5 +26,22 @@ macro_rules! outcomes {
 }
 
 outcomes! {
-    AppendMetadataResponse
+    DescribeMirrorGroupsResponse
+    SyncMirrorGroupsResponse
+    ReadGroupOffsetsResponse
+    WriteGroupOffsetsResponse
+    ReadMirrorBoundsResponse
+    DescribeMirrorLossResponse
+    ReadMirrorHistoryResponse
+    WriteMirrorRecordsResponse
+    ReadMirrorSourceEndsResponse
+    VerifyMirrorResponse
+    ListSourceEndsResponse
+    PromoteMirrorTopicsResponse
+    DrillMirrorTopicsResponse
+    PreviewMirrorCutsResponse
+    ListMirrorCutsResponse
+    ReadMirrorCutResponse
+    DeleteMirrorCutsResponse
+    TraceMirrorTopicsResponse
 }

@@ -235,6 +235,13 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
          cannot leave one behind.",
     )
     .importance(Importance::Low),
+    ConfigDef::new(
+        "mirror.topic.throttled.rate",
+        ConfigType::Long,
+        Some("9223372036854775807"),
+        "Most bytes per second that each broker fetches for this topic while it is a mirror.",
+    )
+    .valid(Validator::AtLeast(1)),
     key(
         "preallocate",
         ConfigType::Boolean,

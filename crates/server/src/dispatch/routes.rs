@@ -107,7 +107,7 @@ pub(crate) static ROUTES: &[Route] = &[
         h::admin::list_partition_reassignments),
     route!(OffsetDeleteRequest, groups::delete_offsets, h::groups::offset_delete),
     route!(DescribeClientQuotasRequest, cluster::describe_configs,
-        h::absent::describe_client_quotas),
+        h::describe_client_quotas::handle),
     route!(DescribeUserScramCredentialsRequest, cluster::describe, h::sasl::describe_users),
     route!(AlterUserScramCredentialsRequest, cluster::alter, h::sasl::alter_users),
     route!(VoteRequest, cluster::action, h::quorum::vote),
@@ -140,6 +140,29 @@ pub(crate) static ROUTES: &[Route] = &[
     raw_route!(ApiKey::DELETE_MIRROR, h::mirrors::handle),
     raw_route!(ApiKey::BUMP_LEADER_EPOCHS, h::mirrors::handle),
     route!(AppendMetadataRequest, cluster::action, h::quorum::append_metadata),
+    // Group offsets.
+    // route!(DescribeMirrorGroupsRequest, in_handler, h::mirrors::own),
+    // route!(SyncMirrorGroupsRequest, in_handler, h::mirrors::own),
+    // route!(ReadGroupOffsetsRequest, in_handler, h::mirrors::own),
+    // route!(WriteGroupOffsetsRequest, in_handler, h::mirrors::own),
+    // route!(ReadMirrorBoundsRequest, in_handler, h::mirrors::own),
+    // Losses and history.
+    // route!(DescribeMirrorLossRequest, in_handler, h::mirrors::own),
+    // route!(ReadMirrorHistoryRequest, in_handler, h::mirrors::own),
+    // route!(WriteMirrorRecordsRequest, in_handler, h::mirrors::own),
+    // route!(ReadMirrorSourceEndsRequest, in_handler, h::mirrors::own),
+    // Comparing with the source.
+    // route!(VerifyMirrorRequest, in_handler, h::mirrors::own),
+    // Planned switches and drills.
+    // route!(ListSourceEndsRequest, in_handler, h::mirrors::own),
+    // route!(PromoteMirrorTopicsRequest, in_handler, h::mirrors::own),
+    // route!(DrillMirrorTopicsRequest, in_handler, h::mirrors::own),
+    // Failback and chains.
+    // route!(PreviewMirrorCutsRequest, in_handler, h::mirrors::own),
+    // route!(ListMirrorCutsRequest, in_handler, h::mirrors::own),
+    // route!(ReadMirrorCutRequest, in_handler, h::mirrors::own),
+    // route!(DeleteMirrorCutsRequest, in_handler, h::mirrors::own),
+    // route!(TraceMirrorTopicsRequest, in_handler, h::mirrors::own),
 ];
 
 #[cfg(test)]

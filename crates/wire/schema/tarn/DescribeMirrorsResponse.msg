@@ -27,6 +27,16 @@ fields
         SkippedOffsets int64 0+ tag=107 default=0
         TruncatedOffsets int64 0+ tag=108 default=0
         ErrorSinceMs int64 0+ tag=109 default=-1
+# Estimated from the size of the records that were copied last; -1 = not known.
+        LagBytes int64 0+ tag=120 default=-1
+# Epoch ms since when the source's end is not known, so that the lag may be larger.
+        LagUnknownSinceMs int64 0+ tag=121 default=-1
+# Whose rate applies: broker, mirror or topic; empty = none.
+        ThrottleScope string 0+ tag=122
+# That rate, in bytes per second.
+        ThrottleRate int64 0+ tag=123 default=-1
+# The partition is behind and waits for that rate.
+        Throttled bool 0+ tag=124 default=false
     Notices []MirrorNotice 0+ tag=100
       Kind string 0+
       Item string 0+

@@ -1,0 +1,30 @@
+message DescribeMirrorLossResponse response 10007
+versions 0
+flexible 0+
+fields
+  ErrorCode int16 0+
+  ErrorMessage string 0+ null=0+ default=null
+# All times are epoch ms, and -1 is "not known" in every field.
+  NowMs int64 0+ default=-1
+  Topics []MirrorLossTopic 0+
+    Name string 0+
+    PartitionCount int32 0+
+# Those that this broker leads.
+    Partitions []MirrorLossPartition 0+
+      PartitionIndex int32 0+
+      State string 0+
+# The first offset of the source that is not here.
+      LocalEnd int64 0+ default=-1
+# The source's high watermark, as it was at SourceEndAtMs or later.
+      SourceEnd int64 0+ default=-1
+      SourceEndAtMs int64 0+ default=-1
+# What is not here was written after this time.
+      CompleteUntilMs int64 0+ default=-1
+# Transactions that a failover aborts, or has aborted.
+      OpenTransactions int32 0+ default=-1
+      FailedOverAtMs int64 0+ default=-1
+# Groups whose offset at the source is above LocalEnd, and the first of their names.
+      GroupCount int32 0+ default=-1
+      Groups []string 0+
+# Why something is not known.
+  Notes []string 0+

@@ -1,0 +1,23 @@
+message DrillMirrorTopicsResponse response 10014
+versions 0
+flexible 0+
+fields
+  ErrorCode int16 0+
+  ErrorMessage string 0+ null=0+ default=null
+  Partitions []DrillPartitionResult 0+
+    TopicName string 0+
+    PartitionIndex int32 0+
+# Of a snapshot: with its markers.
+    EndOffset int64 0+ default=-1
+    LastEpoch int32 0+ default=-1
+    Replicas []int32 0+
+    LinkedBytes int64 0+
+    CopiedBytes int64 0+
+    AbortedTransactions int32 0+
+# Of list and delete.
+  Topics []DrillTopic 0+
+# With the prefix.
+    TopicName string 0+
+    Prefix string 0+
+    Partitions int32 0+
+    TimeMs int64 0+

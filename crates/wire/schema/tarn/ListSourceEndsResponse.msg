@@ -1,0 +1,12 @@
+message ListSourceEndsResponse response 10012
+versions 0
+flexible 0+
+fields
+  ErrorCode int16 0+
+  ErrorMessage string 0+ null=0+ default=null
+# Every partition that the source has of these topics, as its leader answered just now.
+  Partitions []SourcePartitionEnd 0+
+    TopicName string 0+
+    PartitionIndex int32 0+
+    HighWatermark int64 0+ default=-1
+    LastStableOffset int64 0+ default=-1

@@ -1,0 +1,15 @@
+message MirrorEventValue data
+versions 0
+flexible 0+
+fields
+  TimeMs int64 0+
+  BrokerId int32 0+
+# Counts the events of one run of a broker.
+  Sequence int64 0+
+  Kind string 0+
+# Empty: the whole mirror.
+  Topic string 0+
+  Partitions []int32 0+
+  Text string 0+
+# Empty, or the table of a failover: a DescribeMirrorLossResponse of version 0.
+  Loss bytes 0+

@@ -1,0 +1,10 @@
+message PreviewMirrorCutsRequest request 10015
+versions 0
+flexible 0+
+listeners broker
+fields
+  MirrorName string 0+
+# Partitions that this broker leads.
+  Partitions []CutQuestion 0+
+    TopicName string 0+
+    PartitionIndex int32 0+

@@ -1,0 +1,12 @@
+message PromoteMirrorTopicsResponse response 10013
+versions 0
+flexible 0+
+fields
+  ErrorCode int16 0+
+  ErrorMessage string 0+ null=0+ default=null
+# All the topics are removed from the mirror.
+  Committed bool 0+
+# Of fence: the topics that are fenced now. Of abort and lift: those whose fence was lifted.
+  Topics []string 0+
+# Why other topics are not fenced, or why fences could not be lifted yet.
+  FenceMessage string 0+ null=0+ default=null
