@@ -8,8 +8,10 @@
 //! Invariants: results on standard output, everything else on standard error; exit 0 only when all
 //! that was asked was done.
 
+mod completion;
 mod demo;
 mod error;
+mod from_mm2;
 mod logging;
 mod mirror_acls;
 mod mirrors;
@@ -63,6 +65,8 @@ enum Command {
     /// Show a mirror at work: an embedded source and destination with sample topics and a live
     /// producer.
     Demo(demo::DemoArguments),
+    /// Print the script for shell completion: source <(tarn completion bash).
+    Completion(completion::CompletionArguments),
 }
 
 /// Arguments of a mirror tool; the tool parses them itself, because its texts are Kafka's.
@@ -94,6 +98,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         ),
         Command::MirrorAcls(a) => mirror_acls::main(&a),
         Command::Demo(a) => demo::main(&a),
+        Command::Completion(a) => completion::main(&a),
     }
 }
 

@@ -28,7 +28,9 @@ use tarn_security::ClientSecurity;
 use tarn_wire::ProtocolRevision;
 
 use destination::Destination;
+pub(crate) use options::for_completion;
 use options::{Options, Parsed};
+pub(crate) use patterns::comma_list;
 pub(crate) use report::{PartitionRow, describe_table};
 pub(crate) use tool_style::{CalledAs, ToolStyle};
 
@@ -39,6 +41,9 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 
 /// Runs a mirror tool with its arguments (without the program name).
 pub(crate) fn main(style: ToolStyle, called_as: CalledAs, arguments: Vec<String>) -> ExitCode {
+    if arguments.first().is_some_and(|word| word == "from-mm2") {
+        return finish(crate::from_mm2::run(&arguments));
+    }
     let script_code = u8::from(called_as == CalledAs::Script);
     match options::parse(style, &arguments) {
         Ok(Parsed::Nothing) => {

@@ -127,18 +127,17 @@ pub(crate) fn need_keys(
         .iter()
         .map(|op| (config::canonical(&op.key), &op.change))
         .collect();
-    // Any key, because another address or trust store is another source of ACLs.
+    // Any key, because another address or trust store is another source of ACLs and quotas.
     let present = stored
         .into_iter()
         .flat_map(Configs::keys)
         .map(|key| key.as_str());
-    if changes
-        .keys()
-        .copied()
-        .chain(present)
-        .any(|key| key.starts_with(ACL_KEYS))
-    {
-        need(rights, Alter, Resource::CLUSTER)?;
+    for key in changes.keys().copied().chain(present) {
+        if key.starts_with(ACL_KEYS) {
+            need(rights, Alter, Resource::CLUSTER)?;
+        } else if key == config::QUOTAS_SYNC {
+            need(rights, AlterConfigs, Resource::CLUSTER)?;
+        }
     }
     for key in [TOPICS_INCLUDE, TOPICS_EXCLUDE] {
         // A new mirror has no topic that an exclusion could fail over.

@@ -12,6 +12,7 @@ mod growth;
 mod members;
 mod patterns;
 mod plan;
+pub(crate) mod quotas;
 mod topics;
 
 pub(crate) use self::carried::carried_configs;

@@ -10,6 +10,7 @@ pub(crate) mod acl_rules;
 pub mod broker;
 pub mod compiled;
 mod keys;
+mod look_around;
 pub mod patterns;
 mod security;
 
@@ -40,6 +41,8 @@ pub const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
 pub const TOPICS_INCLUDE: &str = "mirror.topics.include";
 /// `mirror.topics.exclude`.
 pub const TOPICS_EXCLUDE: &str = "mirror.topics.exclude";
+/// `mirror.quotas.sync.enable`.
+pub(crate) const QUOTAS_SYNC: &str = "mirror.quotas.sync.enable";
 /// `mirror.topic.properties.exclude`.
 const PROPERTIES_EXCLUDE: &str = "mirror.topic.properties.exclude";
 
@@ -299,6 +302,12 @@ impl MirrorConfig {
         };
         // Not through the table of keys, which would compile them here.
         is_on.then(|| split_list(self.get(INCLUDE).unwrap_or("*")))
+    }
+
+    /// Whether the source's client quotas are copied. Only the mirror's own key counts, because
+    /// setting it needs a right of its own.
+    pub(crate) fn syncs_quotas(&self) -> bool {
+        self.get(QUOTAS_SYNC).is_some() && self.flag(QUOTAS_SYNC)
     }
 
     /// Topic configs that are not synchronised.

@@ -118,8 +118,15 @@ pub(crate) fn notices(tools: &Tools, refresher: &Refresher, mirror: &Str) -> Vec
             since_ms: -1,
         })
     });
+    let unused = status.unused.iter().map(|(item, text)| Notice {
+        kind: Str::from_static("unused"),
+        item: item.clone(),
+        text: text.clone(),
+        since_ms: -1,
+    });
     source
         .chain(problems)
+        .chain(unused)
         .chain(carried)
         .take(NOTICES_MAX)
         .collect()

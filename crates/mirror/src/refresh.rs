@@ -12,6 +12,7 @@ mod discovery;
 mod members;
 pub(crate) mod plan;
 pub(crate) mod problems;
+mod quotas;
 mod run;
 mod triggers;
 
@@ -41,6 +42,8 @@ pub(crate) struct MirrorStatus {
     pub wanted: BTreeMap<Str, WantedStatus>,
     /// What single steps or topics met.
     pub problems: Problems,
+    /// Settings of the source that by intent have no effect here, each with the reason.
+    pub unused: BTreeMap<Str, String>,
 }
 
 /// Why a source cannot be asked.

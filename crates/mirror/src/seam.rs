@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use tarn_metadata::QuotaKey;
 use tarn_metadata::acl::{Acl, InvalidAcl};
 use tarn_security::Credentials;
 use tarn_types::{BoxFuture, LeaderEpoch, NodeId, TopicIdPartition};
@@ -260,6 +261,8 @@ pub trait Source: Send + Sync + 'static {
         &self,
         names: Vec<Str>,
     ) -> BoxFuture<'_, Result<Vec<SourceTopicConfigs>, SourceError>>;
+    /// Its client quotas (KIP-546), unchecked.
+    fn quotas(&self) -> BoxFuture<'_, Result<BTreeMap<QuotaKey, f64>, SourceError>>;
     /// Its ACLs. A source without an authorizer gives an error, not an empty list.
     fn acls(&self) -> BoxFuture<'_, Result<SourceAcls, SourceError>>;
     /// Mirrors the source runs whose source is `cluster_id`, with topics that are not stopped.

@@ -10,8 +10,10 @@ mod acls;
 mod content;
 mod epoch_ends;
 mod offsets;
+mod quotas;
 mod topics;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +22,7 @@ use tarn_client::{
     ClientError, Cluster, ClusterOptions, ConnectionOptions, HostPort, MetadataTopics, text_cut,
 };
 use tarn_fetch::NoOffset;
+use tarn_metadata::QuotaKey;
 use tarn_types::{BoxFuture, now_ms};
 use tarn_wire::messages::MetadataResponse;
 use tarn_wire::{ErrorCode, Str};
@@ -337,6 +340,10 @@ impl Source for SourceClient {
         names: Vec<Str>,
     ) -> BoxFuture<'_, Result<Vec<SourceTopicConfigs>, SourceError>> {
         Box::pin(topics::configs(self, names))
+    }
+
+    fn quotas(&self) -> BoxFuture<'_, Result<BTreeMap<QuotaKey, f64>, SourceError>> {
+        Box::pin(quotas::all(self))
     }
 
     fn acls(&self) -> BoxFuture<'_, Result<SourceAcls, SourceError>> {

@@ -6,6 +6,7 @@
 
 pub(crate) mod own;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -446,6 +447,38 @@ fn added_configs(given: &Given) -> Result<Vec<(String, String)>, CliError> {
         }
     }
     Ok(out)
+}
+
+/// The options as clap knows them, for the scripts of shell completion; nothing is parsed with it.
+pub(crate) fn for_completion(command: clap::Command) -> clap::Command {
+    use own::Takes::{Values, Word};
+    let flags = VERBS
+        .map(|verb| verb.0)
+        .into_iter()
+        .chain(FLAGS)
+        .chain(["version"]);
+    let mut all: BTreeMap<_, _> = flags.map(|name| (name, Values(0))).collect();
+    all.extend(VALUED.map(|(name, _)| (name, Values(1))));
+    all.extend(own::OWN.iter().map(|row| (row.0, row.1)));
+    let arguments = all.into_iter().map(|(name, takes)| {
+        let argument = clap::Arg::new(name)
+            .long(name)
+            .help(description(name).unwrap_or_default());
+        match takes {
+            Values(0) => argument.action(clap::ArgAction::SetTrue),
+            Values(count) => argument.num_args(count),
+            Word(words) => argument.value_parser(words.to_vec()),
+        }
+    });
+    command.args(arguments).disable_help_flag(true)
+}
+
+/// What the usage says about an option.
+fn description(name: &str) -> Option<&'static str> {
+    let mut rows = usage().lines().filter_map(|line| line.split_once("  "));
+    let names_it = |word: &str| word.strip_prefix("--") == Some(name);
+    let (_, text) = rows.find(|(options, _)| options.split([' ', ',']).any(names_it))?;
+    Some(text.trim())
 }
 
 /// The table of options that the tools print as their usage.

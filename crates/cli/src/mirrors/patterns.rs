@@ -2,7 +2,7 @@
 //!
 //! Not here: resolving patterns at a Tarn, where the broker does it.
 
-use regex::Regex;
+use tarn_mirror::config::patterns::Patterns;
 
 /// Parts of a comma list, trimmed, empty ones dropped.
 pub(crate) fn comma_list(text: &str) -> Vec<String> {
@@ -13,23 +13,12 @@ pub(crate) fn comma_list(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// Compiles one pattern, anchored at both ends.
+/// Compiles one pattern, as the broker does.
 ///
 /// # Errors
 /// `Invalid topic pattern '<p>': <reason>`.
-pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
-    // Compiled without the group first: inside of it `a)|(b` would be valid.
-    Regex::new(pattern)
-        .and_then(|_| Regex::new(&format!("^(?:{pattern})$")))
-        .map_err(|e| format!("Invalid topic pattern '{pattern}': {}", reason(&e)))
-}
-
-/// The last line of the regex crate's report, which names the fault; the lines before it point at
-/// the character.
-fn reason(error: &regex::Error) -> String {
-    let text = error.to_string();
-    let last = text.lines().last().unwrap_or_default().trim();
-    last.strip_prefix("error: ").unwrap_or(last).to_owned()
+pub(crate) fn compile(pattern: &str) -> Result<Patterns, String> {
+    Patterns::new(&[pattern]).map_err(|error| error.to_string())
 }
 
 /// Names that one of `patterns` equals or matches, sorted, without those that `exclude` matches.
@@ -41,14 +30,12 @@ pub(crate) fn select<'a>(
     let compile_all = |list: &[String]| {
         list.iter()
             .filter_map(|p| compile(p).ok())
-            .collect::<Vec<Regex>>()
+            .collect::<Vec<_>>()
     };
     let (wanted, unwanted) = (compile_all(patterns), compile_all(exclude));
-    let matches = |list: &[String], regexes: &[Regex], name: &str| {
-        list.iter().any(|p| p == name) || regexes.iter().any(|r| r.is_match(name))
-    };
+    let matches = |list: &[Patterns], name: &str| list.iter().any(|it| it.matches(name));
     let mut out: Vec<String> = names
-        .filter(|name| matches(patterns, &wanted, name) && !matches(exclude, &unwanted, name))
+        .filter(|name| matches(&wanted, name) && !matches(&unwanted, name))
         .map(str::to_owned)
         .collect();
     out.sort();

@@ -107,6 +107,8 @@ impl NoticeRow {
 const REFRESH: &str = "refresh";
 /// Kind of a notice that names the configs whose values at the source were set on the topic here.
 const CARRIED: &str = "carried";
+/// Kind of a notice about a setting of the source that by intent has no effect here.
+const UNUSED: &str = "unused";
 /// Kind of a notice about a topic that cannot join the mirror: it has no partitions to be shown
 /// with, so it has an element of its own in the JSON.
 const JOIN: &str = "join";
@@ -129,7 +131,7 @@ pub(crate) fn notice_lines(notices: &[NoticeRow], rows: &[PartitionRow]) -> Vec<
     };
     let problems = notices
         .iter()
-        .filter(|n| n.kind != CARRIED && !has_own_line(n));
+        .filter(|n| n.kind != CARRIED && n.kind != UNUSED && !has_own_line(n));
     let mut lines: Vec<String> = problems
         .map(|n| {
             let since =
@@ -161,6 +163,23 @@ pub(crate) fn notice_lines(notices: &[NoticeRow], rows: &[PartitionRow]) -> Vec<
         lines.push(format!("{more} more: see --describe --json"));
     }
     lines
+}
+
+/// The output of `--describe --notices`: all that the brokers say about the mirrors beyond states.
+pub(crate) fn notices_report(notices: &[NoticeRow], as_json: bool) -> String {
+    if as_json {
+        let with_mirror = |notice: &NoticeRow| {
+            let mut object = notice.json();
+            object["mirror"] = json!(notice.mirror);
+            object
+        };
+        return format!("{:#}\n", notices.iter().map(with_mirror).collect::<Value>());
+    }
+    let rows = notices.iter().cloned().map(|n| {
+        let since = known_ms(n.since_ms).map_or("-".into(), utc);
+        [n.mirror, n.kind, n.item, since, n.text]
+    });
+    super::table::table(["MIRROR", "KIND", "ITEM", "SINCE", "TEXT"], rows)
 }
 
 /// A mirror in the list.

@@ -132,11 +132,13 @@ async fn describe(
         listed(options, destination).await?;
     }
     let unreachable = report::unreachable_lines(&rows, now_ms());
-    let problems = report::notice_lines(&notices, &rows);
+    let all_notices = options.own.has("notices");
+    let problems = report::notice_lines(if all_notices { &[] } else { &notices }, &rows);
     if options.failed {
         rows.retain(|r| r.state == "FAILED");
     }
     let text = match (options.json, options.failed) {
+        (json, _) if all_notices => report::notices_report(&notices, json),
         (true, _) => report::describe_json(style, &rows, &notices),
         (false, true) => report::failed_table(&rows, destination.retry_attempts_max().await),
         (false, false) => report::describe_table(style, &rows),

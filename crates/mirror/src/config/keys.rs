@@ -253,6 +253,13 @@ pub static KEYS: &[ConfigDef] = &[
     )
     .importance(Importance::Low),
     key(
+        "mirror.quotas.sync.enable",
+        Boolean,
+        Some("false"),
+        "Whether client quotas are copied. They are stored and shown, and not enforced yet.",
+    )
+    .importance(Importance::Low),
+    key(
         "mirror.source.topic.deletion.policy",
         Text,
         Some("fail"),

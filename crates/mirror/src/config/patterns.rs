@@ -3,9 +3,11 @@
 
 use std::collections::HashSet;
 
-use regex::bytes::{Regex, RegexBuilder};
+use regex::bytes::{RegexSet, RegexSetBuilder};
 use regex_syntax::ast::{self, Ast, Flag, Flags, GroupKind};
 use regex_syntax::hir::translate::TranslatorBuilder;
+
+use super::look_around::{Condition, LOOK_AROUNDS_MAX, Masked};
 
 /// Longest single pattern, in bytes.
 pub const PATTERN_LEN_MAX: usize = 4 * 1024;
@@ -43,7 +45,15 @@ pub struct Patterns {
     names: HashSet<String>,
     /// Plain names with dots, which as patterns match any character there (Kafka's tools agree).
     dotted: Vec<String>,
-    regex: Option<Regex>,
+    expressions: Option<Expressions>,
+}
+
+/// The entries of a list that are regular expressions.
+#[derive(Clone, Debug)]
+struct Expressions {
+    set: RegexSet,
+    /// A name matches if all of one of these holds: a member of the set is found in it, or is not.
+    alternatives: Vec<Vec<(usize, bool)>>,
 }
 
 fn fail(pattern: &str, reason: &str) -> PatternError {
@@ -116,11 +126,8 @@ impl Patterns {
             );
             return Err(fail(alternatives[0], &reason));
         }
-        for pattern in &alternatives {
-            check_syntax(pattern)?;
-        }
         patterns.names.extend(exact);
-        patterns.regex = compile(&alternatives)?;
+        patterns.expressions = compile(&alternatives)?;
         Ok(patterns)
     }
 
@@ -158,24 +165,60 @@ impl Patterns {
     }
 
     fn matches_expression(&self, name: &str) -> bool {
-        let regex = self.regex.as_ref();
-        regex.is_some_and(|regex| regex.is_match(name.as_bytes()))
+        let Some(Expressions { set, alternatives }) = &self.expressions else {
+            return false;
+        };
+        let found = set.matches(name.as_bytes());
+        let holds = |&(member, wanted): &(usize, bool)| found.matched(member) == wanted;
+        alternatives.iter().any(|all| all.iter().all(holds))
     }
 }
 
 /// Refuses what is no regular expression by itself, without compiling it; and what switches Unicode
 /// on, where a class of two bytes becomes one of several hundred ranges: 4 KiB of them took 300 ms.
-fn check_syntax(pattern: &str) -> Result<(), PatternError> {
-    let bad = |text: String| fail(pattern, &last_line(&text));
+fn read(pattern: &str) -> Result<Ast, String> {
+    use ast::ErrorKind::{ClassUnclosed, GroupUnclosed};
+    let at = |span: &ast::Span| span.start.offset + 1;
     let ast = ast::parse::Parser::new().parse(pattern);
-    let ast = ast.map_err(|e| bad(e.to_string()))?;
-    ast::visit(&ast, NoUnicode).map_err(|()| {
-        let reason = "the flag 'u' is not allowed, classes are those of ASCII";
-        fail(pattern, reason)
+    let ast = ast.map_err(|error| match error.kind() {
+        // Nobody can tell where the bracket is missing.
+        kind @ (ClassUnclosed | GroupUnclosed) => kind.to_string(),
+        kind => format!("{kind} at position {}", at(error.span())),
     })?;
+    ast::visit(&ast, NoUnicode)
+        .map_err(|()| "the flag 'u' is not allowed, classes are those of ASCII")?;
     let mut translator = TranslatorBuilder::new().unicode(false).utf8(false).build();
-    let read = translator.translate(pattern, &ast);
-    read.map(|_| ()).map_err(|e| bad(e.to_string()))
+    match translator.translate(pattern, &ast) {
+        Ok(_) => Ok(ast),
+        Err(error) => Err(format!("{} at position {}", error.kind(), at(error.span()))),
+    }
+}
+
+/// The ways in which a name can match one of the patterns. Those without look-around are one way.
+fn conditions(patterns: &[&str]) -> Result<Vec<Vec<Condition>>, PatternError> {
+    let (mut alternatives, mut ordinary, mut looks) = (Vec::new(), Vec::new(), 0);
+    for pattern in patterns {
+        let bad = |reason: String| fail(pattern, &reason);
+        let masked = Masked::new(pattern);
+        looks += masked.looks.len();
+        if looks > LOOK_AROUNDS_MAX {
+            return Err(bad(format!(
+                "more than {LOOK_AROUNDS_MAX} look-arounds in one list"
+            )));
+        }
+        let ast = read(&masked.text).map_err(bad)?;
+        match masked.looks.is_empty() {
+            true => ordinary.push(*pattern),
+            false => alternatives.push(masked.conditions(&ast).map_err(bad)?),
+        }
+    }
+    if !ordinary.is_empty() {
+        alternatives.push(vec![(
+            format!("^(?:(?:{}))$", ordinary.join(")|(?:")),
+            true,
+        )]);
+    }
+    Ok(alternatives)
 }
 
 /// Fails at the first group or flag that switches Unicode on.
@@ -202,23 +245,29 @@ impl ast::Visitor for NoUnicode {
 
 /// One automaton for all patterns, so that they share one size. As Java reads them: classes such as
 /// `\w` mean ASCII, which is all that topic names have.
-fn compile(alternatives: &[&str]) -> Result<Option<Regex>, PatternError> {
-    let Some(first) = alternatives.first() else {
+fn compile(patterns: &[&str]) -> Result<Option<Expressions>, PatternError> {
+    let Some(first) = patterns.first() else {
         return Ok(None);
     };
-    let joined = format!("^(?:(?:{}))$", alternatives.join(")|(?:"));
-    RegexBuilder::new(&joined)
+    let mut members = Vec::new();
+    let mut enter = |(expression, wanted): Condition| {
+        members.push(expression);
+        (members.len() - 1, wanted)
+    };
+    let entered = |all: Vec<Condition>| all.into_iter().map(&mut enter).collect();
+    let alternatives = conditions(patterns)?.into_iter().map(entered).collect();
+    RegexSetBuilder::new(members)
         .unicode(false)
         .size_limit(COMPILED_SIZE_MAX)
         .dfa_size_limit(MATCHING_SIZE_MAX)
         .build()
-        .map(Some)
+        .map(|set| Some(Expressions { set, alternatives }))
         .map_err(|error| {
             let reason = match error {
                 regex::Error::CompiledTooBig(_) => format!(
                     "the {} patterns of the list are larger than {COMPILED_SIZE_MAX} bytes when \
                      compiled together",
-                    alternatives.len()
+                    patterns.len()
                 ),
                 error => last_line(&error.to_string()),
             };
@@ -249,6 +298,44 @@ mod tests {
         for no in ["xorders-eu", "foobar", "fo", ""] {
             assert!(!p.matches(no), "{no}");
         }
+    }
+
+    #[test]
+    fn what_only_java_can_match_is_refused_with_its_position() {
+        for (pattern, reason) in [
+            ("((?!tmp).)*", "position 2 is inside a group"),
+            ("(?!a).*|b", "position 1 is inside a group"),
+            ("(?!a)?b", "position 1 is inside a group"),
+            ("(?!a(?=b)).*", "position 5 is inside a group"),
+            (
+                ".*-(?!tmp).*",
+                "position 4 has text of varying length before",
+            ),
+            ("a(?<!b).*", "position 2 has text of varying length behind"),
+            (
+                r"(?!b)(a)\1",
+                "backreferences are not supported at position 9",
+            ),
+            (r"a\Qb\E", "at position 2"),
+            ("(?>a)", "at position 3"),
+            (
+                &"(?!a)".repeat(LOOK_AROUNDS_MAX + 1),
+                "more than 64 look-arounds",
+            ),
+        ] {
+            let error = Patterns::new(&[pattern]).unwrap_err();
+            assert!(error.reason.contains(reason), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_look_around_holds_for_its_own_pattern_only() {
+        let p = Patterns::new(&["(?!a).x", ".y(?<!by)", "a+"]).unwrap();
+        let names = ["ax", "bx", "ay", "by", "aa"];
+        assert_eq!(
+            names.map(|it| p.matches(it)),
+            [false, true, true, false, true]
+        );
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tarn_client::text_cut;
 use tarn_metadata::Image;
 use tarn_wire::Str;
 
@@ -10,8 +11,12 @@ use super::ask::{self, NAMES_PER_REQUEST_MAX};
 use super::problems::{Found, ProblemKind};
 use crate::commands::{ConfigChanges, Decision, Planner, sync_configs};
 use crate::config::MirrorConfig;
+use crate::config::patterns::Patterns;
 use crate::durable;
-use crate::seam::{Source, SourceError};
+use crate::seam::{Source, SourceEntries, SourceError};
+
+/// Most excluded keys that describe names.
+const EXCLUDED_KEYS_MAX: usize = 100;
 
 impl Refresher {
     /// Makes topic configs follow the source; notes each key that cannot.
@@ -32,6 +37,7 @@ impl Refresher {
             for topic in source.topic_configs(names.to_vec()).await? {
                 match topic.entries {
                     Ok(entries) => {
+                        note_excluded(found, &topic.name, &entries, &excluded);
                         let usable = ask::usable_configs(&entries, &excluded, &here);
                         if !usable.skipped.is_empty() {
                             let text = format!("not set here: {}", usable.skipped.join("; "));
@@ -68,5 +74,19 @@ impl Refresher {
                 .map_err(|e| SourceError::Other(e.to_string()))?;
         }
         Ok(())
+    }
+}
+
+/// Notes each key that is set on a topic at the source and excluded here, once for all topics.
+fn note_excluded(found: &mut Found, topic: &str, entries: &SourceEntries, excluded: &Patterns) {
+    for (key, _) in entries.own.iter().filter(|(key, _)| excluded.matches(key)) {
+        if found.unused.len() < EXCLUDED_KEYS_MAX {
+            found.unused.entry(text_cut(key).into()).or_insert_with(|| {
+                format!(
+                    "set at the source (on {topic}, for one) and not here: it is in \
+                         mirror.topic.properties.exclude"
+                )
+            });
+        }
     }
 }

@@ -31,6 +31,8 @@ pub(crate) enum ProblemKind {
     Configs,
     /// A topic that matches the patterns and cannot join; the item is the topic.
     Join,
+    /// A client quota that does not follow the source; the item is the quota.
+    Quota,
     /// An ACL that does not follow the source; the item is the ACL.
     Acl,
 }
@@ -43,6 +45,7 @@ impl ProblemKind {
             ProblemKind::Topic => "topic",
             ProblemKind::Configs => "configs",
             ProblemKind::Join => "join",
+            ProblemKind::Quota => "quota",
             ProblemKind::Acl => "acl",
         }
     }
@@ -70,6 +73,8 @@ pub(crate) struct Problems(BTreeMap<ProblemKey, Problem>);
 pub(crate) struct Found {
     problems: BTreeMap<ProblemKey, String>,
     looked_at: Vec<ProblemKind>,
+    /// Settings of the source that by intent have no effect here, each with the reason.
+    pub unused: BTreeMap<Str, String>,
 }
 
 impl Found {
@@ -103,6 +108,7 @@ impl Problems {
         let Found {
             problems,
             looked_at,
+            ..
         } = found;
         let is_over = |key: &ProblemKey| looked_at.contains(&key.0) && !problems.contains_key(key);
         self.0.retain(|key, problem| {

@@ -212,29 +212,49 @@ impl Refresher {
             if step(&mut found, "discovery", discovered) {
                 found.complete(ProblemKind::Join);
             }
-            let synced = self.sync_configs(mirror, source, &config, &plan.healthy, &mut found);
-            let synced = ask::within(STEP_MS_MAX, synced).await;
-            if step(&mut found, "topic configs", synced) {
-                found.complete(ProblemKind::Configs);
-            }
-            let missing = &mut state.missing_acls;
-            let synced = self.sync_acls(mirror, source, &config, missing, &mut found);
-            let synced = ask::within(STEP_MS_MAX, synced).await;
-            if step(&mut found, "ACLs", synced) {
-                found.complete(ProblemKind::Acl);
-            }
+            self.settings(mirror, source, (&config, &plan.healthy), state, &mut found)
+                .await;
         } else {
             state.missing_acls.clear();
             // The coordinator tells them now.
+            found.complete(ProblemKind::Quota);
             found.complete(ProblemKind::Acl);
             found.complete(ProblemKind::Join);
             found.complete(ProblemKind::Configs);
             running.status.lock().wanted.clear();
         }
+        running.status.lock().unused = std::mem::take(&mut found.unused);
         found.complete(ProblemKind::Refresh);
         let now_ms = (self.tools.clock)();
         running.status.lock().problems.take(mirror, found, now_ms);
         Ok(())
+    }
+
+    /// The steps that make settings follow the source: configs of `topics`, ACLs, quotas.
+    async fn settings(
+        &self,
+        mirror: &Str,
+        source: &Arc<dyn Source>,
+        (config, topics): (&MirrorConfig, &[Str]),
+        state: &mut RefreshState,
+        found: &mut Found,
+    ) {
+        let synced = self.sync_configs(mirror, source, config, topics, found);
+        let synced = ask::within(STEP_MS_MAX, synced).await;
+        if step(found, "topic configs", synced) {
+            found.complete(ProblemKind::Configs);
+        }
+        let missing = &mut state.missing_acls;
+        let synced = self.sync_acls(mirror, source, config, missing, found);
+        let synced = ask::within(STEP_MS_MAX, synced).await;
+        if step(found, "ACLs", synced) {
+            found.complete(ProblemKind::Acl);
+        }
+        let synced = self.sync_quotas(mirror, source, config, found);
+        let synced = ask::within(STEP_MS_MAX, synced).await;
+        if step(found, "quotas", synced) {
+            found.complete(ProblemKind::Quota);
+        }
     }
 
     /// Refreshes single topics whose fetching met something that fresh metadata may explain.

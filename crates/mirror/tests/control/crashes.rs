@@ -203,6 +203,11 @@ async fn act_once(world: &World, write: &str) {
             let configs = vec![(Str::from("retention.ms"), Str::from("1234567"))];
             world.plane.0.lock().configs.insert(Str::from("t"), configs);
         }
+        "synchronise quotas" => {
+            let quota = (vec![("user".into(), None)], "producer_byte_rate".into());
+            world.plane.0.lock().quotas.insert(quota, 1024.0);
+            alter(world, "mirror.quotas.sync.enable", "true").await;
+        }
         "synchronise ACLs" => {
             world.plane.0.lock().acls.valid.push(Acl {
                 resource_type: AclResourceType::Topic,
@@ -249,6 +254,7 @@ async fn holds(world: &World, write: &str) -> bool {
         "create a wanted topic" => state("wanted").await == "MIRRORING",
         "discover mirror topics" => state("found-a").await == "MIRRORING",
         "synchronise topic configs" => config("t"),
+        "synchronise quotas" => image.quotas().len() == 1,
         "synchronise ACLs" => image.acls().len() == 1,
         "exclude a deleted topic" => {
             let list = image

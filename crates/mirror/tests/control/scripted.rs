@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tarn_metadata::QuotaKey;
 use tarn_mirror::seam::{
     DataPlane, FetchProgress, MirrorPartition, PartitionAssignment, PersistIntent, PrepareOutcome,
     PrepareRequest, Reachability, Source, SourceAcls, SourceCluster, SourceEntries, SourceError,
@@ -28,6 +29,7 @@ pub(crate) struct Script {
     /// What the mirror's own connections remember of a source that is back by now.
     pub(crate) remembered: Option<String>,
     pub(crate) acls: SourceAcls,
+    pub(crate) quotas: BTreeMap<QuotaKey, f64>,
     pub(crate) down: Option<String>,
     pub(crate) cluster_id: Option<Str>,
     pub(crate) loops: Vec<SourceMirror>,
@@ -158,6 +160,10 @@ impl Source for Scripted {
             };
             names.iter().map(one).collect()
         }))
+    }
+
+    fn quotas(&self) -> BoxFuture<'_, Result<BTreeMap<QuotaKey, f64>, SourceError>> {
+        now(self.ask(|s| s.quotas.clone()))
     }
 
     fn acls(&self) -> BoxFuture<'_, Result<SourceAcls, SourceError>> {

@@ -1,14 +1,12 @@
-//! APIs whose subject this broker does not have: transactions, quotas,
-//! reassignments, the consumer group protocol of KIP-848. Each answers what a Kafka answers that
-//! has none of them, so that tools and clients need no special case.
+//! APIs whose subject this broker does not have: transactions, the consumer group protocol of
+//! KIP-848. Each answers what a Kafka answers that has none of them, so that tools and clients need
+//! no special case.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tarn_wire::messages::describe_client_quotas_request::ComponentData;
 use tarn_wire::messages::{
-    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, DescribeClientQuotasRequest,
-    DescribeClientQuotasResponse, ListTransactionsRequest, ListTransactionsResponse,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, ListTransactionsRequest,
+    ListTransactionsResponse,
 };
 use tarn_wire::{ErrorCode, Str};
 
@@ -29,13 +27,6 @@ const TRANSACTION_STATES: [&str; 8] = [
 
 /// Longest pattern of transactional ids that is read, in bytes.
 const PATTERN_BYTES_MAX: usize = 4 * 1024;
-
-/// What a quota can be for.
-const QUOTA_ENTITIES: [&str; 3] = ["user", "client-id", "ip"];
-/// Match types of quota components.
-const MATCH_EXACT: i8 = 0;
-const MATCH_DEFAULT: i8 = 1;
-const MATCH_ANY: i8 = 2;
 
 /// Whether a pattern of transactional ids can be read. It is not compiled, because there is nothing
 /// that it could match: what a pattern of 4 KiB can ask for takes half a second.
@@ -64,59 +55,6 @@ pub(crate) async fn list_transactions(
         unknown_state_filters: request.state_filters.into_iter().filter(unknown).collect(),
         ..ListTransactionsResponse::default()
     }
-}
-
-/// DescribeClientQuotas (48): none.
-pub(crate) async fn describe_client_quotas(
-    _node: &Arc<Node>,
-    _call: &Call,
-    request: DescribeClientQuotasRequest,
-) -> DescribeClientQuotasResponse {
-    match check_components(&request.components) {
-        Ok(()) => DescribeClientQuotasResponse {
-            entries: Some(Vec::new()),
-            ..DescribeClientQuotasResponse::default()
-        },
-        Err((code, text)) => DescribeClientQuotasResponse {
-            error_code: code.0,
-            error_message: Some(Str::from(text)),
-            entries: None,
-            ..DescribeClientQuotasResponse::default()
-        },
-    }
-}
-
-/// What Kafka refuses in a filter.
-fn check_components(components: &[ComponentData]) -> Result<(), (ErrorCode, String)> {
-    let invalid = |text: String| Err((ErrorCode::INVALID_REQUEST, text));
-    let mut seen = BTreeMap::new();
-    for component in components {
-        let entity = component.entity_type.as_str();
-        if entity.is_empty() {
-            return invalid("an entity type must not be empty".to_owned());
-        }
-        if !QUOTA_ENTITIES.contains(&entity) {
-            let text = format!("entity type {entity} is not known");
-            return Err((ErrorCode::UNSUPPORTED_VERSION, text));
-        }
-        match (component.match_type, &component.match_) {
-            (MATCH_EXACT, None) => {
-                return invalid(format!("an exact match of {entity} needs a value"));
-            }
-            (MATCH_DEFAULT | MATCH_ANY, Some(_)) => {
-                return invalid(format!("only an exact match of {entity} has a value"));
-            }
-            (MATCH_EXACT | MATCH_DEFAULT | MATCH_ANY, _) => {}
-            (other, _) => return invalid(format!("match type {other} is not known")),
-        }
-        if seen.insert(entity, ()).is_some() {
-            return invalid(format!("entity type {entity} stands twice in the filter"));
-        }
-    }
-    if seen.contains_key("ip") && seen.len() > 1 {
-        return invalid("ip cannot be combined with user or client-id".to_owned());
-    }
-    Ok(())
 }
 
 /// ConsumerGroupHeartbeat (68): served so that a client with `group.protocol=consumer` hears at

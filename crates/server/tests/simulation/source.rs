@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tarn_metadata::QuotaKey;
 use tarn_mirror::seam::{
     DataPlane, FailureKind, FetchEvents, FetchFailure, FetchProgress, MirrorPartition,
     PartitionAssignment, PersistIntent, PrepareOutcome, PrepareRequest, Reachability, Source,
@@ -175,6 +176,10 @@ impl Source for Way {
             };
             names.into_iter().map(answer).collect()
         }))
+    }
+
+    fn quotas(&self) -> BoxFuture<'_, Result<BTreeMap<QuotaKey, f64>, SourceError>> {
+        now(self.0.ask(|_| BTreeMap::new()))
     }
 
     fn acls(&self) -> BoxFuture<'_, Result<SourceAcls, SourceError>> {

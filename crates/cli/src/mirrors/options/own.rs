@@ -24,6 +24,7 @@ const VALUE: Takes = Takes::Values(1);
 
 /// Name, what follows, and the verbs that it goes with. A verb that takes a word has a row, too.
 pub(crate) const OWN: &[(&str, Takes, &[Verb])] = &[
+    ("notices", NOTHING, &[Verb::Describe]),
     // Group offsets.
     ("groups", NOTHING, &[Verb::Describe]),
     // Lag.

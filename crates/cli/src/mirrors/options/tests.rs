@@ -259,3 +259,12 @@ fn config_belongs_to_describe() {
         );
     }
 }
+
+#[test]
+fn the_usage_describes_every_option() {
+    let command = for_completion(clap::Command::new("tool"));
+    for option in command.get_arguments() {
+        let name = option.get_id().as_str();
+        assert!(description(name).is_some(), "--{name}");
+    }
+}

@@ -1,0 +1,75 @@
+//! `tarn mirrors from-mm2 FILE…`: makes a mirror's configuration of each flow in the properties of
+//! MirrorMaker 2, and says what has no counterpart (docs/recovery.md §14). It talks to no cluster.
+//!
+//! [`flows`] finds the keys that hold for each flow, [`convert`] translates them; both are pure.
+
+mod convert;
+mod flows;
+
+use std::fs::OpenOptions;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use clap::Parser;
+
+use self::convert::Mirror;
+use crate::{CliError, properties};
+
+/// Convert properties of MirrorMaker 2 into configurations of mirrors.
+#[derive(Debug, Parser)]
+#[command(name = "from-mm2")]
+pub(crate) struct FromMm2Arguments {
+    /// Properties of connect-mirror-maker.sh, or of its connectors in a Connect worker.
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Write MIRROR.properties for each flow into this directory. Without it they are printed,
+    /// with their secrets left out.
+    #[arg(long, value_name = "DIR")]
+    output: Option<PathBuf>,
+}
+
+/// Runs the command; the first of the `words` is its name.
+pub(crate) fn run(words: &[String]) -> Result<(), CliError> {
+    let arguments = FromMm2Arguments::parse_from(words);
+    let files = arguments.files.iter().map(|path| properties::read(path));
+    let flows = flows::of_files(files.collect::<Result<_, _>>()?).map_err(CliError::Failed)?;
+    let mut are_usable = true;
+    for flow in &flows {
+        let mirror = convert::mirror(flow, &flows);
+        let name = &mirror.name;
+        let file = PathBuf::from(format!("{name}.properties"));
+        if !mirror.errors.is_empty() {
+            are_usable = false;
+        } else if let Some(directory) = &arguments.output {
+            let path = directory.join(file);
+            write(&path, &mirror)
+                .map_err(|e| CliError::failed(format!("cannot write {}: {e}", path.display())))?;
+            println!("{}", create_command(name, &path));
+        } else {
+            println!("# {}\n{}", create_command(name, &file), mirror.text(false));
+        }
+        for line in mirror.remarks.iter().chain(&mirror.errors) {
+            eprintln!("{name}: {line}");
+        }
+    }
+    are_usable.then_some(()).ok_or(CliError::Partly)
+}
+
+fn create_command(mirror: &str, file: &Path) -> String {
+    format!(
+        "kafka-mirrors.sh --bootstrap-server TARN --create --mirror {mirror} --mirror-config {}",
+        file.display()
+    )
+}
+
+/// The file may hold passwords, and one that exists may have been edited.
+fn write(path: &Path, mirror: &Mirror) -> std::io::Result<()> {
+    path.parent().map(std::fs::create_dir_all).transpose()?;
+    let file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path);
+    file?.write_all(mirror.text(true).as_bytes())
+}

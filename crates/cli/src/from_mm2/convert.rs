@@ -1,0 +1,301 @@
+//! What each key of a flow of MirrorMaker 2 becomes in a mirror, or why it becomes nothing. Pure.
+//! Remarks name keys and never their values, which may be secrets.
+
+use std::collections::BTreeMap;
+
+use tarn_mirror::config::{self, BOOTSTRAP_SERVERS, TOPICS_EXCLUDE, TOPICS_INCLUDE};
+use tarn_security::properties_file::shown_key;
+
+use super::flows::Flow;
+
+const GROUPS_EXCLUDE: &str = "mirror.groups.exclude";
+const CONFIGS_EXCLUDE: &str = "mirror.topic.properties.exclude";
+
+/// Defaults of MirrorMaker 2 that are not those of a mirror.
+const DEFAULTS: [(&str, &str); 3] = [
+    (TOPICS_INCLUDE, ".*"),
+    (TOPICS_EXCLUDE, "mm2.*[.]internal,.*[.]replica,__.*"),
+    (GROUPS_EXCLUDE, "console-consumer-.*,connect-.*,__.*"),
+];
+
+/// What MirrorMaker 2 never copies, whatever its lists say.
+const INTERNAL_TOPICS: [&str; 3] = ["__.*", "mm2.*[.]internal", ".*[.]checkpoints[.]internal"];
+
+/// Keys of a flow that only change their names. Of two spellings the later one wins.
+const RENAMED: [(&str, &str); 9] = [
+    ("topics", TOPICS_INCLUDE),
+    ("topics.blacklist", TOPICS_EXCLUDE),
+    ("topics.exclude", TOPICS_EXCLUDE),
+    ("groups", "mirror.groups.include"),
+    ("groups.blacklist", GROUPS_EXCLUDE),
+    ("groups.exclude", GROUPS_EXCLUDE),
+    ("config.properties.blacklist", CONFIGS_EXCLUDE),
+    ("config.properties.exclude", CONFIGS_EXCLUDE),
+    ("sync.topic.acls.enabled", "mirror.acl.sync.enable"),
+];
+
+/// Keys in seconds with their keys in milliseconds. Of two for one key the shorter time wins.
+const INTERVALS: [(&str, &str); 5] = [
+    ("refresh.topics.interval.seconds", REFRESH_INTERVAL),
+    ("sync.topic.configs.interval.seconds", REFRESH_INTERVAL),
+    ("sync.topic.acls.interval.seconds", REFRESH_INTERVAL),
+    ("refresh.groups.interval.seconds", GROUPS_INTERVAL),
+    ("sync.group.offsets.interval.seconds", GROUPS_INTERVAL),
+];
+const REFRESH_INTERVAL: &str = "mirror.metadata.refresh.interval.ms";
+const GROUPS_INTERVAL: &str = "mirror.metadata.refresh.interval.ms";
+
+/// Where the consumer at the source gets its keys from; the later one wins.
+const CONSUMER_PREFIXES: [&str; 4] = ["", "source.cluster.", "consumer.", "source.consumer."];
+
+/// Keys of a consumer that have other names in a mirror.
+const CONSUMER_KEYS: [(&str, &str); 6] = [
+    ("isolation.level", "mirror.fetch.isolation.level"),
+    ("fetch.max.bytes", "mirror.fetch.response.max.bytes"),
+    ("max.partition.fetch.bytes", "mirror.fetch.max.bytes"),
+    ("fetch.min.bytes", "mirror.fetch.min.bytes"),
+    ("fetch.max.wait.ms", "mirror.fetch.wait.max.ms"),
+    ("receive.buffer.bytes", "mirror.socket.receive.buffer.bytes"),
+];
+
+/// Keys that only say which flows there are.
+const STRUCTURE: [&str; 6] = [
+    "clusters",
+    "enabled",
+    "name",
+    "connector.class",
+    "source.cluster.alias",
+    "target.cluster.alias",
+];
+
+/// Why a key becomes nothing, by a part of its name; the first row that fits counts.
+const REASONS: [(&[&str], &str); 9] = [
+    (
+        &["target.", "producer."],
+        "not needed: Tarn is the target, and appends the batches itself",
+    ),
+    (
+        &["transforms", "predicates", "filter.class"],
+        "no counterpart: a mirror runs no classes and changes no record",
+    ),
+    (
+        &["auto.offset.reset"],
+        "no counterpart: a copy begins at the source's log start offset",
+    ),
+    (
+        &["checkpoints", "offset-syncs", "offset.lag"],
+        "not needed: offsets are the same on both sides",
+    ),
+    (
+        &["heartbeats", "metric"],
+        "not needed: see --describe --lag and /metrics",
+    ),
+    (
+        &["exactly.once"],
+        "not needed: a mirror never doubles a record",
+    ),
+    (
+        &[
+            ".storage.",
+            "converter",
+            "task",
+            "offset.flush",
+            "rest",
+            "listeners",
+        ],
+        "not needed: there is no Connect worker",
+    ),
+    (
+        &["replication.factor"],
+        "no key of a mirror: set default.replication.factor on the brokers",
+    ),
+    (
+        &["config.providers"],
+        "no key of a mirror: set it on the brokers (docs/security.md)",
+    ),
+];
+
+/// A flow as a mirror.
+pub(super) struct Mirror {
+    pub name: String,
+    keys: BTreeMap<&'static str, String>,
+    /// What will be different.
+    pub remarks: Vec<String>,
+    /// Why the broker would refuse it.
+    pub errors: Vec<String>,
+}
+
+/// Converts one of `all` flows.
+pub(super) fn mirror(flow: &Flow, all: &[Flow]) -> Mirror {
+    let name = format!("{}-to-{}", flow.source, flow.target);
+    let mut mirror = Mirror {
+        name: name.replace(|c: char| !c.is_ascii_alphanumeric() && c != '_', "-"),
+        keys: DEFAULTS.map(|(key, value)| (key, value.to_owned())).into(),
+        remarks: Vec::new(),
+        errors: Vec::new(),
+    };
+    let mut left = flow.keys.clone();
+    left.retain(|key, _| !STRUCTURE.contains(&key.as_str()));
+    mirror.take_consumer_keys(&mut left);
+    mirror.take_lists(&mut left);
+    mirror.take_intervals(&mut left);
+    mirror.take_policy(flow, all, &mut left);
+    mirror.explain(left.keys());
+    mirror.check();
+    mirror
+}
+
+impl Mirror {
+    fn take_consumer_keys(&mut self, left: &mut BTreeMap<String, String>) {
+        let names = config::KEYS.iter().map(|key| (key.name, key.name));
+        let of_connection = names.filter(|(name, _)| !name.starts_with("mirror."));
+        for (theirs, ours) in of_connection.chain(CONSUMER_KEYS) {
+            let given = CONSUMER_PREFIXES.map(|prefix| left.remove(&format!("{prefix}{theirs}")));
+            self.keys
+                .extend(given.into_iter().flatten().map(|value| (ours, value)));
+        }
+    }
+
+    fn take_lists(&mut self, left: &mut BTreeMap<String, String>) {
+        for (theirs, ours) in RENAMED {
+            self.keys
+                .extend(left.remove(theirs).map(|value| (ours, value)));
+        }
+        self.exclude_topics(INTERNAL_TOPICS.map(String::from));
+        let mut switch = |key| {
+            left.remove(key)
+                .map(|it| it.trim().eq_ignore_ascii_case("true"))
+        };
+        if switch("sync.topic.configs.enabled") == Some(false) {
+            self.keys.insert(CONFIGS_EXCLUDE, ".*".into());
+        }
+        let mut remark = |text: &str| self.remarks.push(text.into());
+        if [
+            switch("refresh.topics.enabled"),
+            switch("refresh.groups.enabled"),
+        ]
+        .contains(&Some(false))
+        {
+            remark("refresh.*.enabled=false: no counterpart: whatever matches the patterns joins");
+        }
+        match switch("sync.group.offsets.enabled") {
+            Some(true) => {}
+            Some(false) => drop(self.keys.insert(GROUPS_EXCLUDE, ".*".into())),
+            None => remark("group offsets are copied, which MirrorMaker 2 did not do by default"),
+        }
+        match self.keys.get("mirror.acl.sync.enable").map(|it| it.trim()) {
+            Some(off) if off.eq_ignore_ascii_case("false") => {}
+            Some(_) => {
+                remark("ACLs of groups and rights to write are copied, too (docs/security.md)")
+            }
+            None => remark("ACLs are not copied unless you add mirror.acl.sync.enable=true"),
+        }
+    }
+
+    fn take_intervals(&mut self, left: &mut BTreeMap<String, String>) {
+        for (theirs, ours) in INTERVALS {
+            let seconds = left
+                .get(theirs)
+                .and_then(|it| it.trim().parse::<u32>().ok());
+            let Some(seconds @ 1..) = seconds else {
+                continue;
+            };
+            left.remove(theirs);
+            let before = self.keys.get(ours).and_then(|it| it.parse().ok());
+            let ms = before.unwrap_or(u64::MAX).min(u64::from(seconds) * 1000);
+            self.keys.insert(ours, ms.to_string());
+        }
+    }
+
+    /// A mirror keeps the names of topics, which only the identity policy does.
+    fn take_policy(&mut self, flow: &Flow, all: &[Flow], left: &mut BTreeMap<String, String>) {
+        let Flow { source, target, .. } = flow;
+        let policy = left.remove("replication.policy.class").unwrap_or_default();
+        let separator = left.remove("replication.policy.separator");
+        let separator = separator.as_deref().map_or(".", str::trim);
+        match policy.trim().rsplit('.').next() {
+            Some("IdentityReplicationPolicy") => {}
+            Some("" | "DefaultReplicationPolicy") => {
+                // These came from the target, and MirrorMaker 2 does not send them back.
+                self.exclude_topics([format!("{target}{separator}").replace('.', "[.]") + ".*"]);
+                self.remarks.push(format!(
+                    "topics keep their names: consumers of {source}{separator}NAME have to read NAME"
+                ));
+            }
+            _ => self
+                .remarks
+                .push("replication.policy.class: no counterpart: topics keep their names".into()),
+        }
+        for other in all.iter().filter(|it| it.source != *source) {
+            if other.target == *target || (other.source == *target && other.target == *source) {
+                self.remarks.push(format!(
+                    "a topic that {}->{} matches too can be in one of the two mirrors only",
+                    other.source, other.target
+                ));
+            }
+        }
+    }
+
+    fn exclude_topics(&mut self, patterns: impl IntoIterator<Item = String>) {
+        let list = self.keys.entry(TOPICS_EXCLUDE).or_default();
+        let mut entries = crate::mirrors::comma_list(list);
+        for pattern in patterns {
+            if !entries.contains(&pattern) {
+                entries.push(pattern);
+            }
+        }
+        *list = entries.join(",");
+    }
+
+    /// Names each key that is left, under its reason.
+    fn explain<'a>(&mut self, left: impl Iterator<Item = &'a String>) {
+        let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for key in left {
+            let row = REASONS
+                .iter()
+                .find(|(parts, _)| parts.iter().any(|it| key.contains(it)));
+            let reason = row.map_or("no counterpart", |(_, reason)| reason);
+            by_reason.entry(reason).or_default().push(shown_key(key));
+        }
+        let line = |(reason, keys): (&str, Vec<&str>)| format!("{}: {reason}", keys.join(", "));
+        self.remarks.extend(by_reason.into_iter().map(line));
+    }
+
+    fn check(&mut self) {
+        let refused = self
+            .keys
+            .iter()
+            .filter_map(|(key, value)| config::validate(key, value).err());
+        self.errors
+            .extend(refused.map(|error| format!("not converted: {error}")));
+        if !self.keys.contains_key(BOOTSTRAP_SERVERS) {
+            self.errors.push(format!(
+                "not converted: its source has no {BOOTSTRAP_SERVERS}"
+            ));
+        }
+    }
+
+    /// The properties file.
+    pub(super) fn text(&self, with_secrets: bool) -> String {
+        let line = |(key, value): (&&str, &String)| {
+            if with_secrets || !config::definition(key).is_some_and(|it| it.sensitive) {
+                format!("{key}={}\n", escaped(value))
+            } else {
+                format!("# {key} is a secret; --output DIR writes it\n")
+            }
+        };
+        self.keys.iter().map(line).collect()
+    }
+}
+
+/// A value as a properties file holds it.
+fn escaped(value: &str) -> String {
+    let unit = |(at, unit): (usize, u16)| match u8::try_from(unit) {
+        Ok(b'\\') => r"\\".to_owned(),
+        Ok(b'\n') => r"\n".to_owned(),
+        Ok(b' ') if at == 0 => r"\ ".to_owned(),
+        Ok(byte @ b' '..=b'~') => char::from(byte).to_string(),
+        _ => format!(r"\u{unit:04x}"),
+    };
+    value.encode_utf16().enumerate().map(unit).collect()
+}
