@@ -198,7 +198,7 @@ impl FileHandle {
         let done = self
             .state
             .injected_sync_fault()
-            .and_then(|()| file.sync_data());
+            .and_then(|()| self.state.timed_sync(|| file.sync_data()));
         done.map_err(|e| self.state.broken("fdatasync", &self.path, &e))
     }
     /// Notes that the file has unsynced bytes, also from before it was opened here.

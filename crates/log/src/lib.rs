@@ -9,7 +9,7 @@
 //! What it may touch: files under the log directory, nothing else. No network, no async runtime, no
 //! clock (time comes in as `now_ms`, epoch milliseconds); only [`Syncer`], the watchdog of the
 //! disks (`stall`) and the thread that closes files (`open_files`) are threads and have a monotonic
-//! clock. Every call may block on disk.
+//! clock, by which syncs are timed too. Every call may block on disk.
 //!
 //! Invariants (docs/invariants.md):
 //! * L-1 the log end offset only moves forward, except by truncation; it moves by whole, checked
@@ -67,7 +67,7 @@ pub use partition_log::{
     CheckedBatch, Damage, PRODUCED_BYTES_MAX, PartitionLog, ScrubStep, flush_all,
 };
 pub use stall::{OFFLINE_AFTER, Responsiveness, WaitPermit, WorkerGroup};
-pub use state::LogDirState;
+pub use state::{DirCounters, LogDirState};
 pub use sync::{SyncDone, SyncPolicy, Syncer};
 pub use types::{
     AbortedTxn, ActiveProducer, AppendInfo, AppendOrigin, CleanOutcome, EpochEndOffset, EpochEntry,

@@ -8,9 +8,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tarn_types::{Counter, DurationHistogram};
 
 use crate::checkpoint;
 use crate::descriptors::is_shortage;
@@ -39,6 +40,17 @@ fn reserving_in(dir: &Path) -> Arc<Reserving> {
 /// What is called when a directory goes offline.
 type OfflineNews = Box<dyn Fn() + Send + Sync>;
 
+/// What has happened in a directory since it was opened.
+#[derive(Debug, Default)]
+pub struct DirCounters {
+    /// Calls of fdatasync on files of logs, and of syncfs.
+    pub syncs: DurationHistogram,
+    /// Writes that found no space.
+    pub no_space: Counter,
+    /// Damaged places that the scrub has met.
+    pub damaged: Counter,
+}
+
 /// State shared by all logs of one directory. [`LogDirState::detached`] makes one without a
 /// [`crate::LogDir`] (tests, the metadata log).
 pub struct LogDirState {
@@ -47,6 +59,7 @@ pub struct LogDirState {
     /// Called when it goes offline.
     told: Mutex<Option<OfflineNews>>,
     pub(crate) health: Health,
+    counters: DirCounters,
     pub(crate) open_files: Arc<OpenFiles>,
     /// Held while files are synced to be closed.
     pub(crate) closing: Mutex<()>,
@@ -142,6 +155,7 @@ impl LogDirState {
             offline: OnceLock::new(),
             told: Mutex::default(),
             health,
+            counters: DirCounters::default(),
             open_files,
             closing: Mutex::default(),
             active: AtomicBool::new(false),
@@ -159,6 +173,17 @@ impl LogDirState {
     /// Where it is.
     pub fn path(&self) -> &Path {
         &self.dir
+    }
+    /// For metrics.
+    pub fn counters(&self) -> &DirCounters {
+        &self.counters
+    }
+    /// Runs a sync, and counts how long it took.
+    pub(crate) fn timed_sync<T>(&self, sync: impl FnOnce() -> T) -> T {
+        let begun = Instant::now();
+        let done = sync();
+        self.counters.syncs.observe(begun.elapsed());
+        done
     }
     /// Notes that a checkpoint is due.
     pub fn note_activity(&self) {
@@ -251,6 +276,7 @@ impl LogDirState {
         use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
         if matches!(e.kind(), StorageFull | QuotaExceeded | FileTooLarge) {
             tracing::warn!(path = %path.display(), error = %e, "no space left");
+            self.counters.no_space.add(1);
             return LogError::NoSpace {
                 path: path.to_path_buf(),
             };
@@ -310,7 +336,7 @@ impl LogDirState {
         };
         let _busy = stall::enter_sync(self);
         self.injected_sync_fault()
-            .and_then(|()| Ok(rustix::fs::syncfs(dir)?))
+            .and_then(|()| Ok(self.timed_sync(|| rustix::fs::syncfs(dir))?))
             .map_err(|e| self.broken("syncfs", &self.dir, &e))
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tarn_log::{LogDir, LogError, RetentionRule, flush_all};
+use tarn_log::{LogDir, LogDirState, LogError, RetentionRule, flush_all};
 use tarn_types::now_ms;
 use tokio::time::MissedTickBehavior;
 use tracing::{debug, error, info, warn};
@@ -247,6 +247,11 @@ impl ReplicaManager {
             error!("every log directory is offline");
             self.halted.cancel();
         }
+    }
+
+    /// The log directories that were opened at the start, also those that are offline by now.
+    pub fn log_dir_states(&self) -> Vec<Arc<LogDirState>> {
+        self.dirs.iter().map(|dir| dir.state().clone()).collect()
     }
 
     /// The log directories with their partitions.

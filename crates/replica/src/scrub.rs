@@ -180,6 +180,7 @@ impl Pass {
         self.bytes += step.bytes;
         if let Some(damage) = step.damage {
             self.damaged += 1;
+            partition.log().dir_state().counters().damaged.add(1);
             error!(
                 topic = %partition.topic(), partition = partition.index(), offset = damage.offset,
                 file = %damage.file.display(), position = damage.position, reason = damage.reason,

@@ -105,6 +105,14 @@ impl Credentials {
         self.current_within(LOAD_MAX).await
     }
 
+    /// When the client certificate of the last connection expires, epoch seconds. Never waits:
+    /// `None` also while the files are read.
+    pub fn expires_at_secs(&self) -> Option<u64> {
+        let loaded = self.loaded.try_lock().ok()?;
+        let (_, security) = loaded.as_ref()?;
+        security.tls.as_ref()?.expires_at_secs()
+    }
+
     async fn current_within(&self, limit: Duration) -> Result<ClientSecurity, InvalidKey> {
         let this = self.clone();
         let load = async {

@@ -40,6 +40,11 @@ impl ClientTls {
         self.0.current().verifies_host_name
     }
 
+    /// When the first certificate of its own chain expires, epoch seconds. Reads no file.
+    pub fn expires_at_secs(&self) -> Option<u64> {
+        self.0.expires_at_secs()
+    }
+
     /// Later connections use these keys, if they can be used. Reads no file.
     pub fn reconfigure(&self, properties: &Properties) {
         self.0.reconfigure(properties);

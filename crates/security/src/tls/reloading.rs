@@ -105,11 +105,15 @@ impl<T: Loaded> Reloading<T> {
         look.failed.is_none()
     }
 
+    pub(super) fn expires_at_secs(&self) -> Option<u64> {
+        let current = self.current();
+        let first = first_to_expire(current.identity()?)?;
+        Some(first.not_after().as_secs())
+    }
+
     fn tell_expiry(&self) {
         let (owner, current) = (&self.owner, self.current());
-        let chain = current.identity().into_iter().flat_map(|own| &own.cert);
-        let chain = chain.filter_map(|der| Certificate::parse(der).ok());
-        let Some(first) = chain.min_by_key(Certificate::not_after) else {
+        let Some(first) = current.identity().and_then(first_to_expire) else {
             return;
         };
         let (subject, expires) = (first.subject(), moment(first.not_after()));
@@ -131,6 +135,12 @@ impl<T> fmt::Debug for Reloading<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.owner)
     }
+}
+
+fn first_to_expire(own: &CertifiedKey) -> Option<Certificate<'_>> {
+    let chain = own.cert.iter();
+    let chain = chain.filter_map(|der| Certificate::parse(der).ok());
+    chain.min_by_key(Certificate::not_after)
 }
 
 fn fingerprint(properties: &Properties) -> u64 {

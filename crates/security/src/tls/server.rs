@@ -37,6 +37,11 @@ impl ServerTls {
         Ok(ServerTls(Arc::new(stores)))
     }
 
+    /// When the first certificate of its own chain expires, epoch seconds. Reads no file.
+    pub fn expires_at_secs(&self) -> Option<u64> {
+        self.0.expires_at_secs()
+    }
+
     /// For the next handshake.
     pub fn config(&self) -> Arc<ServerConfig> {
         self.0.current().config.clone()
