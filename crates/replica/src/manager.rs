@@ -308,6 +308,11 @@ impl ReplicaManager {
         self.hosted.offline()
     }
 
+    /// The log directories that were opened at the start, also those that are offline now.
+    pub fn log_dirs(&self) -> &[Arc<LogDir>] {
+        &self.dirs
+    }
+
     /// Ids of the log directories that work; changes when one goes offline.
     pub fn online_dirs(&self) -> watch::Receiver<Vec<Uuid>> {
         self.online_dirs.subscribe()
