@@ -22,7 +22,7 @@ use crate::descriptors::is_shortage;
 use crate::error::LogError;
 use crate::meta_properties::MetaProperties;
 use crate::names;
-use crate::partition_log::{PartitionLog, TOGETHER_MIN, remove_folder};
+use crate::partition_log::{PartitionLog, TOGETHER_MIN, remove_folder, snapshot};
 use crate::partition_metadata::PartitionMetadata;
 use crate::private;
 use crate::state::LogDirState;
@@ -224,17 +224,21 @@ impl LogDir {
             let reason = format!("holds topic id {found}, but {topic} has {want}: move it away");
             return Err(LogError::BadFile { path, reason });
         }
-        let point = self.state.recovery_point(topic, partition);
+        let adopted = topic_id.map_or(Ok(None), |id| self.adopt_snapshot(topic, partition, id))?;
+        let point = self.state.recovery_point(topic, partition).or(adopted);
         let options = OpenOptions {
-            clean_shutdown: self.clean,
+            clean_shutdown: self.clean && adopted.is_none(),
             recovery_point: point.or(self.recovery_points_known.then_some(0)),
             log_start_offset: self.log_starts.lock().get(&key),
-            high_watermark: self.high_watermarks.lock().get(&key),
+            high_watermark: adopted.unwrap_or_else(|| self.high_watermarks.lock().get(&key)),
             topic_id: topic_id.map(str::to_owned),
             now_ms,
             dir_state: Arc::clone(&self.state),
         };
         let log = PartitionLog::open(&path, config, options)?;
+        if adopted.is_some() {
+            log.note_adopted();
+        }
         self.logs.lock().insert(key, Arc::clone(&log));
         Ok(log)
     }
@@ -307,6 +311,10 @@ impl LogDir {
                 (Some(found), Some(wanted)) => found == wanted,
                 _ => true,
             };
+        }
+        let waiting = |id| snapshot::waiting_folder(&self.path, id, topic, partition);
+        if topic_id.is_some_and(|id| waiting(id).is_dir()) {
+            return true;
         }
         self.state
             .recovery_point(topic, partition)

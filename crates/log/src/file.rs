@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use crate::error::LogError;
 use crate::open_files::{Idle, Purpose, Touched};
+use crate::partition_log::snapshot::copy_synced;
 use crate::stall;
 use crate::state::LogDirState;
 
@@ -172,6 +173,24 @@ impl FileHandle {
         let file = self.get_with(Purpose::Write, false)?;
         rustix::fs::fallocate(&*file, keep_size, range.start, len)?;
         Ok(())
+    }
+    /// Replaces a file that has other hard links by a copy, so that it can be changed alone.
+    pub(crate) fn unshare(&self) -> Result<(), LogError> {
+        let found = std::fs::metadata(&self.path).map_err(|e| self.read_failed(e))?;
+        let Some(dir) = self.path.parent().filter(|_| found.nlink() > 1) else {
+            return Ok(());
+        };
+        // The next opening of the log removes what a crash leaves under this name.
+        let copy = self.path.with_extension("unshared.tmp");
+        let replaced = File::open(&self.path)
+            .and_then(|shared| copy_synced(&shared, &copy, u64::MAX))
+            .and_then(|_| std::fs::rename(&copy, &self.path));
+        if let Err(e) = replaced {
+            let _ = std::fs::remove_file(&copy);
+            return Err(self.state.write_failed("copy", &self.path, &e));
+        }
+        self.close();
+        self.state.sync_dir(dir)
     }
     /// Cuts the file; a failure leaves unknown bytes and is final.
     pub(crate) fn set_len(self: &Arc<Self>, len: u64) -> Result<(), LogError> {

@@ -65,6 +65,7 @@ pub use listing::{ListedLog, list_logs};
 pub use meta_properties::MetaProperties;
 pub use mirror::{MirrorAppend, MirrorAppendInfo, MirrorBounds};
 pub use open_files::{open_files, set_open_files_max};
+pub use partition_log::snapshot::{SnapshotInfo, SnapshotOptions};
 pub use partition_log::{
     CheckedBatch, Damage, PRODUCED_BYTES_MAX, PartitionLog, ScrubStep, flush_all,
 };

@@ -17,6 +17,7 @@ mod recover;
 mod salvage;
 mod scrub;
 mod side_files;
+pub(crate) mod snapshot;
 
 pub use scrub::{Damage, ScrubStep};
 

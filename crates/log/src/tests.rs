@@ -12,6 +12,7 @@ mod recovery;
 mod reserving;
 mod rot;
 mod shortage;
+mod snapshots;
 mod stalling;
 
 use std::path::{Path, PathBuf};

@@ -56,6 +56,7 @@ impl PartitionLog {
             self.restart_at(&mut w, start, TimeMs(0))?;
             return Ok(start);
         }
+        segment.log.unshare()?;
         let _open = segment.open_all()?;
         self.forget_synced_above(&mut w, end)?;
         w.new_files = true;

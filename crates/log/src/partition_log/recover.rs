@@ -314,6 +314,7 @@ impl PartitionLog {
         reason: &str,
     ) -> Result<(), LogError> {
         let s = &segments[at];
+        s.log.unshare()?;
         let later = &segments[at + 1..];
         let lost: u64 = s.size() - position + later.iter().map(|s| s.size()).sum::<u64>();
         let log = names::partition_dir(&self.topic, self.partition);
@@ -363,6 +364,8 @@ impl PartitionLog {
         let (Some(first), Some(last)) = (segments.first(), segments.last()) else {
             return Ok(());
         };
+        // A crash may have taken the segments behind one that a snapshot links.
+        last.log.unshare()?;
         self.publish_end(last, last.size(), end);
         let claim = options.log_start_offset;
         let start = self.judge_log_start(first.base_offset..end, claim, epochs_from);

@@ -1,0 +1,288 @@
+//! Snapshots of a log: a second log under another topic name and id, which shares the `.log` files
+//! of closed segments by hard links. Indexes and the last segment are copied.
+//!
+//! A snapshot is made in `snapshots/<topic id>.tmp`, waits whole and synced in
+//! `snapshots/<topic id>`, and becomes the partition's folder when that is first opened. Nothing
+//! writes to a closed segment; whatever cuts one, or makes it the active one, calls
+//! `FileHandle::unshare` first. Not here: producer snapshots, and which topics exist.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use tarn_types::{LeaderEpoch, TimeMs};
+
+use super::PartitionLog;
+use crate::config::{LogConfig, OpenOptions};
+use crate::error::LogError;
+use crate::partition_metadata::{self, PartitionMetadata};
+use crate::segment::Segment;
+use crate::state::LogDirState;
+use crate::{LogDir, checkpoint, names, private};
+
+const FOLDER: &str = "snapshots";
+const UNFINISHED: &str = ".tmp";
+/// A smaller active segment is copied, so that drills leave no trail of tiny segments.
+const CLOSED_BYTES_MIN: u64 = 256 << 10;
+/// What belongs to a closed segment beside its batches.
+const SIDE_FILES: [&str; 5] = [
+    names::OFFSET_INDEX,
+    names::TIME_INDEX,
+    names::TXN_INDEX,
+    names::TXN_INDEX_CRC,
+    names::SNAPSHOT,
+];
+
+/// Which snapshot is wanted.
+#[derive(Debug, Clone)]
+pub struct SnapshotOptions {
+    /// A valid name of the new topic.
+    pub topic: String,
+    /// Its id, in Kafka's 22 characters.
+    pub topic_id: String,
+    /// The snapshot holds the batches below this offset.
+    pub end_offset: i64,
+    /// The leader epoch that the last of them must have.
+    pub last_epoch: LeaderEpoch,
+    /// Epoch milliseconds.
+    pub now_ms: i64,
+}
+
+/// What a snapshot holds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct SnapshotInfo {
+    /// Its log end, with what was appended to it.
+    pub end_offset: i64,
+    /// Bytes that it shares with the log.
+    pub linked_bytes: u64,
+    /// Bytes of batches and indexes that it has a copy of.
+    pub copied_bytes: u64,
+}
+
+/// A snapshot that fails takes no directory offline.
+fn failed(path: &Path) -> impl Fn(io::Error) -> LogError {
+    move |e| LogError::reading("cannot take a snapshot in", path, e)
+}
+
+impl PartitionLog {
+    /// Closes the active segment, unless it is small, so that a snapshot can link it. `false`: a
+    /// batch is just arriving, ask again.
+    pub fn close_segment(&self, now: TimeMs) -> Result<bool, LogError> {
+        let mut w = self.lock_writer();
+        self.check_writable(&w)?;
+        match self.active().map(|active| active.size()) {
+            None | Some(..CLOSED_BYTES_MIN) => Ok(true),
+            Some(size) if w.written_to > size => Ok(false),
+            Some(_) => self.roll(&mut w, self.log_end_offset(), now).map(|_| true),
+        }
+    }
+
+    /// Takes a snapshot while appends go on; `finish` may append to it. Error
+    /// [`LogError::Superseded`]: the log does not have that end, or lost segments meanwhile.
+    pub fn snapshot(
+        &self,
+        options: &SnapshotOptions,
+        finish: impl FnOnce(&PartitionLog) -> Result<(), LogError>,
+    ) -> Result<SnapshotInfo, LogError> {
+        let (root, name) = (self.state.path(), &options.topic);
+        let unfinished = format!("{}{UNFINISHED}", options.topic_id);
+        let work = waiting_folder(root, &unfinished, name, self.partition);
+        let done = waiting_folder(root, &options.topic_id, name, self.partition);
+        let taken = private::create_dir_all(&work)
+            .map_err(failed(&work))
+            .and_then(|()| self.snapshot_in(&work, options, finish))
+            .and_then(|info| publish(&work, &done).map_err(failed(&done)).map(|()| info));
+        // What stays goes with `discard_snapshots`.
+        let _ = fs::remove_dir_all(&work);
+        let _ = work.parent().map(fs::remove_dir);
+        taken
+    }
+
+    fn snapshot_in(
+        &self,
+        folder: &Path,
+        options: &SnapshotOptions,
+        finish: impl FnOnce(&PartitionLog) -> Result<(), LogError>,
+    ) -> Result<SnapshotInfo, LogError> {
+        let end = options.end_offset;
+        let (all, truncations, start, epochs) = {
+            let w = self.lock_writer();
+            let start = self.log_start_offset();
+            let last_epoch = || self.epoch_for_offset(end - 1).unwrap_or_default();
+            let has_end = (start..=self.log_end_offset()).contains(&end);
+            if !has_end || (end > start && last_epoch() != options.last_epoch) {
+                return Err(LogError::Superseded);
+            }
+            let all = self.segments.load_full();
+            (all, w.truncations, start, self.epochs())
+        };
+        // This also waits for the indexes of a segment that the cleaner has just put in place.
+        self.flush()?;
+        let segments = &all[..all.partition_point(|s| s.base_offset <= end)];
+        let info = self.link_and_copy(folder, segments, end, truncations);
+        {
+            let w = self.lock_writer();
+            let now = self.segments.load();
+            let same = segments.iter().zip(now.iter());
+            let same = same.filter(|(a, b)| Arc::ptr_eq(a, b)).count();
+            if w.closed || w.truncations != truncations || same < segments.len() {
+                return Err(LogError::Superseded);
+            }
+        }
+        let info = info?;
+        let metadata = PartitionMetadata {
+            topic_id: Some(options.topic_id.clone()),
+            log_start: (start > 0).then_some(start),
+            contiguous: self.metadata.lock().content.contiguous,
+        };
+        let dir_state = LogDirState::detached(folder);
+        let write = |name, bytes: Vec<u8>| dir_state.replace_file(&folder.join(name), &bytes, true);
+        write(
+            partition_metadata::FILE,
+            metadata.format().unwrap_or_default(),
+        )?;
+        write(
+            checkpoint::LEADER_EPOCHS,
+            checkpoint::format_epochs(&epochs),
+        )?;
+        let open = OpenOptions {
+            clean_shutdown: false,
+            recovery_point: segments.last().map(|last| last.base_offset),
+            log_start_offset: start,
+            high_watermark: end,
+            topic_id: metadata.topic_id,
+            now_ms: options.now_ms,
+            dir_state,
+        };
+        let log = PartitionLog::open(folder, LogConfig::clone(&self.config()), open)?;
+        if log.log_end_offset() != end {
+            return Err(LogError::Superseded);
+        }
+        finish(&log)?;
+        let end_offset = log.log_end_offset();
+        if log.active().is_some_and(|active| active.size() > 0) {
+            // Whoever opens it then has no batch to check, and holds up no metadata.
+            log.roll(&mut log.lock_writer(), end_offset, TimeMs(options.now_ms))?;
+        }
+        log.close_clean()?;
+        Ok(SnapshotInfo { end_offset, ..info })
+    }
+
+    /// Links all of `segments` but the last, of which the batches below `end` are copied.
+    fn link_and_copy(
+        &self,
+        folder: &Path,
+        segments: &[Arc<Segment>],
+        end: i64,
+        truncations: u64,
+    ) -> Result<SnapshotInfo, LogError> {
+        let mut info = SnapshotInfo::default();
+        let Some((last, closed)) = segments.split_last() else {
+            return Ok(info);
+        };
+        let copy = |segment: &Segment, extension, bytes_max| {
+            let path = |dir| names::segment_file(dir, segment.base_offset, extension);
+            match File::open(path(&self.dir)) {
+                Err(e) if e.kind() == io::ErrorKind::NotFound && extension != names::LOG => Ok(0),
+                from => from.and_then(|from| copy_synced(&from, &path(folder), bytes_max)),
+            }
+            .map_err(failed(folder))
+        };
+        for segment in closed {
+            {
+                // A truncation either sees the link, or keeps it from being made.
+                let w = self.lock_writer();
+                if w.truncations != truncations {
+                    return Err(LogError::Superseded);
+                }
+                let link = names::segment_file(folder, segment.base_offset, names::LOG);
+                fs::hard_link(segment.log.path(), link).map_err(failed(folder))?;
+            }
+            info.linked_bytes += segment.size();
+            for extension in SIDE_FILES {
+                info.copied_bytes += copy(segment, extension, u64::MAX)?;
+            }
+        }
+        let size = last.size();
+        let below = last.locate(end, size)?.map_or(size, |next| next.position);
+        info.copied_bytes += copy(last, names::LOG, below)?;
+        info.copied_bytes += copy(last, names::SNAPSHOT, u64::MAX)?;
+        Ok(info)
+    }
+
+    /// The folder was renamed: the next flush syncs that.
+    pub(crate) fn note_adopted(&self) {
+        self.lock_writer().new_dir = true;
+        self.state.note_activity();
+    }
+}
+
+/// Copies the first bytes of a file that was just opened.
+pub(crate) fn copy_synced(from: &File, to: &Path, bytes_max: u64) -> io::Result<u64> {
+    let mut copy = private::options().write(true).create_new(true).open(to)?;
+    let bytes = io::copy(&mut from.take(bytes_max), &mut copy)?;
+    copy.sync_data()?;
+    Ok(bytes)
+}
+
+fn publish(work: &Path, done: &Path) -> io::Result<()> {
+    done.parent().map_or(Ok(()), private::create_dir_all)?;
+    fs::rename(work, done)?;
+    // The snapshot, its topic, all snapshots, the log directory.
+    let mut folders = done.ancestors().take(4);
+    folders.try_for_each(|folder| File::open(folder)?.sync_all())
+}
+
+/// Where the snapshot for a partition waits in the log directory `root`.
+pub(crate) fn waiting_folder(root: &Path, topic_id: &str, topic: &str, partition: i32) -> PathBuf {
+    let of_topic = root.join(FOLDER).join(topic_id);
+    of_topic.join(names::partition_dir(topic, partition))
+}
+
+impl LogDir {
+    /// Makes a waiting snapshot the folder of its partition; gives its log end.
+    pub(crate) fn adopt_snapshot(
+        &self,
+        topic: &str,
+        partition: i32,
+        topic_id: &str,
+    ) -> Result<Option<i64>, LogError> {
+        let waiting = waiting_folder(self.path(), topic_id, topic, partition);
+        let folder = self.path().join(names::partition_dir(topic, partition));
+        if !waiting.is_dir() || folder.exists() {
+            return Ok(None);
+        }
+        let mut end = 0;
+        for entry in fs::read_dir(&waiting).map_err(failed(&waiting))? {
+            let name = entry.map_err(failed(&waiting))?.file_name();
+            if let Some((base, names::LOG)) = name.to_str().and_then(names::parse_segment_file) {
+                end = end.max(base);
+            }
+        }
+        self.state().begin_log(topic, partition)?;
+        fs::rename(&waiting, &folder).map_err(failed(&waiting))?;
+        // Only with the last partition of the topic.
+        let _ = waiting.parent().map(fs::remove_dir);
+        Ok(Some(end))
+    }
+
+    /// Removes the waiting and unfinished snapshots that `which` selects, by their topic id and the
+    /// time of their last change.
+    pub fn discard_snapshots(&self, which: impl Fn(&str, SystemTime) -> bool) -> io::Result<()> {
+        let entries = match fs::read_dir(self.path().join(FOLDER)) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
+            entries => entries?,
+        };
+        for entry in entries {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let changed = entry.metadata().and_then(|it| it.modified());
+            if changed.is_ok_and(|at| which(name.trim_end_matches(UNFINISHED), at)) {
+                fs::remove_dir_all(entry.path())?;
+            }
+        }
+        Ok(())
+    }
+}
