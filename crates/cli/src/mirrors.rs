@@ -9,6 +9,8 @@
 
 mod destination;
 mod failure;
+mod history;
+mod loss;
 mod options;
 mod patterns;
 mod progress;

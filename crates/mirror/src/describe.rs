@@ -233,7 +233,7 @@ pub(crate) async fn topics(
 }
 
 /// The partitions of a topic that this broker leads.
-fn led_by(topic: &TopicImage, node: NodeId) -> impl Iterator<Item = i32> + use<'_> {
+pub(crate) fn led_by(topic: &TopicImage, node: NodeId) -> impl Iterator<Item = i32> + use<'_> {
     let partitions = (0..).zip(&topic.partitions);
     partitions.filter_map(move |(index, p)| (p.leader == node).then_some(index))
 }
@@ -335,6 +335,9 @@ impl View<'_> {
                 };
                 let progress = self.tools.data.progress(&partition).unwrap_or_default();
                 self.source(&mut shown, &progress);
+                self.tools
+                    .losses
+                    .complete(&mut shown, &partition, &progress);
                 let hindrance = match shown.error {
                     Some(_) => None,
                     None if member.desired == DesiredState::Mirroring => {

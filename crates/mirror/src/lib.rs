@@ -44,6 +44,7 @@ mod epochs;
 mod error;
 mod history;
 mod lifecycle;
+mod loss;
 mod metadata;
 mod peers;
 mod placement;

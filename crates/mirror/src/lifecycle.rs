@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use tarn_coordinator::Leadership;
+use tarn_coordinator::{Leadership, TopicCreator};
 use tarn_metadata::{DesiredState, Image, Membership};
 use tarn_replica::ReplicaManager;
 use tarn_types::{BoxFuture, Clock, LeaderEpoch, NodeId, TopicIdPartition};
@@ -28,7 +28,8 @@ use tokio_util::task::TaskTracker;
 use self::partition_state::{Job, JobKind, Now, PartitionState};
 use crate::config::BrokerSettings;
 use crate::epochs::EpochBumper;
-use crate::history::History;
+use crate::history::{self, EventKind, History};
+use crate::loss::Losses;
 use crate::metadata::Metadata;
 use crate::peers::Peers;
 use crate::replicas;
@@ -58,6 +59,10 @@ pub(crate) struct Tools {
     pub store: StateStore,
     /// Fetching and preparing.
     pub data: Arc<dyn DataPlane>,
+    /// What a failover loses.
+    pub losses: Arc<Losses>,
+    /// Makes internal topics.
+    pub creator: TopicCreator,
     /// Leader epochs.
     pub bumper: Arc<EpochBumper>,
     /// The other brokers.
@@ -393,19 +398,29 @@ impl FetchEvents for LifeCycle {
     }
 
     fn diverged(&self, partition: &MirrorPartition, text: String) {
-        tracing::warn!(
-            %partition, %text,
-            "the source's log diverged from ours, finding the common prefix"
-        );
+        let text = format!("{text}; finding the common prefix");
+        let event = history::Event::of_partition(partition, EventKind::Failure, text);
+        self.tools.history.record(event);
         self.with_partition(partition, |state, at| state.on(Event::Diverged, at));
     }
 
     fn failed(&self, partition: &MirrorPartition, failure: FetchFailure) {
-        tracing::warn!(
+        // The event follows when FAILED is stored.
+        tracing::debug!(
             %partition, kind = ?failure.kind, reason = %failure.text,
             "mirroring of a partition failed"
         );
         self.with_partition(partition, |state, at| state.fail(failure, at));
+    }
+
+    fn skipped(&self, partition: &MirrorPartition, offsets: std::ops::Range<i64>) {
+        let (count, first, last) = (offsets.end - offsets.start, offsets.start, offsets.end - 1);
+        let text = format!(
+            "{count} offsets skipped, {first} to {last}: the source dropped them before they were \
+             copied"
+        );
+        let event = history::Event::of_partition(partition, EventKind::Skip, text);
+        self.tools.history.record(event);
     }
 
     fn refresh_wanted(&self, mirror: &Str, topic: &Str) {

@@ -248,6 +248,9 @@ pub enum Reachability {
     },
 }
 
+/// High watermarks by topic and partition.
+pub type LogEndsByPartition = BTreeMap<(Str, i32), i64>;
+
 /// A source cluster of one mirror. Cheap to clone behind its `Arc`; connects when first asked.
 pub trait Source: Send + Sync + 'static {
     /// Asks who the source is. Fresh, never cached.
@@ -256,6 +259,15 @@ pub trait Source: Send + Sync + 'static {
     fn all_topics(&self) -> BoxFuture<'_, Result<Vec<SourceTopic>, SourceError>>;
     /// The named topics, one answer per name, in the order asked.
     fn topics(&self, names: Vec<Str>) -> BoxFuture<'_, Result<Vec<TopicAnswer>, SourceError>>;
+    /// Fresh high watermarks of these topics, each named with the id that it must have, if any. A
+    /// partition is left out unless its leader has told it within `wait`.
+    fn log_ends(
+        &self,
+        _topics: Vec<(Str, Option<Uuid>)>,
+        _wait: std::time::Duration,
+    ) -> BoxFuture<'_, Result<LogEndsByPartition, SourceError>> {
+        Box::pin(async { Err(SourceError::Unsupported("it tells no log ends".into())) })
+    }
     /// Configurations of the named topics, one answer per name.
     fn topic_configs(
         &self,
@@ -510,6 +522,8 @@ pub trait FetchEvents: Send + Sync + 'static {
     /// The partition cannot go on; the data plane has stopped fetching it. The control plane makes
     /// it FAILED and retries by `add_partition` or `prepare` by its policy.
     fn failed(&self, partition: &MirrorPartition, failure: FetchFailure);
+    /// The source dropped these offsets before they could be copied; the copy goes on after them.
+    fn skipped(&self, _partition: &MirrorPartition, _offsets: std::ops::Range<i64>) {}
     /// Fresh source metadata of this topic would help (unknown topic id, moved leader without a
     /// hint, …): refresh it now instead of at the next interval. Coalesced, and limited in rate by
     /// topic, by the control plane.

@@ -34,8 +34,10 @@ use crate::config::{BrokerSettings, DescribedKey, MirrorConfig};
 use crate::durable::{self, DurableWrites, NamedDecisions};
 use crate::epochs::EpochBumper;
 use crate::error::MirrorError;
-use crate::history::History;
+use crate::history::commands::Command;
+use crate::history::{self, History};
 use crate::lifecycle::{LifeCycle, Tools};
+use crate::loss::{self, Losses};
 use crate::metadata::Metadata;
 use crate::peers::{NetworkPeers, Peers};
 use crate::refresh::Refresher;
@@ -77,7 +79,7 @@ pub struct Seams {
 
 impl MirrorService {
     /// Builds and starts it. Waits for nobody: coordinators load and sources are contacted in
-    /// tasks. `creator` makes `__mirror_state`. `bind` hands the data plane whom it reports to,
+    /// tasks. `creator` makes internal topics. `bind` hands the data plane whom it reports to,
     /// before the first call to it.
     pub fn start(
         controller: Controller,
@@ -113,7 +115,7 @@ impl MirrorService {
                 ..RuntimeConfig::new(topic.clone())
             },
             ReplicaStore::new(replicas.clone(), topic.name),
-            creator,
+            creator.clone(),
             clock.clone(),
             |_| MirrorShard::default(),
         );
@@ -127,6 +129,8 @@ impl MirrorService {
         let peers = seams.peers.unwrap_or_else(network);
         let around = (peers.clone(), seams.writes);
         let tools = Tools {
+            losses: Losses::new(&settings, &replicas, &creator, &clock),
+            creator,
             settings: Arc::new(settings),
             metadata: metadata.clone(),
             replicas: replicas.clone(),
@@ -134,7 +138,7 @@ impl MirrorService {
             data,
             bumper: EpochBumper::new(metadata, replicas),
             peers,
-            history: History::default(),
+            history: History::new(clock.clone()),
             clock,
         };
         let life = LifeCycle::new(tools.clone());
@@ -151,10 +155,30 @@ impl MirrorService {
             tasks: TaskTracker::new(),
             cancel: CancellationToken::new(),
         });
+        service.start_recording();
         service
             .tasks
             .spawn(service.clone().follow(controller.subscribe()));
         service
+    }
+
+    /// Starts the tasks that write events and source ends.
+    fn start_recording(&self) {
+        let (tools, cancel) = (self.tools.clone(), self.cancel.clone());
+        let refresher = self.refresher.clone();
+        let recording =
+            crate::supervise::supervise("the history of mirrors", cancel.clone(), move || {
+                let (tools, refresher, cancel) = (tools.clone(), refresher.clone(), cancel.clone());
+                async move {
+                    tokio::select! {
+                        biased;
+                        () = cancel.cancelled() => {}
+                        () = history::writer::run(tools.clone()) => {}
+                        () = loss::rounds::run(tools, refresher) => {}
+                    }
+                }
+            });
+        self.tasks.spawn_on(recording, &self.tools.data.threads());
     }
 
     /// Whom the data plane reports to.
@@ -170,6 +194,7 @@ impl MirrorService {
         self.tasks.wait().await;
         self.refresher.shutdown().await;
         self.life.shutdown().await;
+        loss::rounds::finish(&self.tools).await;
         self.tools.store.runtime().shutdown().await;
     }
 
@@ -194,6 +219,8 @@ impl MirrorService {
                 .runtime()
                 .apply(&image, self.tools.settings.broker_id);
             self.life.apply(&image);
+            let source_ends = &self.tools.losses.runtime;
+            source_ends.apply(&image, self.tools.settings.broker_id);
             if delta.mirrors().next().is_some() || before.mirrors().next().is_none() {
                 let compiled = self.prepare_patterns(&image).await;
                 self.wanted.lock().keep(compiled);
@@ -308,7 +335,8 @@ impl MirrorService {
         if let Err(error) = rights::check(rights, &request) {
             return reply::refusal(key, revision, &error);
         }
-        self.serve(key, revision, rights, request).await
+        let command = Command::begin(&self.tools.history, caller);
+        self.serve(key, revision, rights, request, command).await
     }
 
     /// The revision of an answer; what the request proves is remembered.

@@ -8,6 +8,7 @@
 
 mod acls;
 mod content;
+mod ends;
 mod epoch_ends;
 mod offsets;
 mod quotas;
@@ -355,6 +356,14 @@ impl Source for SourceClient {
         cluster_id: Str,
     ) -> BoxFuture<'_, Result<Vec<SourceMirror>, SourceError>> {
         Box::pin(lookup::mirrors_from(self, cluster_id))
+    }
+
+    fn log_ends(
+        &self,
+        topics: Vec<(Str, Option<tarn_wire::Uuid>)>,
+        wait: Duration,
+    ) -> BoxFuture<'_, Result<crate::seam::LogEndsByPartition, SourceError>> {
+        Box::pin(ends::of_topics(self, topics, wait))
     }
 
     fn reachability(&self) -> Reachability {

@@ -117,7 +117,7 @@ async fn call_on<R: Request>(handle: &Handle, request: &R) -> Result<R::Response
     decode(call_raw(handle, request).await?)
 }
 
-async fn call_own_on<R>(handle: &Handle, request: &R) -> Result<R::Response, CliError>
+pub(super) async fn call_own_on<R>(handle: &Handle, request: &R) -> Result<R::Response, CliError>
 where
     R: Request<Response: Outcome>,
 {

@@ -17,7 +17,7 @@ use super::progress::Progress;
 use super::report::MirrorRow;
 use super::tool_style::ToolStyle;
 use super::topic_results::{TopicResult, topic_results};
-use super::{failure, prototype, report};
+use super::{failure, history, loss, prototype, report};
 use crate::{CliError, properties};
 
 /// Pause between two descriptions while `--wait` waits.
@@ -58,7 +58,7 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
             destination.alter(mirror, changes(config, options)).await?;
             println!("Altered mirror {mirror}");
         }
-        Verb::History => return Err(CliError::Partly), // SEED
+        Verb::History => history::run(options, &destination, mirror).await?,
         Verb::Delete => {
             destination.delete(mirror).await?;
             println!("Deleted mirror {mirror}");
@@ -191,6 +191,13 @@ async fn change_topics(
             prototype::change_topics(options, destination, revision, mirror, store_patterns).await?
         }
     };
+    let is_failover = options.verb == Verb::Remove;
+    let tells_loss = options.json || destination.implementation == Implementation::Tarn;
+    if options.dry_run && is_failover && tells_loss && !results.is_empty() {
+        let (done, all_done) = print_errors(options, results);
+        loss::preview(destination, mirror, &done, options.json).await?;
+        return all_done.then_some(()).ok_or(CliError::Partly);
+    }
     if options.dry_run {
         return print_dry_run(options, results);
     }
@@ -203,13 +210,18 @@ async fn change_topics(
     if results.is_empty() {
         return Err(no_match(options));
     }
-    if options.verb == Verb::Remove {
+    if is_failover {
         remove_stored_patterns(destination, mirror, options).await;
     }
     let (done, all_done) = print_results(style, options, mirror, results);
-    if let Some(limit) = options.wait {
-        wait(destination, options, mirror, &done, limit).await?;
+    let waited = match options.wait {
+        Some(limit) => wait(destination, options, mirror, &done, limit).await,
+        None => Ok(()),
+    };
+    if is_failover {
+        loss::after_failover(destination, mirror, &done).await;
     }
+    waited?;
     if all_done {
         Ok(())
     } else {

@@ -23,6 +23,17 @@ pub(crate) enum Change {
     Resume,
 }
 
+impl Change {
+    /// As the operator types it.
+    pub(crate) fn verb(self) -> &'static str {
+        match self {
+            Change::Remove => "remove",
+            Change::Pause => "pause",
+            Change::Resume => "resume",
+        }
+    }
+}
+
 /// A request to change topics (remove, stop, pause, resume), from its body to the decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ChangeTopics {

@@ -495,7 +495,6 @@ impl MirrorPlane {
             return;
         }
         if self.suspend(partition) {
-            warn!(mirror = %self.name, partition = %partition.name(), "{text}");
             self.events.diverged(partition.name(), text);
         }
     }
@@ -540,7 +539,6 @@ impl MirrorPlane {
     /// The partition is given up until the control plane adds it again.
     pub(super) fn failed(&self, partition: &Arc<PartitionFetchState>, failure: FetchFailure) {
         if self.suspend(partition) {
-            warn!(mirror = %self.name, partition = %partition.name(), "{}", failure.text);
             self.events.failed(partition.name(), failure);
         }
     }
@@ -553,7 +551,6 @@ impl MirrorPlane {
         failure: FetchFailure,
     ) {
         self.suspend(partition);
-        warn!(mirror = %self.name, partition = %partition.name(), "{}", failure.text);
         self.events.failed(partition.name(), failure);
     }
 
@@ -652,8 +649,7 @@ impl MirrorPlane {
         }
         if skipped > 0 {
             partition.tracker.lock().progress.skipped_offsets += skipped;
-            warn!(mirror = %self.name, partition = %partition.name(), from, to = offset,
-                "{skipped} offsets skipped: the source dropped them before they were copied");
+            self.events.skipped(partition.name(), from..offset);
         } else {
             info!(mirror = %self.name, partition = %partition.name(), start = offset, "the copy \
                 begins at the source's log start");

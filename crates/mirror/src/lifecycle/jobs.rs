@@ -7,7 +7,7 @@ use tarn_types::TopicIdPartition;
 use tarn_wire::Str;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-use tracing::info;
+use tracing::debug;
 
 use super::partition_state::JobKind;
 use super::{LifeCycle, PREPARATIONS_MAX};
@@ -176,6 +176,7 @@ impl LifeCycle {
         self.ask_for_epoch(partition);
         // Again after a restart or a leader change: cheap when nothing is fetched.
         self.tools.data.remove_partition(partition).await;
+        self.note_failover(partition);
         let Ok(_permit) = self.stops.acquire().await else {
             return;
         };
@@ -184,6 +185,14 @@ impl LifeCycle {
             Ok(()) => state.on(Event::StopDone, at),
             Err(text) => state.again(format!("stopping: {text}"), at),
         });
+    }
+
+    fn note_failover(&self, partition: &MirrorPartition) {
+        let (change_offset, mirrored) = match self.partitions.lock().get(&partition.key()) {
+            Some(state) => (state.change_offset, state.now.last_mirror_offset),
+            None => return,
+        };
+        crate::loss::note_failover(&self.tools, partition, change_offset, mirrored);
     }
 
     async fn run_stop(
@@ -212,7 +221,7 @@ impl LifeCycle {
         };
         let clock = self.tools.clock.clone();
         stop::run(&found, &self.tools.bumper, &request, move || clock()).await?;
-        info!(%partition, last_mirror_epoch, "failed over");
+        debug!(%partition, last_mirror_epoch, "failed over");
         Ok(())
     }
 
@@ -268,7 +277,7 @@ impl LifeCycle {
         }
         self.finish(key, generation, |state, at| match outcome {
             PrepareOutcome::Ready { truncated_to } => {
-                info!(
+                debug!(
                     partition = %state.partition, ?truncated_to,
                     "the local log is a prefix of the source's"
                 );

@@ -18,6 +18,7 @@ use super::partition_state::{JobKind, PartitionState, Work};
 use crate::commands::{Decision, set_stopped};
 use crate::durable;
 use crate::error::MirrorError;
+use crate::history::transitions::Transitions;
 use crate::seam::{MirrorPartition, PartitionAssignment};
 use crate::state::MirrorState;
 use crate::store::table::{Entry, StateKey, Write};
@@ -246,25 +247,28 @@ impl LifeCycle {
     async fn write(self: Arc<Self>, writes: Vec<(TopicIdPartition, u64, Write)>) {
         let batch = writes.iter().map(|(_, _, write)| write.clone()).collect();
         let answers = self.tools.store.write(batch).await;
-        let failed = self.written(writes, answers);
+        let (failed, transitions) = self.written(writes, answers);
         self.wake.notify_one();
         // FAILED by the refresh, or told to go on just before the failure was reported: nothing is
         // copied in FAILED.
         let data = &self.tools.data;
         let ended: Vec<_> = failed.iter().map(|p| data.remove_partition(p)).collect();
+        for event in transitions.into_events() {
+            self.tools.history.record(event);
+        }
         for ended in ended {
             ended.await;
         }
     }
 
-    /// Takes the answers of writes in; gives the partitions that are FAILED now.
+    /// Takes the answers of writes in; gives the partitions that are FAILED now, and what changed.
     fn written(
         &self,
         writes: Vec<(TopicIdPartition, u64, Write)>,
         answers: Vec<Result<Entry, MirrorError>>,
-    ) -> Vec<MirrorPartition> {
+    ) -> (Vec<MirrorPartition>, Transitions) {
         let at = self.at();
-        let mut failed = Vec::new();
+        let (mut failed, mut transitions) = (Vec::new(), Transitions::default());
         let mut partitions = self.partitions.lock();
         for ((key, generation, _), answer) in writes.into_iter().zip(answers) {
             let Some(state) = partitions.get_mut(&key) else {
@@ -277,6 +281,9 @@ impl LifeCycle {
                         "a mirror state was not stored yet"
                     );
                 }
+                if let (Some(before), Ok(entry)) = (&state.stored, &answer) {
+                    transitions.note(&state.partition, before.record.state, &entry.record);
+                }
                 state.write_done(answer, at);
                 self.guard(state);
                 if state.now.state == MirrorState::Failed {
@@ -284,7 +291,7 @@ impl LifeCycle {
                 }
             }
         }
-        failed
+        (failed, transitions)
     }
 
     /// Marks topics of which every partition is STOPPED, so that nobody needs the coordinator for

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use tarn_metadata::{DesiredState, Image};
 use tarn_wire::{Str, Uuid};
-use tracing::info;
 
 use super::Refresher;
 use super::ask;
@@ -83,7 +82,7 @@ impl Refresher {
             Ok(results) => {
                 for result in results {
                     match result.error {
-                        None => info!(%mirror, topic = %result.name, "discovered by pattern"),
+                        None => self.record(mirror, &result.name, "discovered by pattern"),
                         Some(error) => {
                             let text = error.to_string();
                             found.note(ProblemKind::Join, &result.name, &text);

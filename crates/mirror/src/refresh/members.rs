@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tarn_metadata::Image;
 use tarn_wire::{Str, Uuid};
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::ask;
 use super::plan::RefreshPlan;
@@ -18,6 +18,7 @@ use crate::commands::{
 };
 use crate::config::MirrorConfig;
 use crate::durable;
+use crate::history::{Event, EventKind};
 use crate::seam::{Source, SourceError};
 
 impl Refresher {
@@ -32,7 +33,8 @@ impl Refresher {
             };
             match self.decide(durable::GROW_TOPIC, mirror, decide).await {
                 Ok(_) => {
-                    info!(%mirror, %topic, partitions, "the source topic has more partitions now")
+                    let text = format!("the source topic has {partitions} partitions now");
+                    self.record(mirror, topic, &text);
                 }
                 Err(error) => {
                     let text = format!("cannot grow to {partitions} partitions: {error}");
@@ -52,7 +54,11 @@ impl Refresher {
             }
         }
         if !plan.stop.is_empty() {
-            warn!(%mirror, topics = ?plan.stop, "deleted at the source, failing over by policy");
+            for topic in &plan.stop {
+                let text = "deleted at the source, failing over by policy";
+                let event = Event::of_topic(mirror, topic, EventKind::Refresh, text);
+                self.tools.history.record(event.warning());
+            }
             self.fail_over(mirror, &plan.stop, durable::STOP_DELETED)
                 .await;
         }

@@ -1,5 +1,5 @@
 //! What a mirror's refresh cannot do, for describe: each problem with its text and since when. A
-//! problem is logged once, when it appears.
+//! problem is an event once, when it appears.
 //!
 //! No decision reads it. Bounded: texts are cut, problems and log lines are limited in number.
 //!
@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 
 use tarn_client::text_cut;
 use tarn_wire::Str;
-use tracing::{info, warn};
+
+use crate::history::{Event, EventKind};
 
 /// Most problems of one mirror that are kept.
 const PROBLEMS_MAX: usize = 1_000;
@@ -103,8 +104,9 @@ impl Problems {
         self.0.get(&(kind, Str::from(item)))
     }
 
-    /// Takes over what a refresh found; says in the log what is new and what is over.
-    pub(crate) fn take(&mut self, mirror: &str, found: Found, now_ms: i64) {
+    /// Takes over what a refresh found; gives the events of what is new and what is over.
+    pub(crate) fn take(&mut self, mirror: &str, found: Found, now_ms: i64) -> Vec<Event> {
+        let mut events = Vec::new();
         let Found {
             problems,
             looked_at,
@@ -114,7 +116,11 @@ impl Problems {
         self.0.retain(|key, problem| {
             let over = is_over(key);
             if over {
-                info!(%mirror, kind = key.0.name(), item = %key.1, was = %problem.text, "over");
+                events.push(event(
+                    mirror,
+                    key,
+                    &format!("over; it was: {}", problem.text),
+                ));
             }
             !over
         });
@@ -125,7 +131,7 @@ impl Problems {
                 k.text != text && now_ms.saturating_sub(k.logged_ms) >= LOG_AGAIN_MS
             });
             if is_news && lines < LOG_LINES_MAX {
-                warn!(%mirror, kind = key.0.name(), item = %key.1, "{text}");
+                events.push(event(mirror, &key, &text).warning());
             }
             lines += usize::from(is_news);
             let problem = Problem {
@@ -137,8 +143,21 @@ impl Problems {
         }
         if lines > LOG_LINES_MAX {
             let more = lines - LOG_LINES_MAX;
-            warn!(%mirror, more, "further problems: describe shows them");
+            let text = format!("{more} further problems: describe shows them");
+            events.push(Event::of_mirror(mirror, EventKind::Refresh, text).warning());
         }
+        events
+    }
+}
+
+fn event(mirror: &str, (kind, item): &ProblemKey, text: &str) -> Event {
+    let name = kind.name();
+    match kind {
+        ProblemKind::Topic | ProblemKind::Configs | ProblemKind::Join => {
+            Event::of_topic(mirror, item, EventKind::Refresh, format!("{name}: {text}"))
+        }
+        ProblemKind::Acl => Event::of_mirror(mirror, EventKind::Acl, format!("{item}: {text}")),
+        _ => Event::of_mirror(mirror, EventKind::Refresh, format!("{item}: {text}")),
     }
 }
 

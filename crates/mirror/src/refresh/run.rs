@@ -14,7 +14,6 @@ use tarn_client::text_cut;
 use tarn_metadata::{DesiredState, Image};
 use tarn_types::{TimeMs, TopicIdPartition};
 use tarn_wire::{Str, Uuid};
-use tracing::{info, warn};
 
 use super::ask::{self, NAMES_PER_REQUEST_MAX};
 use super::plan::{Absence, DeletionRule, RefreshPlan, plan};
@@ -25,6 +24,7 @@ use crate::config::MirrorConfig;
 use crate::durable;
 use crate::epochs::EPOCH_LEAD;
 use crate::error::MirrorError;
+use crate::history::{Event, EventKind};
 use crate::seam::{FailureKind, Source, SourceError, SourceTopic, TopicAnswer};
 
 /// Shortest pause between two refreshes of one mirror, so that no caller can make it ask the source
@@ -225,8 +225,7 @@ impl Refresher {
         }
         running.status.lock().unused = std::mem::take(&mut found.unused);
         found.complete(ProblemKind::Refresh);
-        let now_ms = (self.tools.clock)();
-        running.status.lock().problems.take(mirror, found, now_ms);
+        self.take_problems(mirror, running, found);
         Ok(())
     }
 
@@ -276,8 +275,7 @@ impl Refresher {
         if asked.is_ok() && self.tools.store.is_name_coordinator(mirror) {
             self.change(mirror, &plan, &mut found).await;
         }
-        let now_ms = (self.tools.clock)();
-        running.status.lock().problems.take(mirror, found, now_ms);
+        self.take_problems(mirror, running, found);
     }
 
     /// Asks about members, tells the data plane, and fails what can only be failed. Leaves the plan
@@ -391,6 +389,20 @@ impl Refresher {
         self.tools.metadata.decide(name, Box::new(decide)).await
     }
 
+    fn take_problems(&self, mirror: &str, running: &Running, found: Found) {
+        let now_ms = (self.tools.clock)();
+        let events = running.status.lock().problems.take(mirror, found, now_ms);
+        for event in events {
+            self.tools.history.record(event);
+        }
+    }
+
+    /// Records what the refresh did to a topic by itself.
+    pub(super) fn record(&self, mirror: &str, topic: &str, text: &str) {
+        let event = Event::of_topic(mirror, topic, EventKind::Refresh, text);
+        self.tools.history.record(event);
+    }
+
     /// Keeps why the source cannot be asked for describe, and logs it once when it appears, limited
     /// in rate when it changes.
     fn note(&self, mirror: &Str, running: &Running, error: Option<&SourceError>) {
@@ -398,7 +410,7 @@ impl Refresher {
         let mut status = running.status.lock();
         let Some(error) = error else {
             if status.error.take().is_some() {
-                info!(%mirror, "the source can be refreshed again");
+                self.record(mirror, "", "the source can be refreshed again");
             }
             return;
         };
@@ -408,7 +420,9 @@ impl Refresher {
             .as_ref()
             .is_none_or(|k| k.text != text && now_ms.saturating_sub(k.logged_ms) >= LOG_AGAIN_MS);
         if is_news {
-            warn!(%mirror, reason = %text, "the refresh from the source failed");
+            let text = format!("the refresh from the source failed: {text}");
+            let event = Event::of_mirror(mirror, EventKind::Refresh, text);
+            self.tools.history.record(event.warning());
         }
         status.error = Some(RefreshFailure {
             text,

@@ -19,6 +19,8 @@ pub struct Caller {
     pub address: IpAddr,
     /// Its client id, empty when it gave none.
     pub client_id: Str,
+    /// Who it is, for the history.
+    pub principal: Str,
     /// What it may do.
     pub rights: Rights,
     /// It may send what only brokers send.
@@ -136,6 +138,7 @@ mod tests {
 
     fn caller(address: [u8; 4], client_id: &str) -> Caller {
         Caller {
+            principal: "User:test".into(),
             address: IpAddr::from(address),
             client_id: Str::from(client_id),
             rights: Rights::ALL,

@@ -25,6 +25,7 @@ use crate::config::compiled::blocking;
 use crate::config::patterns::{PatternError, Patterns};
 use crate::durable;
 use crate::error::MirrorError;
+use crate::history::{self, commands::Command};
 use crate::refresh::ask::{self, NAMES_PER_REQUEST_MAX, PREFLIGHT_MS_MAX};
 use crate::refresh::wrong_cluster_text;
 use crate::seam::{Source, SourceError, SourceTopic, TopicAnswer};
@@ -73,6 +74,7 @@ impl MirrorService {
         revision: ProtocolRevision,
         rights: &Rights,
         request: MirrorRequest,
+        command: Command<'_>,
     ) -> MirrorReply {
         match request {
             MirrorRequest::Create {
@@ -82,13 +84,14 @@ impl MirrorService {
             } => {
                 let creator = revision.is_july_or_later().then_some(revision);
                 let request = CreateMirror {
-                    name: mirror,
+                    name: mirror.clone(),
                     configs,
                     found_cluster_id: None,
                     own_cluster_id: self.tools.settings.cluster_id.clone(),
                     creator,
                 };
                 let result = self.create(request, allow_unreachable).await;
+                command.of_mirror(&mirror, "create", &result);
                 reply::plain(key, revision, result.err().as_ref())
             }
             MirrorRequest::Delete {
@@ -96,6 +99,7 @@ impl MirrorService {
                 state_validation_offset,
             } => {
                 self.wait_marked_stopped(&mirror).await;
+                let name = mirror.clone();
                 let decide = move |image: &Image, _: &mut dyn Planner| {
                     Ok(Decision::without_topics(delete_mirror(
                         image,
@@ -108,17 +112,24 @@ impl MirrorService {
                     .metadata
                     .decide(durable::DELETE_MIRROR, Box::new(decide))
                     .await;
+                command.of_mirror(&name, "delete", &result);
                 reply::plain(key, revision, result.err().as_ref())
             }
             MirrorRequest::Bump(request) => reply::bumped(revision, self.bump(&request).await),
             MirrorRequest::Add(request) => {
                 let name = request.mirror.clone();
-                topics_reply(key, revision, &name, self.add(rights, request).await)
+                let verb = (!request.validate_only).then_some("add");
+                let result = self.add(rights, request).await;
+                command.of_topics(&name, verb, &result);
+                topics_reply(key, revision, &name, result)
             }
             MirrorRequest::Change(mut request) => {
                 let name = request.mirror.clone();
                 request.resume_always = revision.is_july_or_later();
-                topics_reply(key, revision, &name, self.change(rights, request).await)
+                let verb = (!request.validate_only).then_some(request.change.verb());
+                let result = self.change(rights, request).await;
+                command.of_topics(&name, verb, &result);
+                topics_reply(key, revision, &name, result)
             }
             other => self.answer(key, revision, rights, other).await,
         }
@@ -196,6 +207,7 @@ impl MirrorService {
         create_mirror(&self.tools.metadata.image(), &request)?;
         // First the internal topic, so that a mirror never exists without it.
         self.tools.store.ensure_topic().await?;
+        history::topics::create(&self.tools).await;
         let decide = move |image: &Image, _: &mut dyn Planner| {
             Ok(Decision::without_topics(create_mirror(image, &request)?))
         };

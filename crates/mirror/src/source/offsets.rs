@@ -20,7 +20,7 @@ use crate::prepare::chain::{ChainMatch, ChainStep, ChainWalk, EpochChain};
 /// Replica id of a consumer.
 const CONSUMER: i32 = -1;
 
-fn bounds_request(partitions: &[(Str, i32)], end: bool) -> ListOffsetsRequest {
+pub(super) fn bounds_request(partitions: &[(Str, i32)], end: bool) -> ListOffsetsRequest {
     tarn_fetch::bounds_request(CONSUMER, partitions, end)
 }
 

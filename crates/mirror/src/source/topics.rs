@@ -21,7 +21,7 @@ use crate::seam::{
 /// Topics in one DescribeConfigs.
 const CONFIGS_CHUNK: usize = 200;
 /// Topics in one Metadata by name.
-const NAMES_CHUNK: usize = 1_000;
+pub(super) const NAMES_CHUNK: usize = 1_000;
 /// Most partitions of one topic that are believed.
 const PARTITIONS_MAX: usize = 100_000;
 /// `DescribeConfigsResponse` source of an entry that was set on the topic itself.

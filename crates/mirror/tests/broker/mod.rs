@@ -270,6 +270,7 @@ pub(crate) fn settings(refresh_interval_ms: i64, retry_ms: i64) -> BrokerSetting
 /// A client of this product on this host: nothing is remembered of it beyond its connection.
 pub(crate) fn own_tool() -> Caller {
     Caller {
+        principal: "User:test".into(),
         address: [127, 0, 0, 1].into(),
         client_id: Str::from("tarn-mirrors"),
         rights: tarn_security::acl::Rights::ALL,

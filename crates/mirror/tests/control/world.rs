@@ -186,6 +186,7 @@ impl World {
 /// A tool somewhere in the network.
 pub(crate) fn tool(address: [u8; 4], client_id: &str) -> Caller {
     Caller {
+        principal: "User:test".into(),
         address: address.into(),
         client_id: Str::from(client_id),
         rights: tarn_security::acl::Rights::ALL,

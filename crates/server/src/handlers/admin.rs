@@ -118,6 +118,11 @@ pub(crate) async fn incremental_alter_configs(
 ) -> IncrementalAlterConfigsResponse {
     let mut refused = tls_keys::refuse_incremental(node, call, &mut request).await;
     refused.extend(mirror_keys::refuse_incremental(node, &mut request).await);
+    let mut alterations = mirror_keys::Alterations::default();
+    for it in request.resources.iter().filter(|_| !request.validate_only) {
+        let keys = it.configs.iter().map(|config| &config.name);
+        alterations.asked(it.resource_type, &it.resource_name, keys);
+    }
     for resource in &request.resources {
         warn_synced(
             node,
@@ -141,6 +146,9 @@ pub(crate) async fn incremental_alter_configs(
             ..request
         };
         response = node.controller.incremental_alter_configs(request).await;
+        for it in response.responses.iter().filter(|it| it.error_code == 0) {
+            alterations.done(node, call, it.resource_type, &it.resource_name);
+        }
         node.wait_applied().await;
     }
     let mut stored = std::mem::take(&mut response.responses).into_iter();
@@ -169,6 +177,11 @@ pub(crate) async fn alter_configs(
 ) -> AlterConfigsResponse {
     let mut refused = tls_keys::refuse_replacing(node, call, &mut request).await;
     refused.extend(mirror_keys::refuse_replacing(node, &mut request).await);
+    let mut alterations = mirror_keys::Alterations::default();
+    for it in request.resources.iter().filter(|_| !request.validate_only) {
+        let keys = it.configs.iter().map(|config| &config.name);
+        alterations.asked(it.resource_type, &it.resource_name, keys);
+    }
     for resource in &request.resources {
         warn_synced(
             node,
@@ -178,6 +191,9 @@ pub(crate) async fn alter_configs(
         );
     }
     let mut response = node.controller.alter_configs(request).await;
+    for it in response.responses.iter().filter(|it| it.error_code == 0) {
+        alterations.done(node, call, it.resource_type, &it.resource_name);
+    }
     response.responses.extend(refused);
     node.wait_applied().await;
     response

@@ -2,13 +2,17 @@
 //! no decision of the controller may do. It only spares the operator a mirror that stands still:
 //! each broker judges the keys again when it connects. Not here: all other keys (`tarn_mirror`).
 
+use std::collections::BTreeMap;
+
 use tarn_metadata::ResourceType;
 use tarn_mirror::config::MirrorConfig;
+use tarn_security::acl::Rights;
 use tarn_wire::messages::alter_configs_response::AlterConfigsResourceResponse as Replaced;
 use tarn_wire::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use tarn_wire::messages::{AlterConfigsRequest, IncrementalAlterConfigsRequest};
 use tarn_wire::{ErrorCode, Str};
 
+use crate::dispatch::Call;
 use crate::node::Node;
 
 const SET: i8 = 0;
@@ -81,6 +85,27 @@ pub(super) async fn refuse_replacing(
         }
     }
     refused
+}
+
+/// The keys of mirrors that a request alters, for their histories.
+#[derive(Default)]
+pub(super) struct Alterations(BTreeMap<Str, Vec<Str>>);
+
+impl Alterations {
+    pub(super) fn asked<'a>(&mut self, kind: i8, name: &Str, keys: impl Iterator<Item = &'a Str>) {
+        if ResourceType(kind) == ResourceType::MIRROR {
+            self.0.insert(name.clone(), keys.cloned().collect());
+        }
+    }
+
+    pub(super) fn done(&self, node: &Node, call: &Call, kind: i8, name: &Str) {
+        if ResourceType(kind) == ResourceType::MIRROR
+            && let (Some(mirror), Some(keys)) = (&node.mirror, self.0.get(name))
+        {
+            let caller = super::mirrors::caller(node, call, Rights::ALL);
+            mirror.service.record_alteration(&caller, name, keys);
+        }
+    }
 }
 
 async fn refusal(

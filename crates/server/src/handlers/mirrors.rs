@@ -56,8 +56,9 @@ pub(crate) async fn own<R: OwnRequest>(
     answer(service, &caller(node, call, rights), request).await
 }
 
-fn caller(node: &Node, call: &Call, rights: Rights) -> Caller {
+pub(super) fn caller(node: &Node, call: &Call, rights: Rights) -> Caller {
     Caller {
+        principal: call.connection.principal().to_string().into(),
         address: call.connection.peer.ip().to_canonical(),
         client_id: call.client_id.clone().unwrap_or_default(),
         rights,

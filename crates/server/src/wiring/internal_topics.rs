@@ -15,18 +15,19 @@ use crate::node::Node;
 
 /// Internal topics, each with the keys that set its replication factor: one that is set is obeyed
 /// and nothing grows.
-const GROWING: [(&str, &[&str]); 2] = [
+const GROWING: [(&str, &[&str]); 4] = [
     (
         topics::CONSUMER_OFFSETS,
         &[keys::OFFSETS_TOPIC_REPLICATION_FACTOR.name()],
     ),
-    (
-        topics::MIRROR_STATE,
-        &[
-            keys::MIRROR_STATE_TOPIC_REPLICATION_FACTOR.name(),
-            keys::MIRROR_TOPIC_REPLICATION_FACTOR.name(),
-        ],
-    ),
+    (topics::MIRROR_STATE, MIRROR_KEYS),
+    (topics::MIRROR_HISTORY, MIRROR_KEYS),
+    (topics::MIRROR_SOURCE_ENDS, MIRROR_KEYS),
+];
+
+const MIRROR_KEYS: &[&str] = &[
+    keys::MIRROR_STATE_TOPIC_REPLICATION_FACTOR.name(),
+    keys::MIRROR_TOPIC_REPLICATION_FACTOR.name(),
 ];
 
 /// Begins to add the replicas that are missing. Called when brokers come or go; does not wait. The

@@ -30,6 +30,7 @@ pub(crate) struct Shown(Arc<Mutex<Vec<(Str, i32, Str)>>>);
 /// A tool of this product, or another broker.
 pub(crate) fn caller(client_id: &'static str) -> Caller {
     Caller {
+        principal: "User:test".into(),
         address: [127, 0, 0, 1].into(),
         client_id: Str::from_static(client_id),
         rights: tarn_security::acl::Rights::ALL,

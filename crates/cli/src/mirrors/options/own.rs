@@ -35,6 +35,9 @@ pub(crate) const OWN: &[(&str, Takes, &[Verb])] = &[
     ("deadline", VALUE, &[Verb::Promote]),
     // History.
     ("since", VALUE, &[Verb::History]),
+    ("until", VALUE, &[Verb::History]),
+    ("kind", VALUE, &[Verb::History]),
+    ("limit", VALUE, &[Verb::History]),
     // Records that were cut.
     (
         "cut",

@@ -1,0 +1,132 @@
+//! DescribeMirrorLoss: what a failover would lose now, or has lost, of the partitions that this
+//! broker leads. Not here: those of other brokers; the tool asks each.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tarn_metadata::Membership;
+use tarn_security::acl::{Operation, Resource};
+use tarn_wire::messages::{DescribeMirrorLossRequest, DescribeMirrorLossResponse};
+
+use super::known::{Known, merge};
+use super::table::{self, Row};
+use super::{Led, first_lost_offset, led, load, log_of, rounds, take_progress};
+use crate::access::need;
+use crate::error::MirrorError;
+use crate::history::topics::unavailable;
+use crate::lifecycle::Tools;
+use crate::revision::Caller;
+use crate::service::MirrorService;
+use crate::service::own::OwnRequest;
+use crate::state::MirrorState;
+use crate::stop_point;
+use crate::transition::PartitionRecord;
+
+/// Longest wait for the source that a caller can ask for.
+const SOURCE_WAIT_MS_MAX: i32 = 10_000;
+/// Stored ends and groups are waited for as long as the source, and at least this long.
+const PEERS_WAIT_MIN: Duration = Duration::from_millis(300);
+
+impl OwnRequest for DescribeMirrorLossRequest {
+    async fn serve(
+        self,
+        service: &MirrorService,
+        caller: &Caller,
+    ) -> Result<DescribeMirrorLossResponse, MirrorError> {
+        let (tools, mirror) = (&service.tools, &self.mirror_name);
+        need(
+            &caller.rights,
+            Operation::Describe,
+            Resource::mirror(mirror),
+        )?;
+        let image = tools.metadata.image();
+        if image.mirror(mirror).is_none_or(|config| config.is_empty()) {
+            return Err(MirrorError::UnknownMirror(mirror.to_string()));
+        }
+        let names: BTreeSet<_> = self.topics.iter().collect();
+        let is_chosen = |it: &Membership| {
+            it.mirror == *mirror && (names.is_empty() || names.contains(&it.topic))
+        };
+        let led = led(tools, &image, is_chosen);
+        let wait = Duration::from_millis(self.source_wait_ms.clamp(0, SOURCE_WAIT_MS_MAX) as u64);
+        let (fresh, loaded) = tokio::join!(
+            rounds::ask_source(tools, &service.refresher, &led, wait),
+            tokio::time::timeout(wait.max(PEERS_WAIT_MIN), load(tools, &led)),
+        );
+        let statuses = service.life.statuses(mirror).into_iter();
+        let records: BTreeMap<_, _> = statuses
+            .filter_map(|it| Some((it.partition.key(), it.record?)))
+            .collect();
+        let mut rows = Vec::new();
+        for it in &led {
+            let fresh = fresh
+                .as_ref()
+                .ok()
+                .and_then(|fresh| fresh.get(&it.partition));
+            let row = row(tools, it, records.get(&it.partition.key()), fresh);
+            rows.push((it.partition.clone(), row));
+        }
+        table::add_groups(tools, &mut rows, wait.max(PEERS_WAIT_MIN)).await;
+        let members = image
+            .members_of(mirror)
+            .filter(|(_, member)| is_chosen(member));
+        let counts = members.map(|(name, member)| {
+            let topic = image.topic_by_id(&member.topic_id);
+            (
+                name.clone(),
+                topic.map_or(0, |topic| topic.partition_count()),
+            )
+        });
+        let mut answer = table::table(&rows, counts.collect(), (tools.clock)());
+        table::hide_groups(&mut answer, &caller.rights);
+        if let Err(error) = fresh {
+            answer
+                .notes
+                .push(format!("The source did not answer: {error}").into());
+        }
+        if let Err(error) = loaded.unwrap_or_else(|_| Err(unavailable("no answer in time"))) {
+            answer
+                .notes
+                .push(format!("Stored source ends cannot be read now: {error}").into());
+        }
+        Ok(answer)
+    }
+}
+
+fn row(tools: &Tools, led: &Led, record: Option<&PartitionRecord>, fresh: Option<&Known>) -> Row {
+    use MirrorState::{Stopped, Stopping, Unknown};
+    let partition = &led.partition;
+    let state = match led.member.stopped {
+        true => Stopped,
+        false => record.map_or(Unknown, |record| record.state),
+    };
+    // In this order: the source's end is not newer than the log's, and a failover that has
+    // appended its markers by then has left its note.
+    take_progress(tools, partition);
+    let log = log_of(tools, partition);
+    let local_end = log.as_ref().zip(record).map_or(-1, |(log, record)| {
+        let mirrored = match state {
+            Stopped => record.last_mirror_offset,
+            // An earlier leader may have appended markers.
+            Stopping if tools.data.progress(partition).is_none() => None,
+            _ => stop_point::decide(record, None, log.log_end_offset()).last_mirror_offset,
+        };
+        first_lost_offset(log, mirrored)
+    });
+    let open = log
+        .filter(|_| state != Stopped)
+        .map(|log| log.open_transactions().len() as i32);
+    let mut known = tools.losses.known(partition);
+    if let Some(fresh) = fresh {
+        merge(&mut known, fresh, (tools.clock)());
+    }
+    if led.has_failed_over(&known) {
+        // What is kept of a failover does not follow the source any more.
+        return table::failover_row(&known, state);
+    }
+    tools.losses.learn(partition, &known);
+    Row {
+        open_transactions: open.unwrap_or(-1),
+        ..table::row(&known, state, local_end)
+    }
+}

@@ -1,0 +1,306 @@
+//! The task that keeps source ends fresh and stored, and puts the tables of failovers into the
+//! history. Each round finds anew what is due, so a step that fails needs no retry of its own.
+//!
+//! Not here: the ends that Fetches bring; a round only reads them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tarn_metadata::DesiredState;
+use tarn_wire::Str;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use tracing::debug;
+
+use super::known::{Known, REPORTED, SETTLED, UNREPORTED, is_worth_storing, merge, observed};
+use super::store::{self, PARTITIONS_PER_REQUEST_MAX};
+use super::table::{self, Rows};
+use super::{Led, Tracked, led, load, take_progress};
+use crate::error::MirrorError;
+use crate::history::topics::encode;
+use crate::history::{Event, EventKind, writer};
+use crate::lifecycle::Tools;
+use crate::refresh::{Refresher, ask};
+use crate::seam::{MirrorPartition, Reachability, SourceError};
+use crate::state::MirrorState;
+
+/// Shortest pause between two rounds.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// The pause grows with the partitions led here, so a broker stores at most 2,000 ends a second.
+const PAUSE_PER_PARTITION: Duration = Duration::from_micros(500);
+/// How often a source is asked for ends that no Fetch tells.
+const ASK_EVERY: Duration = Duration::from_secs(5);
+/// An end is asked for when it is this old.
+const STALE_MS: i64 = 4_000;
+/// How long the source, and then the coordinators of groups, may take.
+const ANSWER_WAIT: Duration = Duration::from_secs(4);
+/// How long after a failover the source is asked for what it had.
+const RETURN_WAIT_MS: i64 = 7 * 24 * 3_600_000;
+/// How long a broker tries to write what it knew of a partition that it does not lead any more.
+const LEFT_KEPT_MS: i64 = 60_000;
+/// Time between two sweeps for records of topics that are gone.
+const SWEEP_EVERY: Duration = Duration::from_secs(60);
+/// Most rows of one event.
+const ROWS_PER_EVENT_MAX: usize = 500;
+/// How long a broker that shuts down goes on writing.
+const LAST_WRITES_WAIT: Duration = Duration::from_millis(500);
+
+/// Runs until it is dropped.
+pub(crate) async fn run(tools: Tools, refresher: Arc<Refresher>) {
+    let (mut asked, mut swept, mut pause) = (Instant::now(), Instant::now(), PAUSE_MIN);
+    // One task for each mirror, so that a silent source holds up no other.
+    let mut asking: BTreeMap<Str, JoinSet<()>> = BTreeMap::new();
+    loop {
+        sleep(pause).await;
+        let led = led(&tools, &tools.metadata.image(), |_| true);
+        pause = PAUSE_MIN.max(PAUSE_PER_PARTITION * led.len() as u32);
+        log_failure(load(&tools, &led).await);
+        write_news(&tools, &led).await;
+        forget_others(&tools, &led);
+        asking.retain(|_, task| task.try_join_next().is_none());
+        if asked.elapsed() >= ASK_EVERY {
+            asked = Instant::now();
+            for of_mirror in led.chunk_by(|a, b| a.partition.mirror == b.partition.mirror) {
+                let mirror = &of_mirror[0].partition.mirror;
+                let due = due(&tools, &refresher, mirror, of_mirror);
+                if !due.is_empty() && !asking.contains_key(mirror) {
+                    let task = asking.entry(mirror.clone()).or_default();
+                    task.spawn(renew(tools.clone(), refresher.clone(), due));
+                }
+            }
+        }
+        if swept.elapsed() >= SWEEP_EVERY {
+            swept = Instant::now();
+            log_failure(store::sweep(&tools).await);
+        }
+    }
+}
+
+/// Writes the events and ends that still wait, when the tasks that do that have ended.
+pub(crate) async fn finish(tools: &Tools) {
+    let led = led(tools, &tools.metadata.image(), |_| true);
+    let writes = async { tokio::join!(writer::flush(tools), write_news(tools, &led)) };
+    let _ = tokio::time::timeout(LAST_WRITES_WAIT, writes).await;
+    tools.losses.runtime.shutdown().await;
+}
+
+fn log_failure(outcome: Result<(), MirrorError>) {
+    if let Err(error) = outcome {
+        debug!(%error, "source ends and failovers are looked at again in the next round");
+    }
+}
+
+fn select(tools: &Tools, is_due: impl Fn(&Tracked) -> bool) -> Vec<(MirrorPartition, Known)> {
+    let partitions = tools.losses.partitions.lock();
+    let due = partitions.iter().filter(|(_, tracked)| is_due(tracked));
+    due.map(|(partition, tracked)| (partition.clone(), tracked.known.clone()))
+        .collect()
+}
+
+impl Tracked {
+    fn is_unreported(&self) -> bool {
+        // A table without the source's end waits until the stored one has been read.
+        let is_ready =
+            self.stored.is_some() || self.known.source_end >= 0 || self.left_ms.is_some();
+        self.known.change_offset >= 0 && self.known.reported == UNREPORTED && is_ready
+    }
+
+    fn is_unstored(&self, now_ms: i64) -> bool {
+        is_worth_storing(
+            &self.known,
+            self.stored.as_ref().unwrap_or(&Known::default()),
+            now_ms,
+        )
+    }
+}
+
+async fn write_news(tools: &Tools, led: &[Led]) {
+    for it in led.iter().filter(|it| !it.member.stopped) {
+        take_progress(tools, &it.partition);
+    }
+    let failovers = select(tools, Tracked::is_unreported);
+    for of_mirror in failovers.chunk_by(|a, b| a.0.mirror == b.0.mirror) {
+        log_failure(report(tools, of_mirror, REPORTED).await);
+    }
+    let now_ms = (tools.clock)();
+    let changed = select(tools, |tracked| tracked.is_unstored(now_ms));
+    for chunk in changed.chunks(PARTITIONS_PER_REQUEST_MAX) {
+        if let Err(error) = store::write(tools, chunk).await {
+            return log_failure(Err(error));
+        }
+        let mut partitions = tools.losses.partitions.lock();
+        for (partition, known) in chunk {
+            // One that was never read stays unread: the topic may know more.
+            if let Some(stored) = partitions
+                .get_mut(partition)
+                .and_then(|it| it.stored.as_mut())
+            {
+                stored.clone_from(known);
+            }
+        }
+    }
+}
+
+fn forget_others(tools: &Tools, led: &[Led]) {
+    let now_ms = (tools.clock)();
+    // Both are in order.
+    let mut led = led.iter().map(|it| &it.partition).peekable();
+    tools.losses.partitions.lock().retain(|partition, tracked| {
+        while led.next_if(|it| *it < partition).is_some() {}
+        if led.peek() == Some(&partition) {
+            if tracked.left_ms.take().is_some() {
+                tracked.stored = None;
+            }
+            return true;
+        }
+        now_ms - *tracked.left_ms.get_or_insert(now_ms) < LEFT_KEPT_MS
+            && (tracked.is_unreported() || tracked.is_unstored(now_ms))
+    });
+}
+
+/// Writes the table of failovers of one mirror. They count as `reported` when it is durable, so a
+/// crash can repeat a table and cannot lose one.
+async fn report(
+    tools: &Tools,
+    failovers: &[(MirrorPartition, Known)],
+    reported: i8,
+) -> Result<(), MirrorError> {
+    let mut rows = Vec::new();
+    for (partition, known) in failovers {
+        rows.push((
+            partition.clone(),
+            table::failover_row(known, MirrorState::Stopped),
+        ));
+    }
+    table::add_groups(tools, &mut rows, ANSWER_WAIT).await;
+    let parts = rows
+        .chunks(ROWS_PER_EVENT_MAX)
+        .zip(failovers.chunks(ROWS_PER_EVENT_MAX));
+    for (rows, failovers) in parts {
+        let (kind, lead) = match reported {
+            SETTLED => (
+                EventKind::Loss,
+                "the source answered after the failover: it has",
+            ),
+            _ => (
+                EventKind::Failover,
+                "at the failover the source had at least",
+            ),
+        };
+        let event = Event::of_mirror(&rows[0].0.mirror, kind, format!("{lead} {}", summary(rows)));
+        let table = encode(&table::table(rows, Vec::new(), (tools.clock)()))?;
+        writer::write_now(tools, event.with_table(table)).await?;
+        for (partition, known) in failovers {
+            tools.losses.learn(
+                partition,
+                &Known {
+                    reported,
+                    ..known.clone()
+                },
+            );
+        }
+    }
+    Ok(())
+}
+
+fn summary(rows: &Rows) -> String {
+    let (mut lost, mut unknown) = (0_i64, 0);
+    for (_, row) in rows {
+        match row.source_end.min(row.local_end) {
+            ..0 => unknown += 1,
+            common => lost = lost.saturating_add(row.source_end - common),
+        }
+    }
+    let all = rows.len();
+    format!("{lost} offsets that are not here (partitions: {all}, not known: {unknown})")
+}
+
+/// The partitions of a mirror whose ends have to be asked for.
+fn due(tools: &Tools, refresher: &Refresher, mirror: &str, led: &[Led]) -> Vec<Led> {
+    let now_ms = (tools.clock)();
+    // While anything is mirrored, the refresh finds out when the source is back.
+    let reachability = refresher.source(mirror).map(|source| source.reachability());
+    let is_reachable = reachability == Some(Reachability::Reachable);
+    let is_due = |it: &&Led| {
+        let known = tools.losses.known(&it.partition);
+        match it.member.desired {
+            DesiredState::Stopped => {
+                it.has_failed_over(&known)
+                    && known.reported == REPORTED
+                    && now_ms.saturating_sub(known.failed_over_at_ms) < RETURN_WAIT_MS
+            }
+            _ => is_reachable && now_ms.saturating_sub(known.source_end_at_ms) >= STALE_MS,
+        }
+    };
+    led.iter().filter(is_due).cloned().collect()
+}
+
+async fn renew(tools: Tools, refresher: Arc<Refresher>, due: Vec<Led>) {
+    // The refresh tells the operator why a source does not answer.
+    let Ok(mut fresh) = ask_source(&tools, &refresher, &due, ANSWER_WAIT).await else {
+        return;
+    };
+    let mut answered = Vec::new();
+    for Led { partition, member } in due {
+        let Some(mut news) = fresh.remove(&partition) else {
+            continue;
+        };
+        let mut known = tools.losses.known(&partition);
+        if member.desired == DesiredState::Stopped {
+            merge(&mut known, &news, (tools.clock)());
+            answered.push((partition, known));
+            continue;
+        }
+        if news.source_end == known.copied_offset {
+            (news.copied_offset, news.copied_at_ms) = (news.source_end, news.source_end_at_ms);
+        }
+        tools.losses.learn(&partition, &news);
+    }
+    log_failure(report(&tools, &answered, SETTLED).await);
+}
+
+/// Asks the source of one mirror where these partitions end. Asks nothing when `wait` is zero.
+pub(super) async fn ask_source(
+    tools: &Tools,
+    refresher: &Refresher,
+    led: &[Led],
+    wait: Duration,
+) -> Result<BTreeMap<MirrorPartition, Known>, SourceError> {
+    let source = led
+        .first()
+        .and_then(|it| refresher.source(&it.partition.mirror));
+    let Some(source) = source.filter(|_| !wait.is_zero()) else {
+        return Ok(BTreeMap::new());
+    };
+    let topic = |it: &Led| {
+        (
+            it.partition.topic.clone(),
+            Some(it.member.source_topic_id).filter(|id| !id.is_zero()),
+        )
+    };
+    let mut topics: Vec<_> = led.iter().map(topic).collect();
+    topics.dedup();
+    // The answer holds all that was acknowledged before the question, not before the answer.
+    let asked_ms = (tools.clock)();
+    let ends = source.log_ends(topics, wait).await?;
+    // After a failback the source's log is a copy of ours, and tells nothing of the loss.
+    let mut copies = BTreeSet::new();
+    if !ends.is_empty()
+        && led
+            .iter()
+            .any(|it| it.member.desired == DesiredState::Stopped)
+    {
+        let mirrors = source.mirrors_from(tools.settings.cluster_id.clone());
+        let mirrors = ask::within(wait.as_millis() as u64, mirrors).await?;
+        copies.extend(mirrors.into_iter().flat_map(|mirror| mirror.active_topics));
+    }
+    let found = led
+        .iter()
+        .filter(|it| !copies.contains(&it.partition.topic))
+        .filter_map(|it| {
+            let end = ends.get(&(it.partition.topic.clone(), it.partition.partition))?;
+            Some((it.partition.clone(), observed(*end, asked_ms)))
+        });
+    Ok(found.collect())
+}
