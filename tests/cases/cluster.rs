@@ -5,7 +5,7 @@
 mod disks;
 mod failover;
 mod growth;
-mod kills;
+pub(crate) mod kills;
 mod mirror;
 mod network;
 mod operator;

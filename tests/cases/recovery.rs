@@ -1,2 +1,5 @@
 //! What turns a copy into disaster recovery: group offsets, the way back, proof, and knowing what
 //! would be lost (docs/recovery.md).
+
+mod history;
+mod loss;

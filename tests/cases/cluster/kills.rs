@@ -38,7 +38,7 @@ const ROUNDS: [Victim; 10] = [
 ];
 
 /// What a variable of the environment says, for a long form of a case.
-pub(super) fn number_of(variable: &str, usual: usize) -> usize {
+pub(crate) fn number_of(variable: &str, usual: usize) -> usize {
     let text = std::env::var(variable).ok();
     text.map_or(usual, |text| {
         text.parse()

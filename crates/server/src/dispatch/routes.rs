@@ -147,10 +147,10 @@ pub(crate) static ROUTES: &[Route] = &[
     // route!(WriteGroupOffsetsRequest, in_handler, h::mirrors::own),
     // route!(ReadMirrorBoundsRequest, in_handler, h::mirrors::own),
     // Losses and history.
-    // route!(DescribeMirrorLossRequest, in_handler, h::mirrors::own),
-    // route!(ReadMirrorHistoryRequest, in_handler, h::mirrors::own),
-    // route!(WriteMirrorRecordsRequest, in_handler, h::mirrors::own),
-    // route!(ReadMirrorSourceEndsRequest, in_handler, h::mirrors::own),
+    route!(DescribeMirrorLossRequest, in_handler, h::mirrors::own),
+    route!(ReadMirrorHistoryRequest, in_handler, h::mirrors::own),
+    route!(WriteMirrorRecordsRequest, in_handler, h::mirrors::own),
+    route!(ReadMirrorSourceEndsRequest, in_handler, h::mirrors::own),
     // Comparing with the source.
     // route!(VerifyMirrorRequest, in_handler, h::mirrors::own),
     // Planned switches and drills.

@@ -1,0 +1,159 @@
+//! `--history`: the life of a mirror of a real Kafka as events. Not here: the tables of failovers
+//! (`loss`), and rights (`security::acls::mirrors`).
+
+use serde_json::{Value, json};
+use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster};
+use tarn_tests::kafka::Kafka;
+use tarn_tests::process::Output;
+use tarn_tests::tarn::Tarn;
+use tarn_tests::wait;
+
+use crate::fixture::{SOON, mirrored, sample_topic};
+
+pub(super) fn words(line: &str) -> Vec<&str> {
+    line.split_whitespace().collect()
+}
+
+/// Runs a tool until it succeeds with the JSON that is wanted.
+pub(super) fn await_json(run: impl Fn() -> Output, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    wait::until(SETTLE_LIMIT, "the tool prints it", || {
+        let said = run();
+        let json = serde_json::from_str(&said.stdout).ok();
+        json.filter(|json| said.code == 0 && is_wanted(json))
+            .ok_or_else(|| format!("{said:?}"))
+    })
+}
+
+/// Whether events with these beginnings of `KIND TEXT` are there, in this order.
+fn tell(events: &Value, story: &[&str]) -> bool {
+    let line = |it: &Value| {
+        [&it["kind"], &it["text"]]
+            .map(|it| it.as_str().unwrap())
+            .join(" ")
+    };
+    let mut lines = events.as_array().unwrap().iter().map(line);
+    story
+        .iter()
+        .all(|wanted| lines.any(|line| line.starts_with(wanted)))
+}
+
+const STORY: [&str; 12] = [
+    "command create by User:ANONYMOUS from 127.",
+    "command add by",
+    "transition PREPARING to MIRRORING",
+    "command pause by",
+    "transition MIRRORING to PAUSED",
+    "command resume by",
+    "skip 3 offsets skipped, 5 to 7",
+    "command alter by",
+    "failure MIRRORING to FAILED: not retried: The source topic is deleted",
+    "refresh the refresh from the source failed",
+    "command remove by",
+    "transition STOPPING to STOPPED",
+];
+
+#[test]
+fn the_life_of_a_mirror_is_told_in_order_and_outlives_a_kill() {
+    let (source, kafka) = (Kafka::shared(), Kafka::shared().cluster());
+    let topic = sample_topic(source, "history", 1, 5);
+    let mut tarn = mirrored(source, &[(&topic, 1)]);
+    let run = |line: &str| tarn.mirrors_ok(&words(&format!("--mirror m {line}")));
+    let history = words("--history --mirror m --json");
+    run("--remove --all-topics --dry-run");
+    run("--pause --all-topics --wait");
+    kafka.produce_many(&topic, 1, 5, 10, json!({}));
+    kafka.call("delete_records", json!({"topic": topic, "before": 8}));
+    run("--resume --all-topics");
+    tarn.await_caught_up(&kafka, &topic, 1, SOON);
+    run("--alter --add-config mirror.source.topic.deletion.after.ms=1234");
+    kafka.call("delete_topic", json!({"topic": topic}));
+    await_json(
+        || tarn.mirrors(&history),
+        |events| tell(events, &STORY[..9]),
+    );
+    run("--alter --add-config bootstrap.servers=127.0.0.1:1");
+    await_json(
+        || tarn.mirrors(&history),
+        |events| tell(events, &STORY[..10]),
+    );
+    run("--remove --all-topics --wait");
+    await_json(|| tarn.mirrors(&history), |events| tell(events, &STORY));
+    tarn.kill();
+    tarn.restart();
+    // The kill came too early for the table, as a rule; then it is made from the stored state.
+    await_json(
+        || tarn.mirrors(&history),
+        |it| tell(it, &STORY) && tell(it, &["failover"]),
+    );
+    assert_filters(&tarn, &topic);
+}
+
+fn assert_filters(tarn: &Tarn, topic: &str) {
+    let run = |line: &str| tarn.mirrors(&words(&format!("--history {line}")));
+    let events = |line: &str| await_json(|| run(&format!("--mirror m --json {line}")), |_| true);
+    assert_eq!(
+        events("--kind failover")[0]["loss"]["partitions"][0]["localEnd"],
+        10
+    );
+    let commands = events("--kind command");
+    let altered = commands[4]["text"].as_str().unwrap();
+    assert!(
+        altered.ends_with(": mirror.source.topic.deletion.after.ms"),
+        "no value: {altered}"
+    );
+    let paused = commands[2]["time"].as_str().unwrap();
+    for (filter, count) in [
+        ("--since 1h".to_owned(), 7),
+        ("--until 1h".to_owned(), 0),
+        (format!("--since {paused}"), 5),
+        (format!("--until {paused}"), 3),
+        (format!("--topic {topic}"), 4),
+        ("--topic other.*".to_owned(), 0),
+    ] {
+        let found = events(&format!("--kind command {filter}"));
+        assert_eq!(
+            found.as_array().unwrap().len(),
+            count,
+            "{filter}: {found:#}"
+        );
+    }
+    let newest = run("--mirror m --kind command --limit 1");
+    assert!(
+        newest.stdout.contains("remove by") && newest.stderr.contains("older"),
+        "{newest:?}"
+    );
+    assert_eq!(run("--mirror nobody").stderr, "Mirror 'nobody' not found\n");
+    assert!(
+        run("--mirror m --kind odd")
+            .stderr
+            .contains("command,transition")
+    );
+}
+
+#[test]
+fn a_failover_needs_no_history_and_its_events_come_when_there_is_one_again() {
+    // One replica of one partition each, so that the history can be away by itself.
+    let mut cluster = TarnCluster::start(&[
+        ("mirror.state.topic.replication.factor", "1"),
+        ("mirror.state.topic.num.partitions", "1"),
+    ]);
+    let source = Kafka::shared();
+    let topic = sample_topic(source, "no-history", 1, 5);
+    cluster.node(1).create_mirror("m", &source.bootstrap(), &[]);
+    let away = cluster.leader("__mirror_history", 0);
+    assert_ne!(away, cluster.leader("__mirror_state", 0));
+    cluster.node(away).stop();
+    for verb in ["--add --replication-factor 1", "--remove"] {
+        cluster.mirrors_ok(&words(&format!("{verb} --mirror m --topic {topic} --wait")));
+    }
+    let history = words("--history --mirror m --json");
+    assert_eq!(cluster.mirrors(&history).code, 1);
+    cluster.restart(away);
+    for id in cluster.ids() {
+        let node = cluster.node(id);
+        await_json(
+            || node.mirrors(&history),
+            |it| tell(it, &STORY[10..]) && tell(it, &["failover"]),
+        );
+    }
+}
