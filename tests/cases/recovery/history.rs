@@ -1,10 +1,13 @@
 //! `--history`: the life of a mirror of a real Kafka as events. Not here: the tables of failovers
 //! (`loss`), and rights (`security::acls::mirrors`).
 
+use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
+use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use serde_json::{Value, json};
 use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster};
 use tarn_tests::kafka::Kafka;
 use tarn_tests::process::Output;
+use tarn_tests::raw::RawClient;
 use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
 
@@ -132,18 +135,25 @@ fn assert_filters(tarn: &Tarn, topic: &str) {
 
 #[test]
 fn a_failover_needs_no_history_and_its_events_come_when_there_is_one_again() {
-    // One replica of one partition each, so that the history can be away by itself.
-    let mut cluster = TarnCluster::start(&[
-        ("mirror.state.topic.replication.factor", "1"),
-        ("mirror.state.topic.num.partitions", "1"),
-    ]);
+    let (mut cluster, away) = (TarnCluster::start(&[]), 3);
+    let only_there = |name: &'static str| {
+        let replicas = CreatableReplicaAssignment::default().with_broker_ids(vec![away.into()]);
+        CreatableTopic::default()
+            .with_name(TopicName(name.into()))
+            .with_num_partitions(-1)
+            .with_replication_factor(-1)
+            .with_assignments(vec![replicas])
+    };
+    let topics = ["__mirror_history", "__mirror_source_ends"].map(only_there);
+    let request = CreateTopicsRequest::default().with_topics(topics.into());
+    let mut client = RawClient::connect(cluster.node(1).port()).unwrap();
+    let created = client.call(7, &request).unwrap().topics;
+    assert!(created.iter().all(|it| it.error_code == 0), "{created:?}");
     let source = Kafka::shared();
     let topic = sample_topic(source, "no-history", 1, 5);
     cluster.node(1).create_mirror("m", &source.bootstrap(), &[]);
-    let away = cluster.leader("__mirror_history", 0);
-    assert_ne!(away, cluster.leader("__mirror_state", 0));
     cluster.node(away).stop();
-    for verb in ["--add --replication-factor 1", "--remove"] {
+    for verb in ["--add --replication-factor 2", "--remove"] {
         cluster.mirrors_ok(&words(&format!("{verb} --mirror m --topic {topic} --wait")));
     }
     let history = words("--history --mirror m --json");
