@@ -20,6 +20,7 @@ mod table;
 mod tool_style;
 mod topic_results;
 mod verbs;
+mod verify;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -123,6 +124,9 @@ pub(crate) fn client(bootstrap: &str, command_config: Option<&Path>) -> Result<C
 async fn run(style: ToolStyle, options: &Options) -> Result<(), CliError> {
     if options.verbose {
         crate::logging::start(crate::logging::LogFormat::Text, "debug");
+    }
+    if let Some([first, second]) = options.own.values("offline") {
+        return verify::offline(options, [first, second].map(Path::new));
     }
     if options.verb.is_own() {
         return verbs::run(style, options).await;

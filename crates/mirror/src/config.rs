@@ -17,6 +17,7 @@ mod security;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tarn_metadata::config::{ConfigDef, ConfigValue, split_list};
 use tarn_metadata::{ConfigResource, Image, ResourceType};
@@ -28,6 +29,7 @@ pub use self::keys::{ALIASES, CARRIED, KEYS};
 use self::patterns::{PatternError, Patterns};
 use crate::error::MirrorError;
 use crate::seam::{ConnectionSettings, FetchSettings, Isolation, SourceSettings};
+use crate::verify::{ALL_PPM, Schedule};
 
 /// Resource type of mirrors in DescribeConfigs, IncrementalAlterConfigs, ListConfigResources and
 /// ConfigRecord.
@@ -246,6 +248,18 @@ impl MirrorConfig {
     /// `mirror.allow.adopting.topics`.
     pub fn may_adopt_topics(&self) -> bool {
         self.flag("mirror.allow.adopting.topics")
+    }
+
+    /// `mirror.verify.*`; `None` unless the mirror is verified continuously.
+    pub(crate) fn verify_schedule(&self) -> Option<Schedule> {
+        let ConfigValue::Double(ratio) = self.value("mirror.verify.sample.ratio")? else {
+            return None;
+        };
+        self.flag("mirror.verify.continuous").then(|| Schedule {
+            interval: Duration::from_millis(self.number("mirror.verify.interval.ms") as u64),
+            bytes_per_second: self.number("mirror.verify.rate"),
+            sample_ppm: ((ratio * f64::from(ALL_PPM)).round() as i32).max(1),
+        })
     }
 
     /// `mirror.allow.full.truncation`.

@@ -127,7 +127,7 @@ pub(crate) fn not_ours(theirs: &BatchHeader, next: &BatchHeader) -> Difference {
 }
 
 /// Whether everything that compaction keeps of a batch is the same in both.
-fn may_be_compacted(ours: &BatchHeader, theirs: &BatchHeader) -> bool {
+pub(crate) fn may_be_compacted(ours: &BatchHeader, theirs: &BatchHeader) -> bool {
     let kept = |h: &BatchHeader| {
         (
             (h.base_offset, h.last_offset_delta, h.leader_epoch),
@@ -138,7 +138,7 @@ fn may_be_compacted(ours: &BatchHeader, theirs: &BatchHeader) -> bool {
     kept(ours) == kept(theirs) && theirs.record_count <= ours.record_count
 }
 
-fn is_same_record(a: &Record, b: &Record) -> bool {
+pub(crate) fn is_same_record(a: &Record, b: &Record) -> bool {
     (a.offset, a.timestamp, &a.key, &a.value, &a.headers)
         == (b.offset, b.timestamp, &b.key, &b.value, &b.headers)
 }

@@ -58,6 +58,7 @@ mod stop_point;
 mod store;
 mod supervise;
 mod transition;
+pub mod verify;
 
 pub use access::check_alteration;
 pub use commands::synced_keys;

@@ -45,6 +45,7 @@ use crate::revision::{Caller, CallerRevisions, ConnectionRevision, RevisionSetti
 use crate::seam::{DataPlane, FetchEvents};
 use crate::store::shard::MirrorShard;
 use crate::store::{StateStore, state_topic};
+use crate::verify::Verifier;
 use wanted::WantedTopics;
 
 /// How long a stored state may take to be durable. Less than another broker waits for the answer,
@@ -59,6 +60,7 @@ pub struct MirrorService {
     pub(crate) tools: Tools,
     pub(crate) life: Arc<LifeCycle>,
     pub(crate) refresher: Arc<Refresher>,
+    pub(crate) verifier: Verifier,
     callers: CallerRevisions,
     /// What mirrors want by pattern.
     wanted: Mutex<WantedTopics>,
@@ -147,6 +149,7 @@ impl MirrorService {
         life.start();
         let callers = CallerRevisions::new(tools.settings.callers_max);
         let service = Arc::new(MirrorService {
+            verifier: Verifier::new(tools.clone(), life.clone()),
             tools,
             callers,
             life,
@@ -192,6 +195,7 @@ impl MirrorService {
         self.cancel.cancel();
         self.tasks.close();
         self.tasks.wait().await;
+        self.verifier.shutdown().await;
         self.refresher.shutdown().await;
         self.life.shutdown().await;
         loss::rounds::finish(&self.tools).await;
@@ -224,6 +228,7 @@ impl MirrorService {
             if delta.mirrors().next().is_some() || before.mirrors().next().is_none() {
                 let compiled = self.prepare_patterns(&image).await;
                 self.wanted.lock().keep(compiled);
+                self.verifier.apply(&image);
             }
             self.refresher.apply(&image);
             for change in delta

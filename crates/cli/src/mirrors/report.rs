@@ -94,6 +94,13 @@ pub(crate) struct NoticeRow {
 impl NoticeRow {
     /// Whether the notice belongs in the JSON of a partition.
     fn is_about(&self, row: &PartitionRow) -> bool {
+        if self.kind == VERIFY {
+            let (leader, partition) = (
+                format!("broker {}", row.leader),
+                format!("{}-{}", row.topic, row.partition),
+            );
+            return self.mirror == row.mirror && (self.item == leader || self.item == partition);
+        }
         self.mirror == row.mirror && (self.item == row.topic || self.kind == REFRESH)
     }
 
@@ -105,6 +112,9 @@ impl NoticeRow {
 
 /// Kind of a notice about a step of the refresh: it concerns every topic of the mirror.
 const REFRESH: &str = "refresh";
+/// Kind of a notice of continuous verification: the last round of a broker, or a partition that
+/// differs.
+const VERIFY: &str = "verify";
 /// Kind of a notice that names the configs whose values at the source were set on the topic here.
 const CARRIED: &str = "carried";
 /// Kind of a notice about a setting of the source that by intent has no effect here.

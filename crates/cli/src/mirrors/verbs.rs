@@ -23,7 +23,7 @@ use crate::{CliError, properties};
 /// Pause between two descriptions while `--wait` waits.
 const POLL: Duration = Duration::from_millis(200);
 /// Operation of IncrementalAlterConfigs: set the value.
-const SET: i8 = 0;
+pub(super) const SET: i8 = 0;
 /// Operation of IncrementalAlterConfigs: reset the key to its default.
 const DELETE: i8 = 1;
 /// Operation of IncrementalAlterConfigs: remove elements of a list.
@@ -45,7 +45,7 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
     let destination = Destination::connect(&options.bootstrap, &security, revision).await?;
     let mirror = options.mirror.as_deref().unwrap_or_default();
     match options.verb {
-        Verb::Verify => return Err(CliError::Partly), // SEED
+        Verb::Verify => super::verify::run(options, &destination, mirror).await?,
         Verb::Create => {
             let config = prototype::complete_config(&destination, mirror, config).await?;
             destination

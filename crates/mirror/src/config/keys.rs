@@ -302,6 +302,33 @@ pub static KEYS: &[ConfigDef] = &[
     )
     .valid(Validator::OneOf(&["append", "durable"])),
     key(
+        "mirror.verify.continuous",
+        Boolean,
+        Some("false"),
+        "Whether each broker compares the partitions that it leads with the source, in rounds.",
+    ),
+    key(
+        "mirror.verify.interval.ms",
+        Long,
+        Some("86400000"),
+        "Pause between two rounds of continuous verification.",
+    )
+    .valid(Validator::AtLeast(100)),
+    key(
+        "mirror.verify.rate",
+        Long,
+        Some("10000000"),
+        "Bytes a second that each broker reads for continuous verification; -1 = no limit.",
+    )
+    .valid(Validator::ExactOrBetween(-1, 1, i64::MAX)),
+    key(
+        "mirror.verify.sample.ratio",
+        Double,
+        Some("1.0"),
+        "Share of the offsets that one round of continuous verification compares.",
+    )
+    .valid(Validator::Fraction(0.000_001, 1.0)),
+    key(
         "mirror.lme.lookup.timeout.ms",
         Long,
         Some("60000"),

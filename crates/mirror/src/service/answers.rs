@@ -211,7 +211,9 @@ impl MirrorService {
                 (Err(error), Vec::new())
             } else if exists(&name) {
                 let topics = describe::topics(tools, &self.life, refresher, &name, until).await;
-                (Ok(topics), describe::notices(tools, refresher, &name))
+                let mut notices = describe::notices(tools, refresher, &name);
+                notices.extend(self.verifier.notices(&name));
+                (Ok(topics), notices)
             } else {
                 let unknown = MirrorError::UnknownMirror(name.to_string());
                 (Err(unknown), Vec::new())

@@ -152,7 +152,7 @@ pub(crate) static ROUTES: &[Route] = &[
     route!(WriteMirrorRecordsRequest, in_handler, h::mirrors::own),
     route!(ReadMirrorSourceEndsRequest, in_handler, h::mirrors::own),
     // Comparing with the source.
-    // route!(VerifyMirrorRequest, in_handler, h::mirrors::own),
+    route!(VerifyMirrorRequest, in_handler, h::mirrors::own),
     // Planned switches and drills.
     // route!(ListSourceEndsRequest, in_handler, h::mirrors::own),
     // route!(PromoteMirrorTopicsRequest, in_handler, h::mirrors::own),

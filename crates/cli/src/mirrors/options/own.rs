@@ -31,6 +31,13 @@ pub(crate) const OWN: &[(&str, Takes, &[Verb])] = &[
     ("lag", NOTHING, &[Verb::Describe]),
     // Comparing.
     ("offline", Takes::Values(2), &[Verb::Verify]),
+    ("from", VALUE, &[Verb::Verify]),
+    ("sample", VALUE, &[Verb::Verify]),
+    ("rate", VALUE, &[Verb::Verify]),
+    ("timeout", VALUE, &[Verb::Verify]),
+    ("compacted", NOTHING, &[Verb::Verify]),
+    ("continuous", Takes::Word(&["on", "off"]), &[Verb::Verify]),
+    ("interval", VALUE, &[Verb::Verify]),
     // The planned switch and drills.
     ("deadline", VALUE, &[Verb::Promote]),
     // History.

@@ -1,0 +1,95 @@
+//! The sum of the results of partitions, and its one line for the tool, describe and the history.
+//! Pure. Not here: single differences.
+
+use std::fmt;
+
+use super::VerifiedPartition;
+
+/// The results of partitions, added up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Totals {
+    /// All partitions.
+    pub partitions: usize,
+    /// Partitions with a difference.
+    pub different: usize,
+    /// Partitions that could not be compared to their end.
+    pub incomplete: usize,
+    /// Batches that are equal byte for byte.
+    pub batches: i64,
+    /// Their bytes.
+    pub bytes: i64,
+    /// Batches that compaction dropped or rewrote on one side.
+    pub compacted_batches: i64,
+    /// Records of those of which it is not known whether they were rightly dropped.
+    pub unchecked_records: i64,
+    /// Offsets below the log start of one side.
+    pub deleted_offsets: i64,
+    /// Offsets outside of the sample.
+    pub unsampled_offsets: i64,
+    /// Offsets of the source behind the copy.
+    pub uncopied_offsets: i64,
+}
+
+impl Totals {
+    /// Adds these up.
+    pub fn of(results: &[VerifiedPartition]) -> Totals {
+        let sum =
+            |of: fn(&VerifiedPartition) -> i64| results.iter().map(of).fold(0, i64::saturating_add);
+        Totals {
+            partitions: results.len(),
+            different: results
+                .iter()
+                .filter(|it| !it.differences.is_empty())
+                .count(),
+            incomplete: results.iter().filter(|it| it.error_code != 0).count(),
+            batches: sum(|it| it.batches),
+            bytes: sum(|it| it.bytes),
+            compacted_batches: sum(|it| it.compacted_batches),
+            unchecked_records: sum(|it| it.unchecked_records),
+            deleted_offsets: sum(|it| it.deleted_offsets),
+            unsampled_offsets: sum(|it| it.unsampled_offsets),
+            uncopied_offsets: sum(|it| it.source_end_offset.saturating_sub(it.end_offset).max(0)),
+        }
+    }
+}
+
+impl fmt::Display for Totals {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let all = self.partitions;
+        match (self.different, self.incomplete) {
+            (0, 0) => write!(f, "no difference in {all} partition(s)"),
+            (0, open) => write!(f, "{open} of {all} partition(s) could not be compared"),
+            (some, 0) => write!(f, "{some} of {all} partition(s) differ"),
+            (some, open) => {
+                write!(
+                    f,
+                    "{some} of {all} partition(s) differ, {open} could not be compared"
+                )
+            }
+        }?;
+        write!(
+            f,
+            "; {} batches with {} bytes are equal",
+            self.batches, self.bytes
+        )?;
+        if self.compacted_batches > 0 {
+            write!(
+                f,
+                "; {} batches are compacted on one side",
+                self.compacted_batches
+            )?;
+        }
+        let left_out = [
+            (self.unchecked_records, "records of compacted batches"),
+            (self.deleted_offsets, "offsets that one side has deleted"),
+            (self.unsampled_offsets, "offsets outside of the sample"),
+            (self.uncopied_offsets, "offsets that are not copied"),
+        ];
+        let mut before = "; not compared:";
+        for (count, what) in left_out.into_iter().filter(|it| it.0 > 0) {
+            write!(f, "{before} {count} {what}")?;
+            before = ",";
+        }
+        Ok(())
+    }
+}

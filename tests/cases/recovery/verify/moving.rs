@@ -1,0 +1,195 @@
+//! No false differences: compaction, retention, lag, transactions, failover, and logs and leaders
+//! that move during a pass.
+
+use std::thread;
+
+use serde_json::{Value, json};
+use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster};
+use tarn_tests::driver::Cluster;
+use tarn_tests::kafka::Kafka;
+use tarn_tests::tarn::Tarn;
+use tarn_tests::wait;
+
+use super::{filled, offline, online};
+use crate::fixture::{SOON, leave_open, mirrored, sample_topic, three_transactions, unique};
+
+fn change(tarn: &Tarn, verb: &str) {
+    tarn.mirrors_ok(&[verb, "--mirror", "m", "--all-topics", "--wait"]);
+}
+
+#[test]
+fn retention_lag_transactions_and_a_failover_are_no_difference() {
+    let source = Kafka::shared();
+    let (topic, cluster) = (
+        sample_topic(source, "verify-life", 1, 100),
+        source.cluster(),
+    );
+    three_transactions(&cluster, &topic, &topic);
+    leave_open(&cluster, &topic, &topic, 5);
+    let mut tarn = mirrored(source, &[(&topic, 1)]);
+    let (at, copied) = (tarn.bootstrap(), cluster.end_offset(&topic, 0));
+    change(&tarn, "--pause");
+    cluster.produce_many(&topic, 1, 30, 100, json!({}));
+    cluster.call("delete_records", json!({"topic": topic, "before": 50}));
+    let range = || {
+        let row = &online(&at, &[], 0)["partitions"][0];
+        json!([
+            row["startOffset"],
+            row["deletedOffsets"],
+            row["nextOffset"],
+            row["sourceEndOffset"]
+        ])
+    };
+    assert_eq!(range(), json!([0, 50, copied, copied + 30]));
+    let roots = [&*source.data_dir(), &*tarn.dir().join("data")];
+    let longer = || {
+        let row = &offline(roots, &topic, 0)["partitions"][0];
+        let side = |it: &Value| json!([it["longerOffsets"], it["longerRecords"], it["failedOver"]]);
+        json!([side(&row["first"]), side(&row["second"])])
+    };
+    assert_eq!(longer(), json!([[30, 30, false], [0, 0, false]]));
+
+    change(&tarn, "--remove");
+    tarn.cluster().produce_many(&topic, 1, 7, 100, json!({}));
+    tarn.cluster()
+        .call("delete_records", json!({"topic": topic, "before": 102}));
+    tarn.stop();
+    assert_eq!(longer(), json!([[30, 30, false], [9, 7, true]]));
+    tarn.restart();
+    assert_eq!(range(), json!([102, 0, copied, copied + 30]));
+    cluster.call("txn_abort", json!({"name": topic}));
+    cluster.call("producer_close", json!({"name": topic}));
+}
+
+/// Writes a record for each letter, which is its key.
+fn write(cluster: &Cluster, topic: &str, keys: &str, value: Option<&str>) {
+    let records = keys.chars().map(|key| json!({"key": key, "value": value}));
+    let props = json!({"linger.ms": "50", "compression.type": "lz4"});
+    cluster.produce(topic, records.collect(), props);
+}
+
+/// Closes segments until the cleaner has dropped these offsets.
+fn await_cleaned(cluster: &Cluster, topic: &str, offsets: &[i64]) {
+    wait::until(4 * SOON, "the log is compacted", || {
+        write(cluster, topic, "z", Some("closes a segment"));
+        let left = cluster.consume(topic, 0, false);
+        let is_left = |offset| {
+            left.iter()
+                .any(|it| it.starts_with(&format!("0:{offset}:")))
+        };
+        (!offsets.iter().any(is_left))
+            .then_some(())
+            .ok_or(format!("{left:?}"))
+    });
+}
+
+#[test]
+fn compaction_on_either_side_is_no_difference_and_a_missed_tombstone_is_one() {
+    let source = Kafka::shared();
+    let (topic, cluster) = (unique("verify-compacted"), source.cluster());
+    let eager = json!({"min.cleanable.dirty.ratio": "0.001", "segment.ms": "100"});
+    cluster.create_topic(&topic, 1, eager);
+    for keys in ["abc", "de", "fg"] {
+        write(&cluster, &topic, keys, Some("old"));
+    }
+    let tarn = Tarn::start_with(&[
+        ("log.cleaner.backoff.ms", "200"),
+        ("log.roll.min.interval.ms", "0"),
+    ]);
+    tarn.create_mirror("m", &source.bootstrap(), &[]);
+    tarn.add_topics("m", &topic);
+    tarn.await_caught_up(&cluster, &topic, 1, SOON);
+    change(&tarn, "--pause");
+    // Neither the new policy nor the new records come here.
+    let compact = json!({"topic": topic, "set": {"cleanup.policy": "compact"}});
+    cluster.call("alter_topic", compact.clone());
+    write(&cluster, &topic, "ade", Some("new"));
+    await_cleaned(&cluster, &topic, &[0, 3, 4]);
+    let all = online(&tarn.bootstrap(), &[], 0);
+    assert!(all["compactedBatches"].as_i64() >= Some(2), "{all}");
+    assert_eq!(all["uncheckedRecords"], 0, "{all}");
+
+    // The key b is deleted at the source, and would live on here.
+    let tombstone = cluster.end_offset(&topic, 0);
+    cluster.call(
+        "alter_topic",
+        json!({"topic": topic, "set": {"delete.retention.ms": "0"}}),
+    );
+    write(&cluster, &topic, "b", None);
+    await_cleaned(&cluster, &topic, &[1, tombstone]);
+    let found = &online(&tarn.bootstrap(), &[], 3)["partitions"][0]["difference"];
+    assert_eq!(
+        json!([found["offset"], found["side"]]),
+        json!([1, "source"])
+    );
+
+    change(&tarn, "--remove");
+    tarn.cluster().call("alter_topic", compact);
+    write(&tarn.cluster(), &topic, "cf", Some("local"));
+    await_cleaned(&tarn.cluster(), &topic, &[2, 5]);
+    let all = online(&tarn.bootstrap(), &[], 0);
+    assert_eq!(all["uncheckedRecords"], 6, "{all}");
+    // Both cleaners may still be replacing segments, which two copies would not do.
+    let roots = [source.data_dir(), tarn.dir().join("data")];
+    let roots = roots.each_ref().map(|it| it.to_str().unwrap());
+    wait::until(SOON, "the directories have no difference", || {
+        let said = super::verify(&[&["--topic", &topic, "--offline"], &roots]);
+        let is_told = said.code == 0 && said.stdout.contains("the second was failed over");
+        is_told
+            .then(|| print!("{}", said.stdout))
+            .ok_or(format!("{said:?}"))
+    });
+}
+
+/// The three nodes in the middle of a chain are the destination of one pass and the source of
+/// another.
+#[test]
+fn passes_outlast_a_leader_on_either_side_and_a_dead_source_proves_nothing() {
+    let source = Kafka::shared();
+    let (topic, _) = filled(source, 3, 20);
+    let mut middle = TarnCluster::start(&[]);
+    middle.node(1).create_mirror("m", &source.bootstrap(), &[]);
+    let add = [
+        "--add",
+        "--mirror",
+        "m",
+        "--topic",
+        &topic,
+        "--replication-factor",
+        "3",
+        "--wait",
+    ];
+    middle.mirrors_ok(&add);
+    let mut last = Tarn::start();
+    last.create_mirror("m", &middle.bootstrap(), &[]);
+    last.add_topics("m", &topic);
+    last.await_caught_up(&source.cluster(), &topic, 3, SETTLE_LIMIT);
+    middle.await_in_sync(&topic);
+    let leader = middle.leader(&topic, 0);
+    let other = middle.node(leader % 3 + 1).bootstrap();
+    thread::scope(|threads| {
+        let sockets = last.process().sockets();
+        let passes = [(other, "700kB"), (last.bootstrap(), "1MB")].map(|(at, rate)| {
+            threads.spawn(move || online(&at, &["--rate", rate, "--timeout", "2m"], 0))
+        });
+        wait::until(SETTLE_LIMIT, "a pass has connected to its source", || {
+            let has_begun = last.process().sockets() >= sockets + 3 || passes[1].is_finished();
+            has_begun.then_some(()).ok_or(String::new())
+        });
+        source
+            .cluster()
+            .produce_many(&topic, 3, 300, 100, json!({}));
+        middle.node(leader).kill();
+        for all in passes.map(|it| it.join().unwrap()) {
+            assert!(all["batches"].as_i64() >= Some(60), "{all}");
+        }
+    });
+    for id in middle.ids().filter(|id| *id != leader) {
+        middle.node(id).kill();
+    }
+    let all = online(&last.bootstrap(), &["--timeout", "500ms"], 1);
+    assert_eq!(
+        json!([all["result"], all["batches"]]),
+        json!(["INCOMPLETE", 0])
+    );
+}
