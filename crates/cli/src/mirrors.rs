@@ -9,6 +9,7 @@
 
 mod destination;
 mod failure;
+mod groups;
 mod history;
 mod loss;
 mod options;

@@ -4,5 +4,6 @@
 mod admin;
 mod find;
 mod membership;
+mod mirrored;
 mod offset_commit;
 mod offset_fetch;

@@ -17,6 +17,41 @@ pub(crate) struct CommittedOffset {
     pub(crate) expire_ms: Option<i64>,
     /// Id of the topic it was committed for; zero in records of older brokers.
     pub(crate) topic_id: Uuid,
+    pub(crate) origin: Origin,
+}
+
+impl CommittedOffset {
+    /// False for an offset of an earlier topic of the same name.
+    pub(crate) fn is_of(&self, topic_id: Uuid) -> bool {
+        self.topic_id.is_zero() || self.topic_id == topic_id
+    }
+}
+
+/// What the sync from another cluster keeps with an offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Origin {
+    /// What the group had committed there at the last sync; −1 = never synced.
+    pub(crate) source_offset: i64,
+    pub(crate) source_leader_epoch: i32,
+    /// The sync wrote the offset, not a client.
+    pub(crate) mirrored: bool,
+}
+
+impl Origin {
+    pub(crate) const CLIENT: Origin = Origin {
+        source_offset: -1,
+        source_leader_epoch: -1,
+        mirrored: false,
+    };
+
+    /// Of a client's commit that follows `before`. The source's offset stays: the next sync sees by
+    /// it whether the source went back.
+    pub(crate) fn of_commit(before: Option<&CommittedOffset>) -> Origin {
+        Origin {
+            mirrored: false,
+            ..before.map_or(Origin::CLIENT, |before| before.origin)
+        }
+    }
 }
 
 /// The offsets of a group.
@@ -96,6 +131,7 @@ mod tests {
             commit_ms,
             expire_ms,
             topic_id: Uuid::ZERO,
+            origin: Origin::CLIENT,
         }
     }
 

@@ -13,7 +13,7 @@ use tarn_wire::messages::{
 use tarn_wire::{Message, Reader, RecordMessage, Str, WireError, Writer};
 
 use crate::classic::{Persisted, PersistedMember};
-use crate::offsets::CommittedOffset;
+use crate::offsets::{CommittedOffset, Origin};
 
 /// Versions that are written; those a Kafka 4.3 writes.
 const OFFSET_VALUE_VERSION: i16 = 4;
@@ -75,6 +75,11 @@ fn parse_offset(value: &Bytes) -> Result<CommittedOffset, ReplayError> {
         commit_ms: value.commit_timestamp,
         expire_ms: (value.expire_timestamp >= 0).then_some(value.expire_timestamp),
         topic_id: value.topic_id,
+        origin: Origin {
+            source_offset: value.source_offset,
+            source_leader_epoch: value.source_leader_epoch,
+            mirrored: value.mirrored,
+        },
     })
 }
 
@@ -150,6 +155,9 @@ pub(crate) fn offset(
             commit_timestamp: offset.commit_ms,
             expire_timestamp: offset.expire_ms.unwrap_or(-1),
             topic_id: offset.topic_id,
+            source_offset: offset.origin.source_offset,
+            source_leader_epoch: offset.origin.source_leader_epoch,
+            mirrored: offset.origin.mirrored,
             ..Default::default()
         };
         join(version, &value, version)
@@ -221,6 +229,11 @@ mod tests {
             commit_ms: 99,
             expire_ms: None,
             topic_id: tarn_wire::Uuid([7; 16]),
+            origin: Origin {
+                source_offset: 50,
+                source_leader_epoch: 8,
+                mirrored: true,
+            },
         };
         let record = offset(&Str::from("g"), &Str::from("t"), 3, Some(&committed)).expect("fits");
         assert_eq!(&record.key[..2], [0, 1]);
@@ -251,6 +264,11 @@ mod tests {
             commit_ms: 99,
             expire_ms: Some(1000),
             topic_id: tarn_wire::Uuid([7; 16]),
+            origin: Origin {
+                source_offset: 50,
+                source_leader_epoch: 8,
+                mirrored: true,
+            },
         };
         let record = offset(&Str::from("g"), &Str::from("t"), 3, Some(&committed)).expect("fits");
         assert_eq!(&record.value.as_ref().expect("a value")[..2], [0, 1]);

@@ -9,6 +9,7 @@
 pub(crate) mod acl_rules;
 pub mod broker;
 pub mod compiled;
+mod groups;
 mod keys;
 mod look_around;
 pub mod patterns;

@@ -28,6 +28,7 @@ use tokio_util::task::TaskTracker;
 use self::partition_state::{Job, JobKind, Now, PartitionState};
 use crate::config::BrokerSettings;
 use crate::epochs::EpochBumper;
+use crate::groups::GroupSync;
 use crate::history::{self, EventKind, History};
 use crate::loss::Losses;
 use crate::metadata::Metadata;
@@ -63,6 +64,8 @@ pub(crate) struct Tools {
     pub losses: Arc<Losses>,
     /// Makes internal topics.
     pub creator: TopicCreator,
+    /// Group offsets.
+    pub groups: Arc<GroupSync>,
     /// Leader epochs.
     pub bumper: Arc<EpochBumper>,
     /// The other brokers.

@@ -13,6 +13,8 @@
 //! * Absence is not a value: `None` means "not known yet", never zero and never "deleted".
 //! * Every future of this seam ends: each implementation bounds its own network waits.
 
+pub mod groups;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -275,6 +277,13 @@ pub trait Source: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Vec<SourceTopicConfigs>, SourceError>>;
     /// Its client quotas (KIP-546), unchecked.
     fn quotas(&self) -> BoxFuture<'_, Result<BTreeMap<QuotaKey, f64>, SourceError>>;
+    /// Its groups with their offsets, from all its coordinators.
+    fn groups(&self, _query: groups::GroupQuery) -> BoxFuture<'_, groups::SourceGroups> {
+        Box::pin(std::future::ready(groups::SourceGroups {
+            problems: [SourceError::Unsupported("groups".to_owned()).to_string()].into(),
+            ..Default::default()
+        }))
+    }
     /// Its ACLs. A source without an authorizer gives an error, not an empty list.
     fn acls(&self) -> BoxFuture<'_, Result<SourceAcls, SourceError>>;
     /// Mirrors the source runs whose source is `cluster_id`, with topics that are not stopped.

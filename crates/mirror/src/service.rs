@@ -34,6 +34,7 @@ use crate::config::{BrokerSettings, DescribedKey, MirrorConfig};
 use crate::durable::{self, DurableWrites, NamedDecisions};
 use crate::epochs::EpochBumper;
 use crate::error::MirrorError;
+use crate::groups::{GroupSync, LocalGroups};
 use crate::history::commands::Command;
 use crate::history::{self, History};
 use crate::lifecycle::{LifeCycle, Tools};
@@ -68,7 +69,7 @@ pub struct MirrorService {
     cancel: CancellationToken,
 }
 
-/// What tests put in other places than a broker has them.
+/// What a broker and the tests provide each in their own way.
 #[derive(Default)]
 pub struct Seams {
     /// The way to the other brokers; `None` = the network.
@@ -77,6 +78,8 @@ pub struct Seams {
     pub writes: DurableWrites,
     /// The time; `None` = that of the system.
     pub clock: Option<Clock>,
+    /// The group coordinator of this broker; `None` = group offsets are not synced.
+    pub groups: Option<Arc<dyn LocalGroups>>,
 }
 
 impl MirrorService {
@@ -138,6 +141,7 @@ impl MirrorService {
             replicas: replicas.clone(),
             store: StateStore::new(runtime, metadata.clone(), node, around),
             data,
+            groups: GroupSync::new(seams.groups),
             bumper: EpochBumper::new(metadata, replicas),
             peers,
             history: History::new(clock.clone()),
@@ -196,6 +200,7 @@ impl MirrorService {
         self.tasks.close();
         self.tasks.wait().await;
         self.verifier.shutdown().await;
+        self.tools.groups.shutdown().await;
         self.refresher.shutdown().await;
         self.life.shutdown().await;
         loss::rounds::finish(&self.tools).await;
@@ -222,6 +227,7 @@ impl MirrorService {
                 .store
                 .runtime()
                 .apply(&image, self.tools.settings.broker_id);
+            self.tools.groups.apply(&self, &image);
             self.life.apply(&image);
             let source_ends = &self.tools.losses.runtime;
             source_ends.apply(&image, self.tools.settings.broker_id);

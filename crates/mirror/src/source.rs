@@ -10,6 +10,7 @@ mod acls;
 mod content;
 mod ends;
 mod epoch_ends;
+mod groups;
 mod offsets;
 mod quotas;
 mod topics;
@@ -29,6 +30,7 @@ use tarn_wire::messages::MetadataResponse;
 use tarn_wire::{ErrorCode, Str};
 
 use crate::lookup::{self, Lookups};
+use crate::seam::groups::{GroupQuery, SourceGroups};
 use crate::seam::{
     ConnectionSettings, Reachability, Source, SourceAcls, SourceCluster, SourceError, SourceMirror,
     SourceSettings, SourceTopic, SourceTopicConfigs, TopicAnswer,
@@ -345,6 +347,10 @@ impl Source for SourceClient {
 
     fn quotas(&self) -> BoxFuture<'_, Result<BTreeMap<QuotaKey, f64>, SourceError>> {
         Box::pin(quotas::all(self))
+    }
+
+    fn groups(&self, query: GroupQuery) -> BoxFuture<'_, SourceGroups> {
+        Box::pin(groups::all(self, query))
     }
 
     fn acls(&self) -> BoxFuture<'_, Result<SourceAcls, SourceError>> {

@@ -371,7 +371,7 @@ fn settled<A>(answers: ByIndex<A>) -> Answers<A> {
 
 /// Runs futures side by side on this task. At most one per coordinator partition, so at most as
 /// many as the topic has.
-async fn join_all<F: Future>(jobs: impl IntoIterator<Item = F>) -> Vec<F::Output> {
+pub(crate) async fn join_all<F: Future>(jobs: impl IntoIterator<Item = F>) -> Vec<F::Output> {
     let mut jobs: Vec<_> = jobs.into_iter().map(|job| (Box::pin(job), None)).collect();
     std::future::poll_fn(|cx| {
         let mut ready = true;

@@ -24,6 +24,7 @@ use crate::node::Node;
 use crate::server::settings;
 use crate::storage::Identity;
 
+mod group_offsets;
 mod internal_topics;
 mod mirror;
 mod replication;

@@ -65,6 +65,10 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
         }
         Verb::Cut => return Err(CliError::Partly), // SEED
         Verb::List => list(style, options, &destination).await?,
+        Verb::Describe if options.own.has("groups") => {
+            let mirrors = listed(options, &destination).await?;
+            super::groups::describe(options, &destination, mirrors).await?
+        }
         Verb::Describe if options.config => show_config(options, &destination).await?,
         Verb::Describe => describe(style, options, &destination).await?,
         Verb::Add | Verb::Remove | Verb::Pause | Verb::Resume => {

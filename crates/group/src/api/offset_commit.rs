@@ -17,9 +17,9 @@ use tarn_wire::{ErrorCode, Str};
 
 use crate::config::OFFSET_METADATA_BYTES_MAX;
 use crate::coordinator::{GroupCoordinator, PIECE_PARTITIONS, Refused};
-use crate::offsets::CommittedOffset;
+use crate::offsets::{CommittedOffset, Origin};
 use crate::records;
-use crate::shard::GroupShard;
+use crate::shard::{Group, GroupShard};
 
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 10;
@@ -149,7 +149,9 @@ impl GroupCoordinator {
                     ErrorCode::ILLEGAL_GENERATION
                 }));
             }
-            let classic = &mut shard.group_for_commit(&group, now_ms).classic;
+            let Group {
+                classic, offsets, ..
+            } = shard.group_for_commit(&group, now_ms);
             let allowed = classic.check_commit(&member, instance.as_ref(), generation, now_ms);
             let (mut records, mut codes) = (Vec::new(), Vec::with_capacity(items.len()));
             for item in &items {
@@ -163,6 +165,7 @@ impl GroupCoordinator {
                 if let Ok(value) = value {
                     let mut value = value.clone();
                     value.commit_ms = now_ms;
+                    value.origin = Origin::of_commit(offsets.get(&item.topic, item.partition));
                     value.expire_ms =
                         (retention_ms >= 0).then(|| now_ms.saturating_add(retention_ms));
                     match records::offset(&group, &item.topic, item.partition, Some(&value)) {
@@ -225,6 +228,7 @@ impl GroupCoordinator {
                     commit_ms: 0,
                     expire_ms: None,
                     topic_id: found.id,
+                    origin: Origin::CLIENT,
                 }),
             };
             let name = found.map_or_else(|| topic.name.detach(), |found| found.name.clone());

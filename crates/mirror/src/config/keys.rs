@@ -238,6 +238,21 @@ pub static KEYS: &[ConfigDef] = &[
     .valid(REGEXES)
     .importance(Importance::Low),
     key(
+        "mirror.groups.sync.interval.ms",
+        Int,
+        None,
+        "How often group offsets are synchronised; unless set, as often as the refresh runs.",
+    )
+    .valid(Validator::AtLeast(250)),
+    key(
+        "mirror.groups.final.sync.timeout.ms",
+        Int,
+        Some("1000"),
+        "How long a failover waits for the group offsets of a source that is not known to be dead; \
+         0 does not ask it.",
+    )
+    .valid(Validator::Between(0, 60_000)),
+    key(
         "mirror.acl.include",
         List,
         Some("*"),

@@ -177,10 +177,17 @@ impl LifeCycle {
         // Again after a restart or a leader change: cheap when nothing is fetched.
         self.tools.data.remove_partition(partition).await;
         self.note_failover(partition);
-        let Ok(_permit) = self.stops.acquire().await else {
+        let record = self.partitions.lock().get(&key).map(|it| it.now.clone());
+        let groups = &self.tools.groups;
+        let final_sync = record.and_then(|it| groups.start_final(&self.tools, partition, &it));
+        let Ok(permit) = self.stops.acquire().await else {
             return;
         };
         let result = self.run_stop(key, partition).await;
+        drop(permit);
+        if let Some(final_sync) = final_sync.filter(|_| result.is_ok()) {
+            final_sync.finish().await;
+        }
         self.finish(key, generation, |state, at| match result {
             Ok(()) => state.on(Event::StopDone, at),
             Err(text) => state.again(format!("stopping: {text}"), at),
@@ -273,6 +280,8 @@ impl LifeCycle {
         if let PrepareOutcome::Ready { truncated_to } = &outcome {
             // Also what an earlier run of this preparation has cut.
             let was_cut = truncated_to.is_some() || self.has_decided_cut(key);
+            let groups = &self.tools.groups;
+            groups.prepared(&self.tools, partition, was_cut).await;
             self.cut_replicas(partition, was_cut).await;
         }
         self.finish(key, generation, |state, at| match outcome {

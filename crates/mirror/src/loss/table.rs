@@ -58,7 +58,7 @@ pub(super) async fn add_groups(tools: &Tools, rows: &mut Rows, wait: Duration) {
     if topics.is_empty() {
         return;
     }
-    let found = tokio::time::timeout(wait, last_known(tools, &topics)).await;
+    let found = tokio::time::timeout(wait, tools.groups.last_known(tools, &topics)).await;
     let Ok(mut found) = found else { return };
     let with_end = rows.iter_mut().filter(|(_, row)| row.local_end >= 0);
     let mut rows: BTreeMap<_, _> = with_end.map(|(of, row)| (of.key(), row)).collect();
@@ -72,17 +72,6 @@ pub(super) async fn add_groups(tools: &Tools, rows: &mut Rows, wait: Duration) {
     for (group, key, _) in found.offsets {
         rows.entry(key).and_modify(|row| add_group(row, group));
     }
-}
-
-// SEED: until `tools.groups` has landed.
-struct LastKnown {
-    offsets: Vec<(Str, tarn_types::TopicIdPartition, i64)>,
-    problems: Vec<String>,
-}
-
-async fn last_known(_: &Tools, _: &[tarn_wire::Uuid]) -> LastKnown {
-    let (offsets, problems) = (Vec::new(), vec![String::new()]);
-    LastKnown { offsets, problems }
 }
 
 fn add_group(row: &mut Row, group: Str) {

@@ -141,11 +141,11 @@ pub(crate) static ROUTES: &[Route] = &[
     raw_route!(ApiKey::BUMP_LEADER_EPOCHS, h::mirrors::handle),
     route!(AppendMetadataRequest, cluster::action, h::quorum::append_metadata),
     // Group offsets.
-    // route!(DescribeMirrorGroupsRequest, in_handler, h::mirrors::own),
-    // route!(SyncMirrorGroupsRequest, in_handler, h::mirrors::own),
-    // route!(ReadGroupOffsetsRequest, in_handler, h::mirrors::own),
-    // route!(WriteGroupOffsetsRequest, in_handler, h::mirrors::own),
-    // route!(ReadMirrorBoundsRequest, in_handler, h::mirrors::own),
+    route!(DescribeMirrorGroupsRequest, in_handler, h::mirrors::own),
+    route!(SyncMirrorGroupsRequest, in_handler, h::mirrors::own),
+    route!(ReadGroupOffsetsRequest, in_handler, h::mirrors::own),
+    route!(WriteGroupOffsetsRequest, in_handler, h::mirrors::own),
+    route!(ReadMirrorBoundsRequest, in_handler, h::mirrors::own),
     // Losses and history.
     route!(DescribeMirrorLossRequest, in_handler, h::mirrors::own),
     route!(ReadMirrorHistoryRequest, in_handler, h::mirrors::own),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tarn_controller::Controller;
+use tarn_group::GroupCoordinator;
 use tarn_log::{LogDir, LogError};
 use tarn_replica::{ReplicaConfig, ReplicaError, ReplicaManager};
 use tarn_wire::{Str, Uuid};
@@ -163,7 +164,8 @@ impl Assembly {
         let settings = ReplicaConfig::new(self.config.node_id, Vec::new());
         let replicas = ReplicaManager::start_with_dirs(settings, Vec::new(), Arc::default());
         let replicas = replicas.await.map_err(partitions_failed)?;
-        let node = self.assemble(replicas, None, Registration::none());
+        let groups = wiring::groups(settings::groups(&self.config), &replicas, &self.controller);
+        let node = self.assemble(replicas, groups, None, Registration::none());
         // There are no partitions that would have to follow.
         node.applied.reached(i64::MAX);
         Ok(node)
@@ -184,9 +186,10 @@ impl Assembly {
             false => (Registration::none(), Vec::new()),
         };
         let replicas = start_replicas(config, controller, std::mem::take(dirs), missing).await?;
-        let security = &self.between_nodes.brokers;
-        let mirror = wiring::mirror(config, security, &self.cluster_id, &replicas, controller);
-        Ok(self.assemble(replicas, mirror, registration))
+        let groups = wiring::groups(settings::groups(config), &replicas, controller);
+        let (security, id) = (&self.between_nodes.brokers, &self.cluster_id);
+        let mirror = wiring::mirror(config, security, id, &replicas, controller, &groups);
+        Ok(self.assemble(replicas, groups, mirror, registration))
     }
 
     /// Registers the broker with its directories; gives also the ids of those that are missing.
@@ -207,6 +210,7 @@ impl Assembly {
     fn assemble(
         &self,
         replicas: Arc<ReplicaManager>,
+        groups: Arc<GroupCoordinator>,
         mirror: Option<Mirroring>,
         registration: Registration,
     ) -> Arc<Node> {
@@ -216,7 +220,7 @@ impl Assembly {
             between_nodes: self.between_nodes.clone(),
             cluster_id: self.cluster_id.clone(),
             controller: controller.clone(),
-            groups: wiring::groups(settings::groups(config), &replicas, controller),
+            groups,
             replicas,
             mirror,
             sessions: Mutex::new(SessionCache::new(settings::sessions(config))),

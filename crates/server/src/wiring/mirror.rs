@@ -5,16 +5,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tarn_controller::{Controller, Rules};
+use tarn_group::GroupCoordinator;
 use tarn_metadata::ResourceType;
 use tarn_metadata::config::split_list;
 use tarn_mirror::FetchPlane;
 use tarn_mirror::RetryPolicy;
 use tarn_mirror::config::BrokerSettings;
-use tarn_mirror::service::{MirrorService, alter_hook};
+use tarn_mirror::service::{MirrorService, Seams, alter_hook};
 use tarn_replica::ReplicaManager;
 use tarn_security::ClientSecurity;
 use tarn_wire::Str;
 
+use super::group_offsets::GroupOffsets;
 use crate::config::Config;
 use crate::config::keys::{self, Key};
 
@@ -49,6 +51,7 @@ pub(crate) fn mirror(
     cluster_id: &str,
     replicas: &Arc<ReplicaManager>,
     controller: &Controller,
+    groups: &Arc<GroupCoordinator>,
 ) -> Option<Mirroring> {
     if !config.flag(keys::MIRROR_ENABLE) || !config.is_broker {
         return None;
@@ -59,12 +62,17 @@ pub(crate) fn mirror(
         has_authorizer: config.authorizer.is_some(),
         ..broker_settings(config, cluster_id)
     };
-    let service = MirrorService::start(
+    let seams = Seams {
+        groups: Some(Arc::new(GroupOffsets(groups.clone()))),
+        ..Seams::default()
+    };
+    let service = MirrorService::start_with(
         controller.clone(),
         replicas.clone(),
         super::topic_creator(controller, replicas),
         settings,
         plane.clone(),
+        seams,
         |events| plane.bind(events),
     );
     Some(Mirroring { service, plane })

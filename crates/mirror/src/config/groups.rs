@@ -1,0 +1,34 @@
+//! The keys of the sync of group offsets, typed. Not here: their table (`keys`).
+
+use std::time::Duration;
+
+use tarn_metadata::config::split_list;
+
+use super::{BrokerSettings, MirrorConfig, definition};
+
+impl MirrorConfig {
+    /// `mirror.groups.include` and `mirror.groups.exclude`, as written.
+    pub(crate) fn group_lists(&self) -> (Vec<String>, Vec<String>) {
+        // Not through the table of keys, which would compile them here.
+        let list = |key: &str| {
+            let of_broker = self.defaults.get(key).map(String::as_str);
+            let written = self.get(key).or(of_broker);
+            let text = written.or_else(|| definition(key)?.default);
+            split_list(text.unwrap_or_default())
+        };
+        (list("mirror.groups.include"), list("mirror.groups.exclude"))
+    }
+
+    /// `mirror.groups.sync.interval.ms`, or the interval of the refresh.
+    pub(crate) fn group_sync_interval(&self, broker: &BrokerSettings) -> Duration {
+        let own = self.integer("mirror.groups.sync.interval.ms");
+        let ms = own.unwrap_or_else(|| self.refresh_interval_ms(broker));
+        Duration::from_millis(ms.unsigned_abs())
+    }
+
+    /// `mirror.groups.final.sync.timeout.ms`.
+    pub(crate) fn final_group_sync_timeout(&self) -> Duration {
+        let ms = self.number("mirror.groups.final.sync.timeout.ms");
+        Duration::from_millis(ms.unsigned_abs())
+    }
+}

@@ -1,0 +1,100 @@
+//! The rules of the plan, one by one.
+
+use super::*;
+
+/// Offsets 10 to 100 can be read, in epochs 2 to 5; 20 more are in the log.
+fn log() -> MirrorBounds {
+    MirrorBounds {
+        log_start_offset: 10,
+        high_watermark: 100,
+        log_end_offset: 120,
+        first_epoch: 2,
+        last_epoch: 5,
+        ..Default::default()
+    }
+}
+
+fn source(offset: i64, leader_epoch: i32) -> GroupOffset {
+    GroupOffset {
+        offset,
+        leader_epoch,
+        metadata: Default::default(),
+    }
+}
+
+fn here(offset: i64, source_offset: i64, mirrored: bool) -> StoredOffset {
+    StoredOffset {
+        offset,
+        source_offset,
+        mirrored,
+        ..Default::default()
+    }
+}
+
+fn synced(there: Option<i64>, here: &StoredOffset) -> Option<i64> {
+    let there = there.map(|offset| source(offset, -1));
+    sync(there.as_ref(), Some(here), &log()).map(|new| new.offset)
+}
+
+#[test]
+fn offset_and_epoch_lie_within_the_log() {
+    for (there, expected) in [
+        ((50, 3), (50, 3)),
+        ((50, -1), (50, -1)),
+        ((50, 9), (50, 5)),
+        ((5, 1), (10, 2)),
+        ((200, 9), (100, 5)),
+        ((200, -1), (100, 5)),
+        ((200, 3), (100, 3)),
+    ] {
+        let new = sync(Some(&source(there.0, there.1)), None, &log()).unwrap();
+        assert_eq!((new.offset, new.leader_epoch), expected, "{there:?}");
+        assert_eq!((new.source_offset, new.expected_offset), (there.0, -1));
+    }
+}
+
+#[test]
+fn an_offset_goes_back_only_with_the_source_or_with_the_log() {
+    assert_eq!(synced(Some(50), &here(80, -1, false)), Some(80));
+    assert_eq!(synced(Some(50), &here(80, 50, false)), None);
+    assert_eq!(synced(Some(49), &here(80, 50, false)), Some(49));
+    assert_eq!(synced(Some(90), &here(80, 50, false)), Some(90));
+    assert_eq!(synced(Some(110), &here(110, 110, true)), None);
+    assert_eq!(synced(None, &here(130, 130, true)), Some(100));
+}
+
+#[test]
+fn what_was_held_back_rises_without_the_source() {
+    assert_eq!(synced(None, &here(20, 70, true)), Some(70));
+    assert_eq!(synced(None, &here(20, 200, true)), Some(100));
+    assert_eq!(synced(None, &here(20, 70, false)), None);
+}
+
+#[test]
+fn only_what_the_source_still_has_is_renewed() {
+    let mut old = here(50, 50, true);
+    assert_eq!(synced(Some(50), &old), None);
+    old.renewal_due = true;
+    assert_eq!(synced(Some(50), &old), Some(50));
+    assert_eq!(synced(None, &old), None);
+}
+
+#[test]
+fn a_late_final_sync_leaves_commits_of_clients_alone() {
+    let last = |here, mirroring, is_late| {
+        let log = MirrorBounds { mirroring, ..log() };
+        last_sync(Some(&source(90, -1)), Some(&here), &log, is_late).map(|new| new.offset)
+    };
+    assert_eq!(last(here(20, 70, false), true, false), Some(90));
+    assert_eq!(last(here(20, 70, false), true, true), None);
+    assert_eq!(last(here(20, 70, true), true, true), Some(90));
+    assert_eq!(last(here(20, 70, true), false, false), Some(70));
+}
+
+#[test]
+fn a_preparation_ends_what_points_into_another_history() {
+    let after = |here| truncate(&here, &log()).map(|new| (new.offset, new.source_offset));
+    assert_eq!(after(here(150, -1, false)), Some((120, -1)));
+    assert_eq!(after(here(60, 90, true)), Some((60, 60)));
+    assert_eq!(after(here(120, 120, true)), None);
+}

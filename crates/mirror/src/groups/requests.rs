@@ -1,0 +1,200 @@
+//! The requests about group offsets: their rights, and the description. Any broker serves those of
+//! tools, by a round of its own. Not here: what a round does (`round`).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tarn_metadata::{DesiredState, Image};
+use tarn_security::acl::Operation::{Alter, ClusterAction, Describe};
+use tarn_security::acl::Resource;
+use tarn_types::TopicIdPartition;
+use tarn_wire::messages as m;
+use tarn_wire::messages::describe_mirror_groups_response::{
+    DescribedGroupOffset, DescribedMirrorGroup,
+};
+use tarn_wire::{ErrorCode, Request, Str};
+
+use super::bounds::{self, Bounds};
+use super::round::{BothSides, Pair, Round, SOURCE_LIMIT};
+use super::{LocalGroups, plan};
+use crate::access::need;
+use crate::config::compiled::blocking;
+use crate::error::MirrorError;
+use crate::revision::Caller;
+use crate::service::MirrorService;
+use crate::service::own::OwnRequest;
+
+/// How long a description waits for the source.
+const DESCRIBE_SOURCE_LIMIT: Duration = Duration::from_secs(5);
+/// How long a round that a caller asked for may take, with the wait for its turn.
+const REQUEST_LIMIT: Duration = Duration::from_secs(25);
+
+fn local(service: &MirrorService) -> Result<&Arc<dyn LocalGroups>, MirrorError> {
+    let local = service.tools.groups.local.as_ref();
+    local.ok_or(MirrorError::FeatureOff)
+}
+
+fn need_broker<R: Request>(caller: &Caller) -> Result<(), MirrorError> {
+    match caller.rights.check(ClusterAction, Resource::CLUSTER) && caller.is_broker {
+        true => Ok(()),
+        false => Err(MirrorError::BrokersOnly(R::KEY.name())),
+    }
+}
+
+fn round<'a>(service: &'a MirrorService, mirror: &'a Str) -> Result<Round<'a>, MirrorError> {
+    match service.tools.metadata.image().mirror(mirror) {
+        Some(_) => Ok(Round::new(service, local(service)?, mirror)),
+        None => Err(MirrorError::UnknownMirror(mirror.to_string())),
+    }
+}
+
+async fn in_turn<T>(
+    service: &MirrorService,
+    work: impl Future<Output = T>,
+) -> Result<T, MirrorError> {
+    let work = async {
+        let _turn = service.tools.groups.requested.acquire().await;
+        work.await
+    };
+    let done = tokio::time::timeout(REQUEST_LIMIT, work).await;
+    done.map_err(|_| MirrorError::Other {
+        code: ErrorCode::REQUEST_TIMED_OUT,
+        text: format!("the group offsets took more than {REQUEST_LIMIT:?}; try again"),
+    })
+}
+
+impl OwnRequest for m::SyncMirrorGroupsRequest {
+    async fn serve(
+        self,
+        service: &MirrorService,
+        caller: &Caller,
+    ) -> Result<Self::Response, MirrorError> {
+        need(&caller.rights, Alter, Resource::mirror(&self.mirror_name))?;
+        let round = round(service, &self.mirror_name)?;
+        let topics = self.topics.into_iter().collect();
+        let summary = in_turn(service, round.sync(&topics, SOURCE_LIMIT)).await?;
+        Ok(m::SyncMirrorGroupsResponse {
+            problems: summary.problems.into_iter().map(Str::from).collect(),
+            groups: summary.groups as i32,
+            skipped_groups: summary.skipped.len() as i32,
+            offsets_written: summary.offsets_written as i32,
+            offsets_held_back: summary.offsets_held_back as i32,
+            ..Default::default()
+        })
+    }
+}
+
+impl OwnRequest for m::DescribeMirrorGroupsRequest {
+    async fn serve(
+        self,
+        service: &MirrorService,
+        caller: &Caller,
+    ) -> Result<Self::Response, MirrorError> {
+        let rights = &caller.rights;
+        need(rights, Describe, Resource::mirror(&self.mirror_name))?;
+        let round = round(service, &self.mirror_name)?;
+        let image = service.tools.metadata.image();
+        let topics = round.topics(&image, |it| {
+            rights.may(Describe, Resource::topic(&it.topic))
+        });
+        let mut problems = BTreeSet::new();
+        let gathered = round.gather(topics, DESCRIBE_SOURCE_LIMIT, &mut problems);
+        let described = async {
+            let (sides, bounds) = gathered.await?;
+            Some(blocking(move || describe(&image, &sides, &bounds)).await)
+        };
+        let mut groups = in_turn(service, described).await?.unwrap_or_default();
+        groups.retain(|group| rights.may(Describe, Resource::group(&group.group_id)));
+        Ok(m::DescribeMirrorGroupsResponse {
+            problems: problems.into_iter().map(Str::from).collect(),
+            groups,
+            ..Default::default()
+        })
+    }
+}
+
+fn describe(image: &Image, sides: &BothSides, bounds: &Bounds) -> Vec<DescribedMirrorGroup> {
+    let offset = |(key, pair)| describe_offset(image, bounds, key, pair);
+    let group = |id: &Str| DescribedMirrorGroup {
+        group_id: id.clone(),
+        skipped_because: sides.skipped_because(id).map(Str::from),
+        offsets: sides.pairs(id).into_iter().filter_map(offset).collect(),
+        ..Default::default()
+    };
+    sides.ids().into_iter().map(group).collect()
+}
+
+fn describe_offset(
+    image: &Image,
+    bounds: &Bounds,
+    key: TopicIdPartition,
+    Pair { source, here }: Pair<'_>,
+) -> Option<DescribedGroupOffset> {
+    let topic = &image.topic_by_id(&key.topic_id)?.name;
+    let desired = image.membership(topic)?.desired;
+    let last_known = here.map(|it| it.source_offset).filter(|it| *it >= 0);
+    let source_offset = source.map(|it| it.offset).or(last_known)?;
+    // A log that is failed over grows by other records than the source's.
+    let log = bounds
+        .get(&key)
+        .filter(|_| desired != DesiredState::Stopped);
+    let skipped_because = match (desired, log) {
+        (DesiredState::Stopped, _) => Some("the topic is failed over"),
+        (DesiredState::Paused, _) => Some("the topic is paused"),
+        (_, None) => Some("no leader of the partition here answered"),
+        (_, Some(log)) if !log.mirroring => Some("the partition is not MIRRORING"),
+        (_, Some(log)) => source
+            .zip(here)
+            .filter(|(source, here)| !here.mirrored && plan::stays_ahead(source, here, log))
+            .map(|_| "a client has committed a higher offset here"),
+    };
+    Some(DescribedGroupOffset {
+        topic: topic.clone(),
+        partition: key.partition,
+        source_offset,
+        last_known: source.is_none(),
+        offset: here.map_or(-1, |it| it.offset),
+        held_back_by: log.map_or(-1, |log| {
+            source_offset.saturating_sub(log.high_watermark).max(0)
+        }),
+        skipped_because: skipped_because.map(Str::from_static),
+        ..Default::default()
+    })
+}
+
+impl OwnRequest for m::ReadGroupOffsetsRequest {
+    async fn serve(
+        self,
+        service: &MirrorService,
+        caller: &Caller,
+    ) -> Result<Self::Response, MirrorError> {
+        need_broker::<Self>(caller)?;
+        Ok(local(service)?.read(self).await)
+    }
+}
+
+impl OwnRequest for m::WriteGroupOffsetsRequest {
+    async fn serve(
+        self,
+        service: &MirrorService,
+        caller: &Caller,
+    ) -> Result<Self::Response, MirrorError> {
+        need_broker::<Self>(caller)?;
+        Ok(local(service)?.write(self).await)
+    }
+}
+
+impl OwnRequest for m::ReadMirrorBoundsRequest {
+    async fn serve(
+        self,
+        service: &MirrorService,
+        caller: &Caller,
+    ) -> Result<Self::Response, MirrorError> {
+        need_broker::<Self>(caller)?;
+        Ok(m::ReadMirrorBoundsResponse {
+            partitions: bounds::led_here(service, &self.mirror_name),
+            ..Default::default()
+        })
+    }
+}

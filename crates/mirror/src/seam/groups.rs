@@ -1,0 +1,49 @@
+//! What the two halves say to each other about the groups of a source: types, no logic.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use tarn_types::TopicIdPartition;
+use tarn_wire::{Str, Uuid};
+use tokio::time::Instant;
+
+/// Which offsets a source is asked for.
+pub struct GroupQuery {
+    /// Whether the offsets of a group are wanted.
+    pub selects: Arc<dyn Fn(&str) -> bool + Send + Sync>,
+    /// The topics whose offsets are wanted, with their **local** ids.
+    pub topics: HashMap<Str, Uuid>,
+    /// What has come by then is the answer.
+    pub deadline: Instant,
+}
+
+/// What a group has committed for one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupOffset {
+    /// The next offset to read.
+    pub offset: i64,
+    /// Leader epoch of the last record that was read; −1 = none.
+    pub leader_epoch: i32,
+    /// The client's own text.
+    pub metadata: Str,
+}
+
+/// One group of a source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SourceGroup {
+    /// Its offsets of the wanted topics; never empty.
+    Offsets(BTreeMap<TopicIdPartition, GroupOffset>),
+    /// Its offsets were not wanted.
+    NotSelected,
+    /// Why its offsets cannot be had.
+    Skipped(String),
+}
+
+/// The groups of a source, as far as it has told them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceGroups {
+    /// By id.
+    pub groups: BTreeMap<Str, SourceGroup>,
+    /// Why groups or offsets may be missing. Names no group.
+    pub problems: BTreeSet<String>,
+}
