@@ -1,6 +1,7 @@
 //! What turns a copy into disaster recovery: group offsets, the way back, proof, and knowing what
 //! would be lost (docs/recovery.md).
 
+pub(crate) mod groups;
 mod history;
 mod loss;
 mod verify;

@@ -4,6 +4,7 @@
 mod attacks;
 mod differences;
 mod differential;
+mod groups;
 mod mirrors;
 mod requests;
 

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_metadata::{DesiredState, Image};
-use tarn_security::acl::Operation::{Alter, ClusterAction, Describe};
+use tarn_security::acl::Operation::{Alter, Describe};
 use tarn_security::acl::Resource;
 use tarn_types::TopicIdPartition;
 use tarn_wire::messages as m;
 use tarn_wire::messages::describe_mirror_groups_response::{
     DescribedGroupOffset, DescribedMirrorGroup,
 };
-use tarn_wire::{ErrorCode, Request, Str};
+use tarn_wire::{ErrorCode, Str};
 
 use super::bounds::{self, Bounds};
 use super::round::{BothSides, Pair, Round, SOURCE_LIMIT};
@@ -21,6 +21,7 @@ use super::{LocalGroups, plan};
 use crate::access::need;
 use crate::config::compiled::blocking;
 use crate::error::MirrorError;
+use crate::history::topics::need_broker;
 use crate::revision::Caller;
 use crate::service::MirrorService;
 use crate::service::own::OwnRequest;
@@ -33,13 +34,6 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(25);
 fn local(service: &MirrorService) -> Result<&Arc<dyn LocalGroups>, MirrorError> {
     let local = service.tools.groups.local.as_ref();
     local.ok_or(MirrorError::FeatureOff)
-}
-
-fn need_broker<R: Request>(caller: &Caller) -> Result<(), MirrorError> {
-    match caller.rights.check(ClusterAction, Resource::CLUSTER) && caller.is_broker {
-        true => Ok(()),
-        false => Err(MirrorError::BrokersOnly(R::KEY.name())),
-    }
 }
 
 fn round<'a>(service: &'a MirrorService, mirror: &'a Str) -> Result<Round<'a>, MirrorError> {

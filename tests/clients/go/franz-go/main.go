@@ -26,6 +26,10 @@ func main() {
 		secured(os.Args[2], os.Args[3:])
 		return
 	}
+	if os.Args[1] == "resume" {
+		resume(os.Args[2], os.Args[3], os.Args[4], os.Args[5])
+		return
+	}
 	if len(os.Args) > 3 {
 		steady(os.Args[2], os.Args[3])
 		return
