@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tarn_replica::ReplicaManager;
-use tarn_types::{LeaderEpoch, TopicIdPartition};
+use tarn_types::{Counter, LeaderEpoch, TopicIdPartition};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
@@ -34,6 +34,8 @@ pub(crate) struct EpochBumper {
     /// Highest "must exceed" wanted per partition; bounded by the partitions led here.
     wanted: Mutex<HashMap<TopicIdPartition, LeaderEpoch>>,
     wake: Notify,
+    /// Requests that the controller took, one a partition.
+    pub(crate) bumps: Counter,
 }
 
 impl EpochBumper {
@@ -47,6 +49,7 @@ impl EpochBumper {
             replicas,
             wanted: Mutex::default(),
             wake: Notify::new(),
+            bumps: Counter::default(),
         })
     }
 
@@ -146,6 +149,8 @@ impl EpochBumper {
                 for (partition, min) in wanted {
                     self.request(partition, min);
                 }
+            } else {
+                self.bumps.add(wanted.len() as u64);
             }
             tokio::select! {
                 biased;

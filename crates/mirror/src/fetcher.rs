@@ -27,6 +27,7 @@ use tarn_types::BoxFuture;
 use tarn_wire::Str;
 use tokio_util::sync::CancellationToken;
 
+use crate::counters::FetchCounters;
 use crate::prepare;
 use crate::seam::{
     DataPlane, FetchEvents, FetchProgress, MirrorPartition, PartitionAssignment, PersistIntent,
@@ -164,6 +165,10 @@ impl DataPlane for FetchPlane {
 
     fn progress(&self, partition: &MirrorPartition) -> Option<FetchProgress> {
         self.mirror(&partition.mirror)?.progress(partition.key())
+    }
+
+    fn counters(&self, mirror: &Str) -> Option<Arc<FetchCounters>> {
+        Some(self.mirror(mirror)?.counters.clone())
     }
 
     fn forget_partition(&self, partition: &MirrorPartition) {

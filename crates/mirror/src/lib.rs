@@ -38,6 +38,7 @@ mod source;
 mod access;
 mod commands;
 pub mod config;
+mod counters;
 mod describe;
 mod durable;
 mod epochs;
@@ -63,6 +64,7 @@ pub mod verify;
 
 pub use access::check_alteration;
 pub use commands::synced_keys;
+pub use counters::{FetchCounters, Incidents, RefreshCounters};
 pub use durable::{DURABLE_WRITES, DurableWrites, Moment};
 pub use fetcher::FetchPlane;
 pub use groups::LocalGroups;

@@ -8,6 +8,7 @@
 mod acls;
 pub(crate) mod ask;
 mod configs;
+mod counting;
 mod discovery;
 mod members;
 pub(crate) mod plan;
@@ -26,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::config::MirrorConfig;
+use crate::counters::RefreshCounters;
 use crate::lifecycle::{LifeCycle, Tools};
 use crate::seam::{Source, SourceSettings};
 use crate::supervise::supervise;
@@ -75,6 +77,7 @@ struct Running {
     config: MirrorConfig,
     cancel: CancellationToken,
     status: Arc<Mutex<MirrorStatus>>,
+    counters: Arc<RefreshCounters>,
     /// Newest change offset among its members: a newer one means "refresh at once".
     newest_change: i64,
 }
@@ -153,6 +156,7 @@ impl Refresher {
                         config,
                         cancel: self.cancel.child_token(),
                         status: Arc::default(),
+                        counters: Arc::default(),
                         newest_change,
                     };
                     let (refresher, mirror, task) = (self.clone(), name.clone(), running.clone());

@@ -25,6 +25,8 @@ use tarn_security::Credentials;
 use tarn_types::{BoxFuture, LeaderEpoch, NodeId, TopicIdPartition};
 use tarn_wire::{Str, Uuid};
 
+use crate::counters::FetchCounters;
+
 /// Names one mirrored partition of this broker. The local topic id is the identity; the name is
 /// what the source is asked for when it has no topic ids.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -257,6 +259,10 @@ pub type LogEndsByPartition = BTreeMap<(Str, i32), i64>;
 pub trait Source: Send + Sync + 'static {
     /// Asks who the source is. Fresh, never cached.
     fn cluster(&self) -> BoxFuture<'_, Result<SourceCluster, SourceError>>;
+    /// When the client certificate of the newest connection expires, epoch seconds.
+    fn certificate_expires_at_secs(&self) -> Option<u64> {
+        None
+    }
     /// All topics that are not internal, with partitions. For pattern resolution.
     fn all_topics(&self) -> BoxFuture<'_, Result<Vec<SourceTopic>, SourceError>>;
     /// The named topics, one answer per name, in the order asked.
@@ -507,6 +513,10 @@ pub trait DataPlane: Send + Sync + 'static {
     ) -> BoxFuture<'static, PrepareOutcome>;
     /// Last known progress; `None` = never fetched here.
     fn progress(&self, partition: &MirrorPartition) -> Option<FetchProgress>;
+    /// What was counted of a mirror since it was configured.
+    fn counters(&self, _mirror: &Str) -> Option<Arc<FetchCounters>> {
+        None
+    }
     /// Drops what `progress` keeps.
     fn forget_partition(&self, partition: &MirrorPartition);
     /// The refresh loop hands over fresh source metadata (leaders, epochs), so that fetchers need

@@ -3,6 +3,7 @@
 
 mod answers;
 mod control;
+pub mod metrics;
 pub mod own;
 mod reply;
 mod requests;

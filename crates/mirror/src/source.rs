@@ -330,6 +330,11 @@ impl Source for SourceClient {
         Box::pin(topics::cluster(self))
     }
 
+    fn certificate_expires_at_secs(&self) -> Option<u64> {
+        let options = self.cluster.as_ref().ok()?.options();
+        options.credentials.as_ref()?.expires_at_secs()
+    }
+
     fn all_topics(&self) -> BoxFuture<'_, Result<Vec<SourceTopic>, SourceError>> {
         Box::pin(topics::all(self))
     }

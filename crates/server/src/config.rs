@@ -9,6 +9,7 @@ mod between_nodes;
 pub(crate) mod keys;
 mod limits_page;
 mod listeners;
+mod metrics;
 mod references;
 mod rules;
 mod sasl;
@@ -29,6 +30,7 @@ use keys::Key;
 pub(crate) use between_nodes::BetweenNodes;
 pub use limits_page::limits_page;
 pub(crate) use listeners::{Listener, Voter};
+pub(crate) use metrics::METRICS_LISTENER_NAME;
 pub(crate) use sasl::{EnabledMechanism, ListenerSasl};
 pub use tarn_security::properties_file::parse as parse_properties;
 
@@ -95,6 +97,8 @@ pub struct Config {
     pub listeners: Vec<Listener>,
     /// Controller listeners.
     pub controller_listeners: Vec<Listener>,
+    /// The HTTP listener of `metrics.listener`.
+    pub(crate) metrics_listener: Option<Listener>,
     /// Advertised broker listeners, same names as `listeners`. Port 0 = the bound port.
     pub advertised_listeners: Vec<Listener>,
     /// `listener.security.protocol.map`; it has every listener, and those of the controllers.
@@ -158,6 +162,7 @@ impl Config {
         let warnings = check_values(&set)?;
         let mut config = rules::build(set)?;
         between_nodes::check(&config)?;
+        config.metrics_listener = metrics::listener(&config)?;
         config.remote_rules = Arc::new(references::remote_rules(&config, &written, path)?);
         Ok((config, warnings))
     }

@@ -10,6 +10,7 @@ mod refused_batches;
 mod routes;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use tarn_security::acl::Rights;
@@ -19,6 +20,7 @@ use tarn_wire::{
 };
 
 use crate::log_limit::LogLimit;
+use crate::metrics::requests::ApiCounters;
 use crate::net::budget::Charge;
 use crate::node::Node;
 
@@ -93,6 +95,17 @@ pub(crate) struct Call {
     pub(crate) connection: Arc<ConnectionContext>,
     /// `request.max.elements`.
     elements_max: usize,
+    /// Its row of [`ROUTES`] and when it began; `None` = it is not counted.
+    counted: Option<(usize, Instant)>,
+}
+
+/// A request ends with its `Call`: answered, without an answer, or given up.
+impl Drop for Call {
+    fn drop(&mut self) {
+        if let Some((counters, (_, begun))) = self.counters().zip(self.counted) {
+            counters.durations.observe(begun.elapsed());
+        }
+    }
 }
 
 /// The requests of a login have no lists; this is for tagged fields.
@@ -115,6 +128,7 @@ impl Call {
             client_id: None,
             connection: connection.clone(),
             elements_max: LOGIN_ELEMENTS_MAX,
+            counted: None,
         };
         let request = call.decode(body).ok()?;
         Some((call, request))
@@ -123,7 +137,14 @@ impl Call {
     /// Counts `bytes` more of the answer, before they are encoded and kept. The code is for the
     /// part that then stays out of the answer.
     pub(crate) fn reserve(&self, bytes: usize) -> Result<(), ErrorCode> {
-        self.connection.meter.take(bytes)
+        let refusals = &self.connection.listener.counters.responses_over_budget;
+        let taken = self.connection.meter.take(bytes);
+        taken.inspect_err(|_| refusals.add(1))
+    }
+
+    /// The counters of its API, if it is counted.
+    pub(crate) fn counters(&self) -> Option<&ApiCounters> {
+        self.connection.listener.counters.apis.get(self.counted?.0)
     }
 
     /// The client's id, empty when it gave none.
@@ -139,6 +160,13 @@ impl Call {
         let (frame, failed) =
             tarn_wire::answer_frame(key, self.correlation_id, version, response, code)
                 .map_err(|error| self.not_encoded(error))?;
+        if let Some(counters) = self.counters() {
+            counters.response_bytes.add(frame.len);
+            match failed {
+                None => response.each_error(&mut counters.error_counter()),
+                Some(_) => counters.error_counter()(code),
+            }
+        }
         if let Some(error) = failed {
             failures::report(key, version, &error);
         }
@@ -265,15 +293,17 @@ pub(crate) async fn handle(
                 client_id: None,
                 connection: connection.clone(),
                 elements_max: node.live.elements_max,
+                counted: None,
             };
             let answer = call.encode(&crate::handlers::api_versions::unsupported())?;
             return Ok((Answer::Ready(answer), None));
         }
     }
+    let frame_bytes = (size_of::<i32>() + frame.len()) as u64;
     let (header, body) = tarn_wire::decode_request_header(frame).map_err(Refusal::Header)?;
     let (key, version) = (header.key, header.version);
-    let route = ROUTES.iter().find(|route| route.key == key);
-    let Some(route) = route.filter(|route| {
+    let route = ROUTES.iter().enumerate().find(|(_, r)| r.key == key);
+    let Some((row, route)) = route.filter(|(_, route)| {
         route.accepts(
             version,
             node.mirror_enabled(),
@@ -294,6 +324,10 @@ pub(crate) async fn handle(
         client_id,
         connection: connection.clone(),
         elements_max: node.live.elements_max,
+        counted: connection.listener.counters.apis.get(row).map(|counters| {
+            counters.request_bytes.add(frame_bytes);
+            (row, Instant::now())
+        }),
     };
     let answer = match route.run {
         Run::Now(run) => match run(node, node.rights(&call), call, body)? {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::config::ConfigError;
+use crate::config::{ConfigError, METRICS_LISTENER_NAME};
 
 /// A start that failed. Every text is one sentence that says what to do.
 #[derive(Debug, thiserror::Error)]
@@ -14,7 +14,8 @@ pub enum StartError {
     /// The port of a listener is taken or cannot be bound.
     #[error(
         "cannot listen on {address} (listener {listener}): {source}; stop the other process or \
-         change `listeners`"
+         change `{}`",
+        if listener == METRICS_LISTENER_NAME { "metrics.listener" } else { "listeners" }
     )]
     Bind {
         /// Listener name.

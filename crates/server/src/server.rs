@@ -20,6 +20,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::config::Config;
 use crate::error::StartError;
+use crate::metrics::Monitoring;
 use crate::node::Node;
 use crate::wiring;
 
@@ -55,6 +56,7 @@ pub struct Server {
     node: Arc<Node>,
     serving: Serving,
     followers: Followers,
+    monitoring: Monitoring,
     /// Locks of directories without partitions.
     _metadata_dirs: Vec<Arc<LogDir>>,
 }
@@ -139,6 +141,7 @@ impl Server {
     /// marked clean. Under 5 s, and up to 5 s more while other brokers take the leaderships over.
     pub async fn shutdown(self) -> ShutdownReport {
         tracing::info!(node = self.node.id().0, "shutting down");
+        self.monitoring.stopping();
         registration::hand_over(&self.node).await;
         let Serving {
             closing,
@@ -166,6 +169,7 @@ impl Server {
             .await,
             Ok(Ok(()))
         );
+        bounded("metrics", STEP_MAX, self.monitoring.end()).await;
         tracing::info!(node = self.node.id().0, clean, "stopped");
         ShutdownReport { clean }
     }

@@ -22,7 +22,7 @@ const CLIENT_AUTH: &str = "ssl.client.auth";
 /// The `ssl.*` keys of listeners that `kafka-configs` has set for one broker.
 pub(crate) type DynamicKeys = BTreeMap<Str, Str>;
 
-/// All TLS listeners, of broker and controller; often none.
+/// All TLS listeners, of broker, controller and metrics; often none.
 pub(crate) struct TlsListeners {
     config: Config,
     listeners: Vec<(Listener, Handshake)>,
@@ -44,6 +44,7 @@ impl TlsListeners {
         let mut listeners: Vec<(Listener, Handshake)> = Vec::new();
         let time_max = Duration::from_millis(config.number(keys::SSL_HANDSHAKE_TIMEOUT_MS) as u64);
         let all = config.listeners.iter().chain(&config.controller_listeners);
+        let all = all.chain(&config.metrics_listener);
         for listener in all.filter(|listener| listener.protocol.has_tls()) {
             let properties = properties(&config, listener, &DynamicKeys::new());
             let tls = properties.and_then(|keys| ServerTls::new(&listener.name, &keys));
@@ -62,6 +63,7 @@ impl TlsListeners {
                 tls,
                 threads,
                 time_max,
+                failures: Arc::default(),
             };
             listeners.push((listener.clone(), handshake));
         }
@@ -78,6 +80,12 @@ impl TlsListeners {
     pub(crate) fn handshake(&self, name: &str) -> Option<Handshake> {
         let found = self.listeners.iter().find(|(own, _)| own.name == name);
         found.map(|(_, handshake)| handshake.clone())
+    }
+
+    /// Of every TLS listener, with its name.
+    pub(crate) fn handshakes(&self) -> impl Iterator<Item = (&str, &Handshake)> {
+        let listeners = self.listeners.iter();
+        listeners.map(|(own, handshake)| (own.name.as_str(), handshake))
     }
 
     /// What `image` has for this node.

@@ -27,6 +27,7 @@ use super::answers::{BothEpochs, EpochRule, NewStart, epoch_wanted};
 use super::partition_response::{AppendError, PartitionProgress};
 use super::partition_state::{LogEnds, PartitionFetchState, ProgressTracker, SourceLeader};
 use crate::config::compiled::blocking;
+use crate::counters::FetchCounters;
 use crate::seam::{
     FailureKind, FetchEvents, FetchFailure, FetchProgress, PartitionAssignment, SourceSettings,
     SourceTopic,
@@ -57,6 +58,7 @@ pub(super) struct MirrorPlane {
     source: ArcSwap<SourceClient>,
     /// Grows when every connection has to be made anew.
     generation: AtomicU64,
+    pub(super) counters: Arc<FetchCounters>,
     pub(super) assigned: Mutex<HashMap<TopicIdPartition, AssignedPartition>>,
     trackers: Mutex<HashMap<TopicIdPartition, Arc<Mutex<ProgressTracker>>>>,
     /// Another cluster answered, and until when that is believed without asking again.
@@ -96,6 +98,7 @@ impl MirrorPlane {
             settings: ArcSwap::from_pointee(settings),
             source: ArcSwap::from(source),
             generation: AtomicU64::new(0),
+            counters: Arc::default(),
             assigned: Mutex::default(),
             trackers: Mutex::default(),
             wrong_cluster: Mutex::default(),
@@ -256,6 +259,13 @@ impl MirrorPlane {
 
     /// For what is cut outside of fetching.
     pub(super) fn count_truncated(&self, key: TopicIdPartition, offsets: i64) {
+        self.counters.truncated.add(offsets.max(0) as u64, now_ms());
+        let local = self.replicas.partition_by_id(&key.topic_id, key.partition);
+        if offsets > 0
+            && local.is_ok_and(|p| p.log().log_start_offset() >= p.log().log_end_offset())
+        {
+            self.counters.full_copies.add(1);
+        }
         let tracker = self.trackers.lock().entry(key).or_default().clone();
         let mut tracker = tracker.lock();
         tracker.moved_on();
@@ -387,6 +397,7 @@ impl MirrorPlane {
             if let Some(appended) = &progress.appended {
                 tracker.progress.appended = true;
                 tracker.progress.bytes_total += appended.bytes;
+                self.counters.bytes.add(appended.bytes);
                 tracker.moved_on();
             } else {
                 tracker.no_stall();
@@ -648,6 +659,7 @@ impl MirrorPlane {
             return;
         }
         if skipped > 0 {
+            self.counters.skipped.add(skipped, now_ms());
             partition.tracker.lock().progress.skipped_offsets += skipped;
             self.events.skipped(partition.name(), from..offset);
         } else {

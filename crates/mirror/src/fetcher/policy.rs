@@ -167,10 +167,12 @@ impl FetchPolicy for MirrorPolicy {
     }
 
     fn answered(&self) {
+        self.mirror.counters.responses.add(1);
         self.source.reach().answered();
     }
 
     fn failed(&self, error: &FetcherError) {
+        self.mirror.counters.errors.add(1);
         if let FetcherError::Client(e) = error
             && e.is_connectivity()
         {

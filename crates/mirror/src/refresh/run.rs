@@ -16,6 +16,7 @@ use tarn_types::{TimeMs, TopicIdPartition};
 use tarn_wire::{Str, Uuid};
 
 use super::ask::{self, NAMES_PER_REQUEST_MAX};
+use super::counting::{ACLS_STEP, CONFIGS_STEP, TOPICS_STEP};
 use super::plan::{Absence, DeletionRule, RefreshPlan, plan};
 use super::problems::{Found, ProblemKind};
 use super::{MirrorStatus, RefreshFailure, Refresher, Running, wrong_cluster_text};
@@ -131,8 +132,10 @@ impl Refresher {
         state.coordinated &= is_coordinator;
         let takes_over = is_coordinator && !state.coordinated && state.failures == 0;
         if running.triggers.take_everything() || now_ms >= state.full_due_ms || takes_over {
+            let begun = tokio::time::Instant::now();
             let outcome = self.everything(mirror, &source, running, state).await;
             self.note(mirror, running, outcome.as_ref().err());
+            running.count_refresh(begun.elapsed());
             state.failures = match &outcome {
                 Ok(()) => 0,
                 Err(_) => state.failures.saturating_add(1),
@@ -194,7 +197,7 @@ impl Refresher {
         let is_coordinator = self.tools.store.is_name_coordinator(mirror);
         state.coordinated = is_coordinator;
         let plan = std::mem::take(&mut state.plan);
-        if step(&mut found, "topics", asked) {
+        if step(&mut found, TOPICS_STEP, asked) {
             found.complete(ProblemKind::Topic);
             for (topic, text) in &plan.unknown {
                 found.note(ProblemKind::Topic, topic, text);
@@ -240,13 +243,13 @@ impl Refresher {
     ) {
         let synced = self.sync_configs(mirror, source, config, topics, found);
         let synced = ask::within(STEP_MS_MAX, synced).await;
-        if step(found, "topic configs", synced) {
+        if step(found, CONFIGS_STEP, synced) {
             found.complete(ProblemKind::Configs);
         }
         let missing = &mut state.missing_acls;
         let synced = self.sync_acls(mirror, source, config, missing, found);
         let synced = ask::within(STEP_MS_MAX, synced).await;
-        if step(found, "ACLs", synced) {
+        if step(found, ACLS_STEP, synced) {
             found.complete(ProblemKind::Acl);
         }
         let synced = self.sync_quotas(mirror, source, config, found);

@@ -50,6 +50,13 @@ macro_rules! bodies {
                 }
             }
 
+            /// Calls `found` with each error that it tells.
+            pub fn each_error(&self, found: &mut impl FnMut(ErrorCode)) {
+                match &self.body {
+                    $(Body::$name(message) => tarn_wire::ErrorForm::each_error(message, found),)*
+                }
+            }
+
             /// The body alone.
             pub fn bytes(&self) -> Result<Frame, WireError> {
                 match &self.body {

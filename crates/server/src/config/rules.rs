@@ -66,6 +66,7 @@ pub(super) fn build(set: Set) -> Result<Config, ConfigError> {
         is_controller: roles.controller,
         listeners,
         controller_listeners,
+        metrics_listener: None,
         advertised_listeners,
         voters,
         bootstrap_controllers,

@@ -10,6 +10,7 @@ use tarn_mirror::revision::{ConnectionRevision, RevisionSetting};
 use tarn_security::{Principal, SecurityProtocol};
 
 use super::RefusedBatches;
+use crate::metrics::requests::RequestCounters;
 use crate::net::budget::ByteBudget;
 use crate::net::meter::AnswerMeter;
 
@@ -30,6 +31,8 @@ pub(crate) struct ListenerContext {
     pub(crate) answers: ByteBudget,
     /// `response.max.bytes`.
     pub(crate) answer_bytes_max: usize,
+    /// Shared with the other listeners.
+    pub(crate) counters: Arc<RequestCounters>,
 }
 
 /// What is known of a connection.
@@ -89,6 +92,7 @@ mod tests {
                 revision: RevisionSetting::Auto,
                 answers: ByteBudget::new(1 << 20, Shares::WHOLE),
                 answer_bytes_max: 1 << 20,
+                counters: Arc::default(),
             };
             ConnectionContext::new(&Arc::new(listener), peer.parse().unwrap()).is_from_broker()
         };

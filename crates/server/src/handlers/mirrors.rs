@@ -39,6 +39,10 @@ pub(crate) async fn handle(
     let (frame, failed) = reply
         .frame(call.correlation_id, ErrorCode::UNKNOWN_SERVER_ERROR)
         .map_err(|error| call.not_encoded(error))?;
+    if let Some(counters) = call.counters() {
+        counters.response_bytes.add(frame.len);
+        reply.each_error(&mut counters.error_counter());
+    }
     if let Some(error) = failed {
         failures::report(call.key, call.version, &error);
     }

@@ -23,6 +23,7 @@ pub(crate) struct ByteBudget {
     total: Arc<Semaphore>,
     overdraft: Arc<Semaphore>,
     addresses: Arc<Mutex<HashMap<IpAddr, Weak<Semaphore>>>>,
+    total_units: usize,
     address_units: usize,
     connection_units: usize,
 }
@@ -55,9 +56,21 @@ impl ByteBudget {
             total: Arc::new(Semaphore::new(units(bytes))),
             overdraft: Arc::new(Semaphore::new(1)),
             addresses: Arc::default(),
+            total_units: units(bytes),
             address_units: part(shares.address_percent),
             connection_units: part(shares.connection_percent),
         }
+    }
+
+    /// The whole budget.
+    pub(crate) fn limit_bytes(&self) -> u64 {
+        (self.total_units as u64 - 1) * UNIT
+    }
+
+    /// What is charged now, without the overdraft.
+    pub(crate) fn used_bytes(&self) -> u64 {
+        let free = self.total.available_permits();
+        self.total_units.saturating_sub(free) as u64 * UNIT
     }
 
     /// What a new connection from `peer` may use.

@@ -184,7 +184,8 @@ async fn establish(
     let Some(handshake) = &settings.handshake else {
         return Some(incoming.plain(&settings.socket));
     };
-    let done = handshake.run(incoming, context.peer, &context.listener, settings.socket);
+    let listener = (&*context.listener.name, context.listener.protocol);
+    let done = handshake.run(incoming, context.peer, listener, settings.socket);
     let (transport, principal) = done.await?;
     if let Some(principal) = principal {
         context.authenticated.get_or_init(|| principal);
@@ -355,6 +356,7 @@ async fn read_requests(
 
 /// Notes why a request gets no answer.
 fn refused(context: &ConnectionContext, refusal: &Refusal) -> End {
+    context.listener.counters.unanswered.add(1);
     if let Some(suppressed) = refusal.log_limit().pass() {
         tracing::warn!(
             peer = %context.peer, listener = %context.listener.name, reason = %refusal, suppressed,
@@ -369,6 +371,7 @@ fn read_ended(context: &ConnectionContext, end: &ReadEnd) -> End {
     static SHORTAGES: LogLimit = LogLimit::new();
     let by_peer = matches!(end, ReadEnd::Closed | ReadEnd::Cut);
     if matches!(end, ReadEnd::NoBudget) {
+        context.listener.counters.requests_over_budget.add(1);
         if let Some(suppressed) = SHORTAGES.pass() {
             tracing::warn!(peer = %context.peer, %end, suppressed, "connection closed");
         }

@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_security::tls::cause_at_listener;
-use tarn_security::{Principal, ServerTls};
+use tarn_security::{Principal, SecurityProtocol, ServerTls};
 use tarn_transport::{Incoming, SocketOptions, Transport};
+use tarn_types::Counter;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::dispatch::ListenerContext;
 use crate::log_limit::LogLimit;
 
 /// Niceness of the threads: a quarter of a core that requests want too, all of a free one.
@@ -65,6 +65,7 @@ pub(crate) struct Handshake {
     pub(crate) threads: Arc<HandshakeThreads>,
     /// `ssl.handshake.timeout.ms`.
     pub(crate) time_max: Duration,
+    pub(crate) failures: Arc<Counter>,
 }
 
 impl Handshake {
@@ -73,16 +74,16 @@ impl Handshake {
         &self,
         incoming: Incoming,
         peer: SocketAddr,
-        listener: &ListenerContext,
+        (listener, protocol): (&str, SecurityProtocol),
         options: SocketOptions,
     ) -> Option<(Transport, Option<Principal>)> {
         static FAILURES: LogLimit = LogLimit::new();
         let due = Instant::now() + self.time_max;
         if timeout_at(due, incoming.speaks()).await != Ok(true) {
-            tracing::debug!(%peer, listener = %listener.name, "no TLS handshake began");
+            tracing::debug!(%peer, %listener, "no TLS handshake began");
             return None;
         }
-        let (tls, has_login) = (self.tls.clone(), listener.protocol.has_sasl());
+        let (tls, has_login) = (self.tls.clone(), protocol.has_sasl());
         let task = AbortOnDropHandle::new(self.threads.handle.spawn(async move {
             let transport = incoming.encrypted(options, tls.config()).await;
             let transport = transport.map_err(|error| cause_at_listener(&error))?;
@@ -101,8 +102,8 @@ impl Handshake {
             Ok(Err(error)) => error.to_string(),
             Err(_) => "it took longer than ssl.handshake.timeout.ms".to_owned(),
         };
+        self.failures.add(1);
         if let Some(suppressed) = FAILURES.pass() {
-            let listener = &listener.name;
             tracing::info!(%peer, %listener, cause, suppressed, "TLS handshake failed");
         }
         None

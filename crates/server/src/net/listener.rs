@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use tarn_transport::{Incoming, Listener};
+use tarn_types::Counter;
 use tokio_util::sync::CancellationToken;
 
 use super::rate::Rate;
@@ -61,6 +62,8 @@ pub(crate) struct ConnectionCounter {
     caps: RwLock<ConnectionCaps>,
     open: Mutex<Open>,
     rate: Mutex<Rate>,
+    /// Connections that met a cap.
+    pub(crate) refused: Counter,
 }
 
 impl ConnectionCounter {
@@ -69,7 +72,18 @@ impl ConnectionCounter {
             caps: RwLock::new(caps),
             open: Mutex::default(),
             rate: Mutex::default(),
+            refused: Counter::default(),
         })
+    }
+
+    /// The cap on all connections together.
+    pub(crate) fn total_max(&self) -> usize {
+        self.caps.read().total
+    }
+
+    /// Open connections of each listener that has had one.
+    pub(crate) fn open_by_listener(&self) -> HashMap<Arc<str>, usize> {
+        self.open.lock().by_listener.clone()
     }
 
     /// Other caps hold from now on, for connections that come.
@@ -206,11 +220,12 @@ pub(crate) async fn accept_loop(
                 // Dropping it closes it: the client sees a refused connection and tries
                 // again later.
                 None => {
+                    counter.refused.add(1);
                     if let Some(suppressed) = REFUSED.pass() {
                         tracing::warn!(
                             %peer, listener = %name, suppressed,
                             "connection refused: too many connections (max.connections, \
-                             max.connections.per.ip)"
+                             max.connections.per.ip; for HTTP metrics.max.connections)"
                         );
                     }
                 }

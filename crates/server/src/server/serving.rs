@@ -12,6 +12,7 @@ use tokio_util::task::TaskTracker;
 use super::settings;
 use crate::config::{Config, ListenerSasl, keys};
 use crate::dispatch::ListenerContext;
+use crate::metrics::requests::{RequestCounters, Traffic};
 use crate::net::budget::{ByteBudget, Shares};
 use crate::net::connection::{self, ConnectionSettings};
 use crate::net::listener::{self, ConnectionCounter};
@@ -48,6 +49,7 @@ pub(super) struct Serving {
     logins: ByteBudget,
     /// Bytes of large answers in memory.
     answers: ByteBudget,
+    request_counters: Arc<RequestCounters>,
 }
 
 impl Serving {
@@ -57,10 +59,21 @@ impl Serving {
             requests,
             logins: ByteBudget::new(LOGIN_BYTES_MAX, LOGIN_SHARES),
             answers,
+            request_counters: Arc::new(RequestCounters::new(config)),
             closing: CancellationToken::new(),
             stop: CancellationToken::new(),
             connections: TaskTracker::new(),
             counter: ConnectionCounter::new(settings::caps(config, image)),
+        }
+    }
+
+    /// What metrics read.
+    pub(super) fn traffic(&self) -> Traffic {
+        Traffic {
+            counters: self.request_counters.clone(),
+            connections: self.counter.clone(),
+            requests: self.requests.clone(),
+            responses: self.answers.clone(),
         }
     }
 
@@ -107,6 +120,7 @@ pub(super) fn serve(served: &ServedNode, sockets: Vec<Socket>, serving: &Serving
             controller: socket.controller,
             revision,
             answers: serving.answers.clone(),
+            counters: serving.request_counters.clone(),
             answer_bytes_max: config.number(keys::RESPONSE_MAX_BYTES).max(0) as usize,
         };
         let settings = ConnectionSettings {

@@ -1,5 +1,6 @@
 //! The steps of a start, in order, each with its own typed error.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +19,7 @@ use crate::config::{BetweenNodes, Config, Listener, keys};
 use crate::error::StartError;
 use crate::fetch_session::SessionCache;
 use crate::live::Live;
+use crate::metrics::Monitoring;
 use crate::net::listener;
 use crate::node::{Applied, Node};
 use crate::storage::{self, FirstVoters};
@@ -33,6 +35,7 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
     tarn_log::set_open_files_max(shares.log_files);
     tracing::info!(limit, ?shares, "open files");
     let (bound, sockets) = bind_all(&config).await?;
+    let metrics_socket = bind_metrics(&config).await?;
     let between_nodes = {
         let config = config.clone();
         blocking(move || Ok(BetweenNodes::load(&config)?)).await?
@@ -41,6 +44,7 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
         let (config, between_nodes) = (config.clone(), between_nodes.clone());
         blocking(move || TlsListeners::open(config, between_nodes)).await?
     };
+    let monitoring = Monitoring::start(metrics_socket, &config, &tls);
     let identity = {
         let config = config.clone();
         blocking(move || storage::identity(&config)).await?
@@ -70,8 +74,10 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
         config,
         tls,
     };
+    monitoring.controller_started(&assembly.controller, assembly.serving.traffic());
     let server = assembly.serve(&identity, &mut dirs, sockets).await;
     let (node, followers) = server.inspect_err(|_| assembly.serving.abort())?;
+    monitoring.running(&node);
     let id = node.id().0;
     tracing::info!(node = id, cluster_id = %node.cluster_id, listeners = ?bound, "started");
     Ok(Server {
@@ -79,6 +85,7 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
         node,
         serving: assembly.serving,
         followers,
+        monitoring,
         _metadata_dirs: metadata_dirs,
     })
 }
@@ -274,8 +281,33 @@ fn partitions_failed(error: ReplicaError) -> StartError {
     }
 }
 
-async fn bind_all(config: &Config) -> Result<(Vec<BoundListener>, Vec<Socket>), StartError> {
+async fn bind(
+    config: &Config,
+    wanted: &Listener,
+) -> Result<(tarn_transport::Listener, SocketAddr), StartError> {
     let backlog = config.number(keys::SOCKET_LISTEN_BACKLOG_SIZE).max(1) as u32;
+    let failed = |source| StartError::Bind {
+        listener: wanted.name.clone(),
+        address: format!("{}:{}", wanted.host, wanted.port),
+        source,
+    };
+    let listener = listener::bind(&wanted.host, wanted.port, backlog)
+        .await
+        .map_err(failed)?;
+    let address = listener.local_addr().map_err(failed)?;
+    Ok((listener, address))
+}
+
+async fn bind_metrics(config: &Config) -> Result<Option<tarn_transport::Listener>, StartError> {
+    let Some(wanted) = &config.metrics_listener else {
+        return Ok(None);
+    };
+    let (listener, address) = bind(config, wanted).await?;
+    tracing::info!(%address, "serving /metrics, /healthz and /readyz");
+    Ok(Some(listener))
+}
+
+async fn bind_all(config: &Config) -> Result<(Vec<BoundListener>, Vec<Socket>), StartError> {
     let mut bound = Vec::new();
     let mut sockets = Vec::new();
     let all = config
@@ -284,15 +316,7 @@ async fn bind_all(config: &Config) -> Result<(Vec<BoundListener>, Vec<Socket>), 
         .map(|l| (l, false))
         .chain(config.controller_listeners.iter().map(|l| (l, true)));
     for (wanted, controller) in all {
-        let failed = |source| StartError::Bind {
-            listener: wanted.name.clone(),
-            address: format!("{}:{}", wanted.host, wanted.port),
-            source,
-        };
-        let listener = listener::bind(&wanted.host, wanted.port, backlog)
-            .await
-            .map_err(failed)?;
-        let address = listener.local_addr().map_err(failed)?;
+        let (listener, address) = bind(config, wanted).await?;
         bound.push(BoundListener {
             name: wanted.name.clone(),
             address,

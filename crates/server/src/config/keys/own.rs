@@ -2,7 +2,7 @@
 //! mirroring.
 
 use super::{BrokerKey, dynamic, inert, read_only};
-use tarn_metadata::config::ConfigType::{Boolean, Int, List, Long, String};
+use tarn_metadata::config::ConfigType::{Boolean, Int, List, Long, Password, String};
 use tarn_metadata::config::ConfigValue;
 use tarn_metadata::config::Validator::{Any, AtLeast, Between, OneOf, Rule};
 use tarn_mirror::revision::RevisionSetting;
@@ -47,6 +47,20 @@ pub(super) const KEYS: &[BrokerKey] = &[
     read_only("ssl.handshake.timeout.ms", Int, Some("10000"), AtLeast(100),
         "A connection to a TLS listener must have finished its handshake this long after it was \
          accepted; else it is closed."),
+    read_only("metrics.listener", String, Some(""), Any,
+        "Where /metrics, /healthz and /readyz are served: http://HOST:PORT or https://HOST:PORT. \
+         Empty: nowhere."),
+    read_only("metrics.basic.auth.username", String, None, Any,
+        "The user name that /metrics asks for; without one it is open."),
+    read_only("metrics.basic.auth.password", Password, None, Any,
+        "The password that /metrics asks for."),
+    read_only("metrics.max.connections", Int, Some("32"), AtLeast(2),
+        "Most connections to metrics.listener, half of them from one address; more are closed."),
+    read_only("metrics.request.timeout.ms", Int, Some("10000"), AtLeast(100),
+        "A connection to metrics.listener is closed this long after it was accepted."),
+    read_only("metrics.max.topics", Int, Some("1000"), AtLeast(1),
+        "Most topics with series of their own: the largest of a broker, and those of each mirror \
+         that lag most. Sums include the others."),
     read_only("request.max.elements", Int, Some("100000"), AtLeast(1000),
         "Most elements in the lists of one request, nested ones included; a request with more is \
          refused by closing its connection."),

@@ -102,7 +102,7 @@ const fn flag(name: &str) -> Key<bool> {
 const fn text(name: &str) -> Key<Text> {
     let key = row(name);
     assert!(
-        matches!(key.def.kind, String | List | Double),
+        matches!(key.def.kind, String | List | Double | ConfigType::Password),
         "the key has a type of its own"
     );
     Key(key, PhantomData)
@@ -183,6 +183,12 @@ pub(crate) const MAX_REQUEST_PARTITION_SIZE_LIMIT: Key<i64> =
     int("max.request.partition.size.limit");
 pub(crate) const METADATA_LOG_MAX_RECORD_BYTES_BETWEEN_SNAPSHOTS: Key<i64> =
     int("metadata.log.max.record.bytes.between.snapshots");
+pub(crate) const METRICS_BASIC_AUTH_PASSWORD: Key<Text> = text("metrics.basic.auth.password");
+pub(crate) const METRICS_BASIC_AUTH_USERNAME: Key<Text> = text("metrics.basic.auth.username");
+pub(crate) const METRICS_LISTENER: Key<Text> = text("metrics.listener");
+pub(crate) const METRICS_MAX_CONNECTIONS: Key<i64> = int("metrics.max.connections");
+pub(crate) const METRICS_MAX_TOPICS: Key<i64> = int("metrics.max.topics");
+pub(crate) const METRICS_REQUEST_TIMEOUT_MS: Key<i64> = int("metrics.request.timeout.ms");
 pub(crate) const MIRROR_DESCRIBE_CONFIGS_SENSITIVE_VALUES: Key<bool> =
     flag("mirror.describe.configs.sensitive.values");
 pub(crate) const MIRROR_ENABLE: Key<bool> = flag("mirror.enable");
@@ -217,6 +223,7 @@ pub(crate) const OFFSETS_TOPIC_REPLICATION_FACTOR: Key<i64> =
     int("offsets.topic.replication.factor");
 pub(crate) const OFFSETS_TOPIC_SEGMENT_BYTES: Key<i64> = int("offsets.topic.segment.bytes");
 pub(crate) const PRODUCE_WAIT_MAX_MS: Key<i64> = live_int("produce.wait.max.ms");
+pub(crate) const PROCESS_ROLES: Key<Text> = text("process.roles");
 pub(crate) const QUEUED_MAX_PERCENT_PER_CONNECTION: Key<i64> =
     int("queued.max.percent.per.connection");
 pub(crate) const QUEUED_MAX_PERCENT_PER_IP: Key<i64> = int("queued.max.percent.per.ip");

@@ -299,6 +299,7 @@ impl LoginExchange<'_, '_, '_> {
     fn failed(&self, reason: impl ToString) -> End {
         static FAILURES: LogLimit = LogLimit::new();
         let reason = reason.to_string();
+        self.context.listener.counters.failed_logins.add(1);
         if let Some(suppressed) = FAILURES.pass() {
             let (peer, listener) = (self.context.peer, &self.context.listener.name);
             tracing::warn!(%peer, %listener, reason, suppressed, "authentication failed");
