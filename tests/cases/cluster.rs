@@ -6,7 +6,7 @@ mod disks;
 mod failover;
 mod growth;
 pub(crate) mod kills;
-mod mirror;
+pub(crate) mod mirror;
 mod network;
 mod operator;
 mod power;

@@ -1,7 +1,9 @@
 //! What turns a copy into disaster recovery: group offsets, the way back, proof, and knowing what
 //! would be lost (docs/recovery.md).
 
+mod drill;
 pub(crate) mod groups;
 mod history;
 mod loss;
+mod promote;
 mod verify;

@@ -8,13 +8,16 @@
 //! Not here: anything that a mirror does; that is the broker's.
 
 mod destination;
+mod drill;
 mod failure;
 mod groups;
 mod history;
 mod loss;
 mod options;
 mod patterns;
+mod phases;
 mod progress;
+mod promote;
 mod prototype;
 mod report;
 mod table;

@@ -8,10 +8,12 @@
 mod carried;
 mod change;
 mod definition;
+pub(crate) mod drill;
 mod growth;
 mod members;
 mod patterns;
 mod plan;
+pub(crate) mod promotion;
 pub(crate) mod quotas;
 mod topics;
 

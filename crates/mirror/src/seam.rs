@@ -216,6 +216,19 @@ pub struct SourceTopicConfigs {
     pub entries: Result<SourceEntries, String>,
 }
 
+/// Where a log of the source ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StableEnd {
+    /// Topic name.
+    pub topic: Str,
+    /// Partition number.
+    pub partition: i32,
+    /// The high watermark.
+    pub high_watermark: i64,
+    /// Below the high watermark while a transaction is open.
+    pub last_stable_offset: i64,
+}
+
 /// All ACLs of the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SourceAcls {
@@ -289,6 +302,21 @@ pub trait Source: Send + Sync + 'static {
             problems: [SourceError::Unsupported("groups".to_owned()).to_string()].into(),
             ..Default::default()
         }))
+    }
+    /// Creates ACLs; one that exists is no error.
+    fn create_acls(&self, _acls: Vec<Acl>) -> BoxFuture<'_, Result<(), SourceError>> {
+        Box::pin(async { Err(SourceError::Unsupported("CreateAcls".into())) })
+    }
+    /// Deletes exactly these ACLs; one that is gone is no error.
+    fn delete_acls(&self, _acls: Vec<Acl>) -> BoxFuture<'_, Result<(), SourceError>> {
+        Box::pin(async { Err(SourceError::Unsupported("DeleteAcls".into())) })
+    }
+    /// Fresh ends of all partitions of these topics, which must have these ids, or an error.
+    fn stable_ends(
+        &self,
+        _topics: Vec<(Str, Option<Uuid>)>,
+    ) -> BoxFuture<'_, Result<Vec<StableEnd>, SourceError>> {
+        Box::pin(async { Err(SourceError::Unsupported("ListOffsets".into())) })
     }
     /// Its ACLs. A source without an authorizer gives an error, not an empty list.
     fn acls(&self) -> BoxFuture<'_, Result<SourceAcls, SourceError>>;

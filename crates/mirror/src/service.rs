@@ -164,6 +164,7 @@ impl MirrorService {
             cancel: CancellationToken::new(),
         });
         service.start_recording();
+        service.clean_up_after_tools();
         service
             .tasks
             .spawn(service.clone().follow(controller.subscribe()));
@@ -187,6 +188,25 @@ impl MirrorService {
                 }
             });
         self.tasks.spawn_on(recording, &self.tools.data.threads());
+    }
+
+    /// Starts the task that ends the promotions and drills of tools that died.
+    fn clean_up_after_tools(self: &Arc<Self>) {
+        let service = self.clone();
+        let begin = move || {
+            let service = service.clone();
+            async move {
+                tokio::select! {
+                    biased;
+                    () = service.cancel.cancelled() => {}
+                    () = crate::promotion::leases::run(&service) => {}
+                    () = crate::drill::discard_abandoned(&service.tools) => {}
+                }
+            }
+        };
+        let (what, cancel) = ("the watch over promotions", self.cancel.clone());
+        self.tasks
+            .spawn(crate::supervise::supervise(what, cancel, begin));
     }
 
     /// Whom the data plane reports to.

@@ -6,6 +6,7 @@
 //! source says is not trusted: names are checked, partitions must be contiguous, an absence is
 //! asked for twice.
 
+mod acl_changes;
 mod acls;
 mod content;
 mod ends;
@@ -25,15 +26,16 @@ use tarn_client::{
 };
 use tarn_fetch::NoOffset;
 use tarn_metadata::QuotaKey;
+use tarn_metadata::acl::Acl;
 use tarn_types::{BoxFuture, now_ms};
 use tarn_wire::messages::MetadataResponse;
-use tarn_wire::{ErrorCode, Str};
+use tarn_wire::{ErrorCode, Str, Uuid};
 
 use crate::lookup::{self, Lookups};
 use crate::seam::groups::{GroupQuery, SourceGroups};
 use crate::seam::{
     ConnectionSettings, Reachability, Source, SourceAcls, SourceCluster, SourceError, SourceMirror,
-    SourceSettings, SourceTopic, SourceTopicConfigs, TopicAnswer,
+    SourceSettings, SourceTopic, SourceTopicConfigs, StableEnd, TopicAnswer,
 };
 
 pub(crate) use content::{Finding, Subject, compare_all};
@@ -356,6 +358,21 @@ impl Source for SourceClient {
 
     fn groups(&self, query: GroupQuery) -> BoxFuture<'_, SourceGroups> {
         Box::pin(groups::all(self, query))
+    }
+
+    fn create_acls(&self, acls: Vec<Acl>) -> BoxFuture<'_, Result<(), SourceError>> {
+        Box::pin(acl_changes::create(self, acls))
+    }
+
+    fn delete_acls(&self, acls: Vec<Acl>) -> BoxFuture<'_, Result<(), SourceError>> {
+        Box::pin(acl_changes::delete(self, acls))
+    }
+
+    fn stable_ends(
+        &self,
+        topics: Vec<(Str, Option<Uuid>)>,
+    ) -> BoxFuture<'_, Result<Vec<StableEnd>, SourceError>> {
+        Box::pin(ends::stable(self, topics))
     }
 
     fn acls(&self) -> BoxFuture<'_, Result<SourceAcls, SourceError>> {

@@ -7,9 +7,10 @@
 
 use std::sync::Arc;
 
+use tarn_log::OpenTransaction;
 use tarn_records::{
-    ControlType, DECOMPRESSED_BYTES_MAX_DEFAULT, EndTxnMarker, batches, end_transaction_marker,
-    mirror_pid_reset, parse_control_record,
+    ControlType, DECOMPRESSED_BYTES_MAX_DEFAULT, EndTxnMarker, RecordsError, batches,
+    end_transaction_marker, mirror_pid_reset, parse_control_record,
 };
 use tarn_replica::{AppendOrigin, MirrorGuard, Partition};
 use tarn_types::{LeaderEpoch, TopicIdPartition};
@@ -124,6 +125,15 @@ pub(crate) async fn cut_unusable_tail(partition: &Arc<Partition>) -> Result<(), 
     Ok(())
 }
 
+/// The batch that ends a transaction which the source left open.
+pub(crate) fn abort_marker(open: &OpenTransaction, now_ms: i64) -> Result<Vec<u8>, RecordsError> {
+    let marker = EndTxnMarker {
+        committed: false,
+        coordinator_epoch: open.coordinator_epoch.max(0),
+    };
+    end_transaction_marker(marker, open.producer_id, open.producer_epoch, now_ms)
+}
+
 fn abort_open_transactions(
     partition: &Partition,
     (epoch, writes): (LeaderEpoch, &DurableWrites),
@@ -134,13 +144,7 @@ fn abort_open_transactions(
         passed.map_err(|e| e.to_string())
     };
     for open in partition.log().open_transactions() {
-        let marker = EndTxnMarker {
-            committed: false,
-            coordinator_epoch: open.coordinator_epoch.max(0),
-        };
-        let mut batch =
-            end_transaction_marker(marker, open.producer_id, open.producer_epoch, now_ms)
-                .map_err(|e| e.to_string())?;
+        let mut batch = abort_marker(&open, now_ms).map_err(|e| e.to_string())?;
         passes(Moment::Before)?;
         partition
             .append_in(epoch, &mut batch, AppendOrigin::MirrorStop, now_ms)

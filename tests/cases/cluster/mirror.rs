@@ -16,7 +16,7 @@ const PARTITIONS: i32 = 3;
 
 /// Who is killed, in turn.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Victim {
+pub(crate) enum Victim {
     Leader,
     StateLeader,
     Controller,
@@ -33,7 +33,7 @@ fn state_leader(cluster: &TarnCluster, topic: &str) -> i32 {
     cluster.leader("__mirror_state", partition)
 }
 
-pub(super) fn id_of(cluster: &TarnCluster, victim: Victim, topic: &str) -> i32 {
+pub(crate) fn id_of(cluster: &TarnCluster, victim: Victim, topic: &str) -> i32 {
     match victim {
         Victim::Leader => cluster.leader(topic, 0),
         Victim::StateLeader => state_leader(cluster, topic),
@@ -78,7 +78,7 @@ pub(super) fn await_state(cluster: &TarnCluster, topic: &str, state: &str) {
 }
 
 /// Every replica has the bytes of the source, and then what `rest` finds right.
-pub(super) fn assert_replicas(
+pub(crate) fn assert_replicas(
     cluster: &TarnCluster,
     source: &[Batch],
     (topic, partition): (&str, i32),

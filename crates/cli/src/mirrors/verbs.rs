@@ -53,7 +53,8 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
                 .await?;
             println!("Created mirror {mirror}");
         }
-        Verb::Promote | Verb::Drill => return Err(CliError::Partly), // SEED
+        Verb::Promote => super::promote::run(options, &destination, mirror).await?,
+        Verb::Drill => super::drill::run(options, &destination, mirror).await?,
         Verb::Alter => {
             destination.alter(mirror, changes(config, options)).await?;
             println!("Altered mirror {mirror}");
@@ -353,7 +354,11 @@ async fn change_topics_of_tarn(
 
 /// Removes the patterns of the command from those stored with the mirror, or its topics would join
 /// again at the next refresh. The topics are removed already, so an error is only printed.
-async fn remove_stored_patterns(destination: &Destination, mirror: &str, options: &Options) {
+pub(super) async fn remove_stored_patterns(
+    destination: &Destination,
+    mirror: &str,
+    options: &Options,
+) {
     let config = match destination.mirror_config(mirror).await {
         Ok(config) => config,
         Err(e) => {

@@ -78,7 +78,7 @@ pub(super) async fn tails(
 
 /// The topics of `--topic`, or all. A pattern without a match is an error: a typing mistake must
 /// not pass for a proof.
-fn choose<'a>(
+pub(super) fn choose<'a>(
     options: &Options,
     names: impl Iterator<Item = &'a str>,
 ) -> Result<BTreeSet<String>, CliError> {

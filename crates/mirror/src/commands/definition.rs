@@ -2,6 +2,7 @@
 //! records; it exists while it has a key.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use tarn_metadata::config::{ConfigType, split_list};
 use tarn_metadata::{DesiredState, Image, Record};
@@ -47,6 +48,18 @@ pub(super) fn config_record(mirror: &str, key: &str, value: Option<&str>) -> Rec
         value: value.map(Str::from),
         ..Default::default()
     })
+}
+
+/// The hidden keys of a mirror that begin with `prefix`, without it, and their values.
+pub(super) fn hidden_keys<'a>(
+    image: &'a Image,
+    mirror: &str,
+    prefix: &'static str,
+) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
+    let from = (Bound::Included(prefix), Bound::Unbounded);
+    let stored = image.mirror(mirror).into_iter();
+    let keys = stored.flat_map(move |keys| keys.range::<str, _>(from));
+    keys.map_while(move |(key, value)| Some((key.strip_prefix(prefix)?, value.as_str())))
 }
 
 /// The part of create that needs no source: name, duplicates, keys. Gives the definition as it

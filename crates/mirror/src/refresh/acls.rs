@@ -17,6 +17,7 @@ use crate::config::MirrorConfig;
 use crate::config::acl_rules::AclRules;
 use crate::config::compiled::blocking;
 use crate::durable;
+use crate::promotion::fence::drop_fences;
 use crate::seam::{Source, SourceError};
 
 /// ACLs that one decision adds or removes; the longest of them fit one batch of the metadata log.
@@ -49,7 +50,8 @@ impl Refresher {
         if !follows_source(&self.tools.metadata.image(), mirror)? {
             return Ok(());
         }
-        let acls = source.acls().await?;
+        let mut acls = source.acls().await?;
+        drop_fences(&mut acls.valid);
         for (acl, why) in &acls.invalid {
             found.note(ProblemKind::Acl, acl, &format!("not copied: {why}"));
         }

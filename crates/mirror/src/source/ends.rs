@@ -12,16 +12,65 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::offsets::bounds_request;
-use super::topics::NAMES_CHUNK;
+use super::topics::{NAMES_CHUNK, named};
 use super::{SourceClient, SourceError, source_topic};
 use crate::claims::believed_bound;
-use crate::seam::LogEndsByPartition;
+use crate::seam::{LogEndsByPartition, StableEnd, TopicAnswer};
+
+const READ_UNCOMMITTED: i8 = 0;
+const READ_COMMITTED: i8 = 1;
+/// How long the leaders may take for each of the two questions of [`stable`].
+const STABLE_WAIT_MAX: Duration = Duration::from_secs(6);
 
 /// See [`crate::seam::Source::log_ends`].
 pub(super) async fn of_topics(
     client: &SourceClient,
     topics: Vec<(Str, Option<Uuid>)>,
     wait: Duration,
+) -> Result<LogEndsByPartition, SourceError> {
+    with_isolation(client, topics, wait, READ_UNCOMMITTED).await
+}
+
+/// See [`crate::seam::Source::stable_ends`].
+pub(super) async fn stable(
+    client: &SourceClient,
+    topics: Vec<(Str, Option<Uuid>)>,
+) -> Result<Vec<StableEnd>, SourceError> {
+    let names = topics.iter().map(|(name, _)| name.clone()).collect();
+    let answers = named(client, names).await?;
+    // In this order two equal offsets prove that no transaction was open at that end.
+    let stable = with_isolation(client, topics.clone(), STABLE_WAIT_MAX, READ_COMMITTED).await?;
+    let high = of_topics(client, topics.clone(), STABLE_WAIT_MAX).await?;
+    let mut ends = Vec::new();
+    for ((name, id), answer) in topics.into_iter().zip(answers) {
+        let refuse = |why: &str| Err(SourceError::Other(format!("topic {name}: {why}")));
+        let partitions = match answer {
+            TopicAnswer::Present(topic) if id.is_none() || topic.id == id => topic.partitions,
+            TopicAnswer::Present(_) | TopicAnswer::Absent => return refuse("it was deleted"),
+            TopicAnswer::Unknown(why) => return refuse(&why),
+        };
+        for key in partitions.iter().map(|it| (name.clone(), it.partition)) {
+            let Some((&last_stable_offset, &high_watermark)) = stable.get(&key).zip(high.get(&key))
+            else {
+                return refuse(&format!("no leader tells the end of partition {}", key.1));
+            };
+            let (topic, partition) = key;
+            ends.push(StableEnd {
+                topic,
+                partition,
+                high_watermark,
+                last_stable_offset,
+            });
+        }
+    }
+    Ok(ends)
+}
+
+async fn with_isolation(
+    client: &SourceClient,
+    topics: Vec<(Str, Option<Uuid>)>,
+    wait: Duration,
+    isolation_level: i8,
 ) -> Result<LogEndsByPartition, SourceError> {
     let until = Instant::now() + wait;
     let late = |_| SourceError::Unreachable(format!("no answer in {} ms", wait.as_millis()));
@@ -30,7 +79,12 @@ pub(super) async fn of_topics(
         .await
         .map_err(late)??
     {
-        asked.spawn(at_leader(client.cluster()?.clone(), leader, partitions));
+        asked.spawn(at_leader(
+            client.cluster()?.clone(),
+            leader,
+            partitions,
+            isolation_level,
+        ));
     }
     let mut ends = BTreeMap::new();
     while let Ok(Some(answered)) = timeout_at(until, asked.join_next()).await {
@@ -77,9 +131,13 @@ async fn at_leader(
     cluster: Cluster,
     leader: NodeId,
     mut partitions: Vec<(Str, i32)>,
+    isolation_level: i8,
 ) -> Result<LogEndsByPartition, ClientError> {
     partitions.sort();
-    let request = bounds_request(&partitions, true);
+    let request = ListOffsetsRequest {
+        isolation_level,
+        ..bounds_request(&partitions, true)
+    };
     let handle = cluster.broker(leader).await?;
     let answer = handle
         .call_within(&request, ListOffsetsRequest::VERSIONS)

@@ -17,6 +17,7 @@ use tarn_wire::{ApiKey, Str};
 use crate::failover::control_tail;
 use crate::refresh::alter;
 use crate::scripted::{SOURCE, Scripted};
+use crate::switches;
 use crate::world::{MIRROR, World, open_transaction, source_batch};
 
 /// How long a write, and what follows after the next start, may take to come.
@@ -131,6 +132,7 @@ async fn prepare(world: &World, write: &str) {
     world.mirror("t", 0, &source_batch(0, 0, 2));
     world.mirror("t", 0, &open_transaction(2, 0, 1000));
     match write {
+        _ if switches::WRITES.contains(&write) => switches::prepare(world, write).await,
         "create a wanted topic" => add(world, "wanted").await,
         "exclude a deleted topic" => {
             alter(world, "topics.include", "found-.*").await;
@@ -168,6 +170,7 @@ async fn act(world: &World, write: &str) {
             let failure = FetchFailure { kind, text };
             world.events().failed(&partition(world), failure);
         }
+        _ if switches::WRITES.contains(&write) => switches::act(world, write).await,
         other => act_once(world, other).await,
     }
 }
@@ -269,6 +272,7 @@ async fn holds(world: &World, write: &str) -> bool {
         | "store ULE_RECOVERY" => {
             state("t").await == "MIRRORING" && world.plane.is_fetching("t", 0)
         }
+        _ if switches::WRITES.contains(&write) => switches::holds(world, write).await,
         // A failover, whoever wanted it.
         _ => image.membership("t").is_some_and(|m| m.stopped) && state("t").await == "STOPPED",
     }
@@ -335,6 +339,7 @@ fn is_lost(write: &str) -> bool {
         "store FAILED",
     ]
     .contains(&write)
+        || switches::WRITES.contains(&write)
 }
 
 /// Every third write, so that three of them run side by side.

@@ -12,4 +12,5 @@ mod refresh;
 mod requests;
 mod scripted;
 mod several;
+mod switches;
 mod world;

@@ -154,9 +154,9 @@ pub(crate) static ROUTES: &[Route] = &[
     // Comparing with the source.
     route!(VerifyMirrorRequest, in_handler, h::mirrors::own),
     // Planned switches and drills.
-    // route!(ListSourceEndsRequest, in_handler, h::mirrors::own),
-    // route!(PromoteMirrorTopicsRequest, in_handler, h::mirrors::own),
-    // route!(DrillMirrorTopicsRequest, in_handler, h::mirrors::own),
+    route!(ListSourceEndsRequest, in_handler, h::mirrors::own),
+    route!(PromoteMirrorTopicsRequest, in_handler, h::mirrors::own),
+    route!(DrillMirrorTopicsRequest, in_handler, h::mirrors::own),
     // Failback and chains.
     // route!(PreviewMirrorCutsRequest, in_handler, h::mirrors::own),
     // route!(ListMirrorCutsRequest, in_handler, h::mirrors::own),

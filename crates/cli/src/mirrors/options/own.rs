@@ -40,6 +40,17 @@ pub(crate) const OWN: &[(&str, Takes, &[Verb])] = &[
     ("interval", VALUE, &[Verb::Verify]),
     // The planned switch and drills.
     ("deadline", VALUE, &[Verb::Promote]),
+    ("quiet-period", VALUE, &[Verb::Promote]),
+    ("lease", VALUE, &[Verb::Promote]),
+    ("no-fence", NOTHING, &[Verb::Promote]),
+    ("lift-fence", NOTHING, &[Verb::Promote]),
+    (
+        "drill",
+        Takes::Word(&["create", "list", "delete"]),
+        &[Verb::Drill],
+    ),
+    ("prefix", VALUE, &[Verb::Drill]),
+    ("run", VALUE, &[Verb::Drill]),
     // History.
     ("since", VALUE, &[Verb::History]),
     ("until", VALUE, &[Verb::History]),

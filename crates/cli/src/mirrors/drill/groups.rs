@@ -1,0 +1,166 @@
+//! The groups of a drill: group `G` with offsets on a mirror topic gets a twin `<prefix>G` with the
+//! same offsets on the drill topic. Consumers under the name `G` would stop the sync of its offsets.
+//! Not here: that sync; this uses Kafka's own requests, with the rights of the caller.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tarn_types::NodeId;
+use tarn_wire::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use tarn_wire::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use tarn_wire::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use tarn_wire::{ErrorCode, Request, Str, VersionRange, messages as m};
+
+use crate::CliError;
+use crate::mirrors::destination::Destination;
+
+/// Groups in one OffsetFetch.
+const GROUPS_PER_REQUEST_MAX: usize = 100;
+
+/// The offsets of a group, and its coordinator.
+pub(super) type Group = (NodeId, OffsetFetchResponseGroup);
+
+fn check(group: &str, code: i16) -> Result<(), CliError> {
+    match ErrorCode(code) {
+        ErrorCode::NONE => Ok(()),
+        code => Err(CliError::Failed(format!(
+            "Offsets of group {group}: {}",
+            code.name()
+        ))),
+    }
+}
+
+/// OffsetFetch or OffsetCommit, in a version that names topics.
+async fn by_name<R: Request>(
+    destination: &Destination,
+    broker: NodeId,
+    request: &R,
+) -> Result<R::Response, CliError> {
+    let handle = destination
+        .cluster
+        .broker(broker)
+        .await
+        .map_err(CliError::failed)?;
+    handle
+        .call_within(request, VersionRange::new(8..=9))
+        .await
+        .map_err(CliError::failed)
+}
+
+/// The groups that begin with `prefix` and have an offset on one of `topics`.
+pub(super) async fn reading(
+    destination: &Destination,
+    prefix: &str,
+    topics: &BTreeSet<Str>,
+) -> Result<Vec<Group>, CliError> {
+    let mut found = Vec::new();
+    for broker in destination.brokers().await? {
+        let list = m::ListGroupsRequest::default();
+        let mut listed = destination
+            .cluster
+            .call_broker(broker, &list)
+            .await
+            .map_err(CliError::failed)?;
+        check("*", listed.error_code)?;
+        listed.groups.retain(|it| it.group_id.starts_with(prefix));
+        for part in listed.groups.chunks(GROUPS_PER_REQUEST_MAX) {
+            let groups = part.iter().map(|it| OffsetFetchRequestGroup {
+                group_id: it.group_id.clone(),
+                topics: None,
+                ..Default::default()
+            });
+            let request = m::OffsetFetchRequest {
+                groups: groups.collect(),
+                ..Default::default()
+            };
+            for group in by_name(destination, broker, &request).await?.groups {
+                // Who may describe the cluster is told of groups that are not theirs.
+                if ErrorCode(group.error_code) != ErrorCode::GROUP_AUTHORIZATION_FAILED {
+                    check(&group.group_id, group.error_code)?;
+                }
+                if group.topics.iter().any(|it| topics.contains(&it.name)) {
+                    found.push((broker, group));
+                }
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Commits the offsets that `group` has on `topics` for its twin.
+pub(super) async fn copy(
+    destination: &Destination,
+    prefix: &str,
+    topics: &BTreeSet<Str>,
+    group: &OffsetFetchResponseGroup,
+) -> Result<(), CliError> {
+    let twin = Str::from(format!("{prefix}{}", group.group_id));
+    let mut request = m::OffsetCommitRequest {
+        group_id: twin.clone(),
+        ..Default::default()
+    };
+    for topic in group.topics.iter().filter(|it| topics.contains(&it.name)) {
+        topic
+            .partitions
+            .iter()
+            .try_for_each(|it| check(&group.group_id, it.error_code))?;
+        let partitions = topic
+            .partitions
+            .iter()
+            .map(|it| OffsetCommitRequestPartition {
+                partition_index: it.partition_index,
+                committed_offset: it.committed_offset,
+                committed_leader_epoch: it.committed_leader_epoch,
+                committed_metadata: it.metadata.clone(),
+                ..Default::default()
+            });
+        request.topics.push(OffsetCommitRequestTopic {
+            name: format!("{prefix}{}", topic.name).into(),
+            partitions: partitions.collect(),
+            ..Default::default()
+        });
+    }
+    let find = m::FindCoordinatorRequest {
+        coordinator_keys: vec![twin.clone()],
+        ..Default::default()
+    };
+    let found = destination
+        .cluster
+        .call_any(&find)
+        .await
+        .map_err(CliError::failed)?;
+    let Some(coordinator) = found.coordinators.first() else {
+        return check(&twin, ErrorCode::COORDINATOR_NOT_AVAILABLE.0);
+    };
+    check(&twin, coordinator.error_code)?;
+    let answer = by_name(destination, NodeId(coordinator.node_id), &request).await?;
+    let mut results = answer.topics.iter().flat_map(|it| &it.partitions);
+    results.try_for_each(|it| check(&twin, it.error_code))
+}
+
+/// Deletes the groups under `prefix` that have offsets on drill `topics` and on nothing else; gives
+/// how many. One with members stays, and loses its offsets with the topics.
+pub(super) async fn delete(
+    destination: &Destination,
+    prefix: &str,
+    topics: &BTreeSet<Str>,
+) -> Result<usize, CliError> {
+    let mut by_broker: BTreeMap<NodeId, m::DeleteGroupsRequest> = BTreeMap::new();
+    for (broker, group) in reading(destination, prefix, topics).await? {
+        if group.topics.iter().all(|it| topics.contains(&it.name)) {
+            by_broker
+                .entry(broker)
+                .or_default()
+                .groups_names
+                .push(group.group_id);
+        }
+    }
+    let mut deleted = 0;
+    for (broker, request) in by_broker {
+        let answer = destination.cluster.call_broker(broker, &request).await;
+        let results = answer.map_err(CliError::failed)?.results;
+        deleted += results.iter().filter(|it| it.error_code == 0).count();
+    }
+    Ok(deleted)
+}

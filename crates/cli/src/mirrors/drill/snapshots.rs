@@ -1,0 +1,201 @@
+//! The steps that make drill topics: replicas close their segments, leaders choose the ends,
+//! replicas take snapshots, the controller creates the topics. Not here: undoing them (`drill.rs`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::json;
+use tarn_client::MetadataTopics;
+use tarn_mirror::drill::{CHOOSE_ENDS, CLOSE_SEGMENTS, CREATE, SNAPSHOT};
+use tarn_types::NodeId;
+use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
+use tarn_wire::messages::drill_mirror_topics_response::DrillPartitionResult;
+use tarn_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use tarn_wire::{Str, messages as m};
+
+use super::{Drill, STEP_LIMIT};
+use crate::CliError;
+use crate::mirrors::phases::patiently;
+use crate::mirrors::progress::Progress;
+
+/// Partitions in one request to a replica.
+const PARTITIONS_PER_REQUEST_MAX: usize = 500;
+/// Topics in one decision of the controller, before which a failover may have to wait.
+const TOPICS_PER_DECISION_MAX: usize = 100;
+/// The timestamp of ListOffsets that asks for the high watermark.
+const LATEST: i64 = -1;
+
+/// Where the snapshots end, by drill topic and partition.
+type Ends = BTreeMap<(Str, i32), i64>;
+
+impl Drill<'_> {
+    /// Ends when every drill partition serves all of its snapshot.
+    pub(super) async fn make_topics(&self, topics: &BTreeSet<Str>) -> Result<(), CliError> {
+        let mut partitions = self.locate(topics).await?;
+        self.at_replicas(CLOSE_SEGMENTS, &partitions).await?;
+        partitions.iter_mut().for_each(|it| it.replicas.truncate(1));
+        let chosen = self.at_replicas(CHOOSE_ENDS, &partitions).await?;
+        let chosen = chosen.into_iter().map(|it| DrillPartition {
+            topic_name: it.topic_name,
+            partition_index: it.partition_index,
+            end_offset: it.end_offset,
+            last_epoch: it.last_epoch,
+            replicas: it.replicas,
+            ..Default::default()
+        });
+        partitions = chosen.collect();
+        partitions.sort_by(|a, b| a.topic_name.cmp(&b.topic_name));
+        let ends = self.take_snapshots(&partitions).await?;
+        let by_topic: Vec<_> = partitions
+            .chunk_by(|a, b| a.topic_name == b.topic_name)
+            .collect();
+        for part in by_topic.chunks(TOPICS_PER_DECISION_MAX) {
+            self.destination
+                .call_own(&self.request(CREATE, part.concat()))
+                .await?;
+        }
+        let progress = Progress::new("partitions served");
+        patiently(STEP_LIMIT, async || {
+            self.check_served(ends.clone(), &progress).await
+        })
+        .await
+    }
+
+    async fn take_snapshots(&self, partitions: &[DrillPartition]) -> Result<Ends, CliError> {
+        let (mut ends, mut linked, mut copied, mut aborted) = (Ends::new(), 0, 0, 0);
+        for taken in self.at_replicas(SNAPSHOT, partitions).await? {
+            let (topic, index) = (taken.topic_name, taken.partition_index);
+            linked += taken.linked_bytes;
+            copied += taken.copied_bytes;
+            match ends.insert(
+                (format!("{}{topic}", self.prefix).into(), index),
+                taken.end_offset,
+            ) {
+                None => aborted += taken.aborted_transactions,
+                Some(end) if end == taken.end_offset => {}
+                Some(_) => {
+                    let text =
+                        format!("The replicas of {topic}-{index} differ in open transactions");
+                    return Err(CliError::Failed(text));
+                }
+            }
+        }
+        let count = ends.len();
+        let text = format!(
+            "{count} partition(s), {linked} bytes linked, {copied} bytes copied, {aborted} open \
+             transaction(s) aborted"
+        );
+        let figures = json!({"partitions": count, "linkedBytes": linked, "copiedBytes": copied,
+            "abortedTransactions": aborted});
+        self.phases.done("snapshot", &text, figures);
+        Ok(ends)
+    }
+
+    /// The partitions of topics with their in-sync replicas, the leader first.
+    async fn locate(&self, topics: &BTreeSet<Str>) -> Result<Vec<DrillPartition>, CliError> {
+        let names = MetadataTopics::Names(topics.iter().cloned().collect());
+        let metadata = self.destination.cluster.metadata(&names).await;
+        let mut partitions = Vec::new();
+        for topic in metadata.map_err(CliError::failed)?.topics {
+            let name = topic.name.unwrap_or_default();
+            if topic.error_code != 0 || topic.partitions.iter().any(|it| it.leader_id < 0) {
+                let text = format!("Topic {name} does not exist, is not yours, or lacks a leader");
+                return Err(CliError::Failed(text));
+            }
+            for mut partition in topic.partitions {
+                partition
+                    .isr_nodes
+                    .sort_by_key(|id| *id != partition.leader_id);
+                partitions.push(DrillPartition {
+                    topic_name: name.clone(),
+                    partition_index: partition.partition_index,
+                    replicas: partition.isr_nodes,
+                    ..Default::default()
+                });
+            }
+        }
+        Ok(partitions)
+    }
+
+    /// Has every replica of each partition do `action`.
+    async fn at_replicas(
+        &self,
+        action: i8,
+        partitions: &[DrillPartition],
+    ) -> Result<Vec<DrillPartitionResult>, CliError> {
+        let mut by_broker: BTreeMap<i32, Vec<DrillPartition>> = BTreeMap::new();
+        for partition in partitions {
+            for broker in &partition.replicas {
+                by_broker
+                    .entry(*broker)
+                    .or_default()
+                    .push(partition.clone());
+            }
+        }
+        let total: usize = by_broker.values().map(Vec::len).sum();
+        let (progress, mut results) = (Progress::new("replicas"), Vec::new());
+        for (broker, mut left) in by_broker {
+            while !left.is_empty() {
+                progress.set(results.len() as u64, total as u64);
+                let part = left.iter().take(PARTITIONS_PER_REQUEST_MAX).cloned();
+                let request = self.request(action, part.collect());
+                let answer = self
+                    .destination
+                    .call_own_at(NodeId(broker), &request)
+                    .await?;
+                if !(1..=left.len()).contains(&answer.partitions.len()) {
+                    return Err(CliError::Failed(format!(
+                        "Broker {broker} left partitions out"
+                    )));
+                }
+                left.drain(..answer.partitions.len());
+                results.extend(answer.partitions);
+            }
+        }
+        Ok(results)
+    }
+
+    async fn check_served(&self, mut ends: Ends, progress: &Progress) -> Result<(), CliError> {
+        let (total, topics) = (ends.len(), ends.keys().map(|it| it.0.clone()).collect());
+        let mut by_leader: BTreeMap<i32, Vec<ListOffsetsTopic>> = BTreeMap::new();
+        for it in self.locate(&topics).await? {
+            let partition = ListOffsetsPartition {
+                partition_index: it.partition_index,
+                timestamp: LATEST,
+                ..Default::default()
+            };
+            let topic = ListOffsetsTopic {
+                name: it.topic_name,
+                partitions: vec![partition],
+                ..Default::default()
+            };
+            let leader = it.replicas.first().copied().unwrap_or(NodeId::NONE.0);
+            by_leader.entry(leader).or_default().push(topic);
+        }
+        for (leader, topics) in by_leader {
+            let request = m::ListOffsetsRequest {
+                replica_id: NodeId::NONE.0,
+                topics,
+                ..Default::default()
+            };
+            let answer = self
+                .destination
+                .cluster
+                .call_broker(NodeId(leader), &request)
+                .await;
+            for topic in answer.map_err(CliError::failed)?.topics {
+                for it in topic.partitions.iter().filter(|it| it.error_code == 0) {
+                    let key = (topic.name.clone(), it.partition_index);
+                    if ends.get(&key).is_some_and(|end| it.offset >= *end) {
+                        ends.remove(&key);
+                    }
+                }
+            }
+        }
+        progress.set((total - ends.len()) as u64, total as u64);
+        ends.pop_first().map_or(Ok(()), |((topic, index), end)| {
+            Err(CliError::Failed(format!(
+                "{topic}-{index} is not served up to offset {end}"
+            )))
+        })
+    }
+}

@@ -1,0 +1,343 @@
+//! The broker's part of a drill (docs/recovery.md §7): every in-sync replica takes the same
+//! snapshot of its log and ends it as a failover would. The topics are created only then, so that
+//! nobody sees one that is not whole, and no metadata waits for a snapshot.
+//!
+//! Not here: the decisions (`commands/drill.rs`), the files (`tarn_log`), and the order of the
+//! steps, which the tool runs.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use tarn_log::{LogError, PartitionLog, SnapshotOptions};
+use tarn_metadata::Image;
+use tarn_records::mirror_pid_reset;
+use tarn_replica::{AppendOrigin, Partition};
+use tarn_security::acl::Operation::{Alter, Create, Delete, Describe, Read};
+use tarn_security::acl::{Resource, Rights};
+use tarn_types::{LeaderEpoch, NodeId, TimeMs};
+use tarn_wire::ErrorCode;
+use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
+use tarn_wire::messages::drill_mirror_topics_response::{DrillPartitionResult, DrillTopic};
+use tarn_wire::messages::{DrillMirrorTopicsRequest, DrillMirrorTopicsResponse};
+use tokio::time::Instant;
+use tracing::warn;
+
+use crate::access::need;
+use crate::commands::drill::{self, DrillTarget, Drilled};
+use crate::commands::{Decision, Planner};
+use crate::config::MirrorConfig;
+use crate::config::compiled::blocking;
+use crate::error::MirrorError;
+use crate::history::{Event, EventKind};
+use crate::lifecycle::Tools;
+use crate::revision::Caller;
+use crate::service::MirrorService;
+use crate::service::own::OwnRequest;
+use crate::{durable, stop};
+
+/// Action of DrillMirrorTopics, at each replica: close the active segment.
+pub const CLOSE_SEGMENTS: i8 = 0;
+/// Action, at the leader: say where the snapshot ends, and who takes one.
+pub const CHOOSE_ENDS: i8 = 1;
+/// Action, at each in-sync replica: take the snapshot.
+pub const SNAPSHOT: i8 = 2;
+/// Action: create the topics.
+pub const CREATE: i8 = 3;
+/// Action, at each broker: remove snapshots whose topics were not created.
+pub const DISCARD: i8 = 4;
+/// Action: list drill topics.
+pub const LIST: i8 = 5;
+/// Action: delete drill topics.
+pub const DELETE: i8 = 6;
+
+/// After so long a request takes up no further partition; the tool asks for the rest again.
+const REQUEST_WORK_MAX: Duration = Duration::from_secs(2);
+/// How long a log may take to be between two batches. After that its active segment is copied.
+const CLOSE_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long a follower may take to reach the end that its leader chose.
+const END_WAIT_MAX: Duration = Duration::from_secs(30);
+/// Pause between two looks at a log.
+const POLL: Duration = Duration::from_millis(5);
+/// Snapshots of one log that retention or the cleaner may spoil in a row.
+const SNAPSHOT_ATTEMPTS_MAX: usize = 3;
+/// How long snapshots wait for their topic, and how often that is checked.
+const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(3600);
+
+impl OwnRequest for DrillMirrorTopicsRequest {
+    async fn serve(
+        self,
+        service: &MirrorService,
+        caller: &Caller,
+    ) -> Result<DrillMirrorTopicsResponse, MirrorError> {
+        check_rights(&caller.rights, &self)?;
+        let (tools, mirror) = (&service.tools, self.mirror_name.clone());
+        let mut answer = DrillMirrorTopicsResponse::default();
+        match self.action {
+            CLOSE_SEGMENTS | CHOOSE_ENDS | SNAPSHOT => {
+                let began = Instant::now();
+                for asked in &self.partitions {
+                    answer
+                        .partitions
+                        .push(on_partition(tools, &self, asked).await?);
+                    if began.elapsed() > REQUEST_WORK_MAX {
+                        break;
+                    }
+                }
+            }
+            CREATE => {
+                let count = self.partitions.len();
+                let text = format!(
+                    "created {count} partition(s) under the prefix {}",
+                    self.prefix
+                );
+                let decide = move |image: &Image, planner: &mut dyn Planner| {
+                    drill::create(image, planner, &self).map(Decision::without_topics)
+                };
+                tools
+                    .metadata
+                    .decide(durable::CREATE_DRILL, Box::new(decide))
+                    .await?;
+                tools
+                    .history
+                    .record(Event::of_mirror(&mirror, EventKind::Drill, text));
+            }
+            DISCARD => {
+                let image = newest_image(service).await?;
+                let target =
+                    |it: &DrillPartition| DrillTarget::new(&image, &self, &it.topic_name).ok();
+                let ids: BTreeSet<String> = self
+                    .partitions
+                    .iter()
+                    .filter_map(target)
+                    .map(|it| it.id.to_string())
+                    .collect();
+                discard(tools, move |id, _| ids.contains(id)).await;
+            }
+            LIST | DELETE => answer.topics = list_or_delete(service, &caller.rights, &self).await?,
+            other => {
+                return Err(MirrorError::InvalidRequest(format!(
+                    "unknown action {other}"
+                )));
+            }
+        }
+        Ok(answer)
+    }
+}
+
+/// A drill shows the records of a topic under a new name.
+fn check_rights(rights: &Rights, request: &DrillMirrorTopicsRequest) -> Result<(), MirrorError> {
+    let operation = if request.action == LIST {
+        Describe
+    } else {
+        Alter
+    };
+    need(rights, operation, Resource::mirror(&request.mirror_name))?;
+    for topic in BTreeSet::from_iter(request.partitions.iter().map(|it| &it.topic_name)) {
+        need(rights, Read, Resource::topic(topic))?;
+        if !rights.may(Create, Resource::CLUSTER) {
+            need(
+                rights,
+                Create,
+                Resource::topic(&format!("{}{topic}", request.prefix)),
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// An image with everything that was committed before the call: a decision without records ends
+/// when this broker has that.
+async fn newest_image(service: &MirrorService) -> Result<Arc<Image>, MirrorError> {
+    service
+        .decide_records(durable::DELETE_DRILL, |_| Ok(Vec::new()))
+        .await?;
+    Ok(service.tools.metadata.image())
+}
+
+async fn list_or_delete(
+    service: &MirrorService,
+    rights: &Rights,
+    request: &DrillMirrorTopicsRequest,
+) -> Result<Vec<DrillTopic>, MirrorError> {
+    let (image, mirror) = (newest_image(service).await?, request.mirror_name.clone());
+    if image.mirror(&mirror).is_none() {
+        return Err(MirrorError::UnknownMirror(mirror.to_string()));
+    }
+    let mut found = drill::list(&image, &mirror);
+    let all_prefixes = request.action == LIST && request.prefix.is_empty();
+    found.retain(|it| all_prefixes || request.prefix == *it.prefix);
+    found.retain(|it| request.drill_id.is_zero() || request.drill_id == it.drill_id);
+    if request.action == DELETE && !found.is_empty() {
+        found
+            .iter()
+            .try_for_each(|it| need(rights, Delete, Resource::topic(&it.topic.name)))?;
+        let ids = found.iter().map(|it| it.topic.id).collect();
+        let text = format!(
+            "deleted {} topic(s) under the prefix {}",
+            found.len(),
+            request.prefix
+        );
+        let event = Event::of_mirror(&mirror, EventKind::Drill, text);
+        let delete = move |image: &Image| Ok(drill::delete(image, &mirror, &ids));
+        service
+            .decide_records(durable::DELETE_DRILL, delete)
+            .await?;
+        service.tools.history.record(event);
+    }
+    let shown = |it: &Drilled<'_>| DrillTopic {
+        topic_name: it.topic.name.clone(),
+        prefix: it.prefix.into(),
+        partitions: it.topic.partition_count(),
+        time_ms: it.time_ms,
+        ..Default::default()
+    };
+    Ok(found.iter().map(shown).collect())
+}
+
+async fn on_partition(
+    tools: &Tools,
+    request: &DrillMirrorTopicsRequest,
+    asked: &DrillPartition,
+) -> Result<DrillPartitionResult, MirrorError> {
+    let (image, topic, index) = (
+        tools.metadata.image(),
+        &asked.topic_name,
+        asked.partition_index,
+    );
+    let target = DrillTarget::new(&image, request, topic)?;
+    let failed = |why: String| MirrorError::Other {
+        code: ErrorCode::REPLICA_NOT_AVAILABLE,
+        text: format!(
+            "{topic}-{index} on broker {}: {why}",
+            tools.settings.broker_id
+        ),
+    };
+    let partition = tools.replicas.partition_by_id(&target.original.id, index);
+    let partition = partition.map_err(|e| failed(e.to_string()))?;
+    let done = match request.action {
+        CLOSE_SEGMENTS => {
+            let closed = close_segment(partition.log(), TimeMs(tarn_types::now_ms())).await;
+            closed.map(|()| DrillPartitionResult::default())
+        }
+        CHOOSE_ENDS => choose_end(&partition),
+        _ => {
+            let options = SnapshotOptions {
+                topic: target.name.to_string(),
+                topic_id: target.id.to_string(),
+                end_offset: asked.end_offset,
+                last_epoch: LeaderEpoch(asked.last_epoch),
+                now_ms: request.time_ms,
+            };
+            let config = MirrorConfig::of(&image, &request.mirror_name, &tools.settings);
+            let source = config.source_cluster_id().unwrap_or_default();
+            let reset = mirror_pid_reset(&source, request.time_ms);
+            let reset = reset.map_err(|e| failed(e.to_string()))?;
+            snapshot(
+                partition.log().clone(),
+                options,
+                drill::marker_epoch(asked)?,
+                reset,
+            )
+            .await
+        }
+    };
+    Ok(DrillPartitionResult {
+        topic_name: topic.clone(),
+        partition_index: index,
+        ..done.map_err(failed)?
+    })
+}
+
+async fn close_segment(log: &Arc<PartitionLog>, now: TimeMs) -> Result<(), String> {
+    let began = Instant::now();
+    loop {
+        let log = log.clone();
+        let closed = blocking(move || log.close_segment(now)).await;
+        if closed.map_err(|e| e.to_string())? || began.elapsed() > CLOSE_WAIT_MAX {
+            return Ok(());
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// The log end, as for a failover. No replica has closed its segment above it.
+fn choose_end(partition: &Partition) -> Result<DrillPartitionResult, String> {
+    partition.check_leader().map_err(|e| e.to_string())?;
+    let log = partition.log();
+    let end_offset = log.log_end_offset();
+    let last_epoch = match end_offset > log.log_start_offset() {
+        true => log.epoch_for_offset(end_offset - 1).unwrap_or_default(),
+        false => partition.leader_epoch(),
+    };
+    Ok(DrillPartitionResult {
+        end_offset,
+        last_epoch: last_epoch.0,
+        replicas: NodeId::numbers(&partition.assignment().isr),
+        ..Default::default()
+    })
+}
+
+async fn snapshot(
+    log: Arc<PartitionLog>,
+    options: SnapshotOptions,
+    epoch: LeaderEpoch,
+    reset: Vec<u8>,
+) -> Result<DrillPartitionResult, String> {
+    let (began, end, now_ms) = (Instant::now(), options.end_offset, options.now_ms);
+    while log.log_end_offset() < end && began.elapsed() < END_WAIT_MAX {
+        tokio::time::sleep(POLL).await;
+    }
+    let finish = move |copy: &PartitionLog| {
+        let append = |mut batch: Vec<u8>| {
+            copy.append_as_leader(&mut batch, epoch, AppendOrigin::MirrorStop, now_ms)
+        };
+        for open in copy.open_transactions() {
+            append(stop::abort_marker(&open, now_ms)?)?;
+        }
+        append(reset.clone()).map(drop)
+    };
+    let taken = blocking(move || {
+        let mut attempts = (0..SNAPSHOT_ATTEMPTS_MAX).map(|_| log.snapshot(&options, &finish));
+        attempts.find(|taken| !matches!(taken, Err(LogError::Superseded)))
+    });
+    let changed =
+        || format!("the log does not reach offset {end}, or was cut meanwhile: try again");
+    let info = taken
+        .await
+        .ok_or_else(changed)?
+        .map_err(|e| e.to_string())?;
+    Ok(DrillPartitionResult {
+        end_offset: info.end_offset,
+        linked_bytes: info.linked_bytes.cast_signed(),
+        copied_bytes: info.copied_bytes.cast_signed(),
+        aborted_transactions: (info.end_offset - end - 1) as i32,
+        ..Default::default()
+    })
+}
+
+async fn discard(tools: &Tools, which: impl Fn(&str, SystemTime) -> bool + Send + 'static) {
+    let replicas = tools.replicas.clone();
+    blocking(move || {
+        let dirs = replicas.log_dirs().iter();
+        for dir in dirs.filter(|dir| dir.state().offline_reason().is_none()) {
+            if let Err(error) = dir.discard_snapshots(&which) {
+                warn!(dir = %dir.path().display(), %error, "snapshots of a drill stay for now");
+            }
+        }
+    })
+    .await;
+}
+
+/// Removes the snapshots that a killed tool left behind, until it is dropped.
+pub(crate) async fn discard_abandoned(tools: &Tools) {
+    loop {
+        tokio::time::sleep(SNAPSHOT_AGE_MAX).await;
+        let image = tools.metadata.image();
+        let is_abandoned = move |id: &str, changed: SystemTime| {
+            changed.elapsed().is_ok_and(|age| age > SNAPSHOT_AGE_MAX)
+                && id.parse().is_ok_and(|id| image.topic_by_id(&id).is_none())
+        };
+        discard(tools, is_abandoned).await;
+    }
+}

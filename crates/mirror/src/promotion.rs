@@ -1,0 +1,288 @@
+//! The broker's part of a planned switch (docs/recovery.md §6): it tells where the logs of the
+//! source end, sets and lifts fences there, and has the decisions made.
+//!
+//! Not here: the decisions (`commands/promotion.rs`), and the phases, which the tool runs.
+
+pub(crate) mod fence;
+pub(crate) mod leases;
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use tarn_metadata::{Image, Record};
+use tarn_security::acl::Operation::{Alter, Describe};
+use tarn_security::acl::{Resource, Rights};
+use tarn_wire::messages::list_source_ends_response::SourcePartitionEnd;
+use tarn_wire::messages::{
+    ListSourceEndsRequest, ListSourceEndsResponse, PromoteMirrorTopicsRequest,
+    PromoteMirrorTopicsResponse,
+};
+use tarn_wire::{ErrorCode, Str};
+
+use self::fence::SourceFences;
+use crate::access::{need, need_topic};
+use crate::commands::promotion::{Fence, PromoteTopics};
+use crate::commands::{Decision, Planner};
+use crate::durable::{COMMIT_PROMOTION, STORE_PROMOTION};
+use crate::error::MirrorError;
+use crate::history::{Event, EventKind};
+use crate::refresh::ask::{PREFLIGHT_MS_MAX, within};
+use crate::revision::Caller;
+use crate::seam::{Source, SourceError};
+use crate::service::MirrorService;
+use crate::service::own::OwnRequest;
+
+/// Action of PromoteMirrorTopics: become the one promotion of the mirror.
+pub const BEGIN: i8 = 0;
+/// Action: renew the lease.
+pub const RENEW: i8 = 1;
+/// Action: deny writes at the source.
+pub const FENCE: i8 = 2;
+/// Action: remove all the topics from the mirror, or none.
+pub const COMMIT: i8 = 3;
+/// Action: end without a commit, unless that has happened.
+pub const ABORT: i8 = 4;
+/// Action: lift fences, also those of topics that have moved.
+pub const LIFT: i8 = 5;
+
+/// The leases that a caller may ask for.
+const LEASE_MS: RangeInclusive<i32> = 1_000..=3_600_000;
+
+/// With a code that tells the tool to ask again.
+fn unanswered(error: SourceError) -> MirrorError {
+    MirrorError::Other {
+        code: ErrorCode::NETWORK_EXCEPTION,
+        text: format!("the source gives no answer: {error}"),
+    }
+}
+
+impl OwnRequest for ListSourceEndsRequest {
+    async fn serve(
+        self,
+        service: &MirrorService,
+        caller: &Caller,
+    ) -> Result<ListSourceEndsResponse, MirrorError> {
+        let mirror = &self.mirror_name;
+        need(&caller.rights, Describe, Resource::mirror(mirror))?;
+        let image = service.tools.metadata.image();
+        let mut topics = Vec::new();
+        for name in BTreeSet::from_iter(&self.topics) {
+            let member = image.membership(name).filter(|it| it.mirror == *mirror);
+            let foreign = || MirrorError::InvalidRequest(format!("'{name}' is not in the mirror"));
+            let id = member.ok_or_else(foreign)?.source_topic_id;
+            topics.push((name.clone(), (!id.is_zero()).then_some(id)));
+        }
+        let source = service.running_source(mirror).map_err(unanswered)?;
+        let ends = within(PREFLIGHT_MS_MAX, source.stable_ends(topics)).await;
+        let partitions = ends
+            .map_err(unanswered)?
+            .into_iter()
+            .map(|end| SourcePartitionEnd {
+                topic_name: end.topic,
+                partition_index: end.partition,
+                high_watermark: end.high_watermark,
+                last_stable_offset: end.last_stable_offset,
+                ..Default::default()
+            });
+        Ok(ListSourceEndsResponse {
+            partitions: partitions.collect(),
+            ..Default::default()
+        })
+    }
+}
+
+impl OwnRequest for PromoteMirrorTopicsRequest {
+    async fn serve(
+        self,
+        service: &MirrorService,
+        caller: &Caller,
+    ) -> Result<PromoteMirrorTopicsResponse, MirrorError> {
+        let (rights, mirror) = (&caller.rights, &self.mirror_name);
+        need(rights, Alter, Resource::mirror(mirror))?;
+        self.topics
+            .iter()
+            .try_for_each(|topic| need_topic(rights, topic))?;
+        let run = PromoteTopics {
+            mirror: mirror.clone(),
+            id: self.promotion_id,
+            topics: self.topics.iter().cloned().collect(),
+            lease_ms: self.lease_ms.unsigned_abs(),
+        };
+        let note =
+            |what| service.note_promotion(mirror, format!("{what} {} topic(s)", run.topics.len()));
+        let mut answer = PromoteMirrorTopicsResponse::default();
+        match self.action {
+            BEGIN if run.topics.is_empty() || !LEASE_MS.contains(&self.lease_ms) => {
+                let text = "a promotion needs topics, and a lease between 1 s and 1 h";
+                return Err(MirrorError::InvalidRequest(text.into()));
+            }
+            BEGIN => {
+                service
+                    .promotion_step(STORE_PROMOTION, &run, PromoteTopics::begin)
+                    .await?;
+                // Partitions and settings that the source has got lately.
+                service.refresher.refresh_soon(mirror);
+                note("began to promote");
+            }
+            RENEW => {
+                service
+                    .promotion_step(STORE_PROMOTION, &run, PromoteTopics::renew)
+                    .await?
+            }
+            FENCE => (answer.topics, answer.fence_message) = service.fence(rights, &run).await?,
+            COMMIT => {
+                service
+                    .promotion_step(COMMIT_PROMOTION, &run, PromoteTopics::commit)
+                    .await?;
+                note("committed: removed");
+            }
+            ABORT => {
+                let was_running = run.running(&service.tools.metadata.image()).is_ok();
+                service
+                    .promotion_step(STORE_PROMOTION, &run, PromoteTopics::abort)
+                    .await?;
+                if was_running && !run.is_committed(&service.tools.metadata.image()) {
+                    note("aborted: the tool gave up on");
+                }
+            }
+            LIFT => {
+                need(rights, Alter, Resource::CLUSTER)?;
+                service
+                    .promotion_step(STORE_PROMOTION, &run, PromoteTopics::lift)
+                    .await?;
+            }
+            other => {
+                return Err(MirrorError::InvalidRequest(format!(
+                    "unknown action {other}"
+                )));
+            }
+        }
+        answer.committed = run.is_committed(&service.tools.metadata.image());
+        if matches!(self.action, ABORT | LIFT) {
+            match service.lift_released(mirror).await {
+                Ok(topics) => answer.topics = topics,
+                Err(error) => answer.fence_message = Some(error.to_string().into()),
+            }
+        }
+        Ok(answer)
+    }
+}
+
+impl MirrorService {
+    /// Has a decision made that needs no planner and answers for no single topic.
+    pub(crate) async fn decide_records(
+        &self,
+        name: &'static str,
+        records: impl Fn(&Image) -> Result<Vec<Record>, MirrorError> + Send + 'static,
+    ) -> Result<(), MirrorError> {
+        let decide =
+            move |image: &Image, _: &mut dyn Planner| records(image).map(Decision::without_topics);
+        self.tools
+            .metadata
+            .decide(name, Box::new(decide))
+            .await
+            .map(drop)
+    }
+
+    async fn promotion_step(
+        &self,
+        name: &'static str,
+        run: &PromoteTopics,
+        step: fn(&PromoteTopics, &Image) -> Result<Vec<Record>, MirrorError>,
+    ) -> Result<(), MirrorError> {
+        let run = run.clone();
+        self.decide_records(name, move |image| step(&run, image))
+            .await
+    }
+
+    fn note_promotion(&self, mirror: &str, text: String) {
+        self.tools
+            .history
+            .record(Event::of_mirror(mirror, EventKind::Promote, text));
+    }
+
+    fn running_source(&self, mirror: &str) -> Result<Arc<dyn Source>, SourceError> {
+        let unknown = || SourceError::Other("this broker does not know the mirror yet".into());
+        self.refresher.source(mirror).ok_or_else(unknown)
+    }
+
+    async fn source_fences(&self, mirror: &str) -> Result<SourceFences, SourceError> {
+        let acls = within(PREFLIGHT_MS_MAX, self.running_source(mirror)?.acls()).await?;
+        Ok(SourceFences::new(
+            &self.tools.settings.cluster_id,
+            mirror,
+            acls.valid,
+        ))
+    }
+
+    /// Gives the topics that are fenced now, and why others are not.
+    async fn fence(
+        &self,
+        rights: &Rights,
+        run: &PromoteTopics,
+    ) -> Result<(Vec<Str>, Option<Str>), MirrorError> {
+        let unfenced = |why: String| Ok((Vec::new(), Some(why.into())));
+        let failed = |error| match error {
+            SourceError::Denied(_) | SourceError::Unsupported(_) => unfenced(error.to_string()),
+            _ => Err(unanswered(error)),
+        };
+        // The caller borrows the mirror's right to change ACLs, and so needs that right here.
+        if let Err(error) = need(rights, Alter, Resource::CLUSTER) {
+            return unfenced(error.to_string());
+        }
+        let found = match self.source_fences(&run.mirror).await {
+            Ok(found) => found,
+            Err(error) => return failed(error),
+        };
+        let fenced = PromoteTopics {
+            topics: found.fenceable(&run.topics),
+            ..run.clone()
+        };
+        self.promotion_step(STORE_PROMOTION, &fenced, PromoteTopics::hold_fences)
+            .await?;
+        let acls = found.acls_of(fenced.topics.iter().filter(|it| !found.is_fenced(it)));
+        if !acls.is_empty() {
+            let source = self.running_source(&run.mirror).map_err(unanswered)?;
+            if let Err(error) = within(PREFLIGHT_MS_MAX, source.create_acls(acls)).await {
+                return failed(error);
+            }
+            let text = format!("fenced {} topic(s) at the source", fenced.topics.len());
+            self.note_promotion(&run.mirror, text);
+            // An abort may have overtaken this request. After an error `leases` tries again.
+            let _ = self.lift_released(&run.mirror).await;
+        }
+        let why = run.topics.difference(&fenced.topics).next().map(|topic| {
+            format!("{topic} has no ACL at the source, and a first one could lock its readers out")
+        });
+        Ok((fenced.topics.into_iter().collect(), why.map(Str::from)))
+    }
+
+    /// Deletes the released fences that bear our mark; gives their topics.
+    async fn lift_released(&self, mirror: &str) -> Result<Vec<Str>, SourceError> {
+        let released = || Fence::Released.topics(&self.tools.metadata.image(), mirror);
+        if released().is_empty() {
+            return Ok(Vec::new());
+        }
+        let found = self.source_fences(mirror).await?;
+        // Read again: a new run may have taken some over while the source was asked.
+        let ours: Vec<Str> = released()
+            .into_iter()
+            .filter(|it| found.is_ours(it))
+            .collect();
+        if !ours.is_empty() {
+            let mut marks_last = found.acls_of(ours.iter());
+            marks_last.reverse();
+            within(
+                PREFLIGHT_MS_MAX,
+                self.running_source(mirror)?.delete_acls(marks_last),
+            )
+            .await?;
+            self.note_promotion(
+                mirror,
+                format!("lifted the fence of {} topic(s)", ours.len()),
+            );
+        }
+        Ok(ours)
+    }
+}

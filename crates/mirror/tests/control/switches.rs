@@ -1,0 +1,83 @@
+//! The requests of promotions and drills that lead to their durable writes, and what holds after
+//! each. Not here: ending the process at them (`crashes.rs`).
+
+use tarn_mirror::service::own::answer;
+use tarn_mirror::{drill, promotion};
+use tarn_wire::{Uuid, messages as m};
+
+use crate::world::{MIRROR, World, tool};
+
+pub(crate) const WRITES: [&str; 4] = [
+    "store a promotion",
+    "commit a promotion",
+    "create drill topics",
+    "delete drill topics",
+];
+const ID: Uuid = Uuid([7; 16]);
+
+async fn promote(world: &World, action: i8) -> m::PromoteMirrorTopicsResponse {
+    let request = m::PromoteMirrorTopicsRequest {
+        mirror_name: MIRROR.into(),
+        action,
+        promotion_id: ID,
+        topics: vec!["t".into()],
+        lease_ms: 600_000,
+        ..Default::default()
+    };
+    answer(Some(&world.service), &tool([127, 0, 0, 1], "tool"), request).await
+}
+
+async fn drill(world: &World, action: i8) -> i16 {
+    let partition = m::drill_mirror_topics_request::DrillPartition {
+        topic_name: "t".into(),
+        end_offset: 3,
+        last_epoch: 0,
+        replicas: vec![world.replicas.node_id().0],
+        ..Default::default()
+    };
+    let request = m::DrillMirrorTopicsRequest {
+        mirror_name: MIRROR.into(),
+        action,
+        drill_id: ID,
+        prefix: "d-".into(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    answer(Some(&world.service), &tool([127, 0, 0, 1], "tool"), request)
+        .await
+        .error_code
+}
+
+pub(crate) async fn prepare(world: &World, write: &str) {
+    if write == "commit a promotion" {
+        assert_eq!(promote(world, promotion::BEGIN).await.error_code, 0);
+    }
+    if write.ends_with("drill topics") {
+        assert_eq!(drill(world, drill::SNAPSHOT).await, 0);
+    }
+    if write == "delete drill topics" {
+        assert_eq!(drill(world, drill::CREATE).await, 0);
+    }
+}
+
+pub(crate) async fn act(world: &World, write: &str) {
+    match write {
+        "store a promotion" => promote(world, promotion::BEGIN).await.error_code,
+        "commit a promotion" => promote(world, promotion::COMMIT).await.error_code,
+        "create drill topics" => drill(world, drill::CREATE).await,
+        _ => drill(world, drill::DELETE).await,
+    };
+}
+
+pub(crate) async fn holds(world: &World, write: &str) -> bool {
+    match write {
+        "store a promotion" => promote(world, promotion::RENEW).await.error_code == 0,
+        "commit a promotion" => world.state("t").await == "STOPPED",
+        "create drill topics" => {
+            // Three records, the ABORT marker and the reset.
+            let copy = world.replicas.partition("d-t", 0);
+            copy.is_ok_and(|it| it.log().last_stable_offset() == 5)
+        }
+        _ => world.image().topic("d-t").is_none(),
+    }
+}

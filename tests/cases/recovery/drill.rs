@@ -1,0 +1,152 @@
+//! Drills on mirrors of a real Kafka: the drill topics are what a failover would leave, and the
+//! mirror does not notice them. Not here: truncations of linked segments (tests of the log).
+
+use std::os::unix::fs::MetadataExt;
+use std::time::Instant;
+
+use serde_json::{Value, json};
+use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster};
+use tarn_tests::kafka::Kafka;
+use tarn_tests::segments::{self, Batch};
+use tarn_tests::tarn::{self, Tarn};
+use tarn_tests::{librdkafka, wait};
+
+use super::promote::scene::{ALLOW_ALL, DENY_READ, Producer, RIGHTS, TOPIC, create_acl};
+use crate::cluster::kills::number_of;
+use crate::cluster::mirror::assert_replicas;
+use crate::fixture::{SOON, batches, leave_open, sample_topic, three_transactions};
+
+const ABORT: i16 = 0;
+const PID_RESET: i16 = 7;
+
+/// Commits an offset at the source for the group named like the topic, and waits until it is here.
+fn sync_group(cluster: &TarnCluster, topic: &str, offset: i64) {
+    let group = json!({"group": topic, "topic": topic, "offset": offset});
+    Kafka::shared()
+        .cluster()
+        .call("commit_offset", group.clone());
+    wait::until(SETTLE_LIMIT, "the group is synced", || {
+        match cluster.cluster().try_call("group_offset", group.clone()) {
+            Ok(found) if found["offset"] == offset => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+}
+
+#[test]
+fn a_drill_is_a_failover_of_linked_snapshots_while_mirroring_goes_on() {
+    let (source, mut cluster) = (Kafka::shared(), TarnCluster::start(&[]));
+    let (there, here) = (source.cluster(), cluster.cluster());
+    let topic = sample_topic(source, "drilled", 2, 0);
+    three_transactions(&there, &topic, &topic);
+    there.produce_many(&topic, 1, 40, 10_000, json!({}));
+    leave_open(&there, &topic, &topic, 3);
+    there.call("delete_records", json!({"topic": topic, "before": 1}));
+    let keys = [("mirror.groups.sync.interval.ms", "500")];
+    cluster
+        .node(1)
+        .create_mirror("m", &source.bootstrap(), &keys);
+    cluster.node(1).add_topics("m", &topic);
+    cluster.node(1).await_caught_up(&there, &topic, 2, SOON);
+    cluster.await_in_sync(&topic);
+    sync_group(&cluster, &topic, 20);
+    let committed = there.consume(&topic, 0, true);
+
+    let producer = Producer::start(source, &topic);
+    println!("{}", cluster.mirrors_ok(&["--drill", "--mirror", "m"]));
+    producer.stop();
+    let copy = format!("drill.{topic}");
+    assert_ne!(here.topic_id(&copy), here.topic_id(&topic));
+    cluster.assert_same_bytes(&copy, 2);
+    let mut taken = segments::batches(&cluster.partition_dir(1, &copy, 0)).unwrap();
+    let markers = taken.split_off(taken.len() - 2);
+    let kinds: Vec<_> = markers.iter().map(Batch::control_type).collect();
+    assert_eq!(kinds, [Some(ABORT), Some(PID_RESET)]);
+    segments::prefix_of(&taken, &batches(source, &topic, 0)).unwrap();
+    for id in cluster.ids() {
+        let first = |topic| {
+            cluster
+                .partition_dir(id, topic, 0)
+                .join(format!("{:020}.log", 0))
+        };
+        let inode = |topic| first(topic).metadata().unwrap().ino();
+        assert_eq!(inode(&copy), inode(&topic), "node {id}");
+    }
+    let read = here.consume(&copy, 0, true);
+    assert!(read.starts_with(&committed));
+    assert_eq!(here.consume(&copy, 0, false).len(), read.len() + 2 + 3);
+    let resumed = librdkafka::subscribe(&cluster.bootstrap(), &copy, &copy, 1, SOON).unwrap();
+    assert_eq!(resumed[0], committed[committed.len() - 30], "offset 20");
+    here.produce_many(&copy, 1, 5, 10, json!({}));
+
+    cluster.ids().for_each(|id| cluster.node(id).kill());
+    cluster.ids().for_each(|id| cluster.node(id).launch_again());
+    cluster.await_whole();
+    cluster.assert_same_bytes(&copy, 2);
+    assert_eq!(here.consume(&copy, 0, true).len(), read.len() + 5);
+    there.call("txn_commit", json!({"name": topic}));
+    there.call("producer_close", json!({"name": topic}));
+    sync_group(&cluster, &topic, 30);
+    let said = cluster.mirrors_ok(&["--drill", "delete", "--mirror", "m"]);
+    assert!(said.contains("1 topic(s)"), "{said}");
+    wait::until(SOON, "the files of the drill go", || {
+        let left = cluster
+            .ids()
+            .find(|id| cluster.partition_dir(*id, &copy, 0).exists());
+        left.map_or(Ok(()), |id| Err(format!("node {id}")))
+    });
+    assert_replicas(&cluster, &batches(source, &topic, 0), (&topic, 0), |_| true);
+    cluster.check_healthy();
+}
+
+/// `TARN_TEST_DRILL` gives another number of partitions.
+#[test]
+fn a_drill_runs_a_command_and_deletes_only_its_own_topics() {
+    let (source, mut tarn) = (Kafka::shared(), Tarn::start_with(&RIGHTS));
+    let partitions = number_of("TARN_TEST_DRILL", 2);
+    let topic = sample_topic(source, "tried", partitions as i32, partitions as u32);
+    tarn.create_mirror("m", &source.bootstrap(), &[]);
+    tarn.add_topics("m", &topic);
+    let drill = |more: &[&str]| tarn.mirrors(&[&["--mirror", "m", "--drill"], more].concat());
+    let listed = || serde_json::from_str::<Vec<Value>>(&drill(&["list", "--json"]).stdout).unwrap();
+    let refused = |more: &[&str], words: &str| {
+        let said = drill(more);
+        assert!(said.code == 1 && said.stderr.contains(words), "{said:?}");
+    };
+    let (here, copy, began) = (tarn.cluster(), format!("drill.{topic}"), Instant::now());
+    here.call(
+        "commit_offset",
+        json!({"group": "g", "topic": topic, "offset": 0}),
+    );
+    let command = format!(
+        "'{}' mirrors --bootstrap-server $TARN_DRILL_BOOTSTRAP_SERVER --mirror m --drill list \
+         --prefix $TARN_DRILL_PREFIX",
+        tarn::program().display()
+    );
+    let said = drill(&["--run", &command]);
+    println!(
+        "{}{partitions} partitions in {:?}",
+        said.stdout,
+        began.elapsed()
+    );
+    assert!(said.code == 0 && said.stdout.contains(&copy), "{said:?}");
+    assert!(said.stdout.contains("1 topic(s) and 1 group(s)"));
+    refused(&["--run", "exit 7"], "exit status: 7");
+    refused(&["--run", "kill -INT $PPID; exec sleep 100"], "interrupted");
+    refused(&["--prefix", "../"], "another prefix");
+    assert!(listed().is_empty());
+
+    assert_eq!(drill(&[]).code, 0);
+    refused(&[], "--drill delete");
+    assert_eq!(listed()[0]["topic"], copy);
+    here.call("delete_topic", json!({"topic": copy}));
+    let own = here.create_topic(&copy, 1, json!({}));
+    refused(&[], "exists already");
+    assert!(drill(&["delete"]).stdout.contains("0 topic(s)"));
+    assert_eq!(here.topic_id(&copy), own);
+
+    create_acl(tarn.port(), TOPIC, &topic, ALLOW_ALL);
+    create_acl(tarn.port(), TOPIC, &topic, DENY_READ);
+    refused(&["--prefix", "mine."], "needs READ");
+    tarn.check_healthy();
+}
