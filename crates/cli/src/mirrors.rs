@@ -12,6 +12,7 @@ mod drill;
 mod failure;
 mod groups;
 mod history;
+mod lag;
 mod loss;
 mod options;
 mod patterns;

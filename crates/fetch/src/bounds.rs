@@ -1,6 +1,9 @@
 //! ListOffsets for the bounds of logs. Pure.
 
+use std::collections::HashMap;
+
 use tarn_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use tarn_wire::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use tarn_wire::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use tarn_wire::{ErrorCode, Str};
 
@@ -67,10 +70,34 @@ pub fn read_bounds(
         .flat_map(|t| &t.partitions);
     let found = of_topic
         .into_iter()
-        .find(|p| p.partition_index == partition)
-        .ok_or(NoOffset::LeftOut {
-            throttle_ms: response.throttle_time_ms,
-        })?;
+        .find(|p| p.partition_index == partition);
+    offset_in(response, found)
+}
+
+/// As [`read_bounds`] for each of many partitions, without a search for each.
+pub fn read_all_bounds(
+    response: &ListOffsetsResponse,
+    partitions: &[(Str, i32)],
+) -> Vec<Result<i64, NoOffset>> {
+    let mut found = HashMap::new();
+    for topic in &response.topics {
+        for p in &topic.partitions {
+            found.entry((&topic.name, p.partition_index)).or_insert(p);
+        }
+    }
+    let answers = partitions
+        .iter()
+        .map(|(topic, index)| found.get(&(topic, *index)).copied());
+    answers.map(|it| offset_in(response, it)).collect()
+}
+
+fn offset_in(
+    response: &ListOffsetsResponse,
+    found: Option<&ListOffsetsPartitionResponse>,
+) -> Result<i64, NoOffset> {
+    let found = found.ok_or(NoOffset::LeftOut {
+        throttle_ms: response.throttle_time_ms,
+    })?;
     match ErrorCode(found.error_code) {
         ErrorCode::NONE if found.offset >= 0 => Ok(found.offset),
         ErrorCode::NONE => Err(NoOffset::Refused(ErrorCode::OFFSET_NOT_AVAILABLE)),

@@ -7,6 +7,7 @@
 //! few seconds only ([`SCAN_EVERY`]).
 
 mod bounds;
+mod limits;
 mod request;
 mod response;
 
@@ -25,6 +26,7 @@ use crate::pipelining::Pipelining;
 use crate::sizing::Sizing;
 use crate::{FetchPolicy, FetchSession, FetcherKey, PartitionRequests};
 use bounds::BoundsWanted;
+use limits::OwnLimits;
 use response::ResponseState;
 
 /// Versions of Fetch that the engine speaks.
@@ -115,8 +117,8 @@ struct Scan {
     at: Instant,
     /// The nudges seen at the last one.
     nudges_seen: u64,
-    /// A response was complete since the last one.
-    has_complete_response: bool,
+    /// When the last Fetch went out whose response was complete, if one was since the last scan.
+    complete_sent: Option<Instant>,
 }
 
 /// The last Fetch.
@@ -147,6 +149,7 @@ pub(crate) struct Fetcher<P: FetchPolicy> {
     response: ResponseState,
     bounds: BoundsWanted,
     held_back: HeldBack,
+    own: OwnLimits,
     /// Good responses that are not recorded yet.
     progress: Vec<(Arc<P::Partition>, P::Progress)>,
     /// At least one response was good.
@@ -171,7 +174,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             scan: Scan {
                 at: now,
                 nudges_seen: 0,
-                has_complete_response: false,
+                complete_sent: None,
             },
             pipelining: Pipelining::default(),
             sent: Sent {
@@ -184,6 +187,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             response: ResponseState::new(now),
             bounds: BoundsWanted::default(),
             held_back: HeldBack::default(),
+            own: OwnLimits::default(),
             progress: Vec::new(),
             answered: false,
         };
@@ -194,6 +198,8 @@ impl<P: FetchPolicy> Fetcher<P> {
     /// Fetches until there is nothing to fetch or the connection breaks.
     pub(crate) async fn run(mut self) -> FetcherEnd<P::Error> {
         let error = self.serve().await.err();
+        // What a response brought before it broke off.
+        self.record_progress();
         if let Some(error) = &error {
             self.policy.failed(error);
         }
@@ -220,6 +226,8 @@ impl<P: FetchPolicy> Fetcher<P> {
             let is_pipelined = std::mem::take(&mut self.sent.is_pipelined);
             if is_pipelined {
                 self.scan(None).await?;
+            } else if !self.pass_throttles().await {
+                continue;
             } else if !self.ask(&mut connection, negotiated).await? {
                 self.record_progress();
                 self.idle_wait().await;
@@ -255,6 +263,10 @@ impl<P: FetchPolicy> Fetcher<P> {
             .settle(&self.assignment.partitions, &self.told.touched)
             .await;
         self.renew_requests(version);
+        // Each round takes partitions out of the queue that turned out not to be ready.
+        while self.told.requests.is_empty() && self.own.catch_up.has_waiting() {
+            self.renew_requests(version);
+        }
         if self.told.requests.is_empty() {
             return Ok(false);
         }
@@ -345,7 +357,8 @@ impl<P: FetchPolicy> Fetcher<P> {
             self.told.touched.clear();
             self.lagging = Lagging::all(count);
             self.response.forget(count);
-            self.scan.has_complete_response = false;
+            self.scan.complete_sent = None;
+            self.own.forget(count);
             self.scan.at = Instant::now();
         }
         !self.assignment.partitions.is_empty()
@@ -375,14 +388,14 @@ impl<P: FetchPolicy> Fetcher<P> {
         self.find_starts(connection).await?;
         self.sizing
             .configure(self.policy.options().response_bytes_max);
-        if std::mem::take(&mut self.scan.has_complete_response) {
+        if let Some(sent) = self.scan.complete_sent.take() {
             // What complete responses left out had nothing new.
             let session = &self.told.session;
             let is_asked = |index| session.asked(index).is_some_and(|a| a.fetch_offset >= 0);
             let all = self.assignment.partitions.iter().enumerate();
             let asked = all.filter(|(index, _)| is_asked(*index));
             self.policy
-                .nothing_new(asked.map(|(_, partition)| partition));
+                .nothing_new(asked.map(|(_, partition)| partition), sent);
         }
         self.told.touched.clear();
         self.told

@@ -7,8 +7,9 @@
 //! which copies from its leader. The tests bring a small follower of their own.
 //!
 //! The engine owns fetch sessions ([`FetchSession`], KIP-227), how much one Fetch asks for
-//! (`sizing`), when the next one goes out before the response is complete (`pipelining`), and the
-//! pauses after responses that bring nothing (`held_back`).
+//! (`sizing`), when the next one goes out before the response is complete (`pipelining`), the
+//! pauses after responses that bring nothing (`held_back`), rates ([`Throttle`]), and the order in
+//! which partitions catch up ([`CatchUpOrder`]).
 //!
 //! Invariants:
 //! * a fetcher never holds more than one piece of records, and its work grows with the partitions
@@ -22,6 +23,7 @@
 
 mod assignment;
 mod bounds;
+mod catch_up;
 mod fetcher;
 mod held_back;
 mod manager;
@@ -31,9 +33,11 @@ mod policy;
 mod session;
 mod sizing;
 mod stalls;
+mod throttle;
 mod topics;
 
-pub use bounds::{LogBounds, NoOffset, bounds_request, read_bounds};
+pub use bounds::{LogBounds, NoOffset, bounds_request, read_all_bounds, read_bounds};
+pub use catch_up::{CatchUpOrder, Served};
 pub use fetcher::FetcherEnd;
 pub use held_back::HeldBackReason;
 pub use manager::{Ended, FetcherManager, Outcome, Pause};
@@ -46,4 +50,5 @@ pub use policy::{
 pub use session::{FetchSession, PartitionRequest, PartitionRequests, Plan};
 pub use sizing::RESPONSE_BYTES_DEFAULT;
 pub use stalls::{Patience, StallCounter};
+pub use throttle::Throttle;
 pub use topics::{fetch_name, push_partition};

@@ -13,7 +13,10 @@ use tarn_wire::fetch_stream::{
 use tarn_wire::{ErrorCode, Str, Uuid};
 use tokio::time::Instant;
 
-use crate::{FetcherKey, HeldBackReason, LogBounds, NoOffset, PartitionRequest};
+use crate::{
+    CatchUpOrder, FetcherKey, HeldBackReason, LogBounds, NoOffset, PartitionRequest, Served,
+    Throttle,
+};
 
 /// Options of all Fetches of a fetcher. Read before each, so that a change applies in place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +85,8 @@ pub struct Requested {
     pub offset: Option<i64>,
     /// The leader epoch that the leader compared with its own, `None` = none.
     pub fenced_with: Option<LeaderEpoch>,
+    /// When the Fetch went out.
+    pub sent: Instant,
     /// When the response began.
     pub begun: Instant,
 }
@@ -238,9 +243,36 @@ pub trait FetchPolicy: Send + Sync + 'static {
     }
 
     /// Complete responses left these out: the leader has nothing new, which is an answer too.
-    fn nothing_new<'a>(&self, partitions: impl Iterator<Item = &'a Arc<Self::Partition>>) {
-        let _ = partitions;
+    /// The last of them answered a Fetch that was `sent` then.
+    fn nothing_new<'a>(
+        &self,
+        partitions: impl Iterator<Item = &'a Arc<Self::Partition>>,
+        sent: Instant,
+    ) {
+        let _ = (partitions, sent);
     }
+
+    /// The throttles of each of these partitions; empty = there are none. Their fetcher waits for
+    /// all of them. Read again after each [`assign`](crate::FetcherManager::assign).
+    fn throttles(&self, partitions: &[Arc<Self::Partition>]) -> Vec<Vec<Arc<Throttle>>> {
+        let _ = partitions;
+        Vec::new()
+    }
+
+    /// Read together with the throttles; needs [`FetchPolicy::served`].
+    fn catch_up_order(&self) -> CatchUpOrder {
+        CatchUpOrder::RoundRobin
+    }
+
+    /// What a good response brought and left, for throttles and the order of catch-up.
+    fn served(&self, partition: &Self::Partition, progress: &Self::Progress) -> Served {
+        let _ = (partition, progress);
+        Served::default()
+    }
+
+    /// A throttle or the order of catch-up keeps partitions waiting, so no response tells where
+    /// their logs end. Repeated while that lasts.
+    fn partitions_wait(&self) {}
 
     /// The broker holds its responses back, or answers without anything.
     fn held_back(&self, partitions: &[Arc<Self::Partition>], reason: HeldBackReason);

@@ -14,6 +14,7 @@ mod keys;
 mod look_around;
 pub mod patterns;
 mod security;
+pub(crate) mod throttles;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -28,6 +29,7 @@ use tarn_wire::Str;
 pub use self::broker::BrokerSettings;
 pub use self::keys::{ALIASES, CARRIED, KEYS};
 use self::patterns::{PatternError, Patterns};
+pub use self::throttles::ThrottleSettings;
 use crate::error::MirrorError;
 use crate::seam::{ConnectionSettings, FetchSettings, Isolation, SourceSettings};
 use crate::verify::{ALL_PPM, Schedule};

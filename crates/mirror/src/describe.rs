@@ -5,6 +5,7 @@
 //! caller's revision (`service`).
 
 pub(crate) mod elsewhere;
+mod lag;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use tarn_types::{NodeId, TopicIdPartition};
 use tarn_wire::{Str, Uuid};
 use tokio::time::Instant;
 
+use self::lag::LagDetail;
 use crate::commands::carried_configs;
 use crate::config::{BOOTSTRAP_SERVERS, MirrorConfig, TOPICS_INCLUDE};
 use crate::lifecycle::{LifeCycle, PartitionStatus, Tools};
@@ -40,6 +42,8 @@ pub(crate) struct DescribedPartition {
     pub last_mirror_epoch: i32,
     /// Lag in time, ms.
     pub lag_ms: i64,
+    /// Lag in bytes, whether it is known, and the throttle.
+    pub lag_detail: LagDetail,
     /// The leader here.
     pub leader: NodeId,
     /// The desired state.
@@ -219,11 +223,12 @@ pub(crate) async fn topics(
     };
     let mut topics = Vec::new();
     for (name, member) in image.members_of(mirror) {
-        let partitions = match image.topic_by_id(&member.topic_id) {
+        let mut partitions = match image.topic_by_id(&member.topic_id) {
             Some(topic) if member.stopped => view.stopped(member, topic),
             Some(topic) => view.active(member, topic),
             None => view.wanted(name, member),
         };
+        lag::estimate_bytes(&mut partitions);
         topics.push(DescribedTopic {
             name: name.clone(),
             partitions,
@@ -281,6 +286,7 @@ fn blank(partition: i32, desired: DesiredState, leader: NodeId) -> DescribedPart
         state: MirrorState::Unknown,
         last_mirror_epoch: -1,
         lag_ms: -1,
+        lag_detail: LagDetail::default(),
         leader,
         desired,
         retry_attempt: 0,
@@ -378,6 +384,7 @@ impl View<'_> {
         if shown.state == MirrorState::Stopped {
             return;
         }
+        shown.lag_detail = LagDetail::of(progress);
         if let Some(source) = progress.source_high_watermark {
             shown.source_offset = source;
             shown.lag = (source - shown.destination_offset).max(0);

@@ -7,6 +7,8 @@
 
 mod answers;
 mod checks;
+mod ends;
+mod lag;
 mod manager;
 mod mirror;
 mod partition_response;
@@ -16,17 +18,20 @@ mod proof;
 #[cfg(test)]
 mod testing;
 mod threads;
+mod throttles;
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tarn_replica::ReplicaManager;
 use tarn_types::BoxFuture;
 use tarn_wire::Str;
 use tokio_util::sync::CancellationToken;
 
+use crate::config::ThrottleSettings;
 use crate::counters::FetchCounters;
 use crate::prepare;
 use crate::seam::{
@@ -36,6 +41,7 @@ use crate::seam::{
 use crate::source::SourceClient;
 use mirror::MirrorPlane;
 use threads::Threads;
+use throttles::Throttles;
 
 /// How long the end of a mirror's tasks is waited for; they have nothing to finish, so this is
 /// never reached.
@@ -46,6 +52,7 @@ pub struct FetchPlane {
     replicas: Arc<ReplicaManager>,
     events: OnceLock<Arc<dyn FetchEvents>>,
     mirrors: Mutex<HashMap<Str, Arc<MirrorPlane>>>,
+    throttles: Arc<ArcSwap<Throttles>>,
     threads: Threads,
     cancel: CancellationToken,
 }
@@ -58,6 +65,7 @@ impl FetchPlane {
             replicas,
             events: OnceLock::new(),
             mirrors: Mutex::default(),
+            throttles: Arc::default(),
             threads: Threads::default(),
             cancel: CancellationToken::new(),
         })
@@ -102,6 +110,7 @@ impl DataPlane for FetchPlane {
             settings,
             self.replicas.clone(),
             events.clone(),
+            self.throttles.clone(),
             self.cancel.child_token(),
         );
         mirror
@@ -110,6 +119,19 @@ impl DataPlane for FetchPlane {
         let source = mirror.source();
         mirrors.insert(name, mirror);
         source
+    }
+
+    fn throttle(&self, settings: ThrottleSettings) {
+        let old = self.throttles.load();
+        if old.settings == settings {
+            return;
+        }
+        let renewed = old.renewed(settings, tokio::time::Instant::now());
+        self.throttles.store(Arc::new(renewed));
+        self.mirrors
+            .lock()
+            .values()
+            .for_each(|mirror| mirror.wake());
     }
 
     fn probe(&self, settings: SourceSettings) -> Arc<dyn Source> {

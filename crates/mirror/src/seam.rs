@@ -519,6 +519,11 @@ pub trait DataPlane: Send + Sync + 'static {
     /// connection keys: all connections are made anew and **every partition already added goes on
     /// by itself**. Changed fetch keys: in place.
     fn configure(&self, settings: SourceSettings) -> Arc<dyn Source>;
+    /// Takes the rates and orders of all mirrors, also of those that are not configured yet. They
+    /// hold from the next Fetch on. Equal settings: no-op.
+    fn throttle(&self, settings: crate::config::ThrottleSettings) {
+        let _ = settings;
+    }
     /// A source for one question (preflight); closed when dropped, not part of any mirror.
     fn probe(&self, settings: SourceSettings) -> Arc<dyn Source>;
     /// Ends everything of a mirror: tasks, connections, progress. The mirror is gone, and no append

@@ -31,7 +31,7 @@ pub use self::reply::{Body, MirrorReply};
 use self::requests::{MirrorRequest, Parsed, Proof};
 use crate::commands::{self, AlterOp, Decision, Planner};
 use crate::config::patterns::Patterns;
-use crate::config::{BrokerSettings, DescribedKey, MirrorConfig};
+use crate::config::{BrokerSettings, DescribedKey, MirrorConfig, ThrottleSettings};
 use crate::durable::{self, DurableWrites, NamedDecisions};
 use crate::epochs::EpochBumper;
 use crate::error::MirrorError;
@@ -249,6 +249,10 @@ impl MirrorService {
                 .runtime()
                 .apply(&image, self.tools.settings.broker_id);
             self.tools.groups.apply(&self, &image);
+            // Before any partition of this image is fetched.
+            let throttles =
+                ThrottleSettings::of(&image, &self.tools.settings, &self.tools.replicas);
+            self.tools.data.throttle(throttles);
             self.life.apply(&image);
             let source_ends = &self.tools.losses.runtime;
             source_ends.apply(&image, self.tools.settings.broker_id);

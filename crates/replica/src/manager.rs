@@ -241,6 +241,12 @@ impl ReplicaManager {
         topic_config::inherited(&self.image(), self.config.node_id, broker, key)
     }
 
+    /// A number among this broker's keys under `image`: as set at run time, else as in its file.
+    pub fn broker_number(&self, image: &Image, key: &str, default: i64) -> i64 {
+        let (node, broker) = (self.config.node_id, &self.config.broker_values);
+        topic_config::broker_number(image, node, broker, key, default)
+    }
+
     /// This broker's node id.
     pub fn node_id(&self) -> NodeId {
         self.config.node_id
@@ -469,7 +475,6 @@ impl ReplicaManager {
 
     /// The rates that throttled replicas share.
     fn apply_throttles(&self, image: &Image) {
-        let (node, broker) = (self.config.node_id, &self.config.broker_values);
         let rates = [
             (
                 "leader.replication.throttled.rate",
@@ -481,13 +486,7 @@ impl ReplicaManager {
             ),
         ];
         for (key, throttle) in rates {
-            throttle.set_rate(topic_config::broker_number(
-                image,
-                node,
-                broker,
-                key,
-                i64::MAX,
-            ));
+            throttle.set_rate(self.broker_number(image, key, i64::MAX));
         }
     }
 

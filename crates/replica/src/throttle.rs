@@ -72,7 +72,8 @@ pub struct ThrottledReplicas {
 }
 
 impl ThrottledReplicas {
-    pub(crate) fn parse(list: &[String], node: NodeId) -> ThrottledReplicas {
+    /// Those of the list that are on `node`.
+    pub fn parse(list: &[String], node: NodeId) -> ThrottledReplicas {
         let here = |pair: &String| {
             let (partition, broker) = pair.split_once(':')?;
             (broker.parse() == Ok(node.0)).then(|| partition.parse().ok())?
@@ -83,7 +84,8 @@ impl ThrottledReplicas {
         }
     }
 
-    pub(crate) fn contains(&self, partition: i32) -> bool {
+    /// Whether this partition is one of them.
+    pub fn contains(&self, partition: i32) -> bool {
         self.all || self.partitions.contains(&partition)
     }
 }

@@ -15,6 +15,7 @@ use tarn_wire::messages as m;
 use tarn_wire::{Message, Outcome, ProtocolRevision, Request, Str, decode_exact, encode_body};
 
 use super::failure;
+use super::lag::LagFields;
 use super::report::{MirrorRow, NoticeRow, PartitionRow, TarnFields};
 use crate::CliError;
 
@@ -562,12 +563,13 @@ impl Destination {
                     state: p.state.to_string(),
                     last_mirror_epoch: p.last_mirror_epoch,
                     retry_attempt: p.retry_attempt,
-                    error_message: p.error_message.map(|t| t.to_string()),
+                    error_message: p.error_message.as_ref().map(|t| t.to_string()),
                     lag_ms: p.lag_ms,
                     leader: NodeId(p.leader),
                     desired_state: Some(p.desired_state.to_string()).filter(|s| !s.is_empty()),
                     last_fetch_age_ms: p.last_fetch_age_ms,
                     tarn: TarnFields {
+                        lag: LagFields::of(&p),
                         error_since_ms: p.error_since_ms,
                         skipped_offsets: p.skipped_offsets,
                         truncated_offsets: p.truncated_offsets,

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::destination::ConfigRow;
+use super::lag::{LagFields, Throttle};
 use super::tool_style::ToolStyle;
 use tarn_types::NodeId;
 
@@ -70,6 +71,7 @@ impl PartitionRow {
 /// What only a Tarn says about a partition; all 0 from a prototype.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct TarnFields {
+    pub(crate) lag: LagFields,
     /// Since when the partition has its error text, epoch ms; 0 = not known.
     pub(crate) error_since_ms: i64,
     /// Offsets that were gone at the source before they could be copied.
@@ -336,6 +338,9 @@ pub(crate) fn describe_json(
                 "errorSinceMs": known_ms(r.tarn.error_since_ms),
                 "skippedOffsets": r.tarn.skipped_offsets,
                 "truncatedOffsets": r.tarn.truncated_offsets,
+                "lagBytesEstimate": r.tarn.lag.bytes,
+                "lagUnknownSinceMs": r.tarn.lag.unknown_since_ms,
+                "throttle": r.tarn.lag.throttle.as_ref().map(Throttle::json),
                 "notices": about(r),
             })
         })

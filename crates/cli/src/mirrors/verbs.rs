@@ -144,6 +144,8 @@ async fn describe(
     }
     let text = match (options.json, options.failed) {
         (json, _) if all_notices => report::notices_report(&notices, json),
+        (true, _) if options.own.has("lag") => super::lag::lag_json(&rows),
+        (false, _) if options.own.has("lag") => super::lag::lag_table(&rows),
         (true, _) => report::describe_json(style, &rows, &notices),
         (false, true) => report::failed_table(&rows, destination.retry_attempts_max().await),
         (false, false) => report::describe_table(style, &rows),

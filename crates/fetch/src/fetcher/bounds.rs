@@ -9,7 +9,7 @@ use tarn_wire::{Message, Str};
 use tokio::time::Instant;
 
 use super::{Fetcher, Result};
-use crate::{FetchPolicy, FetchedPartition, LogBounds, NoOffset, bounds_request, read_bounds};
+use crate::{FetchPolicy, FetchedPartition, LogBounds, NoOffset, bounds_request, read_all_bounds};
 
 /// Partitions in one ListOffsets.
 const BOUNDS_CHUNK: usize = 1_000;
@@ -83,9 +83,6 @@ impl<P: FetchPolicy> Fetcher<P> {
             .require::<ListOffsetsRequest>(connection.peer(), wanted)?;
         let request = bounds_request(self.policy.options().replica_id, &names, end);
         let response = connection.call_at(&request, version).await?;
-        Ok(names
-            .iter()
-            .map(|(topic, partition)| read_bounds(&response, topic, *partition))
-            .collect())
+        Ok(read_all_bounds(&response, &names))
     }
 }

@@ -73,12 +73,21 @@ impl<P: FetchPolicy> Fetcher<P> {
     /// Asks anew for what was touched, with offsets as they are on our disk.
     pub(super) fn renew_requests(&mut self, version: i16) {
         let now = Instant::now();
-        let configured = self.policy.options().partition_bytes_max;
+        let mut configured = self.policy.options().partition_bytes_max;
+        if self.own.throttling.is_on() {
+            // Each limit that is reached cuts a batch, whose bytes would use up the rate in vain.
+            configured = configured.max(self.sizing.bytes_max());
+        }
         // The limit per partition keeps them fair; where few lag, they share what one response may
         // hold.
         let lagging = i32::try_from(self.lagging.count.max(1)).unwrap_or(i32::MAX);
         let share = configured.max(self.sizing.bytes_max() / lagging);
+        self.admit(share, now);
         for index in std::mem::take(&mut self.told.touched) {
+            if self.own.catch_up.is_waiting(index) {
+                self.told.requests.set(index, None);
+                continue;
+            }
             let lags = self.lagging.by_index[index];
             let limits = RequestLimits {
                 version,
@@ -93,6 +102,9 @@ impl<P: FetchPolicy> Fetcher<P> {
                 }
                 NextRequest::Never => None,
             };
+            if request.is_none() {
+                self.own.catch_up.release(index);
+            }
             self.told.requests.set(index, request);
         }
     }
@@ -123,8 +135,8 @@ impl<P: FetchPolicy> Fetcher<P> {
         };
         let mut request = FetchRequest {
             max_wait_ms: self.wait_ms(options),
-            min_bytes: options.min_bytes,
-            max_bytes: self.sizing.bytes_max(),
+            min_bytes: options.min_bytes.min(self.own.response_bytes_max.max(1)),
+            max_bytes: self.own.response_bytes_max,
             isolation_level: i8::from(options.read_committed),
             session_id: plan.session_id,
             session_epoch: plan.session_epoch,
@@ -148,6 +160,10 @@ impl<P: FetchPolicy> Fetcher<P> {
     }
 
     fn wait_ms(&self, options: FetchOptions) -> i32 {
+        if self.own.catch_up.has_waiting() {
+            // If those that are asked for have nothing, others have.
+            return 0;
+        }
         let wait_ms = if options.acknowledges && self.lagging.count > 0 {
             options.wait_ms_max
         } else {

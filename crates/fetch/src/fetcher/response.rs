@@ -20,6 +20,8 @@ const SESSION_LOST_WAIT: Duration = Duration::from_millis(100);
 
 /// The response being read.
 pub(super) struct ResponseState {
+    /// When its Fetch went out.
+    sent: Instant,
     begun: Instant,
     number: u64,
     /// By partition the last response that spoke of it.
@@ -29,6 +31,7 @@ pub(super) struct ResponseState {
 impl ResponseState {
     pub(super) fn new(now: Instant) -> ResponseState {
         ResponseState {
+            sent: now,
             begun: now,
             number: 0,
             answered_in: Vec::new(),
@@ -40,7 +43,8 @@ impl ResponseState {
         self.answered_in = vec![0; partitions];
     }
 
-    fn begin(&mut self) {
+    fn begin(&mut self, sent: Instant) {
+        self.sent = sent;
         self.begun = Instant::now();
         self.number += 1;
     }
@@ -56,6 +60,8 @@ struct CurrentPartition<R> {
     index: usize,
     requested: Requested,
     code: ErrorCode,
+    /// Of its records.
+    bytes: u32,
     /// `None` = after an error.
     response: Option<R>,
 }
@@ -72,7 +78,7 @@ impl<P: FetchPolicy> Fetcher<P> {
         let limits = self.limits();
         let mut current: Option<CurrentPartition<P::PartitionResponse>> = None;
         let mut event = first;
-        self.response.begin();
+        self.response.begin(self.sent.at);
         let begun = self.response.begun;
         // What goes out meanwhile is about the next response.
         let waited = begun.saturating_duration_since(self.sent.at);
@@ -135,8 +141,10 @@ impl<P: FetchPolicy> Fetcher<P> {
         let is_news = self
             .held_back
             .end(answer.waited + answer.receiving, answer.bytes);
-        self.scan.has_complete_response |= is_news;
         if is_news {
+            self.scan.complete_sent = Some(self.response.sent);
+            let was_full = answer.bytes > 0 && Sizing::is_full(answer);
+            self.own.catch_up.answered(was_full);
             let waited = (!pipelined).then_some(answer.waited);
             self.pipelining.answered(waited, Sizing::is_full(answer));
             if self.policy.options().acknowledges {
@@ -152,6 +160,8 @@ impl<P: FetchPolicy> Fetcher<P> {
     /// requests can ask goes first.
     fn may_pipeline(&self, index: usize) -> bool {
         let is_free = !self.sent.is_pipelined
+            && self.knows_own_limits()
+            && !self.own.throttling.is_on()
             && !self.bounds.has_starts
             && self.bounds.out_of_range.is_empty();
         let has_id = self.assignment.partitions[index].topic_id().is_some();
@@ -192,6 +202,8 @@ impl<P: FetchPolicy> Fetcher<P> {
         start: FetchPartitionStart,
     ) -> Option<CurrentPartition<P::PartitionResponse>> {
         let index = self.assignment.find(&start)?;
+        let bytes = start.records_len.unwrap_or(0);
+        self.own.throttling.count(index, bytes, self.response.begun);
         let known = self.told.session.asked(index);
         let offset = if self.sent.estimated == Some(index) {
             self.sent.estimated = None;
@@ -203,6 +215,7 @@ impl<P: FetchPolicy> Fetcher<P> {
         let requested = Requested {
             offset,
             fenced_with: epoch.filter(|_| self.sent.fences),
+            sent: self.response.sent,
             begun: self.response.begun,
         };
         if !self.response.is_first(index) {
@@ -220,6 +233,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             index,
             requested,
             code,
+            bytes,
             response,
         })
     }
@@ -262,9 +276,12 @@ impl<P: FetchPolicy> Fetcher<P> {
                     self.pipelining.left_a_gap();
                 }
                 self.lagging.set(index, lagging);
+                let served = self.policy.served(&partition, &progress);
+                self.own.throttling.measure(current.bytes, served.batches);
+                self.own.catch_up.served(index, served);
                 self.progress.push((partition, progress));
             }
-            Finished::Unused => {}
+            Finished::Unused => self.own.throttling.measure(current.bytes, 0),
             Finished::Failed => self.name_again(index),
         }
     }

@@ -302,7 +302,7 @@ impl FetchPolicy for Follower {
         }
     }
 
-    fn nothing_new<'a>(&self, partitions: impl Iterator<Item = &'a Arc<Replica>>) {
+    fn nothing_new<'a>(&self, partitions: impl Iterator<Item = &'a Arc<Replica>>, _: Instant) {
         for partition in partitions {
             partition.log().nothing_new += 1;
         }

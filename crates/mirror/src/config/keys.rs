@@ -68,6 +68,7 @@ const EXCLUDED_PROPERTIES: &str = "follower.replication.throttled.replicas,\
     mirror.local.retention,\
     min.insync.replicas,\
     mirror.replication.throttled.replicas,\
+    mirror.topic.throttled.rate,\
     mirror.support.unclean.leader.election";
 
 /// Topic configs whose *effective* values at the source hold here too, whoever decides them there
@@ -308,6 +309,24 @@ pub static KEYS: &[ConfigDef] = &[
         "Local retention deletes from the topics of this mirror; otherwise their beginning follows \
          the source alone.",
     ),
+    key(
+        "mirror.throttled.rate",
+        Long,
+        Some("9223372036854775807"),
+        "Most bytes per second that each broker fetches for this mirror.",
+    )
+    .valid(Validator::AtLeast(1)),
+    key(
+        "mirror.catch.up.order",
+        Text,
+        Some("small_lag_first"),
+        "Which partitions catch up first: small_lag_first, large_lag_first or round_robin.",
+    )
+    .valid(Validator::OneOf(&[
+        "small_lag_first",
+        "large_lag_first",
+        "round_robin",
+    ])),
     key(
         "mirror.visible.after",
         Text,

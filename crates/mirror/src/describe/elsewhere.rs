@@ -13,7 +13,7 @@ use tarn_wire::messages::describe_mirrors_response::{DescribedMirror, DescribedM
 
 use tokio::time::Instant;
 
-use super::{DescribedPartition, DescribedTopic, Notice, blank};
+use super::{DescribedPartition, DescribedTopic, LagDetail, Notice, blank};
 use crate::lifecycle::Tools;
 use crate::peers;
 use crate::state::MirrorState;
@@ -120,6 +120,7 @@ fn partition(p: DescribedMirrorPartition) -> DescribedPartition {
         state: MirrorState::named(&p.state),
         last_mirror_epoch: p.last_mirror_epoch,
         lag_ms: p.lag_ms,
+        lag_detail: LagDetail::from_wire(&p),
         leader: NodeId(p.leader),
         desired: desired(&p.desired_state).unwrap_or(DesiredState::Mirroring),
         retry_attempt: p.retry_attempt,

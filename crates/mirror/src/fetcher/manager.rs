@@ -15,21 +15,18 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use super::checks::{self, Turn};
+use super::ends;
 use super::mirror::MirrorPlane;
-use super::partition_state::{LogEnds, PartitionFetchState};
+use super::partition_state::PartitionFetchState;
 use super::policy::{FetcherError, MirrorPolicy};
 use crate::seam::{FailureKind, FetchFailure, Reachability, SourceTopic};
-use crate::source::{AskError, SourceClient, list_bounds, source_topic};
+use crate::source::{AskError, SourceClient, source_topic};
 use crate::supervise::supervise;
 
 /// How often partitions that are not open here yet are opened again.
 const RESOLVE_EVERY: Duration = Duration::from_millis(200);
 /// How often `mirror.disconnect.fail.after.ms` is checked.
 const DISCONNECT_CHECK_EVERY: Duration = Duration::from_secs(1);
-/// A partition is asked for its log end at a refresh when no Fetch has told it for so long.
-const ENDS_AFTER_MS: i64 = 2_000;
-/// Partitions in one ListOffsets.
-const ENDS_CHUNK: usize = 1_000;
 /// Topics in one Metadata.
 const NAMES_CHUNK: usize = 1_000;
 
@@ -66,7 +63,7 @@ struct MirrorFetcherManager {
     generation: u64,
     policy: Arc<MirrorPolicy>,
     fetchers: FetcherManager<MirrorPolicy>,
-    /// Comparisons and questions for log ends that are under way.
+    /// Comparisons that are under way.
     asking: JoinSet<()>,
     metadata: Pause,
 }
@@ -90,6 +87,7 @@ impl MirrorFetcherManager {
         let cancel = self.mirror.cancel.clone();
         tokio::select! {
             () = cancel.cancelled() => {}
+            () = ends::keep_fresh(self.mirror.clone()) => {}
             () = self.passes() => {}
         }
         self.fetchers.shutdown().await;
@@ -144,7 +142,7 @@ impl MirrorFetcherManager {
             at(when);
         }
         if refreshed {
-            self.ask_ends(&partitions);
+            self.mirror.ends_wanted.notify_one();
         }
         if let Some(when) = self.place(&partitions) {
             at(when);
@@ -220,7 +218,7 @@ impl MirrorFetcherManager {
         let placement = Placement::new(&partitions, self.fetchers_per_broker());
         for partition in partitions {
             let leader = partition.with(|s| s.leader);
-            if leader.is_some_and(|l| placement.fetcher(&*partition, l.node) == key) {
+            if leader.is_some_and(|l| self.fetcher_of(&placement, &partition, l.node) == key) {
                 let failure = FetchFailure {
                     kind: FailureKind::Limited,
                     text: text.clone(),
@@ -367,32 +365,6 @@ impl MirrorFetcherManager {
         next
     }
 
-    /// Asks where the logs end of which no Fetch has told for a while (a quota holds it back, a
-    /// broker is away).
-    fn ask_ends(&mut self, partitions: &[Arc<PartitionFetchState>]) {
-        let now = now_ms();
-        let mut by_node: BTreeMap<NodeId, Vec<Arc<PartitionFetchState>>> = BTreeMap::new();
-        for partition in partitions {
-            let told = partition.tracker.lock().progress.last_fetch_ms;
-            if told.is_none_or(|ms| now - ms >= ENDS_AFTER_MS)
-                && let Some(leader) = partition.with(|s| s.leader)
-            {
-                by_node
-                    .entry(leader.node)
-                    .or_default()
-                    .push(partition.clone());
-            }
-        }
-        for (node, partitions) in by_node {
-            let (mirror, source) = (self.mirror.clone(), self.source.clone());
-            self.asking.spawn(async move {
-                if let Err(e) = log_ends(&source, node, &partitions).await {
-                    debug!(mirror = %mirror.name(), node = node.0, "log ends are not known: {e}");
-                }
-            });
-        }
-    }
-
     /// Puts every partition with a leader on its fetcher. Gives the time at which a broker may be
     /// tried again.
     fn place(&mut self, partitions: &[Arc<PartitionFetchState>]) -> Option<Instant> {
@@ -403,11 +375,24 @@ impl MirrorFetcherManager {
             let leader = partition.with(|s| s.leader.filter(|_| s.placed || !s.is_unchecked()));
             if let Some(leader) = leader {
                 partition.with(|s| s.placed = true);
-                let key = placement.fetcher(&**partition, leader.node);
+                let key = self.fetcher_of(&placement, partition, leader.node);
                 groups.entry(key).or_default().push(partition.clone());
             }
         }
         self.fetchers.assign(&self.policy, groups)
+    }
+
+    fn fetcher_of(
+        &self,
+        placement: &Placement,
+        partition: &PartitionFetchState,
+        leader: NodeId,
+    ) -> FetcherKey {
+        let plain = placement.fetcher(partition, leader);
+        self.mirror
+            .throttles
+            .load()
+            .fetcher(partition.name(), plain)
     }
 
     fn fetchers_per_broker(&self) -> i32 {
@@ -439,32 +424,6 @@ impl MirrorFetcherManager {
         }
         false
     }
-}
-
-async fn log_ends(
-    source: &SourceClient,
-    node: NodeId,
-    partitions: &[Arc<PartitionFetchState>],
-) -> Result<(), AskError> {
-    let handle = source.note_broker(source.cluster()?.broker(node).await)?;
-    for chunk in partitions.chunks(ENDS_CHUNK) {
-        let names: Vec<(Str, i32)> = chunk
-            .iter()
-            .map(|s| (s.name().topic.clone(), s.name().partition))
-            .collect();
-        let ends = list_bounds(source, &handle, &names, true).await?;
-        let now = now_ms();
-        for (partition, end) in chunk.iter().zip(ends) {
-            if let Ok(end) = end {
-                let ends = LogEnds {
-                    source: end,
-                    local: partition.local.log().log_end_offset(),
-                };
-                partition.tracker.lock().ends_at(ends, now);
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Fetchers for each source broker when so many are `configured`.

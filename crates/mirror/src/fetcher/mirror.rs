@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tarn_client::Backoff;
 use tarn_log::LogError;
 use tarn_replica::{ReplicaError, ReplicaManager};
-use tarn_types::{BoxFuture, LeaderEpoch, TimeMs, TopicIdPartition, now_ms};
+use tarn_types::{BoxFuture, LeaderEpoch, TopicIdPartition, now_ms};
 use tarn_wire::Str;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -24,8 +24,10 @@ use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use super::answers::{BothEpochs, EpochRule, NewStart, epoch_wanted};
+use super::lag::Exchange;
 use super::partition_response::{AppendError, PartitionProgress};
 use super::partition_state::{LogEnds, PartitionFetchState, ProgressTracker, SourceLeader};
+use super::throttles::Throttles;
 use crate::config::compiled::blocking;
 use crate::counters::FetchCounters;
 use crate::seam::{
@@ -43,6 +45,10 @@ const EPOCH_BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duratio
 /// An answer may begin beyond its own high watermark only by a race, which the next one does not
 /// have: so often in a row is a lie.
 const BEYOND_TIMES_MAX: u32 = 3;
+
+/// The source's end is unknown when no answer has confirmed it for so long, beyond the waits of two
+/// quiet Fetches. A fetcher takes note of partitions without news every 5 s at the latest.
+const SILENCE_MS_MAX: i64 = 8_000;
 
 /// A partition that the control plane has assigned.
 pub(super) struct AssignedPartition {
@@ -65,6 +71,10 @@ pub(super) struct MirrorPlane {
     wrong_cluster: Mutex<Option<(Str, Instant)>>,
     /// The refresh has come by: log ends that no Fetch has told shall be asked for.
     log_ends_due: AtomicBool,
+    /// Asks for a round of [`super::ends`].
+    pub(super) ends_wanted: Notify,
+    /// Of all mirrors.
+    pub(super) throttles: Arc<ArcSwap<Throttles>>,
     wake: Notify,
     replicas: Arc<ReplicaManager>,
     events: Arc<dyn FetchEvents>,
@@ -90,6 +100,7 @@ impl MirrorPlane {
         settings: SourceSettings,
         replicas: Arc<ReplicaManager>,
         events: Arc<dyn FetchEvents>,
+        throttles: Arc<ArcSwap<Throttles>>,
         cancel: CancellationToken,
     ) -> Arc<MirrorPlane> {
         let source = Arc::new(SourceClient::new(&settings));
@@ -103,6 +114,8 @@ impl MirrorPlane {
             trackers: Mutex::default(),
             wrong_cluster: Mutex::default(),
             log_ends_due: AtomicBool::new(false),
+            ends_wanted: Notify::new(),
+            throttles,
             wake: Notify::new(),
             replicas,
             events,
@@ -249,8 +262,26 @@ impl MirrorPlane {
 
     pub(super) fn progress(&self, key: TopicIdPartition) -> Option<FetchProgress> {
         let tracker = self.trackers.lock().get(&key).cloned()?;
-        let snapshot = tracker.lock().snapshot(now_ms());
-        Some(snapshot)
+        let partition = self
+            .assigned
+            .lock()
+            .get(&key)
+            .and_then(|it| it.partition.clone());
+        let Some(partition) = partition.filter(|it| it.is_live()) else {
+            return Some(tracker.lock().snapshot(None, now_ms()));
+        };
+        // A quiet Fetch waits twice as long as configured.
+        let silence_ms_max = SILENCE_MS_MAX + 4 * i64::from(self.settings().fetch.wait_ms_max);
+        let mut tracker = tracker.lock();
+        tracker
+            .lag
+            .local_ends_at(partition.local.log().log_end_offset());
+        let mut progress = tracker.snapshot(Some(silence_ms_max), now_ms());
+        drop(tracker);
+        let is_behind = progress.lag_records != Some(0);
+        let throttles = self.throttles.load();
+        progress.throttle = throttles.shown(partition.name(), is_behind, Instant::now());
+        Some(progress)
     }
 
     pub(super) fn forget(&self, key: TopicIdPartition) {
@@ -393,8 +424,8 @@ impl MirrorPlane {
                 source: progress.high_watermark,
                 local: local_end,
             };
-            tracker.answered(ends, progress.log_start, TimeMs(now_ms));
             if let Some(appended) = &progress.appended {
+                tracker.lag.appended(appended);
                 tracker.progress.appended = true;
                 tracker.progress.bytes_total += appended.bytes;
                 self.counters.bytes.add(appended.bytes);
@@ -402,6 +433,7 @@ impl MirrorPlane {
             } else {
                 tracker.no_stall();
             }
+            tracker.answered(ends, progress.log_start, Exchange::since(progress.sent));
         }
         partition.clear_error();
         if progress.log_start > progress.high_watermark {

@@ -89,6 +89,7 @@ fn mirror(
         settings(),
         world.replicas.clone(),
         events.clone(),
+        Arc::default(),
         CancellationToken::new(),
     );
     mirror.add(world.partition.assignment.clone());
@@ -275,7 +276,10 @@ async fn progress_outlives_its_assignment_until_it_is_forgotten() {
         source: 30,
         local: 0,
     };
-    partition.tracker.lock().answered(ends, 0, TimeMs(NOW));
+    partition
+        .tracker
+        .lock()
+        .answered(ends, 0, Exchange::at(NOW));
     mirror.count_truncated(key, 7);
     mirror.remove(key).await;
     let kept = mirror.progress(key).expect("it is kept");

@@ -11,7 +11,7 @@ use tarn_types::now_ms;
 use tarn_wire::fetch_stream::FetchPartitionStart;
 use tokio::time::Instant;
 
-use super::partition_state::{PartitionFetchState, is_empty};
+use super::partition_state::{AppendId, PartitionFetchState, is_empty};
 use super::proof;
 use crate::claims;
 
@@ -36,7 +36,10 @@ impl From<ReplicaError> for AppendError {
 /// What a partition's part of a response came to, when it was taken without an error.
 #[derive(Debug)]
 pub(super) struct PartitionProgress {
+    /// When its Fetch went out.
+    pub(super) sent: Instant,
     pub(super) high_watermark: i64,
+    pub(super) last_stable_offset: i64,
     pub(super) log_start: i64,
     /// `None` = nothing was appended.
     pub(super) appended: Option<MirrorAppendInfo>,
@@ -68,7 +71,7 @@ pub(super) enum RequestedFrom {
 /// What to do with a batch that begins.
 enum Begin {
     /// It and all that follows are appended.
-    Append,
+    Append(AppendId),
     /// It is here already.
     PassOver,
     /// Nothing of this answer is wanted.
@@ -80,6 +83,7 @@ pub(super) struct PartitionResponse {
     pub(super) partition: Arc<PartitionFetchState>,
     pub(super) start: FetchPartitionStart,
     from: RequestedFrom,
+    sent: Instant,
     /// When the response began.
     pub(super) begun: Instant,
     /// Nothing is kept before a batch came that is ours, and whether one did.
@@ -93,7 +97,7 @@ pub(super) struct PartitionResponse {
     pass_over: u64,
     passed_over: bool,
     left_a_gap: bool,
-    open: bool,
+    open: Option<AppendId>,
     /// Bytes so far, the bytes among them that were passed over, and our log end when the append
     /// was opened.
     taken: u64,
@@ -118,12 +122,13 @@ impl PartitionResponse {
             needs_proof: from == RequestedFrom::AtTail,
             proven: false,
             from,
+            sent: requested.sent,
             begun: requested.begun,
             header: ArrivingHeader::default(),
             pass_over: 0,
             passed_over: false,
             left_a_gap: false,
-            open: false,
+            open: None,
             taken: 0,
             passed_bytes: 0,
             opened_at: 0,
@@ -136,7 +141,7 @@ impl PartitionResponse {
     pub(super) fn push(&mut self, piece: &[u8]) {
         self.taken += piece.len() as u64;
         let mut rest = piece;
-        while !self.open {
+        while self.open.is_none() {
             let passed = usize::try_from(self.pass_over).map_or(rest.len(), |n| n.min(rest.len()));
             self.pass_over -= passed as u64;
             self.passed_bytes += passed as u64;
@@ -150,8 +155,8 @@ impl PartitionResponse {
                 return;
             }
             match self.begin_append() {
-                Ok(Begin::Append) => {
-                    self.open = true;
+                Ok(Begin::Append(id)) => {
+                    self.open = Some(id);
                     let header = self.header;
                     self.append(header.bytes());
                 }
@@ -174,7 +179,7 @@ impl PartitionResponse {
     /// The offset up to which this answer will surely bring whole batches, as far as can be told
     /// while it comes.
     pub(super) fn estimate(&self) -> Option<i64> {
-        if !self.open || self.over {
+        if self.open.is_none() || self.over {
             return None;
         }
         let end = self.partition.local.log().log_end_offset();
@@ -188,7 +193,8 @@ impl PartitionResponse {
     }
 
     fn append(&mut self, bytes: &[u8]) {
-        match self.partition.push(bytes) {
+        let Some(id) = self.open else { return };
+        match self.partition.push(id, bytes) {
             Ok(true) => {}
             Ok(false) => self.over = true,
             Err(e) => self.fail(e),
@@ -247,8 +253,8 @@ impl PartitionResponse {
             RequestedFrom::Pipelined | RequestedFrom::AtTail => {}
         }
         self.opened_at = end;
-        let is_open = self.partition.open_append(end, self.bounds, now_ms())?;
-        Ok(if is_open { Begin::Append } else { Begin::Leave })
+        let opened = self.partition.open_append(end, self.bounds, now_ms())?;
+        Ok(opened.map_or(Begin::Leave, Begin::Append))
     }
 
     /// The partition is complete.
@@ -257,10 +263,12 @@ impl PartitionResponse {
             return Err(error);
         }
         let is_pipelined = self.from == RequestedFrom::Pipelined;
-        if !self.open && !is_pipelined && self.header.is_old_format() {
+        if self.open.is_none() && !is_pipelined && self.header.is_old_format() {
             return Err(AppendError::OldFormat);
         }
-        let appended = match self.partition.take_append().filter(|_| self.open) {
+        let append = self.open.and_then(|id| self.partition.take_own_append(id));
+        self.over |= self.open.is_some() && append.is_none();
+        let appended = match append {
             Some(append) => Some(append.finish().map_err(AppendError::from)?),
             None => None,
         };
@@ -269,7 +277,9 @@ impl PartitionResponse {
         let may_tell = nothing_came && !self.over && !is_pipelined;
         let cut_batch = self.header.batch_bytes().filter(|_| may_tell);
         Ok(PartitionProgress {
+            sent: self.sent,
             high_watermark: self.start.high_watermark,
+            last_stable_offset: self.start.last_stable_offset,
             log_start: self.start.log_start_offset,
             left_a_gap: self.left_a_gap,
             beyond: appended.as_ref().and_then(|info| info.beyond),
@@ -284,8 +294,8 @@ impl PartitionResponse {
 
 impl Drop for PartitionResponse {
     fn drop(&mut self) {
-        if self.open {
-            drop(self.partition.take_append());
+        if let Some(id) = self.open {
+            drop(self.partition.take_own_append(id));
         }
     }
 }
@@ -313,6 +323,7 @@ mod tests {
         let requested = Requested {
             offset: None,
             fenced_with: Some(LEADER.epoch),
+            sent: Instant::now(),
             begun: Instant::now(),
         };
         PartitionResponse::new(world.partition.clone(), start, from, requested)
@@ -396,6 +407,22 @@ mod tests {
         assert_eq!(world.end(), 10);
         respond(&world, RequestedFrom::AtEnd(10), &batch(10)).expect("the log goes on");
         assert_eq!(world.end(), 20);
+    }
+
+    #[tokio::test]
+    async fn the_responses_of_two_fetchers_are_never_mixed() {
+        let world = World::ready().await;
+        let bytes = batch(0);
+        let mut old = response(&world, RequestedFrom::AtEnd(0), bytes.len());
+        let mut new = response(&world, RequestedFrom::AtEnd(0), bytes.len());
+        old.push(&bytes[..70]);
+        new.push(&bytes[..90]);
+        old.push(&bytes[70..]);
+        let left = old.finish().expect("is left");
+        assert!(left.appended.is_none() && !left.moved_nothing);
+        new.push(&bytes[90..]);
+        new.finish().expect("is kept");
+        assert_eq!(world.end(), 10);
     }
 
     #[tokio::test]

@@ -10,6 +10,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -21,6 +22,7 @@ use tarn_types::{LeaderEpoch, NodeId, TimeMs, TopicIdPartition};
 use tarn_wire::{Str, Uuid};
 use tokio::time::Instant;
 
+use super::lag::{Exchange, Lag};
 use super::proof::OverlapProof;
 use crate::seam::{FetchProgress, MirrorPartition, PartitionAssignment};
 
@@ -64,10 +66,7 @@ pub(super) struct SourceLeader {
 #[derive(Debug)]
 pub(super) struct ProgressTracker {
     pub(super) progress: FetchProgress,
-    /// The last answer found us at the source's high watermark.
-    caught_up: bool,
-    /// When that was last so, or when the first answer came.
-    caught_up_ms: Option<i64>,
+    pub(super) lag: Lag,
     /// Answers in a row that moved nothing.
     stalls: StallCounter,
     /// Divergences reported in a row without any progress, and when the next may be.
@@ -79,8 +78,7 @@ impl Default for ProgressTracker {
     fn default() -> ProgressTracker {
         ProgressTracker {
             progress: FetchProgress::default(),
-            caught_up: false,
-            caught_up_ms: None,
+            lag: Lag::default(),
             stalls: StallCounter::new(STALLS),
             divergences: StallCounter::new(DIVERGENCES),
             divergence_not_before: None,
@@ -122,43 +120,39 @@ impl ProgressTracker {
         self.divergences.in_a_row()
     }
 
-    /// The source's log end as another question than Fetch found it. No fetch, so its age stays.
-    pub(super) fn ends_at(&mut self, ends: LogEnds, now_ms: i64) {
+    /// The source's end is known, which is no good answer to a Fetch yet: the age of that stays.
+    pub(super) fn ends_at(&mut self, ends: LogEnds, at: Exchange) {
         self.progress.source_high_watermark = Some(ends.source);
-        self.moved(ends.local, TimeMs(now_ms));
+        self.lag.source_ends_at(ends.source, at);
+        self.lag.local_ends_at(ends.local);
+    }
+
+    /// ListOffsets told the source's end. A Fetch may have told a newer one meanwhile.
+    pub(super) fn listed(&mut self, ends: LogEnds, at: Exchange) {
+        let is_lower = Some(ends.source) < self.progress.source_high_watermark;
+        if !is_lower || self.progress.last_fetch_ms < Some(at.sent_ms) {
+            self.ends_at(ends, at);
+        }
     }
 
     /// A good answer: the source's bounds, and our log end after it.
-    pub(super) fn answered(&mut self, ends: LogEnds, log_start: i64, now: TimeMs) {
-        self.progress.source_high_watermark = Some(ends.source);
+    pub(super) fn answered(&mut self, ends: LogEnds, log_start: i64, at: Exchange) {
+        self.ends_at(ends, at);
         if log_start >= 0 {
             self.progress.source_log_start = Some(log_start);
         }
-        self.still_good(now.0);
-        self.moved(ends.local, now);
+        self.still_good(at);
     }
 
     /// The source had nothing new to say about the partition, which is an answer too.
-    pub(super) fn still_good(&mut self, now_ms: i64) {
+    pub(super) fn still_good(&mut self, at: Exchange) {
         if self.progress.source_high_watermark.is_none() {
             return;
         }
-        self.progress.last_fetch_ms = Some(now_ms);
+        self.progress.last_fetch_ms = Some(at.answered_ms);
         self.progress.error = None;
         self.progress.error_since_ms = None;
-        if self.caught_up {
-            self.caught_up_ms = Some(now_ms);
-        }
-    }
-
-    fn moved(&mut self, local_end: i64, now: TimeMs) {
-        let Some(high_watermark) = self.progress.source_high_watermark else {
-            return;
-        };
-        self.caught_up = local_end >= high_watermark;
-        if self.caught_up || self.caught_up_ms.is_none() {
-            self.caught_up_ms = Some(now.0);
-        }
+        self.lag.confirmed(at);
     }
 
     /// Something is wrong although the state stays MIRRORING.
@@ -167,16 +161,13 @@ impl ProgressTracker {
         self.progress.error_since_ms.get_or_insert(now_ms);
     }
 
-    /// For describe.
-    pub(super) fn snapshot(&self, now_ms: i64) -> FetchProgress {
+    /// For describe. The source's end counts as known for `silence_ms_max`; `None` = the partition
+    /// is not being fetched.
+    pub(super) fn snapshot(&self, silence_ms_max: Option<i64>, now_ms: i64) -> FetchProgress {
         let mut progress = self.progress.clone();
-        progress.source_end_ms = progress.last_fetch_ms;
-        progress.lag_ms = self
-            .caught_up_ms
-            .map(|since| match (self.caught_up, &progress.error) {
-                (true, None) => 0,
-                _ => (now_ms - since).max(0),
-            });
+        let told = self.lag.source_end_ms().zip(silence_ms_max);
+        let is_known = progress.error.is_none() && told.is_some_and(|(ms, max)| now_ms - ms <= max);
+        self.lag.show(&mut progress, is_known, now_ms);
         progress
     }
 }
@@ -243,6 +234,11 @@ impl FetchState {
     }
 }
 
+/// Tells one append from the next. While a partition moves to another fetcher, both may get a
+/// response for it: the later one takes over, and the pieces of the other must not reach the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct AppendId(u64);
+
 /// A partition being fetched.
 pub(super) struct PartitionFetchState {
     pub(super) assignment: PartitionAssignment,
@@ -251,7 +247,8 @@ pub(super) struct PartitionFetchState {
     /// Never held over a call to the file system.
     state: Mutex<FetchState>,
     /// Held over each write. Taken before `state` where both are needed.
-    append: Mutex<Option<PartitionMirrorAppend>>,
+    append: Mutex<Option<(AppendId, PartitionMirrorAppend)>>,
+    appends_opened: AtomicU64,
 }
 
 impl PartitionFetchState {
@@ -262,6 +259,11 @@ impl PartitionFetchState {
         backoff: Duration,
     ) -> Arc<PartitionFetchState> {
         tracker.lock().progress.appended = false;
+        let offsets = local
+            .log()
+            .log_end_offset()
+            .abs_diff(local.log().log_start_offset());
+        tracker.lock().lag.sample(local.log().size_bytes(), offsets);
         let needs_start = is_empty(&local);
         let state = FetchState {
             closed: false,
@@ -284,6 +286,7 @@ impl PartitionFetchState {
             tracker,
             state: Mutex::new(state),
             append: Mutex::new(None),
+            appends_opened: AtomicU64::new(0),
         })
     }
 
@@ -397,33 +400,34 @@ impl PartitionFetchState {
         state.stalled = false;
     }
 
-    /// Opens an append at `offset` for batches within `bounds`; `Ok(false)` when the assignment is
+    /// Opens an append at `offset` for batches within `bounds`; `Ok(None)` when the assignment is
     /// over, or the content must be compared first.
     pub(super) fn open_append(
         &self,
         offset: i64,
         bounds: MirrorBounds,
         now_ms: i64,
-    ) -> Result<bool, ReplicaError> {
+    ) -> Result<Option<AppendId>, ReplicaError> {
         let mut open = self.local.log().wait_for(&self.append);
         if !self.with(|s| s.is_open() && !s.is_unchecked()) {
-            return Ok(false);
+            return Ok(None);
         }
         // One that was left behind by a task that is gone.
         *open = None;
         let mut append = self.local.mirror_append(offset, TimeMs(now_ms))?;
         append.set_bounds(bounds);
-        *open = Some(append);
-        Ok(true)
+        let id = AppendId(self.appends_opened.fetch_add(1, Ordering::Relaxed));
+        *open = Some((id, append));
+        Ok(Some(id))
     }
 
-    /// Appends the next piece; `Ok(false)` when the assignment is over or no append is open.
-    pub(super) fn push(&self, piece: &[u8]) -> Result<bool, ReplicaError> {
+    /// Appends the next piece; `Ok(false)` when the assignment or this append is over.
+    pub(super) fn push(&self, id: AppendId, piece: &[u8]) -> Result<bool, ReplicaError> {
         let mut open = self.local.log().wait_for(&self.append);
         if self.with(|s| s.closed) {
             *open = None;
         }
-        let Some(append) = &mut *open else {
+        let Some((_, append)) = open.as_mut().filter(|it| it.0 == id) else {
             return Ok(false);
         };
         match append.push(piece) {
@@ -435,9 +439,19 @@ impl PartitionFetchState {
         }
     }
 
-    /// Takes the append out, to finish or to drop it.
+    /// Takes whatever append is open out, to drop it.
     pub(super) fn take_append(&self) -> Option<PartitionMirrorAppend> {
-        self.local.log().wait_for(&self.append).take()
+        self.local
+            .log()
+            .wait_for(&self.append)
+            .take()
+            .map(|it| it.1)
+    }
+
+    /// Takes this append out, to finish or to drop it; `None` = it is over.
+    pub(super) fn take_own_append(&self, id: AppendId) -> Option<PartitionMirrorAppend> {
+        let mut open = self.local.log().wait_for(&self.append);
+        open.take_if(|it| it.0 == id).map(|it| it.1)
     }
 }
 
@@ -495,7 +509,10 @@ mod tests {
         assert_eq!(partition.check_due(), None, "nobody to compare with");
         partition.with(|s| s.set_leader(Some(LEADER)));
         assert!(!partition.is_ready(now) && partition.check_due().is_some());
-        assert!(!partition.open_append(0, bounds(), NOW).expect("no error"));
+        assert_eq!(
+            partition.open_append(0, bounds(), NOW).expect("no error"),
+            None
+        );
         assert_eq!(partition.begin_check(now), Some(LEADER));
         assert_eq!(partition.begin_check(now), None, "one at a time");
         partition.end_check(true);
@@ -518,13 +535,19 @@ mod tests {
     async fn a_closed_partition_keeps_whole_batches_and_takes_nothing_more() {
         let world = World::ready().await;
         let partition = &world.partition;
-        assert!(partition.open_append(0, bounds(), NOW).expect("opens"));
-        assert!(partition.push(&batch(0)).expect("is appended"));
-        assert!(partition.push(&batch(10)[..80]).expect("is appended"));
+        let id = partition
+            .open_append(0, bounds(), NOW)
+            .expect("no error")
+            .expect("opens");
+        assert!(partition.push(id, &batch(0)).expect("is appended"));
+        assert!(partition.push(id, &batch(10)[..80]).expect("is appended"));
         partition.close();
-        assert!(!partition.push(&batch(10)[80..]).expect("no error"));
+        assert!(!partition.push(id, &batch(10)[80..]).expect("no error"));
         assert_eq!(world.end(), 10);
-        assert!(!partition.open_append(10, bounds(), NOW).expect("no error"));
+        assert_eq!(
+            partition.open_append(10, bounds(), NOW).expect("no error"),
+            None
+        );
         assert!(!partition.is_live());
     }
 
@@ -558,17 +581,24 @@ mod tests {
     }
 
     #[test]
-    fn lag_in_time_counts_from_the_last_answer_that_found_us_at_the_end() {
+    fn lag_in_time_counts_from_the_answer_that_told_of_the_missing_record() {
         let ends = |source, local| LogEnds { source, local };
         let mut tracker = ProgressTracker::default();
-        assert_eq!(tracker.snapshot(NOW).lag_ms, None);
-        tracker.answered(ends(10, 10), 0, TimeMs(NOW));
-        assert_eq!(tracker.snapshot(NOW + 500).lag_ms, Some(0));
-        tracker.answered(ends(20, 10), 0, TimeMs(NOW + 1_000));
-        assert_eq!(tracker.snapshot(NOW + 1_500).lag_ms, Some(500));
-        tracker.answered(ends(20, 20), 0, TimeMs(NOW + 2_000));
+        assert_eq!(tracker.snapshot(Some(5_000), NOW).lag_ms, None);
+        tracker.answered(ends(10, 10), 0, Exchange::at(NOW));
+        assert_eq!(tracker.snapshot(Some(5_000), NOW + 500).lag_ms, Some(0));
+        tracker.answered(ends(20, 10), 0, Exchange::at(NOW + 1_000));
+        assert_eq!(tracker.snapshot(Some(5_000), NOW + 1_500).lag_ms, Some(500));
+        tracker.answered(ends(20, 20), 0, Exchange::at(NOW + 2_000));
+        let unknown_since = |max| tracker.snapshot(max, NOW + 3_000).lag_unknown_since_ms;
+        assert_eq!(unknown_since(Some(1_000)), None);
+        assert_eq!(unknown_since(Some(999)), Some(NOW + 2_000), "silent");
+        assert_eq!(unknown_since(None), Some(NOW + 2_000), "not fetched");
         tracker.set_error("away", NOW + 2_500);
-        assert_eq!(tracker.snapshot(NOW + 3_000).lag_ms, Some(1_000));
+        assert_eq!(
+            tracker.snapshot(Some(5_000), NOW + 3_000).lag_ms,
+            Some(1_000)
+        );
     }
 
     #[test]

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use tarn_client::{BrokerNode, ClientError, Connection, HostPort};
 use tarn_fetch::{
-    AfterError, FetchOptions, FetchPolicy, FetcherKey, Finished, HeldBackReason, LogBounds,
-    NextRequest, NoOffset, PartitionRequest, RequestLimits, Requested,
+    AfterError, CatchUpOrder, FetchOptions, FetchPolicy, FetcherKey, Finished, HeldBackReason,
+    LogBounds, NextRequest, NoOffset, PartitionRequest, RequestLimits, Requested, Served, Throttle,
 };
 use tarn_types::{LeaderEpoch, NodeId, now_ms};
 use tarn_wire::fetch_stream::{
@@ -23,9 +23,10 @@ use tokio::time::Instant;
 
 use super::answers::{OnError, OutOfRange, on_error, out_of_range};
 use super::checks::no_value;
+use super::lag::{Exchange, offsets_of};
 use super::mirror::MirrorPlane;
 use super::partition_response::{PartitionProgress, PartitionResponse, RequestedFrom};
-use super::partition_state::{PartitionFetchState, SourceLeader, is_empty, last_epoch};
+use super::partition_state::{LogEnds, PartitionFetchState, SourceLeader, is_empty, last_epoch};
 use super::proof::tail;
 use crate::claims::believed_bound;
 use crate::seam::Isolation;
@@ -276,6 +277,17 @@ impl FetchPolicy for MirrorPolicy {
         start: FetchPartitionStart,
         requested: Requested,
     ) -> Option<PartitionResponse> {
+        let ends = LogEnds {
+            source: start.high_watermark,
+            local: partition.local.log().log_end_offset(),
+        };
+        // Now, because a source that dies in the middle of the records had them all the same.
+        if ends.source > ends.local && believed_bound(ends.source).is_ok() {
+            partition
+                .tracker
+                .lock()
+                .ends_at(ends, Exchange::since(requested.sent));
+        }
         let from = requested_from(partition, requested.offset);
         let has_records = start.records_len.is_some_and(|len| len > 0);
         if has_records && !may_take(partition, from, requested.begun) {
@@ -383,11 +395,44 @@ impl FetchPolicy for MirrorPolicy {
         }
     }
 
-    fn nothing_new<'a>(&self, partitions: impl Iterator<Item = &'a Arc<PartitionFetchState>>) {
-        let now = now_ms();
+    fn nothing_new<'a>(
+        &self,
+        partitions: impl Iterator<Item = &'a Arc<PartitionFetchState>>,
+        sent: Instant,
+    ) {
+        let at = Exchange::since(sent);
         for partition in partitions {
-            partition.tracker.lock().still_good(now);
+            partition.tracker.lock().still_good(at);
         }
+    }
+
+    fn throttles(&self, partitions: &[Arc<PartitionFetchState>]) -> Vec<Vec<Arc<Throttle>>> {
+        let all = self.mirror.throttles.load();
+        let of = |p: &Arc<PartitionFetchState>| all.of(p.name()).map(|it| it.1.clone()).collect();
+        partitions.iter().map(of).collect()
+    }
+
+    fn catch_up_order(&self) -> CatchUpOrder {
+        self.mirror.throttles.load().order(self.mirror.name())
+    }
+
+    fn served(&self, partition: &PartitionFetchState, progress: &PartitionProgress) -> Served {
+        let mut end = progress.high_watermark;
+        if progress.last_stable_offset < end && self.options().read_committed {
+            end = progress.last_stable_offset;
+        }
+        let left = end.saturating_sub(partition.local.log().log_end_offset());
+        let appended = progress.appended.as_ref();
+        Served {
+            offsets_left: u64::try_from(left).unwrap_or(0),
+            offsets: appended.map_or(0, offsets_of),
+            batches: appended.map_or(0, |it| it.batches),
+            bytes: appended.map_or(0, |it| it.bytes),
+        }
+    }
+
+    fn partitions_wait(&self) {
+        self.mirror.ends_wanted.notify_one();
     }
 
     fn held_back(&self, partitions: &[Arc<PartitionFetchState>], reason: HeldBackReason) {

@@ -421,7 +421,7 @@ fn april_partition(
         skipped_offsets: p.skipped_offsets,
         truncated_offsets: p.truncated_offsets,
         error_since_ms: p.error_since_ms,
-        ..Default::default()
+        ..p.lag_detail.into_wire()
     }
 }
 

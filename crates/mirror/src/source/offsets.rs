@@ -44,8 +44,8 @@ pub(crate) async fn list_bounds(
     let request = bounds_request(partitions, end);
     let wanted = ListOffsetsRequest::VERSIONS;
     let response = client.note_broker(handle.call_within(&request, wanted).await)?;
-    let read = |(topic, partition): &(Str, i32)| read_bounds(&response, topic, *partition);
-    Ok(partitions.iter().map(read).collect())
+    let offsets = tarn_fetch::read_all_bounds(&response, partitions).into_iter();
+    Ok(offsets.map(|it| believed_bound(it?)).collect())
 }
 
 /// The leader of one partition at the source, for one preparation.

@@ -191,6 +191,7 @@ pub(crate) fn take(
         let requested = Requested {
             offset: Some(request.fetch_offset),
             fenced_with: request.current_leader_epoch.known(),
+            sent: Instant::now(),
             begun: Instant::now(),
         };
         let PartitionAnswer {

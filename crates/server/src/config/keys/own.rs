@@ -178,8 +178,15 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "Default of the mirror key of this name: longest wait for an answer of the source."),
     dynamic("mirror.socket.receive.buffer.bytes", Int, Some("-1"), AtLeast(-1),
         "Default of the mirror key of this name; -1 leaves it to the system."),
-    inert("mirror.replication.throttled.rate", Long, Some("9223372036854775807"), AtLeast(0),
-        "throttling of mirror traffic"),
+    dynamic("mirror.replication.throttled.rate", Long, Some("9223372036854775807"), AtLeast(0),
+        "Most bytes per second that this broker fetches for the partitions that their topics list \
+         in mirror.replication.throttled.replicas."),
+    dynamic("mirror.throttled.rate", Long, Some("9223372036854775807"), AtLeast(1),
+        "Default of the mirror key of this name: most bytes per second that this broker fetches \
+         for one mirror."),
+    dynamic("mirror.catch.up.order", String, Some("small_lag_first"), OneOf(&[
+        "small_lag_first", "large_lag_first", "round_robin"]),
+        "Default of the mirror key of this name: which partitions catch up first."),
     inert("mirror.admin.listener.name", String, None, Any, "the prototype's own admin client"),
     inert("sasl.mechanism.mirror.admin.protocol", String, None, Any,
         "the prototype's own admin client"),

@@ -1,0 +1,246 @@
+//! The order in which the partitions of one fetcher catch up. Pure.
+//!
+//! A broker serves the partitions of a session in turn, so a partition with one new record would
+//! wait behind a megabyte of each that is far behind. Here those that are behind wait in a queue
+//! outside of the session, and only as many are admitted as keep the responses full. An admitted
+//! partition stays until it got records. Partitions that have caught up are always asked for.
+
+use std::collections::BTreeSet;
+
+/// For so many bytes in the chosen order, one goes to the partition that has waited longest.
+const ORDERED_PER_OLDEST: i64 = 3;
+
+/// Which of the partitions that are behind are served first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum CatchUpOrder {
+    /// Those with the fewest bytes to go.
+    #[default]
+    SmallLagFirst,
+    /// Those with the most.
+    LargeLagFirst,
+    /// All are asked for, and the broker serves them in turn.
+    RoundRobin,
+}
+
+/// What a response did for a partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Served {
+    /// Offsets that could be fetched at once and are not here yet.
+    pub offsets_left: u64,
+    /// Offsets that were appended.
+    pub offsets: u64,
+    /// Their batches.
+    pub batches: u64,
+    /// Their size.
+    pub bytes: u64,
+}
+
+/// How much is admitted.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Window {
+    /// Bytes of all partitions.
+    pub(crate) bytes: i64,
+    /// Most bytes of one partition in a response.
+    pub(crate) partition_bytes: i64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Backlog {
+    offsets: u64,
+    bytes_per_offset: Option<f64>,
+    /// Estimated when it joined the queue.
+    bytes: i64,
+    /// Its number in the queue while it waits.
+    ticket: Option<u64>,
+}
+
+/// See the module. Partitions are indices into the fetcher's assignment.
+#[derive(Debug, Default)]
+pub(crate) struct CatchUp {
+    pub(crate) order: CatchUpOrder,
+    backlogs: Vec<Backlog>,
+    /// Found behind by the last response; they join the queue before the next Fetch.
+    behind: Vec<usize>,
+    by_bytes: BTreeSet<(i64, usize)>,
+    by_ticket: BTreeSet<(u64, usize)>,
+    tickets: u64,
+    admitted: BTreeSet<usize>,
+    /// Of the last records; stands in for partitions that have had none.
+    bytes_per_offset: f64,
+    /// Positive = it is the turn of the partition that has waited longest.
+    owed_to_oldest: i64,
+    /// How often the window is doubled, because estimates were too high.
+    doublings: u32,
+}
+
+impl CatchUp {
+    pub(crate) fn new(partitions: usize) -> CatchUp {
+        CatchUp {
+            backlogs: vec![Backlog::default(); partitions],
+            ..CatchUp::default()
+        }
+    }
+
+    pub(crate) fn has_waiting(&self) -> bool {
+        !self.by_ticket.is_empty()
+    }
+
+    pub(crate) fn is_waiting(&self, index: usize) -> bool {
+        self.backlogs[index].ticket.is_some()
+    }
+
+    /// Whether records are known to wait at the broker.
+    pub(crate) fn is_behind(&self) -> bool {
+        !self.behind.is_empty() || !self.admitted.is_empty() || self.has_waiting()
+    }
+
+    /// A response spoke of the partition.
+    pub(crate) fn served(&mut self, index: usize, served: Served) {
+        self.backlogs[index].offsets = served.offsets_left;
+        if served.offsets > 0 {
+            self.bytes_per_offset = served.bytes as f64 / served.offsets as f64;
+            self.backlogs[index].bytes_per_offset = Some(self.bytes_per_offset);
+        }
+        if served.offsets > 0 || served.offsets_left == 0 {
+            self.release(index);
+        }
+        if served.offsets_left > 0 && !self.admitted.contains(&index) {
+            self.behind.push(index);
+        }
+    }
+
+    /// The partition neither waits nor takes room in the window until a response finds it behind.
+    pub(crate) fn release(&mut self, index: usize) {
+        self.admitted.remove(&index);
+        let backlog = &mut self.backlogs[index];
+        if let Some(ticket) = backlog.ticket.take() {
+            self.by_ticket.remove(&(ticket, index));
+            self.by_bytes.remove(&(backlog.bytes, index));
+        }
+    }
+
+    /// A response is complete. The order must never leave the line idle.
+    pub(crate) fn answered(&mut self, was_full: bool) {
+        self.doublings = if !was_full && self.has_waiting() {
+            self.doublings.saturating_add(1)
+        } else {
+            self.doublings.saturating_sub(1)
+        };
+    }
+
+    /// Fills the window, and adds those that it admits to `touched`.
+    pub(crate) fn admit(&mut self, window: Window, touched: &mut Vec<usize>) {
+        for index in std::mem::take(&mut self.behind) {
+            self.enqueue(index);
+        }
+        let most = window.partition_bytes.max(1);
+        let cost = |backlog: &Backlog| backlog.bytes.clamp(1, most);
+        let mut room = match self.order {
+            CatchUpOrder::RoundRobin => i64::MAX,
+            _ => window
+                .bytes
+                .max(1)
+                .saturating_mul(2i64.saturating_pow(self.doublings)),
+        };
+        room -= self
+            .admitted
+            .iter()
+            .map(|&i| cost(&self.backlogs[i]))
+            .sum::<i64>();
+        // The window may have been a far larger one.
+        self.owed_to_oldest = self.owed_to_oldest.clamp(-ORDERED_PER_OLDEST * most, most);
+        while room > 0 {
+            let (next, weight) = match self.order {
+                _ if self.owed_to_oldest > 0 => {
+                    (self.by_ticket.first().map(|it| it.1), -ORDERED_PER_OLDEST)
+                }
+                CatchUpOrder::LargeLagFirst => (self.by_bytes.last().map(|it| it.1), 1),
+                _ => (self.by_bytes.first().map(|it| it.1), 1),
+            };
+            let Some(index) = next else { return };
+            let bytes = cost(&self.backlogs[index]);
+            self.owed_to_oldest += weight * bytes;
+            room -= bytes;
+            self.release(index);
+            self.admitted.insert(index);
+            touched.push(index);
+        }
+    }
+
+    fn enqueue(&mut self, index: usize) {
+        self.release(index);
+        self.tickets += 1;
+        let backlog = &mut self.backlogs[index];
+        let each = backlog.bytes_per_offset.unwrap_or(self.bytes_per_offset);
+        backlog.bytes = (backlog.offsets as f64 * each) as i64;
+        backlog.ticket = Some(self.tickets);
+        self.by_bytes.insert((backlog.bytes, index));
+        self.by_ticket.insert((self.tickets, index));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ONE: Window = Window {
+        bytes: 100,
+        partition_bytes: 100,
+    };
+
+    fn left(offsets_left: u64) -> Served {
+        Served {
+            offsets_left,
+            offsets: 1,
+            batches: 1,
+            bytes: 100,
+        }
+    }
+
+    fn behind(order: CatchUpOrder, lags: &[u64]) -> CatchUp {
+        let mut queue = CatchUp::new(lags.len());
+        queue.order = order;
+        for (index, &lag) in lags.iter().enumerate() {
+            queue.served(index, left(lag));
+        }
+        queue
+    }
+
+    fn admit(queue: &mut CatchUp) -> Vec<usize> {
+        let mut admitted = Vec::new();
+        queue.admit(ONE, &mut admitted);
+        admitted
+    }
+
+    #[test]
+    fn the_first_in_order_gets_three_parts_and_nobody_starves_although_it_never_catches_up() {
+        let lags = [500, 5, 9_000];
+        for (order, expected) in [
+            (CatchUpOrder::SmallLagFirst, [10, 60, 10]),
+            (CatchUpOrder::LargeLagFirst, [10, 10, 60]),
+            (CatchUpOrder::RoundRobin, [80, 80, 80]),
+        ] {
+            let (mut queue, mut turns) = (behind(order, &lags), [0; 3]);
+            for _ in 0..80 {
+                for index in admit(&mut queue) {
+                    turns[index] += 1;
+                    queue.served(index, left(lags[index]));
+                }
+                queue.answered(true);
+            }
+            assert_eq!(turns, expected, "{order:?}");
+        }
+    }
+
+    #[test]
+    fn partitions_that_bring_nothing_hold_up_nobody() {
+        let mut queue = behind(CatchUpOrder::SmallLagFirst, &[7; 1_000]);
+        assert_eq!(admit(&mut queue), [0]);
+        assert!(admit(&mut queue).is_empty(), "it stays until it is served");
+        for _ in 0..10 {
+            queue.answered(false);
+            admit(&mut queue);
+        }
+        assert!(!queue.has_waiting());
+    }
+}

@@ -1,0 +1,89 @@
+//! Asks the source where the logs end of which no Fetch tells: at each refresh, and every second
+//! while our own throttles or the order of catch-up keep partitions waiting. So the lag, and what a
+//! failover would lose, stay true. Decides nothing.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tarn_types::{NodeId, now_ms};
+use tarn_wire::Str;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::Instant;
+use tracing::debug;
+
+use super::lag::Exchange;
+use super::mirror::MirrorPlane;
+use super::partition_state::{LogEnds, PartitionFetchState};
+use crate::source::{AskError, SourceClient, list_bounds};
+
+/// Shortest time between two rounds.
+const ROUND_EVERY: Duration = Duration::from_secs(1);
+/// A partition is asked for when no Fetch has told its end for so long.
+const ENDS_AFTER_MS: i64 = 1_000;
+/// Partitions in one ListOffsets.
+const ENDS_CHUNK: usize = 1_000;
+
+/// Makes a round whenever one is wanted. Its tasks end when it is dropped.
+pub(super) async fn keep_fresh(mirror: Arc<MirrorPlane>) {
+    let mut tasks = JoinSet::new();
+    // One question for each broker at a time: a silent one holds up no other.
+    let mut asking: HashMap<NodeId, AbortHandle> = HashMap::new();
+    loop {
+        mirror.ends_wanted.notified().await;
+        while tasks.try_join_next().is_some() {}
+        asking.retain(|_, task| !task.is_finished());
+        for (node, partitions) in due(&mirror) {
+            let mirror = mirror.clone();
+            let ask = async move {
+                if let Err(e) = log_ends(&mirror.source(), node, &partitions).await {
+                    debug!(mirror = %mirror.name(), node = node.0, "log ends are not known: {e}");
+                }
+            };
+            asking.entry(node).or_insert_with(|| tasks.spawn(ask));
+        }
+        tokio::time::sleep(ROUND_EVERY).await;
+    }
+}
+
+fn due(mirror: &MirrorPlane) -> BTreeMap<NodeId, Vec<Arc<PartitionFetchState>>> {
+    let now = now_ms();
+    let mut by_node: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
+    for partition in mirror.partitions() {
+        let told = partition.tracker.lock().progress.last_fetch_ms;
+        if told.is_none_or(|ms| now - ms >= ENDS_AFTER_MS)
+            && partition.is_live()
+            && let Some(leader) = partition.with(|s| s.leader)
+        {
+            by_node.entry(leader.node).or_default().push(partition);
+        }
+    }
+    by_node
+}
+
+async fn log_ends(
+    source: &SourceClient,
+    node: NodeId,
+    partitions: &[Arc<PartitionFetchState>],
+) -> Result<(), AskError> {
+    let handle = source.note_broker(source.cluster()?.broker(node).await)?;
+    for chunk in partitions.chunks(ENDS_CHUNK) {
+        let names: Vec<(Str, i32)> = chunk
+            .iter()
+            .map(|s| (s.name().topic.clone(), s.name().partition))
+            .collect();
+        let sent = Instant::now();
+        let ends = list_bounds(source, &handle, &names, true).await?;
+        let at = Exchange::since(sent);
+        for (partition, end) in chunk.iter().zip(ends) {
+            if let Ok(end) = end {
+                let ends = LogEnds {
+                    source: end,
+                    local: partition.local.log().log_end_offset(),
+                };
+                partition.tracker.lock().listed(ends, at);
+            }
+        }
+    }
+    Ok(())
+}
