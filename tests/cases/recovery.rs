@@ -4,6 +4,8 @@
 mod drill;
 pub(crate) mod groups;
 mod history;
+mod isolation;
 mod loss;
 mod promote;
+mod throttles;
 mod verify;
