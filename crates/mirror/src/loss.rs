@@ -110,6 +110,9 @@ impl Losses {
             return;
         }
         shown.source_offset = known.source_end;
+        if progress.source_end_ms.is_none() {
+            shown.lag_detail.unknown_since_ms = Some(known.source_end_at_ms);
+        }
         let lag = known
             .source_end
             .saturating_sub(shown.destination_offset)

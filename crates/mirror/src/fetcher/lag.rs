@@ -6,6 +6,7 @@
 //! count only within spans in which we did not watch the source.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use tarn_log::MirrorAppendInfo;
 use tarn_types::now_ms;
@@ -148,11 +149,13 @@ impl Lag {
     /// Learns size and time of records; [`Lag::local_ends_at`] follows.
     pub(super) fn appended(&mut self, appended: &MirrorAppendInfo) {
         self.timestamp = Some(appended.max_timestamp).filter(|&ms| ms > 0);
-        self.sample(appended.bytes, offsets_of(appended));
+        let first = appended.first_offset.unwrap_or(appended.end_offset);
+        self.sample(first..appended.end_offset, appended.bytes);
     }
 
-    /// So many offsets of the partition take so many bytes.
-    pub(super) fn sample(&mut self, bytes: u64, offsets: u64) {
+    /// These offsets of the partition take so many bytes.
+    pub(super) fn sample(&mut self, offsets: Range<i64>, bytes: u64) {
+        let offsets = offsets.end.abs_diff(offsets.start);
         while self.recent_bytes > AVERAGE_OVER_BYTES {
             self.recent_bytes /= 2;
             self.recent_offsets /= 2;
@@ -185,12 +188,6 @@ impl Lag {
         };
         progress.lag_ms = Some(missing_since_ms.map_or(0, |ms| (now_ms - ms).max(1)));
     }
-}
-
-/// Offsets that an append covered, those that compaction left out included.
-pub(super) fn offsets_of(appended: &MirrorAppendInfo) -> u64 {
-    let first = appended.first_offset;
-    first.map_or(0, |first| appended.end_offset.abs_diff(first))
 }
 
 #[cfg(test)]
@@ -235,7 +232,7 @@ mod tests {
         );
         lag.source_ends_at(10, Exchange::at(92_000));
         assert_eq!(shown(&lag, true, 92_000).lag_bytes, None);
-        lag.sample(700, 100);
+        lag.sample(0..100, 700);
         assert_eq!(shown(&lag, true, 92_000).lag_bytes, Some(70));
     }
 

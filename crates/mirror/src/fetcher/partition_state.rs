@@ -259,11 +259,8 @@ impl PartitionFetchState {
         backoff: Duration,
     ) -> Arc<PartitionFetchState> {
         tracker.lock().progress.appended = false;
-        let offsets = local
-            .log()
-            .log_end_offset()
-            .abs_diff(local.log().log_start_offset());
-        tracker.lock().lag.sample(local.log().size_bytes(), offsets);
+        let offsets = local.log().log_start_offset()..local.log().log_end_offset();
+        tracker.lock().lag.sample(offsets, local.log().size_bytes());
         let needs_start = is_empty(&local);
         let state = FetchState {
             closed: false,

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use super::answers::{OnError, OutOfRange, on_error, out_of_range};
 use super::checks::no_value;
-use super::lag::{Exchange, offsets_of};
+use super::lag::Exchange;
 use super::mirror::MirrorPlane;
 use super::partition_response::{PartitionProgress, PartitionResponse, RequestedFrom};
 use super::partition_state::{LogEnds, PartitionFetchState, SourceLeader, is_empty, last_epoch};
@@ -423,9 +423,10 @@ impl FetchPolicy for MirrorPolicy {
         }
         let left = end.saturating_sub(partition.local.log().log_end_offset());
         let appended = progress.appended.as_ref();
+        let offsets = appended.and_then(|it| Some(it.end_offset.abs_diff(it.first_offset?)));
         Served {
             offsets_left: u64::try_from(left).unwrap_or(0),
-            offsets: appended.map_or(0, offsets_of),
+            offsets: offsets.unwrap_or(0),
             batches: appended.map_or(0, |it| it.batches),
             bytes: appended.map_or(0, |it| it.bytes),
         }
