@@ -89,6 +89,14 @@ fn the_life_of_a_mirror_is_told_in_order_and_outlives_a_kill() {
         |it| tell(it, &STORY) && tell(it, &["failover"]),
     );
     assert_filters(&tarn, &topic);
+    // A broker that is stopped writes its queue first.
+    tarn.mirrors_ok(&words("--delete --mirror m"));
+    tarn.stop();
+    tarn.restart();
+    await_json(
+        || tarn.mirrors(&history),
+        |it| tell(it, &["command delete"]),
+    );
 }
 
 fn assert_filters(tarn: &Tarn, topic: &str) {
@@ -135,7 +143,12 @@ fn assert_filters(tarn: &Tarn, topic: &str) {
 
 #[test]
 fn a_failover_needs_no_history_and_its_events_come_when_there_is_one_again() {
-    let (mut cluster, away) = (TarnCluster::start(&[]), 3);
+    // Where the replication factor is set, internal topics get no more replicas by themselves.
+    let settings = [
+        ("mirror.state.topic.replication.factor", "3"),
+        ("min.insync.replicas", "1"),
+    ];
+    let (mut cluster, away) = (TarnCluster::start(&settings), 3);
     let only_there = |name: &'static str| {
         let replicas = CreatableReplicaAssignment::default().with_broker_ids(vec![away.into()]);
         CreatableTopic::default()
