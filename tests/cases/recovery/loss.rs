@@ -311,7 +311,7 @@ fn the_loss_is_known_after_restarts_and_a_leader_change_and_exact_when_the_sourc
             .then_some(())
             .ok_or(said)
     });
-    source.launch_again();
+    source.restart();
     let exact = json!({"sourceEnd": 782, "lost": 769, "exact": true, "blindMs": 0});
     for (kind, fields) in [("failover", known), ("loss", exact)] {
         let history = || run(&cluster, &format!("--history --kind {kind} --json"));
