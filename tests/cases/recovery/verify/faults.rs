@@ -189,6 +189,7 @@ fn continuous_rounds_show_a_fault_while_it_is_there() {
     let text = "differs at offset 500: the batch does not fit its checksum (destination)";
     shows("--describe", text);
     shows("--describe", "1 of 1 partition(s) differ");
+    shows("--history", text);
     let said = tarn.mirrors(&["--verify", "--mirror", "m"]);
     println!("{}{}", said.stdout, said.stderr);
     assert!(said.code == 3 && said.stderr.contains(text), "{said:?}");
