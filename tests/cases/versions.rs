@@ -30,6 +30,8 @@ fn mirrors_from(version: &str) {
     for (topic, partitions) in topics {
         assert_same(&source, &tarn, topic, partitions);
     }
+    let verified = tarn.mirrors_ok(&["--verify", "--mirror", "m"]);
+    assert!(verified.contains("no difference in 7 "), "{verified}");
 }
 
 #[test]

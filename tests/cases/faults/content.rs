@@ -46,6 +46,14 @@ fn a_source_restored_from_a_copy_of_its_disks_is_not_spliced_to_what_is_here() {
     std::fs::remove_dir_all(source.data_dir()).expect("the disks are lost");
     copy(&backup.path().join("data"), &source.data_dir());
     source.restart();
+    let verify_finds = |text: &str| {
+        wait::until(SOON, text, || {
+            let said = tarn.mirrors(&["--verify", "--mirror", "m", "--timeout", "0s"]);
+            let is_found = said.code == 3 && said.stderr.contains(text);
+            is_found.then_some(()).ok_or(format!("{said:?}"))
+        });
+    };
+    verify_finds("the last offsets, 20 to 39, are missing (source)");
     cluster.produce_many("t", 1, 40, 100, json!({}));
     tarn.mirrors_ok(&["--resume", "--mirror", "m", "--topic", "t"]);
     tarn.await_state("m", "FAILED", SOON, |_| true);
@@ -55,6 +63,7 @@ fn a_source_restored_from_a_copy_of_its_disks_is_not_spliced_to_what_is_here() {
         text.contains("t-0") && text.contains("another history"),
         "{text}"
     );
+    verify_finds("t-0 differs at offset 20:");
     assert_eq!(copied(&tarn, "t"), before, "nothing was cut or added");
 }
 
