@@ -157,6 +157,43 @@ fn consumers_go_on_at_three_nodes_where_they_were_at_three_dead_ones() {
 }
 
 #[test]
+fn another_node_takes_the_rounds_over_and_each_leader_syncs_at_the_failover() {
+    let (source, mut cluster) = (Tarn::start(), TarnCluster::start(&[]));
+    source.cluster().create_topic("t", 3, json!({}));
+    source.cluster().produce_many("t", 3, 30, 10, json!({}));
+    let keys = [NO_ROUNDS, ("mirror.groups.final.sync.timeout.ms", "60000")];
+    cluster
+        .node(1)
+        .create_mirror("m", &source.bootstrap(), &keys);
+    cluster.node(1).add_topics("m", "t");
+    cluster
+        .node(1)
+        .await_caught_up(&source.cluster(), "t", 3, LIMIT);
+    // Java's hash of a name of one letter is that letter.
+    let states = cluster.partitions("__mirror_state").unwrap().len() as i32;
+    let coordinator = cluster.leader("__mirror_state", i32::from(b'm') % states);
+    let mut here = Groups::at(cluster.node(coordinator % 3 + 1).port(), "t");
+    let (mut there, groups) = (Groups::at(source.port(), "t"), named("g", 10));
+    let mut commit = |offset: i64| {
+        let one = |partition| json!({"PartitionIndex": partition, "CommittedOffset": offset});
+        for group in &groups {
+            there.commit_all(group, (0..3).map(one).collect());
+        }
+    };
+    commit(1);
+    here.sync("m");
+    commit(2);
+    cluster.node(coordinator).stop();
+    groups.iter().for_each(|group| here.await_offset(group, 2));
+    here.sync("m");
+    commit(3);
+    cluster.mirrors_ok(&["--remove", "--mirror", "m", "--topic", "t", "--wait"]);
+    for (group, partition) in groups.iter().flat_map(|it| [(it, 0), (it, 1), (it, 2)]) {
+        assert_eq!(here.committed(group, partition)["CommittedOffset"], 3);
+    }
+}
+
+#[test]
 fn a_round_is_quick_and_writes_nothing_when_nothing_changed() {
     const PARTITIONS: usize = 100;
     const IDLE_ROUNDS: u32 = 5;
