@@ -93,20 +93,6 @@ impl MirrorService {
         creator: TopicCreator,
         settings: BrokerSettings,
         data: Arc<dyn DataPlane>,
-        bind: impl FnOnce(Arc<dyn FetchEvents>),
-    ) -> Arc<MirrorService> {
-        let seams = Seams::default();
-        MirrorService::start_with(controller, replicas, creator, settings, data, seams, bind)
-    }
-
-    /// As [`MirrorService::start`], with something else in the place of the network between
-    /// brokers, or somebody who watches the durable writes.
-    pub fn start_with(
-        controller: Controller,
-        replicas: Arc<ReplicaManager>,
-        creator: TopicCreator,
-        settings: BrokerSettings,
-        data: Arc<dyn DataPlane>,
         seams: Seams,
         bind: impl FnOnce(Arc<dyn FetchEvents>),
     ) -> Arc<MirrorService> {

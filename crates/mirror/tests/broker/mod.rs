@@ -87,7 +87,7 @@ impl Node {
         seams: Seams,
         bind: impl FnOnce(Arc<dyn FetchEvents>),
     ) -> Broker {
-        let service = MirrorService::start_with(
+        let service = MirrorService::start(
             self.controller.clone(),
             self.replicas.clone(),
             topic_creator(&self.controller),

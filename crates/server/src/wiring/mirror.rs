@@ -66,7 +66,7 @@ pub(crate) fn mirror(
         groups: Some(Arc::new(GroupOffsets(groups.clone()))),
         ..Seams::default()
     };
-    let service = MirrorService::start_with(
+    let service = MirrorService::start(
         controller.clone(),
         replicas.clone(),
         super::topic_creator(controller, replicas),

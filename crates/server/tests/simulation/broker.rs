@@ -405,7 +405,7 @@ fn mirrors(
         clock: Some(Arc::new(move || TIME + begun.elapsed().as_millis() as i64)),
         ..Seams::default()
     };
-    MirrorService::start_with(
+    MirrorService::start(
         controller.clone(),
         replicas.clone(),
         topic_creator(controller, replicas),
