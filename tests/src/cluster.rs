@@ -34,7 +34,7 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 /// A node that is asked who leads may have been killed or stopped in its tracks.
 const ASK_LIMIT: Duration = Duration::from_secs(2);
 
-/// The cluster id of every cluster of the tests.
+/// The cluster id of a cluster of the tests, unless it is given another.
 pub const CLUSTER_ID: &str = "black-box-cluster-tarn";
 
 /// The partitions of a topic, or why nobody describes them.
@@ -94,6 +94,19 @@ impl TarnCluster {
         placements: Vec<Placement>,
         settings: impl Fn(&Placement, &Path) -> Settings,
     ) -> Self {
+        Self::start_as(CLUSTER_ID, placements, settings)
+    }
+
+    /// As [`TarnCluster::start_each`], with another cluster id: for mirrors between two of them.
+    ///
+    /// # Panics
+    /// When they do not find each other.
+    #[must_use]
+    pub fn start_as(
+        cluster_id: &str,
+        placements: Vec<Placement>,
+        settings: impl Fn(&Placement, &Path) -> Settings,
+    ) -> Self {
         let replicated = [
             ("default.replication.factor", "3"),
             ("min.insync.replicas", "2"),
@@ -104,7 +117,7 @@ impl TarnCluster {
             let own = settings(placement, scratch.path());
             let all = [&replicated[..], &own.pairs()].concat();
             write_config(scratch.path(), placement, &all);
-            let formatted = storage_format(scratch.path(), CLUSTER_ID);
+            let formatted = storage_format(scratch.path(), cluster_id);
             assert_eq!(formatted.code, 0, "{formatted:?}");
             Tarn::launch_in(scratch, placement)
         };

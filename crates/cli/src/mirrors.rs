@@ -7,6 +7,7 @@
 //!
 //! Not here: anything that a mirror does; that is the broker's.
 
+mod cuts;
 mod destination;
 mod drill;
 mod failure;
@@ -133,7 +134,8 @@ async fn run(style: ToolStyle, options: &Options) -> Result<(), CliError> {
     if let Some([first, second]) = options.own.values("offline") {
         return verify::offline(options, [first, second].map(Path::new));
     }
-    if options.verb.is_own() {
+    // A preview of cuts takes as long as there are partitions; each request has its limit.
+    if options.verb.is_own() || (options.dry_run && options.verb == options::Verb::Add) {
         return verbs::run(style, options).await;
     }
     let limit = COMMAND_LIMIT + options.wait.unwrap_or_default();

@@ -270,6 +270,11 @@ impl MirrorConfig {
         self.flag("mirror.allow.full.truncation")
     }
 
+    /// `mirror.cut.max.bytes`.
+    pub fn cut_bytes_max(&self) -> u64 {
+        self.number("mirror.cut.max.bytes").unsigned_abs()
+    }
+
     /// `mirror.lme.lookup.timeout.ms`.
     pub fn lookup_timeout_ms(&self) -> i64 {
         self.number("mirror.lme.lookup.timeout.ms")

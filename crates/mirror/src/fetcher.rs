@@ -27,7 +27,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tarn_replica::ReplicaManager;
-use tarn_types::BoxFuture;
+use tarn_types::{BoxFuture, LeaderEpoch};
 use tarn_wire::Str;
 use tokio_util::sync::CancellationToken;
 
@@ -36,9 +36,9 @@ use crate::counters::FetchCounters;
 use crate::prepare;
 use crate::seam::{
     DataPlane, FetchEvents, FetchProgress, MirrorPartition, PartitionAssignment, PersistIntent,
-    PrepareOutcome, PrepareRequest, Source, SourceSettings, SourceTopic,
+    PlannedCut, PrepareOutcome, PrepareRequest, Source, SourceSettings, SourceTopic,
 };
-use crate::source::SourceClient;
+use crate::source::{LeaderOf, SourceClient};
 use mirror::MirrorPlane;
 use threads::Threads;
 use throttles::Throttles;
@@ -181,8 +181,40 @@ impl DataPlane for FetchPlane {
         let (source, replicas) = (mirror.source(), self.replicas.clone());
         Box::pin(async move {
             let cut = |offsets| mirror.count_truncated(key, offsets);
-            prepare::run(&source, &replicas, &request, &intent, &cut).await
+            prepare::run(&source, &replicas, &request, &intent, &*mirror.events, &cut).await
         })
+    }
+
+    fn preview(
+        &self,
+        request: PrepareRequest,
+    ) -> BoxFuture<'_, Result<Option<PlannedCut>, String>> {
+        Box::pin(async move {
+            let mirror = self.mirror(&request.assignment.partition.mirror);
+            let source = mirror
+                .ok_or("this broker does not know the mirror yet")?
+                .source();
+            prepare::preview(&source, &self.replicas, request).await
+        })
+    }
+
+    fn continues_above<'a>(
+        &'a self,
+        name: &'a MirrorPartition,
+        epoch: LeaderEpoch,
+    ) -> BoxFuture<'a, bool> {
+        let asked = async move {
+            let source = self.mirror(&name.mirror)?.source();
+            let local = self
+                .replicas
+                .partition_by_id(&name.topic_id, name.partition);
+            let end = local.ok()?.log().log_end_offset();
+            let leader = LeaderOf::find(&source, &name.topic, name.partition)
+                .await
+                .ok()?;
+            leader.continues_above(end, epoch).await.ok()
+        };
+        Box::pin(async move { asked.await == Some(true) })
     }
 
     fn progress(&self, partition: &MirrorPartition) -> Option<FetchProgress> {

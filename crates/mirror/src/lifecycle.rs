@@ -27,6 +27,7 @@ use tokio_util::task::TaskTracker;
 
 use self::partition_state::{Job, JobKind, Now, PartitionState};
 use crate::config::BrokerSettings;
+use crate::cuts::{self, KeptCuts};
 use crate::epochs::EpochBumper;
 use crate::groups::GroupSync;
 use crate::history::{self, EventKind, History};
@@ -34,7 +35,7 @@ use crate::loss::Losses;
 use crate::metadata::Metadata;
 use crate::peers::Peers;
 use crate::replicas;
-use crate::seam::{DataPlane, FailureKind, FetchEvents, FetchFailure, MirrorPartition};
+use crate::seam::{CutError, DataPlane, FailureKind, FetchEvents, FetchFailure, MirrorPartition};
 use crate::store::StateStore;
 use crate::supervise::supervise;
 use crate::transition::{Event, PartitionRecord};
@@ -56,6 +57,8 @@ pub(crate) struct Tools {
     pub metadata: Arc<dyn Metadata>,
     /// Partitions of this broker.
     pub replicas: Arc<ReplicaManager>,
+    /// What was cut from their logs.
+    pub cuts: Arc<KeptCuts>,
     /// Actual states.
     pub store: StateStore,
     /// Fetching and preparing.
@@ -327,6 +330,17 @@ impl LifeCycle {
         partitions.values().any(|c| c.partition.mirror == *mirror)
     }
 
+    /// Whether the log of a partition led here may still hold records that this cluster wrote.
+    pub(crate) fn may_hold_own_records(&self, key: &TopicIdPartition) -> bool {
+        let local = self
+            .tools
+            .replicas
+            .partition_by_id(&key.topic_id, key.partition);
+        let is_copy = |state: &PartitionState| state.now.state.is_fetching();
+        local.is_ok_and(|it| it.log().log_end_offset() > 0)
+            && !self.partitions.lock().get(key).is_some_and(is_copy)
+    }
+
     /// The partitions of a mirror led here.
     pub(crate) fn statuses(&self, mirror: &str) -> Vec<PartitionStatus> {
         let partitions = self.partitions.lock();
@@ -424,6 +438,20 @@ impl FetchEvents for LifeCycle {
         );
         let event = history::Event::of_partition(partition, EventKind::Skip, text);
         self.tools.history.record(event);
+    }
+
+    fn cut(
+        &self,
+        partition: &MirrorPartition,
+        offset: i64,
+        reason: String,
+    ) -> BoxFuture<'static, Result<i64, CutError>> {
+        Box::pin(cuts::cut(
+            self.tools.clone(),
+            partition.clone(),
+            offset,
+            reason,
+        ))
     }
 
     fn refresh_wanted(&self, mirror: &Str, topic: &Str) {

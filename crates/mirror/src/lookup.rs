@@ -45,7 +45,7 @@ const MIRROR_KEYS: [i16; 4] = [95, 96, 98, 99];
 const STOPPED: &str = "STOPPED";
 
 /// Whether a broker has mirroring.
-fn has_mirroring(versions: &Versions) -> bool {
+pub(crate) fn has_mirroring(versions: &Versions) -> bool {
     MIRROR_KEYS.iter().all(|&key| {
         versions
             .range(ApiKey(key))

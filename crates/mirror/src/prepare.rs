@@ -6,22 +6,23 @@
 //! intent, and a cut that was persisted is carried out first, without asking anybody.
 
 pub(crate) mod chain;
+mod common;
 pub(crate) mod decide;
 
 use std::sync::Arc;
 
 use tarn_replica::{Partition, ReplicaManager};
 use tarn_wire::{Str, Uuid};
-use tracing::{info, warn};
+use tracing::info;
 
 use crate::lookup::{self, LookupOutcome};
 use crate::seam::{
-    FailureKind, FetchFailure, PersistIntent, PrepareOutcome, PrepareReason, PrepareRequest,
-    SourceError,
+    CutError, FailureKind, FetchEvents, FetchFailure, PersistIntent, PlannedCut, PrepareOutcome,
+    PrepareReason, PrepareRequest, SourceError,
 };
 use crate::source::{AskError, Finding, LeaderOf, SourceClient};
 use chain::{ChainMatch, EpochChain};
-use decide::{Decision, Evidence, LocalLog, Lookup, decide, shared_at_most};
+use decide::{Decision, Evidence, LocalLog, Lookup, by_content, decide, shared_at_most};
 
 /// Bytes read at once when looking whether only markers follow.
 const SCAN_BYTES: u64 = 256 * 1024;
@@ -59,6 +60,7 @@ pub(crate) async fn run(
     replicas: &ReplicaManager,
     request: &PrepareRequest,
     intent: &PersistIntent,
+    events: &dyn FetchEvents,
     count_cut: &(dyn Fn(i64) + Sync),
 ) -> PrepareOutcome {
     let name = &request.assignment.partition;
@@ -74,11 +76,41 @@ pub(crate) async fn run(
         source,
         request,
         local,
-        count_cut,
     };
-    match preparation.run(intent).await {
+    match preparation.run(intent, events, count_cut).await {
         Ok(truncated_to) => PrepareOutcome::Ready { truncated_to },
         Err(stop) => stop.into(),
+    }
+}
+
+/// What [`run`] would cut; see [`crate::seam::DataPlane::preview`].
+pub(crate) async fn preview(
+    source: &SourceClient,
+    replicas: &ReplicaManager,
+    mut request: PrepareRequest,
+) -> Result<Option<PlannedCut>, String> {
+    let name = &request.assignment.partition;
+    let local = replicas.partition_by_id(&name.topic_id, name.partition);
+    let local = local.map_err(|e| e.to_string())?;
+    let leader = LeaderOf::find(source, &name.topic, name.partition).await;
+    request.assignment.source_topic_id = leader.map_err(|e| e.to_string())?.topic_id;
+    let mut refusal = None;
+    loop {
+        let preparation = Preparation {
+            source,
+            request: &request,
+            local: local.clone(),
+        };
+        match preparation.plan().await {
+            Ok(planned) => return Ok(planned.map(|cut| PlannedCut { refusal, ..cut })),
+            // Once more, to show what the operator would consent to.
+            Err(Stop::Fail(FailureKind::Permanent, text)) if !request.allow_full_truncation => {
+                (refusal, request.allow_full_truncation) = (Some(text), true);
+            }
+            Err(Stop::Retry(text) | Stop::Undecided(text) | Stop::Fail(_, text)) => {
+                return Err(text);
+            }
+        }
     }
 }
 
@@ -86,15 +118,54 @@ struct Preparation<'a> {
     source: &'a SourceClient,
     request: &'a PrepareRequest,
     local: Arc<Partition>,
-    count_cut: &'a (dyn Fn(i64) + Sync),
 }
 
 impl Preparation<'_> {
-    async fn run(&self, intent: &PersistIntent) -> Result<Option<i64>, Stop> {
+    /// Gives the new log end, or nothing when there was nothing to cut.
+    async fn run(
+        &self,
+        intent: &PersistIntent,
+        events: &dyn FetchEvents,
+        count_cut: &(dyn Fn(i64) + Sync),
+    ) -> Result<Option<i64>, Stop> {
+        let Some(PlannedCut { offset, reason, .. }) = self.plan().await? else {
+            return Ok(None);
+        };
+        if self.request.pending_truncation.is_none() {
+            intent(offset)
+                .await
+                .map_err(|e| Stop::Retry(format!("the intent to cut could not be stored: {e}")))?;
+        }
+        let (log, name) = (self.local.log(), &self.request.assignment.partition);
+        let (start, before) = (log.log_start_offset(), log.log_end_offset());
+        if offset >= before {
+            return Ok(None);
+        }
+        let after = events
+            .cut(name, offset, reason)
+            .await
+            .map_err(|e| match e {
+                CutError::NotNow(text) => Stop::Retry(text),
+                CutError::Failed(text) => Stop::Fail(FailureKind::Limited, text),
+            })?;
+        count_cut(before - after.max(start));
+        Ok(Some(after))
+    }
+
+    /// Finds out what must go. Changes nothing.
+    async fn plan(&self) -> Result<Option<PlannedCut>, Stop> {
+        let cut = |offset, reason| {
+            Ok(Some(PlannedCut {
+                offset,
+                reason,
+                refusal: None,
+            }))
+        };
         if let Some(offset) = self.request.pending_truncation {
-            return self
-                .cut(offset, "a cut decided before a restart is carried out")
-                .await;
+            return cut(
+                offset,
+                "an earlier attempt found that the source lacks them".to_owned(),
+            );
         }
         if self.local.log().log_start_offset() >= self.local.log().log_end_offset() {
             return Ok(None);
@@ -102,24 +173,40 @@ impl Preparation<'_> {
         let leader = self.leader().await?;
         let lookup = self.look_up(leader.topic_id).await?;
         let local = self.local_log();
-        let evidence = self.evidence(&leader, &local, &lookup).await?;
-        let (offset, reason) = match decide(&local, &lookup, &evidence) {
+        match self.decision(&leader, &local, &lookup).await? {
             Decision::NoTruncation => {
                 self.same_content(&leader, local.chain.end()).await?;
-                return Ok(None);
+                Ok(None)
             }
             Decision::TruncateTo { offset, reason } => {
                 self.same_content(&leader, offset).await?;
-                (offset, reason)
+                cut(offset, reason)
             }
-            Decision::DiscardAll { reason } => (0, reason),
-            Decision::Refuse(text) => return Err(Stop::Fail(FailureKind::Permanent, text)),
-            Decision::RetryLater(reason) => return Err(Stop::Retry(reason)),
+            Decision::DiscardAll { reason } => cut(0, reason),
+            Decision::Refuse(text) => Err(Stop::Fail(FailureKind::Permanent, text)),
+            Decision::RetryLater(reason) => Err(Stop::Retry(reason)),
+        }
+    }
+
+    /// By what is on record, unless the content shows that more of the log can stay.
+    async fn decision(
+        &self,
+        leader: &LeaderOf<'_>,
+        local: &LocalLog,
+        lookup: &Lookup,
+    ) -> Result<Decision, Stop> {
+        let evidence = self.evidence(leader, local, lookup).await?;
+        let by_record = decide(local, lookup, &evidence);
+        let stays = match (lookup, local.written_by_this_mirror) {
+            (Lookup::NoRecord, false) => local.log_start,
+            _ => shared_at_most(local, lookup).unwrap_or(local.chain.end()),
         };
-        intent(offset)
-            .await
-            .map_err(|e| Stop::Retry(format!("the intent to cut could not be stored: {e}")))?;
-        self.cut(offset, &reason).await
+        let may_keep_more = by_record != Decision::NoTruncation && stays < local.chain.end();
+        if !may_keep_more || !evidence.is_same_topic {
+            return Ok(by_record);
+        }
+        let common = self.common_prefix(leader, local, stays).await?;
+        Ok(common.map_or(by_record, |common| by_content(local, lookup, common)))
     }
 
     /// Both logs should agree below `agreed`. Fails where the content says that they are of two
@@ -294,33 +381,6 @@ impl Preparation<'_> {
     async fn tail_is_same(&self, leader: &LeaderOf<'_>, end: i64) -> Result<bool, Stop> {
         let finding = leader.compare_content(&self.local, end).await?;
         Ok(finding == Finding::Same)
-    }
-
-    /// Cuts the log; gives its new end, or nothing when there was nothing to cut.
-    async fn cut(&self, offset: i64, reason: &str) -> Result<Option<i64>, Stop> {
-        let (local, name) = (self.local.clone(), &self.request.assignment.partition);
-        let (start, before) = (local.log().log_start_offset(), local.log().log_end_offset());
-        if offset >= before {
-            return Ok(None);
-        }
-        let after = on_disk(move || {
-            if offset <= start {
-                local
-                    .mirror_truncate_fully_and_start_at(offset)
-                    .map_err(|e| e.to_string())?;
-                return Ok(offset);
-            }
-            local.mirror_truncate_to(offset).map_err(|e| e.to_string())
-        })
-        .await?;
-        (self.count_cut)(before - after.max(start));
-        let markers = before - after;
-        if self.request.reason == PrepareReason::Divergence || markers > 1 {
-            warn!(partition = %name, from = after, to = before, "offsets cut: {reason}");
-        } else {
-            info!(partition = %name, from = after, to = before, "offsets cut: {reason}");
-        }
-        Ok(Some(after))
     }
 }
 

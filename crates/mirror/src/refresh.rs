@@ -10,6 +10,7 @@ pub(crate) mod ask;
 mod configs;
 mod counting;
 mod discovery;
+mod loops;
 mod members;
 pub(crate) mod plan;
 pub(crate) mod problems;

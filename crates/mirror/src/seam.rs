@@ -23,6 +23,8 @@ use tarn_metadata::QuotaKey;
 use tarn_metadata::acl::{Acl, InvalidAcl};
 use tarn_security::Credentials;
 use tarn_types::{BoxFuture, LeaderEpoch, NodeId, TopicIdPartition};
+use tarn_wire::messages::TraceMirrorTopicsRequest;
+use tarn_wire::messages::trace_mirror_topics_response::MirrorPath;
 use tarn_wire::{Str, Uuid};
 
 use crate::counters::FetchCounters;
@@ -320,6 +322,13 @@ pub trait Source: Send + Sync + 'static {
     }
     /// Its ACLs. A source without an authorizer gives an error, not an empty list.
     fn acls(&self) -> BoxFuture<'_, Result<SourceAcls, SourceError>>;
+    /// Where the source has these topics from. Empty when it is no Tarn.
+    fn trace(
+        &self,
+        _: TraceMirrorTopicsRequest,
+    ) -> BoxFuture<'_, Result<Vec<MirrorPath>, SourceError>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
     /// Mirrors the source runs whose source is `cluster_id`, with topics that are not stopped.
     /// Empty when the source has no mirroring.
     fn mirrors_from(
@@ -387,6 +396,26 @@ pub struct PrepareRequest {
 /// Persists "about to cut the log to this offset" (`TruncateTo`) in the state store; resolves when
 /// it is durable. An error means: do not cut, return [`PrepareOutcome::Retry`].
 pub type PersistIntent = Arc<dyn Fn(i64) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
+/// The cut that a preparation needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlannedCut {
+    /// First offset that goes.
+    pub offset: i64,
+    /// Why.
+    pub reason: String,
+    /// Why it may not be made without the operator's consent.
+    pub refusal: Option<String>,
+}
+
+/// Why a log was not cut.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CutError {
+    /// The log is as it was, mostly because what would go cannot be kept. Try again.
+    NotNow(String),
+    /// The log refused.
+    Failed(String),
+}
 
 /// How a preparation ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -544,6 +573,20 @@ pub trait DataPlane: Send + Sync + 'static {
         request: PrepareRequest,
         intent: PersistIntent,
     ) -> BoxFuture<'static, PrepareOutcome>;
+    /// What `prepare` would cut, or why that is not known. Changes nothing. The topic need not be a
+    /// member; its id at the source is found out.
+    fn preview(&self, _: PrepareRequest) -> BoxFuture<'_, Result<Option<PlannedCut>, String>> {
+        Box::pin(std::future::ready(Err("there is no preview".to_owned())))
+    }
+    /// Whether it is certain that all the source has, or will have, beyond our log end is of leader
+    /// epochs above this one.
+    fn continues_above<'a>(
+        &'a self,
+        _: &'a MirrorPartition,
+        _: LeaderEpoch,
+    ) -> BoxFuture<'a, bool> {
+        Box::pin(std::future::ready(false))
+    }
     /// Last known progress; `None` = never fetched here.
     fn progress(&self, partition: &MirrorPartition) -> Option<FetchProgress>;
     /// What was counted of a mirror since it was configured.
@@ -576,6 +619,14 @@ pub trait FetchEvents: Send + Sync + 'static {
     fn failed(&self, partition: &MirrorPartition, failure: FetchFailure);
     /// The source dropped these offsets before they could be copied; the copy goes on after them.
     fn skipped(&self, _partition: &MirrorPartition, _offsets: std::ops::Range<i64>) {}
+    /// Keeps what the log holds from `offset` on, then cuts it; gives the new log end. Dropping the
+    /// future gives up a cut that is not kept yet.
+    fn cut(
+        &self,
+        partition: &MirrorPartition,
+        offset: i64,
+        reason: String,
+    ) -> BoxFuture<'static, Result<i64, CutError>>;
     /// Fresh source metadata of this topic would help (unknown topic id, moved leader without a
     /// hint, …): refresh it now instead of at the next interval. Coalesced, and limited in rate by
     /// topic, by the control plane.

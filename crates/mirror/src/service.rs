@@ -32,6 +32,7 @@ use self::requests::{MirrorRequest, Parsed, Proof};
 use crate::commands::{self, AlterOp, Decision, Planner};
 use crate::config::patterns::Patterns;
 use crate::config::{BrokerSettings, DescribedKey, MirrorConfig, ThrottleSettings};
+use crate::cuts::KeptCuts;
 use crate::durable::{self, DurableWrites, NamedDecisions};
 use crate::epochs::EpochBumper;
 use crate::error::MirrorError;
@@ -126,6 +127,7 @@ impl MirrorService {
             settings: Arc::new(settings),
             metadata: metadata.clone(),
             replicas: replicas.clone(),
+            cuts: KeptCuts::open(&replicas),
             store: StateStore::new(runtime, metadata.clone(), node, around),
             data,
             groups: GroupSync::new(seams.groups),

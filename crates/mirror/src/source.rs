@@ -28,7 +28,8 @@ use tarn_fetch::NoOffset;
 use tarn_metadata::QuotaKey;
 use tarn_metadata::acl::Acl;
 use tarn_types::{BoxFuture, now_ms};
-use tarn_wire::messages::MetadataResponse;
+use tarn_wire::messages::trace_mirror_topics_response::MirrorPath;
+use tarn_wire::messages::{MetadataResponse, TraceMirrorTopicsRequest};
 use tarn_wire::{ErrorCode, Str, Uuid};
 
 use crate::lookup::{self, Lookups};
@@ -377,6 +378,13 @@ impl Source for SourceClient {
 
     fn acls(&self) -> BoxFuture<'_, Result<SourceAcls, SourceError>> {
         Box::pin(acls::all(self))
+    }
+
+    fn trace(
+        &self,
+        request: TraceMirrorTopicsRequest,
+    ) -> BoxFuture<'_, Result<Vec<MirrorPath>, SourceError>> {
+        Box::pin(crate::loops::ask_source(self, request))
     }
 
     fn mirrors_from(

@@ -64,7 +64,7 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
             destination.delete(mirror).await?;
             println!("Deleted mirror {mirror}");
         }
-        Verb::Cut => return Err(CliError::Partly), // SEED
+        Verb::Cut => super::cuts::run(options, &destination).await?,
         Verb::List => list(style, options, &destination).await?,
         Verb::Describe if options.own.has("groups") => {
             let mirrors = listed(options, &destination).await?;
@@ -200,9 +200,16 @@ async fn change_topics(
     };
     let is_failover = options.verb == Verb::Remove;
     let tells_loss = options.json || destination.implementation == Implementation::Tarn;
-    if options.dry_run && is_failover && tells_loss && !results.is_empty() {
+    if options.dry_run
+        && (is_failover || options.verb == Verb::Add)
+        && tells_loss
+        && !results.is_empty()
+    {
         let (done, all_done) = print_errors(options, results);
-        loss::preview(destination, mirror, &done, options.json).await?;
+        match is_failover {
+            true => loss::preview(destination, mirror, &done, options.json).await?,
+            false => super::cuts::preview::print(options, destination, &done).await?,
+        }
         return all_done.then_some(()).ok_or(CliError::Partly);
     }
     if options.dry_run {

@@ -269,7 +269,8 @@ fn join(
     let (here, there) = (local.partition_count(), source.partitions);
     if here > there {
         return Err(MirrorError::InvalidRequest(format!(
-            "Topic '{name}' has {here} partitions here and only {there} at the source"
+            "Topic '{name}' has {here} partitions here and only {there} at the source; give it \
+             {here} there first"
         )));
     }
     if here < there {

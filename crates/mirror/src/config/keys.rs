@@ -303,6 +303,13 @@ pub static KEYS: &[ConfigDef] = &[
         "Preparation may discard the whole local log of a topic.",
     ),
     key(
+        "mirror.cut.max.bytes",
+        Long,
+        Some("10737418240"),
+        "A log is cut only if all kept cuts of its broker fit in this; 0 cuts without keeping.",
+    )
+    .valid(Validator::AtLeast(0)),
+    key(
         "mirror.local.retention",
         Boolean,
         Some("false"),

@@ -77,7 +77,7 @@ pub(super) struct MirrorPlane {
     pub(super) throttles: Arc<ArcSwap<Throttles>>,
     wake: Notify,
     replicas: Arc<ReplicaManager>,
-    events: Arc<dyn FetchEvents>,
+    pub(super) events: Arc<dyn FetchEvents>,
     pub(super) cancel: CancellationToken,
     pub(super) tasks: TaskTracker,
 }

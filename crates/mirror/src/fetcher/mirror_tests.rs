@@ -6,7 +6,9 @@ use tarn_wire::{ErrorCode, Uuid};
 use super::*;
 use crate::fetcher::checks::no_value;
 use crate::fetcher::testing::{LEADER, NOW, World};
-use crate::seam::{ConnectionSettings, FetchSettings, Isolation, MirrorPartition, SourcePartition};
+use crate::seam::{
+    ConnectionSettings, CutError, FetchSettings, Isolation, MirrorPartition, SourcePartition,
+};
 use crate::source::NoValue;
 
 /// What the control plane was told.
@@ -36,6 +38,15 @@ impl FetchEvents for RecordedEvents {
 
     fn failed(&self, partition: &MirrorPartition, failure: FetchFailure) {
         self.failures.lock().push((partition.clone(), failure));
+    }
+
+    fn cut(
+        &self,
+        _: &MirrorPartition,
+        _: i64,
+        _: String,
+    ) -> BoxFuture<'static, Result<i64, CutError>> {
+        unreachable!("only a preparation cuts")
     }
 
     fn refresh_wanted(&self, mirror: &Str, topic: &Str) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_types::TopicIdPartition;
+use tarn_types::{LeaderEpoch, TopicIdPartition};
 use tarn_wire::Str;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -266,14 +266,11 @@ impl LifeCycle {
             },
             None => return,
         };
-        let life = self.clone();
-        let intent: PersistIntent = Arc::new(move |offset| {
-            let life = life.clone();
-            Box::pin(async move { life.persist_intent(key, generation, offset).await })
-        });
+        let intent = self.intent(key, generation);
         // A fetcher that was told to go on just before the divergence was reported must not run
         // beside the preparation.
         self.tools.data.remove_partition(partition).await;
+        let newest = self.newest_epoch(&request);
         let outcome = self.tools.data.prepare(request, intent).await;
         // Others have their turn while this one waits for its replicas.
         drop(permit);
@@ -282,7 +279,7 @@ impl LifeCycle {
             let was_cut = truncated_to.is_some() || self.has_decided_cut(key);
             let groups = &self.tools.groups;
             groups.prepared(&self.tools, partition, was_cut).await;
-            self.cut_replicas(partition, was_cut).await;
+            self.cut_replicas(partition, was_cut, newest).await;
         }
         self.finish(key, generation, |state, at| match outcome {
             PrepareOutcome::Ready { truncated_to } => {
@@ -300,6 +297,23 @@ impl LifeCycle {
         });
     }
 
+    /// Before a cut: the highest leader epoch that any replica can have in its log. One that is
+    /// away may have written under an epoch of this cluster that no other replica has seen.
+    fn newest_epoch(&self, request: &PrepareRequest) -> Option<LeaderEpoch> {
+        let key = request.assignment.partition.key();
+        let local = self
+            .tools
+            .replicas
+            .partition_by_id(&key.topic_id, key.partition)
+            .ok()?;
+        let (in_log, end) = (local.log().latest_epoch(), local.log().log_end_offset());
+        let is_whole = request.pending_truncation.is_none_or(|offset| offset < end);
+        match request.reason {
+            PrepareReason::Divergence if is_whole => in_log,
+            _ => in_log.max(Some(local.leader_epoch())),
+        }
+    }
+
     fn has_decided_cut(&self, key: TopicIdPartition) -> bool {
         let partitions = self.partitions.lock();
         let state = partitions.get(&key);
@@ -308,20 +322,45 @@ impl LifeCycle {
 
     /// The second phase of a preparation: resolves when the other replicas have cut what this one
     /// has cut. Describe says so while one of them has not.
-    async fn cut_replicas(&self, partition: &MirrorPartition, was_cut: bool) {
+    ///
+    /// A replica that comes back finds the cut by leader epochs. So it is not waited for when the
+    /// source goes on above the `newest` epoch that it can have.
+    async fn cut_replicas(
+        &self,
+        partition: &MirrorPartition,
+        was_cut: bool,
+        newest: Option<LeaderEpoch>,
+    ) {
+        let mut epochs_may_repeat = was_cut;
         loop {
             let found = self
                 .tools
                 .replicas
                 .partition_by_id(&partition.topic_id, partition.partition);
             let done = match found {
-                Ok(found) => replicas::cut(&found, &self.tools.metadata.image(), was_cut).await,
+                Ok(found) => {
+                    let assigned = found.assignment();
+                    let is_one_away = assigned.isr.len() < assigned.replicas.len();
+                    if let Some(newest) = newest.filter(|_| epochs_may_repeat && is_one_away) {
+                        let is_above = self.tools.data.continues_above(partition, newest);
+                        epochs_may_repeat = !is_above.await;
+                    }
+                    replicas::cut(&found, &self.tools.metadata.image(), epochs_may_repeat).await
+                }
                 Err(error) => Err(error.to_string()),
             };
             let Err(reason) = done else { return };
             self.with_partition(partition, |state, at| state.delayed(reason, at.ms));
             tokio::time::sleep(CUT_AGAIN).await;
         }
+    }
+
+    fn intent(self: &Arc<Self>, key: TopicIdPartition, generation: u64) -> PersistIntent {
+        let life = self.clone();
+        Arc::new(move |offset| {
+            let life = life.clone();
+            Box::pin(async move { life.persist_intent(key, generation, offset).await })
+        })
     }
 
     /// Stores "about to cut to this offset" before anything is cut. Refused when the preparation it

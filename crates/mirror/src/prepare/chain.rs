@@ -43,6 +43,11 @@ impl EpochChain {
         (above > 0).then(|| self.entries.get(above).map_or(self.end, |e| e.start_offset))
     }
 
+    /// Where the last epoch begins; 0 without one.
+    pub(crate) fn last_epoch_start(&self) -> i64 {
+        self.entries.last().map_or(0, |e| e.start_offset)
+    }
+
     /// Log end.
     pub(crate) fn end(&self) -> i64 {
         self.end

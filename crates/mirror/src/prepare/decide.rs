@@ -166,6 +166,31 @@ pub(crate) fn decide(local: &LocalLog, lookup: &Lookup, evidence: &Evidence) -> 
     )))
 }
 
+/// A prefix of the local log that the source has too, as its last batch proves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct CommonPrefix {
+    pub end: i64,
+    /// Behind it our log holds nothing but control records.
+    pub only_markers_behind: bool,
+}
+
+/// The decision when the content shows more in common than the record does. Records go without
+/// consent only where the source has taken the topic over from here.
+pub(crate) fn by_content(local: &LocalLog, lookup: &Lookup, common: CommonPrefix) -> Decision {
+    let (offset, end) = (common.end, local.chain.end());
+    if offset >= end {
+        return Decision::NoTruncation;
+    }
+    if local.consent || common.only_markers_behind || matches!(lookup, Lookup::Epoch(_)) {
+        let reason = cut_reason(local, lookup, offset..end);
+        return Decision::TruncateTo { offset, reason };
+    }
+    Decision::Refuse(needs_consent(&format!(
+        "the source does not have offsets {offset} to {}, which would be cut (and kept, see --cut)",
+        end - 1
+    )))
+}
+
 /// A log of unknown origin: only identical content makes it ours.
 fn decide_unknown(local: &LocalLog, evidence: &Evidence, shared: i64) -> Decision {
     let (start, end) = (local.log_start, local.chain.end());

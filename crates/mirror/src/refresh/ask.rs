@@ -16,6 +16,7 @@ use crate::config::compiled::blocking;
 use crate::config::patterns::Patterns;
 use crate::config::{CARRIED, MirrorConfig};
 use crate::lifecycle::Tools;
+use crate::loops;
 use crate::seam::{Source, SourceEntries, SourceError, SourceMirror, SourceTopic};
 
 /// How long create and add wait for a source before they give up (docs/mirroring.md §2).
@@ -90,18 +91,20 @@ pub(crate) fn usable_configs(
 }
 
 /// What a source says of topics that are to join, and those that would close a loop, with the
-/// mirror that does.
+/// text of the refusal.
 pub(crate) async fn joining(
     tools: &Tools,
     source: &Arc<dyn Source>,
     config: &MirrorConfig,
     topics: &[SourceTopic],
-) -> Result<(BTreeMap<Str, TopicAtSource>, BTreeMap<Str, Str>), SourceError> {
+) -> Result<(BTreeMap<Str, TopicAtSource>, BTreeMap<Str, String>), SourceError> {
     let excluded = config.excluded_properties().unwrap_or_default();
     let here = inherited_configs(&tools.replicas);
     let found = at_source(source, topics, &excluded, &here).await?;
     let cluster_id = tools.settings.cluster_id.clone();
-    let loops = looping(&source.mirrors_from(cluster_id).await?);
+    let names: Vec<Str> = found.keys().cloned().collect();
+    let mut loops = loops::find(source, &cluster_id, config.source_cluster_id(), &names).await;
+    loops.extend(looping(&source.mirrors_from(cluster_id).await?));
     Ok((found, loops))
 }
 
@@ -140,17 +143,19 @@ async fn at_source(
     Ok(topics.iter().map(one).collect())
 }
 
-/// Topics that the source itself mirrors from this cluster, with the mirror that does: adding them
+/// Topics that the source itself mirrors from this cluster, with a text for each: adding them
 /// here would close a loop.
-fn looping(mirrors: &[SourceMirror]) -> BTreeMap<Str, Str> {
-    let pairs = mirrors
-        .iter()
-        .flat_map(|m| m.active_topics.iter().map(|t| (t.clone(), m.name.clone())));
+fn looping(mirrors: &[SourceMirror]) -> BTreeMap<Str, String> {
+    let pairs = mirrors.iter().flat_map(|m| {
+        m.active_topics
+            .iter()
+            .map(|t| (t.clone(), loop_text(t, &m.name)))
+    });
     pairs.collect()
 }
 
 /// Text of a refused loop.
-pub(crate) fn loop_text(topic: &str, foreign_mirror: &str) -> String {
+fn loop_text(topic: &str, foreign_mirror: &str) -> String {
     format!(
         "Detected mirror loop: the source mirrors topic '{topic}' from this cluster with its \
          mirror '{foreign_mirror}'; remove it there first"

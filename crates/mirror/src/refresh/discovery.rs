@@ -58,9 +58,7 @@ impl Refresher {
     ) -> Result<(), SourceError> {
         let (at_source, loops) = ask::joining(&self.tools, source, config, fresh).await?;
         let topic = |(name, at_source): (Str, TopicAtSource)| {
-            let looped = loops
-                .get(&name)
-                .map(|foreign| MirrorError::Loop(ask::loop_text(&name, foreign)));
+            let looped = loops.get(&name).cloned().map(MirrorError::Loop);
             let has_local_data = self.tools.may_have_data(image, &name);
             AddTopic {
                 name,

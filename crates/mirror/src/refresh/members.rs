@@ -115,8 +115,8 @@ impl Refresher {
         let (found, loops) = ask::joining(&self.tools, source, config, &plan.fulfil).await?;
         for (topic, at_source) in found {
             let partitions = Some(at_source.partitions);
-            if let Some(foreign) = loops.get(&topic) {
-                let error = Some(ask::loop_text(&topic, foreign));
+            if let Some(text) = loops.get(&topic) {
+                let error = Some(text.clone());
                 wanted.insert(topic, WantedStatus { partitions, error });
                 continue;
             }

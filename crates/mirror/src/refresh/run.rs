@@ -50,6 +50,8 @@ const LOG_AGAIN_MS: i64 = 60_000;
 #[derive(Default)]
 pub(super) struct RefreshState {
     absences: BTreeMap<Str, Absence>,
+    /// Topics that the last refresh found in a loop.
+    looping: BTreeSet<Str>,
     /// Copied ACLs that the last answer of the source did not have.
     missing_acls: BTreeSet<Uuid>,
     /// When everything is refreshed again, epoch ms.
@@ -229,6 +231,8 @@ impl Refresher {
         running.status.lock().unused = std::mem::take(&mut found.unused);
         found.complete(ProblemKind::Refresh);
         self.take_problems(mirror, running, found);
+        let looping = &mut state.looping;
+        self.fail_loops(source, &config, &names, looping).await;
         Ok(())
     }
 
@@ -328,7 +332,9 @@ impl Refresher {
             let found = topic.and_then(|topic| topic.partition(partition.partition));
             found.is_some_and(|found| found.leader == node)
         };
-        for (partition, epoch) in plan.epochs.iter().filter(|(p, _)| is_led_here(p)) {
+        // Until a log is prepared, its leader epoch tells how far this cluster's own records go.
+        let is_due = |it: &TopicIdPartition| is_led_here(it) && !self.life.may_hold_own_records(it);
+        for (partition, epoch) in plan.epochs.iter().filter(|(p, _)| is_due(p)) {
             let bumper = &self.tools.bumper;
             bumper.request(*partition, epoch.plus(EPOCH_LEAD));
         }

@@ -397,8 +397,8 @@ impl MirrorService {
             topic.source = found.remove(&topic.name);
             topic.fresh_id = Uuid::random();
             topic.has_local_data = self.tools.may_have_data(&image, &topic.name);
-            if let Some(foreign) = loops.get(&topic.name) {
-                topic.refused = Some(MirrorError::Loop(ask::loop_text(&topic.name, foreign)));
+            if let Some(text) = loops.get(&topic.name) {
+                topic.refused = Some(MirrorError::Loop(text.clone()));
             }
         }
         Ok(topics)

@@ -91,6 +91,24 @@ pub(crate) async fn compare_all(
     handle: &Handle,
     subjects: &[Subject],
 ) -> Result<Vec<Finding>, AskError> {
+    compare_batches(client, handle, subjects, Compared::LastOrFirstCommon).await
+}
+
+/// Which of our batches may stand for the log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Compared {
+    /// The last one below the agreed offset: it shows that the logs agree up to there.
+    Last,
+    /// Where the source has nothing left of that, the first that both have: it shows one history.
+    LastOrFirstCommon,
+}
+
+pub(super) async fn compare_batches(
+    client: &SourceClient,
+    handle: &Handle,
+    subjects: &[Subject],
+    compared: Compared,
+) -> Result<Vec<Finding>, AskError> {
     let asker = Asker {
         client,
         handle,
@@ -130,7 +148,9 @@ pub(crate) async fn compare_all(
             }
         }
     }
-    asker.compare_first_common(second, &mut findings).await?;
+    if compared == Compared::LastOrFirstCommon {
+        asker.compare_first_common(second, &mut findings).await?;
+    }
     Ok(findings)
 }
 

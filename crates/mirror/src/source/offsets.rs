@@ -10,9 +10,10 @@ use tarn_types::LeaderEpoch;
 use tarn_wire::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use tarn_wire::{Message, Str, Uuid};
 
+use super::content::{Compared, compare_batches};
 use super::{
-    AskError, EpochQuestion, Finding, NoValue, SourceClient, SourceError, Subject, compare_all,
-    ends_of_epochs, is_denial, source_topic,
+    AskError, EpochQuestion, Finding, NoValue, SourceClient, SourceError, Subject, ends_of_epochs,
+    is_denial, source_topic,
 };
 use crate::claims::believed_bound;
 use crate::prepare::chain::{ChainMatch, ChainStep, ChainWalk, EpochChain};
@@ -124,7 +125,7 @@ impl<'a> LeaderOf<'a> {
                 ChainStep::Done(found) => return Ok(found),
                 ChainStep::Ask(epoch) => epoch,
             };
-            match self.end_of_epoch(epoch).await {
+            match self.end_of_written_epoch(epoch).await {
                 Ok((epoch, end)) => step = walk.answered(epoch, end).map_err(other)?,
                 Err(AskError::Source(SourceError::Unsupported(_) | SourceError::Denied(_))) => {
                     return Ok(ChainMatch::NotAskable);
@@ -132,6 +133,24 @@ impl<'a> LeaderOf<'a> {
                 Err(e) => return Err(e),
             }
         }
+    }
+
+    /// For its consumers a mirror lets every epoch between that of its last batch and its own end
+    /// at its log end, also one whose records it has cut. Then the epoch below ends there too, and
+    /// that is the answer.
+    async fn end_of_written_epoch(
+        &self,
+        epoch: LeaderEpoch,
+    ) -> Result<(LeaderEpoch, i64), AskError> {
+        let (found, end) = self.end_of_epoch(epoch).await?;
+        if found == epoch && epoch.0 > 0 && crate::lookup::has_mirroring(self.handle.versions()) {
+            let (below, below_end) = self.end_of_epoch(epoch.plus(-1)).await?;
+            // Epochs whose records have expired all end at the log start.
+            if below_end >= end && end > self.bound(false).await? {
+                return Ok((below, below_end));
+            }
+        }
+        Ok((found, end))
     }
 
     async fn end_of_epoch(&self, epoch: LeaderEpoch) -> Result<(LeaderEpoch, i64), AskError> {
@@ -156,6 +175,40 @@ impl<'a> LeaderOf<'a> {
         local: &Arc<Partition>,
         agreed: i64,
     ) -> Result<Finding, AskError> {
+        self.compare_batch(local, agreed, Compared::LastOrFirstCommon)
+            .await
+    }
+
+    /// Compares our last batch below `agreed`, and no other.
+    pub(crate) async fn compare_last_batch(
+        &self,
+        local: &Arc<Partition>,
+        agreed: i64,
+    ) -> Result<Finding, AskError> {
+        self.compare_batch(local, agreed, Compared::Last).await
+    }
+
+    /// Whether all its records from `offset` on, those to come too, have epochs above `epoch`.
+    pub(crate) async fn continues_above(
+        &self,
+        offset: i64,
+        epoch: LeaderEpoch,
+    ) -> Result<bool, AskError> {
+        // Asked first: a record that comes in between must not pass for one of a later epoch.
+        let has_next = self.bound(true).await? > offset;
+        let (_, end) = self.end_of_epoch(epoch).await?;
+        // A mirror appends batches of lower epochs than its own.
+        let is_origin = !crate::lookup::has_mirroring(self.handle.versions());
+        let writes_above = is_origin && self.leader_epoch > epoch;
+        Ok((0..=offset).contains(&end) && (has_next || writes_above))
+    }
+
+    async fn compare_batch(
+        &self,
+        local: &Arc<Partition>,
+        agreed: i64,
+        compared: Compared,
+    ) -> Result<Finding, AskError> {
         let subject = Subject {
             topic: self.topic.clone(),
             topic_id: self.topic_id,
@@ -164,7 +217,7 @@ impl<'a> LeaderOf<'a> {
             local: local.clone(),
             agreed,
         };
-        let findings = compare_all(self.client, &self.handle, &[subject]).await?;
+        let findings = compare_batches(self.client, &self.handle, &[subject], compared).await?;
         match findings.into_iter().next() {
             Some(Finding::Refused(code)) => {
                 let refused = NoValue::Refused(code);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tarn_mirror::FetchPlane;
-use tarn_mirror::seam::{FetchEvents, FetchFailure, MirrorPartition};
+use tarn_mirror::seam::{CutError, FetchEvents, FetchFailure, MirrorPartition};
 use tarn_mirror::service::Seams;
 use tarn_replica::Partition;
 use tarn_types::{BoxFuture, LeaderEpoch};
@@ -54,6 +54,15 @@ impl FetchEvents for Panicky {
             "a panic that a test asked for"
         );
         self.inner.failed(partition, failure);
+    }
+
+    fn cut(
+        &self,
+        partition: &MirrorPartition,
+        offset: i64,
+        reason: String,
+    ) -> BoxFuture<'static, Result<i64, CutError>> {
+        self.inner.cut(partition, offset, reason)
     }
 
     fn refresh_wanted(&self, mirror: &Str, topic: &Str) {

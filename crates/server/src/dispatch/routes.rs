@@ -158,11 +158,11 @@ pub(crate) static ROUTES: &[Route] = &[
     route!(PromoteMirrorTopicsRequest, in_handler, h::mirrors::own),
     route!(DrillMirrorTopicsRequest, in_handler, h::mirrors::own),
     // Failback and chains.
-    // route!(PreviewMirrorCutsRequest, in_handler, h::mirrors::own),
-    // route!(ListMirrorCutsRequest, in_handler, h::mirrors::own),
-    // route!(ReadMirrorCutRequest, in_handler, h::mirrors::own),
-    // route!(DeleteMirrorCutsRequest, in_handler, h::mirrors::own),
-    // route!(TraceMirrorTopicsRequest, in_handler, h::mirrors::own),
+    route!(PreviewMirrorCutsRequest, in_handler, h::mirrors::own),
+    route!(ListMirrorCutsRequest, in_handler, h::mirrors::own),
+    route!(ReadMirrorCutRequest, in_handler, h::mirrors::own),
+    route!(DeleteMirrorCutsRequest, in_handler, h::mirrors::own),
+    route!(TraceMirrorTopicsRequest, in_handler, h::mirrors::own),
 ];
 
 #[cfg(test)]

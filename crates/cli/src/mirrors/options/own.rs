@@ -62,6 +62,10 @@ pub(crate) const OWN: &[(&str, Takes, &[Verb])] = &[
         Takes::Word(&["list", "export", "delete"]),
         &[Verb::Cut],
     ),
+    ("id", VALUE, &[Verb::Cut]),
+    ("to-topic", VALUE, &[Verb::Cut]),
+    ("to-bootstrap-server", VALUE, &[Verb::Cut]),
+    ("to-command-config", VALUE, &[Verb::Cut]),
 ];
 
 /// The options of [`OWN`] that were given, with their values.

@@ -1,0 +1,325 @@
+//! Cuts of mirrored logs: what goes is on disk beside the log before it goes (docs/recovery.md §8).
+//!
+//! Owns the order (keep, then cut) and the limits. Only an operator deletes a kept cut; one that
+//! finds no room is not made. The files are the truth, memory holds only their sum. Not here: where
+//! a log is cut (`prepare`), the batches that go ([`tail`]), the format ([`file`]).
+
+mod file;
+mod preview;
+mod requests;
+mod tail;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::fs;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tarn_log::{LogDirState, Responsiveness};
+use tarn_replica::{Partition, ReplicaManager};
+use tarn_types::TopicIdPartition;
+use tarn_wire::messages::list_mirror_cuts_response::ListedCut;
+use tokio_util::sync::CancellationToken;
+
+use crate::config::MirrorConfig;
+use crate::history::{Event, EventKind};
+use crate::lifecycle::Tools;
+use crate::seam::{CutError, MirrorPartition};
+use tail::Tail;
+
+/// Most cuts that one broker keeps.
+const CUTS_MAX: u64 = 100_000;
+/// A cut leaves at least this much of its disk to the logs.
+const FREE_BYTES_MIN: u64 = 64 << 20;
+
+/// What the kept cuts of this broker add up to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct CutUsage {
+    pub count: u64,
+    pub bytes: u64,
+}
+
+/// The kept cuts in the log directories of this broker.
+pub(crate) struct KeptCuts {
+    dirs: Vec<Arc<LogDirState>>,
+    state: Mutex<CutsState>,
+}
+
+#[derive(Default)]
+struct CutsState {
+    /// Files that are being written count already.
+    usage: CutUsage,
+    /// Bytes of those files: the free space of a disk does not show them yet.
+    writing_bytes: u64,
+    /// Partitions that are being cut.
+    cutting: HashSet<TopicIdPartition>,
+    /// Rises with each cut that begins.
+    begun: u64,
+    /// Offsets and bytes of cuts that found no room, so that a retry need not read the log.
+    waiting: HashMap<TopicIdPartition, (Range<i64>, u64)>,
+}
+
+/// The right to cut one partition. A preparation that was given up may still hold it.
+struct Turn<'a>(&'a KeptCuts, TopicIdPartition);
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.0.state.lock().cutting.remove(&self.1);
+    }
+}
+
+impl KeptCuts {
+    /// Counts what is there, and removes what a crash left half written. Blocks on disk.
+    pub(crate) fn open(replicas: &ReplicaManager) -> Arc<KeptCuts> {
+        let dirs = replicas.log_dirs().iter();
+        let cuts = KeptCuts {
+            dirs: dirs.map(|dir| dir.state().clone()).collect(),
+            state: Mutex::default(),
+        };
+        cuts.working_dirs().for_each(file::remove_unfinished);
+        cuts.scan();
+        Arc::new(cuts)
+    }
+
+    /// Never waits for a disk.
+    pub(crate) fn usage(&self) -> CutUsage {
+        self.state.lock().usage
+    }
+
+    fn working_dirs(&self) -> impl Iterator<Item = &Path> {
+        let working = self.dirs.iter().filter(|dir| works(dir));
+        working.map(|dir| dir.path())
+    }
+
+    /// The files by id, and why directories cannot be read. Counts them anew, because somebody may
+    /// have moved files by hand.
+    fn scan(&self) -> (BTreeMap<String, PathBuf>, Vec<String>) {
+        let idle_at = |state: &CutsState| state.cutting.is_empty().then_some(state.begun);
+        let before = idle_at(&self.state.lock());
+        let (mut files, mut problems) = (BTreeMap::new(), Vec::new());
+        let mut usage = CutUsage::default();
+        for dir in &self.dirs {
+            let found = match works(dir) {
+                true => file::ids_and_sizes(dir.path()).map_err(|e| e.to_string()),
+                false => Err("the log directory is offline or does not answer".to_owned()),
+            };
+            let found = found.map_err(|e| problems.push(format!("{}: {e}", dir.path().display())));
+            for (id, bytes) in found.unwrap_or_default() {
+                usage.count += 1;
+                usage.bytes += bytes;
+                files.insert(id.clone(), file::path(dir.path(), &id));
+            }
+        }
+        let mut state = self.state.lock();
+        if before.is_some() && before == idle_at(&state) {
+            state.usage = usage;
+        }
+        (files, problems)
+    }
+
+    /// The file of a cut. `id` may come from anybody.
+    fn find(&self, id: &str) -> Option<PathBuf> {
+        let dirs = self.working_dirs().filter(|_| file::is_id(id));
+        dirs.map(|dir| file::path(dir, id)).find(|it| it.exists())
+    }
+
+    fn remove(&self, path: &Path) -> std::io::Result<()> {
+        let bytes = fs::metadata(path)?.len();
+        fs::remove_file(path)?;
+        self.give_back(bytes);
+        Ok(())
+    }
+
+    fn give_back(&self, bytes: u64) {
+        let usage = &mut self.state.lock().usage;
+        usage.count = usage.count.saturating_sub(1);
+        usage.bytes = usage.bytes.saturating_sub(bytes);
+    }
+
+    fn turn(&self, key: TopicIdPartition) -> Option<Turn<'_>> {
+        let mut state = self.state.lock();
+        state.begun += 1;
+        state.cutting.insert(key).then(|| Turn(self, key))
+    }
+
+    /// Whether a file of this size could be kept in `dir` now.
+    fn check_room(&self, dir: &Path, bytes: u64, bytes_max: u64) -> Result<(), String> {
+        room(self.usage(), bytes, bytes_max, free_bytes(dir)?)
+    }
+
+    /// Writes the file of a cut, within the limits.
+    fn write(&self, cut: &ListedCut, tail: &Tail<'_>, job: &CutJob) -> Result<(), String> {
+        let (dir, key) = (job.local.log().dir_state().path(), job.name.key());
+        let head = file::head(cut)?;
+        let bytes = head.len() as u64 + cut.size_bytes as u64;
+        let free = free_bytes(dir)?;
+        {
+            let mut state = self.state.lock();
+            let free = free.saturating_sub(state.writing_bytes);
+            if let Err(reason) = room(state.usage, bytes, job.bytes_max, free) {
+                state.waiting.insert(key, (tail.offsets(), bytes));
+                return Err(reason);
+            }
+            state.usage.count += 1;
+            state.usage.bytes += bytes;
+            state.writing_bytes += bytes;
+        }
+        let written = file::write(dir, cut, &head, tail);
+        self.state.lock().writing_bytes -= bytes;
+        written.inspect_err(|_| self.give_back(bytes))
+    }
+}
+
+fn works(dir: &LogDirState) -> bool {
+    dir.offline_reason().is_none() && dir.responsiveness() != Responsiveness::Stalled
+}
+
+fn free_bytes(dir: &Path) -> Result<u64, String> {
+    let disk = rustix::fs::statvfs(dir).map_err(|e| format!("free space is not known: {e}"))?;
+    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+/// Pure: whether one more cut of `bytes` is within the limits.
+fn room(used: CutUsage, bytes: u64, bytes_max: u64, free_bytes: u64) -> Result<(), String> {
+    let (lack, remedy) = if used.count >= CUTS_MAX {
+        (format!("this broker keeps {CUTS_MAX} cuts already"), "")
+    } else if used.bytes.saturating_add(bytes) > bytes_max {
+        let lack = format!("kept cuts would take more than {bytes_max} bytes on this broker");
+        (lack, "raise mirror.cut.max.bytes, ")
+    } else if bytes.saturating_add(FREE_BYTES_MIN) > free_bytes {
+        ("the disk is too full".to_owned(), "free some space, ")
+    } else {
+        return Ok(());
+    };
+    Err(format!(
+        "no room for {bytes} bytes, {lack}: {remedy}delete older cuts (--cut delete), or set \
+         mirror.cut.max.bytes=0 to cut without keeping"
+    ))
+}
+
+/// Keeps what a log holds from `offset` on, cuts it, and records the event; gives the new log end.
+/// Nobody waits for the copy: when the future is dropped, it ends and the log stays as it is.
+pub(crate) async fn cut(
+    tools: Tools,
+    name: MirrorPartition,
+    offset: i64,
+    reason: String,
+) -> Result<i64, CutError> {
+    let local = tools
+        .replicas
+        .partition_by_id(&name.topic_id, name.partition)
+        .map_err(|e| CutError::NotNow(e.to_string()))?;
+    let config = MirrorConfig::of(&tools.metadata.image(), &name.mirror, &tools.settings);
+    let job = CutJob {
+        tools,
+        name,
+        local,
+        offset,
+        reason,
+        bytes_max: config.cut_bytes_max(),
+        given_up: CancellationToken::new(),
+    };
+    let _give_up = job.given_up.clone().drop_guard();
+    let done = tokio::task::spawn_blocking(move || job.run()).await;
+    done.map_err(|e| CutError::NotNow(e.to_string()))?
+}
+
+/// One cut. Everything here blocks on disk.
+struct CutJob {
+    tools: Tools,
+    name: MirrorPartition,
+    local: Arc<Partition>,
+    offset: i64,
+    reason: String,
+    /// `mirror.cut.max.bytes`.
+    bytes_max: u64,
+    given_up: CancellationToken,
+}
+
+impl CutJob {
+    fn run(&self) -> Result<i64, CutError> {
+        let (cuts, log) = (&self.tools.cuts, self.local.log());
+        let (start, end) = (log.log_start_offset(), log.log_end_offset());
+        let (first, last) = (self.offset.max(start), end - 1);
+        let not_now = |why: &str| {
+            CutError::NotNow(format!(
+                "offsets {first} to {last} must be kept before they are cut: {why}"
+            ))
+        };
+        let turn = cuts.turn(self.name.key());
+        let _turn = turn.ok_or_else(|| not_now("an earlier attempt has not ended yet"))?;
+        let (kept, new_file) = self.keep().map_err(|why| not_now(&why))?;
+        let made = if self.given_up.is_cancelled() || log.log_end_offset() != end {
+            Err(not_now("the partition changed meanwhile"))
+        } else {
+            let made = self.local.mirror_truncate_to(self.offset);
+            made.map_err(|e| CutError::Failed(e.to_string()))
+        };
+        // Records that stay in the log are no cut. A broker that leads no more keeps its copy: the
+        // next leader makes the cut, and may have less.
+        let stays = self.local.is_leader() && log.log_end_offset() >= end && works(log.dir_state());
+        if let Some(path) = new_file.filter(|_| made.is_err() && stays) {
+            let _ = cuts.remove(&path);
+        }
+        let new_end = made?;
+        let (first, reason) = (new_end.max(start), &self.reason);
+        let text = format!("offsets {first} to {last} were cut, {kept}: {reason}");
+        let event = Event::of_partition(&self.name, EventKind::Cut, text);
+        self.tools.history.record(event);
+        Ok(new_end)
+    }
+
+    /// Gives what became of the records, for the event, and the file if this call wrote it.
+    fn keep(&self) -> Result<(String, Option<PathBuf>), String> {
+        let (cuts, log, key) = (&self.tools.cuts, self.local.log(), self.name.key());
+        if self.bytes_max == 0 {
+            return Ok(("not kept (mirror.cut.max.bytes=0)".to_owned(), None));
+        }
+        let dir = log.dir_state().path();
+        let tail = Tail::of(log, self.offset, &self.given_up)?;
+        let waiting = cuts.state.lock().waiting.get(&key).cloned();
+        if let Some((_, bytes)) = waiting.filter(|(offsets, _)| *offsets == tail.offsets()) {
+            cuts.check_room(dir, bytes, self.bytes_max)?;
+        }
+        cuts.state.lock().waiting.remove(&key);
+        let summary = tail.summary(&self.name)?;
+        if !summary.is_worth_keeping {
+            return Ok(("markers only".to_owned(), None));
+        }
+        let cut = ListedCut {
+            cut_at_ms: (self.tools.clock)(),
+            reason: tarn_client::text_cut(&self.reason).into(),
+            ..summary.cut
+        };
+        let path = file::path(dir, &cut.cut_id);
+        // The id follows from the content: after a crash the file may be there already.
+        let is_new = file::CutFile::open(&path).is_err();
+        if is_new {
+            cuts.write(&cut, &tail, self)?;
+        }
+        file::sync_dir(dir).map_err(|e| e.to_string())?;
+        let (records, id, broker) = (cut.record_count, &cut.cut_id, self.tools.settings.broker_id);
+        let text = format!("{records} records kept as cut {id} on broker {broker}");
+        Ok((text, is_new.then_some(path)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_limit_is_reached_and_named() {
+        let used = |count| CutUsage { count, bytes: 60 };
+        let free = FREE_BYTES_MIN + 40;
+        assert_eq!(room(used(CUTS_MAX - 1), 40, 100, free), Ok(()));
+        for (refused, words) in [
+            (room(used(CUTS_MAX), 40, 100, free), "cuts already"),
+            (room(used(1), 40, 99, free), "raise mirror.cut.max.bytes"),
+            (room(used(1), 40, 100, free - 1), "too full"),
+        ] {
+            assert!(refused.unwrap_err().contains(words), "{words}");
+        }
+    }
+}

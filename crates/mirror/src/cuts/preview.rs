@@ -1,0 +1,174 @@
+//! PreviewMirrorCuts: what adding a topic would cut from the partitions that this broker leads.
+//! Asks what a preparation asks, and changes nothing. Not here: the decision (`prepare`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tarn_metadata::DesiredState;
+use tarn_replica::Partition;
+use tarn_security::acl::{Operation, Resource};
+use tarn_wire::Str;
+use tarn_wire::messages::preview_mirror_cuts_request::CutQuestion;
+use tarn_wire::messages::preview_mirror_cuts_response::CutPreview;
+use tarn_wire::messages::{PreviewMirrorCutsRequest, PreviewMirrorCutsResponse};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use super::tail::Tail;
+use crate::access::{need, need_topic};
+use crate::config::MirrorConfig;
+use crate::error::MirrorError;
+use crate::lifecycle::Tools;
+use crate::revision::Caller;
+use crate::seam::{
+    LogOrigin, MirrorPartition, PartitionAssignment, PlannedCut, PrepareReason, PrepareRequest,
+};
+use crate::service::MirrorService;
+use crate::service::own::OwnRequest;
+use crate::state::MirrorState;
+use crate::store::table::StateKey;
+
+/// Most partitions in one preview of cuts. They are compared side by side, so that the source is
+/// asked once for their last mirror epochs.
+const PREVIEWS_MAX: usize = 64;
+/// How long one preview of cuts may take.
+const PREVIEW_TIME_MAX: Duration = Duration::from_secs(45);
+
+impl OwnRequest for PreviewMirrorCutsRequest {
+    async fn serve(
+        self,
+        service: &MirrorService,
+        caller: &Caller,
+    ) -> Result<PreviewMirrorCutsResponse, MirrorError> {
+        let (mirror, rights) = (self.mirror_name, &caller.rights);
+        need(rights, Operation::Alter, Resource::mirror(&mirror))?;
+        if self.partitions.len() > PREVIEWS_MAX {
+            let text = format!("name at most {PREVIEWS_MAX} partitions in one request");
+            return Err(MirrorError::InvalidRequest(text));
+        }
+        for asked in &self.partitions {
+            need_topic(rights, &asked.topic_name)?;
+        }
+        if service.tools.metadata.image().mirror(&mirror).is_none() {
+            return Err(MirrorError::UnknownMirror(mirror.to_string()));
+        }
+        let deadline = Instant::now() + PREVIEW_TIME_MAX;
+        let mut previews = JoinSet::new();
+        for asked in self.partitions {
+            let (tools, mirror) = (service.tools.clone(), mirror.clone());
+            previews.spawn(async move {
+                let found = timeout_at(deadline, preview(&tools, mirror, &asked)).await;
+                let late = |_| Err(format!("no result within {PREVIEW_TIME_MAX:?}"));
+                let unknown = |why: String| CutPreview {
+                    error_message: Some(why.into()),
+                    ..Default::default()
+                };
+                CutPreview {
+                    topic_name: asked.topic_name,
+                    partition_index: asked.partition_index,
+                    ..found.unwrap_or_else(late).unwrap_or_else(unknown)
+                }
+            });
+        }
+        Ok(PreviewMirrorCutsResponse {
+            partitions: previews.join_all().await,
+            ..Default::default()
+        })
+    }
+}
+
+async fn preview(tools: &Tools, mirror: Str, asked: &CutQuestion) -> Result<CutPreview, String> {
+    let local = tools
+        .replicas
+        .partition(&asked.topic_name, asked.partition_index)
+        .and_then(|local| local.check_leader().map(|()| local))
+        .map_err(|e| e.to_string())?;
+    let config = MirrorConfig::of(&tools.metadata.image(), &mirror, &tools.settings);
+    let name = MirrorPartition {
+        mirror,
+        topic: local.topic().clone(),
+        topic_id: local.topic_id(),
+        partition: local.index(),
+    };
+    let request = request(tools, &name, &local, &config).await?;
+    let Some(planned) = tools.data.preview(request).await? else {
+        let end_offset = local.log().log_end_offset();
+        return Ok(CutPreview {
+            first_offset: end_offset,
+            end_offset,
+            record_count: 0,
+            marker_count: 0,
+            size_bytes: 0,
+            ..Default::default()
+        });
+    };
+    let PlannedCut {
+        offset,
+        reason,
+        refusal,
+    } = planned;
+    let (cuts, bytes_max) = (tools.cuts.clone(), config.cut_bytes_max());
+    let given_up = CancellationToken::new();
+    let _give_up = given_up.clone().drop_guard();
+    let counted = tokio::task::spawn_blocking(move || {
+        let summary = Tail::of(local.log(), offset, &given_up)?.summary(&name)?;
+        let (cut, dir) = (summary.cut, local.log().dir_state().path());
+        let no_room = cuts.check_room(dir, cut.size_bytes as u64, bytes_max).err();
+        let no_room = no_room.filter(|_| summary.is_worth_keeping && bytes_max > 0);
+        Ok(CutPreview {
+            first_offset: cut.first_offset,
+            end_offset: cut.end_offset,
+            record_count: cut.record_count,
+            marker_count: cut.marker_count,
+            size_bytes: cut.size_bytes,
+            obstacle: refusal.or(no_room).map(Str::from),
+            reason: reason.into(),
+            ..Default::default()
+        })
+    });
+    counted.await.map_err(|e| e.to_string())?
+}
+
+/// What the life cycle would hand to the preparation.
+async fn request(
+    tools: &Tools,
+    name: &MirrorPartition,
+    local: &Arc<Partition>,
+    config: &MirrorConfig,
+) -> Result<PrepareRequest, String> {
+    let key = StateKey {
+        mirror: name.mirror.clone(),
+        topic_id: name.topic_id,
+        partition: name.partition,
+    };
+    let stored = tools.store.read(vec![key]).await.pop();
+    let stored = stored.ok_or("the store did not answer")?;
+    let record = stored
+        .map_err(|e| e.to_string())?
+        .unwrap_or_default()
+        .record;
+    let is_member = local
+        .membership()
+        .is_some_and(|it| it.mirror == name.mirror && it.desired != DesiredState::Stopped);
+    let is_copy = is_member && !record.needs_preparation() && record.state != MirrorState::Stopped;
+    Ok(PrepareRequest {
+        assignment: PartitionAssignment {
+            partition: name.clone(),
+            source_topic_id: None,
+            leader_epoch: local.leader_epoch(),
+        },
+        reason: match is_copy {
+            true => PrepareReason::Divergence,
+            false => PrepareReason::Start,
+        },
+        own_cluster_id: tools.settings.cluster_id.clone(),
+        pending_truncation: record.truncate_to,
+        origin: LogOrigin {
+            last_mirror_offset: record.last_mirror_offset,
+            last_mirror_epoch: record.last_mirror_epoch,
+            written_by_this_mirror: is_copy || record.last_mirror_offset.is_some(),
+        },
+        allow_full_truncation: config.may_truncate_fully(),
+    })
+}

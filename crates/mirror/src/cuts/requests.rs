@@ -1,0 +1,143 @@
+//! ListMirrorCuts, ReadMirrorCut and DeleteMirrorCuts. Each broker answers for its own files, and
+//! the rights go by the names in a file: mirror and topic may be gone. Not here: previews.
+
+use std::io;
+
+use tarn_security::acl::Operation::{Alter, Delete, Describe, Read};
+use tarn_security::acl::{Resource, Rights};
+use tarn_wire::ErrorCode;
+use tarn_wire::messages as m;
+
+use super::KeptCuts;
+use super::file::{self, CutFile};
+use crate::access::need;
+use crate::error::MirrorError;
+use crate::revision::Caller;
+use crate::service::MirrorService;
+use crate::service::own::OwnRequest;
+
+/// Most files of cuts that one request lists or deletes.
+const CUTS_PER_REQUEST_MAX: usize = 5_000;
+
+fn storage_error(error: impl std::fmt::Display) -> MirrorError {
+    MirrorError::Other {
+        code: ErrorCode::KAFKA_STORAGE_ERROR,
+        text: format!("the file of a cut cannot be used: {error}"),
+    }
+}
+
+async fn on_disk<T: Send + 'static>(
+    service: &MirrorService,
+    caller: &Caller,
+    work: impl FnOnce(&KeptCuts, &Rights) -> Result<T, MirrorError> + Send + 'static,
+) -> Result<T, MirrorError> {
+    let (cuts, rights) = (service.tools.cuts.clone(), caller.rights.clone());
+    let done = tokio::task::spawn_blocking(move || work(&cuts, &rights)).await;
+    done.map_err(storage_error)?
+}
+
+impl OwnRequest for m::ListMirrorCutsRequest {
+    async fn serve(
+        self,
+        service: &MirrorService,
+        caller: &Caller,
+    ) -> Result<m::ListMirrorCutsResponse, MirrorError> {
+        if !self.mirror_name.is_empty() {
+            let mirror = Resource::mirror(&self.mirror_name);
+            need(&caller.rights, Describe, mirror)?;
+        }
+        let work = move |cuts: &KeptCuts, rights: &Rights| Ok(list(cuts, rights, &self));
+        let mut response = on_disk(service, caller, work).await?;
+        let image = service.tools.metadata.image();
+        response.broker_ids = image.brokers().keys().map(|id| id.0).collect();
+        Ok(response)
+    }
+}
+
+fn list(
+    cuts: &KeptCuts,
+    rights: &Rights,
+    request: &m::ListMirrorCutsRequest,
+) -> m::ListMirrorCutsResponse {
+    let (mut files, mut problems) = cuts.scan();
+    let mut files = files.split_off(request.cursor.as_str()).into_iter();
+    let mut response = m::ListMirrorCutsResponse::default();
+    for (_, path) in files.by_ref().take(CUTS_PER_REQUEST_MAX) {
+        match CutFile::open(&path) {
+            Ok(file) => response.cuts.push(file.cut),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {}
+            Err(e) => problems.push(format!("{}: {e}; move the file away", path.display())),
+        }
+    }
+    response.cuts.retain(|cut| {
+        (request.mirror_name.is_empty() || cut.mirror_name == request.mirror_name)
+            && rights.may(Describe, Resource::mirror(&cut.mirror_name))
+            && rights.may(Describe, Resource::topic(&cut.topic_name))
+    });
+    // Paths need what DescribeLogDirs needs.
+    if !problems.is_empty() && !rights.may(Describe, Resource::CLUSTER) {
+        problems = vec!["some cuts cannot be read; DESCRIBE on the cluster shows which".into()];
+    }
+    response.problems = problems.into_iter().map(Into::into).collect();
+    response.next_cursor = files.next().unwrap_or_default().0.into();
+    response
+}
+
+impl OwnRequest for m::ReadMirrorCutRequest {
+    async fn serve(
+        self,
+        service: &MirrorService,
+        caller: &Caller,
+    ) -> Result<m::ReadMirrorCutResponse, MirrorError> {
+        on_disk(service, caller, move |cuts, rights| {
+            let unknown = || MirrorError::InvalidRequest("this broker keeps no such cut".into());
+            let path = cuts.find(&self.cut_id).ok_or_else(unknown)?;
+            let file = CutFile::open(&path).map_err(storage_error)?;
+            if !rights.check(Describe, Resource::mirror(&file.cut.mirror_name)) {
+                return Err(unknown());
+            }
+            need(rights, Read, Resource::topic(&file.cut.topic_name))?;
+            file.page(self.position).map_err(storage_error)
+        })
+        .await
+    }
+}
+
+impl OwnRequest for m::DeleteMirrorCutsRequest {
+    async fn serve(
+        mut self,
+        service: &MirrorService,
+        caller: &Caller,
+    ) -> Result<m::DeleteMirrorCutsResponse, MirrorError> {
+        if self.cut_ids.len() > CUTS_PER_REQUEST_MAX {
+            let text = format!("name at most {CUTS_PER_REQUEST_MAX} cuts in one request");
+            return Err(MirrorError::InvalidRequest(text));
+        }
+        self.cut_ids.sort();
+        self.cut_ids.dedup();
+        on_disk(service, caller, move |cuts, rights| {
+            let mut response = m::DeleteMirrorCutsResponse::default();
+            let mut paths = Vec::new();
+            for id in self.cut_ids {
+                let Some(path) = cuts.find(&id) else { continue };
+                let cut = CutFile::open(&path).map_err(storage_error)?.cut;
+                if rights.check(Describe, Resource::mirror(&cut.mirror_name)) {
+                    need(rights, Alter, Resource::mirror(&cut.mirror_name))?;
+                    need(rights, Delete, Resource::topic(&cut.topic_name))?;
+                    response.deleted_ids.push(id);
+                    paths.push((path, cut));
+                }
+            }
+            for (path, cut) in &paths {
+                cuts.remove(path).map_err(storage_error)?;
+                tracing::info!(id = %cut.cut_id, topic = %cut.topic_name, "a kept cut was deleted");
+            }
+            let mut changed = cuts.working_dirs().filter(|_| !paths.is_empty());
+            changed
+                .try_for_each(file::sync_dir)
+                .map_err(storage_error)?;
+            Ok(response)
+        })
+        .await
+    }
+}
