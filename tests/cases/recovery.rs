@@ -9,3 +9,4 @@ mod loss;
 mod promote;
 mod throttles;
 mod verify;
+mod failback;

@@ -47,6 +47,29 @@ fn failback_cuts_inside_the_last_mirrored_epoch_too() {
 }
 
 #[test]
+fn a_prefix_that_only_the_content_proves_lets_markers_go_and_records_need_consent() {
+    let ours = local(&[(0, 0), (11, 10)], 20);
+    let decided = |lookup, end, only_markers_behind| {
+        by_content(
+            &ours,
+            &lookup,
+            CommonPrefix {
+                end,
+                only_markers_behind,
+            },
+        )
+    };
+    let cuts = |it| matches!(it, Decision::TruncateTo { offset: 10, .. });
+    assert_eq!(decided(Lookup::NoRecord, 20, true), Decision::NoTruncation);
+    assert!(cuts(decided(Lookup::NoRecord, 10, true)));
+    assert!(cuts(decided(Lookup::Epoch(0), 10, false)));
+    assert!(matches!(
+        decided(Lookup::NoRecord, 10, false),
+        Decision::Refuse(_)
+    ));
+}
+
+#[test]
 fn equal_epoch_numbers_of_two_clusters_are_not_taken_for_agreement() {
     // Epoch 11 exists on both sides, written apart: only the look-up knows, so the walk is bounded
     // by it.
