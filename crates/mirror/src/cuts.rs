@@ -40,6 +40,10 @@ pub(crate) struct CutUsage {
     pub bytes: u64,
 }
 
+/// `mirror.cut.max.bytes`; 0 cuts without keeping.
+#[derive(Clone, Copy)]
+struct CutBytesMax(u64);
+
 /// The kept cuts in the log directories of this broker.
 pub(crate) struct KeptCuts {
     dirs: Vec<Arc<LogDirState>>,
@@ -144,7 +148,7 @@ impl KeptCuts {
     }
 
     /// Whether a file of this size could be kept in `dir` now.
-    fn check_room(&self, dir: &Path, bytes: u64, bytes_max: u64) -> Result<(), String> {
+    fn check_room(&self, dir: &Path, bytes: u64, bytes_max: CutBytesMax) -> Result<(), String> {
         room(self.usage(), bytes, bytes_max, free_bytes(dir)?)
     }
 
@@ -181,7 +185,12 @@ fn free_bytes(dir: &Path) -> Result<u64, String> {
 }
 
 /// Pure: whether one more cut of `bytes` is within the limits.
-fn room(used: CutUsage, bytes: u64, bytes_max: u64, free_bytes: u64) -> Result<(), String> {
+fn room(
+    used: CutUsage,
+    bytes: u64,
+    CutBytesMax(bytes_max): CutBytesMax,
+    free_bytes: u64,
+) -> Result<(), String> {
     let (lack, remedy) = if used.count >= CUTS_MAX {
         (format!("this broker keeps {CUTS_MAX} cuts already"), "")
     } else if used.bytes.saturating_add(bytes) > bytes_max {
@@ -217,7 +226,7 @@ pub(crate) async fn cut(
         local,
         offset,
         reason,
-        bytes_max: config.cut_bytes_max(),
+        bytes_max: CutBytesMax(config.cut_bytes_max()),
         given_up: CancellationToken::new(),
     };
     let _give_up = job.given_up.clone().drop_guard();
@@ -232,8 +241,7 @@ struct CutJob {
     local: Arc<Partition>,
     offset: i64,
     reason: String,
-    /// `mirror.cut.max.bytes`.
-    bytes_max: u64,
+    bytes_max: CutBytesMax,
     given_up: CancellationToken,
 }
 
@@ -273,7 +281,7 @@ impl CutJob {
     /// Gives what became of the records, for the event, and the file if this call wrote it.
     fn keep(&self) -> Result<(String, Option<PathBuf>), String> {
         let (cuts, log, key) = (&self.tools.cuts, self.local.log(), self.name.key());
-        if self.bytes_max == 0 {
+        if self.bytes_max.0 == 0 {
             return Ok(("not kept (mirror.cut.max.bytes=0)".to_owned(), None));
         }
         let dir = log.dir_state().path();
@@ -313,11 +321,17 @@ mod tests {
     fn each_limit_is_reached_and_named() {
         let used = |count| CutUsage { count, bytes: 60 };
         let free = FREE_BYTES_MIN + 40;
-        assert_eq!(room(used(CUTS_MAX - 1), 40, 100, free), Ok(()));
+        assert_eq!(room(used(CUTS_MAX - 1), 40, CutBytesMax(100), free), Ok(()));
         for (refused, words) in [
-            (room(used(CUTS_MAX), 40, 100, free), "cuts already"),
-            (room(used(1), 40, 99, free), "raise mirror.cut.max.bytes"),
-            (room(used(1), 40, 100, free - 1), "too full"),
+            (
+                room(used(CUTS_MAX), 40, CutBytesMax(100), free),
+                "cuts already",
+            ),
+            (
+                room(used(1), 40, CutBytesMax(99), free),
+                "raise mirror.cut.max.bytes",
+            ),
+            (room(used(1), 40, CutBytesMax(100), free - 1), "too full"),
         ] {
             assert!(refused.unwrap_err().contains(words), "{words}");
         }

@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use super::CutBytesMax;
 use super::tail::Tail;
 use crate::access::{need, need_topic};
 use crate::config::MirrorConfig;
@@ -108,14 +109,14 @@ async fn preview(tools: &Tools, mirror: Str, asked: &CutQuestion) -> Result<CutP
         reason,
         refusal,
     } = planned;
-    let (cuts, bytes_max) = (tools.cuts.clone(), config.cut_bytes_max());
+    let (cuts, bytes_max) = (tools.cuts.clone(), CutBytesMax(config.cut_bytes_max()));
     let given_up = CancellationToken::new();
     let _give_up = given_up.clone().drop_guard();
     let counted = tokio::task::spawn_blocking(move || {
         let summary = Tail::of(local.log(), offset, &given_up)?.summary(&name)?;
         let (cut, dir) = (summary.cut, local.log().dir_state().path());
         let no_room = cuts.check_room(dir, cut.size_bytes as u64, bytes_max).err();
-        let no_room = no_room.filter(|_| summary.is_worth_keeping && bytes_max > 0);
+        let no_room = no_room.filter(|_| summary.is_worth_keeping && bytes_max.0 > 0);
         Ok(CutPreview {
             first_offset: cut.first_offset,
             end_offset: cut.end_offset,

@@ -12,7 +12,7 @@ use crate::loops;
 use crate::seam::{FailureKind, Source};
 
 impl Refresher {
-    /// `suspects` are the topics that the last refresh found in a loop. Only the second time counts:
+    /// `suspects` are the topics that the last refresh found in a loop. Only a second time counts:
     /// a broker on the path may not have heard of a failover yet.
     pub(super) async fn fail_loops(
         &self,

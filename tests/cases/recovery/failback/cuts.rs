@@ -17,7 +17,7 @@ fn lost() -> Vec<String> {
     named(&"x".repeat(100_000), 0..12)
 }
 
-/// Gives a second cluster that has taken topic `t` over from `a`, without [`lost`]. `a` has a mirror
+/// Gives a cluster that has taken topic `t` over from `a`, without [`lost`]. `a` has a mirror
 /// `back` of it, without topics.
 fn parted(a: &Tarn, properties: &[(&str, &str)]) -> Tarn {
     let b = Tarn::start();
