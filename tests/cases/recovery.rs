@@ -2,6 +2,7 @@
 //! would be lost (docs/recovery.md).
 
 mod drill;
+mod failback;
 pub(crate) mod groups;
 mod history;
 mod isolation;
@@ -9,4 +10,3 @@ mod loss;
 mod promote;
 mod throttles;
 mod verify;
-mod failback;

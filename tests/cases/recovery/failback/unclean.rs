@@ -119,12 +119,12 @@ fn elections_at(version: &str) {
     here.assert_same_bytes("before", 1);
     here.mirrors_ok(&words(&add));
     await_copies(&third, &here, &TOPICS, 1..4);
-    assert_reported(&mut here);
+    assert_reported(&here);
     here.check_healthy();
     println!("Kafka {version}: 4 logs converged; offsets 90 to 99 lost, printed and kept");
 }
 
-fn assert_reported(here: &mut TarnCluster) {
+fn assert_reported(here: &TarnCluster) {
     let cuts = parse(&here.mirrors_ok(&words("--cut list --json")));
     let expected = json!(TOPICS.map(|topic| json!([topic, 90, 10])));
     assert_eq!(columns(&cuts, "topic firstOffset records"), expected);
@@ -132,10 +132,10 @@ fn assert_reported(here: &mut TarnCluster) {
     assert_eq!(exported(&here.mirrors_ok(&words("--cut export"))), lost);
     let id = cuts[1]["id"].as_str().unwrap();
     let event = format!("offsets 90 to 99 were cut, 10 records kept as cut {id}");
-    assert!(
-        here.ids()
-            .any(|id| here.node(id).process().output().contains(&event))
-    );
+    wait::until(SETTLE_LIMIT, "the range is in the history", || {
+        let history = here.mirrors(&words("--history --mirror m")).stdout;
+        history.contains(&event).then_some(()).ok_or(history)
+    });
 }
 
 /// `TARN_TEST_UNCLEAN_SOURCES` names other versions, with commas, for the long form.
