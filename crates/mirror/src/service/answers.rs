@@ -275,7 +275,7 @@ impl MirrorService {
         }
         let each = |(topic_id, partitions): &(Uuid, Vec<i32>)| {
             let topic_id = *topic_id;
-            let of_topic = partitions.iter().flat_map(|partition| {
+            let of_topic = [0].iter().chain(partitions).flat_map(|partition| {
                 mirrors.iter().map(move |mirror| StateKey {
                     mirror: mirror.clone(),
                     topic_id,
@@ -296,12 +296,10 @@ impl MirrorService {
                 true => LookupAnswer::Unknown,
                 false => LookupAnswer::None,
             };
+            let members = members_with_states(member.map(|m| &**m), &mirrors, &mut stored);
             let answer = |partition: i32| {
-                let one = |mirror: &Str| {
-                    let joined = member.filter(|m| m.mirror == *mirror);
-                    answer_of(joined.map(|m| &**m), stored.next())
-                };
-                let answer = mirrors.iter().map(one).fold(least, worse);
+                let answers = members.iter().map(|it| answer_of(*it, stored.next()));
+                let answer = answers.fold(least, worse);
                 july::LookupPartition {
                     partition_index: partition,
                     last_mirror_epoch: answer.epoch(),
@@ -330,6 +328,21 @@ fn hide_acls(rights: &Rights, mirrors: &mut [Described]) {
 
 fn is_visible(rights: &Rights, mirror: &str) -> bool {
     rights.may(Operation::Describe, Resource::mirror(mirror))
+}
+
+/// For each of `mirrors`, the membership by which a partition without a state has lost it. Takes
+/// their states of partition 0: where that of a finished failover is there, a partition without one
+/// was added afterwards and never mirrored.
+fn members_with_states<'a>(
+    member: Option<&'a Membership>,
+    mirrors: &[Str],
+    of_first: &mut impl Iterator<Item = Result<Option<Entry>, MirrorError>>,
+) -> Vec<Option<&'a Membership>> {
+    let one = |mirror: &Str| {
+        let is_on_record = matches!(of_first.next(), Some(Ok(Some(_))));
+        member.filter(|m| m.mirror == *mirror && !(m.stopped && is_on_record))
+    };
+    mirrors.iter().map(one).collect()
 }
 
 /// What one mirror says of one partition: its membership if it is a member, and what the store
