@@ -33,8 +33,15 @@ impl OwnLimits {
 
 impl<P: FetchPolicy> Fetcher<P> {
     /// Whether throttles and order are still as the policy last gave them.
-    pub(super) fn knows_own_limits(&self) -> bool {
+    fn knows_own_limits(&self) -> bool {
         self.own.nudges_seen == Some(self.shared.nudges())
+    }
+
+    /// Whether a throttle was set since. Pipelining ends for it: it is taken up on a connection
+    /// without open requests, so that nothing counts against it that was asked for without it.
+    pub(super) fn has_new_throttle(&self) -> bool {
+        let throttles = || self.policy.throttles(&self.assignment.partitions);
+        !self.knows_own_limits() && throttles().iter().any(|it| !it.is_empty())
     }
 
     /// True = the next Fetch may go out. Otherwise this has waited for a while, or until the

@@ -107,6 +107,7 @@ impl<P: FetchPolicy> Fetcher<P> {
                             && self.pipelining.is_due(coming)
                             && connection.may_pipeline()
                             && let Some(estimate) = self.policy.estimate(response)
+                            && !self.has_new_throttle()
                         {
                             self.send_next(connection, current.index, estimate, negotiated)
                                 .await?;
@@ -160,7 +161,6 @@ impl<P: FetchPolicy> Fetcher<P> {
     /// requests can ask goes first.
     fn may_pipeline(&self, index: usize) -> bool {
         let is_free = !self.sent.is_pipelined
-            && self.knows_own_limits()
             && !self.own.throttling.is_on()
             && !self.bounds.has_starts
             && self.bounds.out_of_range.is_empty();
