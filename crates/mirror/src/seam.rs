@@ -516,7 +516,7 @@ pub struct FetchProgress {
     /// Their size, estimated from the records that were copied; `None` while there are none.
     pub lag_bytes: Option<i64>,
     /// Age of the oldest record that is missing here, or may be; 0 only while none is known to be.
-    /// `None` before the first answer.
+    /// `None` before the first answer, and before the first record of a backlog that it found.
     pub lag_ms: Option<i64>,
     /// Epoch ms since when the source's end is not known: more may be missing than the lags say.
     pub lag_unknown_since_ms: Option<i64>,

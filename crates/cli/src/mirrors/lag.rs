@@ -70,9 +70,8 @@ impl<'a> Total<'a> {
         let unknown_since_ms = fields().filter_map(|it| it.unknown_since_ms).min();
         let is_known = unknown_since_ms.is_none() && rows.iter().all(|row| row.lag >= 0);
         let bytes = fields().try_fold(0, |sum: i64, it| Some(sum.saturating_add(it.bytes?)));
-        let ms = rows
-            .iter()
-            .try_fold(0, |ms: i64, row| Some(ms.max(known(row.lag_ms)?)));
+        let ms = rows.iter().filter_map(|row| known(row.lag_ms)).max();
+        let ms = ms.filter(|&ms| ms > 0 || rows.iter().all(|row| row.lag_ms == 0));
         let throttles = || fields().filter_map(|it| it.throttle.as_ref());
         let is_common = |one: &&Throttle| {
             let rate = (&one.scope, one.bytes_per_second);

@@ -40,6 +40,15 @@ impl Exchange {
         }
     }
 
+    /// The later of an earlier request and this one, unless the clock was set back between them.
+    fn renews(self, earlier_ms: i64) -> i64 {
+        if (self.sent_ms..=self.answered_ms).contains(&earlier_ms) {
+            earlier_ms
+        } else {
+            self.sent_ms
+        }
+    }
+
     #[cfg(test)]
     pub(super) fn at(ms: i64) -> Exchange {
         Exchange {
@@ -94,7 +103,7 @@ impl Lag {
             Some(last) if offset > last.offset => {
                 let watched = at.answered_ms - last.valid_ms <= WATCHED_GAP_MS_MAX;
                 end.from_ms = Some(if watched { end.seen_ms } else { last.valid_ms });
-                end.valid_ms = end.valid_ms.max(last.valid_ms);
+                end.valid_ms = at.renews(last.valid_ms);
                 if last.offset > self.local_end {
                     self.keep(last);
                 }
@@ -126,7 +135,7 @@ impl Lag {
     /// The source's end is as it was.
     pub(super) fn confirmed(&mut self, at: Exchange) {
         if let Some(end) = &mut self.newest {
-            end.valid_ms = end.valid_ms.max(at.sent_ms);
+            end.valid_ms = at.renews(end.valid_ms);
         }
         self.local_ends_at(self.local_end);
     }
@@ -184,7 +193,9 @@ impl Lag {
         let missing_since_ms = match (records, self.timestamp) {
             (0, _) => progress.lag_unknown_since_ms,
             (_, Some(ms)) => Some(ms.max(oldest.from_ms.unwrap_or(ms)).min(oldest.seen_ms)),
-            (_, None) => oldest.from_ms.or(Some(oldest.seen_ms)),
+            // It was there when we first looked, and may be of any age.
+            (_, None) if oldest.from_ms.is_none() => return,
+            (_, None) => oldest.from_ms,
         };
         progress.lag_ms = Some(missing_since_ms.map_or(0, |ms| (now_ms - ms).max(1)));
     }
@@ -215,6 +226,15 @@ mod tests {
             let complete_ms = progress.complete_until_ms.expect("known");
             assert!(complete_ms <= (5_000 - distance) * 1_000);
         }
+    }
+
+    #[test]
+    fn a_backlog_that_was_there_at_first_sight_has_no_age_until_a_record_tells_it() {
+        let mut lag = Lag::default();
+        lag.source_ends_at(50, Exchange::at(200_000));
+        assert_eq!(shown(&lag, true, 201_000).lag_ms, None);
+        lag.timestamp = Some(1_000);
+        assert_eq!(shown(&lag, true, 201_000).lag_ms, Some(200_000));
     }
 
     #[test]

@@ -127,10 +127,12 @@ impl ProgressTracker {
         self.lag.local_ends_at(ends.local);
     }
 
-    /// ListOffsets told the source's end. A Fetch may have told a newer one meanwhile.
+    /// ListOffsets told the source's end. A Fetch may have told a newer one meanwhile. An end below
+    /// ours is that of another history, which only a Fetch can find out: it confirms nothing.
     pub(super) fn listed(&mut self, ends: LogEnds, at: Exchange) {
         let is_lower = Some(ends.source) < self.progress.source_high_watermark;
-        if !is_lower || self.progress.last_fetch_ms < Some(at.sent_ms) {
+        let is_outdated = is_lower && self.progress.last_fetch_ms >= Some(at.sent_ms);
+        if ends.source >= ends.local && !is_outdated {
             self.ends_at(ends, at);
         }
     }
@@ -166,7 +168,8 @@ impl ProgressTracker {
     pub(super) fn snapshot(&self, silence_ms_max: Option<i64>, now_ms: i64) -> FetchProgress {
         let mut progress = self.progress.clone();
         let told = self.lag.source_end_ms().zip(silence_ms_max);
-        let is_known = progress.error.is_none() && told.is_some_and(|(ms, max)| now_ms - ms <= max);
+        let is_known = progress.error.is_none()
+            && told.is_some_and(|(ms, max)| (0..=max).contains(&(now_ms - ms)));
         self.lag.show(&mut progress, is_known, now_ms);
         progress
     }
@@ -587,6 +590,7 @@ mod tests {
         tracker.answered(ends(20, 10), 0, Exchange::at(NOW + 1_000));
         assert_eq!(tracker.snapshot(Some(5_000), NOW + 1_500).lag_ms, Some(500));
         tracker.answered(ends(20, 20), 0, Exchange::at(NOW + 2_000));
+        tracker.listed(ends(5, 20), Exchange::at(NOW + 2_400));
         let unknown_since = |max| tracker.snapshot(max, NOW + 3_000).lag_unknown_since_ms;
         assert_eq!(unknown_since(Some(1_000)), None);
         assert_eq!(unknown_since(Some(999)), Some(NOW + 2_000), "silent");

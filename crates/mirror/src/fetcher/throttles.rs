@@ -40,13 +40,21 @@ impl Throttles {
             if let Some(rate) = limits.rate {
                 mirrors.insert(name.clone(), renew(self.mirrors.get(name), rate));
             }
-            for ((topic, &rate), set) in limits
+            // A topic stays on its fetchers; a new one gets those with the fewest topics.
+            let mut users = [0; RATED_TOPICS_MAX as usize + 1];
+            for (_, set) in limits
                 .topic_rates
-                .iter()
-                .zip((1..=RATED_TOPICS_MAX).cycle())
+                .keys()
+                .filter_map(|it| self.topics.get(it))
             {
-                let old = self.topics.get(topic).map(|(throttle, _)| throttle);
-                topics.insert(topic.clone(), (renew(old, rate), set));
+                users[*set as usize] += 1;
+            }
+            for (topic, &rate) in &limits.topic_rates {
+                let old = self.topics.get(topic);
+                let emptiest = || (1..=RATED_TOPICS_MAX).min_by_key(|&set| users[set as usize]);
+                let set = old.map(|it| it.1).or_else(emptiest).unwrap_or(1);
+                users[set as usize] += usize::from(old.is_none());
+                topics.insert(topic.clone(), (renew(old.map(|it| &it.0), rate), set));
             }
         }
         Throttles {
