@@ -310,7 +310,13 @@ impl Cursor {
     fn doubt(&mut self, stop: Stop) {
         match stop {
             Stop::Differs(found) if self.unconfirmed.as_ref() == Some(&found) => {
-                self.finish(Err(Stop::Differs(found)));
+                let headers = [&found.source_header, &found.destination_header];
+                let epochs = headers.map(|it| BatchHeader::parse(it).map(|it| it.leader_epoch));
+                // An unclean election looks like this until the mirror has followed it.
+                let may_pass = matches!(epochs, [Ok(theirs), Ok(ours)] if theirs > ours);
+                if !may_pass || self.stall() {
+                    self.finish(Err(Stop::Differs(found)));
+                }
             }
             Stop::Differs(found) => {
                 self.suspend(format!(

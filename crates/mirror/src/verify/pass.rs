@@ -24,6 +24,7 @@ use super::cursor::{Cursor, Status};
 use super::fetch::{Fetched, Fetcher, text};
 use super::keys::KEYS_MAX;
 use crate::config::MirrorConfig;
+use crate::config::compiled::blocking;
 use crate::lifecycle::{LifeCycle, Tools};
 use crate::seam::{Source, SourceSettings, TopicAnswer};
 use crate::source::{SourceClient, list_bounds};
@@ -176,7 +177,7 @@ impl Work {
         let keys: Vec<_> = cursors.iter().map(Cursor::key).collect();
         let found = copied::find(&self.tools, &self.life, &self.settings.mirror, &keys).await;
         let before = offsets(&cursors);
-        let begun = on_disk(move || {
+        let begun = blocking(move || {
             for (cursor, found) in cursors.iter_mut().zip(found) {
                 match found {
                     Ok(copied) => cursor.begin(copied),
@@ -301,7 +302,7 @@ impl Work {
             let (last, mut next, mut local) = take(&mut self.buffers);
             let wanted = cursors.iter().filter_map(|it| it.wanted(&last)).collect();
             let (before, mut moved) = (offsets(cursors), take(cursors));
-            let comparing = on_disk(move || {
+            let comparing = blocking(move || {
                 moved.iter_mut().for_each(|it| it.take(&last, &mut local));
                 (moved, last, local)
             });
@@ -353,16 +354,4 @@ fn offsets(cursors: &[Cursor]) -> (i64, i64) {
         let done = done.saturating_add(it.next_offset - it.start_offset);
         (done, all.saturating_add(it.end_offset - it.start_offset))
     })
-}
-
-async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work)
-        .await
-        .map_err(|e| e.try_into_panic())
-    {
-        Ok(value) => value,
-        Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime is ending, and drops this future with it.
-        Err(Err(_)) => std::future::pending().await,
-    }
 }

@@ -104,7 +104,7 @@ fn each_fault_on_either_side_is_found_at_its_place() {
         speed(what, &all);
     }
     let last = format!("-{}", CACHED_BYTES / size / PARTITIONS * RECORDS);
-    let cached = [&fast[..], &["--from", &last]].concat();
+    let cached = [&fast[..], &["--from", &last, "--timeout", "2s"]].concat();
     online(&at, &cached, 0);
     let from_cache = speed("online from the page cache", &online(&at, &cached, 0));
 
@@ -128,7 +128,7 @@ fn each_fault_on_either_side_is_found_at_its_place() {
         }
         assert_eq!(all["partitions"][6]["result"], "NO_DIFFERENCE");
     }
-    assert!(gb.is_none() || from_cache >= 1.0);
+    assert!(gb.is_none() || from_cache >= 1.0, "the goal is 1 GB/s");
 }
 
 #[test]
