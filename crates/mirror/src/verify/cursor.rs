@@ -241,8 +241,10 @@ impl Cursor {
             }
         }
         self.comparison.result.source_end_offset = answer.high_watermark;
-        // Only a cleaner leaves a log without a batch below its end.
-        let is_gap = bytes.is_empty() && self.comparison.compaction == Compaction::On;
+        // Only a cleaner leaves a log without a batch below its end. One answer is no proof.
+        let is_gap = bytes.is_empty()
+            && self.stalled.is_some()
+            && self.comparison.compaction == Compaction::On;
         let source = InMemory {
             bytes,
             complete_to: if is_gap { answer.high_watermark } else { -1 },

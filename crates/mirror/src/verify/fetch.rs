@@ -106,6 +106,7 @@ impl Fetched {
 /// Sends the Fetches of one pass.
 pub(super) struct Fetcher {
     bytes_per_second: Option<i64>,
+    bytes_max: i32,
     not_before: Instant,
 }
 
@@ -114,6 +115,7 @@ impl Fetcher {
     pub(super) fn new(bytes_per_second: i64) -> Fetcher {
         Fetcher {
             bytes_per_second: Some(bytes_per_second).filter(|rate| *rate > 0),
+            bytes_max: FETCH_BYTES_MAX,
             not_before: Instant::now(),
         }
     }
@@ -132,7 +134,7 @@ impl Fetcher {
         let allowed = self.bytes_per_second.unwrap_or(i64::MAX) / FETCHES_PER_SECOND;
         let mut request = FetchRequest {
             replica_id: -1,
-            max_bytes: allowed.clamp(1, FETCH_BYTES_MAX.into()) as i32,
+            max_bytes: allowed.clamp(1, self.bytes_max.into()) as i32,
             session_epoch: -1,
             ..Default::default()
         };
@@ -170,6 +172,11 @@ impl Fetcher {
             .await
             .map_err(text)?;
         into.receive(connection).await?;
+        // A quota refuses an answer as a whole, so a smaller one gets through sooner.
+        self.bytes_max = match into.throttle_ms {
+            0 => (self.bytes_max * 2).min(FETCH_BYTES_MAX),
+            _ => (request.max_bytes / 8).max(1),
+        };
         let seconds = |rate| into.buffer.len() as f64 / rate as f64;
         let by_rate = Duration::from_secs_f64(self.bytes_per_second.map_or(0.0, seconds));
         self.not_before = sent + by_rate.max(Duration::from_millis(into.throttle_ms as u64));
