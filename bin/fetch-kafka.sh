@@ -7,7 +7,7 @@
 set -euo pipefail
 
 cache=${TARN_KAFKA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tarn/kafka}
-all=(4.3.1 3.9.1 4.4.0 2.8.2 2.1.1 shell-4.3.1)
+all=(4.3.1 3.9.1 4.4.0 2.8.2 2.1.1 shell-4.3.1 mirrormaker-4.3.1)
 attempts_max=3
 
 dependency() { # group artifact version

@@ -23,7 +23,7 @@ use crate::mirroring::source::Source;
 use crate::scenario::{Ctx, RivalSettings};
 
 /// Its jars in the cache.
-pub const VERSION: &str = "mirrormaker-4.3.1";
+pub const VERSION: &str = jars::MIRROR_MAKER;
 const HEAP_MB: u32 = 1024;
 const START_LIMIT: Duration = Duration::from_secs(90);
 const CALL_LIMIT: Duration = Duration::from_secs(60);

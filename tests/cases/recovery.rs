@@ -10,3 +10,6 @@ mod loss;
 mod promote;
 mod throttles;
 mod verify;
+mod conversion;
+mod runbook;
+mod settings;

@@ -114,6 +114,9 @@ public final class Driver {
         String op = c.path("op").asText();
         switch (op) {
             case "ping": break;
+            case "matching":
+                for (JsonNode name : c.get("names")) if (name.asText().matches(c.get("pattern").asText())) a.withArray("names").add(name);
+                break;
             case "create_topic": createTopic(c, a); break;
             case "describe_topic": describeTopic(c, a); break;
             case "list_topics": listTopics(c, a); break;

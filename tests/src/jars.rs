@@ -12,6 +12,8 @@ use std::sync::OnceLock;
 pub const KAFKA_CURRENT: &str = "4.3.1";
 /// The metadata shell of that version, which has jars of its own.
 pub const METADATA_SHELL: &str = "shell-4.3.1";
+/// MirrorMaker 2 and the Connect worker of the current Kafka.
+pub const MIRROR_MAKER: &str = "mirrormaker-4.3.1";
 
 /// Settings that make short JVM runs start fast.
 pub const JVM_FAST: [&str; 4] = [

@@ -43,7 +43,7 @@ const INTERVALS: [(&str, &str); 5] = [
     ("sync.group.offsets.interval.seconds", GROUPS_INTERVAL),
 ];
 const REFRESH_INTERVAL: &str = "mirror.metadata.refresh.interval.ms";
-const GROUPS_INTERVAL: &str = "mirror.metadata.refresh.interval.ms";
+const GROUPS_INTERVAL: &str = "mirror.groups.sync.interval.ms";
 
 /// Where the consumer at the source gets its keys from; the later one wins.
 const CONSUMER_PREFIXES: [&str; 4] = ["", "source.cluster.", "consumer.", "source.consumer."];
