@@ -1,6 +1,7 @@
 //! What turns a copy into disaster recovery: group offsets, the way back, proof, and knowing what
 //! would be lost (docs/recovery.md).
 
+mod conversion;
 mod drill;
 mod failback;
 pub(crate) mod groups;
@@ -8,8 +9,7 @@ mod history;
 mod isolation;
 mod loss;
 mod promote;
-mod throttles;
-mod verify;
-mod conversion;
 mod runbook;
 mod settings;
+mod throttles;
+mod verify;

@@ -111,7 +111,7 @@ fn files_of_connectors_are_one_flow_and_what_a_broker_would_refuse_is_refused() 
     let connector = "source.cluster.alias=a\nsource.cluster.bootstrap.servers=a:9092";
     for (file, more) in [
         ("x", "topics=x"),
-        ("groups", "groups=g"),
+        ("groups", "topics=x\ngroups=g"),
         ("bad", "topics=((?!x).)*"),
     ] {
         fs::write(scratch.path().join(file), format!("{connector}\n{more}")).unwrap();

@@ -26,7 +26,7 @@ const ONLY_LOOKS: [&str; 7] = [
     "--history",
     "--cut list",
     "/metrics",
-    "/health",
+    "curl -fsS localhost",
     "get-offsets",
 ];
 /// Kafka's scripts, each with its jars and its class.

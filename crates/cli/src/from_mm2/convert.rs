@@ -12,7 +12,8 @@ const GROUPS_EXCLUDE: &str = "mirror.groups.exclude";
 const CONFIGS_EXCLUDE: &str = "mirror.topic.properties.exclude";
 
 /// Defaults of MirrorMaker 2 that are not those of a mirror.
-const DEFAULTS: [(&str, &str); 3] = [
+const DEFAULTS: [(&str, &str); 4] = [
+    (GROUPS_INTERVAL, "60000"),
     (TOPICS_INCLUDE, ".*"),
     (TOPICS_EXCLUDE, "mm2.*[.]internal,.*[.]replica,__.*"),
     (GROUPS_EXCLUDE, "console-consumer-.*,connect-.*,__.*"),
@@ -34,15 +35,14 @@ const RENAMED: [(&str, &str); 9] = [
     ("sync.topic.acls.enabled", "mirror.acl.sync.enable"),
 ];
 
-/// Keys in seconds with their keys in milliseconds. Of two for one key the shorter time wins.
-const INTERVALS: [(&str, &str); 5] = [
-    ("refresh.topics.interval.seconds", REFRESH_INTERVAL),
-    ("sync.topic.configs.interval.seconds", REFRESH_INTERVAL),
-    ("sync.topic.acls.interval.seconds", REFRESH_INTERVAL),
-    ("refresh.groups.interval.seconds", GROUPS_INTERVAL),
+/// Keys in seconds with their keys in milliseconds.
+const INTERVALS: [(&str, &str); 2] = [
+    (
+        "refresh.topics.interval.seconds",
+        "mirror.metadata.refresh.interval.ms",
+    ),
     ("sync.group.offsets.interval.seconds", GROUPS_INTERVAL),
 ];
-const REFRESH_INTERVAL: &str = "mirror.metadata.refresh.interval.ms";
 const GROUPS_INTERVAL: &str = "mirror.groups.sync.interval.ms";
 
 /// Where the consumer at the source gets its keys from; the later one wins.
@@ -69,7 +69,7 @@ const STRUCTURE: [&str; 6] = [
 ];
 
 /// Why a key becomes nothing, by a part of its name; the first row that fits counts.
-const REASONS: [(&[&str], &str); 9] = [
+const REASONS: [(&[&str], &str); 10] = [
     (
         &["target.", "producer."],
         "not needed: Tarn is the target, and appends the batches itself",
@@ -104,6 +104,10 @@ const REASONS: [(&[&str], &str); 9] = [
             "listeners",
         ],
         "not needed: there is no Connect worker",
+    ),
+    (
+        &["interval.seconds"],
+        "no counterpart: a mirror has one interval for groups and one for the rest",
     ),
     (
         &["replication.factor"],
@@ -178,10 +182,9 @@ impl Mirror {
         {
             remark("refresh.*.enabled=false: no counterpart: whatever matches the patterns joins");
         }
-        match switch("sync.group.offsets.enabled") {
-            Some(true) => {}
-            Some(false) => drop(self.keys.insert(GROUPS_EXCLUDE, ".*".into())),
-            None => remark("group offsets are copied, which MirrorMaker 2 did not do by default"),
+        // Who has switched it off fails over by checkpoints, which a mirror does not have.
+        if switch("sync.group.offsets.enabled") != Some(true) {
+            remark("group offsets are copied, in the place of checkpoints");
         }
         match self.keys.get("mirror.acl.sync.enable").map(|it| it.trim()) {
             Some(off) if off.eq_ignore_ascii_case("false") => {}
@@ -201,8 +204,7 @@ impl Mirror {
                 continue;
             };
             left.remove(theirs);
-            let before = self.keys.get(ours).and_then(|it| it.parse().ok());
-            let ms = before.unwrap_or(u64::MAX).min(u64::from(seconds) * 1000);
+            let ms = u64::from(seconds) * 1000;
             self.keys.insert(ours, ms.to_string());
         }
     }

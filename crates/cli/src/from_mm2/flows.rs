@@ -7,6 +7,14 @@ use crate::mirrors::comma_list;
 
 type Keys = BTreeMap<String, String>;
 
+/// What the files of one flow must agree on: the last one must not make a mirror copy less.
+const SAME_IN_ALL_FILES: [&str; 4] = [
+    "topics",
+    "topics.exclude",
+    "topics.blacklist",
+    "source.cluster.bootstrap.servers",
+];
+
 /// Copying from one cluster to another.
 pub(super) struct Flow {
     /// Alias of the source.
@@ -45,18 +53,10 @@ pub(super) fn of_files(files: Vec<Vec<(String, String)>>) -> Result<Vec<Flow>, S
         {
             let flow = format!("{source}->{target}");
             let known = found.entry((source, target)).or_default();
-            let differs = |key: &&str| {
-                known
-                    .get(*key)
-                    .zip(keys.get(*key))
-                    .is_some_and(|(a, b)| a != b)
-            };
-            if let Some(key) = ["topics", "source.cluster.bootstrap.servers"]
-                .into_iter()
-                .find(differs)
-            {
+            let differs = |key: &&str| !known.is_empty() && known.get(*key) != keys.get(*key);
+            if let Some(key) = SAME_IN_ALL_FILES.into_iter().find(differs) {
                 return Err(format!(
-                    "Two files give {flow} different {key}: convert each by itself"
+                    "Two files give {flow} different {key}: make them equal, or convert one"
                 ));
             }
             known.extend(keys);
