@@ -179,8 +179,14 @@ impl Site {
 }
 
 fn produce(cluster: &Cluster, topic: &str, partition: i32, numbers: std::ops::Range<u32>) {
-    let records = numbers.map(|n| json!({"partition": partition, "value": format!("{topic} {n}")}));
-    cluster.produce(topic, records.collect(), json!({}));
+    // The page shows the size of a cut, which depends on where batches end.
+    let one_each = numbers.len() < 10;
+    let record = |n| json!({"partition": partition, "value": format!("{topic} {n}")});
+    let records: Vec<_> = numbers.map(record).collect();
+    cluster.call(
+        "produce",
+        json!({"topic": topic, "records": records, "one_batch_each": one_each}),
+    );
 }
 
 fn commit(cluster: &Cluster, partition: i32, offset: i64) {
@@ -195,6 +201,10 @@ fn steady(output: &str) -> Vec<String> {
         let kinds = [
             r"\d{4}-\d\d-\d\dT[\d:.]+Z",
             r"\b\d{13}\b",
+            r"\d+ +\d+ +NO_DIFFERENCE",
+            r"did not answer: .*",
+            r"\b[0-9a-f]{16}\b",
+            r#""(leaderEpoch|producerId)":\d+"#,
             r"\b\d[\d.m]* ?(ms|s|batch|batches|bytes|[kKM]i?B(/s)?)\b",
         ];
         Regex::new(&kinds.join("|")).unwrap()

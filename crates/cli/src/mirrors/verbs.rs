@@ -22,6 +22,8 @@ use crate::{CliError, properties};
 
 /// Pause between two descriptions while `--wait` waits.
 const POLL: Duration = Duration::from_millis(200);
+/// Of how many partitions `--wait` tells why they are late.
+const REASONS_MAX: usize = 5;
 /// Operation of IncrementalAlterConfigs: set the value.
 pub(super) const SET: i8 = 0;
 /// Operation of IncrementalAlterConfigs: reset the key to its default.
@@ -447,8 +449,19 @@ async fn wait(
             return Ok(());
         }
         if Instant::now() >= deadline {
+            let late = rows
+                .iter()
+                .filter(|row| row.state != target && waiting.contains(&row.topic.as_str()));
+            let reasons = late.filter_map(|row| {
+                let (topic, text) = (&row.topic, row.error_message.as_ref()?);
+                Some(format!(
+                    "\n{topic}-{} is {}: {text}",
+                    row.partition, row.state
+                ))
+            });
+            let reasons: String = reasons.take(REASONS_MAX).collect();
             return Err(CliError::TimedOut(format!(
-                "Not {target} within {} ms: {}",
+                "Not {target} within {} ms: {}{reasons}",
                 limit.as_millis(),
                 waiting.join(", ")
             )));
