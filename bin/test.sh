@@ -39,6 +39,7 @@ missing() { # the things that are missing, one a line
   python3 -c 'import venv, ensurepip' 2>/dev/null || echo python
   command -v npm >/dev/null || echo node
   command -v go >/dev/null || echo go
+  { command -v prometheus && command -v promtool; } >/dev/null || echo prometheus
 }
 
 packages() { # package manager, thing: names of its packages
@@ -55,15 +56,30 @@ packages() { # package manager, thing: names of its packages
     *:node) echo nodejs npm ;;
     apt-get:go) echo golang-go ;;
     dnf:go) echo golang ;;
+    apt-get:prometheus) ;; # see unpack_prometheus
+    dnf:prometheus) echo golang-github-prometheus ;;
+    zypper:prometheus) echo golang-github-prometheus-prometheus ;;
     *) echo "$2" ;;
   esac
 }
+
+unpack_prometheus() ( # the two programs alone: installing Debian's package would start a service
+  dir=$(mktemp -d) && cd "$dir" || exit 1
+  trap 'rm -rf "$dir"' EXIT
+  chown _apt . 2>/dev/null
+  # From Debian 13 on promtool is a package of its own.
+  for name in prometheus promtool; do
+    [ -e usr/bin/$name ] || { apt-get download -qq $name && dpkg-deb -x ${name}_*.deb .; } || exit 1
+  done
+  install usr/bin/prometheus usr/bin/promtool /usr/local/bin
+)
 
 install_missing() {
   local manager thing list=()
   for manager in apt-get dnf zypper apk pacman; do command -v $manager >/dev/null && break; manager=; done
   if [ -z "$manager" ] || [ "$(id -u)" != 0 ]; then return 1; fi
   [ $manager != apt-get ] || apt-get update -qq
+  if [[ $manager = apt-get && $(missing) == *prometheus* ]]; then unpack_prometheus; fi
   for thing in $(missing); do list+=($(packages $manager $thing)); done
   echo "installing ${list[*]}"
   case $manager in
@@ -82,6 +98,7 @@ for thing in $(missing); do
     jdk|maven) echo "the black-box tests need a JDK of version 17 or newer and Maven: install them, or run this as root" >&2; black_box_reason="no $thing" ;;
     python|node|go) echo "the cases with clients of every language need Python 3 with venv, Node.js with npm, and Go 1.24: install $thing, or run this as root" >&2 ;;
     openssl) echo "the tests make key stores with openssl: install it, or run this as root" >&2; exit 1 ;;
+    prometheus) echo "the cases of alerts need prometheus and promtool: install them, or run this as root" >&2 ;;
     valgrind) echo "the regression gates and memcheck need valgrind: install it, or run this as root" >&2 ;;
   esac
 done

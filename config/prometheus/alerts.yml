@@ -108,7 +108,7 @@ groups:
 
       - alert: TarnMirrorGroupSyncFailing
         expr: |
-          increase(tarn_mirror_consumer_group_offset_sync_errors_total[5m]) > 0
+          tarn_mirror_group_sync_failing == 1
           unless on (job, mirror) (tarn_mirror_source_reachable == 0
             or tarn_mirror_lag_unknown_partitions > 0)
         for: 15m
@@ -118,6 +118,31 @@ groups:
             Mirror {{ $labels.mirror }} cannot copy all group offsets
           description: >-
             After a failover consumers would read records again. --describe --groups says why.
+
+      - alert: TarnMirrorGroupsSkipped
+        expr: tarn_mirror_skipped_groups > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Mirror {{ $labels.mirror }} does not copy the offsets of {{ $value }} groups
+          description: >-
+            --describe --groups says why; a consumer that runs here is one reason. Name groups that
+            need no copy in mirror.groups.exclude.
+
+      - alert: TarnMirrorNotVerified
+        expr: |
+          tarn_mirror_verify_incomplete_partitions > 0
+          unless time() - tarn_mirror_last_verified_timestamp_seconds < 3 * 86400
+          unless on (job, mirror) (tarn_mirror_source_reachable == 0
+            or tarn_mirror_lag_unknown_partitions > 0)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Mirror {{ $labels.mirror }} cannot verify {{ $value }} partitions
+          description: >-
+            No round has been complete for three days, or since the start. --describe says why.
 
       - alert: TarnMirrorCopyDiffers
         expr: tarn_mirror_verify_different_partitions > 0

@@ -2,12 +2,14 @@
 //! would be lost (docs/recovery.md).
 
 mod conversion;
+mod alerts;
 mod drill;
 mod failback;
 pub(crate) mod groups;
 mod history;
 mod isolation;
 mod loss;
+mod metrics;
 mod promote;
 mod runbook;
 mod settings;

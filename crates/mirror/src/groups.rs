@@ -30,7 +30,7 @@ use tokio_util::task::TaskTracker;
 use self::coordinators::Coordinators;
 pub use self::coordinators::LocalGroups;
 use self::round::Round;
-pub(crate) use self::schedule::GroupSyncStats;
+pub use self::schedule::GroupSyncStats;
 use self::transitions::Transitions;
 use crate::config::MirrorConfig;
 use crate::lifecycle::Tools;

@@ -71,7 +71,7 @@ pub use commands::synced_keys;
 pub use counters::{FetchCounters, Incidents, RefreshCounters};
 pub use durable::{DURABLE_WRITES, DurableWrites, Moment};
 pub use fetcher::FetchPlane;
-pub use groups::LocalGroups;
+pub use groups::{GroupSyncStats, LocalGroups};
 pub use peers::Peers;
 pub use state::MirrorState;
 pub use transition::RetryPolicy;

@@ -24,13 +24,20 @@ const SKIPPED_LOGGED_MAX: usize = 20;
 
 /// Counters since this broker began to run the rounds of a mirror, and the last result.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct GroupSyncStats {
+pub struct GroupSyncStats {
+    /// Rounds that have ended.
     pub rounds: u64,
     /// Rounds that were not complete.
     pub failed_rounds: u64,
+    /// The last one was not.
+    pub is_failing: bool,
+    /// Offsets that they wrote here.
     pub offsets_written: u64,
+    /// Groups of the last round.
     pub groups: usize,
+    /// Groups that it skipped.
     pub skipped_groups: usize,
+    /// Offsets that it held back.
     pub offsets_held_back: usize,
     /// When the last complete round ended, epoch ms.
     pub last_complete_ms: Option<i64>,
@@ -41,6 +48,7 @@ pub(crate) struct GroupSyncStats {
 impl GroupSyncStats {
     fn count(&mut self, summary: &Summary, took: Duration, now_ms: i64) {
         self.rounds += 1;
+        self.is_failing = !summary.problems.is_empty();
         self.offsets_written += summary.offsets_written;
         self.groups = summary.groups;
         self.skipped_groups = summary.skipped.len();

@@ -11,6 +11,7 @@ use tarn_wire::Str;
 use super::MirrorService;
 use crate::counters::{FetchCounters, RefreshCounters};
 use crate::describe::led_by;
+use crate::groups::GroupSyncStats;
 use crate::lifecycle::PartitionStatus;
 use crate::refresh::problems::ProblemKind;
 use crate::seam::{FetchProgress, Reachability};
@@ -83,6 +84,8 @@ pub struct MirrorMetrics {
     pub fetch: Arc<FetchCounters>,
     /// Counters of the refresh.
     pub refresh: Arc<RefreshCounters>,
+    /// `None` unless this broker syncs the groups.
+    pub groups: Option<GroupSyncStats>,
 }
 
 /// Mirroring on this broker.
@@ -91,6 +94,12 @@ pub struct MirroringMetrics {
     pub mirrors: Vec<MirrorMetrics>,
     /// Partitions for which the controller took a request for a higher leader epoch.
     pub epoch_bumps: u64,
+    /// Events that found the queue of the history full.
+    pub dropped_events: u64,
+    /// Cuts that are kept here.
+    pub kept_cuts: u64,
+    /// Their size.
+    pub kept_cut_bytes: u64,
 }
 
 impl MirrorService {
@@ -100,9 +109,13 @@ impl MirrorService {
         let mirrors = image
             .mirrors()
             .map(|(name, _)| self.metrics_of(&image, name));
+        let cuts = self.tools.cuts.usage();
         MirroringMetrics {
             mirrors: mirrors.collect(),
             epoch_bumps: self.tools.bumper.bumps.get(),
+            dropped_events: self.tools.history.dropped(),
+            kept_cuts: cuts.count,
+            kept_cut_bytes: cuts.bytes,
         }
     }
 
@@ -116,6 +129,7 @@ impl MirrorService {
                 .and_then(|s| s.certificate_expires_at_secs()),
             fetch: self.tools.data.counters(name).unwrap_or_default(),
             refresh: self.refresher.counters(name).unwrap_or_default(),
+            groups: self.tools.groups.stats(name),
             ..MirrorMetrics::default()
         };
         self.count_partitions(image, &mut metrics);

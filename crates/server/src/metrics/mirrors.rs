@@ -2,8 +2,10 @@
 
 use std::cmp::Reverse;
 
+use tarn_mirror::GroupSyncStats;
 use tarn_mirror::service::MirrorService;
 use tarn_mirror::service::metrics::{Lag, MirrorMetrics, MirroringMetrics};
+use tarn_mirror::verify::Verification;
 
 use super::scrape::{Metric, Scrape, Value, counter, gauge, histogram, labels, seconds};
 
@@ -89,9 +91,49 @@ const PROBLEMS: &[Metric<usize>] = &[
 ];
 
 #[rustfmt::skip]
+const GROUPS: &[Metric<GroupSyncStats>] = &[
+    counter("tarn_mirror_group_syncs_total", |g| g.rounds.into(),
+        "Rounds of the sync of group offsets."),
+    counter("tarn_mirror_consumer_group_offset_sync_errors_total", |g| g.failed_rounds.into(),
+        "Rounds of the group sync that were not complete."),
+    gauge("tarn_mirror_group_sync_failing", |g| g.is_failing.into(),
+        "1 when the last round was not complete."),
+    counter("tarn_mirror_group_offsets_written_total", |g| g.offsets_written.into(),
+        "Group offsets that the rounds wrote here."),
+    gauge("tarn_mirror_groups", |g| g.groups.into(), "Groups of the last round."),
+    gauge("tarn_mirror_skipped_groups", |g| g.skipped_groups.into(),
+        "Groups that the last round skipped; --describe --groups says why."),
+    gauge("tarn_mirror_group_offsets_held_back", |g| g.offsets_held_back.into(),
+        "Group offsets that the last round left below those of the source."),
+    gauge("tarn_mirror_last_group_sync_duration_seconds", |g| seconds(g.last_round_ms).into(),
+        "Time that the last round took."),
+    gauge("tarn_mirror_last_group_sync_timestamp_seconds",
+        |g| g.last_complete_ms.map(seconds).into(), "When the last complete round ended."),
+];
+
+#[rustfmt::skip]
+const VERIFY: &[Metric<Verification>] = &[
+    counter("tarn_mirror_verify_rounds_total", |v| v.rounds_total.into(),
+        "Rounds of continuous verification."),
+    counter("tarn_mirror_verified_bytes_total", |v| v.bytes_total.into(),
+        "Bytes that it found equal to the source."),
+    gauge("tarn_mirror_verify_different_partitions", |v| v.different_partitions.into(),
+        "Partitions that are known to differ from the source."),
+    gauge("tarn_mirror_verify_incomplete_partitions", |v| v.incomplete_partitions.into(),
+        "Partitions that the last round could not compare."),
+    gauge("tarn_mirror_last_verified_timestamp_seconds", |v| v.last_equal_ms.map(seconds).into(),
+        "When the last round ended that found every partition equal."),
+];
+
+#[rustfmt::skip]
 const BROKER: &[Metric<MirroringMetrics>] = &[
     counter("tarn_mirror_epoch_bumps_total", |all| all.epoch_bumps.into(),
         "Requests for a higher leader epoch of a partition that the controller took."),
+    counter("tarn_mirror_dropped_events_total", |all| all.dropped_events.into(),
+        "Events that --history lacks because its queue was full."),
+    gauge("tarn_mirror_kept_cuts", |all| all.kept_cuts.into(),
+        "Cuts that are kept on this broker; --cut list shows them."),
+    gauge("tarn_mirror_kept_cut_bytes", |all| all.kept_cut_bytes.into(), "Bytes of those cuts."),
 ];
 
 /// An unknown lag is not left out: a sum over brokers would then take it for 0.
@@ -127,5 +169,11 @@ pub(super) fn collect(scrape: &mut Scrape, service: &MirrorService, topics_max: 
         problems.map(move |(kind, count)| (with(m, "kind", kind), count))
     });
     scrape.add(PROBLEMS, problems);
+    scrape.add(GROUPS, mirrors().filter_map(|m| Some((of(m), m.groups?))));
+    let verified = service.verifications().into_iter();
+    scrape.add(
+        VERIFY,
+        verified.map(|(name, v)| (labels([("mirror", &name)]), v)),
+    );
     scrape.add_one(BROKER, &all);
 }
