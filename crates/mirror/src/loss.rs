@@ -172,17 +172,6 @@ fn log_of(tools: &Tools, of: &MirrorPartition) -> Option<Arc<PartitionLog>> {
     found.ok().map(|found| found.log().clone())
 }
 
-/// The first offset of the source that a log lacks, when it is a copy up to `mirrored`. Without
-/// that, only an empty log tells.
-fn first_lost_offset(log: &PartitionLog, mirrored: Option<i64>) -> i64 {
-    let end = log.log_end_offset();
-    mirrored.unwrap_or(if end == log.log_start_offset() {
-        end
-    } else {
-        -1
-    })
-}
-
 /// Takes over what the fetcher has heard.
 fn take_progress(tools: &Tools, partition: &MirrorPartition) {
     let Some(progress) = tools.data.progress(partition) else {
@@ -209,7 +198,7 @@ pub(crate) fn note_failover(
         return;
     };
     take_progress(tools, partition);
-    let last_mirror_offset = first_lost_offset(&log, last_mirror_offset);
+    let last_mirror_offset = last_mirror_offset.unwrap_or(-1);
     let news = Known {
         change_offset,
         failed_over_at_ms: (tools.clock)(),

@@ -172,7 +172,7 @@ fn kill_at_full_load(source: &mut Kafka, batches: usize) -> (i64, Vec<Vec<(i64, 
 /// one at full load, of which nobody can know the last records.
 #[test]
 fn what_is_printed_is_what_the_disk_of_a_killed_source_has() {
-    let kills = number_of("TARN_TEST_LOSS_KILLS", 1);
+    let kills = number_of("TARN_TEST_LOSS_KILLS", 2);
     let (mut behind, mut printed, mut blind_ms, mut unseen) = (0, 0, 0, Vec::new());
     for kill in 0..kills {
         // A new source is up sooner than one that recovers its logs.
@@ -180,7 +180,9 @@ fn what_is_printed_is_what_the_disk_of_a_killed_source_has() {
         for topic in ["ended", "loaded"] {
             source.cluster().create_topic(topic, PARTITIONS, json!({}));
         }
-        tarn.create_mirror("loaded", &source.bootstrap(), &[]);
+        // A mirror that keeps up knows of no loss, so every second one cannot.
+        let throttle = &[("mirror.throttled.rate", "2000000")][..kill % 2];
+        tarn.create_mirror("loaded", &source.bootstrap(), throttle);
         tarn.add_topics("loaded", "loaded");
         fall_behind(&source, &tarn, 300 + kill);
         let (killed_ms, acknowledged) = kill_at_full_load(&mut source, 1_000 + kill * 17);

@@ -53,7 +53,8 @@ pub(super) fn merge(known: &mut Known, other: &Known, now_ms: i64) {
         known.reported = other.reported;
     } else if other.change_offset == known.change_offset {
         // Another run of the same stop: the first one saw the most.
-        known.failed_over_at_ms = known.failed_over_at_ms.min(other.failed_over_at_ms);
+        let times = [known.failed_over_at_ms, other.failed_over_at_ms];
+        known.failed_over_at_ms = times.into_iter().filter(|ms| *ms >= 0).min().unwrap_or(-1);
         known.aborted_transactions = known.aborted_transactions.max(other.aborted_transactions);
         known.reported = known.reported.max(other.reported);
     }
@@ -119,6 +120,7 @@ mod tests {
         };
         let (first, later) = (stop(5, 100, 2, REPORTED), stop(9, 300, 0, UNREPORTED));
         assert_eq!(merged(&first, &stop(5, 200, -1, UNREPORTED)), first);
+        assert_eq!(merged(&first, &stop(5, -1, -1, UNREPORTED)), first);
         assert_eq!(merged(&first, &later), later);
     }
 

@@ -10,7 +10,7 @@ use tarn_wire::messages::{DescribeMirrorLossRequest, DescribeMirrorLossResponse}
 
 use super::known::{Known, merge};
 use super::table::{self, Row};
-use super::{Led, first_lost_offset, led, load, log_of, rounds, take_progress};
+use super::{Led, led, load, log_of, rounds, take_progress};
 use crate::access::need;
 use crate::error::MirrorError;
 use crate::history::topics::unavailable;
@@ -66,7 +66,14 @@ impl OwnRequest for DescribeMirrorLossRequest {
             let row = row(tools, it, records.get(&it.partition.key()), fresh);
             rows.push((it.partition.clone(), row));
         }
-        table::add_groups(tools, &mut rows, wait.max(PEERS_WAIT_MIN)).await;
+        // The final sync of a failover uses the same connections, and must not wait behind this.
+        if !wait.is_zero()
+            || rows
+                .iter()
+                .all(|(_, row)| row.state == MirrorState::Stopped.name())
+        {
+            table::add_groups(tools, &mut rows, wait.max(PEERS_WAIT_MIN)).await;
+        }
         let members = image
             .members_of(mirror)
             .filter(|(_, member)| is_chosen(member));
@@ -111,7 +118,7 @@ fn row(tools: &Tools, led: &Led, record: Option<&PartitionRecord>, fresh: Option
             Stopping if tools.data.progress(partition).is_none() => None,
             _ => stop_point::decide(record, None, log.log_end_offset()).last_mirror_offset,
         };
-        first_lost_offset(log, mirrored)
+        mirrored.unwrap_or(-1)
     });
     let open = log
         .filter(|_| state != Stopped)

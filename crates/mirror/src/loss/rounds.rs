@@ -21,7 +21,7 @@ use crate::error::MirrorError;
 use crate::history::topics::encode;
 use crate::history::{Event, EventKind, writer};
 use crate::lifecycle::Tools;
-use crate::refresh::{Refresher, ask};
+use crate::refresh::Refresher;
 use crate::seam::{MirrorPartition, Reachability, SourceError};
 use crate::state::MirrorState;
 
@@ -41,6 +41,8 @@ const RETURN_WAIT_MS: i64 = 7 * 24 * 3_600_000;
 const LEFT_KEPT_MS: i64 = 60_000;
 /// Time between two sweeps for records of topics that are gone.
 const SWEEP_EVERY: Duration = Duration::from_secs(60);
+/// How long a table waits for the end of its failover, which goes first and syncs the groups.
+const STOPPING_WAIT_MS: i64 = 10_000;
 /// Most rows of one event.
 const ROWS_PER_EVENT_MAX: usize = 500;
 /// How long a broker that shuts down goes on writing.
@@ -119,11 +121,16 @@ async fn write_news(tools: &Tools, led: &[Led]) {
     for it in led.iter().filter(|it| !it.member.stopped) {
         take_progress(tools, &it.partition);
     }
-    let failovers = select(tools, Tracked::is_unreported);
+    let (image, now_ms) = (tools.metadata.image(), (tools.clock)());
+    let mut failovers = select(tools, Tracked::is_unreported);
+    failovers.retain(|(partition, known)| {
+        let member = image.membership(&partition.topic);
+        member.is_none_or(|it| it.stopped || it.desired != DesiredState::Stopped)
+            || now_ms.saturating_sub(known.failed_over_at_ms) >= STOPPING_WAIT_MS
+    });
     for of_mirror in failovers.chunk_by(|a, b| a.0.mirror == b.0.mirror) {
         log_failure(report(tools, of_mirror, REPORTED).await);
     }
-    let now_ms = (tools.clock)();
     let changed = select(tools, |tracked| tracked.is_unstored(now_ms));
     for chunk in changed.chunks(PARTITIONS_PER_REQUEST_MAX) {
         if let Err(error) = store::write(tools, chunk).await {
@@ -283,24 +290,37 @@ pub(super) async fn ask_source(
     topics.dedup();
     // The answer holds all that was acknowledged before the question, not before the answer.
     let asked_ms = (tools.clock)();
+    let until = Instant::now() + wait;
     let ends = source.log_ends(topics, wait).await?;
-    // After a failback the source's log is a copy of ours, and tells nothing of the loss.
-    let mut copies = BTreeSet::new();
-    if !ends.is_empty()
-        && led
-            .iter()
-            .any(|it| it.member.desired == DesiredState::Stopped)
-    {
+    let is_removed = |it: &Led| it.member.desired == DesiredState::Stopped;
+    let mut mirrored_back: Option<BTreeSet<Str>> = None;
+    if !ends.is_empty() && led.iter().any(is_removed) {
         let mirrors = source.mirrors_from(tools.settings.cluster_id.clone());
-        let mirrors = ask::within(wait.as_millis() as u64, mirrors).await?;
-        copies.extend(mirrors.into_iter().flat_map(|mirror| mirror.active_topics));
+        if let Ok(Ok(mirrors)) = tokio::time::timeout_at(until, mirrors).await {
+            mirrored_back = Some(
+                mirrors
+                    .into_iter()
+                    .flat_map(|it| it.active_topics)
+                    .collect(),
+            );
+        }
     }
-    let found = led
-        .iter()
-        .filter(|it| !copies.contains(&it.partition.topic))
-        .filter_map(|it| {
-            let end = ends.get(&(it.partition.topic.clone(), it.partition.partition))?;
-            Some((it.partition.clone(), observed(*end, asked_ms)))
-        });
-    Ok(found.collect())
+    let mut found = BTreeMap::new();
+    for it @ Led { partition, .. } in led {
+        let is_copy = mirrored_back
+            .as_ref()
+            .map(|topics| topics.contains(&partition.topic));
+        if !is_removed(it) || is_copy == Some(false) {
+            let end = ends.get(&(partition.topic.clone(), partition.partition));
+            found.extend(end.map(|end| (partition.clone(), observed(*end, asked_ms))));
+            continue;
+        }
+        // After a failback the source's log is a copy of ours, and never tells the loss again.
+        let mut known = tools.losses.known(partition);
+        if is_copy == Some(true) && known.reported == REPORTED {
+            known.reported = SETTLED;
+            tools.losses.learn(partition, &known);
+        }
+    }
+    Ok(found)
 }

@@ -44,7 +44,7 @@ pub(super) fn failover_row(known: &Known, state: MirrorState) -> Row {
     let mut row = row(known, state, known.last_mirror_offset);
     row.open_transactions = known.aborted_transactions;
     row.failed_over_at_ms = known.failed_over_at_ms;
-    if known.source_end_at_ms > known.failed_over_at_ms {
+    if (0..known.source_end_at_ms).contains(&known.failed_over_at_ms) {
         // It may have come back with less than is here.
         row.source_end = known.source_end;
     }
