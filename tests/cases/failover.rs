@@ -109,7 +109,7 @@ fn a_colliding_producer_id_loses_no_record() {
     assert!(mirrored_id >= 0);
     let tarn = mirrored(source, &[(&topic, 1)]);
     let log_end = tarn.cluster().end_offset(&topic, 0);
-    tarn.mirrors_ok(&["--remove", "--mirror", "m", "--topic", &topic]);
+    tarn.mirrors_ok(&["--remove", "--no-table", "--mirror", "m", "--topic", &topic]);
     let mut client = RawClient::connect(tarn.port()).unwrap();
     let mut offsets = Vec::new();
     for sequence in 0..5 {

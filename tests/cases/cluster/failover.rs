@@ -111,7 +111,16 @@ fn fail_over(partitions: i32, victims: &[Victim], span: Duration) {
     for (group, victim) in groups.iter().zip(victims) {
         let id = id_of(&cluster, *victim, &group.topics[0]);
         let moment = random_moment(span);
-        cluster.mirrors_ok(&["--remove", "--mirror", "m", "--topic", &group.pattern()]);
+        // The wait for the table would hide the first steps from the kill.
+        let topics = group.pattern();
+        cluster.mirrors_ok(&[
+            "--remove",
+            "--no-table",
+            "--mirror",
+            "m",
+            "--topic",
+            &topics,
+        ]);
         thread::sleep(moment);
         cluster.node(id).kill();
         let killed = Instant::now();

@@ -306,7 +306,7 @@ fn the_loss_is_known_after_restarts_and_a_leader_change_and_exact_when_the_sourc
         preview.stderr.contains("now loses at least 764 records"),
         "{preview:?}"
     );
-    // The table waits for a second only; a remove can be repeated.
+    // The table waits only briefly; a remove can be repeated.
     wait::until(SETTLE_LIMIT, "the table follows the failover", || {
         let said = run(&cluster, "--remove --topic t --wait").stderr;
         said.contains("The failover lost at least 764 records")

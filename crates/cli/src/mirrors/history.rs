@@ -51,10 +51,7 @@ const RANGES_MAX: usize = 4;
 
 /// `--since` or `--until` as epoch ms; −1 when it is not given.
 fn time_option(options: &Options, name: &str) -> Result<i64, CliError> {
-    let parse = |text: &str| match text.parse::<jiff::Timestamp>() {
-        Ok(time) => Some(time.as_millisecond()),
-        Err(_) => Some(now_ms() - i64::try_from(own::duration(text)?.as_millis()).ok()?),
-    };
+    let parse = |text: &str| own::time_ms(text, now_ms());
     let expected = "an age such as 2h, or a time such as 2026-12-24T18:00:00Z";
     Ok(options
         .own

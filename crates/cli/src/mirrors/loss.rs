@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use self::report::Loss;
-use super::destination::{Destination, Implementation, call_own_on};
+use super::destination::{Destination, call_own_on};
 use crate::CliError;
 
 /// How long a preview lets the brokers wait for the source.
@@ -21,9 +21,11 @@ const SOURCE_WAIT_MS: i32 = 2_000;
 /// How long a preview waits for the brokers.
 const PREVIEW_WAIT: Duration = Duration::from_secs(10);
 /// How much longer the table may make a failover command.
-const AFTER_FAILOVER_WAIT: Duration = Duration::from_secs(1);
+const AFTER_FAILOVER_WAIT: Duration = Duration::from_millis(500);
+/// The same for a command that has waited for the failover anyway.
+const AFTER_WAITING_WAIT: Duration = Duration::from_secs(2);
 /// Pauses between questions while partitions are still fetched. Few: they cost the brokers time.
-const PAUSES_MS: [u64; 4] = [10, 30, 90, 270];
+const PAUSES_MS: [u64; 4] = [10, 30, 60, 120];
 
 fn request(mirror: &str, topics: &[String], source_wait_ms: i32) -> DescribeMirrorLossRequest {
     DescribeMirrorLossRequest {
@@ -92,14 +94,21 @@ pub(super) async fn preview(
 }
 
 /// Prints what the failover of these topics has lost. Never asks the source, and never fails.
-pub(super) async fn after_failover(destination: &Destination, mirror: &str, topics: &[String]) {
-    if topics.is_empty() || destination.implementation != Implementation::Tarn {
+pub(super) async fn after_failover(
+    destination: &Destination,
+    mirror: &str,
+    topics: &[String],
+    has_waited: bool,
+) {
+    let wait = if has_waited {
+        AFTER_WAITING_WAIT
+    } else {
+        AFTER_FAILOVER_WAIT
+    };
+    if topics.is_empty() {
         return;
     }
-    let (request, until) = (
-        request(mirror, topics, 0),
-        Instant::now() + AFTER_FAILOVER_WAIT,
-    );
+    let (request, until) = (request(mirror, topics, 0), Instant::now() + wait);
     let mut loss = Loss::default();
     let mut problems = gather(destination, &request, until, &mut loss).await;
     for pause in PAUSES_MS.map(Duration::from_millis) {
@@ -113,6 +122,6 @@ pub(super) async fn after_failover(destination: &Destination, mirror: &str, topi
     loss.notes.extend(problems);
     eprint!("{}", loss.text());
     if !is_final {
-        eprintln!("The failover goes on. Its final table will be in --history --mirror {mirror}");
+        eprintln!("The final table of this failover will be in --history --mirror {mirror}");
     }
 }

@@ -201,7 +201,8 @@ async fn change_topics(
         }
     };
     let is_failover = options.verb == Verb::Remove;
-    let tells_loss = options.json || destination.implementation == Implementation::Tarn;
+    let is_tarn = destination.implementation == Implementation::Tarn;
+    let tells_loss = is_failover && (options.json || (is_tarn && !options.own.has("no-table")));
     if options.dry_run
         && (is_failover || options.verb == Verb::Add)
         && tells_loss
@@ -234,8 +235,8 @@ async fn change_topics(
         Some(limit) => wait(destination, options, mirror, &done, limit).await,
         None => Ok(()),
     };
-    if is_failover {
-        loss::after_failover(destination, mirror, &done).await;
+    if tells_loss {
+        loss::after_failover(destination, mirror, &done, options.wait.is_some()).await;
     }
     waited?;
     if all_done {

@@ -386,10 +386,7 @@ fn a_user_fails_over_her_own_topics_and_no_others() {
     ]);
     let run = |line: &str| {
         let output = world.tool("ann", &format!("cluster-mirrors --mirror m {line}"));
-        // After its errors, a failover tells what it has lost.
-        let errors = output.stderr.split("TOPIC ").next().unwrap();
-        let errors = errors.split("Broker 1 did not answer in time").next();
-        assert_eq!((output.code, errors), (0, Some("")), "{line}");
+        assert_eq!((output.code, &*output.stderr), (0, ""), "{line}");
         output.stdout
     };
     let is_in = |topic: &str, state| {
@@ -427,7 +424,7 @@ fn a_user_fails_over_her_own_topics_and_no_others() {
 
     let again = json!({"MirrorName": "m", "Topics": [{"TopicName": "team.a"}]});
     assert_eq!(world.code("AddTopicsToMirror", again), 0);
-    run("--stop --topics team[.].*");
+    run("--stop --no-table --topics team[.].*");
     assert!(!run("--describe --config").contains("team"));
 }
 

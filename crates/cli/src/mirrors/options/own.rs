@@ -52,6 +52,7 @@ pub(crate) const OWN: &[(&str, Takes, &[Verb])] = &[
     ("prefix", VALUE, &[Verb::Drill]),
     ("run", VALUE, &[Verb::Drill]),
     // History.
+    ("no-table", NOTHING, &[Verb::Remove]),
     ("since", VALUE, &[Verb::History]),
     ("until", VALUE, &[Verb::History]),
     ("kind", VALUE, &[Verb::History]),
@@ -162,6 +163,14 @@ impl OwnOptions {
             "a duration such as 500ms, 30s, 5m, 2h or 7d",
             duration,
         )
+    }
+}
+
+/// An age such as `2h`, or a time, as epoch ms.
+pub(crate) fn time_ms(text: &str, now_ms: i64) -> Option<i64> {
+    match text.parse::<jiff::Timestamp>() {
+        Ok(time) => Some(time.as_millisecond()),
+        Err(_) => Some(now_ms - i64::try_from(duration(text)?.as_millis()).ok()?),
     }
 }
 

@@ -28,14 +28,10 @@ pub(super) fn of(options: &Options, mirror: &str) -> Result<VerifyMirrorRequest,
     let expected = "an offset, -N for the last N offsets, an age such as 2h, or a time such as \
                     2026-05-01T12:00:00Z";
     options.own.parsed("from", expected, |text| {
-        match (text.parse::<i64>(), text.parse::<jiff::Timestamp>()) {
-            (Ok(offset @ 0..), _) => scope.from_offset = offset,
-            (Ok(tail), _) => scope.tail_offsets = tail.checked_neg()?,
-            (_, Ok(time)) => scope.from_timestamp_ms = time.as_millisecond(),
-            _ => {
-                let age_ms = i64::try_from(own::duration(text)?.as_millis()).ok()?;
-                scope.from_timestamp_ms = now_ms() - age_ms;
-            }
+        match text.parse::<i64>() {
+            Ok(offset @ 0..) => scope.from_offset = offset,
+            Ok(tail) => scope.tail_offsets = tail.checked_neg()?,
+            Err(_) => scope.from_timestamp_ms = own::time_ms(text, now_ms())?,
         }
         Some(())
     })?;
