@@ -255,6 +255,12 @@ async fn recover_failovers(tools: &Tools, led: &[Led]) {
         let record = state.map(|state| state.record);
         let news = Known {
             change_offset: it.member.change_offset,
+            // A partition that was created after the failover has no state, and no loss.
+            reported: if record.is_some() {
+                known::UNREPORTED
+            } else {
+                known::SETTLED
+            },
             failed_over_at_ms: record.as_ref().map_or(-1, |record| record.changed_at_ms),
             last_mirror_offset: record
                 .and_then(|record| record.last_mirror_offset)

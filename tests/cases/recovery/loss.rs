@@ -181,7 +181,7 @@ fn what_is_printed_is_what_the_disk_of_a_killed_source_has() {
             source.cluster().create_topic(topic, PARTITIONS, json!({}));
         }
         // A mirror that keeps up knows of no loss, so every second one cannot.
-        let throttle = &[("mirror.throttled.rate", "2000000")][..kill % 2];
+        let throttle = &[("mirror.throttled.rate", "100000")][..kill % 2];
         tarn.create_mirror("loaded", &source.bootstrap(), throttle);
         tarn.add_topics("loaded", "loaded");
         fall_behind(&source, &tarn, 300 + kill);

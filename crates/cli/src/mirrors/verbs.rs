@@ -202,7 +202,7 @@ async fn change_topics(
     };
     let is_failover = options.verb == Verb::Remove;
     let is_tarn = destination.implementation == Implementation::Tarn;
-    let tells_loss = is_failover && (options.json || (is_tarn && !options.own.has("no-table")));
+    let tells_loss = options.json || (is_tarn && !options.own.has("no-table"));
     if options.dry_run
         && (is_failover || options.verb == Verb::Add)
         && tells_loss
@@ -235,7 +235,7 @@ async fn change_topics(
         Some(limit) => wait(destination, options, mirror, &done, limit).await,
         None => Ok(()),
     };
-    if tells_loss {
+    if is_failover && tells_loss {
         loss::after_failover(destination, mirror, &done, options.wait.is_some()).await;
     }
     waited?;

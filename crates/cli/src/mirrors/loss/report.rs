@@ -51,8 +51,13 @@ impl Row {
         distance(self.told.local_end, self.told.source_end)
     }
 
+    /// Rounded up to the next second: both times are those of questions, and a Fetch may wait that
+    /// long for its records.
     fn lost_ms(&self) -> i64 {
-        distance(self.told.complete_until_ms, self.told.source_end_at_ms)
+        match distance(self.told.complete_until_ms, self.told.source_end_at_ms) {
+            ms @ 0.. if self.lost() > 0 => (ms - ms % 1000).saturating_add(1000),
+            ms => ms,
+        }
     }
 
     /// From the source's last word to the failover, or to now.
