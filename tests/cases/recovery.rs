@@ -1,8 +1,8 @@
 //! What turns a copy into disaster recovery: group offsets, the way back, proof, and knowing what
 //! would be lost (docs/recovery.md).
 
-mod conversion;
 mod alerts;
+mod conversion;
 mod drill;
 mod failback;
 pub(crate) mod groups;

@@ -10,11 +10,12 @@
 
 mod bounds;
 mod coordinators;
+mod failovers;
 mod plan;
 mod requests;
 mod round;
 mod schedule;
-mod transitions;
+mod truncations;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -29,9 +30,10 @@ use tokio_util::task::TaskTracker;
 
 use self::coordinators::Coordinators;
 pub use self::coordinators::LocalGroups;
+use self::failovers::Failovers;
 use self::round::Round;
 pub use self::schedule::GroupSyncStats;
-use self::transitions::Transitions;
+use self::truncations::Truncations;
 use crate::config::MirrorConfig;
 use crate::lifecycle::Tools;
 use crate::refresh::Refresher;
@@ -57,7 +59,8 @@ struct MirrorGroups {
     applied: Mutex<(MirrorConfig, Option<i64>)>,
     changed: Notify,
     stats: Mutex<Option<GroupSyncStats>>,
-    transitions: Transitions,
+    failovers: Failovers,
+    truncations: Truncations,
     /// Has the source.
     refresher: Weak<Refresher>,
     cancel: CancellationToken,
@@ -123,8 +126,8 @@ impl GroupSync {
                 tokio::select! {
                     () = groups.cancel.cancelled() => {}
                     () = schedule::run(&round, &groups) => {}
-                    () = groups.transitions.serve_failovers(&round) => {}
-                    () = groups.transitions.serve_preparations(&round) => {}
+                    () = groups.failovers.serve(&round) => {}
+                    () = groups.truncations.serve(&round) => {}
                 }
             }
         };

@@ -14,8 +14,8 @@ use tarn_wire::messages::{
 };
 use tarn_wire::{ErrorCode, Outcome, Request, Str, Uuid};
 
+use crate::history;
 use crate::lifecycle::Tools;
-use crate::peers;
 use crate::store::join_all;
 
 /// Size at which a WriteGroupOffsets is full.
@@ -62,19 +62,14 @@ pub(super) struct Written {
     pub problems: BTreeSet<String>,
 }
 
-/// Asks another broker; a refusal is an error.
+/// Asks another broker; the error names it.
 pub(super) async fn ask<R: Request<Response: Outcome>>(
     tools: &Tools,
     node: NodeId,
     request: &R,
 ) -> Result<R::Response, String> {
-    let failed = |why: &str| format!("broker {node} did not answer {}: {why}", R::KEY.name());
-    let answer = peers::ask(&tools.peers, node, request).await;
-    let answer = answer.map_err(|why| failed(&why))?;
-    match answer.error() {
-        (0, _) => Ok(answer),
-        (code, _) => Err(failed(ErrorCode(code).name())),
-    }
+    let answer = history::topics::ask(tools, node, request).await;
+    answer.map_err(|why| format!("broker {node} did not answer {}: {why}", R::KEY.name()))
 }
 
 pub(super) struct Coordinators<'a> {
@@ -84,7 +79,7 @@ pub(super) struct Coordinators<'a> {
 
 impl Coordinators<'_> {
     /// Of each partition of `__consumer_offsets`; empty while no group has ever been here.
-    fn leaders(&self) -> Vec<Option<NodeId>> {
+    pub(super) fn leaders(&self) -> Vec<Option<NodeId>> {
         let image = self.tools.metadata.image();
         let topic = image.topic(topics::CONSUMER_OFFSETS);
         let partitions = topic.iter().flat_map(|topic| topic.partitions.iter());
@@ -92,10 +87,22 @@ impl Coordinators<'_> {
     }
 
     pub(super) async fn read(&self, topic_ids: &[Uuid]) -> GroupsHere {
+        self.read_at(topic_ids, |_| true).await
+    }
+
+    /// Only of the `chosen` leaders; the groups of the others are not known.
+    pub(super) async fn read_at(
+        &self,
+        topic_ids: &[Uuid],
+        chosen: impl Fn(Option<NodeId>) -> bool,
+    ) -> GroupsHere {
         let mut here = GroupsHere::default();
         let mut led: BTreeMap<Option<NodeId>, Vec<i32>> = BTreeMap::new();
         for leader in self.leaders() {
-            led.entry(leader).or_default().push(here.partitions);
+            match chosen(leader) {
+                true => led.entry(leader).or_default().push(here.partitions),
+                false => here.unavailable.extend([here.partitions]),
+            }
             here.partitions += 1;
         }
         let read = |(node, partitions): (Option<NodeId>, Vec<i32>)| async move {

@@ -1,5 +1,5 @@
 //! One round: what is asked in which order, and which groups and partitions take part. Not here:
-//! when rounds run (`schedule`, `transitions`), and the rules for one offset (`plan`).
+//! when rounds run (`schedule`, `failovers`), and the rules for one offset (`plan`).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

@@ -278,7 +278,10 @@ impl LifeCycle {
             // Also what an earlier run of this preparation has cut.
             let was_cut = truncated_to.is_some() || self.has_decided_cut(key);
             let groups = &self.tools.groups;
-            groups.prepared(&self.tools, partition, was_cut).await;
+            let delayed = |why| self.with_partition(partition, |it, at| it.delayed(why, at.ms));
+            groups
+                .prepared(&self.tools, partition, was_cut, delayed)
+                .await;
             self.cut_replicas(partition, was_cut, newest).await;
         }
         self.finish(key, generation, |state, at| match outcome {

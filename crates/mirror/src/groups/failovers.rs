@@ -1,6 +1,6 @@
-//! What the leader of a partition does for group offsets when the copy ends (the final sync) and
-//! before it goes on after a preparation. All partitions that wait are served together, and each
-//! waits for a limited time, whatever becomes of the work. Not here: the rules (`plan`).
+//! The final sync, which the leader of a partition runs at a failover. All partitions that wait are
+//! served together, and each waits for a limited time, whatever becomes of the work. Not here: the
+//! rules (`plan`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,24 +16,23 @@ use tokio::sync::{Notify, OnceCell, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::round::{BothSides, Pair, Round, Summary, written};
+use super::round::{BothSides, Pair, Round, Selection, Summary};
 use super::{GroupSync, bounds, plan};
 use crate::config::MirrorConfig;
 use crate::config::compiled::blocking;
-use crate::history::{Event, EventKind};
 use crate::lifecycle::Tools;
 use crate::seam::groups::SourceGroups;
 use crate::seam::{MirrorPartition, Reachability};
 use crate::state::MirrorState;
+use crate::store::join_all;
 use crate::transition::PartitionRecord;
 
 /// What the group coordinators get beyond the time for the source. The stop sequence runs
 /// meanwhile.
 const COORDINATORS_WAIT_MAX: Duration = Duration::from_millis(100);
-/// How long coordinators that load or move are tried again. A prepared partition waits for that, a
-/// failover does not.
-const RETRY_LIMIT: Duration = Duration::from_secs(30);
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// How long coordinators that load or move are tried again. No failover waits for that.
+pub(super) const RETRY_LIMIT: Duration = Duration::from_secs(30);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// One failover: the source is asked once for all its partitions.
 struct Failover {
@@ -56,13 +55,11 @@ type Batch = BTreeMap<TopicIdPartition, Waiting>;
 
 /// The partitions of one mirror that wait.
 #[derive(Default)]
-pub(super) struct Transitions {
+pub(super) struct Failovers {
     newest: Mutex<Option<Arc<Failover>>>,
     /// By the metadata offset of the failover.
     stopping: Mutex<BTreeMap<i64, (Arc<Failover>, Batch)>>,
     has_stopping: Notify,
-    prepared: Mutex<Batch>,
-    has_prepared: Notify,
 }
 
 /// A final sync under way, as one partition sees it.
@@ -103,59 +100,38 @@ impl GroupSync {
         partition: &MirrorPartition,
         record: &PartitionRecord,
     ) -> Option<FinalSync> {
-        // Such a log is not known to be the source's.
-        if record.previous == MirrorState::Preparing {
-            return None;
+        let groups = self.of(&partition.mirror)?;
+        // Such a log is not known to be the source's, and it may just have been cut.
+        if let MirrorState::Preparing | MirrorState::UleRecovery = record.previous {
+            return Some(FinalSync {
+                began: Instant::now(),
+                asking: None,
+                released: groups.truncations.push(tools, partition.key(), true)?,
+            });
         }
         let (key, end) = (partition.key(), record.last_mirror_offset?);
         let log = bounds::of_log(tools, key, Some(end), bounds::is_mirroring(record.previous))?;
-        let groups = self.of(&partition.mirror)?;
         let source = groups.refresher.upgrade()?.source(&partition.mirror);
         let reachability = source.map(|source| source.reachability());
         let asks = log.mirroring && !matches!(reachability, Some(Reachability::Unreachable { .. }));
-        let transitions = &groups.transitions;
-        let failover = transitions.failover_of(tools, partition)?;
+        let failovers = &groups.failovers;
+        let failover = failovers.failover_of(tools, partition)?;
         let (release, released) = oneshot::channel();
-        let mut stopping = transitions.stopping.lock();
+        let mut stopping = failovers.stopping.lock();
         let (_, batch) = stopping
             .entry(failover.image.offset())
             .or_insert_with(|| (failover.clone(), Batch::new()));
         batch.insert(key, Waiting { log, release });
-        transitions.has_stopping.notify_one();
+        failovers.has_stopping.notify_one();
         Some(FinalSync {
             asking: asks.then_some(failover),
             began: Instant::now(),
             released,
         })
     }
-
-    /// Lowers the offsets that lie beyond the end of a prepared log. Nothing may be copied before:
-    /// afterwards nobody can tell that they belong to other records.
-    pub(crate) async fn prepared(&self, tools: &Tools, partition: &MirrorPartition, was_cut: bool) {
-        let key = partition.key();
-        let end = bounds::of_log(tools, key, None, false).map(|log| log.log_end_offset);
-        let log = bounds::of_log(tools, key, end, false);
-        let log = log.filter(|log| was_cut || log.log_end_offset > 0);
-        let (Some(log), Some(groups)) = (log, self.of(&partition.mirror)) else {
-            return;
-        };
-        let (end, transitions) = (log.log_end_offset, &groups.transitions);
-        let (release, released) = oneshot::channel();
-        let waiting = Waiting { log, release };
-        transitions.prepared.lock().insert(key, waiting);
-        transitions.has_prepared.notify_one();
-        if timeout(RETRY_LIMIT, released).await.is_err() {
-            let text = format!(
-                "not all group coordinators answered: groups that had committed more than {end} \
-                 here may skip records; reset their offsets"
-            );
-            let event = Event::of_partition(partition, EventKind::Groups, text);
-            tools.history.record(event);
-        }
-    }
 }
 
-impl Transitions {
+impl Failovers {
     fn failover_of(&self, tools: &Tools, partition: &MirrorPartition) -> Option<Arc<Failover>> {
         let image = tools.metadata.image();
         let change_offset = image.membership(&partition.topic)?.change_offset;
@@ -173,8 +149,60 @@ impl Transitions {
         Some(failover.clone())
     }
 
+    /// An error: something could not be read or written here, and another try may help.
+    async fn attempt(
+        &self,
+        round: &Round<'_>,
+        failover: &Failover,
+        batch: &Batch,
+    ) -> Result<(), String> {
+        let selection = &round.selection().await?;
+        let ask = || ask_source(round, selection, failover);
+        let source = &match batch.values().any(|it| it.log.mirroring) {
+            true => failover.source.get_or_init(ask).await.clone(),
+            false => Arc::default(),
+        };
+        // A silent broker must hold up neither the groups of the others, nor partitions that come
+        // later.
+        let at = |node| async move {
+            let sides = BothSides {
+                selection: selection.clone(),
+                source: source.clone(),
+                here: round
+                    .coordinators
+                    .read_at(&topic_ids(batch), |it| it == node)
+                    .await,
+            };
+            write(round, failover, batch, sides).await
+        };
+        let mut nodes = BTreeSet::from_iter(round.coordinators.leaders());
+        if nodes.is_empty() {
+            // The first write creates the coordinators.
+            nodes.insert(None);
+        }
+        let has_more = async {
+            sleep(RETRY_PAUSE).await;
+            self.has_stopping.notified().await;
+            self.has_stopping.notify_one();
+        };
+        let asked = nodes.clone();
+        tokio::select! {
+            all = join_all(nodes.into_iter().map(at)) => all.into_iter().try_for_each(|it| it),
+            () = has_more => Err("a group coordinator is slow".to_owned()),
+        }?;
+        match round
+            .coordinators
+            .leaders()
+            .iter()
+            .all(|it| asked.contains(it))
+        {
+            true => Ok(()),
+            false => Err("the group coordinators have moved".to_owned()),
+        }
+    }
+
     /// Never ends.
-    pub(super) async fn serve_failovers(&self, round: &Round<'_>) {
+    pub(super) async fn serve(&self, round: &Round<'_>) {
         loop {
             let woken = timeout(RETRY_LIMIT, self.has_stopping.notified()).await;
             if woken.is_err() {
@@ -184,7 +212,7 @@ impl Transitions {
             let stopping = std::mem::take(&mut *self.stopping.lock());
             let mut is_repeated = false;
             for (offset, (failover, mut batch)) in stopping.into_iter().rev() {
-                let Err(problem) = final_sync(round, &failover, &batch).await else {
+                let Err(problem) = self.attempt(round, &failover, &batch).await else {
                     continue;
                 };
                 if failover.source_deadline.elapsed() > RETRY_LIMIT {
@@ -203,57 +231,49 @@ impl Transitions {
             }
         }
     }
-
-    /// Never ends.
-    pub(super) async fn serve_preparations(&self, round: &Round<'_>) {
-        let mut batch = Batch::new();
-        loop {
-            match batch.is_empty() {
-                true => self.has_prepared.notified().await,
-                false => sleep(RETRY_PAUSE).await,
-            }
-            batch.append(&mut self.prepared.lock());
-            if truncate(round, &mut batch).await {
-                batch.clear();
-            }
-        }
-    }
 }
 
-fn topic_ids(batch: &Batch) -> Vec<Uuid> {
+pub(super) fn topic_ids<T>(batch: &BTreeMap<TopicIdPartition, T>) -> Vec<Uuid> {
     let mut ids: Vec<Uuid> = batch.keys().map(|key| key.topic_id).collect();
     ids.dedup();
     ids
 }
 
-/// An error: something could not be read or written here, and another try may help.
-async fn final_sync(round: &Round<'_>, failover: &Failover, batch: &Batch) -> Result<(), String> {
-    let selection = round.selection().await?;
-    let ask = || async {
-        let stopping = round.topics(&failover.image, |member| {
-            member.desired == DesiredState::Stopped && !member.stopped
-        });
-        let deadline = failover.source_deadline;
-        let source = match Instant::now() < deadline {
-            true => round.ask_source(&selection, stopping, deadline).await,
-            false => Arc::default(),
-        };
-        if let Some(problem) = source.problems.first() {
-            round.record(format!(
-                "the final sync of groups uses the last known offsets: {problem}"
-            ));
-        }
-        if source.groups.is_empty() {
-            failover.without_source.cancel();
-        }
-        source
+async fn ask_source(
+    round: &Round<'_>,
+    selection: &Selection,
+    failover: &Failover,
+) -> Arc<SourceGroups> {
+    let stopping = round.topics(&failover.image, |member| {
+        member.desired == DesiredState::Stopped && !member.stopped
+    });
+    let deadline = failover.source_deadline;
+    let source = match Instant::now() < deadline {
+        true => round.ask_source(selection, stopping, deadline).await,
+        false => Arc::new(SourceGroups {
+            problems: ["no time is left to ask the source".to_owned()].into(),
+            ..Default::default()
+        }),
     };
-    let source = match batch.values().any(|it| it.log.mirroring) {
-        true => failover.source.get_or_init(ask).await.clone(),
-        false => Arc::default(),
-    };
-    let here = round.coordinators.read(&topic_ids(batch)).await;
-    let mut problems: BTreeSet<String> = here.problems.clone();
+    if let Some(problem) = source.problems.first() {
+        round.record(format!(
+            "the final sync of groups uses the last known offsets: {problem}"
+        ));
+    }
+    if source.groups.is_empty() {
+        failover.without_source.cancel();
+    }
+    source
+}
+
+/// Writes the offsets of the groups whose coordinators have just been read.
+async fn write(
+    round: &Round<'_>,
+    failover: &Failover,
+    batch: &Batch,
+    sides: BothSides,
+) -> Result<(), String> {
+    let mut problems: BTreeSet<String> = sides.here.problems.clone();
     // After the read: where a partition still waits, no commit that was read followed its failover.
     let image = round.tools.metadata.image();
     let logs: BTreeMap<_, _> = batch
@@ -261,11 +281,6 @@ async fn final_sync(round: &Round<'_>, failover: &Failover, batch: &Batch) -> Re
         .filter(|(key, _)| is_unchanged_since(&image, key.topic_id, failover.image.offset()))
         .map(|(key, it)| (*key, (it.log.clone(), it.release.is_closed())))
         .collect();
-    let sides = BothSides {
-        selection,
-        source,
-        here,
-    };
     if !sides.ids().is_empty() {
         let decide = move |key, pair: Pair<'_>| {
             let (log, is_late) = logs.get(&key)?;
@@ -286,30 +301,4 @@ fn is_unchanged_since(image: &Image, topic_id: Uuid, metadata_offset: i64) -> bo
     let topic = image.topic_by_id(&topic_id);
     let member = topic.and_then(|topic| image.membership(&topic.name));
     member.is_some_and(|member| member.change_offset <= metadata_offset)
-}
-
-/// True when no offset lies beyond the logs any more.
-async fn truncate(round: &Round<'_>, batch: &mut Batch) -> bool {
-    let metadata_offset = round.tools.metadata.image().offset();
-    let here = round.coordinators.read(&topic_ids(batch)).await;
-    // After the read: the log of a partition that has gone on may have grown.
-    batch.retain(|_, it| !it.release.is_closed());
-    let mut request = WriteGroupOffsetsRequest {
-        metadata_offset,
-        truncated: true,
-        ..Default::default()
-    };
-    for (id, group) in &here.groups {
-        let lowered = |it| plan::truncate(it, &batch.get(&plan::key(it))?.log);
-        let offsets = group.offsets.iter().filter_map(lowered);
-        request.groups.extend(written(id, offsets));
-    }
-    let written = round.coordinators.write(request).await;
-    if written.offsets > 0 {
-        let count = written.offsets;
-        round.record(format!(
-            "group offsets brought within prepared logs: {count}"
-        ));
-    }
-    here.problems.is_empty() && written.problems.is_empty()
 }
