@@ -1,15 +1,16 @@
 //! Cuts of mirrored logs: what goes is on disk beside the log before it goes (docs/recovery.md §8).
 //!
-//! Owns the order (keep, then cut) and the limits. Only an operator deletes a kept cut; one that
-//! finds no room is not made. The files are the truth, memory holds only their sum. Not here: where
-//! a log is cut (`prepare`), the batches that go ([`tail`]), the format ([`file`]).
+//! Owns the limits. Only an operator deletes a kept cut; one that finds no room is not made. The
+//! files are the truth, memory holds only their sum. Not here: where a log is cut (`prepare`), the
+//! steps of one cut ([`job`]), the batches that go ([`tail`]), the format ([`file`]).
 
 mod file;
+mod job;
 mod preview;
 mod requests;
 mod tail;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -17,15 +18,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tarn_log::{LogDirState, Responsiveness};
-use tarn_replica::{Partition, ReplicaManager};
+use tarn_replica::ReplicaManager;
 use tarn_types::TopicIdPartition;
 use tarn_wire::messages::list_mirror_cuts_response::ListedCut;
-use tokio_util::sync::CancellationToken;
+use tokio::sync::Notify;
 
-use crate::config::MirrorConfig;
-use crate::history::{Event, EventKind};
-use crate::lifecycle::Tools;
-use crate::seam::{CutError, MirrorPartition};
+pub(crate) use job::cut;
 use tail::Tail;
 
 /// Most cuts that one broker keeps.
@@ -48,6 +46,7 @@ struct CutBytesMax(u64);
 pub(crate) struct KeptCuts {
     dirs: Vec<Arc<LogDirState>>,
     state: Mutex<CutsState>,
+    turn_ended: Notify,
 }
 
 #[derive(Default)]
@@ -56,8 +55,8 @@ struct CutsState {
     usage: CutUsage,
     /// Bytes of those files: the free space of a disk does not show them yet.
     writing_bytes: u64,
-    /// Partitions that are being cut.
-    cutting: HashSet<TopicIdPartition>,
+    /// Partitions that are being cut, and whether the truncation itself has begun.
+    cutting: HashMap<TopicIdPartition, bool>,
     /// Rises with each cut that begins.
     begun: u64,
     /// Offsets and bytes of cuts that found no room, so that a retry need not read the log.
@@ -67,9 +66,16 @@ struct CutsState {
 /// The right to cut one partition. A preparation that was given up may still hold it.
 struct Turn<'a>(&'a KeptCuts, TopicIdPartition);
 
+impl Turn<'_> {
+    fn begin_truncation(&self) {
+        self.0.state.lock().cutting.insert(self.1, true);
+    }
+}
+
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
         self.0.state.lock().cutting.remove(&self.1);
+        self.0.turn_ended.notify_waiters();
     }
 }
 
@@ -80,6 +86,7 @@ impl KeptCuts {
         let cuts = KeptCuts {
             dirs: dirs.map(|dir| dir.state().clone()).collect(),
             state: Mutex::default(),
+            turn_ended: Notify::new(),
         };
         cuts.working_dirs().for_each(file::remove_unfinished);
         cuts.scan();
@@ -144,7 +151,32 @@ impl KeptCuts {
     fn turn(&self, key: TopicIdPartition) -> Option<Turn<'_>> {
         let mut state = self.state.lock();
         state.begun += 1;
-        state.cutting.insert(key).then(|| Turn(self, key))
+        if state.cutting.contains_key(&key) {
+            return None;
+        }
+        state.cutting.insert(key, false);
+        Some(Turn(self, key))
+    }
+
+    /// Resolves when the log is not being truncated, so that a failover reads its final end. A copy
+    /// under way is not waited for.
+    pub(crate) async fn truncation_ended(&self, key: TopicIdPartition) {
+        loop {
+            let ended = self.turn_ended.notified();
+            if self.state.lock().cutting.get(&key) != Some(&true) {
+                return;
+            }
+            ended.await;
+        }
+    }
+
+    fn note_waiting(&self, key: TopicIdPartition, offsets: Range<i64>, bytes: u64) {
+        let waiting = &mut self.state.lock().waiting;
+        // Partitions that wait no more say nothing; the others enter again.
+        if waiting.len() as u64 >= CUTS_MAX {
+            waiting.clear();
+        }
+        waiting.insert(key, (offsets, bytes));
     }
 
     /// Whether a file of this size could be kept in `dir` now.
@@ -153,18 +185,20 @@ impl KeptCuts {
     }
 
     /// Writes the file of a cut, within the limits.
-    fn write(&self, cut: &ListedCut, tail: &Tail<'_>, job: &CutJob) -> Result<(), String> {
-        let (dir, key) = (job.local.log().dir_state().path(), job.name.key());
+    fn write(
+        &self,
+        dir: &Path,
+        cut: &ListedCut,
+        tail: &Tail<'_>,
+        bytes_max: CutBytesMax,
+    ) -> Result<(), String> {
         let head = file::head(cut)?;
         let bytes = head.len() as u64 + cut.size_bytes as u64;
         let free = free_bytes(dir)?;
         {
             let mut state = self.state.lock();
             let free = free.saturating_sub(state.writing_bytes);
-            if let Err(reason) = room(state.usage, bytes, job.bytes_max, free) {
-                state.waiting.insert(key, (tail.offsets(), bytes));
-                return Err(reason);
-            }
+            room(state.usage, bytes, bytes_max, free)?;
             state.usage.count += 1;
             state.usage.bytes += bytes;
             state.writing_bytes += bytes;
@@ -205,112 +239,6 @@ fn room(
         "no room for {bytes} bytes, {lack}: {remedy}delete older cuts (--cut delete), or set \
          mirror.cut.max.bytes=0 to cut without keeping"
     ))
-}
-
-/// Keeps what a log holds from `offset` on, cuts it, and records the event; gives the new log end.
-/// Nobody waits for the copy: when the future is dropped, it ends and the log stays as it is.
-pub(crate) async fn cut(
-    tools: Tools,
-    name: MirrorPartition,
-    offset: i64,
-    reason: String,
-) -> Result<i64, CutError> {
-    let local = tools
-        .replicas
-        .partition_by_id(&name.topic_id, name.partition)
-        .map_err(|e| CutError::NotNow(e.to_string()))?;
-    let config = MirrorConfig::of(&tools.metadata.image(), &name.mirror, &tools.settings);
-    let job = CutJob {
-        tools,
-        name,
-        local,
-        offset,
-        reason,
-        bytes_max: CutBytesMax(config.cut_bytes_max()),
-        given_up: CancellationToken::new(),
-    };
-    let _give_up = job.given_up.clone().drop_guard();
-    let done = tokio::task::spawn_blocking(move || job.run()).await;
-    done.map_err(|e| CutError::NotNow(e.to_string()))?
-}
-
-/// One cut. Everything here blocks on disk.
-struct CutJob {
-    tools: Tools,
-    name: MirrorPartition,
-    local: Arc<Partition>,
-    offset: i64,
-    reason: String,
-    bytes_max: CutBytesMax,
-    given_up: CancellationToken,
-}
-
-impl CutJob {
-    fn run(&self) -> Result<i64, CutError> {
-        let (cuts, log) = (&self.tools.cuts, self.local.log());
-        let (start, end) = (log.log_start_offset(), log.log_end_offset());
-        let (first, last) = (self.offset.max(start), end - 1);
-        let not_now = |why: &str| {
-            CutError::NotNow(format!(
-                "offsets {first} to {last} must be kept before they are cut: {why}"
-            ))
-        };
-        let turn = cuts.turn(self.name.key());
-        let _turn = turn.ok_or_else(|| not_now("an earlier attempt has not ended yet"))?;
-        let (kept, new_file) = self.keep().map_err(|why| not_now(&why))?;
-        let made = if self.given_up.is_cancelled() || log.log_end_offset() != end {
-            Err(not_now("the partition changed meanwhile"))
-        } else {
-            let made = self.local.mirror_truncate_to(self.offset);
-            made.map_err(|e| CutError::Failed(e.to_string()))
-        };
-        // Records that stay in the log are no cut. A broker that leads no more keeps its copy: the
-        // next leader makes the cut, and may have less.
-        let stays = self.local.is_leader() && log.log_end_offset() >= end && works(log.dir_state());
-        if let Some(path) = new_file.filter(|_| made.is_err() && stays) {
-            let _ = cuts.remove(&path);
-        }
-        let new_end = made?;
-        let (first, reason) = (new_end.max(start), &self.reason);
-        let text = format!("offsets {first} to {last} were cut, {kept}: {reason}");
-        let event = Event::of_partition(&self.name, EventKind::Cut, text);
-        self.tools.history.record(event);
-        Ok(new_end)
-    }
-
-    /// Gives what became of the records, for the event, and the file if this call wrote it.
-    fn keep(&self) -> Result<(String, Option<PathBuf>), String> {
-        let (cuts, log, key) = (&self.tools.cuts, self.local.log(), self.name.key());
-        if self.bytes_max.0 == 0 {
-            return Ok(("not kept (mirror.cut.max.bytes=0)".to_owned(), None));
-        }
-        let dir = log.dir_state().path();
-        let tail = Tail::of(log, self.offset, &self.given_up)?;
-        let waiting = cuts.state.lock().waiting.get(&key).cloned();
-        if let Some((_, bytes)) = waiting.filter(|(offsets, _)| *offsets == tail.offsets()) {
-            cuts.check_room(dir, bytes, self.bytes_max)?;
-        }
-        cuts.state.lock().waiting.remove(&key);
-        let summary = tail.summary(&self.name)?;
-        if !summary.is_worth_keeping {
-            return Ok(("markers only".to_owned(), None));
-        }
-        let cut = ListedCut {
-            cut_at_ms: (self.tools.clock)(),
-            reason: tarn_client::text_cut(&self.reason).into(),
-            ..summary.cut
-        };
-        let path = file::path(dir, &cut.cut_id);
-        // The id follows from the content: after a crash the file may be there already.
-        let is_new = file::CutFile::open(&path).is_err();
-        if is_new {
-            cuts.write(&cut, &tail, self)?;
-        }
-        file::sync_dir(dir).map_err(|e| e.to_string())?;
-        let (records, id, broker) = (cut.record_count, &cut.cut_id, self.tools.settings.broker_id);
-        let text = format!("{records} records kept as cut {id} on broker {broker}");
-        Ok((text, is_new.then_some(path)))
-    }
 }
 
 #[cfg(test)]

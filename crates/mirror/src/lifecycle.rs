@@ -35,7 +35,10 @@ use crate::loss::Losses;
 use crate::metadata::Metadata;
 use crate::peers::Peers;
 use crate::replicas;
-use crate::seam::{CutError, DataPlane, FailureKind, FetchEvents, FetchFailure, MirrorPartition};
+use crate::seam::{
+    CutError, DataPlane, FailureKind, FetchEvents, FetchFailure, MirrorPartition, PersistIntent,
+    PlannedCut,
+};
 use crate::store::StateStore;
 use crate::supervise::supervise;
 use crate::transition::{Event, PartitionRecord};
@@ -443,14 +446,14 @@ impl FetchEvents for LifeCycle {
     fn cut(
         &self,
         partition: &MirrorPartition,
-        offset: i64,
-        reason: String,
+        planned: PlannedCut,
+        intent: Option<PersistIntent>,
     ) -> BoxFuture<'static, Result<i64, CutError>> {
         Box::pin(cuts::cut(
             self.tools.clone(),
             partition.clone(),
-            offset,
-            reason,
+            planned,
+            intent,
         ))
     }
 

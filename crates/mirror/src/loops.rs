@@ -139,7 +139,9 @@ impl OwnRequest for TraceMirrorTopicsRequest {
                 continue;
             };
             let source = service.refresher.source(&mirror);
-            let source = source.filter(|_| !visited.contains(&source_id));
+            // A source that the last refresh could not ask is not waited for.
+            let is_away = service.refresher.status(&mirror).error.is_some();
+            let source = source.filter(|_| !is_away && !visited.contains(&source_id));
             let request = TraceMirrorTopicsRequest {
                 topic_names: topics.clone(),
                 visited_cluster_ids: visited.clone(),

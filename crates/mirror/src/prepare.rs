@@ -128,21 +128,21 @@ impl Preparation<'_> {
         events: &dyn FetchEvents,
         count_cut: &(dyn Fn(i64) + Sync),
     ) -> Result<Option<i64>, Stop> {
-        let Some(PlannedCut { offset, reason, .. }) = self.plan().await? else {
+        let Some(planned) = self.plan().await? else {
             return Ok(None);
         };
-        if self.request.pending_truncation.is_none() {
-            intent(offset)
-                .await
-                .map_err(|e| Stop::Retry(format!("the intent to cut could not be stored: {e}")))?;
-        }
+        let intent = self
+            .request
+            .pending_truncation
+            .is_none()
+            .then(|| intent.clone());
         let (log, name) = (self.local.log(), &self.request.assignment.partition);
         let (start, before) = (log.log_start_offset(), log.log_end_offset());
-        if offset >= before {
+        if planned.offset >= before {
             return Ok(None);
         }
         let after = events
-            .cut(name, offset, reason)
+            .cut(name, planned, intent)
             .await
             .map_err(|e| match e {
                 CutError::NotNow(text) => Stop::Retry(text),

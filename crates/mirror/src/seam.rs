@@ -619,13 +619,13 @@ pub trait FetchEvents: Send + Sync + 'static {
     fn failed(&self, partition: &MirrorPartition, failure: FetchFailure);
     /// The source dropped these offsets before they could be copied; the copy goes on after them.
     fn skipped(&self, _partition: &MirrorPartition, _offsets: std::ops::Range<i64>) {}
-    /// Keeps what the log holds from `offset` on, then cuts it; gives the new log end. Dropping the
-    /// future gives up a cut that is not kept yet.
+    /// Makes sure of room, stores the `intent` (`None`: it is stored), keeps what goes, and cuts;
+    /// gives the new log end. Dropping the future gives up a cut that is not kept yet.
     fn cut(
         &self,
         partition: &MirrorPartition,
-        offset: i64,
-        reason: String,
+        planned: PlannedCut,
+        intent: Option<PersistIntent>,
     ) -> BoxFuture<'static, Result<i64, CutError>>;
     /// Fresh source metadata of this topic would help (unknown topic id, moved leader without a
     /// hint, …): refresh it now instead of at the next interval. Coalesced, and limited in rate by

@@ -12,6 +12,7 @@ use super::KeptCuts;
 use super::file::{self, CutFile};
 use crate::access::need;
 use crate::error::MirrorError;
+use crate::history::{Event, EventKind};
 use crate::revision::Caller;
 use crate::service::MirrorService;
 use crate::service::own::OwnRequest;
@@ -115,6 +116,8 @@ impl OwnRequest for m::DeleteMirrorCutsRequest {
         }
         self.cut_ids.sort();
         self.cut_ids.dedup();
+        let history = service.tools.history.clone();
+        let by = format!("by {} from {}", caller.principal, caller.address);
         on_disk(service, caller, move |cuts, rights| {
             let mut response = m::DeleteMirrorCutsResponse::default();
             let mut paths = Vec::new();
@@ -130,7 +133,9 @@ impl OwnRequest for m::DeleteMirrorCutsRequest {
             }
             for (path, cut) in &paths {
                 cuts.remove(path).map_err(storage_error)?;
-                tracing::info!(id = %cut.cut_id, topic = %cut.topic_name, "a kept cut was deleted");
+                let text = format!("deletion of the kept cut {} {by}", cut.cut_id);
+                let (mirror, topic) = (&cut.mirror_name, &cut.topic_name);
+                history.record(Event::of_topic(mirror, topic, EventKind::Command, text));
             }
             let mut changed = cuts.working_dirs().filter(|_| !paths.is_empty());
             changed

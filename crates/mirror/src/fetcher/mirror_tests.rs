@@ -7,7 +7,8 @@ use super::*;
 use crate::fetcher::checks::no_value;
 use crate::fetcher::testing::{LEADER, NOW, World};
 use crate::seam::{
-    ConnectionSettings, CutError, FetchSettings, Isolation, MirrorPartition, SourcePartition,
+    ConnectionSettings, CutError, FetchSettings, Isolation, MirrorPartition, PersistIntent,
+    PlannedCut, SourcePartition,
 };
 use crate::source::NoValue;
 
@@ -43,8 +44,8 @@ impl FetchEvents for RecordedEvents {
     fn cut(
         &self,
         _: &MirrorPartition,
-        _: i64,
-        _: String,
+        _: PlannedCut,
+        _: Option<PersistIntent>,
     ) -> BoxFuture<'static, Result<i64, CutError>> {
         unreachable!("only a preparation cuts")
     }

@@ -113,6 +113,7 @@ impl LifeCycle {
     async fn quiesce(&self, key: TopicIdPartition, generation: u64, partition: &MirrorPartition) {
         // Before its turn: a disk that does not answer keeps no turns of others.
         self.tools.data.remove_partition(partition).await;
+        self.tools.cuts.truncation_ended(key).await;
         let Ok(_permit) = self.stops.acquire().await else {
             return;
         };

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tarn_mirror::FetchPlane;
-use tarn_mirror::seam::{CutError, FetchEvents, FetchFailure, MirrorPartition};
+use tarn_mirror::seam::{
+    CutError, FetchEvents, FetchFailure, MirrorPartition, PersistIntent, PlannedCut,
+};
 use tarn_mirror::service::Seams;
 use tarn_replica::Partition;
 use tarn_types::{BoxFuture, LeaderEpoch};
@@ -59,10 +61,10 @@ impl FetchEvents for Panicky {
     fn cut(
         &self,
         partition: &MirrorPartition,
-        offset: i64,
-        reason: String,
+        planned: PlannedCut,
+        intent: Option<PersistIntent>,
     ) -> BoxFuture<'static, Result<i64, CutError>> {
-        self.inner.cut(partition, offset, reason)
+        self.inner.cut(partition, planned, intent)
     }
 
     fn refresh_wanted(&self, mirror: &Str, topic: &Str) {

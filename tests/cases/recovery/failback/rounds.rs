@@ -84,7 +84,7 @@ fn insist(cluster: &TarnCluster, line: &str) -> String {
     })
 }
 
-fn kill_one(cluster: &mut TarnCluster) {
+fn kill_one(cluster: &mut TarnCluster) -> i32 {
     let [node, delay, ..] = *uuid::Uuid::new_v4().as_bytes();
     let (id, delay) = (
         i32::from(node % 3) + 1,
@@ -93,6 +93,11 @@ fn kill_one(cluster: &mut TarnCluster) {
     println!("kill of node {id} after {delay:?}");
     thread::sleep(delay);
     cluster.node(id).kill();
+    id
+}
+
+fn restart_one(cluster: &mut TarnCluster) {
+    let id = kill_one(cluster);
     cluster.restart(id);
 }
 
@@ -121,15 +126,20 @@ fn round(n: usize, old: &mut TarnCluster, new: &mut TarnCluster, safe: &mut Vec<
     let mut at_new = Writer::start(new, format!("new{n}"));
     at_old.await_more();
     insist(new, &format!("--remove --mirror m{n} --topic t"));
-    kill_one(if n % 3 == 2 { old } else { new });
+    restart_one(if n % 3 == 2 { old } else { new });
     at_new.await_more();
     at_old.await_more();
     insist(old, &format!("--add --mirror {back} --topic t"));
-    kill_one(if n % 5 == 4 { new } else { old });
+    // The first time the way back must do without that node.
+    let away = (n == 0).then(|| kill_one(old));
+    if away.is_none() {
+        restart_one(if n % 5 == 4 { new } else { old });
+    }
     insist(
         old,
         &format!("--add --mirror {back} --topic t --wait --timeout-ms 30000"),
     );
+    away.into_iter().for_each(|id| old.restart(id));
     safe.extend(at_new.finish());
     let at_old = at_old.finish();
     await_converged(new, old);

@@ -89,6 +89,10 @@ impl Export<'_> {
         while let [broker, others @ ..] = brokers {
             show(request.position);
             let page = match destination.call_own_at(*broker, &request).await {
+                Ok(page) if !others.is_empty() && !page.batches.iter().all(is_intact) => {
+                    brokers = others;
+                    continue;
+                }
                 Ok(page) => page,
                 Err(e) => {
                     let last = others
@@ -151,6 +155,10 @@ impl Export<'_> {
         }
         Ok(())
     }
+}
+
+fn is_intact(kept: &m::read_mirror_cut_response::CutBatch) -> bool {
+    BatchView::first(&kept.batch).is_ok_and(|batch| batch.check_crc().is_ok())
 }
 
 fn decode(batch: &[u8]) -> Result<(BatchHeader, Vec<Record>), RecordsError> {
