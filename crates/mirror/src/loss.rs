@@ -18,8 +18,8 @@ use tarn_coordinator::{ReplicaStore, Runtime, RuntimeConfig, TopicCreator};
 use tarn_log::PartitionLog;
 use tarn_metadata::{Image, Membership};
 use tarn_replica::ReplicaManager;
-use tarn_types::Clock;
 use tarn_types::topics::MIRROR_SOURCE_ENDS;
+use tarn_types::{Clock, TimeMs};
 
 use self::known::{Known, merge, observed};
 use self::store::{PARTITIONS_PER_REQUEST_MAX, SourceEnds};
@@ -180,7 +180,7 @@ fn take_progress(tools: &Tools, partition: &MirrorPartition) {
     let Some((end, at_ms)) = progress.source_high_watermark.zip(progress.source_end_ms) else {
         return;
     };
-    let mut news = observed(end, at_ms);
+    let mut news = observed(end, TimeMs(at_ms));
     if let Some((log, until_ms)) = log_of(tools, partition).zip(progress.complete_until_ms) {
         (news.copied_offset, news.copied_at_ms) = (log.log_end_offset().min(end), until_ms);
     }

@@ -1,6 +1,8 @@
 //! What is known of the source's end of one partition and of its last failover, how two such
 //! records become one, and when one is worth a write. Pure. Not here: where they are kept.
 
+use tarn_types::TimeMs;
+
 /// −1 is "not known" in every field. Its schema says what they mean.
 pub(crate) use tarn_wire::messages::MirrorSourceEndValue as Known;
 
@@ -19,7 +21,7 @@ const SILENT_MS: i64 = 15_000;
 const CLOCK_SKEW_MS_MAX: i64 = 60_000;
 
 /// The source's log ended at `source_end` at this time or later.
-pub(super) fn observed(source_end: i64, source_end_at_ms: i64) -> Known {
+pub(super) fn observed(source_end: i64, TimeMs(source_end_at_ms): TimeMs) -> Known {
     Known {
         source_end,
         source_end_at_ms,
@@ -103,8 +105,12 @@ mod tests {
 
     #[test]
     fn the_newer_end_wins_in_any_order_but_not_from_the_future() {
-        let newer = observed(70, 900);
-        for other in [Known::default(), observed(80, 800), observed(90, i64::MAX)] {
+        let newer = observed(70, TimeMs(900));
+        for other in [
+            Known::default(),
+            observed(80, TimeMs(800)),
+            observed(90, TimeMs(i64::MAX)),
+        ] {
             assert_eq!(merged(&newer, &other), newer);
         }
     }
@@ -126,8 +132,9 @@ mod tests {
 
     #[test]
     fn an_idle_partition_is_stored_once_a_minute_and_once_when_its_source_is_silent() {
-        let stored = observed(7, 0);
-        let is_due = |end, at_ms, now_ms| is_worth_storing(&observed(end, at_ms), &stored, now_ms);
+        let stored = observed(7, TimeMs(0));
+        let is_due =
+            |end, at_ms, now_ms| is_worth_storing(&observed(end, TimeMs(at_ms)), &stored, now_ms);
         assert!(is_due(8, 1, 1) && !is_due(7, 59_000, 60_000) && is_due(7, 60_000, 60_000));
         assert!(is_due(7, 1, 1 + SILENT_MS) && !is_due(7, 0, 1_000_000));
     }
@@ -137,7 +144,7 @@ mod tests {
         let known = Known {
             copied_offset: 50,
             copied_at_ms: 400,
-            ..observed(70, 900)
+            ..observed(70, TimeMs(900))
         };
         assert_eq!(
             [70, 50, 49, -1].map(|end| complete_until_ms(&known, end)),

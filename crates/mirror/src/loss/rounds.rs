@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_metadata::DesiredState;
+use tarn_types::TimeMs;
 use tarn_wire::Str;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -312,7 +313,7 @@ pub(super) async fn ask_source(
             .map(|topics| topics.contains(&partition.topic));
         if !is_removed(it) || is_copy == Some(false) {
             let end = ends.get(&(partition.topic.clone(), partition.partition));
-            found.extend(end.map(|end| (partition.clone(), observed(*end, asked_ms))));
+            found.extend(end.map(|end| (partition.clone(), observed(*end, TimeMs(asked_ms)))));
             continue;
         }
         // After a failback the source's log is a copy of ours, and never tells the loss again.

@@ -34,7 +34,8 @@ struct Row {
     now_ms: i64,
 }
 
-fn distance(from: i64, to: i64) -> i64 {
+fn distance(range: std::ops::Range<i64>) -> i64 {
+    let (from, to) = (range.start, range.end);
     if from < 0 || to < 0 {
         -1
     } else {
@@ -48,13 +49,13 @@ fn known(number: impl Into<i64>) -> Option<i64> {
 
 impl Row {
     fn lost(&self) -> i64 {
-        distance(self.told.local_end, self.told.source_end)
+        distance(self.told.local_end..self.told.source_end)
     }
 
     /// Rounded up to the next second: both times are those of questions, and a Fetch may wait that
     /// long for its records.
     fn lost_ms(&self) -> i64 {
-        match distance(self.told.complete_until_ms, self.told.source_end_at_ms) {
+        match distance(self.told.complete_until_ms..self.told.source_end_at_ms) {
             ms @ 0.. if self.lost() > 0 => (ms - ms % 1000).saturating_add(1000),
             ms => ms,
         }
@@ -63,7 +64,7 @@ impl Row {
     /// From the source's last word to the failover, or to now.
     fn blind_ms(&self) -> i64 {
         let until_ms = known(self.told.failed_over_at_ms).unwrap_or(self.now_ms);
-        distance(self.told.source_end_at_ms, until_ms)
+        distance(self.told.source_end_at_ms..until_ms)
     }
 
     /// The source has answered after the failover.
