@@ -20,6 +20,7 @@ use tarn_wire::ErrorCode;
 use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
 use tarn_wire::messages::drill_mirror_topics_response::{DrillPartitionResult, DrillTopic};
 use tarn_wire::messages::{DrillMirrorTopicsRequest, DrillMirrorTopicsResponse};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -51,6 +52,8 @@ pub const LIST: i8 = 5;
 /// Action: delete drill topics.
 pub const DELETE: i8 = 6;
 
+/// Snapshots mostly wait for syncs, and those that wait together share a commit of the journal.
+const PARTITIONS_AT_ONCE_MAX: usize = 8;
 /// After so long a request takes up no further partition; the tool asks for the rest again.
 const REQUEST_WORK_MAX: Duration = Duration::from_secs(2);
 /// How long a log may take to be between two batches. After that its active segment is copied.
@@ -75,15 +78,7 @@ impl OwnRequest for DrillMirrorTopicsRequest {
         let mut answer = DrillMirrorTopicsResponse::default();
         match self.action {
             CLOSE_SEGMENTS | CHOOSE_ENDS | SNAPSHOT => {
-                let began = Instant::now();
-                for asked in &self.partitions {
-                    answer
-                        .partitions
-                        .push(on_partition(tools, &self, asked).await?);
-                    if began.elapsed() > REQUEST_WORK_MAX {
-                        break;
-                    }
-                }
+                answer.partitions = on_partitions(tools, self).await?
             }
             CREATE => {
                 let count = self.partitions.len();
@@ -193,6 +188,29 @@ async fn list_or_delete(
         ..Default::default()
     };
     Ok(found.iter().map(shown).collect())
+}
+
+/// Works on the first partitions of the request. No work is under way when it fails, so that a
+/// discard finds all snapshots.
+async fn on_partitions(
+    tools: &Tools,
+    request: DrillMirrorTopicsRequest,
+) -> Result<Vec<DrillPartitionResult>, MirrorError> {
+    let (began, request, mut results) = (Instant::now(), Arc::new(request), Vec::new());
+    for part in request.partitions.chunks(PARTITIONS_AT_ONCE_MAX) {
+        let mut jobs = JoinSet::new();
+        for asked in part {
+            let (tools, request, asked) = (tools.clone(), request.clone(), asked.clone());
+            jobs.spawn(async move { on_partition(&tools, &request, &asked).await });
+        }
+        for result in jobs.join_all().await {
+            results.push(result?);
+        }
+        if began.elapsed() > REQUEST_WORK_MAX {
+            break;
+        }
+    }
+    Ok(results)
 }
 
 async fn on_partition(

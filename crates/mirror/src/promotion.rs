@@ -49,6 +49,9 @@ pub const LIFT: i8 = 5;
 /// The leases that a caller may ask for.
 const LEASE_MS: RangeInclusive<i32> = 1_000..=3_600_000;
 
+/// One decision of a promotion.
+type Step = fn(&PromoteTopics, &Image) -> Result<Vec<Record>, MirrorError>;
+
 /// With a code that tells the tool to ask again.
 fn unanswered(error: SourceError) -> MirrorError {
     MirrorError::Other {
@@ -111,6 +114,7 @@ impl OwnRequest for PromoteMirrorTopicsRequest {
         };
         let note =
             |what| service.note_promotion(mirror, format!("{what} {} topic(s)", run.topics.len()));
+        let step = |name, decision: Step| service.promotion_step(name, &run, decision);
         let mut answer = PromoteMirrorTopicsResponse::default();
         match self.action {
             BEGIN if run.topics.is_empty() || !LEASE_MS.contains(&self.lease_ms) => {
@@ -118,39 +122,27 @@ impl OwnRequest for PromoteMirrorTopicsRequest {
                 return Err(MirrorError::InvalidRequest(text.into()));
             }
             BEGIN => {
-                service
-                    .promotion_step(STORE_PROMOTION, &run, PromoteTopics::begin)
-                    .await?;
+                step(STORE_PROMOTION, PromoteTopics::begin).await?;
                 // Partitions and settings that the source has got lately.
                 service.refresher.refresh_soon(mirror);
                 note("began to promote");
             }
-            RENEW => {
-                service
-                    .promotion_step(STORE_PROMOTION, &run, PromoteTopics::renew)
-                    .await?
-            }
+            RENEW => step(STORE_PROMOTION, PromoteTopics::renew).await?,
             FENCE => (answer.topics, answer.fence_message) = service.fence(rights, &run).await?,
             COMMIT => {
-                service
-                    .promotion_step(COMMIT_PROMOTION, &run, PromoteTopics::commit)
-                    .await?;
+                step(COMMIT_PROMOTION, PromoteTopics::commit).await?;
                 note("committed: removed");
             }
             ABORT => {
                 let was_running = run.running(&service.tools.metadata.image()).is_ok();
-                service
-                    .promotion_step(STORE_PROMOTION, &run, PromoteTopics::abort)
-                    .await?;
+                step(STORE_PROMOTION, PromoteTopics::abort).await?;
                 if was_running && !run.is_committed(&service.tools.metadata.image()) {
                     note("aborted: the tool gave up on");
                 }
             }
             LIFT => {
                 need(rights, Alter, Resource::CLUSTER)?;
-                service
-                    .promotion_step(STORE_PROMOTION, &run, PromoteTopics::lift)
-                    .await?;
+                step(STORE_PROMOTION, PromoteTopics::lift).await?;
             }
             other => {
                 return Err(MirrorError::InvalidRequest(format!(
@@ -189,7 +181,7 @@ impl MirrorService {
         &self,
         name: &'static str,
         run: &PromoteTopics,
-        step: fn(&PromoteTopics, &Image) -> Result<Vec<Record>, MirrorError>,
+        step: Step,
     ) -> Result<(), MirrorError> {
         let run = run.clone();
         self.decide_records(name, move |image| step(&run, image))

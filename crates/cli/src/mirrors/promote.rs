@@ -133,21 +133,7 @@ pub(super) async fn run(
     promotion
         .phases
         .done("commit", &text, json!({"topics": promotion.topics}));
-    let interrupted_twice = async {
-        interrupts.next().await;
-        eprintln!("The switch is committed and goes on. Interrupt again to stop watching it.");
-        interrupts.next().await;
-    };
-    let finished = tokio::select! {
-        finished = promotion.finish() => finished,
-        () = interrupted_twice => Err(CliError::failed("interrupted")),
-    };
-    finished.map_err(|error| match error {
-        CliError::Differs(_) => error,
-        _ => CliError::Failed(format!(
-            "The switch is committed, but not checked: {error}. Run the command again."
-        )),
-    })
+    promotion.go_forward(&mut interrupts).await
 }
 
 impl Promotion<'_> {
@@ -235,6 +221,24 @@ impl Promotion<'_> {
         Err(match answer.fence_message {
             None => error,
             Some(_) => CliError::failed(error),
+        })
+    }
+
+    async fn go_forward(&self, interrupts: &mut Interrupts) -> Result<(), CliError> {
+        let interrupted_twice = async {
+            interrupts.next().await;
+            eprintln!("The switch is committed and goes on. Interrupt again to stop watching it.");
+            interrupts.next().await;
+        };
+        let finished = tokio::select! {
+            finished = self.finish() => finished,
+            () = interrupted_twice => Err(CliError::failed("interrupted")),
+        };
+        finished.map_err(|error| match error {
+            CliError::Differs(_) => error,
+            _ => CliError::Failed(format!(
+                "The switch is committed, but not checked: {error}. Run the command again."
+            )),
         })
     }
 

@@ -1,7 +1,7 @@
 //! Snapshots of a log: a second log under another topic name and id, which shares the `.log` files
 //! of closed segments by hard links. Indexes and the last segment are copied.
 //!
-//! A snapshot is made in `snapshots/<topic id>.tmp`, waits whole and synced in
+//! A snapshot is made in `snapshots/<topic id>.<partition>.tmp`, waits whole and synced in
 //! `snapshots/<topic id>`, and becomes the partition's folder when that is first opened. Nothing
 //! writes to a closed segment; whatever cuts one, or makes it the active one, calls
 //! `FileHandle::unshare` first. Not here: producer snapshots, and which topics exist.
@@ -23,7 +23,6 @@ use crate::state::LogDirState;
 use crate::{LogDir, checkpoint, names, private};
 
 const FOLDER: &str = "snapshots";
-const UNFINISHED: &str = ".tmp";
 /// A smaller active segment is copied, so that drills leave no trail of tiny segments.
 const CLOSED_BYTES_MIN: u64 = 256 << 10;
 /// What belongs to a closed segment beside its batches.
@@ -87,7 +86,7 @@ impl PartitionLog {
         finish: impl FnOnce(&PartitionLog) -> Result<(), LogError>,
     ) -> Result<SnapshotInfo, LogError> {
         let (root, name) = (self.state.path(), &options.topic);
-        let unfinished = format!("{}{UNFINISHED}", options.topic_id);
+        let unfinished = format!("{}.{}.tmp", options.topic_id, self.partition);
         let work = waiting_folder(root, &unfinished, name, self.partition);
         let done = waiting_folder(root, &options.topic_id, name, self.partition);
         let taken = private::create_dir_all(&work)
@@ -279,7 +278,7 @@ impl LogDir {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             let changed = entry.metadata().and_then(|it| it.modified());
-            if changed.is_ok_and(|at| which(name.trim_end_matches(UNFINISHED), at)) {
+            if changed.is_ok_and(|at| which(name.split('.').next().unwrap_or_default(), at)) {
                 fs::remove_dir_all(entry.path())?;
             }
         }

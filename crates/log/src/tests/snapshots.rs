@@ -27,7 +27,7 @@ fn wanted(end_offset: i64, epoch: i32) -> SnapshotOptions {
     }
 }
 
-/// Topic `t` with the offsets below 20, four in a segment, and a waiting snapshot of those below 18.
+/// Topic `t` with the offsets below 20, four in a segment, and a snapshot of those below 18.
 fn with_snapshot(home: &Home) -> Arc<LogDir> {
     let dir = LogDir::open(home.root()).unwrap();
     let log = open(&dir, "t");

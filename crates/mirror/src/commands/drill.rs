@@ -1,8 +1,8 @@
 //! The decisions of a drill (docs/recovery.md §7): topics are created where their snapshots wait,
 //! and deleted again. Pure.
 //!
-//! A hidden key of the mirror remembers each drill topic with its id, so that no other topic of that
-//! name is ever taken for it. Not here: the snapshots (`drill.rs`).
+//! A hidden key of the mirror remembers each drill topic with its id, so that no other topic of
+//! that name is ever taken for it. Not here: the snapshots (`drill.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
 //! The groups of a drill: group `G` with offsets on a mirror topic gets a twin `<prefix>G` with the
-//! same offsets on the drill topic. Consumers under the name `G` would stop the sync of its offsets.
+//! same offsets on the drill topic. Members of `G` itself would stop the sync of its offsets.
 //! Not here: that sync; this uses Kafka's own requests, with the rights of the caller.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -11,9 +11,11 @@ use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
 use tarn_wire::messages::drill_mirror_topics_response::DrillPartitionResult;
 use tarn_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use tarn_wire::{Str, messages as m};
+use tokio::task::JoinSet;
 
 use super::{Drill, STEP_LIMIT};
 use crate::CliError;
+use crate::mirrors::destination::call_own_on;
 use crate::mirrors::phases::patiently;
 use crate::mirrors::progress::Progress;
 
@@ -133,23 +135,27 @@ impl Drill<'_> {
         }
         let total: usize = by_broker.values().map(Vec::len).sum();
         let (progress, mut results) = (Progress::new("replicas"), Vec::new());
-        for (broker, mut left) in by_broker {
-            while !left.is_empty() {
-                progress.set(results.len() as u64, total as u64);
+        while !by_broker.is_empty() {
+            progress.set(results.len() as u64, total as u64);
+            let mut asked = JoinSet::new();
+            for (&broker, left) in &by_broker {
                 let part = left.iter().take(PARTITIONS_PER_REQUEST_MAX).cloned();
                 let request = self.request(action, part.collect());
-                let answer = self
-                    .destination
-                    .call_own_at(NodeId(broker), &request)
-                    .await?;
-                if !(1..=left.len()).contains(&answer.partitions.len()) {
+                let handle = self.destination.cluster.broker(NodeId(broker)).await;
+                let handle = handle.map_err(CliError::failed)?;
+                asked.spawn(async move { (broker, call_own_on(&handle, &request).await) });
+            }
+            for (broker, answer) in asked.join_all().await {
+                let (done, left) = (answer?.partitions, by_broker.entry(broker).or_default());
+                if !(1..=left.len()).contains(&done.len()) {
                     return Err(CliError::Failed(format!(
                         "Broker {broker} left partitions out"
                     )));
                 }
-                left.drain(..answer.partitions.len());
-                results.extend(answer.partitions);
+                left.drain(..done.len());
+                results.extend(done);
             }
+            by_broker.retain(|_, left| !left.is_empty());
         }
         Ok(results)
     }

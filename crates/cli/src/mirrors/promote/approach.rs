@@ -1,4 +1,4 @@
-//! The phases of `--promote` up to the commit point. They wait without a limit of their own, and may
+//! The phases of `--promote` up to the commit point. They have no time limit of their own, and may
 //! be dropped at any await. Not here: the deadline, and what follows either end (`promote.rs`).
 
 use std::time::{Duration, Instant};
