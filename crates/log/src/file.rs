@@ -182,13 +182,14 @@ impl FileHandle {
         };
         // The next opening of the log removes what a crash leaves under this name.
         let copy = self.path.with_extension("unshared.tmp");
-        let replaced = File::open(&self.path)
-            .and_then(|shared| copy_synced(&shared, &copy, u64::MAX))
-            .and_then(|_| std::fs::rename(&copy, &self.path));
-        if let Err(e) = replaced {
-            let _ = std::fs::remove_file(&copy);
-            return Err(self.state.write_failed("copy", &self.path, &e));
-        }
+        let replace = || {
+            File::open(&self.path)
+                .and_then(|shared| copy_synced(&shared, &copy, u64::MAX))
+                .and_then(|_| std::fs::rename(&copy, &self.path))
+                .inspect_err(|_| drop(std::fs::remove_file(&copy)))
+        };
+        let replaced = self.state.with_room(replace);
+        replaced.map_err(|e| self.state.write_failed("copy", &self.path, &e))?;
         self.close();
         self.state.sync_dir(dir)
     }

@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use tarn_metadata::{Image, Record};
-use tarn_security::acl::Operation::{Alter, Describe};
+use tarn_security::acl::Operation::{Alter, Describe, Read};
 use tarn_security::acl::{Resource, Rights};
 use tarn_wire::messages::list_source_ends_response::SourcePartitionEnd;
 use tarn_wire::messages::{
@@ -95,6 +95,21 @@ impl OwnRequest for ListSourceEndsRequest {
     }
 }
 
+fn check_rights(rights: &Rights, request: &PromoteMirrorTopicsRequest) -> Result<(), MirrorError> {
+    need(rights, Alter, Resource::mirror(&request.mirror_name))?;
+    if request.action == LIFT {
+        need(rights, Alter, Resource::CLUSTER)?;
+    }
+    for topic in &request.topics {
+        need_topic(rights, topic)?;
+        if request.action == BEGIN {
+            // The check of the tails needs it, when it is too late to refuse.
+            need(rights, Read, Resource::topic(topic))?;
+        }
+    }
+    Ok(())
+}
+
 impl OwnRequest for PromoteMirrorTopicsRequest {
     async fn serve(
         self,
@@ -102,18 +117,20 @@ impl OwnRequest for PromoteMirrorTopicsRequest {
         caller: &Caller,
     ) -> Result<PromoteMirrorTopicsResponse, MirrorError> {
         let (rights, mirror) = (&caller.rights, &self.mirror_name);
-        need(rights, Alter, Resource::mirror(mirror))?;
-        self.topics
-            .iter()
-            .try_for_each(|topic| need_topic(rights, topic))?;
+        check_rights(rights, &self)?;
         let run = PromoteTopics {
             mirror: mirror.clone(),
             id: self.promotion_id,
             topics: self.topics.iter().cloned().collect(),
             lease_ms: self.lease_ms.unsigned_abs(),
         };
-        let note =
-            |what| service.note_promotion(mirror, format!("{what} {} topic(s)", run.topics.len()));
+        let note = |what| {
+            let text = format!("{what} by {} from {}", caller.principal, caller.address);
+            service.note_promotion(
+                mirror,
+                format!("{text} ({} topic(s) named)", run.topics.len()),
+            );
+        };
         let step = |name, decision: Step| service.promotion_step(name, &run, decision);
         let mut answer = PromoteMirrorTopicsResponse::default();
         match self.action {
@@ -125,24 +142,24 @@ impl OwnRequest for PromoteMirrorTopicsRequest {
                 step(STORE_PROMOTION, PromoteTopics::begin).await?;
                 // Partitions and settings that the source has got lately.
                 service.refresher.refresh_soon(mirror);
-                note("began to promote");
+                note("begun");
             }
             RENEW => step(STORE_PROMOTION, PromoteTopics::renew).await?,
             FENCE => (answer.topics, answer.fence_message) = service.fence(rights, &run).await?,
             COMMIT => {
                 step(COMMIT_PROMOTION, PromoteTopics::commit).await?;
-                note("committed: removed");
+                note("committed");
             }
             ABORT => {
                 let was_running = run.running(&service.tools.metadata.image()).is_ok();
                 step(STORE_PROMOTION, PromoteTopics::abort).await?;
                 if was_running && !run.is_committed(&service.tools.metadata.image()) {
-                    note("aborted: the tool gave up on");
+                    note("aborted");
                 }
             }
             LIFT => {
-                need(rights, Alter, Resource::CLUSTER)?;
                 step(STORE_PROMOTION, PromoteTopics::lift).await?;
+                note("fences released");
             }
             other => {
                 return Err(MirrorError::InvalidRequest(format!(

@@ -131,6 +131,11 @@ fn a_drill_runs_a_command_and_deletes_only_its_own_topics() {
     );
     assert!(said.code == 0 && said.stdout.contains(&copy), "{said:?}");
     assert!(said.stdout.contains("1 topic(s) and 1 group(s)"));
+    // The rest needs no large topic.
+    here.call("delete_topic", json!({"topic": topic}));
+    let topic = sample_topic(source, "small", 1, 1);
+    let copy = format!("drill.{topic}");
+    tarn.add_topics("m", &topic);
     refused(&["--run", "exit 7"], "exit status: 7");
     refused(&["--run", "kill -INT $PPID; exec sleep 100"], "interrupted");
     refused(&["--prefix", "../"], "another prefix");

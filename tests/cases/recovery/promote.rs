@@ -182,6 +182,25 @@ fn producers_that_cannot_be_fenced(scene: &Scene) {
 }
 
 #[test]
+fn the_fence_of_a_promotion_does_not_outlive_the_way_back() {
+    let (mut old, mut new) = (Tarn::start_with(&RIGHTS), Tarn::start_with(&RIGHTS));
+    old.cluster().create_topic("t", 1, json!({}));
+    old.cluster().produce_many("t", 1, 5, 10, json!({}));
+    create_acl(old.port(), TOPIC, "t", ALLOW_ALL);
+    new.create_mirror("m", &old.bootstrap(), &[]);
+    new.add_topics("m", "t");
+    new.mirrors_ok(&["--promote", "--mirror", "m", "--quiet-period", "300ms"]);
+    assert_eq!(write(old.port(), "t"), None);
+    old.create_mirror("back", &new.bootstrap(), &[]);
+    old.add_topics("back", "t");
+    new.kill();
+    old.mirrors_ok(&["--remove", "--mirror", "back", "--topic", "t", "--wait"]);
+    old.cluster().produce_many("t", 1, 1, 10, json!({}));
+    assert_eq!(acls(old.port(), "t"), 1);
+    old.check_healthy();
+}
+
+#[test]
 fn a_promotion_survives_the_loss_of_any_node_after_any_phase() {
     let mut cluster = TarnCluster::start(&[]);
     let mut scene = Scene::new(cluster.node(1), &[]);

@@ -286,7 +286,7 @@ impl Promotion<'_> {
         }
         let text = match late.len() {
             0 => "the tails are equal, and the source has nothing behind them".to_owned(),
-            count => format!("{count} partition(s) were written to at the source after the commit"),
+            count => format!("{count} partition(s) have records at the source that are not here"),
         };
         let ranges = late.iter().map(|(topic, partition, first, last)| {
             json!({"topic": topic, "partition": partition, "first": first, "last": last})

@@ -14,6 +14,7 @@ use super::plan::{NewTopic, Planner};
 use super::{Decision, TopicResult, members};
 use crate::config::MirrorConfig;
 use crate::error::MirrorError;
+use crate::promotion::fence::lift_here;
 
 /// A topic as its source has it, in what adding it needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -137,6 +138,11 @@ pub(crate) fn add_topics(
                 refused.push(topic.name.clone());
             }
         }
+    }
+    if let Some(source) = stored.source_cluster_id() {
+        decision
+            .records
+            .extend(lift_here(image, &source, &done.iter().collect()));
     }
     if !request.more_follow {
         decision.records.extend(patterns.records(&done, &refused));

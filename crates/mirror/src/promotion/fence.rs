@@ -7,6 +7,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use tarn_metadata::acl::{Acl, AclResourceType, Operation, PatternType, Permission, WILDCARD};
+use tarn_metadata::{Image, Record};
 use tarn_wire::Str;
 
 const EVERYBODY: &str = "User:*";
@@ -36,6 +37,24 @@ pub(crate) fn drop_fences(acls: &mut Vec<Acl>) {
         .map(|it| deny_write(EVERYBODY, &it.resource_name))
         .collect();
     acls.retain(|acl| !fences.contains(acl));
+}
+
+/// Removes the fences that cluster `source` has set on topics of this one, when they begin to
+/// follow it. They are read-only from then on, and their next failover must make them writable.
+pub(crate) fn lift_here(image: &Image, source: &str, topics: &BTreeSet<&Str>) -> Vec<Record> {
+    let prefix = format!("{MARK_PREFIX}{source}-");
+    let mut lifted = HashSet::new();
+    for (_, acl) in image.acls().iter() {
+        let (principal, topic) = (&acl.principal, &acl.resource_name);
+        if principal.starts_with(&prefix)
+            && topics.contains(topic)
+            && *acl == deny_write(principal, topic)
+        {
+            lifted.extend([acl.clone(), deny_write(EVERYBODY, topic)]);
+        }
+    }
+    let found = image.acls().iter().filter(|(_, acl)| lifted.contains(*acl));
+    found.map(|(id, _)| Acl::removal(id)).collect()
 }
 
 /// The ACLs of the source, as one mirror sees them.

@@ -3,10 +3,12 @@
 //! each wait anew. Not here: the requests of the tool.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_metadata::Image;
 use tarn_wire::Str;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::commands::promotion::{self, Fence, Promotion};
@@ -32,29 +34,38 @@ struct Watch {
 }
 
 /// Runs until it is dropped. Without a promotion it only wakes up for new metadata.
-pub(crate) async fn run(service: &MirrorService) {
-    let tools = &service.tools;
-    let mut images = tools.replicas.progress();
-    let mut watches: BTreeMap<Str, Watch> = BTreeMap::new();
+pub(crate) async fn run(service: &Arc<MirrorService>) {
+    let mut images = service.tools.replicas.progress();
+    // One task for each mirror, so that a silent source holds up no other.
+    let mut watches: BTreeMap<Str, JoinSet<()>> = BTreeMap::new();
     loop {
-        let (image, mut before) = (tools.metadata.image(), std::mem::take(&mut watches));
-        let mirrors: Vec<Str> = image.mirrors().map(|(name, _)| name.clone()).collect();
-        for mirror in mirrors {
-            if !tools.store.coordinates(&image, &mirror) {
-                continue;
-            }
-            let mut watch = before.remove(&mirror).unwrap_or_default();
-            watch.expire(service, &mirror).await;
-            watch.lift(service, &mirror).await;
-            if watch.promotion.is_some() || !watch.released.is_empty() {
-                watches.insert(mirror, watch);
+        watches.retain(|_, task| task.try_join_next().is_none());
+        for (mirror, _) in service.tools.metadata.image().mirrors() {
+            if !watches.contains_key(mirror) && needs_watch(service, mirror) {
+                let task = watches.entry(mirror.clone()).or_default();
+                task.spawn(watch(service.clone(), mirror.clone()));
             }
         }
-        drop(image);
         tokio::time::sleep(ROUND_PAUSE).await;
         if watches.is_empty() && images.changed().await.is_err() {
             return;
         }
+    }
+}
+
+fn needs_watch(service: &MirrorService, mirror: &str) -> bool {
+    let image = service.tools.metadata.image();
+    service.tools.store.coordinates(&image, mirror)
+        && (Promotion::of(&image, mirror).is_some()
+            || !Fence::Released.topics(&image, mirror).is_empty())
+}
+
+async fn watch(service: Arc<MirrorService>, mirror: Str) {
+    let mut watch = Watch::default();
+    while needs_watch(&service, &mirror) {
+        watch.expire(&service, &mirror).await;
+        watch.lift(&service, &mirror).await;
+        tokio::time::sleep(ROUND_PAUSE).await;
     }
 }
 

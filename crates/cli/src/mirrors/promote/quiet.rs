@@ -103,7 +103,8 @@ impl Quiet {
             .find(|(_, (high, stable))| high != stable)
         {
             Some(((topic, index), _)) => Err(format!(
-                "{topic}-{index} has an open transaction at the source"
+                "{topic}-{index} has an open transaction at the source: end it, or wait for its \
+                 transaction.timeout.ms"
             )),
             None => Ok(()),
         }
