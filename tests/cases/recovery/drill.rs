@@ -16,6 +16,7 @@ use crate::cluster::kills::number_of;
 use crate::cluster::mirror::assert_replicas;
 use crate::fixture::{SOON, batches, leave_open, sample_topic, three_transactions};
 
+const GROUP: i8 = 3;
 const ABORT: i16 = 0;
 const PID_RESET: i16 = 7;
 
@@ -118,6 +119,11 @@ fn a_drill_runs_a_command_and_deletes_only_its_own_topics() {
         "commit_offset",
         json!({"group": "g", "topic": topic, "offset": 0}),
     );
+    here.call(
+        "commit_offset",
+        json!({"group": "foreign", "topic": topic, "offset": 0}),
+    );
+    create_acl(tarn.port(), GROUP, "drill.foreign", DENY_READ);
     let command = format!(
         "'{}' mirrors --bootstrap-server $TARN_DRILL_BOOTSTRAP_SERVER --mirror m --drill list \
          --prefix $TARN_DRILL_PREFIX",
@@ -131,6 +137,7 @@ fn a_drill_runs_a_command_and_deletes_only_its_own_topics() {
     );
     assert!(said.code == 0 && said.stdout.contains(&copy), "{said:?}");
     assert!(said.stdout.contains("1 topic(s) and 1 group(s)"));
+    assert!(said.stderr.contains("drill.foreign"), "{said:?}");
     // The rest needs no large topic.
     here.call("delete_topic", json!({"topic": topic}));
     let topic = sample_topic(source, "small", 1, 1);

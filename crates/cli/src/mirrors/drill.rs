@@ -19,6 +19,7 @@ use tarn_wire::{Str, Uuid};
 use super::destination::Destination;
 use super::options::Options;
 use super::phases::{Interrupts, Phases, chosen, is_removed, patiently};
+use super::progress::Progress;
 use super::{report, table};
 use crate::CliError;
 
@@ -150,18 +151,19 @@ impl Drill<'_> {
         let names: Vec<String> = topics.iter().map(|it| format!("{prefix}{it}")).collect();
         let text = format!("{} topic(s) take writes as {prefix}TOPIC", names.len());
         self.phases.done("topics", &text, json!({"topics": names}));
-        for (_, group) in &found {
-            patiently(STEP_LIMIT, async || {
-                groups::copy(destination, prefix, topics, group).await
-            })
-            .await?;
+        let (progress, mut copied) = (Progress::new("groups"), 0);
+        for (done, (_, group)) in (0..).zip(&found) {
+            progress.set(done, found.len() as u64);
+            let copy = async || groups::copy(destination, prefix, topics, group).await;
+            copied += usize::from(patiently(STEP_LIMIT, copy).await?);
         }
-        let text = format!(
-            "{} group(s) have their offsets as {prefix}GROUP",
-            found.len()
+        drop(progress);
+        let text = format!("{copied} group(s) have their offsets as {prefix}GROUP");
+        self.phases.done(
+            "groups",
+            &text,
+            json!({"groups": copied, "refused": found.len() - copied}),
         );
-        self.phases
-            .done("groups", &text, json!({"groups": found.len()}));
         Ok(())
     }
 
@@ -191,10 +193,11 @@ impl Drill<'_> {
         let listed = self.topics(LIST).await?.into_iter();
         let topics = listed.map(|it| it.topic_name).collect();
         // Before the topics: their offsets tell which groups are the drill's.
-        let groups = patiently(STEP_LIMIT, async || {
-            groups::delete(self.destination, self.prefix, &topics).await
-        })
-        .await?;
+        let groups = groups::delete(self.destination, self.prefix, &topics).await;
+        let groups = groups.unwrap_or_else(|why| {
+            eprintln!("The groups of the drill stay, without offsets, until they expire: {why}");
+            0
+        });
         let topics = self.topics(DELETE).await?.len();
         let text = format!(
             "{topics} topic(s) and {groups} group(s) under {}",

@@ -88,13 +88,14 @@ pub(super) async fn reading(
     Ok(found)
 }
 
-/// Commits the offsets that `group` has on `topics` for its twin.
+/// Commits the offsets that `group` has on `topics` for its twin. `false`: the cluster refuses
+/// that for good, which is printed.
 pub(super) async fn copy(
     destination: &Destination,
     prefix: &str,
     topics: &BTreeSet<Str>,
     group: &OffsetFetchResponseGroup,
-) -> Result<(), CliError> {
+) -> Result<bool, CliError> {
     let twin = Str::from(format!("{prefix}{}", group.group_id));
     let mut request = m::OffsetCommitRequest {
         group_id: twin.clone(),
@@ -130,13 +131,27 @@ pub(super) async fn copy(
         .call_any(&find)
         .await
         .map_err(CliError::failed)?;
-    let Some(coordinator) = found.coordinators.first() else {
-        return check(&twin, ErrorCode::COORDINATOR_NOT_AVAILABLE.0);
+    let code = match found.coordinators.first() {
+        None => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        Some(it) if it.error_code != 0 => ErrorCode(it.error_code),
+        Some(it) => {
+            let answer = by_name(destination, NodeId(it.node_id), &request).await?;
+            let results = answer.topics.iter().flat_map(|it| &it.partitions);
+            let mut codes = results.map(|it| ErrorCode(it.error_code));
+            codes
+                .find(|code| !code.is_none())
+                .unwrap_or(ErrorCode::NONE)
+        }
     };
-    check(&twin, coordinator.error_code)?;
-    let answer = by_name(destination, NodeId(coordinator.node_id), &request).await?;
-    let mut results = answer.topics.iter().flat_map(|it| &it.partitions);
-    results.try_for_each(|it| check(&twin, it.error_code))
+    if code.is_none() || code.is_retriable() {
+        return check(&twin, code.0).map(|()| true);
+    }
+    eprintln!(
+        "Group {:?} did not get its offsets: {}",
+        twin.as_str(),
+        code.name()
+    );
+    Ok(false)
 }
 
 /// Deletes the groups under `prefix` that have offsets on drill `topics` and on nothing else; gives
