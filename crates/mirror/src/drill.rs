@@ -49,9 +49,14 @@ pub const CREATE: i8 = 3;
 pub const DISCARD: i8 = 4;
 /// Action: list drill topics.
 pub const LIST: i8 = 5;
-/// Action: delete drill topics.
+/// Action: delete some drill topics; the tool asks again until none is left.
 pub const DELETE: i8 = 6;
 
+/// A decision takes no further topic when it creates or deletes so many partitions. A broker
+/// follows no later metadata, a failover's included, until it has opened or deleted their logs.
+pub const PARTITIONS_PER_DECISION: usize = 50;
+/// How long an answer waits for those logs, so that decisions do not pile up.
+const LOGS_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Snapshots mostly wait for syncs, and those that wait together share a commit of the journal.
 const PARTITIONS_AT_ONCE_MAX: usize = 8;
 /// After so long a request takes up no further partition; the tool asks for the rest again.
@@ -96,6 +101,7 @@ impl OwnRequest for DrillMirrorTopicsRequest {
                 tools
                     .history
                     .record(Event::of_mirror(&mirror, EventKind::Drill, text));
+                logs_followed(tools).await;
             }
             DISCARD => {
                 let image = newest_image(service).await?;
@@ -150,6 +156,12 @@ async fn newest_image(service: &MirrorService) -> Result<Arc<Image>, MirrorError
     Ok(service.tools.metadata.image())
 }
 
+async fn logs_followed(tools: &Tools) {
+    let (offset, mut progress) = (tools.metadata.image().offset(), tools.replicas.progress());
+    let followed = progress.wait_for(|it| it.complete >= offset);
+    let _ = tokio::time::timeout(LOGS_WAIT_MAX, followed).await;
+}
+
 async fn list_or_delete(
     service: &MirrorService,
     rights: &Rights,
@@ -167,6 +179,12 @@ async fn list_or_delete(
         found
             .iter()
             .try_for_each(|it| need(rights, Delete, Resource::topic(&it.topic.name)))?;
+        let mut partitions = 0;
+        found.retain(|it| {
+            let has_room = partitions < PARTITIONS_PER_DECISION;
+            partitions += it.topic.partitions.len();
+            has_room
+        });
         let ids = found.iter().map(|it| it.topic.id).collect();
         let text = format!(
             "deleted {} topic(s) under the prefix {}",
@@ -179,6 +197,7 @@ async fn list_or_delete(
             .decide_records(durable::DELETE_DRILL, delete)
             .await?;
         service.tools.history.record(event);
+        logs_followed(&service.tools).await;
     }
     let shown = |it: &Drilled<'_>| DrillTopic {
         topic_name: it.topic.name.clone(),

@@ -104,10 +104,12 @@ fn a_drill_is_a_failover_of_linked_snapshots_while_mirroring_goes_on() {
 #[test]
 fn a_drill_runs_a_command_and_deletes_only_its_own_topics() {
     let (source, mut tarn) = (Kafka::shared(), Tarn::start_with(&RIGHTS));
-    let partitions = number_of("TARN_TEST_DRILL", 2);
+    let partitions = number_of("TARN_TEST_DRILL", 50);
     let topic = sample_topic(source, "tried", partitions as i32, partitions as u32);
     tarn.create_mirror("m", &source.bootstrap(), &[]);
-    tarn.add_topics("m", &topic);
+    // It comes second, and the first fills a decision.
+    let small = sample_topic(source, "very-small", 1, 1);
+    tarn.add_topics("m", &format!("{topic}|{small}"));
     let drill = |more: &[&str]| tarn.mirrors(&[&["--mirror", "m", "--drill"], more].concat());
     let listed = || serde_json::from_str::<Vec<Value>>(&drill(&["list", "--json"]).stdout).unwrap();
     let refused = |more: &[&str], words: &str| {
@@ -136,13 +138,12 @@ fn a_drill_runs_a_command_and_deletes_only_its_own_topics() {
         began.elapsed()
     );
     assert!(said.code == 0 && said.stdout.contains(&copy), "{said:?}");
-    assert!(said.stdout.contains("1 topic(s) and 1 group(s)"));
+    assert!(said.stdout.contains("2 topic(s) and 1 group(s)"));
     assert!(said.stderr.contains("drill.foreign"), "{said:?}");
     // The rest needs no large topic.
-    here.call("delete_topic", json!({"topic": topic}));
-    let topic = sample_topic(source, "small", 1, 1);
+    tarn.mirrors_ok(&["--remove", "--mirror", "m", "--topic", &topic, "--wait"]);
+    let topic = small;
     let copy = format!("drill.{topic}");
-    tarn.add_topics("m", &topic);
     refused(&["--run", "exit 7"], "exit status: 7");
     refused(&["--run", "kill -INT $PPID; exec sleep 100"], "interrupted");
     refused(&["--prefix", "../"], "another prefix");

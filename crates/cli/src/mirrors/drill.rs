@@ -198,7 +198,7 @@ impl Drill<'_> {
             eprintln!("The groups of the drill stay, without offsets, until they expire: {why}");
             0
         });
-        let topics = self.topics(DELETE).await?.len();
+        let topics = self.delete_topics(topics.len()).await?;
         let text = format!(
             "{topics} topic(s) and {groups} group(s) under {}",
             self.prefix
@@ -208,9 +208,22 @@ impl Drill<'_> {
         Ok(())
     }
 
+    /// Deletes the topics in portions, `count` at most; gives how many.
+    async fn delete_topics(&self, count: usize) -> Result<usize, CliError> {
+        let (progress, mut deleted) = (Progress::new("topics deleted"), 0);
+        while deleted < count {
+            progress.set(deleted as u64, count as u64);
+            match self.topics(DELETE).await?.len() {
+                0 => break,
+                more => deleted += more,
+            }
+        }
+        Ok(deleted)
+    }
+
     /// Takes back what this run has made. Its groups lose their offsets with the topics.
     async fn undo(&self, topics: &BTreeSet<Str>) -> Result<(), CliError> {
-        self.topics(DELETE).await?;
+        self.delete_topics(topics.len()).await?;
         let named = topics.iter().map(|topic| DrillPartition {
             topic_name: topic.clone(),
             ..Default::default()

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 use tarn_client::MetadataTopics;
-use tarn_mirror::drill::{CHOOSE_ENDS, CLOSE_SEGMENTS, CREATE, SNAPSHOT};
+use tarn_mirror::drill::{CHOOSE_ENDS, CLOSE_SEGMENTS, CREATE, PARTITIONS_PER_DECISION, SNAPSHOT};
 use tarn_types::NodeId;
 use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
 use tarn_wire::messages::drill_mirror_topics_response::DrillPartitionResult;
@@ -21,8 +21,6 @@ use crate::mirrors::progress::Progress;
 
 /// Partitions in one request to a replica.
 const PARTITIONS_PER_REQUEST_MAX: usize = 500;
-/// Topics in one decision of the controller, before which a failover may have to wait.
-const TOPICS_PER_DECISION_MAX: usize = 100;
 /// The timestamp of ListOffsets that asks for the high watermark.
 const LATEST: i64 = -1;
 
@@ -47,13 +45,16 @@ impl Drill<'_> {
         partitions = chosen.collect();
         partitions.sort_by(|a, b| a.topic_name.cmp(&b.topic_name));
         let ends = self.take_snapshots(&partitions).await?;
-        let by_topic: Vec<_> = partitions
+        let mut by_topic = partitions
             .chunk_by(|a, b| a.topic_name == b.topic_name)
-            .collect();
-        for part in by_topic.chunks(TOPICS_PER_DECISION_MAX) {
-            self.destination
-                .call_own(&self.request(CREATE, part.concat()))
-                .await?;
+            .peekable();
+        let mut part = Vec::new();
+        while let Some(topic) = by_topic.next() {
+            part.extend_from_slice(topic);
+            if part.len() >= PARTITIONS_PER_DECISION || by_topic.peek().is_none() {
+                let request = self.request(CREATE, std::mem::take(&mut part));
+                self.destination.call_own(&request).await?;
+            }
         }
         let progress = Progress::new("partitions served");
         patiently(STEP_LIMIT, async || {
