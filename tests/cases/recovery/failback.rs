@@ -13,9 +13,10 @@ use bytes::Bytes;
 use kafka_protocol::records::RecordBatchDecoder;
 use serde_json::{Value, json};
 use tarn_tests::cluster::SETTLE_LIMIT;
+use tarn_tests::ports::free_port;
 use tarn_tests::raw::{self, RawClient, Topic};
 use tarn_tests::tarn::Tarn;
-use tarn_tests::{segments, wait};
+use tarn_tests::{http, segments, wait};
 
 const CONSENT: &str = "mirror.allow.full.truncation=true";
 
@@ -132,11 +133,27 @@ fn fail_over(tarn: &Tarn, mirror: &str) {
     );
 }
 
+/// Mirror `z` has copied exactly so many bytes.
+fn await_copied(metrics_port: u16, bytes: usize) {
+    wait::until(SETTLE_LIMIT, &format!("{bytes} bytes copied"), || {
+        let page = http::get(metrics_port, "/metrics")?.body;
+        let name = "tarn_mirror_copied_bytes_total{mirror=\"z\"} ";
+        let copied = page
+            .lines()
+            .find_map(|it| it.strip_prefix(name)?.parse::<f64>().ok());
+        (copied == Some(bytes as f64))
+            .then_some(())
+            .ok_or(format!("{copied:?}"))
+    });
+    println!("{bytes} bytes copied, which is the difference");
+}
+
 #[test]
 fn the_way_back_under_another_name_copies_only_the_difference() {
-    let (a, b) = (Tarn::start(), Tarn::start());
-    a.cluster()
-        .create_topic("t", 2, json!({"segment.bytes": "1048576"}));
+    let metrics = free_port();
+    let a = Tarn::start_with(&[("metrics.listener", &format!("http://127.0.0.1:{metrics}"))]);
+    let b = Tarn::start();
+    a.cluster().create_topic("t", 2, json!({}));
     for _ in 0..4 {
         write(a.port(), ("t", 0), &named(&"x".repeat(20_000), 0..25));
     }
@@ -152,8 +169,6 @@ fn the_way_back_under_another_name_copies_only_the_difference() {
     for partition in all {
         write(b.port(), partition, &named("new", 0..10));
     }
-    let first_segment = a.partition_dir("t", 0).join(format!("{:020}.log", 0));
-    let written_at = || fs::metadata(&first_segment).unwrap().modified().unwrap();
 
     a.create_mirror("z", &b.bootstrap(), &[]);
     let preview = "--add --mirror z --topic t|u --dry-run";
@@ -167,14 +182,23 @@ fn the_way_back_under_another_name_copies_only_the_difference() {
     );
     // The preview has changed nothing.
     write(a.port(), ("t", 0), &named("lost", 7..8));
-    let before = written_at();
     a.add_topics("z", "t|u");
     all.into_iter().for_each(|it| await_same(&b, &a, it));
-    assert_eq!(written_at(), before, "the first segment was written again");
+    let difference = all
+        .into_iter()
+        .zip([100, 3, 0, 0])
+        .flat_map(|((topic, partition), from)| {
+            let batches = segments::batches(&b.partition_dir(topic, partition)).unwrap();
+            batches.into_iter().filter(move |it| it.base_offset >= from)
+        });
+    await_copied(metrics, difference.map(|it| it.bytes.len()).sum());
     println!("{}", run(&a, "--cut list"));
     assert_eq!(columns(&kept(&a), range), json!([[0, 100, 108, 8]]));
     assert_eq!(exported(&run(&a, "--cut export")), named("lost", 0..8));
+    after_the_way_back(&a, &b);
+}
 
+fn after_the_way_back(a: &Tarn, b: &Tarn) {
     // The lost records go to the side that takes writes, and come back through the mirror.
     let refused = a.mirrors(&words("--cut export --to-topic t"));
     assert!(
@@ -182,26 +206,26 @@ fn the_way_back_under_another_name_copies_only_the_difference() {
         "{refused:?}"
     );
     run(
-        &a,
+        a,
         &format!(
             "--cut export --to-topic t --to-bootstrap-server {}",
             b.bootstrap()
         ),
     );
-    await_same(&b, &a, ("t", 0));
+    await_same(b, a, ("t", 0));
     assert_eq!(stored(&a.partition_dir("t", 0))[110..], named("lost", 0..8));
     assert_eq!(
         a.mirrors(&words("--cut delete")).code,
         1,
         "nothing is chosen"
     );
-    assert_eq!(run(&a, "--cut delete --topic t"), "Deleted 1 cut(s)\n");
+    assert_eq!(run(a, "--cut delete --topic t"), "Deleted 1 cut(s)\n");
 
     // What B remembers of A is old by now, and must not cost A what it has copied since.
-    fail_over(&a, "z");
+    fail_over(a, "z");
     a.add_topics("z", "t");
-    await_same(&b, &a, ("t", 0));
-    assert_eq!(kept(&a), json!([]));
+    await_same(b, a, ("t", 0));
+    assert_eq!(kept(a), json!([]));
 }
 
 /// Nothing says any more that B took the topic over, and one partition exists only on the old side.

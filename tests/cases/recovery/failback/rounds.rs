@@ -196,7 +196,7 @@ fn two_clusters_take_turns_and_no_acknowledged_record_is_gone() {
     }
     println!(
         "{rounds} failovers and failbacks with {} kills in {:?}: {} records of promoted sides, 0 \
-         lost; {cut} cut and exported; 0 appended twice",
+         lost; {cut} cut and exported; 0 cut needlessly",
         2 * rounds,
         began.elapsed(),
         safe.len()
