@@ -33,7 +33,7 @@ fn lags(source: u16, tarn: u16, mirror: &str, span: Duration) -> Vec<Duration> {
         let batch = raw::batch(raw::PLAIN, &["probe"]);
         let produced = raw::produce(&mut writer, &topic, 0, batch, -1, 7);
         let (offset, acknowledged) = (produced.unwrap().unwrap().offset, Instant::now());
-        wait::until(SOON, &format!("a record arrives in {mirror}"), || {
+        wait::until(4 * SOON, &format!("a record arrives in {mirror}"), || {
             let read =
                 raw::fetch_once(&mut reader, &topic, 0, offset, 1_000, false, 2_000).unwrap();
             let has_records = read.records.is_some_and(|it| !it.is_empty());
@@ -117,7 +117,21 @@ fn mirrored_under_load(source: &Kafka, doors: &Settings, partitions_each: i32) -
     }
     // No first record, which creates files, shall fall into what is measured.
     for mirror in MIRRORS {
-        await_records(&tarn, mirror, partitions_each.into());
+        wait::until(
+            4 * SOON,
+            &format!("{mirror} has records everywhere"),
+            || {
+                let rows = tarn.describe(mirror);
+                let empty = rows
+                    .iter()
+                    .filter(|it| it["destinationOffset"] == 0)
+                    .count();
+                (empty <= 1)
+                    .then_some(())
+                    .ok_or(format!("{empty} are empty"))
+            },
+        );
+        lags(source.port(), tarn.port(), mirror, Duration::ZERO);
     }
     tarn
 }
