@@ -249,6 +249,14 @@ impl LogDir {
             .get(&(topic.to_owned(), partition))
             .cloned()
     }
+    /// Takes the recovery points of partitions that are about to be deleted out with one write.
+    /// [`LogDir::delete_log`] would write and sync the whole file once for each of them.
+    pub fn prepare_deletions(&self, goes: impl Fn(&str, i32) -> bool) -> Result<(), LogError> {
+        self.state.check_online()?;
+        self.state
+            .forget_recovery_points(|topic, partition| !goes(topic, partition))
+    }
+
     /// Removes a partition for good: closes, forgets its checkpoint lines, renames to `…-delete`,
     /// then deletes the files. Also removes a directory whose log is not open. Needs no space: on a
     /// full disk the lines are taken out once the files are gone, or count for nothing until they

@@ -468,13 +468,15 @@ impl LogDirState {
             return Ok(());
         };
         let mut on_disk = points.on_disk.lock();
-        let mut kept = on_disk.clone();
-        kept.retain(|(topic, partition), _| keep(topic, *partition));
-        let gone = on_disk.keys().filter(|k| !kept.contains_key(*k)).cloned();
-        let gone: Vec<_> = gone.collect();
+        let gone = on_disk
+            .keys()
+            .filter(|(topic, partition)| !keep(topic, *partition));
+        let gone: BTreeSet<_> = gone.cloned().collect();
         if gone.is_empty() {
             return Ok(());
         }
+        let mut kept = on_disk.clone();
+        kept.retain(|key, _| !gone.contains(key));
         points.dead.lock().extend(gone.iter().cloned());
         self.write_recovery_points(&kept)?;
         points.dead.lock().retain(|k| !gone.contains(k));

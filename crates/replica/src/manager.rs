@@ -6,6 +6,7 @@
 //! that gives it to others. What lies on disk without being in the image at start is set aside
 //! under another name.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::sync::{Arc, OnceLock};
@@ -532,11 +533,19 @@ impl ReplicaManager {
     async fn delete(&self, deleted: Vec<(Uuid, bool, (Str, i32, Hosted))>) {
         let mut jobs = tokio::task::JoinSet::new();
         let any = !deleted.is_empty();
-        for (id, topic_is_gone, (topic, index, hosted)) in deleted {
+        for (_, topic_is_gone, (_, _, hosted)) in &deleted {
             // One that could not be opened is deleted all the same: it may be why the topic goes.
             if let Hosted::Online(partition) = hosted {
-                partition.remove(topic_is_gone);
+                partition.remove(*topic_is_gone);
             }
+        }
+        if deleted.len() > 1 {
+            let names = deleted
+                .iter()
+                .map(|(.., (topic, index, _))| (topic.clone(), *index));
+            self.prepare_deletions(Arc::new(names.collect())).await;
+        }
+        for (id, _, (topic, index, _)) in deleted {
             let dirs = self.dirs.clone();
             if jobs.len() >= BLOCKING_JOBS_MAX {
                 let _ = tokio::time::timeout(JOB_CHECK_EVERY, jobs.join_next()).await;
@@ -558,6 +567,23 @@ impl ReplicaManager {
             self.dirs.iter().for_each(|dir| dir.state().note_activity());
             self.shared.log_start.notify_one();
         }
+    }
+
+    /// Makes the deletion of many logs quicker: the next image, which may bring a failover, waits.
+    async fn prepare_deletions(&self, logs: Arc<BTreeSet<(Str, i32)>>) {
+        let mut jobs = tokio::task::JoinSet::new();
+        for dir in self.dirs.online() {
+            let has_one = logs
+                .iter()
+                .any(|(topic, index)| dir.get(topic, *index).is_some());
+            if has_one && dir.state().responsiveness() != Responsiveness::Stalled {
+                let (dir, logs) = (dir.clone(), logs.clone());
+                let goes = move |topic: &str, index| logs.contains(&(topic.into(), index));
+                // Each deletion does it again if it has failed, and tells the error.
+                jobs.spawn_blocking(move || drop(dir.prepare_deletions(goes)));
+            }
+        }
+        self.outwait(jobs).await;
     }
 
     /// Waits for jobs to end, except for those on a disk that does not answer: they end when it
