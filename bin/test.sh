@@ -35,6 +35,7 @@ missing() { # the things that are missing, one a line
   command -v cc >/dev/null || echo cc
   command -v make >/dev/null || echo make
   command -v valgrind >/dev/null || echo valgrind
+  command -v curl >/dev/null || echo curl
   command -v openssl >/dev/null || echo openssl
   python3 -c 'import venv, ensurepip' 2>/dev/null || echo python
   command -v npm >/dev/null || echo node
@@ -99,6 +100,7 @@ for thing in $(missing); do
     python|node|go) echo "the cases with clients of every language need Python 3 with venv, Node.js with npm, and Go 1.24: install $thing, or run this as root" >&2 ;;
     openssl) echo "the tests make key stores with openssl: install it, or run this as root" >&2; exit 1 ;;
     prometheus) echo "the cases of alerts need prometheus and promtool: install them, or run this as root" >&2 ;;
+    curl) echo "the case of the runbook needs curl: install it, or run this as root" >&2; exit 1 ;;
     valgrind) echo "the regression gates and memcheck need valgrind: install it, or run this as root" >&2 ;;
   esac
 done

@@ -221,7 +221,7 @@ impl Mirror {
                 // These came from the target, and MirrorMaker 2 does not send them back.
                 self.exclude_topics([format!("{target}{separator}").replace('.', "[.]") + ".*"]);
                 self.remarks.push(format!(
-                    "topics keep their names: consumers of {source}{separator}NAME have to read NAME"
+                    "topics keep their names: consumers of {source}{separator}NAME must read NAME"
                 ));
             }
             _ => self

@@ -153,7 +153,7 @@ impl Drill<'_> {
         self.phases.done("topics", &text, json!({"topics": names}));
         let (progress, mut copied) = (Progress::new("groups"), 0);
         for (done, (_, group)) in (0..).zip(&found) {
-            progress.set(done, found.len() as u64);
+            progress.of(found.len() as u64).set(done);
             let copy = async || groups::copy(destination, prefix, topics, group).await;
             copied += usize::from(patiently(STEP_LIMIT, copy).await?);
         }
@@ -212,7 +212,7 @@ impl Drill<'_> {
     async fn delete_topics(&self, count: usize) -> Result<usize, CliError> {
         let (progress, mut deleted) = (Progress::new("topics deleted"), 0);
         while deleted < count {
-            progress.set(deleted as u64, count as u64);
+            progress.of(count as u64).set(deleted as u64);
             match self.topics(DELETE).await?.len() {
                 0 => break,
                 more => deleted += more,

@@ -117,7 +117,7 @@ pub(super) async fn run(
                 Err(_) => unreadable += 1,
             }
         }
-        progress.set(events.len() as u64, limit as u64);
+        progress.of(limit as u64).set(events.len() as u64);
         if page.next_offset < 0 || (0..=page.next_offset).contains(&request.before_offset) {
             break;
         }

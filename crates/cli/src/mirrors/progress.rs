@@ -26,8 +26,13 @@ impl Progress {
         Progress(bar)
     }
 
-    pub(crate) fn set(&self, done: u64, total: u64) {
+    /// Says how much there is to do, which may change on the way.
+    pub(crate) fn of(&self, total: u64) -> &Progress {
         self.0.set_length(total);
+        self
+    }
+
+    pub(crate) fn set(&self, done: u64) {
         self.0.set_position(done);
     }
 

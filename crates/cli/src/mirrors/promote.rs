@@ -250,7 +250,9 @@ impl Promotion<'_> {
         let count = patiently(STEP_LIMIT, async || {
             let rows = self.rows().await?;
             let left: Vec<_> = rows.iter().filter(|row| row.state != "STOPPED").collect();
-            progress.set((rows.len() - left.len()) as u64, rows.len() as u64);
+            progress
+                .of(rows.len() as u64)
+                .set((rows.len() - left.len()) as u64);
             left.first().map_or(Ok(rows.len()), |it| {
                 Err(CliError::Failed(format!(
                     "{}-{} is {}",

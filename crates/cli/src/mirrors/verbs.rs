@@ -440,7 +440,9 @@ async fn wait(
         }
         let names = topics.iter().map(String::as_str);
         let waiting: Vec<&str> = names.filter(|it| arrived.get(it) != Some(&true)).collect();
-        progress.set((topics.len() - waiting.len()) as u64, topics.len() as u64);
+        progress
+            .of(topics.len() as u64)
+            .set((topics.len() - waiting.len()) as u64);
         progress.say(
             waiting
                 .first()

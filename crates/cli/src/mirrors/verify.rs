@@ -240,7 +240,7 @@ impl Run<'_> {
                     .values()
                     .fold(0u64, |sum, it| sum.saturating_add_signed(it[at]))
             };
-            self.progress.set(sum(0), sum(1));
+            self.progress.of(sum(1)).set(sum(0));
             self.progress
                 .say(format!("({})", indicatif::DecimalBytes(sum(2))));
             step.partitions

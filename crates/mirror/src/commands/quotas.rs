@@ -87,7 +87,7 @@ fn check((entity, key): &QuotaKey, value: f64) -> Result<(), &'static str> {
     }
 }
 
-/// Such as `client-id=<default> user="alice" producer_byte_rate`; no two valid quotas have the same.
+/// Such as `client-id=<default> user="alice" producer_byte_rate`; each valid quota has its own.
 fn name((entity, key): &QuotaKey) -> String {
     let part = |(kind, name): &(Str, Option<Str>)| match name {
         Some(name) => format!("{kind}=\"{}\" ", name.escape_default()),

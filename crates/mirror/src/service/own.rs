@@ -1,5 +1,5 @@
 //! The way in for the requests that only Tarn has (keys from 10002 on). They have one form, and the
-//! error codes of April 2026. Not here: what they do; each is served by the module that it is about.
+//! error codes of April 2026. Not here: what they do; the module of its subject serves each.
 
 use tarn_wire::{Outcome, ProtocolRevision, Request};
 

@@ -54,7 +54,7 @@ pub(super) async fn run(
     for of_partition in cuts.chunk_by(|a, b| partition(a) == partition(b)) {
         export.seen = (of_partition.len() > 1).then(HashSet::new);
         for kept in of_partition {
-            let show = |position: i64| progress.set((done + position) as u64, total as u64);
+            let show = |position: i64| progress.of(total as u64).set((done + position) as u64);
             export.cut(destination, kept, show).await?;
             done += kept.cut.size_bytes;
         }

@@ -93,7 +93,7 @@ async fn ask(
         // A broker that failed once is not waited for again.
         let mut failure = (!leader.is_known()).then(|| Str::from("it has no leader"));
         for questions in questions.chunks(ASKED_AT_ONCE) {
-            progress.set(rows.len() as u64, total as u64);
+            progress.of(total as u64).set(rows.len() as u64);
             if failure.is_none() {
                 let request = PreviewMirrorCutsRequest {
                     mirror_name: mirror.into(),

@@ -137,7 +137,7 @@ impl Drill<'_> {
         let total: usize = by_broker.values().map(Vec::len).sum();
         let (progress, mut results) = (Progress::new("replicas"), Vec::new());
         while !by_broker.is_empty() {
-            progress.set(results.len() as u64, total as u64);
+            progress.of(total as u64).set(results.len() as u64);
             let mut asked = JoinSet::new();
             for (&broker, left) in &by_broker {
                 let part = left.iter().take(PARTITIONS_PER_REQUEST_MAX).cloned();
@@ -198,7 +198,7 @@ impl Drill<'_> {
                 }
             }
         }
-        progress.set((total - ends.len()) as u64, total as u64);
+        progress.of(total as u64).set((total - ends.len()) as u64);
         ends.pop_first().map_or(Ok(()), |((topic, index), end)| {
             Err(CliError::Failed(format!(
                 "{topic}-{index} is not served up to offset {end}"

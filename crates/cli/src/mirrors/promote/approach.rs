@@ -175,10 +175,9 @@ impl Promotion<'_> {
             )));
         }
         let lacking = ends.lacking(&rows, fits);
-        progress.set(
-            rows.len().saturating_sub(lacking.len()) as u64,
-            rows.len() as u64,
-        );
+        progress
+            .of(rows.len() as u64)
+            .set(rows.len().saturating_sub(lacking.len()) as u64);
         lacking
             .into_iter()
             .next()

@@ -103,7 +103,7 @@ fn compare(directories: &Directories, partitions: &Partitions, from: i64) -> Vec
                 Err(RecvTimeoutError::Disconnected) => break,
                 result => compared.extend(result),
             }
-            progress.set(directories.opened_bytes(), total);
+            progress.of(total).set(directories.opened_bytes());
         }
     });
     compared.into_values().flatten().collect()
