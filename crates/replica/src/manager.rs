@@ -572,7 +572,7 @@ impl ReplicaManager {
     /// Makes the deletion of many logs quicker: the next image, which may bring a failover, waits.
     async fn prepare_deletions(&self, logs: Arc<BTreeSet<(Str, i32)>>) {
         let mut jobs = tokio::task::JoinSet::new();
-        for dir in self.dirs.online() {
+        for dir in self.dirs.iter() {
             let has_one = logs
                 .iter()
                 .any(|(topic, index)| dir.get(topic, *index).is_some());

@@ -78,7 +78,7 @@ pub(crate) fn page(routes: &str) -> Result<String> {
         !api.flags.mirror && !is_own(api)
     })?;
     section(&mut page, "APIs of cluster mirroring", &routes, |api| {
-        api.flags.mirror
+        api.flags.mirror && !is_own(api)
     })?;
     section(&mut page, "APIs between nodes of Tarn", &routes, is_own)?;
     Ok(page)
