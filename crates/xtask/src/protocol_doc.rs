@@ -80,7 +80,7 @@ pub(crate) fn page(routes: &str) -> Result<String> {
     section(&mut page, "APIs of cluster mirroring", &routes, |api| {
         api.flags.mirror && !is_own(api)
     })?;
-    section(&mut page, "APIs between nodes of Tarn", &routes, is_own)?;
+    section(&mut page, "APIs that only Tarn has", &routes, is_own)?;
     Ok(page)
 }
 
