@@ -34,6 +34,14 @@ fn sync_group(cluster: &TarnCluster, topic: &str, offset: i64) {
     });
 }
 
+/// After a kill, the high watermark is back only when the followers have fetched.
+fn await_committed(cluster: &TarnCluster, topic: &str, count: usize) {
+    wait::until(SETTLE_LIMIT, &format!("{count} records are read"), || {
+        let found = cluster.cluster().consume(topic, 0, true).len();
+        (found == count).then_some(()).ok_or(found.to_string())
+    });
+}
+
 #[test]
 fn a_drill_is_a_failover_of_linked_snapshots_while_mirroring_goes_on() {
     let (source, mut cluster) = (Kafka::shared(), TarnCluster::start(&[]));
@@ -84,7 +92,7 @@ fn a_drill_is_a_failover_of_linked_snapshots_while_mirroring_goes_on() {
     cluster.ids().for_each(|id| cluster.node(id).launch_again());
     cluster.await_whole();
     cluster.assert_same_bytes(&copy, 2);
-    assert_eq!(here.consume(&copy, 0, true).len(), read.len() + 5);
+    await_committed(&cluster, &copy, read.len() + 5);
     there.call("txn_commit", json!({"name": topic}));
     there.call("producer_close", json!({"name": topic}));
     sync_group(&cluster, &topic, 30);
