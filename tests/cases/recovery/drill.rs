@@ -42,6 +42,18 @@ fn await_committed(cluster: &TarnCluster, topic: &str, count: usize) {
     });
 }
 
+fn assert_first_segments_are_one_file(cluster: &TarnCluster, [topic, copy]: [&str; 2]) {
+    for id in cluster.ids() {
+        let first = |topic| {
+            cluster
+                .partition_dir(id, topic, 0)
+                .join(format!("{:020}.log", 0))
+        };
+        let inode = |topic| first(topic).metadata().unwrap().ino();
+        assert_eq!(inode(copy), inode(topic), "node {id}");
+    }
+}
+
 #[test]
 fn a_drill_is_a_failover_of_linked_snapshots_while_mirroring_goes_on() {
     let (source, mut cluster) = (Kafka::shared(), TarnCluster::start(&[]));
@@ -58,6 +70,11 @@ fn a_drill_is_a_failover_of_linked_snapshots_while_mirroring_goes_on() {
     cluster.node(1).add_topics("m", &topic);
     cluster.node(1).await_caught_up(&there, &topic, 2, SOON);
     cluster.await_in_sync(&topic);
+    // It stands inside the first batch, and no further record comes that would move it.
+    wait::until(SOON, "the log start follows", || {
+        let start = here.start_offset(&topic, 0);
+        (start == 1).then_some(()).ok_or(start.to_string())
+    });
     sync_group(&cluster, &topic, 20);
     let committed = there.consume(&topic, 0, true);
 
@@ -72,15 +89,7 @@ fn a_drill_is_a_failover_of_linked_snapshots_while_mirroring_goes_on() {
     let kinds: Vec<_> = markers.iter().map(Batch::control_type).collect();
     assert_eq!(kinds, [Some(ABORT), Some(PID_RESET)]);
     segments::prefix_of(&taken, &batches(source, &topic, 0)).unwrap();
-    for id in cluster.ids() {
-        let first = |topic| {
-            cluster
-                .partition_dir(id, topic, 0)
-                .join(format!("{:020}.log", 0))
-        };
-        let inode = |topic| first(topic).metadata().unwrap().ino();
-        assert_eq!(inode(&copy), inode(&topic), "node {id}");
-    }
+    assert_first_segments_are_one_file(&cluster, [&topic, &copy]);
     let read = here.consume(&copy, 0, true);
     assert!(read.starts_with(&committed));
     assert_eq!(here.consume(&copy, 0, false).len(), read.len() + 2 + 3);

@@ -443,15 +443,31 @@ impl MirrorPlane {
             );
             partition.tracker.lock().set_error(&text, now_ms);
         } else if progress.log_start > partition.local.log().log_start_offset()
-            && let Err(e) = partition
-                .local
-                .mirror_advance_log_start(progress.log_start.min(local_end))
+            && !self.follow_log_start(partition, progress.log_start.min(local_end))
         {
-            self.append_failed(partition, AppendError::Local(e));
             return;
         }
         if let Some(appended) = &progress.appended {
             self.keep_epoch_above(partition, appended.last_leader_epoch);
+        }
+    }
+
+    /// The log start moves up to the high watermark only, which may wait for followers. The rest is
+    /// kept for later: the source does not speak of an idle partition again. False = failed.
+    pub(super) fn follow_log_start(
+        self: &Arc<Self>,
+        partition: &Arc<PartitionFetchState>,
+        offset: i64,
+    ) -> bool {
+        match partition.local.mirror_advance_log_start(offset) {
+            Ok(start) => {
+                partition.with(|s| s.log_start_due = (start < offset).then_some(offset));
+                true
+            }
+            Err(e) => {
+                self.append_failed(partition, AppendError::Local(e));
+                false
+            }
         }
     }
 

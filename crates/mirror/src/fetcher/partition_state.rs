@@ -182,6 +182,8 @@ pub(super) struct FetchState {
     closed: bool,
     /// Reported as failed or diverged: waits for the control plane.
     pub(super) suspended: bool,
+    /// A log start of the source that lay above our high watermark when it was told.
+    pub(super) log_start_due: Option<i64>,
     /// `None` = ask for metadata.
     pub(super) leader: Option<SourceLeader>,
     /// Not asked for before.
@@ -268,6 +270,7 @@ impl PartitionFetchState {
         let state = FetchState {
             closed: false,
             suspended: false,
+            log_start_due: None,
             leader: None,
             blocked_until: None,
             stalled: false,

@@ -403,6 +403,11 @@ impl FetchPolicy for MirrorPolicy {
         let at = Exchange::since(sent);
         for partition in partitions {
             partition.tracker.lock().still_good(at);
+            if let Some(offset) = partition.with(|s| s.log_start_due.take())
+                && partition.is_live()
+            {
+                self.mirror.follow_log_start(partition, offset);
+            }
         }
     }
 
