@@ -32,6 +32,10 @@ fn mirrors_from(version: &str) {
     }
     let verified = tarn.mirrors_ok(&["--verify", "--mirror", "m"]);
     assert!(verified.contains("no difference in 7 "), "{verified}");
+    let group = json!({"group": "g", "topic": "txn", "offset": 2});
+    cluster.call("commit_offset", group.clone());
+    tarn.mirrors_ok(&["--promote", "--mirror", "m", "--quiet-period", "1s"]);
+    assert_eq!(tarn.cluster().call("group_offset", group)["offset"], 2);
 }
 
 #[test]

@@ -7,6 +7,8 @@
 //!
 //! What a round remembers of the source is in the offset's own record; nothing in memory decides.
 //! Not here: groups and their records, which belong to the group coordinator ([`LocalGroups`]).
+//!
+//! Guards M-11: no sync overwrites a group with members here, or a commit after the failover.
 
 mod bounds;
 mod coordinators;

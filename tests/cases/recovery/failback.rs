@@ -108,21 +108,10 @@ fn cut_files(log_dir: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Another mirror holds a topic until the metadata says STOPPED, a moment after describe.
-fn add_when_free(tarn: &Tarn, mirror: &str, topic: &str) {
-    let added = wait::until(SETTLE_LIMIT, "the topic is free", || {
-        match tarn.mirrors(&["--add", "--mirror", mirror, "--topic", topic, "--wait"]) {
-            added if added.stderr.contains("still being stopped") => Err(added.stderr),
-            added => Ok(added),
-        }
-    });
-    assert_eq!(added.code, 0, "{added:?}");
-}
-
 /// Has `copy` mirror topic `t` of `source`, and waits for its partition 0.
 fn follow(copy: &Tarn, mirror: &str, source: &Tarn) {
     copy.create_mirror(mirror, &source.bootstrap(), &[]);
-    add_when_free(copy, mirror, "t");
+    copy.add_topics(mirror, "t");
     await_same(source, copy, ("t", 0));
 }
 

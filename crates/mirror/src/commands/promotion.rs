@@ -3,6 +3,8 @@
 //! A hidden key of the mirror names the one promotion that may commit. Commit and abort both remove
 //! it, so only one of them can happen, whichever answers get lost. One more hidden key for each
 //! topic says what is to become of its fence. Not here: the fences at the source (`promotion`).
+//!
+//! Guards M-12: a promotion removes all its topics or none.
 
 use std::collections::BTreeSet;
 

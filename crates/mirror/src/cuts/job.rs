@@ -1,5 +1,7 @@
 //! One cut, in its order: make sure of room, store the intent, keep, cut, record the event. Not
 //! here: the limits and the sum of all cuts ([`super::KeptCuts`]).
+//!
+//! Guards M-10: what is cut is on disk beside the log first.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -35,6 +35,10 @@ use crate::store::table::StateKey;
 const PREVIEWS_MAX: usize = 64;
 /// How long one preview of cuts may take.
 const PREVIEW_TIME_MAX: Duration = Duration::from_secs(45);
+/// How long a preview waits for the store of states: on the way back the old side has got its first
+/// mirror a moment ago, and the coordinators are still loading.
+const STORE_WAIT_MAX: Duration = Duration::from_secs(10);
+const STORE_RETRY: Duration = Duration::from_millis(100);
 
 impl OwnRequest for PreviewMirrorCutsRequest {
     async fn serve(
@@ -143,12 +147,15 @@ async fn request(
         topic_id: name.topic_id,
         partition: name.partition,
     };
-    let stored = tools.store.read(vec![key]).await.pop();
-    let stored = stored.ok_or("the store did not answer")?;
-    let record = stored
-        .map_err(|e| e.to_string())?
-        .unwrap_or_default()
-        .record;
+    let began = Instant::now();
+    let record = loop {
+        let stored = tools.store.read(vec![key.clone()]).await.pop();
+        match stored.ok_or("the store did not answer")? {
+            Ok(entry) => break entry.unwrap_or_default().record,
+            Err(error) if began.elapsed() > STORE_WAIT_MAX => return Err(error.to_string()),
+            Err(_) => tokio::time::sleep(STORE_RETRY).await,
+        }
+    };
     let is_member = local
         .membership()
         .is_some_and(|it| it.mirror == name.mirror && it.desired != DesiredState::Stopped);

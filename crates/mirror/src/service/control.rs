@@ -138,14 +138,34 @@ impl MirrorService {
     /// Describe shows STOPPED a moment before the metadata says so. A delete that follows at once
     /// waits for that, and is refused only if the failover takes longer.
     async fn wait_marked_stopped(&self, mirror: &str) {
-        let is_stopping = || {
-            let image = self.tools.metadata.image();
+        let is_stopping = |image: &Image| {
             let members = || image.members_of(mirror).map(|(_, member)| member);
             members().all(|it| it.desired == DesiredState::Stopped)
                 && members().any(|it| !it.stopped)
         };
+        self.wait_while(is_stopping).await;
+    }
+
+    /// The same for an add of topics that have just been removed from another mirror.
+    async fn wait_released(&self, request: &AddTopics) {
+        let is_stopping = |image: &Image| {
+            let mut members = request
+                .topics
+                .iter()
+                .filter_map(|it| image.membership(&it.name));
+            members.any(|it| {
+                it.mirror != request.mirror
+                    && it.desired == DesiredState::Stopped
+                    && !it.stopped
+                    && !it.is_wanted()
+            })
+        };
+        self.wait_while(is_stopping).await;
+    }
+
+    async fn wait_while(&self, is_stopping: impl Fn(&Image) -> bool) {
         let mut progress = self.tools.replicas.progress();
-        let marked = progress.wait_for(|_| !is_stopping());
+        let marked = progress.wait_for(|_| !is_stopping(&self.tools.metadata.image()));
         let _ = tokio::time::timeout(STOPPED_MARK_WAIT_MAX, marked).await;
     }
 
@@ -262,6 +282,7 @@ impl MirrorService {
             let found = self.ask_source(&request, (&patterns, &exclude)).await?;
             admit_found(rights, &mut request, found);
         }
+        self.wait_released(&request).await;
         if request.validate_only {
             return add_topics(&self.tools.metadata.image(), &mut DryPlanner, &request)
                 .map(|d| d.topics);

@@ -158,7 +158,7 @@ fn an_export_tells_transactions_and_markers_apart() {
         &behind.bootstrap(),
         &[CONSENT.split_once('=').unwrap()],
     );
-    add_when_free(&ahead, "peer", &topic);
+    ahead.add_topics("peer", &topic);
     run(&third, "--resume --mirror m --all-topics");
     await_same(&behind, &third, (&topic, 0));
 
