@@ -6,7 +6,7 @@
 //! intent, and a cut that was persisted is carried out first, without asking anybody.
 
 pub(crate) mod chain;
-mod common;
+mod common_prefix;
 pub(crate) mod decide;
 
 use std::sync::Arc;
