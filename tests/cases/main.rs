@@ -4,6 +4,7 @@
 mod broker;
 mod clients;
 mod cluster;
+mod combined;
 mod crash;
 mod damage;
 mod describe;

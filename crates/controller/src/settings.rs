@@ -148,7 +148,10 @@ impl Settings {
             segment_bytes: 64 << 20,
             snapshot_after_bytes: 20 << 20,
             snapshot_after_records: 200_000,
-            bootstrap_features: Vec::new(),
+            bootstrap_features: vec![(
+                Str::from_static(tarn_metadata::FORMAT_VERSION),
+                tarn_metadata::FORMAT_LATEST,
+            )],
             rules: Rules::default(),
         }
     }

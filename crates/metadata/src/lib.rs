@@ -26,9 +26,10 @@ pub use config::InvalidConfig;
 pub use delta::{Change, Delta, TopicChange};
 pub use error::MetadataError;
 pub use image::{
-    Acls, BrokerEndpoint, BrokerFeature, BrokerImage, ConfigResource, Configs, DesiredState, Image,
-    METADATA_VERSION, MIRROR_VERSION, Membership, PartitionImage, PatternAcls, ProducerIds,
-    QuotaKey, ResourceType, ScramCredential, ScramUsers, TopicImage, Topics,
+    Acls, BrokerEndpoint, BrokerFeature, BrokerImage, ConfigResource, Configs, DesiredState,
+    FORMAT_LATEST, FORMAT_VERSION, Image, METADATA_VERSION, MIRROR_VERSION, Membership,
+    PartitionImage, PatternAcls, ProducerIds, QuotaKey, ResourceType, ScramCredential, ScramUsers,
+    TopicImage, Topics,
 };
 pub use names::{TopicNameProblem, check_topic_name, collision_key, names_collide};
 pub use record::Record;

@@ -1,6 +1,8 @@
 //! Finalized features: which exist, which levels they may have, and how they change.
 
-use tarn_metadata::{Image, METADATA_VERSION, MIRROR_VERSION, Record};
+use tarn_metadata::{
+    FORMAT_LATEST, FORMAT_VERSION, Image, METADATA_VERSION, MIRROR_VERSION, Record,
+};
 use tarn_wire::messages::FeatureLevelRecord;
 use tarn_wire::{ErrorCode, Str};
 
@@ -32,6 +34,11 @@ pub fn supported_features() -> &'static [SupportedFeature] {
             name: MIRROR_VERSION,
             min: 0,
             max: 1,
+        },
+        SupportedFeature {
+            name: FORMAT_VERSION,
+            min: 0,
+            max: FORMAT_LATEST,
         },
     ]
 }

@@ -1,0 +1,1 @@
+//! A compacted mirror gives the same key-value table as its source.

@@ -1,0 +1,1 @@
+//! Repeated failovers and failbacks keep every acknowledged record.

@@ -1,0 +1,1 @@
+//! Configuration files that work with Kafka work with Tarn.

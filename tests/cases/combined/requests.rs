@@ -1,0 +1,1 @@
+//! Unusual client requests get the same responses as from Kafka.

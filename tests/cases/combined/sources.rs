@@ -1,0 +1,1 @@
+//! Mirroring from slow, throttled, old and Kafka-compatible sources.

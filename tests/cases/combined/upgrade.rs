@@ -1,0 +1,1 @@
+//! Data, settings and scripts of earlier releases keep working.
