@@ -19,12 +19,9 @@ impl GroupCoordinator {
     /// The broker that coordinates `group`.
     ///
     /// # Errors
-    /// INVALID_GROUP_ID for an empty one, COORDINATOR_NOT_AVAILABLE while no broker leads its
-    /// partition or `__consumer_offsets` does not exist.
+    /// COORDINATOR_NOT_AVAILABLE while no broker leads its partition or `__consumer_offsets` does
+    /// not exist.
     pub fn coordinator_of(&self, group: &str) -> Result<NodeId, ErrorCode> {
-        if group.is_empty() {
-            return Err(ErrorCode::INVALID_GROUP_ID);
-        }
         let image = self.replicas.image();
         let topic = image
             .topic(topics::CONSUMER_OFFSETS)

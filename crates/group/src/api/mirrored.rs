@@ -36,7 +36,7 @@ struct Conditions {
 impl GroupCoordinator {
     /// Whether a group of this id can exist here.
     pub fn accepts_id(&self, group: &str) -> bool {
-        (1..=self.config.id_bytes_max.min(ID_BYTES_MAX)).contains(&group.len())
+        group.len() <= self.config.id_bytes_max.min(ID_BYTES_MAX)
     }
 
     /// ReadGroupOffsets.

@@ -94,9 +94,6 @@ impl GroupCoordinator {
         request: &OffsetCommitRequest,
         version: i16,
     ) -> Result<Vec<ErrorCode>, Refused> {
-        if request.group_id.is_empty() {
-            return Err(Refused(ErrorCode::INVALID_GROUP_ID));
-        }
         let partition = self.partition_of(&request.group_id)?;
         let image = self.replicas.image();
         let mut items: Vec<Item> = Vec::new();

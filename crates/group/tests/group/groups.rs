@@ -248,10 +248,7 @@ async fn a_group_has_a_coordinator_once_the_topic_is_there() {
     );
     world.groups.ensure_topic().await.unwrap();
     assert_eq!(world.groups.coordinator_of("g"), Ok(NodeId(1)));
-    assert_eq!(
-        world.groups.coordinator_of(""),
-        Err(ErrorCode::INVALID_GROUP_ID)
-    );
+    assert_eq!(world.groups.coordinator_of(""), Ok(NodeId(1)));
 }
 
 #[tokio::test]
