@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_types::topics;
+use tarn_wire::messages::delete_records_request::DeleteRecordsPartition;
 use tarn_wire::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
@@ -25,8 +26,7 @@ pub(crate) async fn handle(
     for topic in &request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for asked in &topic.partitions {
-            partitions
-                .push(delete(node, call, &topic.name, asked.partition_index, asked.offset).await);
+            partitions.push(delete(node, call, &topic.name, asked).await);
         }
         for result in &mut partitions {
             wait_for_followers(node, &topic.name, result, deadline).await;
@@ -43,6 +43,8 @@ pub(crate) async fn handle(
     }
 }
 
+/// Longest wait for the local disk.
+const SYNC_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Longest wait for the other replicas.
 const FOLLOWERS_WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -70,9 +72,9 @@ async fn delete(
     node: &Arc<Node>,
     call: &Call,
     topic: &Str,
-    index: i32,
-    offset: i64,
+    asked: &DeleteRecordsPartition,
 ) -> DeleteRecordsPartitionResult {
+    let (index, offset) = (asked.partition_index, asked.offset);
     let result = |low_watermark: i64, error: ErrorCode| DeleteRecordsPartitionResult {
         partition_index: index,
         low_watermark,
@@ -86,6 +88,12 @@ async fn delete(
         Ok(partition) => partition,
         Err(error) => return result(-1, error.code()),
     };
+    // Records acknowledged with `acks=1` stay above the high watermark until they are synced.
+    if let Some(visible) = partition.wait_visible()
+        && tokio::time::timeout(SYNC_WAIT_MAX, visible).await.is_err()
+    {
+        return result(-1, ErrorCode::REQUEST_TIMED_OUT);
+    }
     // Removing segments touches the disk.
     match tokio::task::spawn_blocking(move || partition.delete_records(offset)).await {
         Ok(Ok(low_watermark)) => result(low_watermark, ErrorCode::NONE),
