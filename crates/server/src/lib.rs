@@ -19,6 +19,7 @@ mod handlers;
 mod live;
 mod log_levels;
 mod log_limit;
+mod memory_limit;
 mod metrics;
 mod net;
 mod node;

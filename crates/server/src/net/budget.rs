@@ -93,16 +93,10 @@ impl ByteBudget {
         }))
     }
 
-    /// A part of the machine's memory, at least 64 MiB: memory divided by `divisor`.
+    /// The memory limit of this process divided by `divisor`, and at least 64 MiB.
     pub(crate) fn memory_part_bytes(divisor: u64) -> u64 {
         const FLOOR: u64 = 64 << 20;
-        let total = std::fs::read_to_string("/proc/meminfo")
-            .ok()
-            .and_then(|text| {
-                let line = text.lines().find(|line| line.starts_with("MemTotal:"))?;
-                line.split_whitespace().nth(1)?.parse::<u64>().ok()
-            });
-        total.map_or(FLOOR, |kib| (kib * 1024 / divisor.max(1)).max(FLOOR))
+        crate::memory_limit::bytes().map_or(FLOOR, |bytes| (bytes / divisor.max(1)).max(FLOOR))
     }
 }
 

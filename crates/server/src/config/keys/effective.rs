@@ -204,7 +204,7 @@ pub(super) const KEYS: &[BrokerKey] = &[
     read_only("queued.max.request.bytes", Long, Some("-1"), Any,
         "Budget for request bytes in memory over all connections, counted as they arrive; what \
          does not fit is not read, and its connection is closed after socket.frame.timeout.ms; -1: \
-         a quarter of the machine's memory."),
+         a quarter of the host or cgroup memory."),
     read_only("replica.fetch.backoff.ms", Int, Some("1000"), AtLeast(0),
         "Pause of a follower before it connects to its leader again, or asks again for a \
          partition that gave an error."),

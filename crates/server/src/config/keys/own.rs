@@ -81,7 +81,7 @@ pub(super) const KEYS: &[BrokerKey] = &[
          what does not fit is answered with POLICY_VIOLATION."),
     read_only("queued.max.response.bytes", Long, Some("-1"), Any,
         "Budget for the bytes of large answers in memory over all connections; what does not fit \
-         is answered with THROTTLING_QUOTA_EXCEEDED; -1: an eighth of the machine's memory."),
+         is answered with THROTTLING_QUOTA_EXCEEDED; -1: an eighth of the host or cgroup memory."),
     read_only("queued.max.percent.per.connection", Int, Some(
         "25"), Between(1, 100), "Share of the budgets of requests and answers that one connection \
             may use; it is not read until its share is free."),
