@@ -7,6 +7,7 @@
 mod connection;
 pub(crate) mod failures;
 mod refused_batches;
+mod response_writer;
 mod routes;
 
 use std::sync::Arc;
@@ -22,10 +23,12 @@ use tarn_wire::{
 use crate::log_limit::LogLimit;
 use crate::metrics::requests::ApiCounters;
 use crate::net::budget::Charge;
+use crate::net::meter::Size;
 use crate::node::Node;
 
 pub(crate) use connection::{ConnectionContext, ListenerContext};
 pub(crate) use refused_batches::RefusedBatches;
+pub(crate) use response_writer::ResponseWriter;
 pub(crate) use routes::ROUTES;
 
 /// What a handler gives back.
@@ -137,8 +140,22 @@ impl Call {
     /// Counts `bytes` more of the answer, before they are encoded and kept. The code is for the
     /// part that then stays out of the answer.
     pub(crate) fn reserve(&self, bytes: usize) -> Result<(), ErrorCode> {
+        /// The structs and their encoding together take about this many times the encoded size.
+        const DECODED_FACTOR: usize = 5;
+        self.charge(Size {
+            bytes,
+            memory: bytes.saturating_mul(DECODED_FACTOR),
+        })
+    }
+
+    /// As [`Call::reserve`], for a part that goes straight into a [`ResponseWriter`].
+    pub(crate) fn reserve_encoded(&self, bytes: usize) -> Result<(), ErrorCode> {
+        self.charge(Size::encoded(bytes))
+    }
+
+    fn charge(&self, size: Size) -> Result<(), ErrorCode> {
         let refusals = &self.connection.listener.counters.responses_over_budget;
-        let taken = self.connection.meter.take(bytes);
+        let taken = self.connection.meter.take(size);
         taken.inspect_err(|_| refusals.add(1))
     }
 

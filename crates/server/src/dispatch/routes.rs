@@ -48,6 +48,30 @@ macro_rules! route {
     (@max $accepted_max:expr) => { $accepted_max };
 }
 
+/// A row whose handler encodes its response with a `ResponseWriter`. The handler also receives a
+/// response holding the elements that the gate denied, and appends them.
+macro_rules! encoding_route {
+    ($request:ident, $gate:path, $handler:path) => {
+        Route {
+            key: messages::$request::KEY,
+            accepted_max: None,
+            run: Run::Waiting(|node, call, body| {
+                Box::pin(async move {
+                    let mut request = call.decode::<messages::$request>(body)?;
+                    let mut denied = Default::default();
+                    match access::decide(&node, &call, &mut request, $gate) {
+                        Verdict::Pass => {}
+                        Verdict::Amend(amend) => amend(&mut denied),
+                        Verdict::Refuse(answer) => return call.encode(&answer).map(Answer::Ready),
+                    }
+                    let frame = $handler(&node, &call, request, denied).await;
+                    frame.map(Answer::Ready).map_err(|e| call.not_encoded(e))
+                })
+            }),
+        }
+    };
+}
+
 /// A row whose handler does its own decoding, and so checks the rights too.
 macro_rules! raw_route {
     ($key:expr, $handler:path) => {
@@ -93,7 +117,7 @@ pub(crate) static ROUTES: &[Route] = &[
     route!(DescribeAclsRequest, cluster::describe, h::acls::describe),
     route!(CreateAclsRequest, cluster::alter, h::acls::create),
     route!(DeleteAclsRequest, cluster::alter, h::acls::delete),
-    route!(DescribeConfigsRequest, configs::describe, h::describe_configs::handle),
+    encoding_route!(DescribeConfigsRequest, configs::describe, h::describe_configs::handle),
     route!(AlterConfigsRequest, configs::replace, h::admin::alter_configs),
     route!(DescribeLogDirsRequest, cluster::describe, h::describe_log_dirs::handle),
     route!(SaslAuthenticateRequest, anybody, h::sasl::authenticate),
@@ -117,7 +141,7 @@ pub(crate) static ROUTES: &[Route] = &[
     route!(UpdateFeaturesRequest, cluster::alter_quorum, h::voters::update_features),
     route!(FetchSnapshotRequest, cluster::action, h::quorum::fetch_snapshot),
     route!(DescribeClusterRequest, cluster::nodes, h::describe_cluster::handle),
-    route!(DescribeProducersRequest, topics::producers, h::describe_producers::handle),
+    encoding_route!(DescribeProducersRequest, topics::producers, h::describe_producers::handle),
     route!(BrokerRegistrationRequest, cluster::action, h::quorum::broker_registration),
     route!(BrokerHeartbeatRequest, cluster::action, h::quorum::broker_heartbeat),
     route!(UnregisterBrokerRequest, cluster::alter, h::admin::unregister_broker),

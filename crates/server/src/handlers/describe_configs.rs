@@ -11,12 +11,12 @@ use tarn_wire::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use tarn_wire::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
-use tarn_wire::{ErrorCode, Str};
+use tarn_wire::{ErrorCode, Frame, Str, WireError};
 
 use super::broker_loggers;
 use crate::config::keys::unserved::{CLIENT_METRICS_KEYS, DOCUMENTATION, GROUP_KEYS, UnservedKey};
 use crate::config::keys::{self, BrokerKey};
-use crate::dispatch::Call;
+use crate::dispatch::{Call, ResponseWriter};
 use crate::node::Node;
 
 /// Where a value comes from, as the wire numbers it.
@@ -42,12 +42,14 @@ pub(crate) async fn handle(
     node: &Arc<Node>,
     call: &Call,
     mut request: DescribeConfigsRequest,
-) -> DescribeConfigsResponse {
+    denied: DescribeConfigsResponse,
+) -> Result<Frame, WireError> {
     let image = node.image();
     for resource in &mut request.resources {
         sort_long(resource);
     }
-    let mut results = Vec::with_capacity(request.resources.len());
+    let mut response = ResponseWriter::begin::<DescribeConfigsResponse>(call);
+    response.array(request.resources.len() + denied.results.len())?;
     for resource in &request.resources {
         // Hundreds of keys each.
         tokio::task::yield_now().await;
@@ -71,11 +73,12 @@ pub(crate) async fn handle(
                     format!("configurations of resource type {other} are not supported"),
                 )),
             };
-            let described =
-                described.and_then(|configs| match call.reserve(described_bytes(&configs)) {
+            let described = described.and_then(|configs| {
+                match call.reserve_encoded(described_bytes(&configs)) {
                     Ok(()) => Ok(configs),
                     Err(code) => Err((code, TOO_LONG.to_owned())),
-                });
+                }
+            });
             let (error_code, error_message, configs) = match described {
                 Ok(configs) => (ErrorCode::NONE, None, configs),
                 Err((code, text)) => (code, Some(Str::from(text)), Vec::new()),
@@ -89,12 +92,12 @@ pub(crate) async fn handle(
                 ..DescribeConfigsResult::default()
             }
         };
-        results.push(result);
+        response.write(&result)?;
     }
-    DescribeConfigsResponse {
-        results,
-        ..DescribeConfigsResponse::default()
+    for result in &denied.results {
+        response.write(result)?;
     }
+    response.finish()
 }
 
 type Described = Result<Vec<DescribeConfigsResourceResult>, (ErrorCode, String)>;

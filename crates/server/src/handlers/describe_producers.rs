@@ -2,38 +2,35 @@
 
 use std::sync::Arc;
 
-use tarn_wire::messages::describe_producers_response::{
-    PartitionResponse, ProducerState, TopicResponse,
-};
+use tarn_wire::messages::describe_producers_response::{PartitionResponse, ProducerState};
 use tarn_wire::messages::{DescribeProducersRequest, DescribeProducersResponse};
-use tarn_wire::{ErrorCode, Str};
+use tarn_wire::{ErrorCode, Frame, Str, WireError};
 
-use crate::dispatch::Call;
+use crate::dispatch::{Call, ResponseWriter};
 use crate::node::Node;
 
 pub(crate) async fn handle(
     node: &Arc<Node>,
     call: &Call,
     request: DescribeProducersRequest,
-) -> DescribeProducersResponse {
-    let mut topics = Vec::with_capacity(request.topics.len());
+    denied: DescribeProducersResponse,
+) -> Result<Frame, WireError> {
+    let mut response = ResponseWriter::begin::<DescribeProducersResponse>(call);
+    response.array(request.topics.len() + denied.topics.len())?;
     for topic in &request.topics {
-        let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
+        response.write(&topic.name)?;
+        response.array(topic.partition_indexes.len())?;
         for &index in &topic.partition_indexes {
-            partitions.push(describe(node, call, &topic.name, index));
+            response.write(&describe(node, call, &topic.name, index))?;
             // Each description copies the producers of a partition.
             tokio::task::yield_now().await;
         }
-        topics.push(TopicResponse {
-            name: topic.name.clone(),
-            partitions,
-            ..TopicResponse::default()
-        });
+        response.end_struct();
     }
-    DescribeProducersResponse {
-        topics,
-        ..DescribeProducersResponse::default()
+    for topic in &denied.topics {
+        response.write(topic)?;
     }
+    response.finish()
 }
 
 /// Bytes of one producer in an answer.
@@ -53,7 +50,7 @@ fn describe(node: &Node, call: &Call, topic: &Str, index: i32) -> PartitionRespo
     {
         Ok(producers) => {
             // A partition named again is described again, as Kafka does, as long as it fits.
-            if let Err(error) = call.reserve(producers.len() * PRODUCER_BYTES) {
+            if let Err(error) = call.reserve_encoded(producers.len() * PRODUCER_BYTES) {
                 response.error_code = error.0;
                 return response;
             }

@@ -215,7 +215,8 @@ impl<'a> Answers<'a> {
         match answer {
             Answer::Nothing if more => Ok(()),
             Answer::Nothing => self.flush().await,
-            Answer::Ready(frame) if self.may_go_directly(&frame) => {
+            // A charged response is queued, so that it keeps its charge until it is written.
+            Answer::Ready(frame) if charges.1.is_none() && self.may_go_directly(&frame) => {
                 for segment in frame.segments {
                     if let Segment::Bytes(bytes) = segment {
                         self.held_bytes += bytes.len();

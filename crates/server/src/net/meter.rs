@@ -20,9 +20,28 @@ pub(crate) struct AnswerMeter {
     running: Mutex<Running>,
 }
 
+/// The size of a part of a response.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Size {
+    /// On the wire; limited by `response.max.bytes`.
+    pub(crate) bytes: usize,
+    /// In memory; charged to the budget.
+    pub(crate) memory: usize,
+}
+
+impl Size {
+    /// A part that is held only in its encoded form.
+    pub(crate) fn encoded(bytes: usize) -> Size {
+        Size {
+            bytes,
+            memory: bytes,
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 struct Running {
-    bytes: usize,
+    size: Size,
     charge: Option<Charge>,
 }
 
@@ -36,22 +55,25 @@ impl AnswerMeter {
         }
     }
 
-    /// Counts `bytes` more. The code is for the part that stays out: POLICY_VIOLATION when the
+    /// Counts `size` more. The code is for the part that stays out: POLICY_VIOLATION when the
     /// answer gets too long (ask for less), THROTTLING_QUOTA_EXCEEDED when there is no memory for
     /// it now (ask again).
-    pub(crate) fn take(&self, bytes: usize) -> Result<(), ErrorCode> {
+    pub(crate) fn take(&self, size: Size) -> Result<(), ErrorCode> {
         let mut running = self.running.lock();
-        let next = running.bytes.saturating_add(bytes);
-        if next > self.bytes_max {
+        let next = Size {
+            bytes: running.size.bytes.saturating_add(size.bytes),
+            memory: running.size.memory.saturating_add(size.memory),
+        };
+        if next.bytes > self.bytes_max {
             return Err(ErrorCode::POLICY_VIOLATION);
         }
-        if next > FREE_BYTES {
+        if next.bytes > FREE_BYTES {
             let charge = running.charge.get_or_insert_with(|| self.share.charge());
-            if !charge.try_grow(next.next_multiple_of(STEP_BYTES)) {
+            if !charge.try_grow(next.memory.next_multiple_of(STEP_BYTES)) {
                 return Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED);
             }
         }
-        running.bytes = next;
+        running.size = next;
         Ok(())
     }
 
@@ -75,22 +97,25 @@ mod tests {
             AnswerMeter::new(share(), 700 << 10),
             AnswerMeter::new(share(), 1 << 20),
         );
-        one.take(600 << 10).unwrap();
-        assert_eq!(one.take(200 << 10), Err(ErrorCode::POLICY_VIOLATION));
-        one.take(50 << 10).unwrap();
+        one.take(Size::encoded(600 << 10)).unwrap();
         assert_eq!(
-            two.take(700 << 10),
+            one.take(Size::encoded(200 << 10)),
+            Err(ErrorCode::POLICY_VIOLATION)
+        );
+        one.take(Size::encoded(50 << 10)).unwrap();
+        assert_eq!(
+            two.take(Size::encoded(700 << 10)),
             Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED)
         );
         let charge = one.finish();
         assert!(charge.is_some());
         assert_eq!(
-            two.take(700 << 10),
+            two.take(Size::encoded(700 << 10)),
             Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED)
         );
         drop(charge);
-        two.take(700 << 10).unwrap();
-        one.take(10).unwrap();
+        two.take(Size::encoded(700 << 10)).unwrap();
+        one.take(Size::encoded(10)).unwrap();
         assert!(one.finish().is_none(), "a short answer is free");
     }
 }
