@@ -100,6 +100,7 @@ pub(crate) struct Faults {
     pub(crate) space: Mutex<Option<u64>>,
     pub(crate) write_fails: AtomicBool,
     pub(crate) sync_fails: AtomicBool,
+    pub(crate) no_hard_links: AtomicBool,
     /// No file can be opened: the process has no descriptor left.
     pub(crate) opens_fail: AtomicBool,
     /// Writes do not come back while this is held.
@@ -163,9 +164,11 @@ impl LogDirState {
             reserving: reserving_in(dir),
             recovery,
             flushing_many: Mutex::default(),
-            file_system: syncfs_tells_errors()
-                .then(|| File::open(dir).ok())
-                .flatten(),
+            file_system: syncfs_reports_errors(
+                &rustix::system::uname().release().to_string_lossy(),
+            )
+            .then(|| File::open(dir).ok())
+            .flatten(),
             #[cfg(test)]
             faults: Faults::default(),
         }
@@ -321,6 +324,20 @@ impl LogDirState {
         self.injected_sync_fault()
             .and_then(|()| file.sync_all())
             .map_err(|e| self.broken("fsync", path, &e))
+    }
+    /// Creates a hard link; `false` if the file system cannot.
+    pub(crate) fn try_hard_link(&self, from: &Path, to: &Path) -> io::Result<bool> {
+        use io::ErrorKind::{CrossesDevices, PermissionDenied, TooManyLinks, Unsupported};
+        #[cfg(test)]
+        if self.faults.no_hard_links.load(Ordering::SeqCst) {
+            return Ok(false);
+        }
+        std::fs::hard_link(from, to)
+            .map(|()| true)
+            .or_else(|e| match e.kind() {
+                CrossesDevices | PermissionDenied | TooManyLinks | Unsupported => Ok(false),
+                _ => Err(e),
+            })
     }
     /// Whether [`Self::sync_file_system`] can be relied upon.
     pub(crate) fn can_sync_file_system(&self) -> bool {
@@ -521,11 +538,10 @@ impl LogDirState {
     }
 }
 
-/// Linux tells errors of the writes before it by syncfs from 5.8 on.
-fn syncfs_tells_errors() -> bool {
-    let uname = rustix::system::uname();
-    let release = uname.release().to_string_lossy();
+/// Whether syncfs reports every failure on this kernel release. Linux reports writeback errors
+/// from 5.8, but drops errors of the file system's own sync step before 5.17.
+pub(crate) fn syncfs_reports_errors(release: &str) -> bool {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit());
     let mut next = || numbers.next().and_then(|n| n.parse::<u32>().ok());
-    matches!((next(), next()), (Some(major), Some(minor)) if (major, minor) >= (5, 8))
+    matches!((next(), next()), (Some(major), Some(minor)) if (major, minor) >= (5, 17))
 }

@@ -35,7 +35,7 @@ struct Flushing {
 
 /// Flushes all of `logs`, which should differ from each other, and gives the new durable end of
 /// each in order. Many logs of one directory with few bytes are flushed together by one sync of its
-/// file system, where the kernel tells what failed in it (Linux 5.8).
+/// file system, where the kernel tells what failed in it (Linux 5.17).
 pub fn flush_all(logs: &[Arc<PartitionLog>]) -> Vec<Result<i64, LogError>> {
     let mut by_dir: HashMap<*const LogDirState, Vec<usize>> = HashMap::new();
     for (index, log) in logs.iter().enumerate() {

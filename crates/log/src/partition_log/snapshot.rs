@@ -1,5 +1,5 @@
 //! Snapshots of a log: a second log under another topic name and id, which shares the `.log` files
-//! of closed segments by hard links. Indexes and the last segment are copied.
+//! of closed segments by hard links where possible. Indexes and the last segment are copied.
 //!
 //! A snapshot is made in `snapshots/<topic id>.<partition>.tmp`, waits whole and synced in
 //! `snapshots/<topic id>`, and becomes the partition's folder when that is first opened. Nothing
@@ -190,16 +190,23 @@ impl PartitionLog {
             .map_err(failed(folder))
         };
         for segment in closed {
-            {
+            let linked = {
                 // A truncation either sees the link, or keeps it from being made.
                 let w = self.lock_writer();
                 if w.truncations != truncations {
                     return Err(LogError::Superseded);
                 }
                 let link = names::segment_file(folder, segment.base_offset, names::LOG);
-                fs::hard_link(segment.log.path(), link).map_err(failed(folder))?;
+                self.state
+                    .try_hard_link(segment.log.path(), &link)
+                    .map_err(failed(folder))?
+            };
+            if linked {
+                info.linked_bytes += segment.size();
+            } else {
+                check_space(folder, segment.size()).map_err(failed(folder))?;
+                info.copied_bytes += copy(segment, names::LOG, segment.size())?;
             }
-            info.linked_bytes += segment.size();
             for extension in SIDE_FILES {
                 info.copied_bytes += copy(segment, extension, u64::MAX)?;
             }
@@ -216,6 +223,15 @@ impl PartitionLog {
         self.lock_writer().new_dir = true;
         self.state.note_activity();
     }
+}
+
+/// Fails unless there is room for a copy of `bytes` and as much again for the live logs.
+fn check_space(folder: &Path, bytes: u64) -> io::Result<()> {
+    let space = rustix::fs::statvfs(folder)?;
+    if space.f_bavail.saturating_mul(space.f_frsize) / 2 < bytes {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
+    Ok(())
 }
 
 /// Copies the first bytes of a file that was just opened.

@@ -109,3 +109,21 @@ fn a_segment_is_closed_between_two_batches_of_a_live_append() {
     assert!(log.close_segment(TimeMs(NOW)).unwrap());
     assert_eq!(log.segment_count(), 2);
 }
+
+#[test]
+fn segments_are_copied_on_a_file_system_without_hard_links() {
+    let home = Home::new();
+    let dir = LogDir::open(home.root()).unwrap();
+    dir.state()
+        .faults
+        .no_hard_links
+        .store(true, std::sync::atomic::Ordering::SeqCst);
+    let log = open(&dir, "t");
+    for base in (0..20).step_by(2) {
+        log.append_verbatim(base, &batch(base, 1, 2, 200), NOW)
+            .unwrap();
+    }
+    let info = log.snapshot(&wanted(20, 1), |_| Ok(())).unwrap();
+    assert_eq!(info.linked_bytes, 0);
+    assert_eq!(all_bytes(&open(&dir, "copy")), all_bytes(&log));
+}
