@@ -127,3 +127,26 @@ fn id_text_is_kafkas_base64() {
     assert_eq!(raw::id_text(bytes), "AAECAwQFBgcICQoLDA0ODw");
     assert_eq!(raw::id_bytes("AAECAwQFBgcICQoLDA0ODw"), bytes);
 }
+
+#[test]
+fn a_panic_or_an_invariant_violation_in_any_process_fails_the_case() {
+    use tarn_tests::process::{Process, Scratch};
+    for (line, fails) in [
+        ("INFO started", false),
+        ("thread 'main' panicked at lib.rs:1", true),
+        ("ERROR an invariant is broken, please report this", true),
+    ] {
+        let scratch = Scratch::new("defect");
+        let printed = scratch.path().join("line");
+        std::fs::write(&printed, line).unwrap();
+        let mut command = std::process::Command::new("cat");
+        command.arg(printed);
+        let mut node = Process::spawn("node", command, &scratch.path().join("log")).unwrap();
+        node.wait(crate::fixture::SOON).unwrap();
+        assert_eq!(
+            std::panic::catch_unwind(|| drop(node)).is_err(),
+            fails,
+            "{line}"
+        );
+    }
+}

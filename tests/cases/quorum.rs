@@ -216,13 +216,10 @@ fn a_real_kafka_controller_votes_leads_and_follows_beside_two_of_ours() {
             std::thread::sleep(LEADER_WITHOUT_QUORUM);
             let (still, after) = described(&nodes[leader - 1], None);
             let epochs = [&before, &after].map(|status| number(status, "LeaderEpoch"));
-            // A machine that stands still for seconds makes an election of it: then once more.
-            kafka_followed = still == leader && epochs[0] == epochs[1];
+            assert_eq!((still, epochs[1]), (leader, epochs[0]), "{before}\n{after}");
+            kafka_followed = true;
             nodes[other - 1].restart();
             all_caught_up(&nodes[leader - 1]);
-            if !kafka_followed {
-                continue;
-            }
         }
         kafka_led |= kinds[leader - 1] == Kind::Kafka;
         if kafka_led && kafka_followed {

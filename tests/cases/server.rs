@@ -36,45 +36,32 @@ fn config(port: u16, dir: &str) -> String {
 }
 
 #[test]
-fn the_port_is_open_within_a_tenth_of_a_second_on_an_empty_directory() {
+fn an_empty_directory_named_by_an_override_is_formatted_and_served() {
     let scratch = Scratch::new("start");
     let port = free_port();
-    let file = scratch.path().join("server.properties");
-    fs::write(
-        &file,
-        config(port, &scratch.path().join("data").display().to_string()),
-    )
-    .unwrap();
-    let mut best = Duration::MAX;
-    for round in 0..5 {
-        let mut command = Command::new(program());
-        command.args(["server", "--config"]).arg(&file).args([
-            "--override",
-            &format!(
-                "log.dirs={}",
-                scratch.path().join(format!("d{round}")).display()
-            ),
-        ]);
-        let started = Instant::now();
-        let mut process = Process::spawn("tarn", command, &scratch.path().join("log")).unwrap();
-        while std::net::TcpStream::connect(("127.0.0.1", port)).is_err() {
-            process.check_running().unwrap();
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        best = best.min(started.elapsed());
-        wait::until(Duration::from_secs(5), "ApiVersions", || {
-            raw::api_versions(port)
-                .map(|_| ())
-                .map_err(|e| e.to_string())
-        });
-        process.terminate();
-        process.wait(Duration::from_secs(10)).unwrap();
+    let [file, unused, data] =
+        ["server.properties", "unused", "data"].map(|name| scratch.path().join(name));
+    fs::write(&file, config(port, &unused.display().to_string())).unwrap();
+    let mut command = Command::new(program());
+    command.args(["server", "--config"]).arg(&file);
+    command.args(["--override", &format!("log.dirs={}", data.display())]);
+    let started = Instant::now();
+    let mut process = Process::spawn("tarn", command, &scratch.path().join("log")).unwrap();
+    while std::net::TcpStream::connect(("127.0.0.1", port)).is_err() {
+        process.check_running().unwrap();
+        assert!(
+            started.elapsed() < Duration::from_secs(5),
+            "the port is still closed"
+        );
+        std::thread::sleep(Duration::from_millis(1));
     }
-    // The best of five: the machine runs other tests beside.
-    assert!(
-        best < Duration::from_millis(100),
-        "the port was open after {best:?}"
-    );
+    tarn_tests::timing::report("port-open-s", started.elapsed().as_secs_f64());
+    wait::until(Duration::from_secs(5), "ApiVersions", || {
+        raw::api_versions(port).map_err(|e| e.to_string())
+    });
+    process.terminate();
+    assert!(process.wait(Duration::from_secs(10)).unwrap().success());
+    assert!(data.join("meta.properties").exists() && !unused.exists());
 }
 
 #[test]

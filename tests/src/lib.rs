@@ -31,6 +31,7 @@ pub mod schema;
 pub mod segments;
 pub mod settings;
 pub mod tarn;
+pub mod timing;
 pub mod tools;
 pub mod wait;
 pub mod writable;

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-/// A running child process whose output goes to a log file. Killed when dropped.
+/// A running child process whose output goes to a log file. Killed when dropped; a panic or an
+/// invariant violation in its log then fails the test.
 #[derive(Debug)]
 pub struct Process {
     name: String,
@@ -60,9 +61,22 @@ impl Process {
     /// When it does not run any more.
     #[must_use]
     pub fn resident_bytes(&self) -> u64 {
+        self.status_bytes("VmRSS:")
+    }
+
+    /// Its peak resident memory.
+    ///
+    /// # Panics
+    /// When it does not run any more.
+    #[must_use]
+    pub fn peak_resident_bytes(&self) -> u64 {
+        self.status_bytes("VmHWM:")
+    }
+
+    fn status_bytes(&self, field: &str) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.id()));
         let status = status.expect("status of the process");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+        let line = status.lines().find_map(|line| line.strip_prefix(field));
         let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
         kib.expect("a resident size") * 1024
     }
@@ -190,8 +204,18 @@ impl Drop for Process {
         self.kill();
         if std::thread::panicking() {
             eprintln!("--- end of the log of {} ---\n{}", self.name, self.tail(60));
+        } else if let Some(defect) = defect_in(&self.output()) {
+            panic!("{} reported a defect:\n{defect}", self.name);
         }
     }
+}
+
+/// The first panic or invariant violation in the output of a process, with the lines after it.
+#[must_use]
+pub fn defect_in(output: &str) -> Option<String> {
+    let markers = ["panicked at", "an invariant is broken"];
+    let at = markers.iter().filter_map(|it| output.find(it)).min()?;
+    Some(Vec::from_iter(output[at..].lines().take(30)).join("\n"))
 }
 
 /// What a finished command said.
@@ -208,7 +232,7 @@ pub struct Output {
 /// Runs `command` to its end, at most `limit`, and gives all it printed.
 ///
 /// # Errors
-/// It cannot be started, or does not end in time (then it is killed).
+/// It cannot be started, panics, or does not end in time (then it is killed).
 pub fn run(mut command: Command, limit: Duration) -> Result<Output> {
     let out = tempfile::NamedTempFile::new()?;
     let err = tempfile::NamedTempFile::new()?;
@@ -234,10 +258,14 @@ pub fn run(mut command: Command, limit: Duration) -> Result<Output> {
         }
         std::thread::sleep(Duration::from_millis(5));
     };
+    let stderr = String::from_utf8_lossy(&fs::read(err.path())?).into_owned();
+    if let Some(defect) = defect_in(&stderr) {
+        bail!("{command:?} reported a defect:\n{defect}");
+    }
     Ok(Output {
         code: status.code().unwrap_or(-1),
         stdout: String::from_utf8_lossy(&fs::read(out.path())?).into_owned(),
-        stderr: String::from_utf8_lossy(&fs::read(err.path())?).into_owned(),
+        stderr,
     })
 }
 

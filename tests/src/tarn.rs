@@ -227,12 +227,9 @@ impl Tarn {
         self.process
             .check_running()
             .unwrap_or_else(|e| panic!("{e:#}"));
-        let log = self.process.output();
-        assert!(
-            !log.contains("panicked at"),
-            "tarn panicked:\n{}",
-            self.process.tail(60)
-        );
+        if let Some(defect) = process::defect_in(&self.process.output()) {
+            panic!("tarn reported a defect:\n{defect}");
+        }
     }
 
     /// Runs `kafka-mirrors.sh` against this node; `arguments` without the bootstrap server.

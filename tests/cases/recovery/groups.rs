@@ -272,11 +272,10 @@ fn the_final_sync_takes_what_a_kafka_2_1_tells_and_waits_for_no_dead_one() {
     println!(
         "failover with a source that is alive {alive:.2?}, silent {silent:.2?}, dead {dead:.2?}"
     );
-    // Less than one timeout for each partition, and than the long one.
-    let limits = long_form()
-        .map_or([25, 25], |_| [2, 1])
-        .map(Duration::from_secs);
-    assert!(silent < limits[0] && dead < limits[1]);
+    tarn_tests::timing::report("failover-silent-source-s", silent.as_secs_f64());
+    tarn_tests::timing::report("failover-dead-source-s", dead.as_secs_f64());
+    // One timeout for each partition would take 30 s, and waiting for the dead source 60 s.
+    assert!(silent.max(dead) < Duration::from_secs(8));
     for name in ["silent", "dead"] {
         Groups::at(port, name).await_offset("g", 150);
     }

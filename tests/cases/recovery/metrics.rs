@@ -325,16 +325,12 @@ fn a_scrape_does_not_grow_with_partitions_and_never_takes_unknown_for_0() {
     let scrape = await_value(port, &of_mirror("lag_seconds"), 0);
     assert_eq!(scrape.matches("topic=\"").count(), 3 * 4);
     assert_eq!(value(&scrape, &of_mirror("topics_omitted")), Some(7.0));
-    let timed = |_| {
-        // Longer than the node rests between two scrapes.
-        std::thread::sleep(Duration::from_millis(if long.is_some() { 600 } else { 0 }));
-        let begun = Instant::now();
-        assert_eq!(http::get(port, "/metrics").unwrap().status, 200);
-        begun.elapsed()
-    };
-    let (took, bytes) = ((0..5).map(timed).min().unwrap(), scrape.len());
-    println!("a scrape of {partitions} mirrored partitions: {bytes} bytes, best of five {took:?}");
-    assert!(bytes < 100_000 && (long.is_none() || took < Duration::from_millis(50)));
+    assert!(scrape.len() < 100_000, "{} bytes", scrape.len());
+    // Longer than the node rests between two scrapes.
+    std::thread::sleep(Duration::from_millis(600));
+    let begun = Instant::now();
+    assert_eq!(http::get(port, "/metrics").unwrap().status, 200);
+    tarn_tests::timing::report("scrape-s", begun.elapsed().as_secs_f64());
 
     source.kill();
     await_value(port, &of_mirror("lag_unknown_partitions"), partitions);

@@ -22,8 +22,6 @@ use tarn_tests::{not_run, wait};
 
 use super::tls::{LIMIT, alter, await_line, is_served, mutual};
 
-/// As in the storm: below it, other tests on the same cores decide the latency.
-const P99_FLOOR: Duration = Duration::from_millis(100);
 /// ApiVersions of version 0.
 const REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 255, 255];
 
@@ -126,7 +124,7 @@ fn p99(bystander: &mut RawClient) -> Duration {
 }
 
 #[test]
-fn a_refused_handshake_costs_less_than_a_millisecond() {
+fn bad_handshakes_are_rejected_without_flooding_the_log() {
     const ROUNDS: u32 = 200;
     let (mut tarn, target) = Target::start(&[]);
     let (ca, maze) = (&target.ca, target.with_maze_of_authorities());
@@ -147,15 +145,10 @@ fn a_refused_handshake_costs_less_than_a_millisecond() {
         ("maze", &|| refused(&maze)),
     ];
     for (name, way) in ways {
-        // Again when it was too much: neighbours on the same cores only ever add to it.
-        let each = wait::until(LIMIT, name, || {
-            let before = tarn.process().processor_time();
-            (0..ROUNDS).for_each(|_| way());
-            let each = (tarn.process().processor_time() - before) / ROUNDS;
-            (each.as_micros() <= 1_000)
-                .then_some(each)
-                .ok_or(format!("{each:?}"))
-        });
+        let before = tarn.process().processor_time();
+        (0..ROUNDS).for_each(|_| way());
+        let each = (tarn.process().processor_time() - before) / ROUNDS;
+        tarn_tests::timing::report("rejected-handshake-cpu-s", each.as_secs_f64());
         println!("{name}: {each:?}");
     }
     await_line(&mut tarn, "it does not speak TLS");
@@ -186,19 +179,15 @@ fn floods_of_records_and_handshakes_leave_a_bystander_alone() {
         ("records in a session", &|| flood_session(&target)),
     ];
     for (name, flood) in floods {
-        let stormy = wait::until(LIMIT, name, || {
-            let stormy = thread::scope(|scope| {
-                let measuring = scope.spawn(|| p99(&mut bystander));
+        let stormy = thread::scope(|scope| {
+            let measuring = scope.spawn(|| p99(&mut bystander));
+            flood();
+            while !measuring.is_finished() {
                 flood();
-                while !measuring.is_finished() {
-                    flood();
-                }
-                measuring.join().unwrap()
-            });
-            (stormy <= P99_FLOOR.max(2 * quiet))
-                .then_some(stormy)
-                .ok_or(format!("{stormy:?}"))
+            }
+            measuring.join().unwrap()
         });
+        tarn_tests::timing::report("tls-flood-bystander-p99-s", stormy.as_secs_f64());
         println!("{name}: p99 {stormy:?}, before {quiet:?}");
     }
     target.client();

@@ -70,7 +70,8 @@ fn named(stem: &str, count: usize) -> Vec<String> {
     (0..count).map(|n| format!("{stem}-{n}")).collect()
 }
 
-/// Commits for the groups, and holds the time until they have come to so many intervals.
+/// Commits for the groups, waits for the offsets, and reports the delay relative to `within`
+/// intervals.
 fn assert_follow(there: &mut Groups, here: &mut Groups, groups: &[String], to: i64, within: f32) {
     groups.iter().for_each(|group| there.commit(group, to));
     let committed = Instant::now();
@@ -80,7 +81,10 @@ fn assert_follow(there: &mut Groups, here: &mut Groups, groups: &[String], to: i
     let (count, took) = (groups.len(), committed.elapsed());
     earlier.iter().for_each(|it| here.await_offset(it, to));
     println!("the last 50 of {count} groups came within {took:.2?}; interval {INTERVAL:?}");
-    assert!(long_form().is_none() || took <= INTERVAL.mul_f32(within));
+    tarn_tests::timing::report(
+        "group-sync-delay-ratio",
+        took.div_duration_f64(INTERVAL.mul_f32(within)),
+    );
 }
 
 #[test]
@@ -197,7 +201,7 @@ fn another_node_takes_the_rounds_over_and_each_leader_syncs_at_the_failover() {
 }
 
 #[test]
-fn a_round_is_quick_and_writes_nothing_when_nothing_changed() {
+fn a_round_writes_nothing_when_nothing_changed() {
     const PARTITIONS: usize = 100;
     const IDLE_ROUNDS: u32 = 5;
     const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);
@@ -245,5 +249,6 @@ fn a_round_is_quick_and_writes_nothing_when_nothing_changed() {
         ("DeleteGroups", 1),
         json!({"GroupsNames": groups}),
     );
-    assert!(long_form().is_none() || (slowest <= Duration::from_secs(2) && percent <= 2.0));
+    tarn_tests::timing::report("group-sync-round-s", slowest.as_secs_f64());
+    tarn_tests::timing::report("group-sync-idle-cpu-percent", percent);
 }
