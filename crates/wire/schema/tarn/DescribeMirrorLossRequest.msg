@@ -8,3 +8,5 @@ fields
   Topics []string 0+
 # How long the source may take to say where its logs end; 0: it is not asked.
   SourceWaitMs int32 0+
+# Return Findings without partitions.
+  FindingsOnly bool 0+ tag=0

@@ -28,3 +28,9 @@ fields
       Groups []string 0+
 # Why something is not known.
   Notes []string 0+
+# Other risks of a failover that this broker knows of. Topic is empty for the whole mirror.
+  Findings []FailoverFinding 0+ tag=0
+    Kind string 0+
+    Topic string 0+
+    Text string 0+
+    Blocking bool 0+

@@ -4,7 +4,8 @@ flexible 0+
 listeners broker
 fields
   MirrorName string 0+
-# 0 close segments, 1 choose ends, 2 take snapshots, 3 create, 4 discard, 5 list, 6 delete.
+# 0 close segments, 1 choose ends, 2 take snapshots, 3 create, 4 discard, 5 list, 6 delete,
+# 7 inspect.
   Action int8 0+
 # Chosen by the caller; the ids of the new topics follow from it.
   DrillId uuid 0+

@@ -21,3 +21,13 @@ fields
     Prefix string 0+
     Partitions int32 0+
     TimeMs int64 0+
+# Of inspect: the committed offsets on the mirror topics, and what the drill cannot isolate.
+  Groups []DrillGroup 0+ tag=0
+    GroupId string 0+
+    Offsets []DrillOffset 0+
+      TopicName string 0+
+      PartitionIndex int32 0+
+      Offset int64 0+
+      LeaderEpoch int32 0+ default=-1
+      Metadata string 0+
+  Warnings []string 0+ tag=1

@@ -12,4 +12,6 @@ fields
     SourceClusterId string 0+ default=""
     TopicCount int32 0+ default=0
     TopicNames []string 0+
+# The rules by which it copies ACLs, for callers with DESCRIBE on the cluster.
+    AclRules []string 0+ tag=100
   Product string 0+ tag=100

@@ -14,4 +14,10 @@ fields
   LastMirrorOffset int64 0+ default=-1
   AbortedTransactions int32 0+ default=-1
 # What the history has of it: 0 nothing, 1 the table, 2 also the source's later answer.
+# 3: the source has mirrored the topic back.
   Reported int8 0+
+# Stored with partition 0: partitions of the topic that only the source had, ascending.
+  MissingPartitions []MissingPartition 0+ tag=0
+    PartitionIndex int32 0+
+    SourceEnd int64 0+
+    SourceEndAtMs int64 0+

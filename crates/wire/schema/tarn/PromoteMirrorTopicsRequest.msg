@@ -4,7 +4,7 @@ flexible 0+
 listeners broker
 fields
   MirrorName string 0+
-# 0 begin, 1 renew the lease, 2 fence, 3 commit, 4 abort, 5 lift fences.
+# 0 begin, 1 renew the lease, 2 fence, 3 commit, 4 abort, 5 lift fences, 6 check, 7 final sync.
   Action int8 0+
 # Chosen by the caller, the same in all requests of one run.
   PromotionId uuid 0+

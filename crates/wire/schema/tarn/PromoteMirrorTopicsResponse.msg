@@ -10,3 +10,11 @@ fields
   Topics []string 0+
 # Why other topics are not fenced, or why fences could not be lifted yet.
   FenceMessage string 0+ null=0+ default=null
+# Of check and sync: if not -1, nothing was done and the request must go to this broker.
+  CoordinatorId int32 0+ tag=0 default=-1
+# Of check and sync: state that differs from the source's. Topic is empty for the whole mirror.
+  Findings []PromotionFinding 0+ tag=1
+    Kind string 0+
+    Topic string 0+
+    Text string 0+
+    Blocking bool 0+
