@@ -11,6 +11,7 @@
 mod completion;
 mod demo;
 mod error;
+mod features;
 mod from_mm2;
 mod logging;
 mod mirror_acls;
@@ -54,6 +55,8 @@ enum Command {
     /// Format log directories and describe them.
     #[command(subcommand)]
     Storage(storage::StorageCommand),
+    /// Show feature levels, and finalize an upgrade.
+    Features(features::FeaturesArguments),
     /// Create, fill, watch and fail over mirrors (kafka-mirrors.sh).
     #[command(disable_help_flag = true)]
     Mirrors(ToolArguments),
@@ -88,6 +91,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     match Arguments::parse_from(arguments).command {
         Command::Server(a) => server::main(&a),
         Command::Storage(c) => storage::main(c),
+        Command::Features(a) => features::main(&a),
         Command::Mirrors(a) => {
             mirrors::main(ToolStyle::Mirrors, CalledAs::Tarn, text(&a.arguments))
         }

@@ -139,7 +139,8 @@ fn named(arguments: &MirrorAclsArguments) -> Result<Vec<Acl>, CliError> {
     Ok(acls)
 }
 
-fn check(code: i16, text: Option<&str>) -> Result<(), CliError> {
+/// The error of a response, if it has one.
+pub(crate) fn check(code: i16, text: Option<&str>) -> Result<(), CliError> {
     match ErrorCode(code) {
         ErrorCode::NONE => Ok(()),
         code => Err(CliError::Failed(format!(

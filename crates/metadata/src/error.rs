@@ -28,6 +28,15 @@ pub enum MetadataError {
         /// Version number.
         version: u32,
     },
+    /// The cluster was finalized by a newer release.
+    #[error(
+        "the cluster has tarn.format.version {level}, which this release does not support: run a \
+         newer release"
+    )]
+    UnknownFormat {
+        /// The finalized level.
+        level: i16,
+    },
     /// The frame before the record is broken.
     #[error("metadata record frame is broken: {0}")]
     Frame(String),

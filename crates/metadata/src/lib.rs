@@ -17,6 +17,7 @@ pub mod acl;
 pub mod config;
 mod delta;
 mod error;
+mod features;
 mod image;
 mod names;
 mod record;
@@ -25,11 +26,11 @@ mod replay;
 pub use config::InvalidConfig;
 pub use delta::{Change, Delta, TopicChange};
 pub use error::MetadataError;
+pub use features::{FORMAT_FIRST, FORMAT_LATEST, FORMAT_VERSION, feature_records};
 pub use image::{
-    Acls, BrokerEndpoint, BrokerFeature, BrokerImage, ConfigResource, Configs, DesiredState,
-    FORMAT_LATEST, FORMAT_VERSION, Image, METADATA_VERSION, MIRROR_VERSION, Membership,
-    PartitionImage, PatternAcls, ProducerIds, QuotaKey, ResourceType, ScramCredential, ScramUsers,
-    TopicImage, Topics,
+    Acls, BrokerEndpoint, BrokerFeature, BrokerImage, ConfigResource, Configs, DesiredState, Image,
+    METADATA_VERSION, MIRROR_VERSION, Membership, PartitionImage, PatternAcls, ProducerIds,
+    QuotaKey, ResourceType, ScramCredential, ScramUsers, TopicImage, Topics,
 };
 pub use names::{TopicNameProblem, check_topic_name, collision_key, names_collide};
 pub use record::Record;

@@ -14,7 +14,7 @@ use tarn_wire::messages::{
     NoOpRecord, PartitionChangeRecord, PartitionEpochRecord, PartitionRecord, ProducerIdsRecord,
     RegisterBrokerRecord, RegisterControllerRecord, RemoveAccessControlEntryRecord,
     RemoveTopicRecord, RemoveUserScramCredentialRecord, TopicRecord, UnfenceBrokerRecord,
-    UnregisterBrokerRecord, UserScramCredentialRecord,
+    UnregisterBrokerRecord, UserScramCredentialRecord, ZkMigrationStateRecord,
 };
 use tarn_wire::{Message, Reader, RecordMessage, Writer};
 
@@ -106,6 +106,8 @@ records! {
     Config(ConfigRecord),
     /// A feature gets a level.
     FeatureLevel(FeatureLevelRecord),
+    /// No effect; stops releases that do not check the format (see [`crate::feature_records`]).
+    FormatBarrier(ZkMigrationStateRecord),
     /// A block of producer ids was handed out.
     ProducerIds(ProducerIdsRecord),
     /// A client quota is set or removed.

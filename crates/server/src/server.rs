@@ -5,6 +5,7 @@
 //! served. A shutdown goes the other way round, after other brokers have taken the leaderships.
 
 mod directories;
+mod format;
 pub(crate) mod registration;
 mod serving;
 pub(crate) mod settings;

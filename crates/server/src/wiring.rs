@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_controller::plan::{NewTopic, SupportedFeature, plan_topic, supported_features};
+use tarn_controller::plan::{NewTopic, broker_features, plan_topic};
 use tarn_controller::{ApiError, Controller, ControllerError};
 use tarn_coordinator::{INTERNAL_REPLICAS, InternalTopic, TopicCreator};
 use tarn_group::{GroupConfig, GroupCoordinator};
@@ -14,7 +14,7 @@ use tarn_metadata::{Image, TopicChange};
 use tarn_replica::ReplicaManager;
 use tarn_types::{system_clock, topics};
 use tarn_wire::messages::BrokerRegistrationRequest;
-use tarn_wire::messages::broker_registration_request::{Feature, Listener as WireListener};
+use tarn_wire::messages::broker_registration_request::Listener as WireListener;
 use tarn_wire::{ErrorCode, Str, Uuid};
 use tokio_util::sync::CancellationToken;
 
@@ -74,18 +74,12 @@ pub(crate) fn registration(
         security_protocol: l.protocol as i16,
         ..WireListener::default()
     };
-    let feature = |feature: &SupportedFeature| Feature {
-        name: Str::from(feature.name),
-        min_supported_version: feature.min,
-        max_supported_version: feature.max,
-        ..Feature::default()
-    };
     BrokerRegistrationRequest {
         broker_id: config.node_id.0,
         cluster_id: Str::from(identity.cluster_id.as_str()),
         incarnation_id: Uuid::random(),
         listeners: advertised.iter().map(listener).collect(),
-        features: supported_features().iter().map(feature).collect(),
+        features: broker_features(),
         rack: config.text(keys::BROKER_RACK).map(Str::from),
         log_dirs: dirs
             .iter()

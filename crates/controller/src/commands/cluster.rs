@@ -12,8 +12,8 @@ use tokio::sync::oneshot;
 
 use crate::event_loop::Command;
 use crate::plan::{
-    PRODUCER_ID_BLOCK, check_duplicate, plan_heartbeat, plan_producer_ids, plan_registration,
-    plan_unregistration,
+    PRODUCER_ID_BLOCK, check_duplicate, check_features, plan_heartbeat, plan_producer_ids,
+    plan_registration, plan_unregistration,
 };
 use crate::{ApiError, Controller};
 
@@ -50,6 +50,7 @@ impl Controller {
                 check_duplicate(image, &request)?;
             }
             let planned = plan_registration(image, ctx, &cluster_id, &request)?;
+            check_features(image, &request)?;
             Ok::<_, ApiError>((planned.records, planned.broker_epoch))
         });
         registered.await

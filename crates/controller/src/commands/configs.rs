@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tarn_metadata::{ConfigResource, Image, Record, ResourceType};
+use tarn_metadata::{ConfigResource, FORMAT_VERSION, Image, Record, ResourceType};
 use tarn_wire::messages::alter_configs_response::AlterConfigsResourceResponse as ReplacedResource;
 use tarn_wire::messages::incremental_alter_configs_request::AlterableConfig;
 use tarn_wire::messages::incremental_alter_configs_response::AlterConfigsResourceResponse as AlteredResource;
@@ -140,6 +140,14 @@ impl Controller {
             let quorum = quorum.map(|update| update.max_version_level);
             let is_other = |update: &FeatureUpdateKey| update.feature != KRAFT_VERSION_FEATURE;
             request.feature_updates.retain(is_other);
+            for update in &request.feature_updates {
+                let level = update.max_version_level;
+                if update.feature == FORMAT_VERSION && !self.image().allows_format(level) {
+                    update_features(&self.image(), &request)?;
+                    self.check_voters_support(level).await?;
+                    break;
+                }
+            }
             // It is no record of the image, but one of the quorum's own, and cannot be taken back.
             if let Some(level) = quorum {
                 update_features(&self.image(), &request)?;

@@ -6,6 +6,7 @@
 
 mod cluster;
 mod configs;
+mod format;
 mod reassignments;
 mod scram;
 mod topics;

@@ -259,7 +259,8 @@ impl Controller {
         address: HostPort,
         until: Instant,
     ) -> Result<(i16, i16), ApiError> {
-        let asked = active::kraft_versions(&self.settings, id, address);
+        let asked =
+            active::supported_levels(&self.settings, id, address, active::KRAFT_VERSION_FEATURE);
         let answered = tokio::time::timeout_at(until, asked).await;
         let answered = answered.map_err(|_| "it took too long".to_owned());
         let answered = answered.and_then(|answer| answer.map_err(|error| error.to_string()));

@@ -3,12 +3,12 @@
 
 use std::mem;
 
-use tarn_metadata::{METADATA_VERSION, Record, Replay};
+use tarn_metadata::{METADATA_VERSION, Replay, feature_records};
 use tarn_raft::{Action, Event};
 use tarn_types::{NodeId, now_ms};
 use tarn_wire::Str;
 use tarn_wire::messages::{
-    AbortTransactionRecord, FeatureLevelRecord, LeaderChangeMessage, leader_change_message::Voter,
+    AbortTransactionRecord, LeaderChangeMessage, leader_change_message::Voter,
 };
 use tracing::{info, warn};
 
@@ -166,23 +166,10 @@ impl EventLoop {
     }
 
     fn bootstrap(&mut self) -> Result<(), ControllerError> {
-        let level = |name: Str, feature_level: i16| {
-            Record::from(FeatureLevelRecord {
-                name,
-                feature_level,
-                ..FeatureLevelRecord::default()
-            })
-        };
-        let mut records = vec![level(
-            Str::from_static(METADATA_VERSION),
-            METADATA_VERSION_LEVEL,
-        )];
-        records.extend(
-            self.settings
-                .bootstrap_features
-                .iter()
-                .map(|(name, feature_level)| level(name.clone(), *feature_level)),
-        );
+        let mut records = feature_records(METADATA_VERSION, METADATA_VERSION_LEVEL);
+        for (name, level) in &self.settings.bootstrap_features {
+            records.extend(feature_records(name, *level));
+        }
         records.extend(initial_users(&self.settings.metadata_dir)?);
         let Standing::Leading(leading) = &self.standing else {
             return Ok(());

@@ -1,9 +1,10 @@
 //! Finalized features: which exist, which levels they may have, and how they change.
 
 use tarn_metadata::{
-    FORMAT_LATEST, FORMAT_VERSION, Image, METADATA_VERSION, MIRROR_VERSION, Record,
+    FORMAT_LATEST, FORMAT_VERSION, Image, METADATA_VERSION, MIRROR_VERSION, Record, feature_records,
 };
-use tarn_wire::messages::FeatureLevelRecord;
+use tarn_wire::messages::BrokerRegistrationRequest;
+use tarn_wire::messages::broker_registration_request::Feature;
 use tarn_wire::{ErrorCode, Str};
 
 use crate::ApiError;
@@ -43,17 +44,51 @@ pub fn supported_features() -> &'static [SupportedFeature] {
     ]
 }
 
-/// The record that gives a feature a level, or `None` if it has it already. `may_lower` says
-/// whether the caller asked for a downgrade.
+/// The features with which a broker of this release registers.
+pub fn broker_features() -> Vec<Feature> {
+    let feature = |feature: &SupportedFeature| Feature {
+        name: Str::from_static(feature.name),
+        min_supported_version: feature.min,
+        max_supported_version: feature.max,
+        ..Feature::default()
+    };
+    supported_features().iter().map(feature).collect()
+}
+
+/// Rejects a broker that does not support a finalized level (35). A feature that it does not list
+/// is supported at level 0 only.
+pub(crate) fn check_features(
+    image: &Image,
+    request: &BrokerRegistrationRequest,
+) -> Result<(), ApiError> {
+    for name in supported_features().iter().map(|feature| feature.name) {
+        let listed = request.features.iter().find(|f| f.name == name);
+        let (min, max) = listed.map_or((0, 0), |f| {
+            (f.min_supported_version, f.max_supported_version)
+        });
+        let level = image.feature(name);
+        if level > 0 && !(min..=max).contains(&level) {
+            let message = format!(
+                "broker {} supports {name} {min} to {max}, but the cluster has level {level}",
+                request.broker_id
+            );
+            return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message));
+        }
+    }
+    Ok(())
+}
+
+/// The records that give a feature a level; none if it has it already. `may_lower` says whether the
+/// caller asked for a downgrade.
 ///
-/// Refuses an unknown feature or level (95), a lower level without `may_lower` (95), and
-/// mirror.version 0 while mirrors exist (95).
+/// Rejects (95) an unknown feature or level, a level that a registered broker does not support, a
+/// lower level without `may_lower`, any older format, and mirror.version 0 while mirrors exist.
 pub fn plan_feature(
     image: &Image,
     name: &str,
     level: i16,
     may_lower: bool,
-) -> Result<Option<Record>, ApiError> {
+) -> Result<Vec<Record>, ApiError> {
     let refuse = |message: String| Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message));
     let Some(feature) = supported_features()
         .iter()
@@ -69,7 +104,13 @@ pub fn plan_feature(
     }
     let present = image.feature(name);
     if level == present {
-        return Ok(None);
+        return Ok(Vec::new());
+    }
+    if name == FORMAT_VERSION && level != FORMAT_LATEST {
+        return refuse(format!(
+            "{name} can only be raised to {FORMAT_LATEST}: stored data is not converted to an \
+             older format"
+        ));
     }
     if level < present && !may_lower {
         return refuse(format!(
@@ -85,12 +126,16 @@ pub fn plan_feature(
             "mirror.version cannot be 0 while mirror {mirror} exists: delete all mirrors first"
         ));
     }
-    Ok(Some(
-        FeatureLevelRecord {
-            name: Str::from(name),
-            feature_level: level,
-            ..FeatureLevelRecord::default()
+    // Fenced brokers count: they return with the release that they registered with.
+    for broker in image.brokers().values() {
+        let listed = broker.features.iter().find(|f| f.name == name);
+        if !listed.map_or(0..=0, |f| f.min..=f.max).contains(&level) {
+            return refuse(format!(
+                "broker {} does not support {name} {level}: upgrade it, or unregister it if it \
+                 is permanently gone",
+                broker.id
+            ));
         }
-        .into(),
-    ))
+    }
+    Ok(feature_records(name, level))
 }

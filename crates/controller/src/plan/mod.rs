@@ -37,7 +37,10 @@ pub use directories::{
     InDirectory, held_by, is_directory, plan_directories, plan_online_directories,
 };
 pub use epochs::{Bump, BumpOutcome, LEADER_EPOCH_MAX, plan_epoch_bumps};
-pub use features::{METADATA_VERSION_LEVEL, SupportedFeature, plan_feature, supported_features};
+pub(crate) use features::check_features;
+pub use features::{
+    METADATA_VERSION_LEVEL, SupportedFeature, broker_features, plan_feature, supported_features,
+};
 pub use isr::{IsrChange, plan_isr_changes};
 pub(crate) use leaders::end_eligibility;
 pub use leaders::{

@@ -52,11 +52,12 @@ pub(crate) async fn ask<R: Request>(
     connect(settings, node, address).await?.call(request).await
 }
 
-/// Lowest and highest kraft.version of a node. One that does not name them has only 0.
-pub(crate) async fn kraft_versions(
+/// Lowest and highest level of a feature at a node. One that does not name them has only 0.
+pub(crate) async fn supported_levels(
     settings: &Settings,
     node: NodeId,
     address: HostPort,
+    name: &str,
 ) -> Result<(i16, i16), ClientError> {
     let request = ApiVersionsRequest {
         client_software_name: Str::from_static("tarn"),
@@ -65,7 +66,7 @@ pub(crate) async fn kraft_versions(
     };
     let response = ask(settings, node, address, &request).await?;
     let mut features = response.supported_features.iter();
-    let found = features.find(|feature| feature.name == KRAFT_VERSION_FEATURE);
+    let found = features.find(|feature| feature.name == name);
     Ok(found.map_or((0, 0), |found| (found.min_version, found.max_version)))
 }
 

@@ -51,6 +51,7 @@ pub fn registration(broker_id: i32) -> BrokerRegistrationRequest {
         broker_id,
         cluster_id: CLUSTER.into(),
         incarnation_id: Uuid::random(),
+        features: tarn_controller::plan::broker_features(),
         listeners: vec![listener],
         rack: None,
         log_dirs: vec![Uuid::from_halves(1, broker_id as u64)],

@@ -18,7 +18,7 @@ use super::{
     PartitionImage, ProducerIds, ResourceType, TopicImage,
 };
 use crate::acl::Acl;
-use crate::{Change, Delta, MetadataError, Record};
+use crate::{Change, Delta, FORMAT_LATEST, FORMAT_VERSION, MetadataError, Record};
 
 /// "Unchanged" in [`PartitionChangeRecord`]'s leader field.
 const LEADER_UNCHANGED: i32 = -2;
@@ -116,6 +116,7 @@ impl Image {
             // The brackets of a transaction are the replay's business; what stands between them
             // arrives here complete.
             Record::NoOp(_)
+            | Record::FormatBarrier(_)
             | Record::BeginTransaction(_)
             | Record::EndTransaction(_)
             | Record::AbortTransaction(_) => Ok(()),
@@ -391,6 +392,10 @@ impl Image {
         record: &FeatureLevelRecord,
         delta: &mut Delta,
     ) -> Result<(), MetadataError> {
+        if record.name == FORMAT_VERSION && record.feature_level > FORMAT_LATEST {
+            let level = record.feature_level;
+            return Err(MetadataError::UnknownFormat { level });
+        }
         let features = Arc::make_mut(&mut self.features);
         match record.feature_level {
             0 => features.remove(&record.name),

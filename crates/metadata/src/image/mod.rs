@@ -28,11 +28,6 @@ pub use topic::{PartitionImage, TopicImage, Topics};
 pub const METADATA_VERSION: &str = "metadata.version";
 /// Name of the mirror feature.
 pub const MIRROR_VERSION: &str = "mirror.version";
-/// Name of the feature that gates Tarn's stored formats and inter-node protocol. A cluster created
-/// by a release that wrote format 1 or 2 has level 0 until its upgrade is finalized.
-pub const FORMAT_VERSION: &str = "tarn.format.version";
-/// The newest format that this release supports. New clusters start with it.
-pub const FORMAT_LATEST: i16 = 3;
 
 /// The kind of thing a configuration belongs to; the numbers are those of the wire and of
 /// ConfigRecord.
@@ -252,7 +247,7 @@ impl Image {
 
     /// Whether nodes may store and send what `format` introduced.
     pub fn allows_format(&self, format: i16) -> bool {
-        self.feature(FORMAT_VERSION) >= format
+        self.feature(crate::FORMAT_VERSION) >= format
     }
 
     /// All finalized features with a level above 0.

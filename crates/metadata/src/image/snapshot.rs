@@ -6,15 +6,14 @@
 
 use tarn_types::NodeId;
 use tarn_wire::messages::{
-    ClientQuotaRecord, ConfigRecord, FeatureLevelRecord, MirrorMembershipRecord, PartitionRecord,
-    ProducerIdsRecord, RegisterBrokerRecord, TopicRecord, client_quota_record,
-    register_broker_record,
+    ClientQuotaRecord, ConfigRecord, MirrorMembershipRecord, PartitionRecord, ProducerIdsRecord,
+    RegisterBrokerRecord, TopicRecord, client_quota_record, register_broker_record,
 };
 
 use super::{
     BrokerImage, ConfigResource, Image, METADATA_VERSION, Membership, PartitionImage, TopicImage,
 };
-use crate::Record;
+use crate::{Record, feature_records};
 
 impl Image {
     /// Every resource that has configuration values.
@@ -57,20 +56,11 @@ impl Image {
     }
 
     fn feature_records(&self, records: &mut Vec<Record>) {
-        let record = |(name, level): (&tarn_wire::Str, &i16)| {
-            Record::from(FeatureLevelRecord {
-                name: name.clone(),
-                feature_level: *level,
-                ..FeatureLevelRecord::default()
-            })
-        };
-        records.extend(self.features.get_key_value(METADATA_VERSION).map(record));
-        records.extend(
-            self.features
-                .iter()
-                .filter(|(name, _)| ***name != *METADATA_VERSION)
-                .map(record),
-        );
+        let mut features: Vec<_> = self.features.iter().collect();
+        features.sort_by_key(|(name, _)| name.as_str() != METADATA_VERSION);
+        for (name, level) in features {
+            records.extend(feature_records(name, *level));
+        }
     }
 
     fn other_records(&self, records: &mut Vec<Record>) {

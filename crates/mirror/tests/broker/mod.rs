@@ -320,6 +320,7 @@ fn registration(node: NodeId) -> m::BrokerRegistrationRequest {
         broker_id: node.0,
         cluster_id: Str::from(CLUSTER),
         incarnation_id: Uuid::random(),
+        features: tarn_controller::plan::broker_features(),
         listeners: vec![m::broker_registration_request::Listener {
             name: "PLAINTEXT".into(),
             host: "localhost".into(),

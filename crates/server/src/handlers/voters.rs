@@ -38,16 +38,17 @@ pub(crate) async fn describe(
     }
 }
 
-/// UpdateFeatures (57). Features but kraft.version can be changed at any node.
+/// UpdateFeatures (57). Features but kraft.version can be changed at any node that knows the
+/// voters.
 pub(crate) async fn update_features(
     node: &Arc<Node>,
     call: &Call,
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
     let mut updates = request.feature_updates.iter();
-    if updates.any(|update| update.feature == KRAFT_VERSION_FEATURE)
-        && let Some(response) = passed_on(node, call, &request).await
-    {
+    let needs_leader = updates.any(|update| update.feature == KRAFT_VERSION_FEATURE)
+        || node.controller.voter_addresses().is_empty();
+    if needs_leader && let Some(response) = passed_on(node, call, &request).await {
         return response;
     }
     node.controller.update_features(request).await

@@ -25,8 +25,8 @@ use crate::config::Config;
 use crate::error::StartError;
 use crate::node::Node;
 
-/// Beside the metadata log: where each directory was last seen, for texts only.
-const SEEN: &str = "log-directories";
+/// Beside the metadata log: where each directory was last seen.
+pub(super) const SEEN: &str = "log-directories";
 
 /// Refuses a metadata directory whose log is gone although partitions are there: they would all be
 /// taken for strays.

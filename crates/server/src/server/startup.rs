@@ -206,6 +206,7 @@ impl Assembly {
         dirs: &mut Dirs,
     ) -> Result<(Registration, Vec<Uuid>), StartError> {
         let (config, controller) = (&self.config, &self.controller);
+        super::format::check(config, controller).await?;
         let missing = compare_dirs(config, identity, controller, dirs).await?;
         let request = wiring::registration(config, identity, &self.advertised, dirs);
         let registration =

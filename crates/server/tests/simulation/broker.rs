@@ -197,6 +197,7 @@ impl Broker {
             broker_id: self.id.0,
             cluster_id: Str::from_static(CLUSTER),
             incarnation_id: Uuid::random(),
+            features: tarn_controller::plan::broker_features(),
             listeners: vec![Listener {
                 name: Str::from_static("PLAINTEXT"),
                 host: Str::from_static("simulated"),

@@ -1,0 +1,131 @@
+//! `tarn features`: shows and raises feature levels, with the options of `kafka-features.sh`.
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use tarn_client::Handle;
+use tarn_server::storage::FORMAT_VERSION;
+use tarn_wire::Str;
+use tarn_wire::messages::update_features_request::FeatureUpdateKey;
+use tarn_wire::messages::{ApiVersionsRequest, ApiVersionsResponse, UpdateFeaturesRequest};
+
+use crate::mirror_acls::check;
+use crate::{CliError, mirrors};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct FeaturesArguments {
+    /// Brokers of the cluster, as HOST:PORT.
+    #[arg(long)]
+    bootstrap_server: String,
+    /// File with the security settings of a client.
+    #[arg(long)]
+    command_config: Option<PathBuf>,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Action {
+    /// Show the supported and the finalized level of each feature.
+    Describe,
+    /// Finalize an upgrade. A rollback to the previous release is impossible afterwards.
+    Upgrade {
+        /// The feature to raise. Default: tarn.format.version, to the newest supported level.
+        #[arg(long, value_name = "NAME=LEVEL", value_parser = feature_level)]
+        feature: Option<(String, i16)>,
+        /// Only check that every node supports the level.
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+fn feature_level(text: &str) -> Result<(String, i16), &'static str> {
+    let parse = |(name, level): (&str, &str)| Some((name.to_owned(), level.parse().ok()?));
+    text.split_once('=')
+        .and_then(parse)
+        .ok_or("expected NAME=LEVEL")
+}
+
+/// Runs the command.
+pub(crate) fn main(arguments: &FeaturesArguments) -> ExitCode {
+    mirrors::finish(crate::block_on(run(arguments)).and_then(|outcome| outcome))
+}
+
+async fn run(arguments: &FeaturesArguments) -> Result<(), CliError> {
+    let cluster = mirrors::client(
+        &arguments.bootstrap_server,
+        arguments.command_config.as_deref(),
+    )?;
+    let broker = cluster.any().await.map_err(CliError::failed)?;
+    let request = ApiVersionsRequest {
+        client_software_name: Str::from_static("tarn"),
+        client_software_version: Str::from_static(env!("CARGO_PKG_VERSION")),
+        ..ApiVersionsRequest::default()
+    };
+    let features = broker.call(&request).await.map_err(CliError::failed)?;
+    check(features.error_code, None)?;
+    let text = match &arguments.action {
+        Action::Describe => describe(&features),
+        Action::Upgrade { feature, dry_run } => {
+            let (name, level) = match feature {
+                Some((name, level)) => (name.as_str(), *level),
+                None => (FORMAT_VERSION, newest_format(&features)?),
+            };
+            upgrade(&broker, name, level, *dry_run).await?
+        }
+    };
+    writeln!(std::io::stdout(), "{text}").map_err(CliError::failed)
+}
+
+fn describe(features: &ApiVersionsResponse) -> String {
+    let mut lines = Vec::new();
+    for feature in &features.supported_features {
+        let mut finalized = features.finalized_features.iter();
+        let finalized = finalized.find(|other| other.name == feature.name);
+        lines.push(format!(
+            "Feature: {}\tSupportedMinVersion: {}\tSupportedMaxVersion: {}\t\
+             FinalizedVersionLevel: {}",
+            feature.name,
+            feature.min_version,
+            feature.max_version,
+            finalized.map_or(0, |finalized| finalized.max_version_level)
+        ));
+    }
+    lines.sort();
+    lines.join("\n")
+}
+
+fn newest_format(features: &ApiVersionsResponse) -> Result<i16, CliError> {
+    let mut supported = features.supported_features.iter();
+    let format = supported.find(|feature| feature.name == FORMAT_VERSION);
+    format.map(|feature| feature.max_version).ok_or_else(|| {
+        CliError::Failed(format!(
+            "The broker does not support {FORMAT_VERSION}: upgrade every node first"
+        ))
+    })
+}
+
+async fn upgrade(
+    broker: &Handle,
+    name: &str,
+    level: i16,
+    dry_run: bool,
+) -> Result<String, CliError> {
+    let request = UpdateFeaturesRequest {
+        feature_updates: vec![FeatureUpdateKey {
+            feature: Str::from(name),
+            max_version_level: level,
+            ..FeatureUpdateKey::default()
+        }],
+        validate_only: dry_run,
+        ..UpdateFeaturesRequest::default()
+    };
+    let response = broker.call(&request).await.map_err(CliError::failed)?;
+    check(response.error_code, response.error_message.as_deref())?;
+    for result in &response.results {
+        check(result.error_code, result.error_message.as_deref())?;
+    }
+    let verb = if dry_run { "can be" } else { "was" };
+    Ok(format!("{name} {verb} upgraded to {level}."))
+}

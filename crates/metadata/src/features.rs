@@ -1,0 +1,61 @@
+//! The records that set a feature level.
+
+use tarn_wire::Str;
+use tarn_wire::messages::{FeatureLevelRecord, ZkMigrationStateRecord};
+
+use crate::Record;
+
+/// Name of the feature that gates Tarn's stored formats and inter-node protocol. Level 0 stands for
+/// format 2, which was written before the feature existed.
+pub const FORMAT_VERSION: &str = "tarn.format.version";
+/// The format of the single-node release, which has no SCRAM records.
+pub const FORMAT_FIRST: i16 = 1;
+/// The newest format that this release supports. New clusters start with it.
+pub const FORMAT_LATEST: i16 = 3;
+/// The first format whose release checks the level when it reads the metadata log.
+const FORMAT_CHECKED: i16 = 3;
+
+/// The records that set a feature to a level, in the log and in snapshots.
+///
+/// Releases before format 3 ignore unknown features but stop at an unknown record type. So such a
+/// level is followed by a record that they do not know and that Kafka's tools read as a no-op.
+pub fn feature_records(name: &str, level: i16) -> Vec<Record> {
+    let mut records = vec![Record::from(FeatureLevelRecord {
+        name: Str::from(name),
+        feature_level: level,
+        ..FeatureLevelRecord::default()
+    })];
+    if name == FORMAT_VERSION && level >= FORMAT_CHECKED {
+        records.push(Record::FormatBarrier(ZkMigrationStateRecord::default()));
+    }
+    records
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Image, MetadataError};
+
+    fn image(level: i16) -> Result<Image, MetadataError> {
+        let applied = Image::default().apply(&feature_records(FORMAT_VERSION, level), 1, 1);
+        applied.map(|(image, _)| image)
+    }
+
+    #[test]
+    fn a_newer_format_is_not_replayed() {
+        let level = FORMAT_LATEST + 1;
+        assert_eq!(image(level), Err(MetadataError::UnknownFormat { level }));
+    }
+
+    #[test]
+    fn only_snapshots_of_a_finalized_cluster_stop_older_releases() {
+        let has_barrier = |level| {
+            let records = image(level).unwrap().to_records();
+            records
+                .iter()
+                .any(|r| matches!(r, Record::FormatBarrier(_)))
+        };
+        let levels = [0, FORMAT_FIRST, FORMAT_LATEST];
+        assert_eq!(levels.map(has_barrier), [false, false, true]);
+    }
+}
