@@ -15,6 +15,7 @@ mod look_around;
 pub mod patterns;
 mod security;
 pub(crate) mod throttles;
+mod unicode;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -93,7 +94,7 @@ pub enum DeletionPolicy {
 }
 
 /// The configuration of one mirror: canonical key → value as written. Values are validated when
-/// written; a value that no longer parses (written by another version) reads as its default.
+/// written; [`MirrorConfig::unusable`] names those that only another release can interpret.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct MirrorConfig {
     values: BTreeMap<String, String>,
@@ -214,10 +215,23 @@ impl MirrorConfig {
         self.value(key)?.into_text()
     }
 
+    /// A list as written. One that does not compile fails where it is used: its default would
+    /// select other names.
     fn list(&self, key: &str) -> Vec<String> {
-        self.value(key)
-            .and_then(ConfigValue::into_list)
-            .unwrap_or_default()
+        let written = self.get(key).or(self.defaults.get(key).map(String::as_str));
+        split_list(
+            written
+                .or_else(|| definition(key)?.default)
+                .unwrap_or_default(),
+        )
+    }
+
+    /// The stored keys that this release does not know or whose values it cannot parse. May block.
+    pub(crate) fn unusable(&self) -> Vec<String> {
+        let invalid = self
+            .iter()
+            .filter(|(key, value)| validate(key, value).is_err());
+        invalid.map(|(key, _)| key.to_owned()).collect()
     }
 
     /// `bootstrap.servers`; empty when missing.

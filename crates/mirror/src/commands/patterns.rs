@@ -105,7 +105,12 @@ impl<'a> PatternChange<'a> {
         let stored = self
             .stored
             .get_or_init(|| Patterns::shared(&split_list(&self.exclude)).ok());
-        let by_stored = stored.as_ref().is_some_and(|p| p.match_besides(topic));
+        let Some(stored) = stored else {
+            return Some(MirrorError::InvalidConfig(format!(
+                "The stored {TOPICS_EXCLUDE} is invalid in this release; correct it first"
+            )));
+        };
+        let by_stored = stored.match_besides(topic);
         if !by_stored && !self.asked.matches(topic) {
             return None;
         }

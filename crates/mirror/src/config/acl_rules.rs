@@ -62,7 +62,10 @@ impl Rule {
         let mut fields = text.splitn(5, ';').map(str::trim);
         let mut next = || fields.next().filter(|field| !matches!(*field, "" | "*"));
         let expression = |field: Option<&str>| {
-            let compiled = field.map(|field| Patterns::new(&[field]));
+            let compiled = field.map(|field| {
+                let patterns = Patterns::new(&[field])?;
+                patterns.check_for_any_name().map(|()| patterns)
+            });
             compiled.transpose().map_err(|error| error.reason)
         };
         Ok(Rule {

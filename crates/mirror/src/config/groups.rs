@@ -2,21 +2,15 @@
 
 use std::time::Duration;
 
-use tarn_metadata::config::split_list;
-
-use super::{BrokerSettings, MirrorConfig, definition};
+use super::{BrokerSettings, MirrorConfig};
 
 impl MirrorConfig {
     /// `mirror.groups.include` and `mirror.groups.exclude`, as written.
     pub(crate) fn group_lists(&self) -> (Vec<String>, Vec<String>) {
-        // Not through the table of keys, which would compile them here.
-        let list = |key: &str| {
-            let of_broker = self.defaults.get(key).map(String::as_str);
-            let written = self.get(key).or(of_broker);
-            let text = written.or_else(|| definition(key)?.default);
-            split_list(text.unwrap_or_default())
-        };
-        (list("mirror.groups.include"), list("mirror.groups.exclude"))
+        (
+            self.list("mirror.groups.include"),
+            self.list("mirror.groups.exclude"),
+        )
     }
 
     /// `mirror.groups.sync.interval.ms`, or the interval of the refresh.

@@ -42,6 +42,14 @@ fn regexes(value: &ConfigValue) -> Result<(), String> {
     }
 }
 
+fn group_regexes(value: &ConfigValue) -> Result<(), String> {
+    let ConfigValue::List(list) = value else {
+        return regexes(value);
+    };
+    let checked = Patterns::shared(list).and_then(|patterns| patterns.check_for_any_name());
+    checked.map_err(|e| e.to_string())
+}
+
 fn acl_rules(value: &ConfigValue) -> Result<(), String> {
     match value {
         ConfigValue::List(list) => AclRules::new(list).map(|_| ()),
@@ -53,6 +61,10 @@ const ACL_RULES: Validator = Validator::Rule(acl_rules, "must be a list of rules
 const ADDRESSES: Validator = Validator::Rule(addresses, "must be a list of host:port");
 const REGEXES: Validator =
     Validator::Rule(regexes, "must be a list of names or regular expressions");
+const GROUP_REGEXES: Validator = Validator::Rule(
+    group_regexes,
+    "must be a list of names or regular expressions",
+);
 
 /// Topic configs that stay local by default: those that describe brokers of one cluster, and those
 /// that would change the bytes or the safety of the copy. Both spellings of the timestamp limits,
@@ -228,7 +240,7 @@ pub static KEYS: &[ConfigDef] = &[
         Some(".*"),
         "Consumer groups whose offsets are synchronised.",
     )
-    .valid(REGEXES)
+    .valid(GROUP_REGEXES)
     .importance(Importance::Low),
     key(
         "mirror.groups.exclude",
@@ -236,7 +248,7 @@ pub static KEYS: &[ConfigDef] = &[
         Some(""),
         "Consumer groups whose offsets are not synchronised; wins over include.",
     )
-    .valid(REGEXES)
+    .valid(GROUP_REGEXES)
     .importance(Importance::Low),
     key(
         "mirror.groups.sync.interval.ms",

@@ -4,10 +4,11 @@
 use std::collections::HashSet;
 
 use regex::bytes::{RegexSet, RegexSetBuilder};
-use regex_syntax::ast::{self, Ast, Flag, Flags, GroupKind};
+use regex_syntax::ast::{self, Ast};
 use regex_syntax::hir::translate::TranslatorBuilder;
 
 use super::look_around::{Condition, LOOK_AROUNDS_MAX, Masked};
+use super::unicode;
 
 /// Longest single pattern, in bytes.
 pub const PATTERN_LEN_MAX: usize = 4 * 1024;
@@ -46,6 +47,8 @@ pub struct Patterns {
     /// Plain names with dots, which as patterns match any character there (Kafka's tools agree).
     dotted: Vec<String>,
     expressions: Option<Expressions>,
+    /// The first entry that is correct for ASCII names only.
+    ascii_only: Option<String>,
 }
 
 /// The entries of a list that are regular expressions.
@@ -127,8 +130,24 @@ impl Patterns {
             return Err(fail(alternatives[0], &reason));
         }
         patterns.names.extend(exact);
-        patterns.expressions = compile(&alternatives)?;
+        let mut reduced = Vec::new();
+        for pattern in alternatives {
+            let ascii = unicode::reduce(pattern);
+            if ascii.is_ascii_only && patterns.ascii_only.is_none() {
+                patterns.ascii_only = Some(pattern.to_owned());
+            }
+            reduced.push((pattern, ascii.text));
+        }
+        patterns.expressions = compile(&reduced)?;
         Ok(patterns)
+    }
+
+    /// Fails if the list could mismatch a non-ASCII name, as groups and principals can have.
+    pub(crate) fn check_for_any_name(&self) -> Result<(), PatternError> {
+        match &self.ascii_only {
+            Some(pattern) => Err(fail(pattern, "Unicode classes work only for topic names")),
+            None => Ok(()),
+        }
     }
 
     /// Whether nothing can match.
@@ -174,8 +193,7 @@ impl Patterns {
     }
 }
 
-/// Refuses what is no regular expression by itself, without compiling it; and what switches Unicode
-/// on, where a class of two bytes becomes one of several hundred ranges: 4 KiB of them took 300 ms.
+/// Refuses what is no regular expression by itself, without compiling it.
 fn read(pattern: &str) -> Result<Ast, String> {
     use ast::ErrorKind::{ClassUnclosed, GroupUnclosed};
     let at = |span: &ast::Span| span.start.offset + 1;
@@ -185,8 +203,6 @@ fn read(pattern: &str) -> Result<Ast, String> {
         kind @ (ClassUnclosed | GroupUnclosed) => kind.to_string(),
         kind => format!("{kind} at position {}", at(error.span())),
     })?;
-    ast::visit(&ast, NoUnicode)
-        .map_err(|()| "the flag 'u' is not allowed, classes are those of ASCII")?;
     let mut translator = TranslatorBuilder::new().unicode(false).utf8(false).build();
     match translator.translate(pattern, &ast) {
         Ok(_) => Ok(ast),
@@ -195,10 +211,10 @@ fn read(pattern: &str) -> Result<Ast, String> {
 }
 
 /// The ways in which a name can match one of the patterns. Those without look-around are one way.
-fn conditions(patterns: &[&str]) -> Result<Vec<Vec<Condition>>, PatternError> {
+fn conditions(patterns: &[Expression<'_>]) -> Result<Vec<Vec<Condition>>, PatternError> {
     let (mut alternatives, mut ordinary, mut looks) = (Vec::new(), Vec::new(), 0);
-    for pattern in patterns {
-        let bad = |reason: String| fail(pattern, &reason);
+    for (written, pattern) in patterns {
+        let bad = |reason: String| fail(written, &reason);
         let masked = Masked::new(pattern);
         looks += masked.looks.len();
         if looks > LOOK_AROUNDS_MAX {
@@ -208,7 +224,7 @@ fn conditions(patterns: &[&str]) -> Result<Vec<Vec<Condition>>, PatternError> {
         }
         let ast = read(&masked.text).map_err(bad)?;
         match masked.looks.is_empty() {
-            true => ordinary.push(*pattern),
+            true => ordinary.push(pattern.as_str()),
             false => alternatives.push(masked.conditions(&ast).map_err(bad)?),
         }
     }
@@ -221,32 +237,13 @@ fn conditions(patterns: &[&str]) -> Result<Vec<Vec<Condition>>, PatternError> {
     Ok(alternatives)
 }
 
-/// Fails at the first group or flag that switches Unicode on.
-struct NoUnicode;
-
-impl ast::Visitor for NoUnicode {
-    type Output = ();
-    type Err = ();
-
-    fn finish(self) -> Result<(), ()> {
-        Ok(())
-    }
-
-    fn visit_pre(&mut self, ast: &Ast) -> Result<(), ()> {
-        let on = |flags: &Flags| flags.flag_state(Flag::Unicode) == Some(true);
-        let is_on = match ast {
-            Ast::Flags(set) => on(&set.flags),
-            Ast::Group(group) => matches!(&group.kind, GroupKind::NonCapturing(f) if on(f)),
-            _ => false,
-        };
-        if is_on { Err(()) } else { Ok(()) }
-    }
-}
+/// An entry as it was written, and reduced to ASCII.
+type Expression<'a> = (&'a str, String);
 
 /// One automaton for all patterns, so that they share one size. As Java reads them: classes such as
 /// `\w` mean ASCII, which is all that topic names have.
-fn compile(patterns: &[&str]) -> Result<Option<Expressions>, PatternError> {
-    let Some(first) = patterns.first() else {
+fn compile(patterns: &[Expression<'_>]) -> Result<Option<Expressions>, PatternError> {
+    let Some((first, _)) = patterns.first() else {
         return Ok(None);
     };
     let mut members = Vec::new();
@@ -391,8 +388,7 @@ mod tests {
         );
         let unicode = ["(?u)\\w", "a(?iu:b)*", "(?u:\\pL{3})"];
         for pattern in unicode {
-            let reason = Patterns::new(&[pattern]).unwrap_err().reason;
-            assert!(reason.starts_with("the flag 'u'"), "{pattern}: {reason}");
+            Patterns::new(&[pattern.repeat(300)]).unwrap();
         }
         Patterns::new(&["(?-u)\\w", "(?i:b)*", "\\(?u"]).unwrap();
         assert!(

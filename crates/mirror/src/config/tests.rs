@@ -70,6 +70,13 @@ fn all_spellings_reach_the_same_value_and_the_asked_one_is_returned() {
 }
 
 #[test]
+fn a_stored_list_that_does_not_compile_is_an_error() {
+    let config = MirrorConfig::new([(TOPICS_INCLUDE, ".*"), (TOPICS_EXCLUDE, "a(")]);
+    assert_eq!(config.topic_patterns().unwrap_err().pattern, "a(");
+    assert_eq!(config.unusable(), [TOPICS_EXCLUDE]);
+}
+
+#[test]
 fn passwords_are_redacted_unless_the_broker_says_otherwise() {
     let config = MirrorConfig::new([("sasl.jaas.config", "secret")]);
     let find = |show| {

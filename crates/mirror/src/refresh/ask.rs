@@ -98,7 +98,9 @@ pub(crate) async fn joining(
     config: &MirrorConfig,
     topics: &[SourceTopic],
 ) -> Result<(BTreeMap<Str, TopicAtSource>, BTreeMap<Str, String>), SourceError> {
-    let excluded = config.excluded_properties().unwrap_or_default();
+    let excluded = config
+        .excluded_properties()
+        .map_err(|e| SourceError::Other(e.to_string()))?;
     let here = inherited_configs(&tools.replicas);
     let found = at_source(source, topics, &excluded, &here).await?;
     let cluster_id = tools.settings.cluster_id.clone();

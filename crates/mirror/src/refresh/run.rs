@@ -194,6 +194,7 @@ impl Refresher {
         self.check_cluster(mirror, (&image, &config), cluster.cluster_id.as_deref())
             .await?;
         let mut found = Found::default();
+        note_unusable(config.clone(), &mut found).await;
         let names = active_members(&image, mirror);
         let asked = self.members(mirror, source, &names, state).await;
         let is_coordinator = self.tools.store.is_name_coordinator(mirror);
@@ -447,6 +448,14 @@ fn step(found: &mut Found, name: &str, outcome: Result<(), SourceError>) -> bool
         found.note(ProblemKind::Refresh, name, &error.to_string());
     }
     outcome.is_ok()
+}
+
+/// Reports configs that another release stored and this one cannot interpret.
+async fn note_unusable(config: MirrorConfig, found: &mut Found) {
+    for key in crate::config::compiled::blocking(move || config.unusable()).await {
+        let text = "the stored value is invalid in this release; set or delete it";
+        found.note(ProblemKind::Refresh, &key, text);
+    }
 }
 
 /// Topics of a mirror whose desired state is MIRRORING, wanted ones included.
