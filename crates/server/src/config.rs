@@ -14,6 +14,7 @@ mod references;
 mod rules;
 mod sasl;
 mod security;
+mod stored;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

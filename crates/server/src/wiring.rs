@@ -162,6 +162,7 @@ pub(crate) fn groups(
 /// follow by themselves, behind the partitions.)
 pub(crate) async fn follow_metadata(node: Arc<Node>, stop: CancellationToken) {
     let mut images = node.controller.subscribe();
+    let mut before: Option<Arc<Image>> = None;
     loop {
         let next = tokio::select! {
             () = stop.cancelled() => return,
@@ -178,6 +179,10 @@ pub(crate) async fn follow_metadata(node: Arc<Node>, stop: CancellationToken) {
         node.live.follow(&node.config, &image);
         node.connections
             .set_caps(settings::caps(&node.config, &image));
+        if !delta.configs.is_empty() {
+            node.config.warn_of_unapplied(before.as_deref(), &image);
+        }
         node.applied.reached(image.offset());
+        before = Some(image);
     }
 }

@@ -293,8 +293,8 @@ fn refused_requests_do_not_fill_the_log() {
     tarn.check_healthy();
 }
 
-/// A broker key that is changed at run time is in force at once and after a restart; one that would
-/// not be is refused.
+/// A broker key that is changed at run time is in force at once and after a restart; a read-only
+/// one is rejected.
 #[test]
 fn a_broker_key_takes_effect_at_once_or_is_refused() {
     let mut tarn = Tarn::start();
@@ -332,8 +332,8 @@ fn a_broker_key_takes_effect_at_once_or_is_refused() {
     });
     open.clear();
     for key in [
-        "mirror.num.replica.fetchers",
-        "num.io.threads",
+        "num.partitions",
+        "sasl.enabled.mechanisms",
         "ssl.keystore.location",
     ] {
         wait::until(PROMPT, "a place is free again", || {

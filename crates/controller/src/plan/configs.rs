@@ -177,11 +177,12 @@ fn new_value(
     op: &ConfigOp,
 ) -> Result<Option<Str>, ApiError> {
     if op.change == ConfigChange::Delete
-        && !present.contains_key(&op.key)
         && resource.kind == ResourceType::BROKER
-        && config::find(ctx.rules.broker_configs, base_key(&op.key)).is_some()
+        && (present.contains_key(&op.key)
+            || config::find(ctx.rules.broker_configs, base_key(&op.key)).is_some())
     {
-        // Kafka's tools clear what they may have set, also where it has no effect here.
+        // Kafka's tools clear what they may have set, and another release may have stored a
+        // config that cannot be set in this one.
         return Ok(None);
     }
     let def = definition(ctx, resource, &op.key)?;

@@ -12,6 +12,7 @@ mod sasl;
 mod tls;
 mod typed;
 pub(crate) mod unserved;
+pub(crate) mod updates;
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -49,7 +50,7 @@ impl BrokerKey {
     /// The definition as the rules of the controller see it.
     fn alterable(&self) -> ConfigDef {
         ConfigDef {
-            dynamic: self.is_dynamic(),
+            dynamic: !self.is_read_only(),
             ..self.def
         }
     }

@@ -261,9 +261,8 @@ fn keys_without_effect_are_one_note() {
     assert!(warnings[0].is_note && warnings[0].message.contains("num.io.threads, num.network"));
 }
 
-/// A key that a change at run time would not reach is not alterable.
 #[test]
-fn only_keys_that_take_effect_at_once_can_be_altered() {
+fn security_keys_that_would_not_be_obeyed_cannot_be_altered() {
     let find = |name: &str| {
         let found = keys::definitions().iter().find(|def| def.name == name);
         found.is_some_and(|def| def.dynamic)
@@ -274,14 +273,15 @@ fn only_keys_that_take_effect_at_once_can_be_altered() {
         "mirror.fetch.max.bytes",
         "log.retention.ms",
         "ssl.keystore.location",
+        "num.io.threads",
+        "mirror.num.replica.fetchers",
     ] {
         assert!(find(name), "{name}");
     }
     for name in [
-        "num.io.threads",
+        "principal.builder.class",
         "ssl.principal.mapping.rules",
         "listeners",
-        "mirror.num.replica.fetchers",
     ] {
         assert!(!find(name), "{name}");
     }

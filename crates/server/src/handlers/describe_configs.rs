@@ -392,7 +392,7 @@ fn broker(
             .position(|layer| layer.name.as_str() == def.name)
             .unwrap_or(0);
         layers[..=own].rotate_right(1);
-        entry(def, key.doc(), layers, !key.is_dynamic(), request)
+        entry(def, key.doc(), layers, key.is_read_only(), request)
     });
     let of_listeners = listener_keys(node, image).into_iter().filter_map(|name| {
         let key = keys::find(name).filter(|_| is_asked(resource, name))?;
@@ -400,7 +400,7 @@ fn broker(
         layers.extend(broker_layers(node, image, key.def.name));
         Some(DescribeConfigsResourceResult {
             name: Str::from(name),
-            ..entry(&key.def, key.doc(), layers, !key.is_dynamic(), request)
+            ..entry(&key.def, key.doc(), layers, key.is_read_only(), request)
         })
     });
     Ok(described.chain(of_listeners).collect())

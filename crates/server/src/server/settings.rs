@@ -132,8 +132,12 @@ pub(super) fn replicas(config: &Config) -> ReplicaConfig {
     replica.cleaner = CleanerConfig {
         enabled: config.flag(keys::LOG_CLEANER_ENABLE),
         backoff_ms: config.number(keys::LOG_CLEANER_BACKOFF_MS).max(1) as u64,
-        map_bytes: usize::try_from(config.number(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE))
-            .unwrap_or(usize::MAX),
+        map_bytes: usize::try_from(
+            config
+                .number(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE)
+                .max(1 << 20),
+        )
+        .unwrap_or(usize::MAX),
         bytes_per_second: config
             .text(keys::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND)
             .and_then(|text| text.trim().parse().ok())

@@ -192,6 +192,7 @@ impl Assembly {
             // No partition is ever here, and no leader of the quorum has to be waited for.
             false => (Registration::none(), Vec::new()),
         };
+        let config = &config.with_stored(&controller.image());
         let replicas = start_replicas(config, controller, std::mem::take(dirs), missing).await?;
         let groups = wiring::groups(settings::groups(config), &replicas, controller);
         let (security, id) = (&self.between_nodes.brokers, &self.cluster_id);

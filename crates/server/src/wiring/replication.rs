@@ -19,7 +19,7 @@ use crate::node::Node;
 /// here.
 pub(crate) fn start_replication(node: &Node) {
     let writer = isr_writer(&node.controller, node.id());
-    let mut settings = settings(&node.config);
+    let mut settings = settings(&node.config.with_stored(&node.image()));
     settings.connection.security = node.between_nodes.brokers.clone();
     let epoch = node.registration.epoch();
     node.replicas.start_replication(settings, epoch, writer);

@@ -87,9 +87,9 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "Addresses to listen on, as NAME://HOST:PORT."),
     read_only("log.cleaner.backoff.ms", Long, Some("15000"), AtLeast(0),
         "Pause between two scans for compacted logs to clean."),
-    read_only("log.cleaner.dedupe.buffer.size", Long, Some("134217728"), AtLeast(1048576),
+    read_only("log.cleaner.dedupe.buffer.size", Long, Some("134217728"), Any,
         "Memory for the keys of the log that is being cleaned; what does not fit is left for the \
-         next run. Only what the log needs is taken."),
+         next run. Only what the log needs is taken. A value below 1 MiB counts as 1 MiB."),
     dynamic("log.cleaner.delete.retention.ms", Long, Some("86400000"), AtLeast(0),
         "Default of the topic key delete.retention.ms."),
     read_only("log.cleaner.enable", Boolean, Some("true"), Any,
