@@ -458,6 +458,11 @@ fn former_voters(
     journal: &Journal,
     former: BTreeSet<NodeId>,
 ) -> Result<Voters, ControllerError> {
+    let is_new = former.is_empty() && journal.end_offset() == 0;
+    if is_new && settings.is_controller && settings.bootstrap.is_empty() {
+        // There is no quorum to join, so this node starts its own.
+        return Ok(Voters::Static(BTreeSet::from([settings.me()])));
+    }
     if !settings.is_controller || !former.contains(&settings.me()) {
         return Ok(Voters::default());
     }

@@ -17,6 +17,7 @@ mod security;
 mod stored;
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -224,6 +225,27 @@ impl Config {
     pub fn has_peers(&self) -> bool {
         let is_other = |voter: &Voter| voter.id != self.node_id;
         self.voters.iter().any(is_other) || !self.bootstrap_controllers.is_empty()
+    }
+
+    /// Whether this node has both roles and `controller.quorum.bootstrap.servers` names only its
+    /// own listener on loopback, as Kafka's sample file does. There is no other quorum to join.
+    pub(crate) fn bootstraps_from_itself(&self) -> bool {
+        let ip = |host: &str| match host {
+            "" => Some(IpAddr::from(Ipv4Addr::UNSPECIFIED)),
+            "localhost" => Some(IpAddr::from(Ipv4Addr::LOCALHOST)),
+            _ => host.parse().ok(),
+        };
+        let is_own = |(host, port): &(String, u16)| {
+            let on_port = self.controller_listeners.iter().filter(|l| l.port == *port);
+            let mut bound = on_port.filter_map(|listener| ip(&listener.host));
+            ip(host).is_some_and(|named| {
+                named.is_loopback() && bound.any(|own| own == named || own.is_unspecified())
+            })
+        };
+        self.is_broker
+            && self.voters.iter().all(|voter| voter.id == self.node_id)
+            && !self.bootstrap_controllers.is_empty()
+            && self.bootstrap_controllers.iter().all(is_own)
     }
 
     /// Whether only brokers use this listener: the one of `inter.broker.listener.name`, when

@@ -56,7 +56,8 @@ fn first_voters(config: &Config, first: &FirstVoters) -> Result<Vec<InitialVoter
     let listener = config.advertised_controller_listeners.first();
     match first {
         FirstVoters::Configured => {
-            let has_bootstrap = !config.bootstrap_controllers.is_empty();
+            let has_bootstrap =
+                !config.bootstrap_controllers.is_empty() && !config.bootstraps_from_itself();
             if config.is_controller && config.voters.is_empty() && has_bootstrap {
                 return Err("needs to know whether the metadata quorum exists: add \
                             --no-initial-controllers to join it, or --standalone or \
@@ -72,7 +73,9 @@ fn first_voters(config: &Config, first: &FirstVoters) -> Result<Vec<InitialVoter
                     .to_owned(),
             );
         }
-        FirstVoters::Joined if config.bootstrap_controllers.is_empty() => {
+        FirstVoters::Joined
+            if config.bootstrap_controllers.is_empty() || config.bootstraps_from_itself() =>
+        {
             return Err("does not say where the metadata quorum is: write \
                         controller.quorum.bootstrap.servers"
                 .to_owned());
@@ -287,7 +290,7 @@ pub(crate) fn identity(config: &Config) -> Result<Identity, StartError> {
             return Err(StartError::Format { path, reason });
         }
         Some(id) => id,
-        None if config.has_peers() => {
+        None if config.has_peers() && !config.bootstraps_from_itself() => {
             let reason =
                 "is not formatted, and may belong to a cluster that exists: `tarn storage \
                 format --cluster-id ID --config FILE`; where the file has no \

@@ -117,6 +117,9 @@ fn quorum(config: &Config, bound: &[BoundListener], settings: &mut Settings) {
         };
         settings.voters = config.voters.iter().map(voter).collect();
     }
+    if config.bootstraps_from_itself() {
+        settings.bootstrap.clear();
+    }
 }
 
 pub(super) fn replicas(config: &Config) -> ReplicaConfig {
