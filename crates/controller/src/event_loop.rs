@@ -152,6 +152,8 @@ pub(crate) struct EventLoop {
     membership: Membership,
     bytes_since_snapshot: u64,
     records_since_snapshot: u64,
+    /// When the oldest of those records has waited long enough for a snapshot.
+    snapshot_at: Option<Instant>,
 }
 
 /// What comes next.
@@ -201,8 +203,7 @@ impl EventLoop {
         }
         let quorum = quorum(&settings, voters);
         let core = Core::new(quorum, stored, journal.history(), snapshot_end)?;
-        let image = base.image;
-        start.shared.start_from(image.clone());
+        start.shared.start_from(base.image.clone());
         let now = Instant::now();
         let mut this = Self {
             sessions: Sessions::new(settings.broker_session_timeout, now),
@@ -216,7 +217,7 @@ impl EventLoop {
             quorum_state,
             core,
             events: VecDeque::new(),
-            standing: Standing::follow(Replay::new(image), replay_from),
+            standing: Standing::follow(Replay::new(base.image), replay_from),
             queue: VecDeque::new(),
             turn: None,
             forwarding: Forwarding::default(),
@@ -226,6 +227,7 @@ impl EventLoop {
             membership: Membership::default(),
             bytes_since_snapshot: 0,
             records_since_snapshot: 0,
+            snapshot_at: None,
         };
         this.step(Event::Start)?;
         this.journal.ballast.refill();
@@ -321,7 +323,12 @@ impl EventLoop {
             .filter(|_| to_keep)
             .map(|since| since + SYNCED_END_AFTER);
         let tick_at = self.has_peers().then_some(next_tick);
-        let received = match keep_at.into_iter().chain(tick_at).min() {
+        self.snapshot_if_old();
+        let received = match [keep_at, tick_at, self.snapshot_at]
+            .into_iter()
+            .flatten()
+            .min()
+        {
             None => commands.recv().map_err(|_| RecvTimeoutError::Disconnected),
             Some(at) => commands.recv_timeout(at.saturating_duration_since(Instant::now())),
         };
@@ -394,6 +401,22 @@ impl EventLoop {
         };
         self.journal.delete_below(covered.offset)?;
         self.step(Event::LogStartsAt(self.journal.start_offset()))
+    }
+
+    /// Takes a snapshot when its time has come, and schedules the next one.
+    fn snapshot_if_old(&mut self) {
+        let now = Instant::now();
+        if self.snapshot_at.take_if(|at| *at <= now).is_some()
+            && let Err(error) = self.take_snapshot()
+        {
+            error!(%error, "no metadata snapshot could be taken");
+        }
+        self.snapshot_at = match self.records_since_snapshot {
+            0 => None,
+            _ => self
+                .snapshot_at
+                .or_else(|| now.checked_add(self.settings.snapshot_after?)),
+        };
     }
 
     fn snapshot_if_due(&mut self) {

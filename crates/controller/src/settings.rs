@@ -109,6 +109,8 @@ pub struct Settings {
     pub snapshot_after_bytes: u64,
     /// A snapshot is also taken after this many records.
     pub snapshot_after_records: u64,
+    /// metadata.log.max.snapshot.interval.ms; `None` disables it.
+    pub snapshot_after: Option<Duration>,
     /// Feature levels written at the very first start, beside metadata.version.
     pub bootstrap_features: Vec<(Str, i16)>,
     /// What decisions are made by.
@@ -148,6 +150,7 @@ impl Settings {
             segment_bytes: 64 << 20,
             snapshot_after_bytes: 20 << 20,
             snapshot_after_records: 200_000,
+            snapshot_after: None,
             bootstrap_features: vec![(
                 Str::from_static(tarn_metadata::FORMAT_VERSION),
                 tarn_metadata::FORMAT_LATEST,

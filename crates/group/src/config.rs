@@ -15,6 +15,8 @@ pub struct GroupConfig {
     pub offsets_topic_replication_factor: i16,
     /// `offsets.topic.segment.bytes`, used at creation only.
     pub offsets_topic_segment_bytes: i32,
+    /// `offsets.commit.timeout.ms`.
+    pub commit_timeout_ms: u64,
     /// `offsets.retention.minutes`, in ms.
     pub offsets_retention_ms: i64,
     /// `offsets.retention.check.interval.ms`.
@@ -52,6 +54,7 @@ impl Default for GroupConfig {
             offsets_topic_partitions: 50,
             offsets_topic_replication_factor: 1,
             offsets_topic_segment_bytes: 104_857_600,
+            commit_timeout_ms: 5_000,
             offsets_retention_ms: 7 * 86_400_000,
             offsets_retention_check_ms: 600_000,
             offset_metadata_bytes_max: 4096,

@@ -51,7 +51,10 @@ impl GroupCoordinator {
         let shard_config = config.clone();
         let factory = move |_| GroupShard::new(&shard_config);
         let runtime = Runtime::new(
-            RuntimeConfig::new(config.topic()),
+            RuntimeConfig {
+                write_timeout_ms: config.commit_timeout_ms,
+                ..RuntimeConfig::new(config.topic())
+            },
             store,
             creator,
             clock,

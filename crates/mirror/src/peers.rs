@@ -75,7 +75,7 @@ impl NetworkPeers {
             client_id: Str::from("tarn-broker"),
             security: broker.inter_broker_security.clone(),
             connect_timeout: CONNECT_LIMIT,
-            request_timeout: ANSWER_LIMIT,
+            request_timeout: ANSWER_LIMIT.min(broker.request_timeout),
             ..ConnectionOptions::default()
         };
         // Addresses come from the metadata of this node, so nobody is asked for them.

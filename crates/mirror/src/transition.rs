@@ -235,6 +235,8 @@ pub struct RetryPolicy {
     /// `mirror.failed.retry.max.attempts`: for failures that are not about connectivity; 0 disables
     /// retries.
     pub attempts_max: i16,
+    /// `mirror.truncation.backoff.ms`: before a preparation or a stop step is retried.
+    pub step_backoff_ms: i64,
 }
 
 impl Default for RetryPolicy {
@@ -243,6 +245,7 @@ impl Default for RetryPolicy {
             initial_backoff_ms: 1_000,
             backoff_ms_max: 300_000,
             attempts_max: 100,
+            step_backoff_ms: 1_000,
         }
     }
 }

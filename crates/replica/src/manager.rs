@@ -56,6 +56,8 @@ pub struct ReplicaConfig {
     pub missing_dirs: Vec<Uuid>,
     /// `log.ack.durability`.
     pub durability: Durability,
+    /// Threads that open and recover logs; at least 1.
+    pub recovery_threads: usize,
     /// Threads that sync; 0 = [`ReplicaManager::sync_next`] does their work.
     pub sync_threads: usize,
     /// Bounds within which appends nobody waits for reach the disk.
@@ -86,6 +88,7 @@ impl ReplicaConfig {
             log_dirs,
             missing_dirs: Vec::new(),
             durability: Durability::Disk,
+            recovery_threads: BLOCKING_JOBS_MAX,
             sync_threads: SYNC_THREADS,
             sync_policy: SyncPolicy::default(),
             broker_values: BrokerValues::new(),
@@ -614,7 +617,8 @@ impl ReplicaManager {
         if to_open.is_empty() {
             return;
         }
-        let per_job = to_open.len().div_ceil(BLOCKING_JOBS_MAX).clamp(1, 64);
+        let threads = self.config.recovery_threads;
+        let per_job = to_open.len().div_ceil(threads).clamp(1, 64);
         let mut jobs = tokio::task::JoinSet::new();
         let mut rest = to_open.into_iter();
         loop {
@@ -622,7 +626,7 @@ impl ReplicaManager {
             if batch.is_empty() {
                 break;
             }
-            if jobs.len() >= BLOCKING_JOBS_MAX {
+            if jobs.len() >= threads {
                 self.host(jobs.join_next().await);
             }
             let (dirs, stop) = (self.dirs.clone(), self.cancel.clone());

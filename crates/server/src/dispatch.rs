@@ -244,7 +244,12 @@ pub(crate) struct Route {
 
 impl Route {
     /// Versions to announce on a listener; `None` when the API does not belong there now.
-    pub(crate) fn announced(&self, mirror_enabled: bool, controller: bool) -> Option<VersionRange> {
+    pub(crate) fn announced(
+        &self,
+        node: &Node,
+        mirror_enabled: bool,
+        controller: bool,
+    ) -> Option<VersionRange> {
         let api = self.key.api()?;
         let served = if controller {
             api.listeners.controller
@@ -258,11 +263,15 @@ impl Route {
         if self.key == ApiKey::CREATE_TOPICS && mirror_enabled {
             versions.max = CREATE_TOPICS_WITH_MIRROR;
         }
+        // The only API of Kafka 4.3 with an unstable version.
+        if self.key == ApiKey::INIT_PRODUCER_ID && node.live.offers_unstable {
+            versions.max = api.codec().max;
+        }
         Some(versions)
     }
 
-    fn accepts(&self, version: i16, mirror_enabled: bool, controller: bool) -> bool {
-        let Some(mut versions) = self.announced(mirror_enabled, controller) else {
+    fn accepts(&self, version: i16, node: &Node, controller: bool) -> bool {
+        let Some(mut versions) = self.announced(node, node.mirror_enabled(), controller) else {
             return false;
         };
         versions.max = versions.max.max(self.accepted_max.unwrap_or(versions.max));
@@ -320,13 +329,9 @@ pub(crate) async fn handle(
     let (header, body) = tarn_wire::decode_request_header(frame).map_err(Refusal::Header)?;
     let (key, version) = (header.key, header.version);
     let route = ROUTES.iter().enumerate().find(|(_, r)| r.key == key);
-    let Some((row, route)) = route.filter(|(_, route)| {
-        route.accepts(
-            version,
-            node.mirror_enabled(),
-            connection.listener.controller,
-        )
-    }) else {
+    let Some((row, route)) =
+        route.filter(|(_, route)| route.accepts(version, node, connection.listener.controller))
+    else {
         return Err(Refusal::Unsupported { key, version });
     };
     // Detached: a client id must not keep the whole frame in memory, nor stand in the way of

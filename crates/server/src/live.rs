@@ -25,6 +25,8 @@ pub(crate) struct Live {
     pub(crate) read_only_error_code: i16,
     /// `request.max.elements`.
     pub(crate) elements_max: usize,
+    /// `unstable.api.versions.enable`.
+    pub(crate) offers_unstable: bool,
     fetch_bytes_max: AtomicI64,
     fetch_wait_ms_max: AtomicI64,
     produce_wait_ms_max: AtomicI64,
@@ -40,6 +42,7 @@ impl Live {
             partitions_described_max: count(keys::MAX_REQUEST_PARTITION_SIZE_LIMIT),
             read_only_error_code: config.number(keys::MIRROR_READ_ONLY_ERROR_CODE) as i16,
             elements_max: count(keys::REQUEST_MAX_ELEMENTS),
+            offers_unstable: config.flag(keys::UNSTABLE_API_VERSIONS_ENABLE),
             fetch_bytes_max: AtomicI64::default(),
             fetch_wait_ms_max: AtomicI64::default(),
             produce_wait_ms_max: AtomicI64::default(),

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tarn_security::{ClientSecurity, RemoteRules};
 use tarn_types::NodeId;
@@ -22,6 +23,8 @@ pub struct BrokerSettings {
     pub inter_broker_listener: Option<Str>,
     /// How connections to that listener are secured.
     pub inter_broker_security: ClientSecurity,
+    /// `request.timeout.ms` of the broker.
+    pub request_timeout: Duration,
     /// The files, variables and token endpoints that a mirror may name.
     pub remote_rules: Arc<RemoteRules>,
     /// `mirror.source.allowed.addresses`.
@@ -59,6 +62,7 @@ impl BrokerSettings {
             cluster_id,
             inter_broker_listener: None,
             inter_broker_security: ClientSecurity::default(),
+            request_timeout: Duration::from_secs(30),
             remote_rules: Arc::default(),
             allowed_addresses: Vec::new(),
             product: Str::from(concat!("tarn ", env!("CARGO_PKG_VERSION"))),

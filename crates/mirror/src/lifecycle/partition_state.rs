@@ -21,9 +21,6 @@ use crate::transition::{Action, Event, PartitionRecord, RetryPolicy, step};
 const STORE_BACKOFF_MS: i64 = 100;
 /// Longest pause after the store did not answer: its next coordinator is found within a second.
 const STORE_BACKOFF_MS_MAX: i64 = 1_000;
-/// Pause before a preparation that could not be decided, or a stop step that failed, is tried
-/// again.
-const STEP_BACKOFF_MS: i64 = 1_000;
 
 /// First pause before the data plane is told again to fetch a partition: an assignment can be lost
 /// to a fetcher that panics. The pause doubles each time, so that thousands of quiet partitions
@@ -442,7 +439,7 @@ impl PartitionState {
 
     /// A job could not do its work now; the same action is tried again.
     pub(crate) fn again(&mut self, reason: String, at: Now) {
-        self.due_ms = at.ms + STEP_BACKOFF_MS;
+        self.due_ms = at.ms.saturating_add(at.policy.step_backoff_ms);
         self.undecided_since_ms = None;
         self.delayed(reason, at.ms);
     }

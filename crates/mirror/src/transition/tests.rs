@@ -7,6 +7,7 @@ use super::*;
 const POLICY: RetryPolicy = RetryPolicy {
     initial_backoff_ms: 1_000,
     backoff_ms_max: 300_000,
+    step_backoff_ms: 1_000,
     attempts_max: 100,
 };
 

@@ -52,7 +52,7 @@ pub(crate) async fn handle(
     };
     let mirror = node.mirror_enabled();
     // Some clients fail on keys that they do not know.
-    let api_keys = announced(call, mirror && may_speak_mirror);
+    let api_keys = announced(node, call, mirror && may_speak_mirror);
     let image = node.image();
     let finalized = |name: &str, level: i16| FinalizedFeatureKey {
         name: Str::from(name),
@@ -108,9 +108,9 @@ fn supported(version: i16, mirror: bool) -> Vec<SupportedFeatureKey> {
 }
 
 /// What is announced on the caller's listener.
-fn announced(call: &Call, mirror: bool) -> Vec<ApiVersion> {
+fn announced(node: &Node, call: &Call, mirror: bool) -> Vec<ApiVersion> {
     let row = |route: &Route| {
-        let versions = route.announced(mirror, call.connection.listener.controller)?;
+        let versions = route.announced(node, mirror, call.connection.listener.controller)?;
         Some(ApiVersion {
             api_key: route.key.0,
             min_version: versions.min,

@@ -31,6 +31,11 @@ pub(super) fn broker_session(config: &Config) -> Duration {
     Duration::from_millis(config.number(keys::BROKER_SESSION_TIMEOUT_MS).max(1) as u64)
 }
 
+/// Maximum wait for a response from another broker.
+pub(crate) fn request_timeout(config: &Config) -> Duration {
+    Duration::from_millis(config.number(keys::REQUEST_TIMEOUT_MS).max(100) as u64)
+}
+
 /// Settings of the controller; `bound` are its listeners with the ports that were really bound.
 pub(super) fn controller(
     config: &Config,
@@ -61,6 +66,10 @@ pub(super) fn controller(
     settings.snapshot_after_bytes = config
         .number(keys::METADATA_LOG_MAX_RECORD_BYTES_BETWEEN_SNAPSHOTS)
         .max(1) as u64;
+    let interval_ms = config
+        .number(keys::METADATA_LOG_MAX_SNAPSHOT_INTERVAL_MS)
+        .unsigned_abs();
+    settings.snapshot_after = (interval_ms > 0).then(|| Duration::from_millis(interval_ms));
     settings.rules = Rules {
         num_partitions: config.number(keys::NUM_PARTITIONS) as i32,
         default_replication_factor: config.number(keys::DEFAULT_REPLICATION_FACTOR) as i16,
@@ -132,6 +141,10 @@ pub(super) fn replicas(config: &Config) -> ReplicaConfig {
     replica.checkpoint_ms = config
         .number(keys::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS)
         .max(1000) as u64;
+    let threads = keys::NUM_RECOVERY_THREADS_PER_DATA_DIR;
+    if config.is_set(threads.name()) {
+        replica.recovery_threads = config.number(threads) as usize * config.log_dirs.len();
+    }
     replica.cleaner = CleanerConfig {
         enabled: config.flag(keys::LOG_CLEANER_ENABLE),
         backoff_ms: config.number(keys::LOG_CLEANER_BACKOFF_MS).max(1) as u64,
@@ -170,6 +183,9 @@ pub(super) fn groups(config: &Config) -> GroupConfig {
             false => -1,
         },
         offsets_topic_segment_bytes: int(keys::OFFSETS_TOPIC_SEGMENT_BYTES),
+        commit_timeout_ms: config
+            .number(keys::OFFSETS_COMMIT_TIMEOUT_MS)
+            .unsigned_abs(),
         offsets_retention_ms: config
             .number(keys::OFFSETS_RETENTION_MINUTES)
             .saturating_mul(60_000),

@@ -106,8 +106,10 @@ fn broker_settings(config: &Config, cluster_id: &str) -> BrokerSettings {
     settings.retry = RetryPolicy {
         initial_backoff_ms: config.number(keys::MIRROR_FAILED_RETRY_INITIAL_BACKOFF_MS),
         backoff_ms_max: config.number(keys::MIRROR_FAILED_RETRY_MAX_BACKOFF_MS),
+        step_backoff_ms: config.number(keys::MIRROR_TRUNCATION_BACKOFF_MS),
         attempts_max: config.number(keys::MIRROR_FAILED_RETRY_MAX_ATTEMPTS) as i16,
     };
+    settings.request_timeout = crate::server::settings::request_timeout(config);
     settings.callers_max = config.number(keys::MIRROR_WIRE_DIALECT_CALLERS_MAX) as usize;
     settings.show_sensitive = config.flag(keys::MIRROR_DESCRIBE_CONFIGS_SENSITIVE_VALUES);
     settings.remote_rules = config.remote_rules.clone();

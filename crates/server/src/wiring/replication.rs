@@ -29,7 +29,10 @@ fn settings(config: &Config) -> ReplicationConfig {
     let int = |key| i32::try_from(config.number(key)).unwrap_or(i32::MAX);
     ReplicationConfig {
         listener: Str::from(config.listener_between_brokers()),
-        connection: ConnectionOptions::default(),
+        connection: ConnectionOptions {
+            request_timeout: crate::server::settings::request_timeout(config),
+            ..ConnectionOptions::default()
+        },
         fetchers: int(keys::NUM_REPLICA_FETCHERS),
         partition_bytes_max: int(keys::REPLICA_FETCH_MAX_BYTES),
         response_bytes_max: int(keys::REPLICA_FETCH_RESPONSE_MAX_BYTES),

@@ -10,6 +10,7 @@ const AT: Now = Now {
     policy: RetryPolicy {
         initial_backoff_ms: 1_000,
         backoff_ms_max: 300_000,
+        step_backoff_ms: 1_000,
         attempts_max: 100,
     },
     random: 0.5,

@@ -170,15 +170,16 @@ pub(super) const KEYS: &[BrokerKey] = &[
     read_only("metadata.log.max.record.bytes.between.snapshots", Long, Some(
         "20971520"), AtLeast(1), "Bytes of metadata records after which a snapshot is made."),
     read_only("metadata.log.max.snapshot.interval.ms", Long, Some(
-        "3600000"), AtLeast(0), "Longest time between two metadata snapshots while records \
-            arrive."),
+        "3600000"), AtLeast(0), "Maximum time until a new metadata record is in a snapshot; 0 \
+            disables the limit."),
     dynamic("min.insync.replicas", Int, Some("1"), AtLeast(1),
         "Default of the topic key min.insync.replicas."),
     read_only("node.id", Int, None, AtLeast(0), "Id of this node, unique in the cluster."),
     read_only("num.partitions", Int, Some("1"), AtLeast(1), "Partition count of topics that are \
         created without one."),
     read_only("num.recovery.threads.per.data.dir", Int, Some(
-        "2"), AtLeast(1), "Threads that open and recover logs at start, for each log directory."),
+        "2"), AtLeast(1), "Threads that open and recover logs, for each log directory; not set: \
+            8 in total."),
     read_only("num.replica.fetchers", Int, Some("1"), AtLeast(1),
         "Connections on which a follower fetches from one leader."),
     read_only("offset.metadata.max.bytes", Int, Some("4096"), Any,
@@ -222,7 +223,8 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "Kafka's RackAwareReplicaSelector sends consumers to an in-sync replica in their rack \
          (KIP-392); any other value leaves them with the leader."),
     read_only("request.timeout.ms", Int, Some("30000"), Any,
-        "Longest wait of a request between brokers."),
+        "Maximum wait for a response from another broker, at least 100 ms. Requests for mirror \
+         state wait at most 5 s."),
     read_only("sasl.mechanism.controller.protocol", String, Some("GSSAPI"), Any,
         "SASL mechanism with which this node logs in to controllers."),
     read_only("sasl.mechanism.inter.broker.protocol", String, Some("GSSAPI"), Any,

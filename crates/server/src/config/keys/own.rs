@@ -158,7 +158,7 @@ pub(super) const KEYS: &[BrokerKey] = &[
     read_only("mirror.source.allowed.addresses", List, Some(""), Any,
         "The only addresses that mirrors connect to, each HOST:PORT; the host may be *.DOMAIN and \
          the port *. Empty allows all."),
-    read_only("mirror.truncation.backoff.ms", Long, Some("5000"), AtLeast(0),
+    read_only("mirror.truncation.backoff.ms", Long, Some("1000"), AtLeast(0),
         "Pause before a truncation or a reset marker is tried again."),
     read_only("mirror.failed.retry.initial.backoff.ms", Long, Some(
         "1000"), AtLeast(1), "First pause before a failed partition is tried again."),

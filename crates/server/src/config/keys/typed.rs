@@ -183,6 +183,8 @@ pub(crate) const MAX_REQUEST_PARTITION_SIZE_LIMIT: Key<i64> =
     int("max.request.partition.size.limit");
 pub(crate) const METADATA_LOG_MAX_RECORD_BYTES_BETWEEN_SNAPSHOTS: Key<i64> =
     int("metadata.log.max.record.bytes.between.snapshots");
+pub(crate) const METADATA_LOG_MAX_SNAPSHOT_INTERVAL_MS: Key<i64> =
+    int("metadata.log.max.snapshot.interval.ms");
 pub(crate) const METRICS_BASIC_AUTH_PASSWORD: Key<Text> = text("metrics.basic.auth.password");
 pub(crate) const METRICS_BASIC_AUTH_USERNAME: Key<Text> = text("metrics.basic.auth.username");
 pub(crate) const METRICS_LISTENER: Key<Text> = text("metrics.listener");
@@ -210,11 +212,15 @@ pub(crate) const MIRROR_TOPIC_NUM_PARTITIONS: Key<Option<i64>> =
     optional_int("mirror.topic.num.partitions");
 pub(crate) const MIRROR_TOPIC_REPLICATION_FACTOR: Key<Option<i64>> =
     optional_int("mirror.topic.replication.factor");
+pub(crate) const MIRROR_TRUNCATION_BACKOFF_MS: Key<i64> = int("mirror.truncation.backoff.ms");
 pub(crate) const MIRROR_WIRE_DIALECT: Key<Text> = text("mirror.wire.dialect");
 pub(crate) const MIRROR_WIRE_DIALECT_CALLERS_MAX: Key<i64> = int("mirror.wire.dialect.callers.max");
 pub(crate) const NUM_PARTITIONS: Key<i64> = int("num.partitions");
+pub(crate) const NUM_RECOVERY_THREADS_PER_DATA_DIR: Key<i64> =
+    int("num.recovery.threads.per.data.dir");
 pub(crate) const NUM_REPLICA_FETCHERS: Key<i64> = int("num.replica.fetchers");
 pub(crate) const OFFSET_METADATA_MAX_BYTES: Key<i64> = int("offset.metadata.max.bytes");
+pub(crate) const OFFSETS_COMMIT_TIMEOUT_MS: Key<i64> = int("offsets.commit.timeout.ms");
 pub(crate) const OFFSETS_RETENTION_CHECK_INTERVAL_MS: Key<i64> =
     int("offsets.retention.check.interval.ms");
 pub(crate) const OFFSETS_RETENTION_MINUTES: Key<i64> = int("offsets.retention.minutes");
@@ -239,6 +245,7 @@ pub(crate) const REPLICA_LAG_TIME_MAX_MS: Key<i64> = int("replica.lag.time.max.m
 pub(crate) const REPLICA_SELECTOR_CLASS: Key<Text> = text("replica.selector.class");
 pub(crate) const REQUEST_MAX_ELEMENTS: Key<i64> = int("request.max.elements");
 pub(crate) const REQUEST_PARTITIONS_MAX: Key<i64> = int("request.partitions.max");
+pub(crate) const REQUEST_TIMEOUT_MS: Key<i64> = int("request.timeout.ms");
 pub(crate) const RESPONSE_MAX_BYTES: Key<i64> = int("response.max.bytes");
 pub(crate) const SASL_SERVER_LOGIN_TIMEOUT_MS: Key<i64> = int("sasl.server.login.timeout.ms");
 pub(crate) const SASL_SERVER_MAX_RECEIVE_SIZE: Key<i64> = int("sasl.server.max.receive.size");
@@ -250,3 +257,4 @@ pub(crate) const SOCKET_SEND_BUFFER_BYTES: Key<i64> = int("socket.send.buffer.by
 pub(crate) const SSL_HANDSHAKE_TIMEOUT_MS: Key<i64> = int("ssl.handshake.timeout.ms");
 pub(crate) const SOCKET_UNREAD_RESPONSE_MAX_BYTES: Key<i64> =
     int("socket.unread.response.max.bytes");
+pub(crate) const UNSTABLE_API_VERSIONS_ENABLE: Key<bool> = flag("unstable.api.versions.enable");
