@@ -2,6 +2,8 @@
 //!
 //! Not here: formatting and reading log directories, which is the server crate's `storage`.
 
+mod recover_quorum;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -39,6 +41,8 @@ pub(crate) enum StorageCommand {
         #[arg(short = 'S', long, value_name = "CREDENTIAL", value_parser = secret)]
         add_scram: Vec<Secret>,
     },
+    /// Make this stopped node the only voter after a majority is permanently lost.
+    RecoverQuorum(recover_quorum::Arguments),
     /// Print a fresh cluster id.
     RandomUuid,
     /// Describe the log directories of a configuration.
@@ -99,6 +103,10 @@ fn run(command: StorageCommand) -> Result<Output, Output> {
                 storage::format_with_users(&config, &cluster_id, &first, &users, ignore_formatted)
                     .map_err(|e| (e.to_string(), e.exit_code()))?;
             Ok((formatted(&dirs), 0))
+        }
+        StorageCommand::RecoverQuorum(arguments) => {
+            let report = recover_quorum::run(&load(&arguments.config)?, &arguments);
+            Ok((report.map_err(|e| (e.to_string(), e.exit_code()))?, 0))
         }
         StorageCommand::Info { config } => Ok(described(&storage::info(&load(&config)?))),
     }

@@ -28,6 +28,7 @@ mod journal;
 pub mod plan;
 mod quorum;
 mod quorum_state;
+pub mod recovery;
 mod sessions;
 mod settings;
 mod snapshot;

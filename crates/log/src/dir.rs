@@ -484,7 +484,7 @@ fn close_all(logs: &[Arc<PartitionLog>]) -> Result<(), LogError> {
 }
 
 /// Excludes other processes: flock for ours, a POSIX record lock for a Java broker's.
-fn take_lock(dir: &Path) -> Result<File, LogError> {
+pub fn take_lock(dir: &Path) -> Result<File, LogError> {
     let path = dir.join(LOCK);
     let failed = |e: io::Error| LogError::Io {
         context: "cannot lock",

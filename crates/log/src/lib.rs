@@ -58,7 +58,7 @@ mod types;
 
 pub use config::{LogConfig, OpenOptions, TimestampType};
 pub use descriptors::{DescriptorShares, is_shortage, raise_descriptor_limit};
-pub use dir::{LogDir, PartitionDir};
+pub use dir::{LogDir, PartitionDir, take_lock};
 pub use error::LogError;
 pub use invariant::{InvariantCheck, invariants_broken};
 pub use listing::{ListedLog, list_logs};

@@ -23,6 +23,7 @@ mod memory_limit;
 mod metrics;
 mod net;
 mod node;
+pub mod quorum_recovery;
 mod server;
 pub mod storage;
 mod tls;

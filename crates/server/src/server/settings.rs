@@ -37,7 +37,7 @@ pub(crate) fn request_timeout(config: &Config) -> Duration {
 }
 
 /// Settings of the controller; `bound` are its listeners with the ports that were really bound.
-pub(super) fn controller(
+pub(crate) fn controller(
     config: &Config,
     cluster_id: &str,
     directory_id: Uuid,
