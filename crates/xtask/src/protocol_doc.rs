@@ -46,9 +46,9 @@ APIs of cluster mirroring. What is served has been since 0.1.0, the first versio
   [mirror-protocol.md](mirror-protocol.md).
 * AppendMetadata carries what a node decided to the active controller, with the offset at which the
   metadata log ended for it; the log takes it there or not at all.
-* Features with levels are `metadata.version` and `mirror.version`. `transaction.version`,
-  `group.version`, `share.version`, `streams.version`, `eligible.leader.replicas.version` and
-  `kraft.version` are not shown, which means level 0: what they stand for is not there.
+* Features with levels are `metadata.version`, `mirror.version`, `kraft.version` and
+  `tarn.format.version` ([upgrading.md](upgrading.md)). `transaction.version`, `group.version`,
+  `share.version`, `streams.version` and `eligible.leader.replicas.version` are not shown.
 * Broker loggers (resource type 8) are the targets of this program's log. Configurations of groups
   and client metrics are shown with Kafka's defaults and cannot be set.
 ";

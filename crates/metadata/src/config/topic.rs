@@ -88,7 +88,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
         "60000",
         Validator::AtLeast(0),
         &[same("log.segment.delete.delay.ms")],
-        "How long a dropped segment's files stay on disk for readers that still use them.",
+        "Accepted for compatibility; has no effect.",
     ),
     key(
         "flush.messages",
@@ -96,7 +96,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
         MAX_TEXT,
         Validator::AtLeast(1),
         &[same("log.flush.interval.messages")],
-        "Forces a sync after this many records.",
+        "Accepted for compatibility; has no effect. See log.ack.durability.",
     ),
     key(
         "flush.ms",
@@ -107,7 +107,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
             same("log.flush.interval.ms"),
             same("log.flush.scheduler.interval.ms"),
         ],
-        "Forces a sync after this much time.",
+        "Accepted for compatibility; has no effect. See log.ack.durability.",
     ),
     key(
         "follower.replication.throttled.replicas",
@@ -155,7 +155,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
         MAX_TEXT,
         Validator::AtLeast(1),
         &[same("log.cleaner.max.compaction.lag.ms")],
-        "Longest time a record may stay out of compaction.",
+        "Accepted for compatibility; has no effect.",
     ),
     key(
         "max.message.bytes",
@@ -248,7 +248,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
         "false",
         Validator::Any,
         &[same("log.preallocate")],
-        "Reserves a segment's disk space when it is created.",
+        "Accepted for compatibility; has no effect.",
     ),
     key(
         "remote.log.copy.disable",
@@ -319,7 +319,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
             same("log.roll.jitter.ms"),
             BrokerSynonym::hours("log.roll.jitter.hours"),
         ],
-        "Random time taken off segment.ms so that segments do not all roll at once.",
+        "Accepted for compatibility; has no effect.",
     ),
     key(
         "segment.ms",

@@ -8,6 +8,8 @@
 mod effective;
 mod inert;
 mod own;
+#[cfg(test)]
+mod readers;
 mod sasl;
 mod tls;
 mod typed;

@@ -96,8 +96,6 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "Whether compacted logs are cleaned, those of the broker's own topics too."),
     read_only("log.cleaner.io.max.bytes.per.second", Double, Some(
         "1.7976931348623157E308"), Any, "How much the cleaner reads and writes a second."),
-    dynamic("log.cleaner.max.compaction.lag.ms", Long, Some("9223372036854775807"), AtLeast(1),
-        "Default of the topic key max.compaction.lag.ms."),
     dynamic("log.cleaner.min.cleanable.ratio", Double, Some("0.5"), Fraction(0.0, 1.0),
         "Default of the topic key min.cleanable.dirty.ratio."),
     dynamic("log.cleaner.min.compaction.lag.ms", Long, Some("0"), AtLeast(0),
@@ -107,9 +105,6 @@ pub(super) const KEYS: &[BrokerKey] = &[
     read_only("log.dir", List, Some("/tmp/kafka-logs"), Any,
         "Log directory when log.dirs is not set."),
     read_only("log.dirs", List, None, Any, "Directories that hold the partition logs."),
-    dynamic("log.flush.interval.messages", Long, Some("9223372036854775807"), AtLeast(1),
-        "Default of the topic key flush.messages."),
-    dynamic("log.flush.interval.ms", Long, None, Any, "Default of the topic key flush.ms."),
     read_only("log.flush.offset.checkpoint.interval.ms", Int, Some(
         "60000"), AtLeast(0), "How often recovery points and the other checkpoints are written, at \
             most once a second; a start after a crash checks what was written since."),
@@ -124,8 +119,6 @@ pub(super) const KEYS: &[BrokerKey] = &[
             message.timestamp.before.max.ms."),
     dynamic("log.message.timestamp.type", String, Some("CreateTime"), OneOf(&[
         "CreateTime", "LogAppendTime"]), "Default of the topic key message.timestamp.type."),
-    dynamic("log.preallocate", Boolean, Some("false"), Any, "Default of the topic key \
-        preallocate."),
     dynamic("log.retention.bytes", Long, Some("-1"), Any, "Default of the topic key \
         retention.bytes; -1 keeps everything."),
     read_only("log.retention.check.interval.ms", Long, Some("300000"), AtLeast(1),
@@ -138,14 +131,9 @@ pub(super) const KEYS: &[BrokerKey] = &[
         everything."),
     read_only("log.roll.hours", Int, Some("168"), AtLeast(1),
         "Default of segment.ms in hours, when log.roll.ms is not set."),
-    read_only("log.roll.jitter.hours", Int, Some("0"), AtLeast(0),
-        "Default of segment.jitter.ms in hours, when log.roll.jitter.ms is not set."),
-    dynamic("log.roll.jitter.ms", Long, None, Any, "Default of the topic key segment.jitter.ms."),
     dynamic("log.roll.ms", Long, None, Any, "Default of the topic key segment.ms."),
     dynamic("log.segment.bytes", Int, Some("1073741824"), AtLeast(1048576),
         "Default of the topic key segment.bytes."),
-    dynamic("log.segment.delete.delay.ms", Long, Some("60000"), AtLeast(0),
-        "Default of the topic key file.delete.delay.ms."),
     dynamic("max.connection.creation.rate", Int, Some("2147483647"), AtLeast(0),
         "Most new connections a second, those of listeners only for nodes left out; more wait to \
          be accepted. Behind listener.name.NAME. it bounds that listener."),
