@@ -155,7 +155,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
         MAX_TEXT,
         Validator::AtLeast(1),
         &[same("log.cleaner.max.compaction.lag.ms")],
-        "Accepted for compatibility; has no effect.",
+        "Longest time a record may stay out of compaction.",
     ),
     key(
         "max.message.bytes",

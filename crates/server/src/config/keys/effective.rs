@@ -96,6 +96,8 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "Whether compacted logs are cleaned, those of the broker's own topics too."),
     read_only("log.cleaner.io.max.bytes.per.second", Double, Some(
         "1.7976931348623157E308"), Any, "How much the cleaner reads and writes a second."),
+    dynamic("log.cleaner.max.compaction.lag.ms", Long, Some("9223372036854775807"), AtLeast(1),
+        "Default of the topic key max.compaction.lag.ms."),
     dynamic("log.cleaner.min.cleanable.ratio", Double, Some("0.5"), Fraction(0.0, 1.0),
         "Default of the topic key min.cleanable.dirty.ratio."),
     dynamic("log.cleaner.min.compaction.lag.ms", Long, Some("0"), AtLeast(0),

@@ -159,8 +159,6 @@ pub(super) const KEYS: &[BrokerKey] = &[
     inert("kafka.metrics.reporters", List, Some(""), Any, "JVM metrics"),
     inert_dynamic("log.cleaner.io.buffer.load.factor", Double, Some("0.9"), Any, "log compaction"),
     inert_dynamic("log.cleaner.io.buffer.size", Int, Some("524288"), AtLeast(0), "log compaction"),
-    inert_dynamic("log.cleaner.max.compaction.lag.ms", Long, Some("9223372036854775807"),
-        AtLeast(1), "a deadline for compaction"),
     inert_dynamic("log.cleaner.threads", Int, Some("1"), AtLeast(0), "one thread cleans"),
     inert("log.dir.failure.timeout.ms", Long, Some("30000"), AtLeast(1),
         "registration with a remote controller"),
