@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tarn_controller::plan::{NewTopic, broker_features, plan_topic};
 use tarn_controller::{ApiError, Controller, ControllerError};
-use tarn_coordinator::{INTERNAL_REPLICAS, InternalTopic, TopicCreator};
+use tarn_coordinator::{InternalTopic, TopicCreator};
 use tarn_group::{GroupConfig, GroupCoordinator};
 use tarn_log::LogDir;
 use tarn_metadata::{Image, TopicChange};
@@ -91,7 +91,7 @@ pub(crate) fn registration(
 }
 
 /// The one creator of internal topics, with the broker's own identity. A replication factor below 1
-/// asks for 3, or for as many as there are brokers.
+/// asks for at least 3, or for as many as there are brokers.
 pub fn topic_creator(controller: &Controller, replicas: &Arc<ReplicaManager>) -> TopicCreator {
     let (controller, replicas) = (controller.clone(), replicas.clone());
     Arc::new(move |topic: InternalTopic| {
@@ -121,7 +121,10 @@ pub fn topic_creator(controller: &Controller, replicas: &Arc<ReplicaManager>) ->
 fn new_topic(image: &Image, topic: InternalTopic) -> NewTopic {
     let replication_factor = match topic.replication_factor {
         asked if asked > 0 => asked,
-        _ => image.active_brokers().count().clamp(1, INTERNAL_REPLICAS) as i16,
+        _ => image
+            .active_brokers()
+            .count()
+            .clamp(1, internal_topics::wanted_replicas(image)) as i16,
     };
     NewTopic {
         name: topic.name,
@@ -172,8 +175,13 @@ pub(crate) async fn follow_metadata(node: Arc<Node>, stop: CancellationToken) {
         node.replicas.apply(image.clone(), &delta).await;
         node.groups.apply(&image, &delta);
         // After the move of a topic, too: brokers may have come meanwhile.
-        let internal = |topic: &TopicChange| topics::is_internal(&topic.name);
-        if !delta.brokers.is_empty() || delta.topics.values().any(internal) {
+        let matters = |topic: &TopicChange| {
+            topics::is_internal(&topic.name) || image.membership(&topic.name).is_some()
+        };
+        if !delta.brokers.is_empty()
+            || !delta.memberships.is_empty()
+            || delta.topics.values().any(matters)
+        {
             internal_topics::grow(&node, &image);
         }
         node.live.follow(&node.config, &image);
