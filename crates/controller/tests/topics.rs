@@ -541,13 +541,12 @@ async fn producer_id_blocks_never_overlap_across_restarts() {
     let dir = tempfile::tempdir().unwrap();
     let controller = started(dir.path()).await;
     let epoch = controller.image().broker(BROKER).unwrap().epoch;
+    let (first, count) = controller.next_producer_ids(BROKER, epoch).await.unwrap();
+    assert!(first >= 1 << 62);
+    assert_eq!(count, 1000);
     assert_eq!(
         controller.next_producer_ids(BROKER, epoch).await.unwrap(),
-        (0, 1000)
-    );
-    assert_eq!(
-        controller.next_producer_ids(BROKER, epoch).await.unwrap(),
-        (1000, 1000)
+        (first + 1000, 1000)
     );
     assert_eq!(
         controller
@@ -562,7 +561,7 @@ async fn producer_id_blocks_never_overlap_across_restarts() {
     let epoch = controller.image().broker(BROKER).unwrap().epoch;
     assert_eq!(
         controller.next_producer_ids(BROKER, epoch).await.unwrap().0,
-        2000
+        first + 2000
     );
 }
 

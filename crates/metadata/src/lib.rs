@@ -32,6 +32,7 @@ pub use image::{
     METADATA_VERSION, MIRROR_VERSION, Membership, PartitionImage, PatternAcls, ProducerIds,
     QuotaKey, ResourceType, ScramCredential, ScramUsers, TopicImage, Topics,
 };
+pub use image::{Failover, MIRROR_PARTITION_FORMAT, MirrorPartitionImage, StaleReplicas};
 pub use names::{TopicNameProblem, check_topic_name, collision_key, names_collide};
 pub use record::Record;
 pub use replay::Replay;

@@ -11,10 +11,11 @@ use tarn_wire::messages::{
     AbortTransactionRecord, AccessControlEntryRecord, BeginTransactionRecord,
     BrokerRegistrationChangeRecord, ClearElrRecord, ClientQuotaRecord, ConfigRecord,
     EndTransactionRecord, FeatureLevelRecord, FenceBrokerRecord, MirrorMembershipRecord,
-    NoOpRecord, PartitionChangeRecord, PartitionEpochRecord, PartitionRecord, ProducerIdsRecord,
-    RegisterBrokerRecord, RegisterControllerRecord, RemoveAccessControlEntryRecord,
-    RemoveTopicRecord, RemoveUserScramCredentialRecord, TopicRecord, UnfenceBrokerRecord,
-    UnregisterBrokerRecord, UserScramCredentialRecord, ZkMigrationStateRecord,
+    MirrorPartitionRecord, NoOpRecord, PartitionChangeRecord, PartitionEpochRecord,
+    PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord, RegisterControllerRecord,
+    RemoveAccessControlEntryRecord, RemoveTopicRecord, RemoveUserScramCredentialRecord,
+    TopicRecord, UnfenceBrokerRecord, UnregisterBrokerRecord, UserScramCredentialRecord,
+    ZkMigrationStateRecord,
 };
 use tarn_wire::{Message, Reader, RecordMessage, Writer};
 
@@ -135,6 +136,8 @@ records! {
     /// Ours, 20002: a partition's leader epoch jumps. The stock change record can only add one, and
     /// must stay stock.
     PartitionEpoch(PartitionEpochRecord),
+    /// Ours, 20003, since format 3: a partition's latest failover and its stale replicas.
+    MirrorPartition(MirrorPartitionRecord),
 }
 
 impl Record {

@@ -137,7 +137,17 @@ fn jump(topic: &tarn_metadata::TopicImage, b: u8, c: u8) -> Vec<Record> {
         partition_epoch: partition.partition_epoch + 1,
         ..Default::default()
     };
-    vec![record.into()]
+    let mirror = tarn_wire::messages::MirrorPartitionRecord {
+        topic_id: topic.id,
+        partition_id: i32::from(b),
+        failover_epoch: record.leader_epoch,
+        failover_offset: i64::from(c),
+        source_leader_epoch: i32::from(b),
+        stale_replicas: vec![2],
+        truncate_to: i64::from(c / 2),
+        ..Default::default()
+    };
+    vec![record.into(), mirror.into()]
 }
 
 fn config(resource_type: i8, resource_name: Str, key: u8, value: Option<u8>) -> Record {

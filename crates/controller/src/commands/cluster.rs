@@ -181,8 +181,8 @@ impl Controller {
         broker: NodeId,
         broker_epoch: i64,
     ) -> Result<(i64, i32), ApiError> {
-        let allocated = self.submit("allocate producer ids", move |image, _| {
-            let (record, first) = plan_producer_ids(image, broker, broker_epoch)?;
+        let allocated = self.submit("allocate producer ids", move |image, ctx| {
+            let (record, first) = plan_producer_ids(image, ctx, broker, broker_epoch)?;
             Ok::<_, ApiError>((vec![record], first))
         });
         Ok((allocated.await?, PRODUCER_ID_BLOCK))

@@ -20,6 +20,7 @@ use tarn_wire::messages::{
 };
 use tarn_wire::{ErrorCode, Str, Uuid};
 
+use crate::plan::internal_topics::check_deletion;
 use crate::plan::{
     Bump, Draft, ElectionType, NewTopic, Rules, plan_deletion, plan_election, plan_epoch_bumps,
     plan_partitions, plan_topic, read_only_refusal,
@@ -394,6 +395,7 @@ fn delete_topics(image: &Image, wanted: &[DeleteTopicState]) -> Planned<Deletabl
                 format!("topic {} is named twice in one request", found.name),
             )),
         });
+        let found = found.and_then(|it| check_deletion(image, &it.name).map(|()| it));
         if let Ok(found) = &found {
             records.extend(plan_deletion(found));
         }

@@ -8,6 +8,7 @@ use tarn_types::NodeId;
 use tarn_wire::messages::ConfigRecord;
 use tarn_wire::{ErrorCode, Str};
 
+use super::internal_topics::{CLEANUP_POLICY, check_cleanup_policy};
 use super::{ConfigChange, ConfigOp, Ctx};
 use crate::ApiError;
 
@@ -43,6 +44,9 @@ pub fn plan_alter(
     let mut records = Vec::new();
     for op in rewritten.as_deref().unwrap_or(ops) {
         let value = new_value(ctx, resource, present, op)?;
+        if resource.kind == ResourceType::TOPIC && op.key == CLEANUP_POLICY {
+            check_cleanup_policy(&resource.name, value.as_deref())?;
+        }
         if present.get(&op.key) != value.as_ref() {
             records.push(record(resource, &op.key, value));
         }

@@ -9,6 +9,7 @@ mod configs;
 mod directories;
 mod epochs;
 mod features;
+pub(crate) mod internal_topics;
 mod isr;
 mod leaders;
 mod partitions;
@@ -48,7 +49,7 @@ pub use leaders::{
     unfence_broker,
 };
 pub use partitions::{plan_partitions, read_only_refusal};
-pub use producer_ids::{PRODUCER_ID_BLOCK, plan_producer_ids};
+pub use producer_ids::{PRODUCER_ID_BLOCK, low_producer_ids_end, plan_producer_ids};
 pub use reassignment::plan_reassignment;
 pub(crate) use scram::{ScramChanges, plan_scram_user};
 pub use topics::{NewTopic, plan_deletion, plan_topic};

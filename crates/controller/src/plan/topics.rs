@@ -8,6 +8,7 @@ use tarn_wire::messages::{ConfigRecord, RemoveTopicRecord, TopicRecord};
 use tarn_wire::{ErrorCode, Str, Uuid};
 
 use super::directories::Placement;
+use super::internal_topics::{CLEANUP_POLICY, check_cleanup_policy};
 use super::replicas::place;
 use super::{ConfigChange, ConfigOp, Ctx, plan_alter};
 use crate::ApiError;
@@ -39,6 +40,8 @@ pub struct NewTopic {
 /// configurations (40).
 pub fn plan_topic(image: &Image, ctx: &mut Ctx, topic: &NewTopic) -> Result<Vec<Record>, ApiError> {
     check_name(image, &topic.name)?;
+    let policy = topic.configs.iter().find(|(key, _)| *key == CLEANUP_POLICY);
+    check_cleanup_policy(&topic.name, policy.map(|(_, value)| value.as_str()))?;
     let id = match topic.id.filter(|id| !id.is_zero()) {
         None => ctx.new_id(),
         Some(id) => match image.topic_by_id(&id) {
@@ -238,6 +241,7 @@ pub(super) fn new_partition(
         leader_recovery_state: 0,
         eligible_leader_replicas: Vec::new(),
         last_known_elr: Vec::new(),
+        mirror: Default::default(),
     })
 }
 

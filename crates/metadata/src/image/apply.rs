@@ -8,14 +8,15 @@ use std::sync::Arc;
 use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::messages::{
     AccessControlEntryRecord, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord,
-    FeatureLevelRecord, MirrorMembershipRecord, PartitionChangeRecord, PartitionEpochRecord,
-    PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord, RemoveTopicRecord, TopicRecord,
+    FeatureLevelRecord, MirrorMembershipRecord, MirrorPartitionRecord, PartitionChangeRecord,
+    PartitionEpochRecord, PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord,
+    RemoveTopicRecord, TopicRecord,
 };
 use tarn_wire::{Message, Str, Uuid};
 
 use super::{
     BrokerEndpoint, BrokerFeature, BrokerImage, ConfigResource, DesiredState, Image, Membership,
-    PartitionImage, ProducerIds, ResourceType, TopicImage,
+    MirrorPartitionImage, PartitionImage, ProducerIds, ResourceType, TopicImage,
 };
 use crate::acl::Acl;
 use crate::{Change, Delta, FORMAT_LATEST, FORMAT_VERSION, MetadataError, Record};
@@ -71,6 +72,7 @@ impl Image {
             Record::RemoveTopic(record) => self.remove_topic(record, delta),
             Record::Config(record) => self.set_config(record, delta),
             Record::MirrorMembership(record) => self.set_membership(record, delta),
+            Record::MirrorPartition(record) => self.set_mirror_partition(record, delta),
             Record::FeatureLevel(record) => self.set_feature(record, delta),
             Record::ProducerIds(record) => self.set_producer_ids(record, delta),
             Record::RegisterBroker(record) => self.register_broker(record, delta),
@@ -189,6 +191,7 @@ impl Image {
             leader_recovery_state: record.leader_recovery_state,
             eligible_leader_replicas: optional(&record.eligible_leader_replicas),
             last_known_elr: optional(&record.last_known_elr),
+            mirror: MirrorPartitionImage::default(),
         };
         let index = usize::try_from(record.partition_id).unwrap_or(usize::MAX);
         match index.cmp(&topic.partitions.len()) {
@@ -255,6 +258,20 @@ impl Image {
             partition.leader_epoch = partition.leader_epoch.plus(1);
         }
         partition.partition_epoch += 1;
+        partition
+            .mirror
+            .partition_changed(partition.leader, &partition.replicas, &partition.isr);
+        Ok(())
+    }
+
+    fn set_mirror_partition(
+        &mut self,
+        record: &MirrorPartitionRecord,
+        delta: &mut Delta,
+    ) -> Result<(), MetadataError> {
+        let name = MirrorPartitionRecord::NAME;
+        let partition = self.partition_mut(name, &record.topic_id, record.partition_id, delta)?;
+        partition.mirror = MirrorPartitionImage::from_record(record);
         Ok(())
     }
 

@@ -7,6 +7,7 @@ mod acls;
 mod apply;
 mod cluster;
 mod membership;
+mod mirror_partition;
 mod scram;
 mod snapshot;
 mod topic;
@@ -21,6 +22,9 @@ use tarn_wire::{Str, Uuid};
 pub use acls::{Acls, PatternAcls};
 pub use cluster::{BrokerEndpoint, BrokerFeature, BrokerImage, ProducerIds};
 pub use membership::{DesiredState, Membership};
+pub use mirror_partition::{
+    Failover, MIRROR_PARTITION_FORMAT, MirrorPartitionImage, StaleReplicas,
+};
 pub use scram::{ScramCredential, ScramUsers};
 pub use topic::{PartitionImage, TopicImage, Topics};
 

@@ -11,7 +11,8 @@ use tarn_wire::messages::{
 };
 
 use super::{
-    BrokerImage, ConfigResource, Image, METADATA_VERSION, Membership, PartitionImage, TopicImage,
+    BrokerImage, ConfigResource, Image, METADATA_VERSION, Membership, MirrorPartitionImage,
+    PartitionImage, TopicImage,
 };
 use crate::{Record, feature_records};
 
@@ -153,13 +154,12 @@ fn topic_records(topic: &TopicImage, records: &mut Vec<Record>) {
         }
         .into(),
     );
-    records.extend(
-        topic
-            .partitions
-            .iter()
-            .enumerate()
-            .map(|(index, partition)| Record::from(partition.to_record(topic.id, index as i32))),
-    );
+    for (index, partition) in (0..).zip(&topic.partitions) {
+        records.push(partition.to_record(topic.id, index).into());
+        if partition.mirror != MirrorPartitionImage::default() {
+            records.push(partition.mirror.to_record(topic.id, index).into());
+        }
+    }
 }
 
 fn broker_record(broker: &BrokerImage) -> RegisterBrokerRecord {

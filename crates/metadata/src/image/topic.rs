@@ -6,6 +6,8 @@ use std::sync::Arc;
 use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::{Str, Uuid};
 
+use super::MirrorPartitionImage;
+
 /// One partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionImage {
@@ -31,6 +33,8 @@ pub struct PartitionImage {
     pub eligible_leader_replicas: Vec<NodeId>,
     /// Last known eligible leader replicas (KIP-966).
     pub last_known_elr: Vec<NodeId>,
+    /// Empty unless the partition is or was a mirror.
+    pub mirror: MirrorPartitionImage,
 }
 
 /// One topic.

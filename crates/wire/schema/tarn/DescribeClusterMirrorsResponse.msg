@@ -26,3 +26,4 @@ fields
       PartitionIndex int32 0+
       LastMirrorEpoch int32 0+ default=-1
       Answer int8 0+ tag=100 default=0
+      SourceLeaderEpoch int32 0+ tag=101 default=-1

@@ -1,0 +1,148 @@
+//! What every future leader of a partition must know about its past as a mirror. Unlike the state
+//! in `__mirror_state`, it outlives the mirror and is available without a coordinator.
+
+use tarn_types::{LeaderEpoch, NodeId};
+use tarn_wire::Uuid;
+use tarn_wire::messages::MirrorPartitionRecord;
+
+/// The format that introduced [`MirrorPartitionRecord`].
+pub const MIRROR_PARTITION_FORMAT: i16 = 3;
+
+/// The point at which a mirror partition became writable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Failover {
+    /// Everything written since has at least this leader epoch, and nothing before it does.
+    pub epoch: LeaderEpoch,
+    /// The log end offset before the failover's markers.
+    pub offset: i64,
+    /// The latest leader epoch seen at the source, if any. It orders this failover after all
+    /// failovers of the source up to that epoch.
+    pub source_epoch: LeaderEpoch,
+}
+
+/// Replicas that were offline while the log was aligned with a source. Leader epochs cannot reveal
+/// where their logs diverge, because the source may use the same epochs for other records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StaleReplicas {
+    /// Never empty, and never in the ISR.
+    pub replicas: Vec<NodeId>,
+    /// They must truncate to this offset before they fetch.
+    pub truncate_to: i64,
+}
+
+/// The mirror-specific part of a partition's metadata.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MirrorPartitionImage {
+    /// The latest failover.
+    pub failover: Option<Failover>,
+    /// Replicas that have yet to truncate.
+    pub stale: Option<StaleReplicas>,
+}
+
+impl MirrorPartitionImage {
+    /// The offset to which `replica` must truncate, if it is stale.
+    pub fn truncation_for(&self, replica: NodeId) -> Option<i64> {
+        let stale = self.stale.as_ref()?;
+        stale
+            .replicas
+            .contains(&replica)
+            .then_some(stale.truncate_to)
+    }
+
+    /// Adds stale replicas. Of several missed truncations, the lowest applies.
+    pub fn add_stale(&mut self, replicas: &[NodeId], truncate_to: i64) {
+        let stale = self.stale.get_or_insert(StaleReplicas {
+            replicas: Vec::new(),
+            truncate_to,
+        });
+        stale.truncate_to = stale.truncate_to.min(truncate_to);
+        stale.replicas.extend(replicas);
+        stale.replicas.sort_unstable();
+        stale.replicas.dedup();
+    }
+
+    /// A replica stops being stale when it joins the ISR or leaves the partition. If an unclean
+    /// election makes a stale replica the leader, its log counts and all others become stale.
+    pub(super) fn partition_changed(
+        &mut self,
+        leader: NodeId,
+        replicas: &[NodeId],
+        isr: &[NodeId],
+    ) {
+        let Some(stale) = &mut self.stale else { return };
+        if stale.replicas.contains(&leader) {
+            stale.replicas = replicas.to_vec();
+        }
+        stale
+            .replicas
+            .retain(|id| replicas.contains(id) && !isr.contains(id));
+        if stale.replicas.is_empty() {
+            self.stale = None;
+        }
+    }
+
+    pub(super) fn from_record(record: &MirrorPartitionRecord) -> Self {
+        MirrorPartitionImage {
+            failover: LeaderEpoch(record.failover_epoch)
+                .known()
+                .map(|epoch| Failover {
+                    epoch,
+                    offset: record.failover_offset,
+                    source_epoch: LeaderEpoch(record.source_leader_epoch),
+                }),
+            stale: (!record.stale_replicas.is_empty()).then(|| StaleReplicas {
+                replicas: NodeId::from_numbers(&record.stale_replicas),
+                truncate_to: record.truncate_to,
+            }),
+        }
+    }
+
+    /// The record that sets this state.
+    pub fn to_record(&self, topic_id: Uuid, partition_id: i32) -> MirrorPartitionRecord {
+        let mut record = MirrorPartitionRecord {
+            topic_id,
+            partition_id,
+            ..Default::default()
+        };
+        if let Some(failover) = self.failover {
+            record.failover_epoch = failover.epoch.0;
+            record.failover_offset = failover.offset;
+            record.source_leader_epoch = failover.source_epoch.0;
+        }
+        if let Some(stale) = &self.stale {
+            record.stale_replicas = NodeId::numbers(&stale.replicas);
+            record.truncate_to = stale.truncate_to;
+        }
+        record
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ALL: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+
+    fn truncations(image: &MirrorPartitionImage) -> [Option<i64>; 3] {
+        ALL.map(|id| image.truncation_for(id))
+    }
+
+    #[test]
+    fn the_lowest_missed_truncation_applies_until_the_replica_is_in_sync() {
+        let mut image = MirrorPartitionImage::default();
+        image.add_stale(&ALL[2..], 10);
+        image.add_stale(&ALL[1..], 30);
+        image.partition_changed(ALL[0], &ALL, &ALL[..2]);
+        assert_eq!(truncations(&image), [None, None, Some(10)]);
+        image.partition_changed(ALL[0], &ALL, &ALL);
+        assert_eq!(image.stale, None);
+    }
+
+    #[test]
+    fn electing_a_stale_replica_makes_the_others_stale() {
+        let mut image = MirrorPartitionImage::default();
+        image.add_stale(&ALL[2..], 10);
+        image.partition_changed(ALL[2], &ALL, &ALL[2..]);
+        assert_eq!(truncations(&image), [Some(10), Some(10), None]);
+    }
+}
