@@ -210,6 +210,21 @@ impl Producers {
         })
     }
 
+    /// Forgets the batch's producer if it has written nothing from `offset` on and the batch is
+    /// ahead of its last sequence. Returns whether it did.
+    pub(crate) fn forget_if_ahead(&mut self, h: &BatchHeader, offset: i64) -> bool {
+        let is_ahead = self.entries.get(&h.producer_id).is_some_and(|entry| {
+            let precedes_batch = |last: &BatchMeta| {
+                // Sequences wrap around at 2^31.
+                let distance = h.base_sequence.wrapping_sub(last.last_sequence) & i32::MAX;
+                let is_later = h.producer_epoch > entry.epoch || (1..1 << 30).contains(&distance);
+                last.last_offset < offset && is_later
+            };
+            entry.txn_first.is_none() && entry.batches.back().is_some_and(precedes_batch)
+        });
+        is_ahead && self.entries.remove(&h.producer_id).is_some()
+    }
+
     /// Forgets every producer and open transaction; decided ones wait for the high watermark as
     /// before.
     pub(crate) fn forget_all(&mut self) {

@@ -519,7 +519,7 @@ fn read_for_replica(
         });
     }
     if standing == Standing::New {
-        data.diverging_epoch = partition.divergence(read);
+        data.diverging_epoch = partition.divergence(replica.id, read);
     }
     if data.diverging_epoch.is_none()
         && !partition.holds_back(replica.id)

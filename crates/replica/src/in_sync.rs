@@ -225,6 +225,12 @@ impl Leadership {
         follower.is_joining || self.is_in_maximal_isr(follower.id)
     }
 
+    /// Whether this follower is in sync, or its log was compared with the leader's.
+    pub(crate) fn has_verified(&self, id: NodeId) -> bool {
+        let has_fetched = |follower: &Follower| follower.id == id && follower.log_end.is_some();
+        self.is_in_maximal_isr(id) || self.followers.iter().any(has_fetched)
+    }
+
     /// Whether the high watermark waits for this follower.
     pub(crate) fn waits_for(&self, id: NodeId) -> bool {
         let mut followers = self.followers.iter();

@@ -30,6 +30,7 @@ use tokio::time::Instant;
 mod committed;
 mod follower;
 mod leader;
+mod mirrored;
 
 pub(crate) use follower::ReplicaAppend;
 pub(crate) use leader::Standing;

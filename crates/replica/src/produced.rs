@@ -2,7 +2,7 @@
 //! appended. The first two take no lock and may take long when records are compressed; the
 //! caller decides how long they run before others get a turn.
 
-use tarn_log::{AppendInfo, AppendOrigin, CheckedBatch};
+use tarn_log::{AppendInfo, AppendOrigin, CheckedBatch, LogError};
 use tarn_records::{Compressor, StreamPace};
 
 use crate::error::ReplicaError;
@@ -46,7 +46,20 @@ impl Partition {
         now_ms: i64,
     ) -> Result<AppendInfo, ReplicaError> {
         self.append_by(None, AppendOrigin::Client, |log, epoch| {
-            log.append_produced(bytes, checked, epoch, now_ms)
+            match log.append_produced(bytes, checked, epoch, now_ms) {
+                Err(LogError::OutOfOrderSequence { .. }) if self.allow_failover_gap(checked) => {
+                    log.append_produced(bytes, checked, epoch, now_ms)
+                }
+                result => result,
+            }
         })
+    }
+
+    /// The source may have acknowledged batches that were never mirrored. Their producer cannot
+    /// resend them, and some clients treat OUT_OF_ORDER_SEQUENCE_NUMBER as fatal.
+    #[cold]
+    fn allow_failover_gap(&self, checked: &CheckedBatch) -> bool {
+        self.last_failover()
+            .is_some_and(|failover| self.log().allow_sequence_gap(checked, failover.offset))
     }
 }

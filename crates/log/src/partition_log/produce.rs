@@ -94,6 +94,14 @@ impl PartitionLog {
         Ok((bytes, CheckedBatch { header, time }))
     }
 
+    /// Lets this batch skip sequence numbers if it is its producer's first since `offset`. Returns
+    /// whether the append should be retried.
+    pub fn allow_sequence_gap(&self, checked: &CheckedBatch, offset: i64) -> bool {
+        self.producers
+            .lock()
+            .forget_if_ahead(&checked.header, offset)
+    }
+
     /// Appends the batch at the start of `bytes`, for which `checked` was given. As
     /// [`Self::append_as_leader`] otherwise; a largest timestamp that the header had wrong is
     /// corrected, bytes behind the batch are left out.

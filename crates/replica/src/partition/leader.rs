@@ -85,7 +85,7 @@ impl Partition {
             Ok(Standing::Known) => {}
             Ok(Standing::New) => {
                 let log = self.log.log_start_offset()..=self.log.log_end_offset();
-                if self.divergence(read).is_some() || !log.contains(&read.fetch_offset) {
+                if self.divergence(reader.id, read).is_some() || !log.contains(&read.fetch_offset) {
                     return;
                 }
             }
@@ -173,7 +173,10 @@ impl Partition {
     /// Where the log of a follower leaves ours, when it does: the epoch of its last record is not
     /// in our log, or ends in front of its log end. By our batches alone (I-3): an epoch under
     /// which nothing was written says nothing about a log.
-    pub(crate) fn divergence(&self, read: &FetchRead) -> Option<EpochEnd> {
+    pub(crate) fn divergence(&self, replica: NodeId, read: &FetchRead) -> Option<EpochEnd> {
+        if let Some(end) = self.missed_truncation(replica, read) {
+            return Some(end);
+        }
         let asked = read.last_fetched_epoch.known()?;
         let end = match self.log.latest_epoch() {
             None => EpochEnd {

@@ -1,0 +1,40 @@
+//! What a leader does because its partition is or was a mirror.
+
+use tarn_metadata::Failover;
+use tarn_types::{LeaderEpoch, NodeId};
+
+use super::Partition;
+use crate::fetch::FetchRead;
+use crate::offsets::EpochEnd;
+use crate::role::Role;
+
+impl Partition {
+    /// The latest failover of this partition that the metadata records.
+    pub fn last_failover(&self) -> Option<Failover> {
+        let image = self.shared.image.load();
+        image
+            .partition_by_id(&self.topic_id, self.index)?
+            .mirror
+            .failover
+    }
+
+    /// The diverging epoch that makes a stale replica truncate (see
+    /// [`tarn_metadata::StaleReplicas`]). Once this leader has accepted one of its fetches, the
+    /// rest of its log comes from this leader.
+    pub(super) fn missed_truncation(&self, replica: NodeId, read: &FetchRead) -> Option<EpochEnd> {
+        let is_verified = match &*self.role() {
+            Role::Leader(leading) => leading.leadership.has_verified(replica),
+            Role::Alone | Role::Follower(_) => true,
+        };
+        if is_verified || read.log_start_offset >= read.fetch_offset {
+            return None;
+        }
+        let image = self.shared.image.load();
+        let partition = image.partition_by_id(&self.topic_id, self.index)?;
+        let end_offset = partition.mirror.truncation_for(replica)?;
+        (end_offset < read.fetch_offset).then_some(EpochEnd {
+            epoch: read.last_fetched_epoch.max(LeaderEpoch(0)),
+            end_offset,
+        })
+    }
+}
