@@ -10,11 +10,10 @@ use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
 
 use crate::fixture::{
-    SOON, batches, leave_open, mirrored, sample_topic, three_transactions, unique,
+    SOON, batches, leave_open, mirrored, new_producer, sample_topic, three_transactions, unique,
 };
 
 const ABORT: i16 = 0;
-const PID_RESET: i16 = 7;
 
 /// The batches that Tarn holds behind those of the source.
 fn own_batches(source: &[Batch], tarn: &Tarn, topic: &str) -> Vec<Batch> {
@@ -55,18 +54,11 @@ fn failover_works_with_the_source_dead_and_a_transaction_open() {
 
     assert_eq!(
         control_types(&own_batches(&at_source[0], &tarn, "data")),
-        [Some(PID_RESET)]
+        []
     );
     let own = own_batches(&at_source[1], &tarn, "open");
-    assert_eq!(
-        control_types(&own),
-        [Some(ABORT), Some(PID_RESET)],
-        "{own:?}"
-    );
-    assert_eq!(
-        control_types(&own_batches(&[], &tarn, "empty")),
-        [Some(PID_RESET)]
-    );
+    assert_eq!(control_types(&own), [Some(ABORT)], "{own:?}");
+    assert_eq!(control_types(&own_batches(&[], &tarn, "empty")), []);
 
     let here = tarn.cluster();
     assert_eq!(
@@ -91,10 +83,8 @@ fn failover_works_with_the_source_dead_and_a_transaction_open() {
     tarn.check_healthy();
 }
 
-/// The first idempotent producer after a failover may get a producer id that the mirrored log
-/// already knows.
 #[test]
-fn a_colliding_producer_id_loses_no_record() {
+fn a_new_producer_is_not_mistaken_for_a_mirrored_one() {
     let source = Kafka::shared();
     let topic = unique("collide");
     source.cluster().create_topic(&topic, 1, json!({}));
@@ -111,13 +101,12 @@ fn a_colliding_producer_id_loses_no_record() {
     let log_end = tarn.cluster().end_offset(&topic, 0);
     tarn.mirrors_ok(&["--remove", "--no-table", "--mirror", "m", "--topic", &topic]);
     let mut client = RawClient::connect(tarn.port()).unwrap();
+    let producer = new_producer(tarn.port());
     let mut offsets = Vec::new();
     for sequence in 0..5 {
         let writer = Writer {
-            producer_id: mirrored_id,
-            epoch: 0,
             sequence,
-            transactional: false,
+            ..producer
         };
         offsets.push(produce_when_writable(
             &mut client,
@@ -177,7 +166,7 @@ fn fifty_races_of_stop_and_produce_lose_no_record() {
             scope.spawn(move || {
                 let mut client = RawClient::connect(tarn.port()).unwrap();
                 for topic in part {
-                    let id = batches(source, topic, 0)[0].producer_id();
+                    let id = new_producer(tarn.port()).producer_id;
                     for sequence in 0..3 {
                         let writer = Writer {
                             producer_id: id,
@@ -227,10 +216,7 @@ fn a_paused_topic_and_a_failed_one_can_be_removed() {
         let said = tarn
             .cluster()
             .produce(topic, json!([{"value": "mine"}]), json!({}));
-        assert_eq!(
-            said["last"], 6,
-            "5 records and the reset of producer ids come before"
-        );
+        assert_eq!(said["last"], 5);
     }
 }
 

@@ -220,3 +220,22 @@ pub(crate) fn compacted(source: &Kafka, topic: &str) {
         },
     );
 }
+
+/// A new idempotent producer of the broker at this port.
+pub(crate) fn new_producer(port: u16) -> tarn_tests::raw::Writer {
+    let request =
+        kafka_protocol::messages::InitProducerIdRequest::default().with_transactional_id(None);
+    let mut client = tarn_tests::raw::RawClient::connect(port).unwrap();
+    let producer_id = tarn_tests::wait::until(SOON, "a producer id", || {
+        let response = client.call(4, &request).unwrap();
+        (response.error_code == 0)
+            .then_some(response.producer_id.0)
+            .ok_or(format!("{response:?}"))
+    });
+    tarn_tests::raw::Writer {
+        producer_id,
+        epoch: 0,
+        sequence: 0,
+        transactional: false,
+    }
+}

@@ -6,8 +6,7 @@ use tarn_tests::segments;
 
 use crate::fixture::{SOON, assert_same_bytes, batches, mirrored, sample_topic};
 
-/// The reset of producer ids behind the mirrored log is our own and may go; the mirrored batches
-/// may not be fetched twice.
+/// The mirrored batches must not be fetched twice.
 #[test]
 fn an_unchanged_log_is_taken_up_where_it_ended() {
     let source = Kafka::shared();
@@ -33,12 +32,10 @@ fn own_writes_are_not_cut_without_the_opt_in() {
     tarn.cluster().produce_many(&topic, 1, 5, 100, json!({}));
     let before = segments::batches(&tarn.partition_dir(&topic, 0)).unwrap();
     let added = tarn.mirrors(&["--add", "--mirror", "m", "--topic", &topic]);
-    if added.code == 0 {
-        tarn.await_state("m", "FAILED", SOON, |r| r["topic"] == topic.as_str());
-    }
-    let told = format!("{}{:?}", added.stderr, tarn.describe("m"));
+    assert_eq!(added.code, 1, "{added:?}");
+    let told = added.stderr;
     assert!(
-        told.contains("20") && told.contains("25"),
+        told.contains("20 to 24"),
         "the text names the range that would be lost: {told}"
     );
     assert!(
@@ -93,8 +90,12 @@ fn kills_during_the_preparation_end_aligned() {
     let source = Kafka::shared();
     let topic = sample_topic(source, "readd-kill", 1, 200);
     let mut tarn = mirrored(source, &[(&topic, 1)]);
+    let consent = "mirror.allow.full.truncation=true";
+    tarn.mirrors_ok(&["--alter", "--mirror", "m", "--add-config", consent]);
     for round in 0..4_u64 {
         tarn.mirrors_ok(&["--remove", "--mirror", "m", "--topic", &topic, "--wait"]);
+        // Gives the preparation something to truncate.
+        tarn.cluster().produce_many(&topic, 1, 1, 100, json!({}));
         source.cluster().produce_many(&topic, 1, 5, 100, json!({}));
         tarn.mirrors_ok(&["--add", "--mirror", "m", "--topic", &topic]);
         std::thread::sleep(std::time::Duration::from_millis(15 * round));

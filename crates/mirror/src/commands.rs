@@ -29,7 +29,7 @@ pub(crate) use self::growth::{
     ConfigChanges, adopt_source_id, exclude_topic, grow_topic, set_stopped, sync_configs,
 };
 pub(crate) use self::plan::{
-    BumpRefusal, LEADER_EPOCH_MAX, NewTopic, Planner, bump_epochs, bump_members,
+    BumpRefusal, DryPlanner, LEADER_EPOCH_MAX, NewTopic, Planner, bump_epochs, bump_members,
 };
 pub(crate) use self::topics::{
     AddTopic, AddTopics, EarlierParts, TopicAtSource, add_topics, fulfil_wanted,

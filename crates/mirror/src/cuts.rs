@@ -4,6 +4,7 @@
 //! files are the truth, memory holds only their sum. Not here: where a log is cut (`prepare`), the
 //! steps of one cut ([`job`]), the batches that go ([`tail`]), the format ([`file`]).
 
+pub(crate) mod add_check;
 mod file;
 mod job;
 mod preview;

@@ -122,6 +122,12 @@ pub(crate) fn notices(tools: &Tools, refresher: &Refresher, mirror: &Str) -> Vec
             since_ms: -1,
         })
     });
+    let durability = status.less_durable.iter().map(|(topic, text)| Notice {
+        kind: Str::from_static("durability"),
+        item: topic.clone(),
+        text: text.clone(),
+        since_ms: -1,
+    });
     let unused = status.unused.iter().map(|(item, text)| Notice {
         kind: Str::from_static("unused"),
         item: item.clone(),
@@ -131,6 +137,7 @@ pub(crate) fn notices(tools: &Tools, refresher: &Refresher, mirror: &Str) -> Vec
     source
         .chain(problems)
         .chain(unused)
+        .chain(durability)
         .chain(carried)
         .take(NOTICES_MAX)
         .collect()

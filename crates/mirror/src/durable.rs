@@ -38,6 +38,7 @@ durable_writes! {
     DELETE_DRILL = "delete drill topics",
     BUMP_EPOCHS = "bump leader epochs",
     RAISE_EPOCHS = "raise mirror epochs",
+    MARK_STALE = "mark replicas stale",
     MARK_STOPPED = "mark mirror topics stopped",
     STORE_CLUSTER_ID = "store the source cluster id",
     STORE_TOPIC_IDS = "store source topic ids",

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tarn_replica::ReplicaManager;
+use tarn_metadata::{Failover, Image, MIRROR_PARTITION_FORMAT, Record};
+use tarn_replica::{Partition, ReplicaManager};
 use tarn_types::{Counter, LeaderEpoch, TopicIdPartition};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -27,12 +28,24 @@ pub(crate) const EPOCH_LEAD: i32 = 10;
 /// How long a caller waits for its epoch before it fails and is retried.
 const WAIT_MS_MAX: u64 = 10_000;
 
+/// The leader epochs that the epoch of a failover must exceed, besides those in the log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct EpochsBeforeFailover {
+    /// The epoch in which STOPPING was stored. Records written in it may have been truncated since
+    /// and still be on an offline replica.
+    pub stopping: LeaderEpoch,
+    /// The latest epoch seen at the source, if any.
+    pub source: LeaderEpoch,
+}
+
 /// Raises the leader epochs of partitions that this broker leads.
 pub(crate) struct EpochBumper {
     metadata: Arc<dyn Metadata>,
     replicas: Arc<ReplicaManager>,
     /// Highest "must exceed" wanted per partition; bounded by the partitions led here.
     wanted: Mutex<HashMap<TopicIdPartition, LeaderEpoch>>,
+    /// Failovers to record in the same decision.
+    failovers: Mutex<HashMap<TopicIdPartition, Failover>>,
     wake: Notify,
     /// Requests that the controller took, one a partition.
     pub(crate) bumps: Counter,
@@ -48,6 +61,7 @@ impl EpochBumper {
             metadata,
             replicas,
             wanted: Mutex::default(),
+            failovers: Mutex::default(),
             wake: Notify::new(),
             bumps: Counter::default(),
         })
@@ -72,14 +86,34 @@ impl EpochBumper {
         self.raise(partition, epoch.plus(-1), EPOCH_LEAD - 1).await
     }
 
-    /// Resolves with the epoch in force once this broker's partition carries an epoch above
-    /// `min_epoch`.
-    pub(crate) async fn raise_above(
+    /// Resolves when the partition is in a leader epoch that no replica has used, and the failover
+    /// is recorded. A retry, also by another leader, finds the record and changes nothing.
+    pub(crate) async fn begin_failover(
         &self,
-        partition: TopicIdPartition,
-        min_epoch: LeaderEpoch,
-    ) -> Result<LeaderEpoch, String> {
-        self.raise(partition, min_epoch, 0).await
+        partition: &Partition,
+        before: EpochsBeforeFailover,
+    ) -> Result<(), String> {
+        let key = TopicIdPartition::new(partition.topic_id(), partition.index());
+        // Running out of epochs must not block a failover.
+        let highest = LEADER_EPOCH_MAX.plus(-1);
+        let stopping = before.stopping.min(highest);
+        let recorded = || partition.last_failover().filter(|it| it.epoch > stopping);
+        let log = partition.log();
+        let used = log.latest_epoch().unwrap_or_default().max(stopping);
+        let failover = recorded().unwrap_or(Failover {
+            epoch: used.max(before.source).min(highest).plus(1),
+            offset: log.log_end_offset(),
+            source_epoch: before.source,
+        });
+        if self.replicas.image().allows_format(MIRROR_PARTITION_FORMAT) && recorded().is_none() {
+            self.failovers.lock().insert(key, failover);
+            self.wake.notify_one();
+            let mut progress = self.replicas.progress();
+            let applied = progress.wait_for(|_| recorded().is_some());
+            let _ = tokio::time::timeout(Duration::from_millis(WAIT_MS_MAX), applied).await;
+            recorded().ok_or("the controller has not recorded the failover yet")?;
+        }
+        self.raise(key, failover.epoch.plus(-1), 0).await.map(drop)
     }
 
     async fn raise(
@@ -130,15 +164,22 @@ impl EpochBumper {
                 () = cancel.cancelled() => return,
                 () = self.wake.notified() => {}
             }
-            let wanted: Vec<(TopicIdPartition, LeaderEpoch)> = self.wanted.lock().drain().collect();
+            let mut wanted: Vec<_> = self.wanted.lock().drain().collect();
+            let failovers: Vec<_> = self.failovers.lock().drain().collect();
+            wanted.extend(failovers.iter().map(|(key, it)| (*key, it.epoch.plus(-1))));
             if wanted.is_empty() {
                 continue;
             }
             debug!(partitions = wanted.len(), "raising leader epochs");
-            let asked = wanted.clone();
-            let decide = move |image: &tarn_metadata::Image,
-                               _: &mut dyn crate::commands::Planner| {
-                Ok(Decision::without_topics(bump_epochs(image, &asked)))
+            let (asked, to_record) = (wanted.clone(), failovers.clone());
+            let decide = move |image: &Image, _: &mut dyn crate::commands::Planner| {
+                let mut records = bump_epochs(image, &asked);
+                records.extend(
+                    to_record
+                        .iter()
+                        .filter_map(|(key, it)| failover_record(image, *key, *it)),
+                );
+                Ok(Decision::without_topics(records))
             };
             if let Err(error) = self
                 .metadata
@@ -146,6 +187,9 @@ impl EpochBumper {
                 .await
             {
                 warn!(%error, "leader epochs could not be raised, trying again");
+                for (key, failover) in failovers {
+                    self.failovers.lock().entry(key).or_insert(failover);
+                }
                 for (partition, min) in wanted {
                     self.request(partition, min);
                 }
@@ -159,4 +203,15 @@ impl EpochBumper {
             }
         }
     }
+}
+
+/// `None` if the partition is gone, or this failover or a later one is recorded.
+fn failover_record(image: &Image, key: TopicIdPartition, failover: Failover) -> Option<Record> {
+    let mut mirror = image
+        .partition_by_id(&key.topic_id, key.partition)?
+        .mirror
+        .clone();
+    let previous = mirror.failover.replace(failover);
+    let is_new = previous.is_none_or(|it| it.epoch < failover.epoch);
+    is_new.then(|| mirror.to_record(key.topic_id, key.partition).into())
 }

@@ -35,8 +35,9 @@ use crate::config::ThrottleSettings;
 use crate::counters::FetchCounters;
 use crate::prepare;
 use crate::seam::{
-    DataPlane, FetchEvents, FetchProgress, MirrorPartition, PartitionAssignment, PersistIntent,
-    PlannedCut, PrepareOutcome, PrepareRequest, Source, SourceSettings, SourceTopic,
+    DataPlane, FailureKind, FetchEvents, FetchFailure, FetchProgress, MirrorPartition,
+    PartitionAssignment, PersistIntent, PlannedCut, PrepareOutcome, PrepareRequest, Source,
+    SourceSettings, SourceTopic,
 };
 use crate::source::{LeaderOf, SourceClient};
 use mirror::MirrorPlane;
@@ -188,11 +189,14 @@ impl DataPlane for FetchPlane {
     fn preview(
         &self,
         request: PrepareRequest,
-    ) -> BoxFuture<'_, Result<Option<PlannedCut>, String>> {
+    ) -> BoxFuture<'_, Result<Option<PlannedCut>, FetchFailure>> {
         Box::pin(async move {
             let mirror = self.mirror(&request.assignment.partition.mirror);
             let source = mirror
-                .ok_or("this broker does not know the mirror yet")?
+                .ok_or_else(|| FetchFailure {
+                    kind: FailureKind::Connectivity,
+                    text: "this broker does not know the mirror yet".into(),
+                })?
                 .source();
             prepare::preview(&source, &self.replicas, request).await
         })

@@ -10,6 +10,7 @@
 mod jobs;
 mod partition_state;
 mod reconciler;
+mod stale_replicas;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

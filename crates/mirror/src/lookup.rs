@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tarn_client::{Handle, MetadataTopics, Versions, text_cut};
-use tarn_types::TopicIdPartition;
+use tarn_types::{LeaderEpoch, TopicIdPartition};
 use tarn_wire::messages::describe_cluster_mirrors_request::LastMirrorEpochLookup;
 use tarn_wire::messages::{
     DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, DescribeMirrorsResponse,
@@ -69,6 +69,8 @@ struct Described {
     partitions: Vec<(Str, Str, i32, Str, i32)>,
     /// Answers to the look-ups (July): topic id, partition, epoch, and what our own brokers say.
     lookups: Vec<(Uuid, i32, i32, Option<LookupAnswer>)>,
+    /// The latest of our leader epochs that the source had seen when it failed over.
+    seen_epochs: BTreeMap<TopicIdPartition, LeaderEpoch>,
 }
 
 /// What one source broker says of one partition, as it travels between our own brokers (`Answer` of
@@ -165,6 +167,13 @@ pub(crate) async fn mirrors_from(
 pub(crate) enum LookupOutcome {
     /// As far as the decision is concerned.
     Found(Lookup),
+    /// The source mirrored the partition from us and failed over.
+    FailedOver {
+        /// The leader epoch of the last batch that it mirrored.
+        last_mirror_epoch: i32,
+        /// The latest of our leader epochs that it had seen by then.
+        seen_epoch: LeaderEpoch,
+    },
     /// The source still mirrors the partition from us.
     Loop(String),
 }
@@ -289,11 +298,15 @@ struct ByPartition {
     states: BTreeMap<(Str, i32), MirrorStates>,
     /// By topic id and number.
     lookups: BTreeMap<TopicIdPartition, LookedUp>,
+    seen_epochs: BTreeMap<TopicIdPartition, LeaderEpoch>,
 }
 
 impl Described {
     fn by_partition(self) -> ByPartition {
-        let mut found = ByPartition::default();
+        let mut found = ByPartition {
+            seen_epochs: self.seen_epochs,
+            ..Default::default()
+        };
         for (mirror, topic, index, state, epoch) in self.partitions {
             let of = found.states.entry((topic, index)).or_default();
             of.push((mirror, state, epoch));
@@ -345,10 +358,17 @@ fn judge(
              {topic}-{partition} (its coordinator may be loading)"
         )))
     };
+    let failed_over = |last_mirror_epoch| {
+        let seen = answers.iter().filter_map(|it| it.seen_epochs.get(&key));
+        LookupOutcome::FailedOver {
+            last_mirror_epoch,
+            seen_epoch: seen.copied().fold(LeaderEpoch(last_mirror_epoch), Ord::max),
+        }
+    };
     match judge_answers(answers, key) {
         Some(LookupAnswer::Mirrored) => return still("", ""),
         Some(LookupAnswer::Unknown) => return cannot_say(),
-        Some(LookupAnswer::Known(epoch)) => return LookupOutcome::Found(Lookup::Epoch(epoch)),
+        Some(LookupAnswer::Known(epoch)) => return failed_over(epoch),
         Some(LookupAnswer::None) => return LookupOutcome::Found(Lookup::NoRecord),
         None => {}
     }
@@ -368,7 +388,7 @@ fn judge(
         epoch = mine.map_or(epoch, |(found, _)| epoch.max(*found));
     }
     match epoch {
-        0.. => LookupOutcome::Found(Lookup::Epoch(epoch)),
+        0.. => failed_over(epoch),
         _ if certain || listed => cannot_say(),
         _ => LookupOutcome::Found(Lookup::NoRecord),
     }
@@ -541,6 +561,12 @@ fn described_july(response: &DescribeClusterMirrorsResponse) -> Described {
             (result.topic_id, p.partition_index, epoch, answer)
         };
         described.lookups.extend(result.partitions.iter().map(of));
+        for p in &result.partitions {
+            let key = TopicIdPartition::new(result.topic_id, p.partition_index);
+            described
+                .seen_epochs
+                .insert(key, LeaderEpoch(p.source_leader_epoch));
+        }
     }
     described
 }
@@ -609,7 +635,7 @@ mod tests {
     fn april(state: &str, epoch: i32) -> Described {
         Described {
             partitions: vec![(Str::from("m"), t(), 0, Str::from(state), epoch)],
-            lookups: vec![],
+            ..Default::default()
         }
     }
 
@@ -622,10 +648,17 @@ mod tests {
         judge(&answers, &(ID, t(), 0), certain)
     }
 
+    fn failed_over(epoch: i32) -> LookupOutcome {
+        LookupOutcome::FailedOver {
+            last_mirror_epoch: epoch,
+            seen_epoch: LeaderEpoch(epoch),
+        }
+    }
+
     fn said(answer: LookupAnswer) -> Described {
         Described {
-            partitions: vec![],
             lookups: vec![(ID, 0, answer.epoch(), Some(answer))],
+            ..Default::default()
         }
     }
 
@@ -640,7 +673,7 @@ mod tests {
         };
         let is = |l: Lookup| LookupOutcome::Found(l);
         assert_eq!(found(&[Nothing]), is(Lookup::NoRecord));
-        assert_eq!(found(&[Nothing, Known(7)]), is(Lookup::Epoch(7)));
+        assert_eq!(found(&[Nothing, Known(7)]), failed_over(7));
         assert!(matches!(
             found(&[Known(7), Unknown]),
             LookupOutcome::Found(Lookup::Unknown(_))
@@ -661,28 +694,22 @@ mod tests {
     #[test]
     fn the_highest_epoch_any_broker_tells_counts() {
         let july = Described {
-            partitions: vec![],
             lookups: vec![(ID, 0, 4, None), (ID, 1, 9, None)],
+            ..Default::default()
         };
         let none = Described {
-            partitions: vec![],
             lookups: vec![(ID, 0, -1, None)],
+            ..Default::default()
         };
-        assert_eq!(
-            judged(&[none, july], true),
-            LookupOutcome::Found(Lookup::Epoch(4))
-        );
-        assert_eq!(
-            judged(&[april(STOPPED, 2)], true),
-            LookupOutcome::Found(Lookup::Epoch(2))
-        );
+        assert_eq!(judged(&[none, july], true), failed_over(4));
+        assert_eq!(judged(&[april(STOPPED, 2)], true), failed_over(2));
     }
 
     #[test]
     fn minus_one_from_a_source_that_mirrors_from_us_is_not_an_absence() {
         let none = Described {
-            partitions: vec![],
             lookups: vec![(ID, 0, -1, None)],
+            ..Default::default()
         };
         assert!(matches!(
             judged(&[none], true),

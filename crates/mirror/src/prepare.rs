@@ -8,6 +8,7 @@
 pub(crate) mod chain;
 mod common_prefix;
 pub(crate) mod decide;
+mod failover_order;
 
 use std::sync::Arc;
 
@@ -54,6 +55,16 @@ impl From<Stop> for PrepareOutcome {
     }
 }
 
+impl From<Stop> for FetchFailure {
+    fn from(stop: Stop) -> Self {
+        let (kind, text) = match stop {
+            Stop::Retry(text) | Stop::Undecided(text) => (FailureKind::Connectivity, text),
+            Stop::Fail(kind, text) => (kind, text),
+        };
+        FetchFailure { kind, text }
+    }
+}
+
 /// Prepares one partition. `count_cut` is told how many offsets went.
 pub(crate) async fn run(
     source: &SourceClient,
@@ -88,12 +99,12 @@ pub(crate) async fn preview(
     source: &SourceClient,
     replicas: &ReplicaManager,
     mut request: PrepareRequest,
-) -> Result<Option<PlannedCut>, String> {
+) -> Result<Option<PlannedCut>, FetchFailure> {
     let name = &request.assignment.partition;
     let local = replicas.partition_by_id(&name.topic_id, name.partition);
-    let local = local.map_err(|e| e.to_string())?;
+    let local = local.map_err(|e| Stop::Retry(e.to_string()))?;
     let leader = LeaderOf::find(source, &name.topic, name.partition).await;
-    request.assignment.source_topic_id = leader.map_err(|e| e.to_string())?.topic_id;
+    request.assignment.source_topic_id = leader.map_err(Stop::from)?.topic_id;
     let mut refusal = None;
     loop {
         let preparation = Preparation {
@@ -107,9 +118,7 @@ pub(crate) async fn preview(
             Err(Stop::Fail(FailureKind::Permanent, text)) if !request.allow_full_truncation => {
                 (refusal, request.allow_full_truncation) = (Some(text), true);
             }
-            Err(Stop::Retry(text) | Stop::Undecided(text) | Stop::Fail(_, text)) => {
-                return Err(text);
-            }
+            Err(stop) => return Err(stop.into()),
         }
     }
 }
@@ -299,6 +308,17 @@ impl Preparation<'_> {
             }
             LookupOutcome::Found(Lookup::Unknown(why)) => Err(Stop::Undecided(why)),
             LookupOutcome::Found(found) => Ok(found),
+            LookupOutcome::FailedOver {
+                last_mirror_epoch,
+                seen_epoch,
+            } => {
+                let local = self.local.clone();
+                let is_outdated = move || failover_order::failed_over_after(&local, seen_epoch);
+                Ok(match on_disk(is_outdated).await? {
+                    true => Lookup::NoRecord,
+                    false => Lookup::Epoch(last_mirror_epoch),
+                })
+            }
         }
     }
 

@@ -39,6 +39,8 @@ use self::triggers::Triggers;
 /// What the refresh of one mirror knows, for describe. Nothing in it decides anything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MirrorStatus {
+    /// Topics with fewer replicas than at the source, with the notice.
+    pub less_durable: Vec<(Str, String)>,
     /// Why the source cannot be asked.
     pub error: Option<RefreshFailure>,
     /// Wanted topics: partitions at the source if known, and why they are not there yet.

@@ -184,6 +184,8 @@ pub struct SourceTopic {
     pub id: Option<Uuid>,
     /// Partitions in ascending order, contiguous from 0.
     pub partitions: Vec<SourcePartition>,
+    /// The lowest replica count of a partition (a reassignment inflates it); 0 if unknown.
+    pub replication_factor: usize,
 }
 
 /// Answer about one named topic. Three-valued on purpose: only [`TopicAnswer::Absent`] is proof of
@@ -500,6 +502,8 @@ pub struct AppliedThrottle {
 /// fetching, until [`DataPlane::forget_partition`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FetchProgress {
+    /// The latest leader epoch in the source's metadata.
+    pub source_leader_epoch: Option<LeaderEpoch>,
     /// Source high watermark of the last answer.
     pub source_high_watermark: Option<i64>,
     /// Source log start of the last answer.
@@ -575,8 +579,11 @@ pub trait DataPlane: Send + Sync + 'static {
     ) -> BoxFuture<'static, PrepareOutcome>;
     /// What `prepare` would cut, or why that is not known. Changes nothing. The topic need not be a
     /// member; its id at the source is found out.
-    fn preview(&self, _: PrepareRequest) -> BoxFuture<'_, Result<Option<PlannedCut>, String>> {
-        Box::pin(std::future::ready(Err("there is no preview".to_owned())))
+    fn preview(
+        &self,
+        _: PrepareRequest,
+    ) -> BoxFuture<'_, Result<Option<PlannedCut>, FetchFailure>> {
+        Box::pin(std::future::ready(Ok(None)))
     }
     /// Whether it is certain that all the source has, or will have, beyond our log end is of leader
     /// epochs above this one.

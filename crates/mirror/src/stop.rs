@@ -7,19 +7,21 @@
 
 use std::sync::Arc;
 
+use tarn_controller::plan::low_producer_ids_end;
 use tarn_log::OpenTransaction;
+use tarn_metadata::{Image, MIRROR_PARTITION_FORMAT};
 use tarn_records::{
     ControlType, DECOMPRESSED_BYTES_MAX_DEFAULT, EndTxnMarker, RecordsError, batches,
     end_transaction_marker, mirror_pid_reset, parse_control_record,
 };
 use tarn_replica::{AppendOrigin, MirrorGuard, Partition};
-use tarn_types::{LeaderEpoch, TopicIdPartition};
+use tarn_types::LeaderEpoch;
 use tarn_wire::Str;
 use tracing::warn;
 
 use crate::claims;
 use crate::durable::{self, DurableWrites, Moment};
-use crate::epochs::EpochBumper;
+use crate::epochs::{EpochBumper, EpochsBeforeFailover};
 use crate::replicas;
 use crate::state::MirrorState;
 
@@ -35,16 +37,17 @@ pub(crate) struct StopRequest {
     /// The stored last mirror epoch. A reset record at or below it came from the source (which was
     /// itself failed over once) and is not ours.
     pub last_mirror_epoch: Option<i32>,
+    /// What the new leader epoch must exceed.
+    pub epochs: EpochsBeforeFailover,
     /// Who watches what is written.
     pub writes: DurableWrites,
 }
 
-/// Runs the sequence. An error text means: not finished, run it again.
-pub(crate) async fn run(
+/// Step 3: rejects further mirrored appends and enters a new leader epoch. Retry on an error.
+pub(crate) async fn begin(
     partition: &Arc<Partition>,
     bumper: &EpochBumper,
     request: &StopRequest,
-    now_ms: impl Fn() -> i64,
 ) -> Result<(), String> {
     let (mirror, state) = (
         request.mirror.clone(),
@@ -64,18 +67,20 @@ pub(crate) async fn run(
     partition
         .set_mirror_guard(request.change_offset, guard)
         .map_err(|e| e.to_string())?;
-    let done = reset_is_last(partition, request.last_mirror_epoch)?;
-    if let Some(latest) = partition.log().latest_epoch()
-        && partition.leader_epoch() <= latest
-        && !done
-    {
-        let key = TopicIdPartition::new(partition.topic_id(), partition.index());
-        bumper.raise_above(key, latest).await?;
-    }
+    bumper.begin_failover(partition, request.epochs).await
+}
+
+/// Steps 4 to 6. After an error, retry from [`begin`].
+pub(crate) async fn finish(
+    partition: &Arc<Partition>,
+    image: &Image,
+    request: &StopRequest,
+    now_ms: impl Fn() -> i64,
+) -> Result<(), String> {
     // Of one leadership: the next leader finds what is done, and does the rest.
     let epoch = partition.leader_epoch();
     abort_open_transactions(partition, (epoch, &request.writes), now_ms())?;
-    if !reset_is_last(partition, request.last_mirror_epoch)? {
+    if needs_reset(partition, image) && !reset_is_last(partition, request.last_mirror_epoch)? {
         let mut reset =
             mirror_pid_reset(&request.source_cluster_id, now_ms()).map_err(|e| e.to_string())?;
         let passes = |moment| {
@@ -98,6 +103,18 @@ pub(crate) async fn run(
         log.durable_end()
     );
     Ok(())
+}
+
+/// Producer state normally survives, so that a retry of a mirrored batch is not stored twice. It is
+/// dropped if a local producer may have the id of a mirrored one, and while the cluster can be
+/// rolled back to a release that depends on the reset.
+fn needs_reset(partition: &Partition, image: &Image) -> bool {
+    let ambiguous = 0..low_producer_ids_end(image);
+    let producers = partition.log().active_producers();
+    !image.allows_format(MIRROR_PARTITION_FORMAT)
+        || producers
+            .iter()
+            .any(|it| ambiguous.contains(&it.producer_id))
 }
 
 fn unusable_from(partition: &Partition) -> Option<i64> {

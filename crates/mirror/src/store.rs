@@ -111,6 +111,18 @@ impl StateStore {
             .map_err(MirrorError::from)
     }
 
+    /// Earlier releases allowed the topic to be deleted. Once it is back, partitions without a
+    /// state are prepared again, or failed over.
+    pub(crate) async fn recreate_if_deleted(&self) {
+        let image = self.metadata.image();
+        if image.topic(topics::MIRROR_STATE).is_none()
+            && image.mirrors().next().is_some()
+            && let Err(error) = self.ensure_topic().await
+        {
+            tracing::debug!(%error, "cannot recreate the mirror state topic; retrying");
+        }
+    }
+
     /// The coordinator partition of a key.
     pub(crate) fn partition_of(&self, key: &StateKey) -> Result<i32, MirrorError> {
         match self.runtime.partition_count() {

@@ -14,7 +14,6 @@ use super::mirror::{Victim, assert_replicas, await_state, id_of, mirror};
 use crate::fixture::{leave_open, unique};
 
 const ABORT: i16 = 0;
-const PID_RESET: i16 = 7;
 /// Partitions of one topic, where there are many.
 const PER_TOPIC: i32 = 100;
 /// The goals are 1, 3 and 15 s for 1, 1,000 and 10,000 partitions; a machine that runs other tests
@@ -86,14 +85,11 @@ fn random_moment(span: Duration) -> Duration {
     span.mul_f64(f64::from(random) / f64::from(u32::MAX))
 }
 
-/// The transaction was aborted once, and the barrier that ends the mirror's producers stands there
-/// once, before what was written here.
+/// The transaction was aborted once, before what was written here.
 fn is_failed_over(own: &[Batch]) -> bool {
-    let (markers, written) = own.split_at(own.len().min(2));
+    let (markers, written) = own.split_at(own.len().min(1));
     let kinds: Vec<_> = markers.iter().map(Batch::control_type).collect();
-    kinds == [Some(ABORT), Some(PID_RESET)]
-        && !written.is_empty()
-        && written.iter().all(|batch| !batch.is_control())
+    kinds == [Some(ABORT)] && !written.is_empty() && written.iter().all(|batch| !batch.is_control())
 }
 
 /// Fails a group of so many partitions over for each victim, which dies in the first `span` after

@@ -284,17 +284,19 @@ fn the_final_sync_takes_what_a_kafka_2_1_tells_and_waits_for_no_dead_one() {
     await_row(&tarn, "dead g dead 0 200* 150 - the topic is failed over");
 }
 
-/// A preparation that fails for want of consent stands for one that a failover interrupts.
+/// A preparation that waits for room stands for one that a failover interrupts.
 #[test]
 fn a_failover_out_of_a_preparation_leaves_no_offset_beyond_the_log() {
     let (topic, tarn, _, mut here) = mirror_of_100();
     change(&tarn, "--remove", "m", &topic);
     tarn.cluster().produce_many(&topic, 1, 5, 10, json!({}));
     here.commit("beyond", 150);
+    let no_room = "mirror.allow.full.truncation=true,mirror.cut.max.bytes=1";
+    tarn.mirrors_ok(&["--alter", "--mirror", "m", "--add-config", no_room]);
     tarn.mirrors_ok(&["--add", "--mirror", "m", "--topic", &topic]);
-    tarn.await_state("m", "FAILED", LIMIT, |_| true);
+    tarn.await_state("m", "PREPARING", LIMIT, |_| true);
     change(&tarn, "--remove", "m", &topic);
-    here.await_offset("beyond", 106);
+    here.await_offset("beyond", 105);
 }
 
 #[test]

@@ -111,8 +111,7 @@ fn fail_over(source: &Kafka, tarn: &Tarn, topic: &str) -> Vec<(Value, i64)> {
     }
     let compare = |partition: i32| {
         let row = preview["partitions"][partition as usize].clone();
-        // The failover has appended one record.
-        let first_lost = end_on_disk(&tarn.partition_dir(topic, partition)) - 1;
+        let first_lost = end_on_disk(&tarn.partition_dir(topic, partition));
         assert_eq!(row["localEnd"], first_lost, "{row}");
         (
             row,

@@ -99,6 +99,7 @@ pub(crate) fn create(
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect();
         let new = NewTopic {
+            source_replication_factor: 0,
             name: &name,
             id,
             partitions: 1,
@@ -147,6 +148,7 @@ fn place(
         leader_recovery_state: 0,
         eligible_leader_replicas: Vec::new(),
         last_known_elr: Vec::new(),
+        mirror: Default::default(),
     })
 }
 

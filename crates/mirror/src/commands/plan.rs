@@ -2,7 +2,7 @@
 //! decisions here ask of it.
 
 use tarn_controller::plan::{self, Bump};
-use tarn_controller::{ApiError, Ctx};
+use tarn_controller::{ApiError, Ctx, Rules};
 use tarn_metadata::{Image, Record};
 use tarn_types::{LeaderEpoch, TopicIdPartition};
 use tarn_wire::{ErrorCode, Str, Uuid};
@@ -24,6 +24,8 @@ pub(crate) struct NewTopic<'a> {
     pub partitions: i32,
     /// Replicas; `None` = the default.
     pub replication_factor: Option<i16>,
+    /// Replicas at the source; 0 if unknown.
+    pub source_replication_factor: usize,
     /// Topic configs, valid here.
     pub configs: &'a [(Str, Str)],
 }
@@ -43,6 +45,33 @@ pub(crate) trait Planner {
         topic: &str,
         partitions: i32,
     ) -> Result<Vec<Record>, MirrorError>;
+}
+
+/// Validation without placement: nothing is created.
+pub(crate) struct DryPlanner;
+
+impl Planner for DryPlanner {
+    fn create_topic(&mut self, _: &Image, _: NewTopic<'_>) -> Result<Vec<Record>, MirrorError> {
+        Ok(Vec::new())
+    }
+
+    fn grow(&mut self, _: &Image, _: &str, _: i32) -> Result<Vec<Record>, MirrorError> {
+        Ok(Vec::new())
+    }
+}
+
+/// The request's factor, else the configured default, else the source's, capped by the brokers.
+fn replication_factor(image: &Image, rules: &Rules, topic: &NewTopic<'_>) -> i16 {
+    let default = rules.default_replication_factor;
+    let is_configured = rules
+        .broker_values
+        .contains_key("default.replication.factor");
+    let inherited = topic.source_replication_factor.min(image.brokers().len());
+    match topic.replication_factor {
+        Some(requested) => requested,
+        None if is_configured => default,
+        None => i16::try_from(inherited).unwrap_or(i16::MAX).max(default),
+    }
 }
 
 fn refused(error: ApiError) -> MirrorError {
@@ -69,7 +98,7 @@ impl Planner for Ctx {
             name: topic.name.clone(),
             id: Some(topic.id),
             partitions: topic.partitions,
-            replication_factor: topic.replication_factor.unwrap_or(-1),
+            replication_factor: replication_factor(image, &self.rules, &topic),
             assignments: Vec::new(),
             configs: topic.configs.to_vec(),
         };

@@ -23,6 +23,8 @@ pub(crate) struct TopicAtSource {
     pub topic_id: Option<Uuid>,
     /// Partitions there, ≥ 1.
     pub partitions: i32,
+    /// Replicas there; 0 if unknown.
+    pub replication_factor: usize,
     /// Configs set on the topic there, exclusions already taken out, values already known to be
     /// valid here.
     pub configs: Vec<(Str, Str)>,
@@ -66,7 +68,7 @@ pub(crate) struct AddTopics {
     pub stored_exclude: Vec<Str>,
     /// Without patterns, the names are stored as include (July 2026).
     pub store_names: bool,
-    /// Replicas of new topics; `None` = the broker's default.
+    /// Replicas of new topics; `None` = the configured default, else as at the source.
     pub replication_factor: Option<i16>,
     /// Only say what would be done.
     pub validate_only: bool,
@@ -343,6 +345,7 @@ fn create(
             id,
             partitions: source.partitions,
             replication_factor: request.replication_factor,
+            source_replication_factor: source.replication_factor,
             configs: &configs,
         },
     )?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_metadata::DesiredState;
-use tarn_replica::Partition;
+use tarn_replica::{MirrorGuard, Partition};
 use tarn_security::acl::{Operation, Resource};
 use tarn_wire::Str;
 use tarn_wire::messages::preview_mirror_cuts_request::CutQuestion;
@@ -23,7 +23,8 @@ use crate::error::MirrorError;
 use crate::lifecycle::Tools;
 use crate::revision::Caller;
 use crate::seam::{
-    LogOrigin, MirrorPartition, PartitionAssignment, PlannedCut, PrepareReason, PrepareRequest,
+    FailureKind, LogOrigin, MirrorPartition, PartitionAssignment, PlannedCut, PrepareReason,
+    PrepareRequest,
 };
 use crate::service::MirrorService;
 use crate::service::own::OwnRequest;
@@ -32,7 +33,7 @@ use crate::store::table::StateKey;
 
 /// Most partitions in one preview of cuts. They are compared side by side, so that the source is
 /// asked once for their last mirror epochs.
-const PREVIEWS_MAX: usize = 64;
+pub(super) const PREVIEWS_MAX: usize = 64;
 /// How long one preview of cuts may take.
 const PREVIEW_TIME_MAX: Duration = Duration::from_secs(45);
 /// How long a preview waits for the store of states: on the way back the old side has got its first
@@ -46,44 +47,93 @@ impl OwnRequest for PreviewMirrorCutsRequest {
         service: &MirrorService,
         caller: &Caller,
     ) -> Result<PreviewMirrorCutsResponse, MirrorError> {
-        let (mirror, rights) = (self.mirror_name, &caller.rights);
-        need(rights, Operation::Alter, Resource::mirror(&mirror))?;
-        if self.partitions.len() > PREVIEWS_MAX {
-            let text = format!("name at most {PREVIEWS_MAX} partitions in one request");
-            return Err(MirrorError::InvalidRequest(text));
+        if self.check_only {
+            crate::history::topics::need_broker::<Self>(caller)?;
+        } else {
+            need(
+                &caller.rights,
+                Operation::Alter,
+                Resource::mirror(&self.mirror_name),
+            )?;
+            for asked in &self.partitions {
+                need_topic(&caller.rights, &asked.topic_name)?;
+            }
         }
-        for asked in &self.partitions {
-            need_topic(rights, &asked.topic_name)?;
-        }
-        if service.tools.metadata.image().mirror(&mirror).is_none() {
-            return Err(MirrorError::UnknownMirror(mirror.to_string()));
-        }
-        let deadline = Instant::now() + PREVIEW_TIME_MAX;
-        let mut previews = JoinSet::new();
-        for asked in self.partitions {
-            let (tools, mirror) = (service.tools.clone(), mirror.clone());
-            previews.spawn(async move {
-                let found = timeout_at(deadline, preview(&tools, mirror, &asked)).await;
-                let late = |_| Err(format!("no result within {PREVIEW_TIME_MAX:?}"));
-                let unknown = |why: String| CutPreview {
-                    error_message: Some(why.into()),
-                    ..Default::default()
-                };
-                CutPreview {
-                    topic_name: asked.topic_name,
-                    partition_index: asked.partition_index,
-                    ..found.unwrap_or_else(late).unwrap_or_else(unknown)
-                }
-            });
-        }
-        Ok(PreviewMirrorCutsResponse {
-            partitions: previews.join_all().await,
-            ..Default::default()
-        })
+        preview_all(&service.tools, self).await
     }
 }
 
-async fn preview(tools: &Tools, mirror: Str, asked: &CutQuestion) -> Result<CutPreview, String> {
+pub(super) async fn preview_all(
+    tools: &Tools,
+    request: PreviewMirrorCutsRequest,
+) -> Result<PreviewMirrorCutsResponse, MirrorError> {
+    let (mirror, check_only) = (request.mirror_name, request.check_only);
+    if request.partitions.len() > PREVIEWS_MAX {
+        let text = format!("name at most {PREVIEWS_MAX} partitions in one request");
+        return Err(MirrorError::InvalidRequest(text));
+    }
+    let image = tools.metadata.image();
+    if image.offset() < request.metadata_offset {
+        return Err(MirrorError::InvalidStates(
+            "the leader's metadata is not up to date".into(),
+        ));
+    }
+    if image.mirror(&mirror).is_none() {
+        return Err(MirrorError::UnknownMirror(mirror.to_string()));
+    }
+    let deadline = Instant::now() + PREVIEW_TIME_MAX;
+    let mut previews = JoinSet::new();
+    for asked in request.partitions {
+        let (tools, mirror) = (tools.clone(), mirror.clone());
+        previews.spawn(async move {
+            let found = timeout_at(deadline, preview(&tools, mirror, &asked, check_only)).await;
+            let late = |_| Err(format!("no result within {PREVIEW_TIME_MAX:?}"));
+            let unknown = |why: String| CutPreview {
+                error_message: Some(why.into()),
+                ..Default::default()
+            };
+            CutPreview {
+                topic_name: asked.topic_name,
+                partition_index: asked.partition_index,
+                ..found.unwrap_or_else(late).unwrap_or_else(unknown)
+            }
+        });
+    }
+    Ok(PreviewMirrorCutsResponse {
+        partitions: previews.join_all().await,
+        ..Default::default()
+    })
+}
+
+/// Only the reason why a writable partition would become FAILED, if there is one.
+async fn check(
+    tools: &Tools,
+    name: &MirrorPartition,
+    local: &Arc<Partition>,
+    config: &MirrorConfig,
+) -> Result<CutPreview, String> {
+    let log = local.log();
+    if log.log_start_offset() >= log.log_end_offset() || local.guard() != MirrorGuard::Writable {
+        return Ok(CutPreview::default());
+    }
+    let request = request(tools, name, local, config).await?;
+    let obstacle = match tools.data.preview(request).await {
+        Ok(planned) => planned.and_then(|it| it.refusal),
+        Err(failure) if failure.kind == FailureKind::Connectivity => return Err(failure.text),
+        Err(failure) => Some(failure.text),
+    };
+    Ok(CutPreview {
+        obstacle: obstacle.map(Str::from),
+        ..Default::default()
+    })
+}
+
+async fn preview(
+    tools: &Tools,
+    mirror: Str,
+    asked: &CutQuestion,
+    check_only: bool,
+) -> Result<CutPreview, String> {
     let local = tools
         .replicas
         .partition(&asked.topic_name, asked.partition_index)
@@ -96,8 +146,11 @@ async fn preview(tools: &Tools, mirror: Str, asked: &CutQuestion) -> Result<CutP
         topic_id: local.topic_id(),
         partition: local.index(),
     };
+    if check_only {
+        return check(tools, &name, &local, &config).await;
+    }
     let request = request(tools, &name, &local, &config).await?;
-    let Some(planned) = tools.data.preview(request).await? else {
+    let Some(planned) = tools.data.preview(request).await.map_err(|e| e.text)? else {
         let end_offset = local.log().log_end_offset();
         return Ok(CutPreview {
             first_offset: end_offset,

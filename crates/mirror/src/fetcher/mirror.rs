@@ -355,6 +355,10 @@ impl MirrorPlane {
             node,
             epoch: found.and_then(|p| p.leader_epoch).unwrap_or_default(),
         };
+        if leader.epoch <= crate::claims::SOURCE_EPOCH_MAX {
+            let seen = &mut partition.tracker.lock().progress.source_leader_epoch;
+            *seen = leader.epoch.known().max(*seen);
+        }
         let changed = partition.with(|s| {
             // Metadata of a broker that is behind must not bring an old leader back.
             let newer = s

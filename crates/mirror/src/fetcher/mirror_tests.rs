@@ -117,6 +117,7 @@ fn only(mirror: &MirrorPlane) -> Arc<PartitionFetchState> {
 
 fn topic(id: Uuid, leader: NodeId, leader_epoch: i32) -> SourceTopic {
     SourceTopic {
+        replication_factor: 1,
         name: "t".into(),
         id: Some(id),
         partitions: vec![SourcePartition {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tarn_metadata::MIRROR_PARTITION_FORMAT;
 use tarn_types::{LeaderEpoch, TopicIdPartition};
 use tarn_wire::Str;
 use tokio::sync::Semaphore;
@@ -12,6 +13,7 @@ use tracing::debug;
 use super::partition_state::JobKind;
 use super::{LifeCycle, PREPARATIONS_MAX};
 use crate::config::MirrorConfig;
+use crate::epochs::EpochsBeforeFailover;
 use crate::replicas;
 use crate::seam::{MirrorPartition, PersistIntent, PrepareOutcome, PrepareReason, PrepareRequest};
 use crate::stop::{self, StopRequest};
@@ -138,15 +140,13 @@ impl LifeCycle {
         self.ask_for_epoch(partition);
         let log = found.log();
         let (epoch, end) = (log.latest_epoch().map(|e| e.0), log.log_end_offset());
-        if found.assignment().isr.len() > 1 {
+        if found.assignment().replicas.len() > 1 {
             replicas::hold(&found, end).await?;
         }
         Ok((epoch, end))
     }
 
-    /// Asks for the epoch that the stop sequence needs, before its turn: what many partitions ask
-    /// for goes into one decision, while those that ask in their turn wait for one decision after
-    /// the other.
+    /// Asks for a leader epoch in which the whole log is visible.
     fn ask_for_epoch(&self, partition: &MirrorPartition) {
         let key = partition.key();
         let found = self
@@ -157,7 +157,7 @@ impl LifeCycle {
             return;
         };
         if let Some(latest) = found.log().latest_epoch()
-            && found.leader_epoch() <= latest
+            && found.leader_epoch() < latest
         {
             self.tools.bumper.request(key, latest);
         }
@@ -174,18 +174,13 @@ impl LifeCycle {
     }
 
     async fn stop(&self, key: TopicIdPartition, generation: u64, partition: &MirrorPartition) {
-        self.ask_for_epoch(partition);
         // Again after a restart or a leader change: cheap when nothing is fetched.
         self.tools.data.remove_partition(partition).await;
         self.note_failover(partition);
         let record = self.partitions.lock().get(&key).map(|it| it.now.clone());
         let groups = &self.tools.groups;
         let final_sync = record.and_then(|it| groups.start_final(&self.tools, partition, &it));
-        let Ok(permit) = self.stops.acquire().await else {
-            return;
-        };
         let result = self.run_stop(key, partition).await;
-        drop(permit);
         if let Some(final_sync) = final_sync.filter(|_| result.is_ok()) {
             final_sync.finish().await;
         }
@@ -216,19 +211,31 @@ impl LifeCycle {
         let image = self.tools.metadata.image();
         let source =
             MirrorConfig::of(&image, &partition.mirror, &self.tools.settings).source_cluster_id();
-        let (change_offset, last_mirror_epoch) = match self.partitions.lock().get(&key) {
-            Some(state) => (state.change_offset, state.now.last_mirror_epoch),
+        let progress = self.tools.data.progress(partition);
+        let (change_offset, stored) = match self.partitions.lock().get(&key) {
+            Some(state) => (state.change_offset, state.stored.clone()),
             None => return Err("this broker does not lead the partition any more".into()),
         };
+        let stored = stored.ok_or("the stored state is not known")?;
+        let last_mirror_epoch = stored.record.last_mirror_epoch;
         let request = StopRequest {
             mirror: partition.mirror.clone(),
             change_offset,
             source_cluster_id: source.unwrap_or(Str::EMPTY),
             last_mirror_epoch,
+            epochs: EpochsBeforeFailover {
+                stopping: stored.leader_epoch,
+                source: progress
+                    .and_then(|it| it.source_leader_epoch)
+                    .unwrap_or_default(),
+            },
             writes: self.tools.store.writes().clone(),
         };
         let clock = self.tools.clock.clone();
-        stop::run(&found, &self.tools.bumper, &request, move || clock()).await?;
+        // Before the permit, so that one controller decision serves all partitions.
+        stop::begin(&found, &self.tools.bumper, &request).await?;
+        let _permit = self.stops.acquire().await.map_err(|e| e.to_string())?;
+        stop::finish(&found, &image, &request, move || clock()).await?;
         debug!(%partition, last_mirror_epoch, "failed over");
         Ok(())
     }
@@ -327,8 +334,9 @@ impl LifeCycle {
     /// The second phase of a preparation: resolves when the other replicas have cut what this one
     /// has cut. Describe says so while one of them has not.
     ///
-    /// A replica that comes back finds the cut by leader epochs. So it is not waited for when the
-    /// source goes on above the `newest` epoch that it can have.
+    /// An offline replica is recorded as stale and truncates when it returns. Until the upgrade to
+    /// format 3 is finalized it has only leader epochs to go by, so it is waited for unless the
+    /// source continues above the `newest` epoch that it can have.
     async fn cut_replicas(
         &self,
         partition: &MirrorPartition,
@@ -337,6 +345,8 @@ impl LifeCycle {
     ) {
         let mut epochs_may_repeat = was_cut;
         loop {
+            let image = self.tools.replicas.image();
+            epochs_may_repeat &= !image.allows_format(MIRROR_PARTITION_FORMAT);
             let found = self
                 .tools
                 .replicas
@@ -349,7 +359,10 @@ impl LifeCycle {
                         let is_above = self.tools.data.continues_above(partition, newest);
                         epochs_may_repeat = !is_above.await;
                     }
-                    replicas::cut(&found, &self.tools.metadata.image(), epochs_may_repeat).await
+                    match replicas::cut(&found, &image, epochs_may_repeat).await {
+                        Ok(()) => super::stale_replicas::record(&self.tools, &found).await,
+                        waiting => waiting,
+                    }
                 }
                 Err(error) => Err(error.to_string()),
             };

@@ -98,6 +98,7 @@ impl LifeCycle {
                 () = self.wake.notified() => {}
                 () = tokio::time::sleep(Duration::from_millis(pause_ms)) => {}
             }
+            self.tools.store.recreate_if_deleted().await;
             let scan = self.scan();
             pause_ms = pause_after(&scan, self.at().ms);
             self.send(scan);

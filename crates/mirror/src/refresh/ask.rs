@@ -137,6 +137,7 @@ async fn at_source(
         let found = TopicAtSource {
             topic_id: topic.id.filter(|id| !id.is_zero()),
             partitions: topic.partitions.len() as i32,
+            replication_factor: topic.replication_factor,
             configs: own,
             carried,
         };

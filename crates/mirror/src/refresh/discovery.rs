@@ -13,6 +13,7 @@ use crate::commands::{AddTopic, AddTopics, Planner, TopicAtSource, add_topics};
 use crate::config::compiled::blocking;
 use crate::config::patterns::Patterns;
 use crate::config::{MirrorConfig, TOPICS_EXCLUDE, definition};
+use crate::cuts::add_check;
 use crate::durable;
 use crate::error::MirrorError;
 use crate::seam::{Source, SourceError, SourceTopic};
@@ -69,11 +70,12 @@ impl Refresher {
                 ..Default::default()
             }
         };
-        let request = AddTopics {
+        let mut request = AddTopics {
             mirror: mirror.clone(),
             topics: at_source.into_iter().map(topic).collect(),
             ..Default::default()
         };
+        add_check::reject_unsafe(&self.tools, &mut request).await;
         let decide =
             move |image: &Image, planner: &mut dyn Planner| add_topics(image, planner, &request);
         match self.decide(durable::DISCOVER_TOPICS, mirror, decide).await {

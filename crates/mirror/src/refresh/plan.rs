@@ -63,6 +63,8 @@ pub(crate) struct RefreshPlan {
     pub unknown: Vec<(Str, String)>,
     /// Members that are the same topic on both sides, for config synchronisation.
     pub healthy: Vec<Str>,
+    /// Members with fewer replicas than at the source, with the notice.
+    pub less_durable: Vec<(Str, String)>,
     /// Absences that last, of the topics that were asked for.
     pub absences: BTreeMap<Str, Absence>,
 }
@@ -145,6 +147,14 @@ fn present(image: &Image, member: &Membership, topic: &SourceTopic, plan: &mut R
             let key = TopicIdPartition::new(local.id, partition.partition);
             plan.epochs.push((key, source));
         }
+    }
+    let replicas = local.partitions.iter().map(|it| it.replicas.len()).min();
+    if let Some(replicas) = replicas.filter(|it| *it < topic.replication_factor) {
+        let text = format!(
+            "the copy is less durable than the source: replication factor {replicas} instead of {}",
+            topic.replication_factor
+        );
+        plan.less_durable.push((member.topic.clone(), text));
     }
     plan.healthy.push(member.topic.clone());
 }

@@ -202,6 +202,11 @@ impl Refresher {
         let plan = std::mem::take(&mut state.plan);
         if step(&mut found, TOPICS_STEP, asked) {
             found.complete(ProblemKind::Topic);
+            running
+                .status
+                .lock()
+                .less_durable
+                .clone_from(&plan.less_durable);
             for (topic, text) in &plan.unknown {
                 found.note(ProblemKind::Topic, topic, text);
             }

@@ -300,7 +300,13 @@ impl MirrorService {
             let answer = |partition: i32| {
                 let answers = members.iter().map(|it| answer_of(*it, stored.next()));
                 let answer = answers.fold(least, worse);
+                let local = image.partition_by_id(&topic_id, partition);
+                let failover = local.and_then(|it| it.mirror.failover);
+                // The latest failover belongs to the mirror that the topic was last in.
+                let failover =
+                    failover.filter(|_| member.is_some_and(|m| mirrors.contains(&m.mirror)));
                 july::LookupPartition {
+                    source_leader_epoch: failover.map_or(-1, |it| it.source_epoch.0),
                     partition_index: partition,
                     last_mirror_epoch: answer.epoch(),
                     answer: answer.byte(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_metadata::config::split_list;
-use tarn_metadata::{DesiredState, Image, Record};
+use tarn_metadata::{DesiredState, Image};
 use tarn_security::acl::Rights;
 use tarn_types::{LeaderEpoch, TopicIdPartition};
 use tarn_wire::messages::BumpLeaderEpochsRequest;
@@ -17,12 +17,13 @@ use super::rights::{admit_found, refuse_members};
 use super::{MirrorReply, MirrorService, reply};
 use crate::commands::{
     self, AddTopic, AddTopics, BumpRefusal, Change, ChangeTopics, CreateMirror, Decision,
-    EarlierParts, NewTopic, Planner, TopicResult, add_topics, bump_epochs, bump_members,
+    DryPlanner, EarlierParts, Planner, TopicResult, add_topics, bump_epochs, bump_members,
     change_topics, check_create, create_mirror, delete_mirror,
 };
 use crate::config::MirrorConfig;
 use crate::config::compiled::blocking;
 use crate::config::patterns::{PatternError, Patterns};
+use crate::cuts::add_check;
 use crate::durable;
 use crate::error::MirrorError;
 use crate::history::{self, commands::Command};
@@ -35,19 +36,6 @@ const TOPICS_PER_DECISION_MAX: usize = 500;
 
 /// How long a delete waits for the last step of a failover.
 const STOPPED_MARK_WAIT_MAX: Duration = Duration::from_secs(3);
-
-/// Validation without placement: nothing is created.
-struct DryPlanner;
-
-impl Planner for DryPlanner {
-    fn create_topic(&mut self, _: &Image, _: NewTopic<'_>) -> Result<Vec<Record>, MirrorError> {
-        Ok(Vec::new())
-    }
-
-    fn grow(&mut self, _: &Image, _: &str, _: i32) -> Result<Vec<Record>, MirrorError> {
-        Ok(Vec::new())
-    }
-}
 
 /// The patterns of a request, compiled away from the async workers.
 async fn prepared(list: &[Str]) -> Result<Arc<Patterns>, MirrorError> {
@@ -288,6 +276,7 @@ impl MirrorService {
                 .map(|d| d.topics);
         }
         self.tools.store.ensure_topic().await?;
+        add_check::reject_unsafe(&self.tools, &mut request).await;
         let results = self.decide_adds(request).await?;
         self.refresher.refresh_soon(&mirror);
         Ok(results)

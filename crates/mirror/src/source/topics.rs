@@ -193,7 +193,9 @@ pub(crate) fn source_topic(topic: &MetadataResponseTopic) -> Result<SourceTopic,
             "the source names partitions of topic {name} with gaps"
         ));
     }
+    let replicas = topic.partitions.iter().map(|p| p.replica_nodes.len());
     Ok(SourceTopic {
+        replication_factor: replicas.min().unwrap_or(0),
         name,
         id: (!topic.topic_id.is_zero()).then_some(topic.topic_id),
         partitions,

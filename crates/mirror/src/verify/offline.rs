@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tarn_log::{ListedLog, list_logs};
-use tarn_metadata::{Record, ResourceType};
+use tarn_metadata::{DesiredState, Record, ResourceType};
 use tarn_records::ControlType;
 use tokio::sync::Semaphore;
 
@@ -33,7 +33,7 @@ pub struct LogExtent {
     pub longer_offsets: i64,
     /// The records in those, without markers; −1 = not known.
     pub longer_records: i64,
-    /// The markers of a failover stand where the logs part.
+    /// This log was failed over where the logs diverge.
     pub is_failed_over: bool,
 }
 
@@ -52,6 +52,8 @@ pub struct Directories {
     logs: [BTreeMap<(String, i32), ListedLog>; 2],
     /// Topics that a metadata log has ever called compacted.
     compacted: BTreeSet<String>,
+    /// For each directory, the offsets at which its partitions were failed over.
+    failovers: [BTreeMap<(String, i32), i64>; 2],
     key_room: Arc<Semaphore>,
     opened_bytes: AtomicU64,
 }
@@ -68,6 +70,7 @@ impl Directories {
         Ok(Directories {
             logs: [list(roots[0])?, list(roots[1])?],
             compacted: roots.into_iter().flat_map(compacted_topics).collect(),
+            failovers: roots.map(failover_offsets),
             key_room: Arc::new(Semaphore::new(KEYS_MAX)),
             opened_bytes: AtomicU64::new(0),
         })
@@ -134,7 +137,8 @@ impl Directories {
             longer_records: -1,
             is_failed_over: false,
         });
-        let outcome = compare_to_the_ends(&mut comparison, &mut sides, &mut extents);
+        let failovers = self.failovers.each_ref().map(|it| it.get(key).copied());
+        let outcome = compare_to_the_ends(&mut comparison, &mut sides, &mut extents, failovers);
         comparison.result.end_offset = comparison.result.next_offset;
         comparison.finish(outcome);
         let result = comparison.result;
@@ -142,13 +146,38 @@ impl Directories {
     }
 }
 
+/// Returns the offset of the failover at which the logs diverge, if they do.
+fn compare_up_to_failover(
+    comparison: &mut Comparison,
+    sides: &mut [InFiles<'_>; 2],
+    failovers: [Option<i64>; 2],
+) -> Result<Option<i64>, Stop> {
+    let [first, second] = sides;
+    let next_epoch = |log: &mut InFiles<'_>| Some(log.peek().ok()??.header.leader_epoch);
+    let offsets: BTreeSet<i64> = failovers.into_iter().flatten().collect();
+    for &offset in offsets.range(comparison.result.next_offset..) {
+        comparison.result.end_offset = offset;
+        comparison.run(first, second)?;
+        // A failover starts a leader epoch; a log that continues in the same one is a copy.
+        let is_copy = next_epoch(first).is_some_and(|epoch| next_epoch(second) == Some(epoch));
+        if comparison.result.next_offset == offset && !is_copy {
+            return Ok(Some(offset));
+        }
+    }
+    comparison.result.end_offset = i64::MAX;
+    comparison.run(first, second).map(|()| None)
+}
+
 fn compare_to_the_ends(
     comparison: &mut Comparison,
     sides: &mut [InFiles<'_>; 2],
     extents: &mut [LogExtent; 2],
+    failovers: [Option<i64>; 2],
 ) -> Result<(), Stop> {
-    let [first, second] = &mut *sides;
-    let walked = comparison.run(first, second);
+    let (walked, diverged_at) = match compare_up_to_failover(comparison, sides, failovers) {
+        Ok(offset) => (Ok(()), offset),
+        Err(stop) => (Err(stop), None),
+    };
     if let Err(stop) = &walked
         && !matches!(stop, Stop::Differs(it) if it.kind != "damaged")
     {
@@ -174,8 +203,10 @@ fn compare_to_the_ends(
     // A reset that both have is from an earlier failover, and was copied since.
     let is_shared = resets[0] == resets[1];
     let is_rotten = matches!(&walked, Err(Stop::Differs(it)) if it.kind == "checksum");
-    for extent in &mut *extents {
-        extent.is_failed_over &= !is_shared && !is_rotten;
+    for (extent, failover) in extents.iter_mut().zip(failovers) {
+        let by_metadata = failover.is_some() && failover == diverged_at;
+        let by_reset = extent.is_failed_over && !is_shared;
+        extent.is_failed_over = (by_metadata || by_reset) && !is_rotten;
     }
     match extents.iter().any(|it| it.is_failed_over) {
         true => rests,
@@ -190,7 +221,7 @@ fn read_rest(
     comparison: &mut Comparison,
     extent: &mut LogExtent,
 ) -> Result<Option<u32>, Stop> {
-    // A failover aborts open transactions, then resets producers.
+    // Before format 3, a failover is recognized by its ABORT markers and producer reset.
     let (mut records, mut only_aborts, mut reset) = (0, true, None);
     loop {
         let offset = log.offsets.start;
@@ -242,42 +273,77 @@ fn read<'a>(files: &'a [PathBuf], buffer: &'a mut Vec<u8>, opened: &'a AtomicU64
     InFiles::new(0..0, buffer, Box::new(next))
 }
 
-/// What cannot be read here only makes the comparison stricter.
 fn compacted_topics(root: &Path) -> BTreeSet<String> {
-    let (mut topics, mut buffer, opened) = (BTreeSet::new(), Vec::new(), AtomicU64::new(0));
-    for entry in fs::read_dir(root.join(METADATA_FOLDER))
+    let mut topics = BTreeSet::new();
+    replay_metadata(root, |record| {
+        if let Record::Config(config) = record
+            && config.resource_type == ResourceType::TOPIC.0
+            && config.name == "cleanup.policy"
+            && config
+                .value
+                .as_ref()
+                .is_some_and(|it| it.contains("compact"))
+        {
+            topics.insert(config.resource_name.to_string());
+        }
+    });
+    topics
+}
+
+/// Leaves out topics that are mirrors again.
+fn failover_offsets(root: &Path) -> BTreeMap<(String, i32), i64> {
+    let (mut names, mut mirrored, mut offsets) =
+        (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    replay_metadata(root, |record| match record {
+        Record::Topic(it) => {
+            names.insert(it.topic_id, it.name.to_string());
+        }
+        Record::RemoveTopic(it) => {
+            names.remove(&it.topic_id);
+        }
+        Record::MirrorMembership(it) if it.mirror_name.is_some() => {
+            mirrored.insert(
+                it.topic_id,
+                it.desired_state != DesiredState::Stopped.code(),
+            );
+        }
+        Record::MirrorPartition(it) => {
+            offsets.insert((it.topic_id, it.partition_id), it.failover_offset);
+        }
+        _ => {}
+    });
+    offsets
+        .into_iter()
+        .filter(|((id, _), _)| mirrored.get(id) != Some(&true))
+        .filter_map(|((id, index), offset)| Some(((names.get(&id)?.clone(), index), offset)))
+        .collect()
+}
+
+/// Visits the snapshots, then the log. What cannot be read only makes the comparison stricter.
+fn replay_metadata(root: &Path, mut visit: impl FnMut(Record)) {
+    let entries = fs::read_dir(root.join(METADATA_FOLDER))
         .into_iter()
         .flatten()
-        .flatten()
-    {
-        let file = [entry.path()];
-        if !file[0]
-            .extension()
+        .flatten();
+    let mut files: Vec<PathBuf> = entries.map(|it| it.path()).collect();
+    files.retain(|file| {
+        file.extension()
             .is_some_and(|it| it == "log" || it == "checkpoint")
-        {
-            continue;
-        }
-        let mut log = read(&file, &mut buffer, &opened);
+    });
+    files.sort_by(|a, b| (a.extension(), a).cmp(&(b.extension(), b)));
+    let (mut buffer, opened) = (Vec::new(), AtomicU64::new(0));
+    for file in files.chunks(1) {
+        let mut log = read(file, &mut buffer, &opened);
         while let Ok(Some(batch)) = log.peek() {
             let header = batch.header;
-            let values = records(&batch)
-                .unwrap_or_default()
-                .into_iter()
-                .filter_map(|it| it.value);
-            for value in values.filter(|_| !header.is_control()) {
-                if let Ok(Record::Config(config)) = Record::decode(value)
-                    && config.resource_type == ResourceType::TOPIC.0
-                    && config.name == "cleanup.policy"
-                    && config
-                        .value
-                        .as_ref()
-                        .is_some_and(|it| it.contains("compact"))
-                {
-                    topics.insert(config.resource_name.to_string());
-                }
+            if !header.is_control() {
+                let values = records(&batch)
+                    .into_iter()
+                    .flatten()
+                    .filter_map(|it| it.value);
+                values.flat_map(Record::decode).for_each(&mut visit);
             }
             log.advance(&header);
         }
     }
-    topics
 }

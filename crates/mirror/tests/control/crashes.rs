@@ -106,6 +106,13 @@ fn source_changes(world: &World, partitions: i32, epoch: i32) {
     world.plane.put("t", known, partitions, epoch);
 }
 
+async fn commit(world: &World, record: tarn_metadata::Record) {
+    let committed = world.controller.submit("test setup", move |_, _| {
+        Ok::<_, tarn_controller::ApiError>((vec![record.clone()], ()))
+    });
+    committed.await.unwrap();
+}
+
 /// Everything up to the moment from which the write is awaited.
 async fn prepare(world: &World, write: &str) {
     match write {
@@ -134,6 +141,28 @@ async fn prepare(world: &World, write: &str) {
     match write {
         _ if switches::WRITES.contains(&write) => switches::prepare(world, write).await,
         "create a wanted topic" => add(world, "wanted").await,
+        "reset the producers" => {
+            // An earlier release has issued the id of the mirrored producer.
+            let issued = m::ProducerIdsRecord {
+                next_producer_id: 2000,
+                ..Default::default()
+            };
+            commit(world, issued.into()).await;
+        }
+        "mark replicas stale" => {
+            let offline_replica = m::PartitionChangeRecord {
+                topic_id: partition(world).topic_id,
+                partition_id: 0,
+                replicas: Some(vec![1, 2]),
+                ..Default::default()
+            };
+            commit(world, offline_replica.into()).await;
+            world
+                .eventually("the leader knows its follower", |w| {
+                    !w.partition("t", 0).followers().is_empty()
+                })
+                .await;
+        }
         "exclude a deleted topic" => {
             alter(world, "topics.include", "found-.*").await;
             world.plane.topic("found-a", 1);
@@ -164,7 +193,9 @@ async fn act(world: &World, write: &str) {
         "delete a mirror" => drop(world.delete().await),
         "bump leader epochs" => bump(world).await,
         "exclude a deleted topic" => delete_topic(world, "found-a").await,
-        "store ULE_RECOVERY" => world.events().diverged(&partition(world), "cut".into()),
+        "mark replicas stale" | "store ULE_RECOVERY" => {
+            world.events().diverged(&partition(world), "cut".into())
+        }
         "store FAILED" => {
             let (kind, text) = (FailureKind::Permanent, "corrupt batch".to_owned());
             let failure = FetchFailure { kind, text };
@@ -247,6 +278,12 @@ async fn holds(world: &World, write: &str) -> bool {
         }
         "change mirror topics" | "store PAUSED" => state("t").await == "PAUSED",
         "store FAILED" => state("t").await == "FAILED",
+        "mark replicas stale" => {
+            state("t").await == "MIRRORING"
+                && image
+                    .partition("t", 0)
+                    .is_some_and(|it| it.mirror.stale.is_some())
+        }
         "bump leader epochs" => epoch() > 50,
         "raise mirror epochs" => epoch() > 40,
         "grow a mirror topic" => image.topic("t").is_some_and(|t| t.partition_count() == 3),
@@ -279,7 +316,7 @@ async fn holds(world: &World, write: &str) -> bool {
 }
 
 /// A failover leaves each of its records once.
-fn check_log(world: &World) {
+fn check_log(world: &World, write: &str) {
     if world
         .image()
         .membership("t")
@@ -291,8 +328,15 @@ fn check_log(world: &World) {
         .into_iter()
         .map(|(kind, _)| kind);
     let kinds: Vec<ControlType> = kinds.collect();
-    assert_eq!(kinds, [ControlType::Abort, ControlType::MirrorPidReset]);
-    assert_eq!(world.produce("t").expect("is writable"), 3 + 2);
+    let expected: &[_] = match write {
+        "reset the producers" => &[ControlType::Abort, ControlType::MirrorPidReset],
+        _ => &[ControlType::Abort],
+    };
+    assert_eq!(kinds, expected);
+    assert_eq!(
+        world.produce("t").expect("is writable"),
+        3 + expected.len() as i64
+    );
 }
 
 async fn ends_at(dir: &Path, write: &'static str, moment: Moment) {
@@ -321,7 +365,7 @@ async fn ends_at(dir: &Path, write: &'static str, moment: Moment) {
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    check_log(&world);
+    check_log(&world, write);
     world.stop().await;
 }
 

@@ -57,22 +57,15 @@ async fn failover_with_a_dead_source_ends_open_transactions_and_makes_the_topic_
     );
     let tail = control_tail(&world, "t", 4);
     let kinds: Vec<ControlType> = tail.iter().map(|(kind, _)| *kind).collect();
-    assert_eq!(
-        kinds,
-        [
-            ControlType::Abort,
-            ControlType::Abort,
-            ControlType::MirrorPidReset
-        ]
-    );
+    assert_eq!(kinds, [ControlType::Abort, ControlType::Abort,]);
     assert!(tail.iter().all(|(_, epoch)| *epoch > 3), "{tail:?}");
     let partition = world.partition("t", 0);
     assert_eq!(
         partition.log().log_end_offset(),
-        4 + 2 + 1,
-        "source + open transactions + reset"
+        4 + 2,
+        "source + open transactions"
     );
-    assert_eq!(partition.log().last_stable_offset(), 7);
+    assert_eq!(partition.log().last_stable_offset(), 6);
     let described = world.partition_of("t", 0).await.unwrap();
     assert_eq!(
         (
@@ -82,7 +75,7 @@ async fn failover_with_a_dead_source_ends_open_transactions_and_makes_the_topic_
         ),
         (3, -1, -1)
     );
-    assert_eq!(world.produce("t").unwrap(), 7);
+    assert_eq!(world.produce("t").unwrap(), 6);
     world
         .eventually("the membership says stopped", |w| {
             w.image().membership("t").is_some_and(|m| m.stopped)
@@ -198,8 +191,8 @@ async fn a_stop_that_was_cut_off_by_a_restart_goes_on_by_itself() {
     for p in 0..4 {
         assert_eq!(
             world.partition("t", p).log().log_end_offset(),
-            3 + 1,
-            "one reset, not two, in partition {p}"
+            3,
+            "nothing is appended to partition {p}"
         );
     }
     world.stop().await;

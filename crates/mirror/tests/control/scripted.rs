@@ -80,6 +80,7 @@ impl Scripted {
             leader_epoch: Some(LeaderEpoch(epoch)),
         };
         let topic = SourceTopic {
+            replication_factor: 1,
             name: Str::from(name),
             id,
             partitions: (0..partitions).map(partition).collect(),

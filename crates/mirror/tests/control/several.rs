@@ -176,11 +176,7 @@ async fn a_failover_goes_on_under_the_next_leader() {
         .eventually("the membership says stopped", marked)
         .await;
     let log = cluster.broker(to).partition("t", 0).log().clone();
-    assert_eq!(
-        log.log_end_offset(),
-        3 + 1,
-        "the source's records and one reset"
-    );
+    assert_eq!(log.log_end_offset(), 3, "the source's records");
     assert!(leader_epoch(cluster.broker(to), "t", 0).0 > 4);
     let shown = cluster.shown(from, "t", 0).await.unwrap();
     assert_eq!(shown.last_mirror_epoch, 4);

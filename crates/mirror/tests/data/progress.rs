@@ -123,12 +123,12 @@ async fn a_failover_cuts_a_tail_that_nothing_could_follow() {
         append.finish().expect("finishes");
         world.remove("t").await;
         world.until_state("t", "STOPPED").await;
-        assert_eq!(world.end("t"), 11, "ten records and our producer reset");
+        assert_eq!(world.end("t"), 10);
         let mut own = BatchBuilder::new();
         own.add(NOW, None, Some(b"own"), &[]);
         let mut own = own.build().unwrap();
         let appended = partition.append(&mut own, AppendOrigin::Client, NOW);
-        assert_eq!(appended.expect("takes records").first_offset, 11);
+        assert_eq!(appended.expect("takes records").first_offset, 10);
         world.stop().await;
     }
 }

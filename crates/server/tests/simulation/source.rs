@@ -128,6 +128,7 @@ fn told(name: &Str, (id, logs): &(Uuid, Vec<SourceLog>)) -> SourceTopic {
         leader_epoch: Some(LeaderEpoch(log.epoch)),
     };
     SourceTopic {
+        replication_factor: 1,
         name: name.clone(),
         id: Some(*id),
         partitions: logs.iter().enumerate().map(partition).collect(),

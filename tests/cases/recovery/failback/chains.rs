@@ -36,11 +36,7 @@ fn the_end_of_a_chain_follows_a_failover_and_a_cut_in_the_middle_and_then_anothe
     write(a.port(), T, &named("third", 0..10));
     fail_over(&c, "m");
     follow(&c, "direct", &a);
-    assert_eq!(
-        c.describe("direct")[0]["truncatedOffsets"],
-        1,
-        "its own marker"
-    );
+    assert_eq!(c.describe("direct")[0]["truncatedOffsets"], 0);
     assert_eq!(columns(&kept(&c), "mirror"), json!([["m"]]));
 }
 

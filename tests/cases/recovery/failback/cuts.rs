@@ -55,6 +55,8 @@ fn a_cut_waits_for_room_and_is_kept_once_across_a_crash() {
     add_in_vain(&a, "raise mirror.cut.max.bytes");
     fail_over(&a, "back");
     assert!(stored(&a.partition_dir("t", 0))[5..] == lost());
+    // That failover is later than the other cluster's.
+    run(&a, &format!("--alter --mirror back --add-config {CONSENT}"));
     add_in_vain(&a, "raise mirror.cut.max.bytes");
     a.kill();
     let (data, before) = (a.dir().join("data"), a.dir().join("before"));
@@ -163,7 +165,7 @@ fn an_export_tells_transactions_and_markers_apart() {
     await_same(&behind, &third, (&topic, 0));
 
     let counts = "firstOffset records abortedRecords openRecords markers";
-    assert_eq!(columns(&kept(&ahead), counts), json!([[3, 37, 6, 0, 5]]));
+    assert_eq!(columns(&kept(&ahead), counts), json!([[3, 37, 6, 0, 4]]));
     assert_eq!(columns(&kept(&third), counts), json!([[3, 37, 2, 4, 3]]));
     let lines: Vec<Value> = run(&third, "--cut export").lines().map(parse).collect();
     let kinds = lines

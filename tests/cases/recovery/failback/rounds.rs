@@ -14,7 +14,6 @@ use super::*;
 /// Failovers with their way back; `TARN_TEST_FAILBACKS` gives another number for the long form.
 const ROUNDS: usize = 2;
 const PARTITIONS: i32 = 3;
-const RESET_MARKER: Option<i16> = Some(7);
 
 /// Offers new values to every node and partition of a cluster, each value once, until dropped.
 struct Writer {
@@ -163,9 +162,8 @@ fn round(n: usize, old: &mut TarnCluster, new: &mut TarnCluster, safe: &mut Vec<
     );
     // Copying goes on where the cut begins, so this is where the logs must have parted.
     let parted_at = |partition| {
-        let batches = segments::batches(&dir(partition)).unwrap();
-        let marker = batches.iter().rfind(|it| it.control_type() == RESET_MARKER);
-        json!([partition, marker.unwrap().base_offset])
+        let is_new = |value: &String| value.starts_with(&format!("new{n}-"));
+        json!([partition, stored(&dir(partition)).iter().position(is_new)])
     };
     let cuts = parse(&insist(old, &format!("--cut list --json --mirror {back}")));
     let mut firsts = columns(&cuts, "partition firstOffset");

@@ -141,14 +141,7 @@ fn consumers_go_on_at_three_nodes_where_they_were_at_three_dead_ones() {
     sources.iter_mut().for_each(Kafka::kill);
     cluster.mirrors_ok(&["--remove", "--mirror", "m", "--topic", "t", "--wait"]);
     cluster.cluster().produce_many("t", 3, 6, 10, json!({}));
-    // The offset between two ranges is the reset of producer ids.
-    let rest = [
-        (0, 30..40),
-        (0, 41..43),
-        (1, 11..13),
-        (2, 4..10),
-        (2, 11..13),
-    ];
+    let rest = [(0, 30..42), (1, 10..12), (2, 4..12)];
     assert_all_read(&cluster.cluster(), "classic", &rest);
     for (groups, offset) in [(&idle, 17), (&active, 30), (&local, 3)] {
         assert!(groups.iter().all(|group| here.offset(group) == offset));

@@ -197,10 +197,10 @@ impl Scene {
         Tool(Process::spawn("tool", command, &log).unwrap())
     }
 
-    /// Waits until each topic has the state, all records of the source, and so many `markers`.
-    fn await_copies(&self, topics: &[String], state: &str, markers: i64) {
+    /// Waits until each topic has the state and all records of the source.
+    fn await_copies(&self, topics: &[String], state: &str) {
         for topic in topics {
-            let end = self.source.cluster().end_offset(topic, 0) + markers;
+            let end = self.source.cluster().end_offset(topic, 0);
             wait::until(LIMIT, &format!("{topic} is {state} at {end}"), || {
                 let said = Tarn::mirrors_at(
                     &self.bootstrap,
@@ -224,12 +224,12 @@ impl Scene {
                 write(self.source.port(), topic).ok_or_else(String::new)
             });
         }
-        self.await_copies(topics, "MIRRORING", 0);
+        self.await_copies(topics, "MIRRORING");
     }
 
     /// All topics have moved, with every record.
     pub(super) fn assert_promoted(&self, topics: &[String]) {
-        self.await_copies(topics, "STOPPED", 1);
+        self.await_copies(topics, "STOPPED");
     }
 
     pub(super) fn assert_fenced(&self, topics: &[String]) {

@@ -54,7 +54,7 @@ fn retention_lag_transactions_and_a_failover_are_no_difference() {
     tarn.cluster()
         .call("delete_records", json!({"topic": topic, "before": 102}));
     tarn.stop();
-    assert_eq!(longer(), json!([[30, 30, false], [9, 7, true]]));
+    assert_eq!(longer(), json!([[30, 30, false], [8, 7, true]]));
     tarn.restart();
     assert_eq!(range(), json!([102, 0, copied, copied + 30]));
     cluster.call("txn_abort", json!({"name": topic}));

@@ -1,0 +1,87 @@
+//! Idempotent producers that keep running while their bootstrap address moves to the destination.
+
+use tarn_tests::kafka::Kafka;
+use tarn_tests::raw::Writer;
+
+use super::*;
+use crate::fixture::{mirrored, new_producer, unique};
+
+const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
+
+/// Sends one batch; returns its offset or the error code.
+fn send(port: u16, topic: &str, producer: Writer, sequences: Range<i32>) -> Result<i64, i16> {
+    let writer = Writer {
+        sequence: sequences.start,
+        ..producer
+    };
+    let batch = raw::batch(writer, &vec!["value"; sequences.len()]);
+    let mut client = RawClient::connect(port).unwrap();
+    let response = raw::produce(&mut client, &Topic::Name(topic.into()), 0, batch, -1, 9);
+    let produced = response.unwrap().unwrap();
+    if produced.code == 0 {
+        Ok(produced.offset)
+    } else {
+        Err(produced.code)
+    }
+}
+
+/// A failed-over topic with one batch of a producer of Kafka.
+fn failed_over(producer: Writer, records: i32) -> (Tarn, String) {
+    let (kafka, topic) = (Kafka::shared(), unique("moving-producer"));
+    create_topic(kafka.port(), &topic);
+    wait::until(SETTLE_LIMIT, "the topic has a leader", || {
+        send(kafka.port(), &topic, producer, 0..records).map_err(|code| code.to_string())
+    });
+    let tarn = mirrored(kafka, &[(&topic, 1)]);
+    fail_over(&tarn, "m");
+    (tarn, topic)
+}
+
+#[test]
+fn a_moved_producer_and_a_new_one_have_different_ids() {
+    // The first id that any Kafka issues.
+    let moved = Writer {
+        producer_id: 0,
+        epoch: 0,
+        ..raw::PLAIN
+    };
+    let (tarn, topic) = failed_over(moved, 2);
+    let new = new_producer(tarn.port());
+    let mut offsets = 2..;
+    for (producer, sequences) in [(moved, 2..7), (new, 0..5), (moved, 7..12)] {
+        for n in sequences {
+            assert_eq!(
+                send(tarn.port(), &topic, producer, n..n + 1),
+                Ok(offsets.next().unwrap())
+            );
+        }
+    }
+    assert_eq!(tarn.cluster().consume(&topic, 0, false).len(), 17);
+    let of_other_cluster = new_producer(Tarn::start().port());
+    assert!(new.producer_id.abs_diff(of_other_cluster.producer_id) > 1_000_000);
+}
+
+#[test]
+fn a_retry_of_a_mirrored_batch_is_stored_once() {
+    let producer = new_producer(Kafka::shared().port());
+    let (mut tarn, topic) = failed_over(producer, 10);
+    assert_eq!(send(tarn.port(), &topic, producer, 0..10), Ok(0));
+    assert_eq!(tarn.cluster().end_offset(&topic, 0), 10);
+    tarn.kill();
+    tarn.restart();
+    write(&[tarn.port()], &topic, "other", 10..11);
+    assert_eq!(send(tarn.port(), &topic, producer, 0..10), Ok(0));
+    assert_eq!(send(tarn.port(), &topic, producer, 10..12), Ok(11));
+}
+
+#[test]
+fn a_producer_continues_after_batches_that_were_never_mirrored() {
+    let producer = new_producer(Kafka::shared().port());
+    let (tarn, topic) = failed_over(producer, 10);
+    let send = |sequences| send(tarn.port(), &topic, producer, sequences);
+    assert_eq!(send(3..5), Err(OUT_OF_ORDER_SEQUENCE_NUMBER));
+    assert_eq!(send(30..35), Ok(10));
+    assert_eq!(send(30..35), Ok(10));
+    assert_eq!(send(40..45), Err(OUT_OF_ORDER_SEQUENCE_NUMBER));
+    assert_eq!(send(35..40), Ok(15));
+}
