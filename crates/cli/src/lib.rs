@@ -8,6 +8,9 @@
 //! Invariants: results on standard output, everything else on standard error; exit 0 only when all
 //! that was asked was done.
 
+#[macro_use]
+mod output;
+
 mod completion;
 mod demo;
 mod error;
@@ -82,6 +85,10 @@ struct ToolArguments {
 /// Runs the program with `arguments` (the first is its own name) and gives its exit code.
 #[must_use]
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
+    output::exit_code(run(arguments))
+}
+
+fn run(arguments: Vec<OsString>) -> ExitCode {
     if let Some(style) = arguments
         .first()
         .and_then(|name| tool_style_of(Path::new(name)))
