@@ -15,6 +15,7 @@ mod patterns;
 mod plan;
 pub(crate) mod promotion;
 pub(crate) mod quotas;
+pub(crate) mod rejoin;
 mod topics;
 
 pub(crate) use self::carried::carried_configs;

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 
+use ring::digest::{SHA256, digest};
 use tarn_metadata::{DesiredState, Image, Record};
 use tarn_wire::{Str, Uuid};
 
@@ -27,6 +28,8 @@ pub(crate) struct Promotion {
     began_offset: i64,
     /// Metadata offset at its last renewal. It is no time, because clocks of brokers differ.
     renewed_offset: i64,
+    /// Identifies its set of topics. Earlier releases do not store it.
+    topics_digest: Option<u64>,
 }
 
 impl Promotion {
@@ -37,12 +40,14 @@ impl Promotion {
             lease_ms: parts.next()?.parse().ok()?,
             began_offset: parts.next()?.parse().ok()?,
             renewed_offset: parts.next()?.parse().ok()?,
+            topics_digest: parts.next().and_then(|it| it.parse().ok()),
         })
     }
 
     fn record(&self, mirror: &str) -> Record {
         let (began, renewed) = (self.began_offset, self.renewed_offset);
-        let value = format!("{};{};{began};{renewed}", self.id, self.lease_ms);
+        let mut value = format!("{};{};{began};{renewed}", self.id, self.lease_ms);
+        value.extend(self.topics_digest.map(|it| format!(";{it}")));
         config_record(mirror, PROMOTION, Some(&value))
     }
 }
@@ -97,6 +102,15 @@ fn release(image: &Image, mirror: &str, except: &BTreeSet<Str>) -> Vec<Record> {
     };
     let held = Fence::Held.topics(image, mirror);
     held.difference(except).map(record).collect()
+}
+
+/// Releases the fences that remain from earlier promotions of these topics.
+pub(super) fn release_kept(image: &Image, mirror: &str, topics: &[Str]) -> Vec<Record> {
+    let kept = Fence::Kept.topics(image, mirror);
+    let fenced = topics.iter().filter(|it| kept.contains(*it));
+    fenced
+        .map(|topic| fence_record(mirror, topic, Some(Fence::Released)))
+        .collect()
 }
 
 /// Ends the promotion without a change of any topic.
@@ -158,14 +172,32 @@ impl PromoteTopics {
         }
     }
 
-    /// Begins, and takes over the fences that an earlier run holds on these topics.
+    fn topics_digest(&self) -> u64 {
+        let names = Vec::from_iter(self.topics.iter().map(Str::as_str)).join(",");
+        let hash = digest(&SHA256, names.as_bytes());
+        u64::from_be_bytes(std::array::from_fn(|at| hash.as_ref()[at]))
+    }
+
+    /// Begins. Takes over an earlier run of the same topics, with its fences.
     pub(crate) fn begin(&self, image: &Image) -> Result<Vec<Record>, MirrorError> {
         self.removal(image, i64::MAX)?;
+        let topics_digest = Some(self.topics_digest());
+        if let Some(other) = Promotion::of(image, &self.mirror)
+            && other.topics_digest.is_some()
+            && other.topics_digest != topics_digest
+        {
+            return Err(MirrorError::InvalidStates(format!(
+                "another --promote of this mirror is running with different topics; retry when it \
+                 has ended (if it was killed, its lease expires within {} s)",
+                other.lease_ms.div_ceil(1_000)
+            )));
+        }
         let promotion = Promotion {
             id: self.id,
             lease_ms: self.lease_ms,
             began_offset: image.offset(),
             renewed_offset: image.offset(),
+            topics_digest,
         };
         let mut records = release(image, &self.mirror, &self.topics);
         records.push(promotion.record(&self.mirror));
@@ -293,16 +325,18 @@ mod tests {
     }
 
     #[test]
-    fn a_second_run_takes_over_the_fences_of_its_topics() {
+    fn a_second_run_takes_over_only_with_the_same_topics() {
         let (image, first) = fenced();
-        let second = PromoteTopics {
+        let mut second = PromoteTopics {
             id: Uuid::random(),
             topics: ["a".into()].into(),
             ..first.clone()
         };
+        assert!(second.begin(&image).is_err());
+        second.topics = first.topics.clone();
         let image = apply(&image, second.begin(&image).unwrap());
         assert!(first.commit(&image).is_err() && first.abort(&image).unwrap().is_empty());
         assert_eq!(Fence::Held.topics(&image, "m"), second.topics);
-        assert_eq!(Fence::Released.topics(&image, "m").len(), 1);
+        assert!(Fence::Released.topics(&image, "m").is_empty());
     }
 }

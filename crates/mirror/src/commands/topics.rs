@@ -146,6 +146,8 @@ pub(crate) fn add_topics(
             .records
             .extend(lift_here(image, &source, &done.iter().collect()));
     }
+    let rejoined = super::rejoin::records(image, &request.mirror, &done);
+    decision.records.extend(rejoined);
     if !request.more_follow {
         decision.records.extend(patterns.records(&done, &refused));
     }
