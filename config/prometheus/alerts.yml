@@ -93,6 +93,15 @@ groups:
             A failback does that, and so does an unclean election at the source. --cut list shows
             what was kept.
 
+      - alert: TarnMirrorSplitBrain
+        expr: tarn_mirror_split_brain_partitions > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The source of mirror {{ $labels.mirror }} accepts writes after the failover
+          description: >-
+            These records are not copied. --describe names the topics. Stop their producers at the
+            source, or move them to this cluster.
+
       - alert: TarnMirrorProblems
         expr: |
           tarn_mirror_problems > 0

@@ -5,6 +5,8 @@
 //! Not here: the decisions (`commands/drill.rs`), the files (`tarn_log`), and the order of the
 //! steps, which the tool runs.
 
+mod inspect;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -51,6 +53,8 @@ pub const DISCARD: i8 = 4;
 pub const LIST: i8 = 5;
 /// Action: delete some drill topics; the tool asks again until none is left.
 pub const DELETE: i8 = 6;
+/// Action: return the group offsets that the drill copies, and warnings.
+pub const INSPECT: i8 = 7;
 
 /// A decision takes no further topic when it creates or deletes so many partitions. A broker
 /// follows no later metadata, a failover's included, until it has opened or deleted their logs.
@@ -88,11 +92,12 @@ impl OwnRequest for DrillMirrorTopicsRequest {
             CREATE => {
                 let count = self.partitions.len();
                 let text = format!(
-                    "created {count} partition(s) under the prefix {}",
-                    self.prefix
+                    "created {count} partition(s) under the prefix {} by {} from {}",
+                    self.prefix, caller.principal, caller.address
                 );
+                let creator = caller.principal.clone();
                 let decide = move |image: &Image, planner: &mut dyn Planner| {
-                    drill::create(image, planner, &self).map(Decision::without_topics)
+                    drill::create(image, planner, &self, &creator).map(Decision::without_topics)
                 };
                 tools
                     .metadata
@@ -115,7 +120,8 @@ impl OwnRequest for DrillMirrorTopicsRequest {
                     .collect();
                 discard(tools, move |id, _| ids.contains(id)).await;
             }
-            LIST | DELETE => answer.topics = list_or_delete(service, &caller.rights, &self).await?,
+            LIST | DELETE => answer.topics = list_or_delete(service, caller, &self).await?,
+            INSPECT => answer = inspect::run(tools, &caller.rights, &self).await?,
             other => {
                 return Err(MirrorError::InvalidRequest(format!(
                     "unknown action {other}"
@@ -164,7 +170,7 @@ async fn logs_followed(tools: &Tools) {
 
 async fn list_or_delete(
     service: &MirrorService,
-    rights: &Rights,
+    caller: &Caller,
     request: &DrillMirrorTopicsRequest,
 ) -> Result<Vec<DrillTopic>, MirrorError> {
     let (image, mirror) = (newest_image(service).await?, request.mirror_name.clone());
@@ -178,7 +184,7 @@ async fn list_or_delete(
     if request.action == DELETE && !found.is_empty() {
         found
             .iter()
-            .try_for_each(|it| need(rights, Delete, Resource::topic(&it.topic.name)))?;
+            .try_for_each(|it| need(&caller.rights, Delete, Resource::topic(&it.topic.name)))?;
         let mut partitions = 0;
         found.retain(|it| {
             let has_room = partitions < PARTITIONS_PER_DECISION;
@@ -187,9 +193,11 @@ async fn list_or_delete(
         });
         let ids = found.iter().map(|it| it.topic.id).collect();
         let text = format!(
-            "deleted {} topic(s) under the prefix {}",
+            "deleted {} topic(s) under the prefix {} by {} from {}",
             found.len(),
-            request.prefix
+            request.prefix,
+            caller.principal,
+            caller.address
         );
         let event = Event::of_mirror(&mirror, EventKind::Drill, text);
         let delete = move |image: &Image| Ok(drill::delete(image, &mirror, &ids));

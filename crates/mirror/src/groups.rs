@@ -14,6 +14,7 @@ mod bounds;
 mod coordinators;
 mod failovers;
 mod plan;
+pub(crate) mod promotion;
 mod requests;
 mod round;
 mod schedule;
@@ -25,6 +26,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tarn_metadata::Image;
 use tarn_types::TopicIdPartition;
+use tarn_wire::messages::read_group_offsets_response::StoredGroup;
 use tarn_wire::{Str, Uuid};
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -154,6 +156,25 @@ impl GroupSync {
     /// Of the regular rounds; `None` unless this broker runs them.
     pub(crate) fn stats(&self, mirror: &str) -> Option<GroupSyncStats> {
         *self.of(mirror)?.stats.lock()
+    }
+
+    /// The groups of this cluster with offsets on these topics, or why some cannot be read.
+    pub(crate) async fn stored(
+        &self,
+        tools: &Tools,
+        topic_ids: &[Uuid],
+    ) -> Result<Vec<StoredGroup>, String> {
+        let Some(local) = &self.local else {
+            return Ok(Vec::new());
+        };
+        let mut here = Coordinators { tools, local }.read(topic_ids).await;
+        let groups = here
+            .groups
+            .into_values()
+            .filter(|it| !it.offsets.is_empty());
+        here.problems
+            .pop_first()
+            .map_or_else(|| Ok(groups.collect()), Err)
     }
 
     /// Asks the group coordinators of this cluster, never the source.

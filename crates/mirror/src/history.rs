@@ -61,12 +61,17 @@ pub(crate) enum EventKind {
     Promote,
     /// A drill began or ended.
     Drill,
+    /// The source accepts writes to a topic that has failed over.
+    SplitBrain,
 }
 
 impl EventKind {
     /// As it is stored and shown.
     fn name(self) -> Str {
-        Str::from(format!("{self:?}").to_lowercase())
+        match self {
+            EventKind::SplitBrain => Str::from_static("split-brain"),
+            _ => Str::from(format!("{self:?}").to_lowercase()),
+        }
     }
 }
 

@@ -45,6 +45,7 @@ pub mod drill;
 mod durable;
 mod epochs;
 mod error;
+pub mod findings;
 mod groups;
 mod history;
 mod lifecycle;

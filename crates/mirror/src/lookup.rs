@@ -60,6 +60,7 @@ struct Listed {
     source_cluster_id: Str,
     /// Topics that are not stopped; `None` = this revision does not list them.
     active_topics: Option<Vec<Str>>,
+    acl_rules: Vec<String>,
 }
 
 /// What a broker of the source says of its mirrors' partitions.
@@ -139,6 +140,7 @@ pub(crate) async fn mirrors_from(
             name: mirror.name.clone(),
             source_cluster_id: mirror.source_cluster_id,
             active_topics: mirror.active_topics.unwrap_or_default(),
+            acl_rules: mirror.acl_rules,
         };
         found.insert(mirror.name, found_mirror);
     }
@@ -486,6 +488,7 @@ async fn ask_list(
                 name: name_of(&m.mirror_name),
                 source_cluster_id: name_of(&m.source_cluster_id),
                 active_topics: Some(m.topic_names.iter().map(name_of).collect()),
+                acl_rules: m.acl_rules.iter().map(Str::to_string).collect(),
             };
         return Ok(july.mirrors.iter().map(listed).collect());
     }
@@ -496,6 +499,7 @@ async fn ask_list(
         name: name_of(&m.mirror_name),
         source_cluster_id: name_of(&m.source_cluster_id),
         active_topics: None,
+        acl_rules: Vec::new(),
     };
     Ok(april.mirrors.iter().map(listed).collect())
 }

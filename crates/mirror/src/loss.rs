@@ -5,8 +5,10 @@
 //! fresh and reports failovers ([`rounds`]), the rows ([`table`]) and the request ([`preview`]).
 
 mod known;
+mod missing;
 mod preview;
 pub(crate) mod rounds;
+pub(crate) mod split_brain;
 pub(crate) mod store;
 pub(crate) mod table;
 
@@ -39,6 +41,7 @@ struct Tracked {
     stored: Option<Known>,
     /// When a round first found that this broker does not lead it any more, epoch ms.
     left_ms: Option<i64>,
+    split_brain: Option<split_brain::SplitBrain>,
 }
 
 /// Source ends and failovers of the partitions led here.

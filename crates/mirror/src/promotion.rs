@@ -5,6 +5,7 @@
 
 pub(crate) mod fence;
 pub(crate) mod leases;
+mod readiness;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -21,6 +22,7 @@ use tarn_wire::messages::{
 use tarn_wire::{ErrorCode, Str};
 
 use self::fence::SourceFences;
+pub use self::fence::manual_lift_command;
 use crate::access::{need, need_topic};
 use crate::commands::promotion::{Fence, PromoteTopics};
 use crate::commands::{Decision, Planner};
@@ -45,6 +47,13 @@ pub const COMMIT: i8 = 3;
 pub const ABORT: i8 = 4;
 /// Action: lift fences, also those of topics that have moved.
 pub const LIFT: i8 = 5;
+/// Action: refresh from the source, and report what a final sync could not make equal.
+pub const CHECK: i8 = 6;
+/// Action: as [`CHECK`], and also lower the group offsets that are ahead of the source's.
+pub const FINAL_SYNC: i8 = 7;
+
+/// Kind of the notice about a topic that is fenced at the source.
+pub const FENCE_NOTICE: &str = "fence";
 
 /// The leases that a caller may ask for.
 const LEASE_MS: RangeInclusive<i32> = 1_000..=3_600_000;
@@ -146,6 +155,7 @@ impl OwnRequest for PromoteMirrorTopicsRequest {
             }
             RENEW => step(STORE_PROMOTION, PromoteTopics::renew).await?,
             FENCE => (answer.topics, answer.fence_message) = service.fence(rights, &run).await?,
+            CHECK | FINAL_SYNC => answer = service.readiness(rights, &run, self.action).await?,
             COMMIT => {
                 step(COMMIT_PROMOTION, PromoteTopics::commit).await?;
                 note("committed");

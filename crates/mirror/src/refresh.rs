@@ -8,8 +8,9 @@
 mod acls;
 pub(crate) mod ask;
 mod configs;
-mod counting;
+pub(crate) mod counting;
 mod discovery;
+mod fences;
 mod loops;
 mod members;
 pub(crate) mod plan;
@@ -49,6 +50,8 @@ pub(crate) struct MirrorStatus {
     pub problems: Problems,
     /// Settings of the source that by intent have no effect here, each with the reason.
     pub unused: BTreeMap<Str, String>,
+    /// Fences at the source.
+    pub fences: fences::SeenFences,
 }
 
 /// Why a source cannot be asked.
@@ -185,6 +188,14 @@ impl Refresher {
     pub(crate) fn refresh_soon(&self, mirror: &str) {
         if let Some(running) = self.mirrors.lock().get(mirror) {
             running.triggers.everything();
+        }
+    }
+
+    /// Resolves when a full refresh that began after this call has ended.
+    pub(crate) async fn refresh_now(&self, mirror: &str) {
+        let triggers = self.mirrors.lock().get(mirror).map(|r| r.triggers.clone());
+        if let Some(triggers) = triggers {
+            triggers.everything_and_wait().await;
         }
     }
 

@@ -251,6 +251,8 @@ pub struct SourceMirror {
     pub source_cluster_id: Str,
     /// Topics that are not stopped there.
     pub active_topics: Vec<Str>,
+    /// The rules by which it copies ACLs; empty if it copies none or does not say.
+    pub acl_rules: Vec<String>,
 }
 
 /// Whether a source can be talked to, as last seen.

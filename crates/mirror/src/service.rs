@@ -212,7 +212,7 @@ impl MirrorService {
         self.tools.groups.shutdown().await;
         self.refresher.shutdown().await;
         self.life.shutdown().await;
-        loss::rounds::finish(&self.tools).await;
+        loss::rounds::finish(&self.tools, &self.refresher).await;
         self.tools.store.runtime().shutdown().await;
     }
 

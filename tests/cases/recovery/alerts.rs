@@ -31,6 +31,7 @@ const SYNTHETIC: &[(&str, &[(&str, &str)])] = &[
         (r#"tarn_mirror_missing_topics{mirror="m"}"#, "0x30"),
     ]),
     ("TarnMirrorGroupSyncFailing", &[("tarn_mirror_group_sync_failing", "1x30")]),
+    ("TarnMirrorSplitBrain", &[("tarn_mirror_split_brain_partitions", "1x30")]),
     ("TarnMirrorGroupsSkipped", &[("tarn_mirror_skipped_groups", "1x30")]),
     ("TarnMirrorNotVerified", &[("tarn_mirror_verify_incomplete_partitions", "1x30")]),
     ("TarnLogsOffline", &[("tarn_log_dir_offline", "1x30")]),

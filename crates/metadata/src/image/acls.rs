@@ -26,6 +26,11 @@ pub struct Acls {
 pub struct PatternAcls(Vec<(Arc<Acl>, Uuid)>);
 
 impl PatternAcls {
+    /// All of them, with their ids.
+    pub fn iter(&self) -> impl Iterator<Item = (Uuid, &Acl)> {
+        self.0.iter().map(|(acl, id)| (*id, &**acl))
+    }
+
     /// Those that name exactly this principal.
     pub fn of<'a>(&'a self, principal: &'a str) -> impl Iterator<Item = &'a Acl> {
         let is_before = |(acl, _): &(Arc<Acl>, Uuid)| acl.principal.as_str() < principal;

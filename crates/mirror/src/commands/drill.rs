@@ -4,6 +4,8 @@
 //! A hidden key of the mirror remembers each drill topic with its id, so that no other topic of
 //! that name is ever taken for it. Not here: the snapshots (`drill.rs`).
 
+mod acls;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use ring::digest::{SHA256, digest};
@@ -81,6 +83,7 @@ pub(crate) fn create(
     image: &Image,
     planner: &mut dyn Planner,
     request: &DrillMirrorTopicsRequest,
+    creator: &Str,
 ) -> Result<Vec<Record>, MirrorError> {
     let mut topics: BTreeMap<&Str, BTreeMap<i32, &DrillPartition>> = BTreeMap::new();
     for partition in &request.partitions {
@@ -106,6 +109,7 @@ pub(crate) fn create(
             replication_factor: Some(1),
             configs: &configs,
         };
+        records.extend(acls::create(image, topic, &name, creator));
         // The planner checks name and configs; the snapshots decide where partitions are.
         let planned = planner.create_topic(image, new)?.into_iter();
         records.extend(planned.filter(|record| !matches!(record, Record::Partition(_))));
@@ -187,8 +191,12 @@ pub(crate) fn delete(image: &Image, mirror: &str, ids: &BTreeSet<Uuid>) -> Vec<R
     let mut records = Vec::new();
     for (name, value) in hidden_keys(image, mirror, DRILL_PREFIX) {
         match drilled(image, value) {
-            Some(it) if ids.contains(&it.topic.id) => records.extend(plan_deletion(it.topic)),
+            Some(it) if ids.contains(&it.topic.id) => {
+                records.extend(plan_deletion(it.topic));
+                records.extend(acls::delete(image, name));
+            }
             Some(_) => continue,
+            None if image.topic(name).is_none() => records.extend(acls::delete(image, name)),
             None => {}
         }
         records.push(key_record(mirror, name, None));

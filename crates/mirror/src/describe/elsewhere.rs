@@ -245,6 +245,10 @@ impl Elsewhere {
         }
     }
 
+    pub(crate) fn all_responded(&self) -> bool {
+        self.brokers.values().all(Result::is_ok)
+    }
+
     /// What the others report about a mirror and no partition says.
     pub(crate) fn take_notices(&mut self, mirror: &Str, notices: &mut Vec<Notice>) {
         for parts in self.brokers.values_mut().flatten() {

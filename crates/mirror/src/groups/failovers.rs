@@ -249,7 +249,11 @@ async fn ask_source(
     });
     let deadline = failover.source_deadline;
     let source = match Instant::now() < deadline {
-        true => round.ask_source(selection, stopping, deadline).await,
+        true => {
+            round
+                .ask_source(selection, stopping, Vec::new(), deadline)
+                .await
+        }
         false => Arc::new(SourceGroups {
             problems: ["no time is left to ask the source".to_owned()].into(),
             ..Default::default()

@@ -56,13 +56,18 @@ fn clamped(source: &GroupOffset, log: &MirrorBounds) -> WrittenOffset {
     }
 }
 
+/// See [`supersede`].
+fn is_superseded(here: &StoredOffset) -> bool {
+    here.mirrored && here.source_offset < 0
+}
+
 /// Whether the offset here stays although it is above the source's.
 pub(super) fn stays_ahead(source: &GroupOffset, here: &StoredOffset, log: &MirrorBounds) -> bool {
     let went_back = source.offset < here.source_offset;
     // Not the high watermark, which a new leader has too low for a moment. And no client's commit,
     // which is the client's business.
     let is_gone = here.mirrored && here.offset > log.log_end_offset;
-    !went_back && !is_gone && here.offset > clamped(source, log).offset
+    !went_back && !is_gone && !is_superseded(here) && here.offset > clamped(source, log).offset
 }
 
 /// What to write, if anything. Without word from the `source`, an offset that was held back follows
@@ -78,7 +83,7 @@ pub(super) fn sync(
     // What the source no longer has is not renewed, and expires.
     let is_renewed = here.renewal_due && source.is_some();
     let is_open = here.offset < here.source_offset || here.offset > log.log_end_offset;
-    let last_known = (here.mirrored && is_open).then(|| GroupOffset {
+    let last_known = (here.mirrored && is_open && !is_superseded(here)).then(|| GroupOffset {
         offset: here.source_offset,
         leader_epoch: here.source_leader_epoch,
         metadata: here.metadata.clone(),
@@ -97,6 +102,34 @@ pub(super) fn sync(
         },
     };
     (is_renewed || new != unchanged(here)).then_some(new)
+}
+
+/// What to write at a promote: the source's offset, even if the local one is higher.
+pub(super) fn exact(
+    source: &GroupOffset,
+    here: Option<&StoredOffset>,
+    log: &MirrorBounds,
+) -> Option<WrittenOffset> {
+    let mut new = clamped(source, log);
+    if let Some(here) = here {
+        (new.expected_offset, new.expected_commit_timestamp) = (here.offset, here.commit_timestamp);
+    }
+    (Some(&new) != here.map(unchanged).as_ref()).then_some(new)
+}
+
+/// As [`truncate`], for a topic that was writable before. A commit from that time stays only until
+/// the source has an offset for the group, which may be lower after a reset.
+pub(super) fn supersede(here: &StoredOffset, log: &MirrorBounds) -> Option<WrittenOffset> {
+    let truncated = truncate(here, log);
+    if here.mirrored {
+        return truncated;
+    }
+    Some(WrittenOffset {
+        mirrored: true,
+        source_offset: -1,
+        source_leader_epoch: -1,
+        ..truncated.unwrap_or_else(|| unchanged(here))
+    })
 }
 
 /// What to write at a failover. `is_late`: the partition may be STOPPED already, so that a client's

@@ -36,14 +36,17 @@ fn local(service: &MirrorService) -> Result<&Arc<dyn LocalGroups>, MirrorError> 
     local.ok_or(MirrorError::FeatureOff)
 }
 
-fn round<'a>(service: &'a MirrorService, mirror: &'a Str) -> Result<Round<'a>, MirrorError> {
+pub(super) fn round<'a>(
+    service: &'a MirrorService,
+    mirror: &'a Str,
+) -> Result<Round<'a>, MirrorError> {
     match service.tools.metadata.image().mirror(mirror) {
         Some(_) => Ok(Round::new(service, local(service)?, mirror)),
         None => Err(MirrorError::UnknownMirror(mirror.to_string())),
     }
 }
 
-async fn in_turn<T>(
+pub(super) async fn in_turn<T>(
     service: &MirrorService,
     work: impl Future<Output = T>,
 ) -> Result<T, MirrorError> {

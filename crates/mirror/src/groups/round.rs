@@ -40,7 +40,7 @@ pub(super) struct Selection {
 
 impl Selection {
     /// Why a group is not among them.
-    fn rejects(&self, group: &str) -> Option<&'static str> {
+    pub(super) fn rejects(&self, group: &str) -> Option<&'static str> {
         if !self.local.accepts_id(group) {
             Some("its id is empty or too long for this cluster")
         } else if self.exclude.matches(group) {
@@ -82,6 +82,8 @@ impl BothSides {
             Some(why)
         } else if let Some(SourceGroup::Skipped(why)) = self.source.groups.get(id) {
             Some(why)
+        } else if self.source.groups.get(id) == Some(&SourceGroup::Denied) {
+            Some("the mirror lacks DESCRIBE on it at the source")
         } else if !self.here.knows(id) {
             Some("its coordinator here did not answer")
         } else {
@@ -158,6 +160,8 @@ pub(super) struct Round<'a> {
     pub tools: &'a Tools,
     pub mirror: &'a Str,
     pub coordinators: Coordinators<'a>,
+    /// Ask the source whether it hides the groups that have offsets in this cluster.
+    pub finds_hidden: bool,
 }
 
 impl<'a> Round<'a> {
@@ -172,6 +176,7 @@ impl<'a> Round<'a> {
             tools,
             mirror,
             coordinators: Coordinators { tools, local },
+            finds_hidden: false,
         }
     }
 
@@ -204,6 +209,7 @@ impl<'a> Round<'a> {
         &self,
         selection: &Selection,
         topics: Topics,
+        expected: Vec<Str>,
         deadline: Instant,
     ) -> Arc<SourceGroups> {
         if topics.is_empty() || selection.include.is_empty() {
@@ -220,6 +226,7 @@ impl<'a> Round<'a> {
                 let query = GroupQuery {
                     selects: Arc::new(move |group| selection.rejects(group).is_none()),
                     topics,
+                    expected,
                     deadline,
                 };
                 return Arc::new(source.groups(query).await);
@@ -252,14 +259,20 @@ impl<'a> Round<'a> {
         let ids: Vec<Uuid> = topics.values().copied().collect();
         let here = self.coordinators.read(&ids).await;
         let deadline = Instant::now() + source_limit;
-        let source = self.ask_source(&selection, topics, deadline).await;
+        let local = here.groups.iter().filter(|(id, group)| {
+            self.finds_hidden && !group.offsets.is_empty() && selection.rejects(id).is_none()
+        });
+        let expected = local.map(|(id, _)| id.clone()).collect();
+        let source = self
+            .ask_source(&selection, topics, expected, deadline)
+            .await;
         problems.extend(here.problems.iter().chain(&source.problems).cloned());
         let sides = BothSides {
             selection,
             source,
             here,
         };
-        if sides.ids().is_empty() {
+        if sides.ids().is_empty() && !self.finds_hidden {
             return None;
         }
         let bounds = bounds::of_cluster(self.service, self.mirror, &ids, problems).await;

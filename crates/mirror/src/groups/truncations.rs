@@ -2,10 +2,11 @@
 //! to come before the log grows: afterwards nobody can tell that they belong to other records. All
 //! partitions that wait are served together. Not here: the rule (`plan`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tarn_metadata::DesiredState;
 use tarn_types::TopicIdPartition;
 use tarn_wire::messages::WriteGroupOffsetsRequest;
 use tarn_wire::messages::read_group_offsets_response::StoredOffset;
@@ -16,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::failovers::{RETRY_LIMIT, RETRY_PAUSE, topic_ids};
 use super::round::{Round, written};
 use super::{GroupSync, bounds, plan};
+use crate::commands::rejoin::has_rejoined;
 use crate::lifecycle::Tools;
 use crate::seam::MirrorPartition;
 
@@ -120,8 +122,13 @@ fn log_end(tools: &Tools, key: TopicIdPartition) -> Option<i64> {
 /// True when all coordinators have answered. `in_doubt` gets the partitions with a commit that may
 /// be of the old records or of the new ones.
 async fn truncate(round: &Round<'_>, batch: &Batch, in_doubt: &mut Vec<TopicIdPartition>) -> bool {
+    let image = round.tools.metadata.image();
+    let rejoined = round.topics(&image, |it| {
+        it.desired == DesiredState::Mirroring && has_rejoined(&image, round.mirror, &it.topic)
+    });
+    let rejoined = BTreeSet::from_iter(rejoined.into_values());
     let mut request = WriteGroupOffsetsRequest {
-        metadata_offset: round.tools.metadata.image().offset(),
+        metadata_offset: image.offset(),
         truncated: true,
         ..Default::default()
     };
@@ -137,7 +144,10 @@ async fn truncate(round: &Round<'_>, batch: &Batch, in_doubt: &mut Vec<TopicIdPa
             in_doubt.extend((!stored.mirrored).then_some(key));
             return None;
         }
-        plan::truncate(stored, log)
+        match rejoined.contains(&key.topic_id) {
+            true => plan::supersede(stored, log),
+            false => plan::truncate(stored, log),
+        }
     };
     for (id, group) in &here.groups {
         let offsets = group.offsets.iter().filter_map(&mut lowered);

@@ -12,7 +12,11 @@ pub(super) const UNREPORTED: i8 = 0;
 pub(super) const REPORTED: i8 = 1;
 /// `Known::reported`: the history has the source's later answer too, or will never have it.
 pub(super) const SETTLED: i8 = 2;
+/// `Known::reported`: the source has mirrored the topic back, so its log is expected to grow.
+pub(super) const FAILED_BACK: i8 = 3;
 
+/// Maximum number of partitions of one topic that are remembered as missing.
+const MISSING_PARTITIONS_MAX: usize = 10_000;
 /// An end that stays the same is stored again after this time, for the sake of its age.
 const IDLE_WRITE_MS: i64 = 60_000;
 /// An end that was not confirmed for this long may be the source's last word, and is stored.
@@ -47,6 +51,16 @@ pub(super) fn merge(known: &mut Known, other: &Known, now_ms: i64) {
     if rank(other.copied_at_ms) > rank(known.copied_at_ms) {
         (known.copied_offset, known.copied_at_ms) = (other.copied_offset, other.copied_at_ms);
     }
+    for new in &other.missing_partitions {
+        let all = &mut known.missing_partitions;
+        match all.binary_search_by_key(&new.partition_index, |it| it.partition_index) {
+            Ok(at) if rank(new.source_end_at_ms) > rank(all[at].source_end_at_ms) => {
+                all[at] = new.clone()
+            }
+            Err(at) if all.len() < MISSING_PARTITIONS_MAX => all.insert(at, new.clone()),
+            _ => {}
+        }
+    }
     if other.change_offset > known.change_offset {
         known.change_offset = other.change_offset;
         known.failed_over_at_ms = other.failed_over_at_ms;
@@ -69,6 +83,7 @@ pub(super) fn is_worth_storing(known: &Known, stored: &Known, now_ms: i64) -> bo
             it.copied_offset,
             it.change_offset,
             it.reported,
+            Vec::from_iter(it.missing_partitions.iter().map(|it| it.source_end)),
         )
     };
     let newer_ms = known

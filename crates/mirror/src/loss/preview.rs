@@ -6,13 +6,16 @@ use std::time::Duration;
 
 use tarn_metadata::Membership;
 use tarn_security::acl::{Operation, Resource};
+use tarn_wire::Str;
+use tarn_wire::messages::describe_mirror_loss_response::FailoverFinding;
 use tarn_wire::messages::{DescribeMirrorLossRequest, DescribeMirrorLossResponse};
 
 use super::known::{Known, merge};
 use super::table::{self, Row};
-use super::{Led, led, load, log_of, rounds, take_progress};
+use super::{Led, led, load, log_of, missing, rounds, take_progress};
 use crate::access::need;
 use crate::error::MirrorError;
+use crate::findings::{Finding, FindingKind, MISSING_STATE};
 use crate::history::topics::unavailable;
 use crate::lifecycle::Tools;
 use crate::revision::Caller;
@@ -47,13 +50,55 @@ impl OwnRequest for DescribeMirrorLossRequest {
         let is_chosen = |it: &Membership| {
             it.mirror == *mirror && (names.is_empty() || names.contains(&it.topic))
         };
-        let led = led(tools, &image, is_chosen);
         let wait = Duration::from_millis(self.source_wait_ms.clamp(0, SOURCE_WAIT_MS_MAX) as u64);
+        let table = async {
+            match self.findings_only {
+                true => DescribeMirrorLossResponse::default(),
+                false => service.loss_table(mirror, &is_chosen, wait).await,
+            }
+        };
+        let unjoined = missing::topics(tools, &service.refresher, mirror, wait);
+        let (mut answer, unjoined) = tokio::join!(table, unjoined);
+        table::hide_groups(&mut answer, &caller.rights);
+        answer.findings = findings(service, caller, mirror, &unjoined);
+        Ok(answer)
+    }
+}
+
+/// Covers all topics of the mirror; the tool selects.
+fn findings(
+    service: &MirrorService,
+    caller: &Caller,
+    mirror: &Str,
+    unjoined: &[Str],
+) -> Vec<FailoverFinding> {
+    let notices = service.notices(mirror).into_iter();
+    let mut all: Vec<_> = notices
+        .filter_map(|it| Finding::of_notice(&it.kind, &it.item, &it.text))
+        .collect();
+    let explained = all.iter().filter(|it| it.kind == FindingKind::Join);
+    let explained: BTreeSet<Str> = explained.filter_map(|it| it.topic.clone()).collect();
+    let new = unjoined.iter().filter(|it| !explained.contains(*it));
+    all.extend(new.map(|topic| Finding::unjoined(topic, "it has not been discovered yet")));
+    let image = service.tools.metadata.image();
+    all.extend(service.access_findings(&caller.rights, image.members_of(mirror).map(|it| it.0)));
+    all.into_iter().map(Into::into).collect()
+}
+
+impl MirrorService {
+    async fn loss_table(
+        &self,
+        mirror: &Str,
+        is_chosen: &(dyn Fn(&Membership) -> bool + Sync),
+        wait: Duration,
+    ) -> DescribeMirrorLossResponse {
+        let (tools, image) = (&self.tools, self.tools.metadata.image());
+        let led = led(tools, &image, is_chosen);
         let (fresh, loaded) = tokio::join!(
-            rounds::ask_source(tools, &service.refresher, &led, wait),
+            rounds::ask_source(tools, &self.refresher, &led, wait),
             tokio::time::timeout(wait.max(PEERS_WAIT_MIN), load(tools, &led)),
         );
-        let statuses = service.life.statuses(mirror).into_iter();
+        let statuses = self.life.statuses(mirror).into_iter();
         let records: BTreeMap<_, _> = statuses
             .filter_map(|it| Some((it.partition.key(), it.record?)))
             .collect();
@@ -63,14 +108,14 @@ impl OwnRequest for DescribeMirrorLossRequest {
                 .as_ref()
                 .ok()
                 .and_then(|fresh| fresh.get(&it.partition));
-            let row = row(tools, it, records.get(&it.partition.key()), fresh);
-            rows.push((it.partition.clone(), row));
+            let (row, known) = row(tools, it, records.get(&it.partition.key()), fresh);
+            rows.extend(missing::with_rows(&image, &it.partition, &known, row));
         }
         // The final sync of a failover uses the same connections, and must not wait behind this.
         if !wait.is_zero()
-            || rows
-                .iter()
-                .all(|(_, row)| row.state == MirrorState::Stopped.name())
+            || rows.iter().all(|(_, row)| {
+                row.state == MirrorState::Stopped.name() || row.state == MISSING_STATE
+            })
         {
             table::add_groups(tools, &mut rows, wait.max(PEERS_WAIT_MIN)).await;
         }
@@ -85,7 +130,6 @@ impl OwnRequest for DescribeMirrorLossRequest {
             )
         });
         let mut answer = table::table(&rows, counts.collect(), (tools.clock)());
-        table::hide_groups(&mut answer, &caller.rights);
         if let Err(error) = fresh {
             answer
                 .notes
@@ -96,11 +140,16 @@ impl OwnRequest for DescribeMirrorLossRequest {
                 .notes
                 .push(format!("Stored source ends cannot be read now: {error}").into());
         }
-        Ok(answer)
+        answer
     }
 }
 
-fn row(tools: &Tools, led: &Led, record: Option<&PartitionRecord>, fresh: Option<&Known>) -> Row {
+fn row(
+    tools: &Tools,
+    led: &Led,
+    record: Option<&PartitionRecord>,
+    fresh: Option<&Known>,
+) -> (Row, Known) {
     use MirrorState::{Stopped, Stopping, Unknown};
     let partition = &led.partition;
     let state = match led.member.stopped {
@@ -129,11 +178,12 @@ fn row(tools: &Tools, led: &Led, record: Option<&PartitionRecord>, fresh: Option
     }
     if led.has_failed_over(&known) {
         // What is kept of a failover does not follow the source any more.
-        return table::failover_row(&known, state);
+        return (table::failover_row(&known, state), known);
     }
     tools.losses.learn(partition, &known);
-    Row {
+    let row = Row {
         open_transactions: open.unwrap_or(-1),
         ..table::row(&known, state, local_end)
-    }
+    };
+    (row, known)
 }

@@ -14,11 +14,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
-use super::known::{Known, REPORTED, SETTLED, UNREPORTED, is_worth_storing, merge, observed};
+use super::known::{
+    FAILED_BACK, Known, REPORTED, SETTLED, UNREPORTED, is_worth_storing, merge, observed,
+};
 use super::store::{self, PARTITIONS_PER_REQUEST_MAX};
 use super::table::{self, Rows};
-use super::{Led, Tracked, led, load, take_progress};
+use super::{Led, Tracked, led, load, missing, split_brain, take_progress};
 use crate::error::MirrorError;
+use crate::findings::MISSING_STATE;
 use crate::history::topics::encode;
 use crate::history::{Event, EventKind, writer};
 use crate::lifecycle::Tools;
@@ -36,7 +39,7 @@ const ASK_EVERY: Duration = Duration::from_secs(5);
 const STALE_MS: i64 = 4_000;
 /// How long the source, and then the coordinators of groups, may take.
 const ANSWER_WAIT: Duration = Duration::from_secs(4);
-/// How long after a failover the source is asked for what it had.
+/// How long after a failover an unreachable source is still asked for its ends.
 const RETURN_WAIT_MS: i64 = 7 * 24 * 3_600_000;
 /// How long a broker tries to write what it knew of a partition that it does not lead any more.
 const LEFT_KEPT_MS: i64 = 60_000;
@@ -59,7 +62,7 @@ pub(crate) async fn run(tools: Tools, refresher: Arc<Refresher>) {
         let led = led(&tools, &tools.metadata.image(), |_| true);
         pause = PAUSE_MIN.max(PAUSE_PER_PARTITION * led.len() as u32);
         log_failure(load(&tools, &led).await);
-        write_news(&tools, &led).await;
+        write_news(&tools, &refresher, &led).await;
         forget_others(&tools, &led);
         asking.retain(|_, task| task.try_join_next().is_none());
         if asked.elapsed() >= ASK_EVERY {
@@ -81,9 +84,9 @@ pub(crate) async fn run(tools: Tools, refresher: Arc<Refresher>) {
 }
 
 /// Writes the events and ends that still wait, when the tasks that do that have ended.
-pub(crate) async fn finish(tools: &Tools) {
+pub(crate) async fn finish(tools: &Tools, refresher: &Refresher) {
     let led = led(tools, &tools.metadata.image(), |_| true);
-    let writes = async { tokio::join!(writer::flush(tools), write_news(tools, &led)) };
+    let writes = async { tokio::join!(writer::flush(tools), write_news(tools, refresher, &led)) };
     let _ = tokio::time::timeout(LAST_WRITES_WAIT, writes).await;
     tools.losses.runtime.shutdown().await;
 }
@@ -118,7 +121,7 @@ impl Tracked {
     }
 }
 
-async fn write_news(tools: &Tools, led: &[Led]) {
+async fn write_news(tools: &Tools, refresher: &Refresher, led: &[Led]) {
     for it in led.iter().filter(|it| !it.member.stopped) {
         take_progress(tools, &it.partition);
     }
@@ -130,7 +133,7 @@ async fn write_news(tools: &Tools, led: &[Led]) {
             || now_ms.saturating_sub(known.failed_over_at_ms) >= STOPPING_WAIT_MS
     });
     for of_mirror in failovers.chunk_by(|a, b| a.0.mirror == b.0.mirror) {
-        log_failure(report(tools, of_mirror, REPORTED).await);
+        log_failure(report(tools, refresher, of_mirror, REPORTED).await);
     }
     let changed = select(tools, |tracked| tracked.is_unstored(now_ms));
     for chunk in changed.chunks(PARTITIONS_PER_REQUEST_MAX) {
@@ -171,21 +174,22 @@ fn forget_others(tools: &Tools, led: &[Led]) {
 /// crash can repeat a table and cannot lose one.
 async fn report(
     tools: &Tools,
+    refresher: &Refresher,
     failovers: &[(MirrorPartition, Known)],
     reported: i8,
 ) -> Result<(), MirrorError> {
-    let mut rows = Vec::new();
+    let Some((first, _)) = failovers.first() else {
+        return Ok(());
+    };
+    let mut notes = missing::notes(tools, refresher, &first.mirror).await;
+    let (image, mut rows) = (tools.metadata.image(), Vec::new());
     for (partition, known) in failovers {
-        rows.push((
-            partition.clone(),
-            table::failover_row(known, MirrorState::Stopped),
-        ));
+        let row = table::failover_row(known, MirrorState::Stopped);
+        rows.extend(missing::with_rows(&image, partition, known, row));
     }
     table::add_groups(tools, &mut rows, ANSWER_WAIT).await;
-    let parts = rows
-        .chunks(ROWS_PER_EVENT_MAX)
-        .zip(failovers.chunks(ROWS_PER_EVENT_MAX));
-    for (rows, failovers) in parts {
+    let mut failovers = failovers.iter();
+    for rows in rows.chunks(ROWS_PER_EVENT_MAX) {
         let (kind, lead) = match reported {
             SETTLED => (
                 EventKind::Loss,
@@ -197,9 +201,11 @@ async fn report(
             ),
         };
         let event = Event::of_mirror(&rows[0].0.mirror, kind, format!("{lead} {}", summary(rows)));
-        let table = encode(&table::table(rows, Vec::new(), (tools.clock)()))?;
-        writer::write_now(tools, event.with_table(table)).await?;
-        for (partition, known) in failovers {
+        let mut table = table::table(rows, Vec::new(), (tools.clock)());
+        table.notes = std::mem::take(&mut notes);
+        writer::write_now(tools, event.with_table(encode(&table)?)).await?;
+        let written = rows.iter().filter(|it| it.1.state != MISSING_STATE).count();
+        for (partition, known) in failovers.by_ref().take(written) {
             tools.losses.learn(
                 partition,
                 &Known {
@@ -235,8 +241,10 @@ fn due(tools: &Tools, refresher: &Refresher, mirror: &str, led: &[Led]) -> Vec<L
         match it.member.desired {
             DesiredState::Stopped => {
                 it.has_failed_over(&known)
-                    && known.reported == REPORTED
-                    && now_ms.saturating_sub(known.failed_over_at_ms) < RETURN_WAIT_MS
+                    && (known.reported == REPORTED
+                        || (known.reported == SETTLED && known.source_end >= 0))
+                    && (is_reachable
+                        || now_ms.saturating_sub(known.failed_over_at_ms) < RETURN_WAIT_MS)
             }
             _ => is_reachable && now_ms.saturating_sub(known.source_end_at_ms) >= STALE_MS,
         }
@@ -249,12 +257,16 @@ async fn renew(tools: Tools, refresher: Arc<Refresher>, due: Vec<Led>) {
     let Ok(mut fresh) = ask_source(&tools, &refresher, &due, ANSWER_WAIT).await else {
         return;
     };
-    let mut answered = Vec::new();
+    let (mut answered, mut later) = (Vec::new(), Vec::new());
     for Led { partition, member } in due {
         let Some(mut news) = fresh.remove(&partition) else {
             continue;
         };
         let mut known = tools.losses.known(&partition);
+        if member.desired == DesiredState::Stopped && known.reported >= SETTLED {
+            later.push((partition, news));
+            continue;
+        }
         if member.desired == DesiredState::Stopped {
             merge(&mut known, &news, (tools.clock)());
             answered.push((partition, known));
@@ -265,7 +277,8 @@ async fn renew(tools: Tools, refresher: Arc<Refresher>, due: Vec<Led>) {
         }
         tools.losses.learn(&partition, &news);
     }
-    log_failure(report(&tools, &answered, SETTLED).await);
+    split_brain::observe(&tools, &later);
+    log_failure(report(&tools, &refresher, &answered, SETTLED).await);
 }
 
 /// Asks the source of one mirror where these partitions end. Asks nothing when `wait` is zero.
@@ -306,20 +319,24 @@ pub(super) async fn ask_source(
             );
         }
     }
-    let mut found = BTreeMap::new();
+    let (image, mut found) = (tools.metadata.image(), BTreeMap::new());
     for it @ Led { partition, .. } in led {
         let is_copy = mirrored_back
             .as_ref()
             .map(|topics| topics.contains(&partition.topic));
         if !is_removed(it) || is_copy == Some(false) {
             let end = ends.get(&(partition.topic.clone(), partition.partition));
-            found.extend(end.map(|end| (partition.clone(), observed(*end, TimeMs(asked_ms)))));
+            let news = end.map(|end| Known {
+                missing_partitions: missing::partitions(&image, partition, &ends, asked_ms),
+                ..observed(*end, TimeMs(asked_ms))
+            });
+            found.extend(news.map(|news| (partition.clone(), news)));
             continue;
         }
         // After a failback the source's log is a copy of ours, and never tells the loss again.
         let mut known = tools.losses.known(partition);
-        if is_copy == Some(true) && known.reported == REPORTED {
-            known.reported = SETTLED;
+        if is_copy == Some(true) && known.reported >= REPORTED {
+            known.reported = FAILED_BACK;
             tools.losses.learn(partition, &known);
         }
     }

@@ -25,6 +25,23 @@ fn deny_write(principal: &str, topic: &Str) -> Acl {
     }
 }
 
+/// The command that lifts a fence directly at the source, for use after its mirror is deleted.
+pub fn manual_lift_command(cluster_id: &str, mirror: &str, topic: &str) -> String {
+    format!(
+        "kafka-acls.sh --bootstrap-server SOURCE --remove --topic {topic} --operation Write \
+         --deny-principal '{EVERYBODY}' --deny-principal {MARK_PREFIX}{cluster_id}-{mirror}"
+    )
+}
+
+/// Whether an ACL of this cluster denies all writes to the topic.
+pub(crate) fn denies_all_writes(image: &Image, topic: &Str) -> bool {
+    image
+        .acls()
+        .ids_of(&deny_write(EVERYBODY, topic))
+        .next()
+        .is_some()
+}
+
 /// Takes out the fences of every promotion, also those of other mirrors and clusters: a copy would
 /// lock producers out of the side that they move to.
 pub(crate) fn drop_fences(acls: &mut Vec<Acl>) {
@@ -58,13 +75,13 @@ pub(crate) fn lift_here(image: &Image, source: &str, topics: &BTreeSet<&Str>) ->
 }
 
 /// The ACLs of the source, as one mirror sees them.
-pub(super) struct SourceFences {
+pub(crate) struct SourceFences {
     mark: String,
     acls: HashSet<Acl>,
 }
 
 impl SourceFences {
-    pub(super) fn new(cluster_id: &str, mirror: &str, acls: Vec<Acl>) -> SourceFences {
+    pub(crate) fn new(cluster_id: &str, mirror: &str, acls: Vec<Acl>) -> SourceFences {
         SourceFences {
             mark: format!("{MARK_PREFIX}{cluster_id}-{mirror}"),
             acls: acls.into_iter().collect(),
@@ -81,7 +98,7 @@ impl SourceFences {
         self.acls.contains(&deny_write(EVERYBODY, topic))
     }
 
-    pub(super) fn is_ours(&self, topic: &Str) -> bool {
+    pub(crate) fn is_ours(&self, topic: &Str) -> bool {
         self.acls.contains(&deny_write(&self.mark, topic))
     }
 

@@ -111,6 +111,10 @@ impl Watch {
             }
             return;
         }
+        if self.lifted.is_none() || was_failing {
+            // Ends the notice about these fences.
+            service.refresher.refresh_soon(mirror);
+        }
         if self.lifted.get_or_insert_with(Instant::now).elapsed() >= LIFTED_WATCH {
             let name = mirror.clone();
             let forget = move |image: &Image| Ok(promotion::forget(image, &name, &released));

@@ -1,15 +1,18 @@
 //! The step of a refresh that makes ACLs follow the source (docs/security.md §7). What changes is
 //! decided in [`plan`].
 
+mod failback;
+mod final_sync;
 mod plan;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tarn_metadata::acl::{Acl, AclResourceType, WILDCARD};
 use tarn_metadata::{DesiredState, Image};
 use tarn_wire::{Str, Uuid};
 
-use self::plan::AclSync;
+use self::plan::{AclChange, AclSync};
 use super::Refresher;
 use super::problems::{Found, ProblemKind};
 use crate::commands::{Decision, Planner};
@@ -52,6 +55,7 @@ impl Refresher {
         }
         let mut acls = source.acls().await?;
         drop_fences(&mut acls.valid);
+        self.adopt_acls(mirror, source, config, &acls.valid).await?;
         for (acl, why) in &acls.invalid {
             found.note(ProblemKind::Acl, acl, &format!("not copied: {why}"));
         }
@@ -69,12 +73,24 @@ impl Refresher {
             found.note(ProblemKind::Acl, &acl.to_string(), NEEDS_OWN_RULE);
         }
         *missing = plan.missing;
-        for changes in plan.changes.chunks(CHANGES_PER_DECISION_MAX) {
-            let (name, changes) = (mirror.clone(), changes.to_vec());
+        let holds = |image: &Image, mirror: &str| follows_source(image, mirror) == Ok(true);
+        self.change_acls(mirror, config, &plan.changes, holds).await
+    }
+
+    /// Applies `changes` while the rules are those of `config` and the condition `holds`.
+    async fn change_acls(
+        &self,
+        mirror: &Str,
+        config: &MirrorConfig,
+        changes: &[AclChange],
+        holds: impl Fn(&Image, &str) -> bool + Clone + Send + Sync + 'static,
+    ) -> Result<(), SourceError> {
+        for changes in changes.chunks(CHANGES_PER_DECISION_MAX) {
+            let (name, changes, holds) = (mirror.clone(), changes.to_vec(), holds.clone());
             let (settings, planned_for) = (self.tools.settings.clone(), config.acl_rules());
             let decide = move |image: &Image, _: &mut dyn Planner| {
                 let rules = MirrorConfig::of(image, &name, &settings).acl_rules();
-                if rules != planned_for || follows_source(image, &name) != Ok(true) {
+                if rules != planned_for || !holds(image, &name) {
                     return Ok(Decision::without_topics(Vec::new()));
                 }
                 let records = changes.iter().filter_map(|change| change.record(image));
@@ -85,6 +101,23 @@ impl Refresher {
         }
         Ok(())
     }
+}
+
+fn members(image: &Image, mirror: &str, desired: DesiredState) -> BTreeSet<Str> {
+    let members = image
+        .members_of(mirror)
+        .filter(|it| it.1.desired == desired);
+    members.map(|(topic, _)| topic.clone()).collect()
+}
+
+/// Whether the users of `topics` may depend on the ACL. Nothing links a group or a transactional id
+/// to a topic, so their ACLs concern all topics.
+fn concerns(acl: &Acl, topics: &BTreeSet<Str>) -> bool {
+    if acl.resource_type != AclResourceType::Topic || acl.resource_name == WILDCARD {
+        return !topics.is_empty();
+    }
+    let first = topics.range(acl.resource_name.clone()..).next();
+    first.is_some_and(|topic| acl.covers(topic))
 }
 
 /// From the first failover on, nothing that happens at the source changes a right: who locks

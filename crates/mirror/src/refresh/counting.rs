@@ -10,7 +10,7 @@ use crate::counters::RefreshCounters;
 /// Names of the steps whose failures have counters.
 pub(super) const TOPICS_STEP: &str = "topics";
 pub(super) const CONFIGS_STEP: &str = "topic configs";
-pub(super) const ACLS_STEP: &str = "ACLs";
+pub(crate) const ACLS_STEP: &str = "ACLs";
 
 impl Running {
     pub(super) fn count_refresh(&self, took: Duration) {

@@ -138,6 +138,7 @@ impl Refresher {
             let outcome = self.everything(mirror, &source, running, state).await;
             self.note(mirror, running, outcome.as_ref().err());
             running.count_refresh(begun.elapsed());
+            running.triggers.refreshed_everything(begun);
             state.failures = match &outcome {
                 Ok(()) => 0,
                 Err(_) => state.failures.saturating_add(1),
@@ -225,6 +226,7 @@ impl Refresher {
             }
             self.settings(mirror, source, (&config, &plan.healthy), state, &mut found)
                 .await;
+            self.check_fences(mirror, source, running).await;
         } else {
             state.missing_acls.clear();
             // The coordinator tells them now.

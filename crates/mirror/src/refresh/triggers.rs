@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 use tarn_types::TimeMs;
 use tarn_wire::Str;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 /// Shortest time between two refreshes of one topic that the data plane asks for; doubled with each
 /// that follows at once, up to the refresh interval.
@@ -22,6 +23,8 @@ const TOPICS_MAX: usize = 100_000;
 pub(super) struct Triggers {
     wanted: Mutex<Wanted>,
     notify: Notify,
+    /// When the last finished refresh of everything began.
+    refreshed: watch::Sender<Option<Instant>>,
 }
 
 #[derive(Debug, Default)]
@@ -43,6 +46,18 @@ impl Triggers {
     pub(super) fn everything(&self) {
         self.wanted.lock().everything = true;
         self.notify.notify_one();
+    }
+
+    /// As [`Triggers::everything`], and waits for the end of that refresh.
+    pub(super) async fn everything_and_wait(&self) {
+        let (asked, mut refreshed) = (Some(Instant::now()), self.refreshed.subscribe());
+        self.everything();
+        // The sender is a part of `self`, so this cannot fail.
+        let _ = refreshed.wait_for(|begun| *begun >= asked).await;
+    }
+
+    pub(super) fn refreshed_everything(&self, begun: Instant) {
+        self.refreshed.send_replace(Some(begun));
     }
 
     /// Asks for a refresh of this topic, as soon as its pause is over.

@@ -13,6 +13,8 @@ pub struct GroupQuery {
     pub selects: Arc<dyn Fn(&str) -> bool + Send + Sync>,
     /// The topics whose offsets are wanted, with their **local** ids.
     pub topics: HashMap<Str, Uuid>,
+    /// Groups to report as [`SourceGroup::Denied`] if the source hides them from its list.
+    pub expected: Vec<Str>,
     /// What has come by then is the answer.
     pub deadline: Instant,
 }
@@ -35,6 +37,8 @@ pub enum SourceGroup {
     Offsets(BTreeMap<TopicIdPartition, GroupOffset>),
     /// Its offsets were not wanted.
     NotSelected,
+    /// The mirror lacks DESCRIBE on it.
+    Denied,
     /// Why its offsets cannot be had.
     Skipped(String),
 }

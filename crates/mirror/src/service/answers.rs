@@ -112,9 +112,22 @@ impl MirrorService {
             };
             return MirrorReply::new(ApiKey::LIST_MIRRORS, response);
         }
+        let acl_rules = |mirror: &str| {
+            let rules = MirrorConfig::of(&image, mirror, &self.tools.settings).acl_rules();
+            let is_shown = with_names
+                && self.tools.settings.has_authorizer
+                && rights.may(Operation::Describe, Resource::CLUSTER);
+            rules
+                .filter(|_| is_shown)
+                .into_iter()
+                .flatten()
+                .map(Str::from)
+                .collect()
+        };
         let mirrors = mirrors
             .into_iter()
             .map(|l| list_cluster_mirrors_response::ListedMirror {
+                acl_rules: acl_rules(&l.name),
                 mirror_name: l.name,
                 source_bootstrap: l.bootstrap,
                 source_cluster_id: l.cluster_id,
@@ -211,9 +224,7 @@ impl MirrorService {
                 (Err(error), Vec::new())
             } else if exists(&name) {
                 let topics = describe::topics(tools, &self.life, refresher, &name, until).await;
-                let mut notices = describe::notices(tools, refresher, &name);
-                notices.extend(self.verifier.notices(&name));
-                (Ok(topics), notices)
+                (Ok(topics), self.notices(&name))
             } else {
                 let unknown = MirrorError::UnknownMirror(name.to_string());
                 (Err(unknown), Vec::new())
@@ -238,6 +249,21 @@ impl MirrorService {
             }
         }
         mirrors
+    }
+
+    /// The notices of this broker alone.
+    pub(crate) fn notices(&self, mirror: &Str) -> Vec<Notice> {
+        let mut notices = crate::loss::split_brain::notices(&self.tools, mirror);
+        notices.extend(describe::notices(&self.tools, &self.refresher, mirror));
+        notices.extend(self.verifier.notices(mirror));
+        let fences = self.refresher.fences(mirror).into_iter();
+        notices.extend(fences.map(|(item, text)| Notice {
+            kind: Str::from_static(crate::promotion::FENCE_NOTICE),
+            item,
+            text,
+            since_ms: -1,
+        }));
+        notices
     }
 
     /// Topics of a mirror that have a FAILED partition, whoever leads it.

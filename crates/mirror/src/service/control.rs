@@ -433,7 +433,7 @@ impl MirrorService {
             commands::choose(&of_image, &of_request, &literal, &is_chosen)
         });
         request.topics.extend(members.await);
-        let refused = refuse_members(rights, &mut request);
+        let refused = refuse_members(rights, &image, &mut request);
         let config = MirrorConfig::of(&image, &request.mirror, &self.tools.settings);
         if let Err(error) = check_stored(config.topic_lists().1, &request.stored_patterns).await {
             if request.topics.is_empty() {

@@ -74,6 +74,8 @@ pub struct MirrorMetrics {
     pub last_fetch_age_ms: Option<i64>,
     /// Topics that were added and do not exist here yet.
     pub missing_topics: usize,
+    /// Partitions that have failed over and are still written to at the source.
+    pub split_brain: usize,
     /// `None`: not tried, or nothing is to be copied here.
     pub source_reachable: Option<bool>,
     /// What the refresh cannot do now, by the name of its kind.
@@ -130,6 +132,7 @@ impl MirrorService {
             fetch: self.tools.data.counters(name).unwrap_or_default(),
             refresh: self.refresher.counters(name).unwrap_or_default(),
             groups: self.tools.groups.stats(name),
+            split_brain: crate::loss::split_brain::active_partitions(&self.tools, name),
             ..MirrorMetrics::default()
         };
         self.count_partitions(image, &mut metrics);

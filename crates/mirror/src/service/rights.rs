@@ -3,13 +3,14 @@
 //! are made (`answers.rs`).
 
 use tarn_controller::{ConfigChange, ConfigOp};
+use tarn_metadata::Image;
 use tarn_security::acl::Operation::{Alter, Create, Delete, Describe};
 use tarn_security::acl::{Resource, Rights};
 use tarn_wire::Str;
 
 use super::requests::MirrorRequest;
 use crate::access::{need, need_keys, need_patterns, need_topic};
-use crate::commands::{AddTopic, AddTopics, ChangeTopics, TopicResult};
+use crate::commands::{AddTopic, AddTopics, Change, ChangeTopics, TopicResult};
 use crate::config::patterns::Patterns;
 use crate::error::MirrorError;
 
@@ -35,6 +36,9 @@ pub(super) fn check(rights: &Rights, request: &MirrorRequest) -> Result<(), Mirr
             let stored = add.stored_include.iter().chain(&add.stored_exclude);
             need_patterns(rights, stored.map(Str::as_str))
         }
+        MirrorRequest::Change(change) if is_observer_preview(rights, change) => {
+            need(rights, Describe, Resource::mirror(&change.mirror))
+        }
         MirrorRequest::Change(change) => {
             need(rights, Alter, Resource::mirror(&change.mirror))?;
             match change.topics.is_empty() {
@@ -54,6 +58,14 @@ pub(super) fn check(rights: &Rights, request: &MirrorRequest) -> Result<(), Mirr
             Ok(())
         }
     }
+}
+
+/// A failover preview by a caller who cannot fail over. Other callers get the permission checks of
+/// the real request, so that their dry run predicts its result.
+fn is_observer_preview(rights: &Rights, request: &ChangeTopics) -> bool {
+    request.validate_only
+        && request.change == Change::Remove
+        && !rights.may(Alter, Resource::mirror(&request.mirror))
 }
 
 /// Puts into an add the topics that were `found` for it at the source. One that is forbidden is
@@ -95,15 +107,23 @@ pub(super) fn admit_found(rights: &Rights, request: &mut AddTopics, mut found: V
 
 /// Takes the forbidden topics out of a change, and gives their results. Each is named: a failover
 /// must not look complete, and who may alter a mirror may describe its topics anyway.
-pub(super) fn refuse_members(rights: &Rights, request: &mut ChangeTopics) -> Vec<TopicResult> {
+pub(super) fn refuse_members(
+    rights: &Rights,
+    image: &Image,
+    request: &mut ChangeTopics,
+) -> Vec<TopicResult> {
     // A pattern that is too wide is not stored, and holds up no failover of the named topics.
     if need_patterns(rights, request.stored_patterns.iter().map(Str::as_str)).is_err() {
         request.stored_patterns.clear();
     }
     let mut refused = Vec::new();
+    let is_preview = is_observer_preview(rights, request);
     request.topics.retain(|(name, _)| {
         let refuse = |error| refused.push(TopicResult::refused(name, error));
-        need_topic(rights, name).map_err(refuse).is_ok()
+        let is_member = image
+            .membership(name)
+            .is_some_and(|it| it.mirror == request.mirror);
+        (is_preview && is_member) || need_topic(rights, name).map_err(refuse).is_ok()
     });
     // A topic can be named, and be matched by a pattern too.
     refused.sort_by(|a, b| a.name.cmp(&b.name));

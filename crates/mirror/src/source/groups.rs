@@ -113,7 +113,7 @@ impl Answers {
         let why = match error {
             // The second: it was deleted since it was listed.
             ErrorCode::NONE | ErrorCode::GROUP_ID_NOT_FOUND => return,
-            code if is_denial(code) => "the mirror lacks DESCRIBE on it at the source".to_owned(),
+            code if is_denial(code) => return self.keep(&group.group_id, SourceGroup::Denied),
             code => {
                 let why = format!("the source answers OffsetFetch with {}", code.name());
                 self.problem(why.clone());
@@ -163,6 +163,34 @@ async fn ask_brokers(cluster: &Cluster, query: &GroupQuery, answers: &Mutex<Answ
         let text = "no broker of the source is known";
         answers.lock().problem(text.to_owned());
     }
+    let probed = timeout_at(query.deadline, find_hidden(cluster, query, answers)).await;
+    note(
+        "the source did not respond for unlisted groups",
+        probed.ok(),
+    );
+}
+
+/// Any broker can be asked, because it checks permissions before it checks the coordinator.
+async fn find_hidden(
+    cluster: &Cluster,
+    query: &GroupQuery,
+    answers: &Mutex<Answers>,
+) -> Result<(), ClientError> {
+    let mut unlisted = query.expected.clone();
+    unlisted.retain(|id| !answers.lock().found.groups.contains_key(id));
+    for ids in unlisted.chunks(GROUPS_IN_FLIGHT_MAX) {
+        let handle = cluster.any().await?;
+        let asked: Vec<_> = ids.iter().map(|id| fetch_one(&handle, id)).collect();
+        for response in join_all(asked).await {
+            for group in response?
+                .iter()
+                .filter(|it| is_denial(ErrorCode(it.error_code)))
+            {
+                answers.lock().keep(&group.group_id, SourceGroup::Denied);
+            }
+        }
+    }
+    Ok(())
 }
 
 async fn ask_broker(

@@ -135,6 +135,7 @@ async fn an_error_of_one_topic_leaves_no_trace_and_spares_the_others() {
         name: Str::from("back"),
         source_cluster_id: Str::from(CLUSTER),
         active_topics: vec![Str::from("loop")],
+        acl_rules: Vec::new(),
     }];
     let results = world.add(&["clash", "a\\.b", "fine", "loop"]).await;
     let of = |name: &str| results.iter().find(|(n, _, _)| n == name).unwrap().clone();

@@ -49,6 +49,8 @@ const MIRRORS: &[Metric<MirrorMetrics>] = &[
         "Partitions that are behind and wait for a throttle of this cluster."),
     gauge("tarn_mirror_missing_topics", |m| m.missing_topics.into(),
         "Topics that were added and do not exist here yet; the same on every broker."),
+    gauge("tarn_mirror_split_brain_partitions", |m| m.split_brain.into(),
+        "Partitions that have failed over and whose log at the source grew in the last 10 min."),
     gauge("tarn_mirror_source_reachable", |m| m.source_reachable.into(),
         "0 when no broker of the source can be talked to. Absent while nothing is to be copied."),
     gauge("tarn_mirror_last_fetch_age_seconds", |m| m.last_fetch_age_ms.map(seconds).into(),

@@ -24,8 +24,8 @@ pub(super) struct AclSync<'a> {
 #[derive(Clone, Debug)]
 pub(super) struct AclChange {
     id: Uuid,
-    acl: Acl,
-    is_added: bool,
+    pub acl: Acl,
+    pub is_added: bool,
 }
 
 impl AclChange {
@@ -94,8 +94,17 @@ impl AclSync<'_> {
         plan
     }
 
+    /// Turns a local ACL into this mirror's copy, without changing any permission.
+    pub(super) fn adopt(&self, id: Uuid, acl: &Acl) -> [AclChange; 2] {
+        [(self.id(acl), true), (id, false)].map(|(id, is_added)| AclChange {
+            id,
+            acl: acl.clone(),
+            is_added,
+        })
+    }
+
     /// Stored in the metadata log: it must never be computed in another way.
-    fn id(&self, acl: &Acl) -> Uuid {
+    pub(super) fn id(&self, acl: &Acl) -> Uuid {
         let mut hash = Context::new(&SHA256);
         let (name, principal, host) = (&*acl.resource_name, &*acl.principal, &*acl.host);
         for text in [self.mirror, self.source_cluster_id, name, principal, host] {
