@@ -11,6 +11,7 @@ mod cuts;
 mod destination;
 mod drill;
 mod failure;
+mod findings;
 mod groups;
 mod history;
 mod lag;
@@ -22,11 +23,13 @@ mod progress;
 mod promote;
 mod prototype;
 mod report;
+mod selection;
 mod table;
 mod tool_style;
 mod topic_results;
 mod verbs;
 mod verify;
+mod wait;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -135,16 +138,17 @@ async fn run(style: ToolStyle, options: &Options) -> Result<(), CliError> {
         return verify::offline(options, [first, second].map(Path::new));
     }
     // A preview of cuts takes as long as there are partitions; each request has its limit.
-    if options.verb.is_own() || (options.dry_run && options.verb == options::Verb::Add) {
+    let previews_cuts = options.dry_run && options.verb == options::Verb::Add;
+    if options.verb.is_own() || (previews_cuts && options.timeout.is_none()) {
         return verbs::run(style, options).await;
     }
-    let limit = COMMAND_LIMIT + options.wait.unwrap_or_default();
+    let limit = options.timeout.unwrap_or(COMMAND_LIMIT) + options.wait.unwrap_or_default();
     tokio::time::timeout(limit, verbs::run(style, options))
         .await
         .unwrap_or_else(|_| {
             Err(CliError::failed(format!(
                 "the cluster did not answer within {} s",
-                limit.as_secs()
+                limit.as_secs_f64()
             )))
         })
 }

@@ -148,7 +148,7 @@ fn a_drill_runs_a_command_and_deletes_only_its_own_topics() {
          --prefix $TARN_DRILL_PREFIX",
         tarn::program().display()
     );
-    let said = drill(&["--run", &command]);
+    let said = drill(&["--force", "--run", &command]);
     println!(
         "{}{partitions} partitions in {:?}",
         said.stdout,

@@ -17,8 +17,9 @@ use tarn_wire::messages::list_mirror_cuts_response::ListedCut;
 
 use super::destination::Destination;
 use super::options::Options;
+use super::selection::Selection;
 use super::table::table;
-use super::{patterns, report};
+use super::{failure, patterns, report};
 use crate::CliError;
 
 /// Cuts in one request to delete.
@@ -35,7 +36,7 @@ pub(super) async fn run(options: &Options, destination: &Destination) -> Result<
     check(options, action)?;
     let mut problems = Vec::new();
     let mut cuts = gather(options, destination, &mut problems).await?;
-    choose(options, &mut cuts, &mut problems);
+    choose(options, destination, &mut cuts, &mut problems).await?;
     let done = match action {
         "export" => export::run(options, destination, &cuts, &mut problems).await,
         "delete" => {
@@ -121,17 +122,35 @@ async fn gather(
 }
 
 /// Leaves the cuts that `--topic` and `--id` name.
-fn choose(options: &Options, cuts: &mut Vec<Kept>, problems: &mut Vec<String>) {
-    if !options.topics.is_empty() {
-        let names = cuts.iter().map(|it| it.cut.topic_name.as_str());
-        let chosen = BTreeSet::from_iter(patterns::select(names, &options.topics, &[]));
-        cuts.retain(|it| chosen.contains(it.cut.topic_name.as_str()));
+async fn choose(
+    options: &Options,
+    destination: &Destination,
+    cuts: &mut Vec<Kept>,
+    problems: &mut Vec<String>,
+) -> Result<(), CliError> {
+    let names = cuts.iter().map(|it| it.cut.topic_name.as_str());
+    let selection = Selection::of_records(&options.topics, names, destination).await?;
+    // Cuts outlive their mirror and topic, so only a complete list proves a typo.
+    if problems.is_empty() {
+        if let Some(mirror) = options.mirror.as_ref().filter(|_| cuts.is_empty())
+            && destination
+                .list()
+                .await?
+                .iter()
+                .all(|it| it.mirror != *mirror)
+        {
+            return Err(CliError::failed(failure::unknown_mirror(mirror)));
+        }
+        selection.check()?;
     }
+    selection.print_warnings();
+    cuts.retain(|it| selection.topics.contains(it.cut.topic_name.as_str()));
     if let Some(ids) = options.own.value("id") {
         let mut ids = BTreeSet::from_iter(patterns::comma_list(ids));
         cuts.retain(|it| ids.remove(it.cut.cut_id.as_str()));
         problems.extend(ids.iter().map(|id| format!("Cut '{id}' not found")));
     }
+    Ok(())
 }
 
 fn print_list(options: &Options, cuts: &[Kept]) {

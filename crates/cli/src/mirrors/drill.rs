@@ -10,17 +10,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tarn_mirror::drill::{DELETE, DISCARD, LIST};
+use tarn_mirror::drill::{DELETE, DISCARD, INSPECT, LIST};
 use tarn_wire::messages::DrillMirrorTopicsRequest;
 use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
-use tarn_wire::messages::drill_mirror_topics_response::DrillTopic;
+use tarn_wire::messages::drill_mirror_topics_response::{DrillGroup, DrillTopic};
 use tarn_wire::{Str, Uuid};
 
 use super::destination::Destination;
 use super::options::Options;
 use super::phases::{Interrupts, Phases, chosen, is_removed, patiently};
 use super::progress::Progress;
-use super::{report, table};
+use super::promote::{Setback, call};
+use super::{failure, report, table};
 use crate::CliError;
 
 const PREFIX_DEFAULT: &str = "drill.";
@@ -47,6 +48,11 @@ pub(super) async fn run(
     if word != Some("create") && (options.own.has("run") || !options.topics.is_empty()) {
         return Err(CliError::failed(
             "--run and --topic are only valid with --drill create",
+        ));
+    }
+    if word != Some("create") && options.own.has("force") {
+        return Err(CliError::failed(
+            "--force is only valid with --drill create",
         ));
     }
     if prefix == Some("") {
@@ -80,6 +86,14 @@ pub(super) async fn run(
         }
     }
     Ok(())
+}
+
+fn by_name(topics: &BTreeSet<Str>) -> Vec<DrillPartition> {
+    let named = topics.iter().map(|topic| DrillPartition {
+        topic_name: topic.clone(),
+        ..Default::default()
+    });
+    named.collect()
 }
 
 fn listing(topics: &[DrillTopic], as_json: bool) -> String {
@@ -126,8 +140,20 @@ impl Drill<'_> {
         if topics.is_empty() {
             return Err(CliError::failed("These topics have failed over already"));
         }
+        let is_named = |topic: &&String| {
+            rows.iter()
+                .any(|row| row.topic == **topic && is_removed(row))
+        };
+        if let Some(topic) = options.topics.iter().find(is_named) {
+            return Err(CliError::Failed(format!(
+                "Topic {topic} has failed over already"
+            )));
+        }
         let mut interrupts = Interrupts::new()?;
-        if let Err(error) = interrupts.or(self.create(&topics)).await {
+        if let Err(error) = interrupts
+            .or(self.create(&topics, options.own.has("force")))
+            .await
+        {
             if let Err(why) = interrupts.or(self.undo(&topics)).await {
                 eprintln!("A part of the drill may be left, see --drill list: {why}");
             }
@@ -140,22 +166,50 @@ impl Drill<'_> {
         interrupts.or(self.delete()).await.and(ran)
     }
 
-    async fn create(&self, topics: &BTreeSet<Str>) -> Result<(), CliError> {
+    /// The groups to copy, and warnings.
+    async fn inspect(
+        &self,
+        topics: &BTreeSet<Str>,
+    ) -> Result<(Vec<DrillGroup>, Vec<Str>), CliError> {
+        let request = self.request(INSPECT, by_name(topics));
+        let ask = async || match call(&self.destination.cluster, &request).await {
+            Err(Setback::Passing(reason)) => Err(CliError::Failed(reason)),
+            result => Ok(result),
+        };
+        match patiently(STEP_LIMIT, ask).await? {
+            Ok(response) => Ok((response.groups, response.warnings)),
+            Err(Setback::Final(text)) if failure::is_unknown_action(&text) => {
+                let read = async || groups::visible(self.destination, topics).await;
+                let warning = "A broker runs an earlier release: drill topics get no ACLs, and \
+                               only groups that you may describe are copied";
+                Ok((patiently(STEP_LIMIT, read).await?, vec![warning.into()]))
+            }
+            Err(error) => Err(CliError::failed(error)),
+        }
+    }
+
+    async fn create(&self, topics: &BTreeSet<Str>, force: bool) -> Result<(), CliError> {
         let (destination, prefix) = (self.destination, self.prefix);
         // Before the snapshots, so that no offset lies behind their ends.
-        let found = patiently(STEP_LIMIT, async || {
-            groups::reading(destination, "", topics).await
-        })
-        .await?;
+        let (found, warnings) = self.inspect(topics).await?;
+        warnings.iter().for_each(|it| eprintln!("Warning: {it}"));
         self.make_topics(topics).await?;
         let names: Vec<String> = topics.iter().map(|it| format!("{prefix}{it}")).collect();
         let text = format!("{} topic(s) take writes as {prefix}TOPIC", names.len());
         self.phases.done("topics", &text, json!({"topics": names}));
         let (progress, mut copied) = (Progress::new("groups"), 0);
-        for (done, (_, group)) in (0..).zip(&found) {
+        for (done, group) in (0..).zip(&found) {
             progress.of(found.len() as u64).set(done);
-            let copy = async || groups::copy(destination, prefix, topics, group).await;
-            copied += usize::from(patiently(STEP_LIMIT, copy).await?);
+            let copy = async || groups::copy(destination, prefix, group).await;
+            match patiently(STEP_LIMIT, copy).await? {
+                None => copied += 1,
+                Some(rejected) if force => eprintln!("Warning: {rejected}"),
+                Some(rejected) => {
+                    let text =
+                        format!("No drill was created. {rejected}. --force leaves the group out");
+                    return Err(CliError::Failed(text));
+                }
+            }
         }
         drop(progress);
         let text = format!("{copied} group(s) have their offsets as {prefix}GROUP");
@@ -224,11 +278,7 @@ impl Drill<'_> {
     /// Takes back what this run has made. Its groups lose their offsets with the topics.
     async fn undo(&self, topics: &BTreeSet<Str>) -> Result<(), CliError> {
         self.delete_topics(topics.len()).await?;
-        let named = topics.iter().map(|topic| DrillPartition {
-            topic_name: topic.clone(),
-            ..Default::default()
-        });
-        let request = self.request(DISCARD, named.collect());
+        let request = self.request(DISCARD, by_name(topics));
         for broker in self.destination.brokers().await? {
             // A broker that does not answer removes its snapshots by their age.
             let _ = self.destination.call_own_at(broker, &request).await;

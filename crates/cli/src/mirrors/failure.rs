@@ -195,6 +195,12 @@ fn exception(revision: ProtocolRevision, code: i16) -> String {
     format!("{camel}Exception")
 }
 
+/// Whether a broker of an earlier release has rejected an action of a promote or a drill that it
+/// does not know. It has no error code of its own for that.
+pub(crate) fn is_unknown_action(text: &str) -> bool {
+    text.contains("unknown action")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

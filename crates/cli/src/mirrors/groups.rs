@@ -11,6 +11,7 @@ use tarn_wire::messages::{DescribeMirrorGroupsRequest, DescribeMirrorGroupsRespo
 use super::destination::Destination;
 use super::options::Options;
 use super::report::{MirrorRow, number};
+use super::selection::choose;
 use super::table::table;
 use crate::CliError;
 
@@ -34,12 +35,30 @@ pub(super) async fn describe(
     mirrors: Vec<MirrorRow>,
 ) -> Result<(), CliError> {
     let mut described = Vec::new();
+    let mut topics = None;
+    if !options.topics.is_empty() {
+        let rows = destination.describe(options.mirror.as_deref()).await?.rows;
+        topics = Some(choose(
+            &options.topics,
+            rows.iter().map(|it| it.topic.as_str()),
+        )?);
+    }
     for MirrorRow { mirror, .. } in mirrors {
         let request = DescribeMirrorGroupsRequest {
             mirror_name: mirror.as_str().into(),
             ..Default::default()
         };
         let mut answer = destination.call_own(&request).await?;
+        if let Some(topics) = &topics {
+            // A group whose offsets are unknown may read these topics.
+            answer.groups.retain_mut(|group| {
+                let is_unknown = group.offsets.is_empty();
+                group
+                    .offsets
+                    .retain(|it| topics.contains(it.topic.as_str()));
+                is_unknown || !group.offsets.is_empty()
+            });
+        }
         for group in &mut answer.groups {
             let offsets = &mut group.offsets;
             offsets.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));

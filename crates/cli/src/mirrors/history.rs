@@ -17,12 +17,13 @@ use super::loss::report::Loss;
 use super::options::{Options, own};
 use super::progress::Progress;
 use super::report::or_dash;
+use super::selection::Selection;
 use super::table::table;
 use super::{failure, patterns};
 use crate::CliError;
 
 /// What `--kind` takes.
-const KINDS: [&str; 14] = [
+const KINDS: [&str; 15] = [
     "command",
     "transition",
     "failure",
@@ -36,6 +37,7 @@ const KINDS: [&str; 14] = [
     "verify",
     "promote",
     "drill",
+    "split-brain",
     "dropped",
 ];
 /// How many events are shown without `--limit`.
@@ -133,6 +135,13 @@ pub(super) async fn run(
             .all(|it| it.mirror != mirror)
     {
         return Err(CliError::failed(failure::unknown_mirror(mirror)));
+    }
+    let topics = events.values().map(|it| it.topic.as_str());
+    let selection = Selection::of_records(&options.topics, topics, destination).await?;
+    selection.print_warnings();
+    // Not an error: the topic may be deleted, and its events outside the other filters.
+    if let Err(error) = selection.check() {
+        eprintln!("Warning: {error}");
     }
     let older = events.len().saturating_sub(limit);
     let events: Vec<Event> = events.into_values().skip(older).collect();

@@ -5,8 +5,10 @@
 
 pub(super) mod report;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tarn_mirror::findings::Finding;
 use tarn_wire::Str;
 use tarn_wire::messages::DescribeMirrorLossRequest;
 use tokio::task::JoinSet;
@@ -14,6 +16,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use self::report::Loss;
 use super::destination::{Destination, call_own_on};
+use super::findings;
+use super::options::Options;
 use crate::CliError;
 
 /// How long a preview lets the brokers wait for the source.
@@ -24,6 +28,8 @@ const PREVIEW_WAIT: Duration = Duration::from_secs(10);
 const AFTER_FAILOVER_WAIT: Duration = Duration::from_millis(500);
 /// The same for a command that has waited for the failover anyway.
 const AFTER_WAITING_WAIT: Duration = Duration::from_secs(2);
+/// How long a failover waits for the findings that it would erase.
+const QUICK_WAIT: Duration = Duration::from_millis(300);
 /// Pauses between questions while partitions are still fetched. Few: they cost the brokers time.
 const PAUSES_MS: [u64; 4] = [10, 30, 60, 120];
 
@@ -66,12 +72,35 @@ async fn gather(
     problems
 }
 
+/// The findings that one broker has at hand about the topics of the command. Never fails.
+pub(super) async fn quick_findings(
+    options: &Options,
+    destination: &Destination,
+    mirror: &str,
+) -> BTreeSet<Finding> {
+    let mut request = request(mirror, &[], 0);
+    request.findings_only = true;
+    match tokio::time::timeout(QUICK_WAIT, destination.call_own(&request)).await {
+        Ok(Ok(response)) => findings::selected(response.findings, &options.topics),
+        _ => BTreeSet::new(),
+    }
+}
+
+/// The current table of these topics, with a generous wait for the source.
+pub(super) async fn current(destination: &Destination, mirror: &str, topics: &[String]) -> Loss {
+    let request = request(mirror, topics, PREVIEW_WAIT.as_millis() as i32);
+    let (until, mut loss) = (Instant::now() + 2 * PREVIEW_WAIT, Loss::default());
+    let problems = gather(destination, &request, until, &mut loss).await;
+    loss.notes.extend(problems);
+    loss
+}
+
 /// `--remove --dry-run` for the topics that it matched.
 pub(super) async fn preview(
+    options: &Options,
     destination: &Destination,
     mirror: &str,
     topics: &[String],
-    json: bool,
 ) -> Result<(), CliError> {
     let mut loss = Loss::default();
     let mut is_whole = true;
@@ -84,7 +113,8 @@ pub(super) async fn preview(
         is_whole = loss.has_all_leaders() && (problems.is_empty() || !loss.is_empty());
         loss.notes.extend(problems);
     }
-    if json {
+    loss.findings = findings::selected(loss.findings, &options.topics);
+    if options.json {
         println!("{:#}", loss.json());
     } else {
         topics.iter().for_each(|topic| println!("{topic}"));
@@ -95,19 +125,17 @@ pub(super) async fn preview(
 
 /// Prints what the failover of these topics has lost. Never asks the source, and never fails.
 pub(super) async fn after_failover(
+    options: &Options,
     destination: &Destination,
     mirror: &str,
     topics: &[String],
-    has_waited: bool,
+    known: BTreeSet<Finding>,
 ) {
-    let wait = if has_waited {
+    let wait = if options.wait.is_some() {
         AFTER_WAITING_WAIT
     } else {
         AFTER_FAILOVER_WAIT
     };
-    if topics.is_empty() {
-        return;
-    }
     let (request, until) = (request(mirror, topics, 0), Instant::now() + wait);
     let mut loss = Loss::default();
     let mut problems = gather(destination, &request, until, &mut loss).await;
@@ -120,6 +148,7 @@ pub(super) async fn after_failover(
     }
     let is_final = loss.has_failed_over() && (problems.is_empty() || !loss.is_empty());
     loss.notes.extend(problems);
+    loss.findings = findings::selected(loss.findings.into_iter().chain(known), &options.topics);
     eprint!("{}", loss.text());
     if !is_final {
         eprintln!("The final table of this failover will be in --history --mirror {mirror}");

@@ -4,6 +4,7 @@
 //! Not here: what the files that the options name contain, and the texts that differ between the
 //! two tools (`tool_style`).
 
+mod applicable;
 pub(crate) mod own;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ pub(crate) enum Verb {
     Delete,
     Pause,
     Resume,
+    Recover,
     List,
     Describe,
     Verify,
@@ -49,6 +51,7 @@ impl Verb {
             Verb::Delete => "delete",
             Verb::Pause => "pause",
             Verb::Resume => "resume",
+            Verb::Recover => "recover",
             Verb::List => "list",
             Verb::Describe => "describe",
             Verb::Verify => "verify",
@@ -61,7 +64,10 @@ impl Verb {
 
     /// Whether the verb works on topics of a mirror.
     pub(crate) fn takes_topics(self) -> bool {
-        matches!(self, Verb::Add | Verb::Remove | Verb::Pause | Verb::Resume)
+        matches!(
+            self,
+            Verb::Add | Verb::Remove | Verb::Pause | Verb::Resume | Verb::Recover
+        )
     }
 
     /// Whether only Tarn has the verb. These limit their own waits.
@@ -124,6 +130,8 @@ pub(crate) struct Options {
     pub(crate) config: bool,
     /// `--wait` with its limit.
     pub(crate) wait: Option<Duration>,
+    /// `--timeout-ms` without `--wait`: the limit of the whole command.
+    pub(crate) timeout: Option<Duration>,
     /// `--dry-run`.
     pub(crate) dry_run: bool,
     /// `--allow-unreachable`.
@@ -167,7 +175,7 @@ const FLAGS: [&str; 9] = [
 ];
 
 /// Options that name the verb, each verb with its names in both tools.
-const VERBS: [(&str, Verb); 16] = [
+const VERBS: [(&str, Verb); 17] = [
     ("create", Verb::Create),
     ("alter", Verb::Alter),
     ("add", Verb::Add),
@@ -177,6 +185,7 @@ const VERBS: [(&str, Verb); 16] = [
     ("delete", Verb::Delete),
     ("pause", Verb::Pause),
     ("resume", Verb::Resume),
+    ("recover", Verb::Recover),
     ("list", Verb::List),
     ("describe", Verb::Describe),
     ("verify", Verb::Verify),
@@ -216,7 +225,8 @@ impl Given {
                 let verb = VERBS.iter().find(|(n, _)| *n == name);
                 given.verbs.extend(verb.map(|(name, _)| *name));
             } else if let Some((name, repeats)) = VALUED.iter().find(|(n, _)| *n == name) {
-                let value = inline.or_else(|| rest.next().cloned());
+                // After an empty shell variable, the next option must not become the value.
+                let value = inline.or_else(|| rest.next_if(|it| !it.starts_with("--")).cloned());
                 let value = value.ok_or_else(|| {
                     CliError::failed(format!("Option {name} requires an argument"))
                 })?;
@@ -297,6 +307,7 @@ pub(crate) fn parse(style: ToolStyle, arguments: &[String]) -> Result<Parsed, Cl
     if !given.own.has("offline") {
         check(style, verb, &given)?;
     }
+    applicable::check(verb, &given)?;
     Ok(Parsed::Run(Box::new(build(verb, &given)?)))
 }
 
@@ -321,7 +332,8 @@ fn check(style: ToolStyle, verb: Verb, given: &Given) -> Result<(), CliError> {
     }
     let all_topics = given.has("all-topics");
     let named = has("topic") || has("topics");
-    if verb.takes_topics() && !named && (verb == Verb::Add || !all_topics) {
+    let needs_topics = verb.takes_topics() && verb != Verb::Recover;
+    if needs_topics && !named && (verb == Verb::Add || !all_topics) {
         return Err(CliError::failed(style.topics_missing(verb)));
     }
     if has("exclude") && verb != Verb::Add {
@@ -414,6 +426,10 @@ fn build(verb: Verb, given: &Given) -> Result<Options, CliError> {
         failed: given.has("failed"),
         config: given.has("config"),
         wait: given.has("wait").then_some(limit),
+        timeout: given
+            .value("timeout-ms")
+            .filter(|_| !given.has("wait"))
+            .map(|_| limit),
         dry_run: given.has("dry-run"),
         allow_unreachable: given.has("allow-unreachable"),
         add_config: added_configs(given)?,

@@ -8,7 +8,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::destination::Destination;
 use super::options::Options;
-use super::{PartitionRow, table, verify};
+use super::{PartitionRow, selection, table};
 use crate::CliError;
 
 /// Pause before the cluster is asked again.
@@ -22,7 +22,7 @@ pub(super) async fn chosen(
     mirror: &str,
 ) -> Result<Vec<PartitionRow>, CliError> {
     let mut rows = destination.describe(Some(mirror)).await?.rows;
-    let topics = verify::choose(options, rows.iter().map(|row| row.topic.as_str()))?;
+    let topics = selection::choose(&options.topics, rows.iter().map(|row| row.topic.as_str()))?;
     if topics.is_empty() {
         return Err(CliError::Failed(format!("Mirror {mirror} has no topics")));
     }

@@ -6,13 +6,15 @@
 
 mod approach;
 mod quiet;
+mod readiness;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::json;
-use tarn_client::{Cluster, MetadataTopics};
+use tarn_client::{ClientError, Cluster, MetadataTopics};
+use tarn_mirror::findings::Finding;
 use tarn_mirror::promotion::{ABORT, LIFT};
 use tarn_wire::{ErrorCode, Outcome, ProtocolRevision, Request, Str, Uuid, messages as m};
 
@@ -33,7 +35,7 @@ const NO_ANSWER: &str = "the cluster has not answered yet";
 
 /// Why a step has not succeeded.
 #[derive(Debug, thiserror::Error)]
-enum Setback {
+pub(super) enum Setback {
     /// It may next time.
     #[error("{0}")]
     Passing(String),
@@ -43,11 +45,14 @@ enum Setback {
 }
 
 /// Asks any broker, and tells a refusal from a fault that passes.
-async fn call<R: Request<Response: Outcome>>(
+pub(super) async fn call<R: Request<Response: Outcome>>(
     cluster: &Cluster,
     request: &R,
 ) -> Result<R::Response, Setback> {
-    let answer = cluster.call_any(request).await;
+    classify(cluster.call_any(request).await)
+}
+
+fn classify<T: Outcome>(answer: Result<T, ClientError>) -> Result<T, Setback> {
     let answer = answer.map_err(|e| Setback::Passing(e.to_string()))?;
     let (code, text) = answer.error();
     let text = failure::topic_text(ProtocolRevision::April2026, code, text);
@@ -72,6 +77,8 @@ struct Promotion<'a> {
     phases: Phases,
     /// What the phase under way waits for.
     waits_for: Mutex<String>,
+    /// The findings that have been printed.
+    reported: Mutex<BTreeSet<Finding>>,
 }
 
 pub(super) async fn run(
@@ -102,6 +109,7 @@ pub(super) async fn run(
         lease: options.own.duration("lease")?.unwrap_or(LEASE_DEFAULT),
         phases: Phases::new(options),
         waits_for: Mutex::new(NO_ANSWER.into()),
+        reported: Mutex::default(),
     };
     if options.own.has("lift-fence") {
         return promotion.lift().await;
@@ -146,15 +154,18 @@ impl Promotion<'_> {
         cluster: &Cluster,
         action: i8,
     ) -> Result<m::PromoteMirrorTopicsResponse, Setback> {
-        let request = m::PromoteMirrorTopicsRequest {
+        call(cluster, &self.request(action)).await
+    }
+
+    fn request(&self, action: i8) -> m::PromoteMirrorTopicsRequest {
+        m::PromoteMirrorTopicsRequest {
             mirror_name: self.mirror.into(),
             action,
             promotion_id: self.id,
             topics: self.topic_names(),
             lease_ms: self.lease.as_millis().try_into().unwrap_or(i32::MAX),
             ..Default::default()
-        };
-        call(cluster, &request).await
+        }
     }
 
     async fn source_ends(&self) -> Result<Ends, Setback> {
@@ -286,7 +297,16 @@ impl Promotion<'_> {
                 late.push((key.0, key.1, from, end - 1));
             }
         }
+        let unchecked: i64 = verified
+            .partitions
+            .iter()
+            .map(|it| it.unchecked_records)
+            .sum();
         let text = match late.len() {
+            0 if unchecked > 0 => format!(
+                "no difference in the tails, but {unchecked} compacted record(s) could not be \
+                 compared; the source has no newer records"
+            ),
             0 => "the tails are equal, and the source has nothing behind them".to_owned(),
             count => format!("{count} partition(s) have records at the source that are not here"),
         };

@@ -128,7 +128,7 @@ pub(crate) async fn change_topics(
 }
 
 /// The requests of remove, pause and resume for named topics.
-async fn change_named(
+pub(super) async fn change_named(
     verb: Verb,
     destination: &Destination,
     revision: ProtocolRevision,

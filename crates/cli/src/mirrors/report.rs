@@ -46,6 +46,10 @@ pub(crate) struct PartitionRow {
 }
 
 impl PartitionRow {
+    pub(crate) fn is_failed(&self) -> bool {
+        self.state == tarn_mirror::MirrorState::Failed.name()
+    }
+
     /// A partition of which nothing but its name is known.
     pub(crate) fn unknown(mirror: &str, topic: &str, partition: i32) -> Self {
         Self {
@@ -123,7 +127,7 @@ const CARRIED: &str = "carried";
 const UNUSED: &str = "unused";
 /// Kind of a notice about a topic that cannot join the mirror: it has no partitions to be shown
 /// with, so it has an element of its own in the JSON.
-const JOIN: &str = "join";
+pub(crate) const JOIN: &str = "join";
 /// Most lines about problems on standard error; one more line counts the rest.
 const NOTICE_LINES_MAX: usize = 20;
 

@@ -110,6 +110,7 @@ impl ToolStyle {
             (ToolStyle::ClusterMirrors, Verb::Remove) => {
                 format!("Stopped mirroring for topics {set} in mirror {mirror}")
             }
+            (_, Verb::Recover) => format!("Recovering {n} topic(s) in mirror {mirror}: {set}"),
             (_, Verb::Pause) => {
                 format!("Paused mirroring for {n} topic(s) in mirror {mirror}: {set}")
             }

@@ -4,26 +4,24 @@
 //! Not here: the form of the requests (`destination`), tables and JSON (`report`), and the texts of
 //! the two tools (`tool_style`).
 
-use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::collections::BTreeSet;
 
+use tarn_mirror::findings::FindingKind;
+use tarn_mirror::promotion::{FENCE_NOTICE, manual_lift_command};
 use tarn_types::now_ms;
 use tarn_wire::Str;
 use tarn_wire::messages as m;
 
 use super::destination::{Description, Destination, Implementation};
 use super::options::{Options, Verb};
-use super::progress::Progress;
 use super::report::MirrorRow;
+use super::selection::{self, Selection};
 use super::tool_style::ToolStyle;
 use super::topic_results::{TopicResult, topic_results};
-use super::{failure, history, loss, prototype, report};
+use super::wait::{EarlierFailures, wait};
+use super::{failure, findings, history, loss, prototype, report};
 use crate::{CliError, properties};
 
-/// Pause between two descriptions while `--wait` waits.
-const POLL: Duration = Duration::from_millis(200);
-/// Of how many partitions `--wait` tells why they are late.
-const REASONS_MAX: usize = 5;
 /// Operation of IncrementalAlterConfigs: set the value.
 pub(super) const SET: i8 = 0;
 /// Operation of IncrementalAlterConfigs: reset the key to its default.
@@ -49,6 +47,9 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
     match options.verb {
         Verb::Verify => super::verify::run(options, &destination, mirror).await?,
         Verb::Create => {
+            let mut config = config;
+            config.retain(|(key, _)| options.add_config.iter().all(|it| it.0 != *key));
+            config.extend(options.add_config.iter().cloned());
             let config = prototype::complete_config(&destination, mirror, config).await?;
             destination
                 .create(mirror, &config, options.allow_unreachable)
@@ -62,10 +63,7 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
             println!("Altered mirror {mirror}");
         }
         Verb::History => history::run(options, &destination, mirror).await?,
-        Verb::Delete => {
-            destination.delete(mirror).await?;
-            println!("Deleted mirror {mirror}");
-        }
+        Verb::Delete => delete(&destination, mirror).await?,
         Verb::Cut => super::cuts::run(options, &destination).await?,
         Verb::List => list(style, options, &destination).await?,
         Verb::Describe if options.own.has("groups") => {
@@ -74,9 +72,28 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
         }
         Verb::Describe if options.config => show_config(options, &destination).await?,
         Verb::Describe => describe(style, options, &destination).await?,
-        Verb::Add | Verb::Remove | Verb::Pause | Verb::Resume => {
+        Verb::Add | Verb::Remove | Verb::Pause | Verb::Resume | Verb::Recover => {
             change_topics(style, options, &destination, mirror).await?
         }
+    }
+    Ok(())
+}
+
+/// Fences stay at the source, where they keep old producers out. No mirror can lift them later.
+async fn delete(destination: &Destination, mirror: &str) -> Result<(), CliError> {
+    let description = destination.describe(Some(mirror)).await;
+    destination.delete(mirror).await?;
+    println!("Deleted mirror {mirror}");
+    let cluster_id = destination.cluster.view().cluster_id.unwrap_or_default();
+    let notices = description.into_iter().flat_map(|it| it.notices);
+    for topic in notices
+        .filter(|it| it.kind == FENCE_NOTICE)
+        .map(|it| it.item)
+    {
+        let command = manual_lift_command(&cluster_id, mirror, &topic);
+        eprintln!(
+            "Warning: topic {topic} is still fenced at the source. To lift the fence: {command}"
+        );
     }
     Ok(())
 }
@@ -131,13 +148,26 @@ async fn describe(
 ) -> Result<(), CliError> {
     let Description {
         mut rows,
-        notices,
+        mut notices,
         unreachable_brokers,
     } = destination.describe(options.mirror.as_deref()).await?;
     if options.mirror.is_some() && rows.is_empty() {
         // The prototype describes a mirror that does not exist as one without partitions.
         listed(options, destination).await?;
     }
+    let unjoined = notices
+        .iter()
+        .filter(|it| it.kind == report::JOIN)
+        .map(|it| &it.item);
+    let known: BTreeSet<String> = rows
+        .iter()
+        .map(|it| &it.topic)
+        .chain(unjoined)
+        .cloned()
+        .collect();
+    let topics = selection::choose(&options.topics, known.iter().map(String::as_str))?;
+    rows.retain(|it| topics.contains(&it.topic));
+    notices.retain(|it| topics.contains(&it.item) || !known.contains(&it.item));
     let unreachable = report::unreachable_lines(&rows, now_ms());
     let all_notices = options.own.has("notices");
     let problems = report::notice_lines(if all_notices { &[] } else { &notices }, &rows);
@@ -182,7 +212,7 @@ async fn show_config(options: &Options, destination: &Destination) -> Result<(),
     Ok(())
 }
 
-/// Add, remove, pause, resume.
+/// Add, remove, pause, resume, recover.
 async fn change_topics(
     style: ToolStyle,
     options: &Options,
@@ -192,98 +222,156 @@ async fn change_topics(
     // `--start` of July 2026 stores its patterns in the same request: a request that is refused
     // stores none.
     let store_patterns = style == ToolStyle::ClusterMirrors && options.verb == Verb::Add;
-    let results = match destination.implementation {
-        Implementation::Tarn => {
-            change_topics_of_tarn(options, destination, mirror, store_patterns).await?
-        }
-        Implementation::Prototype(revision) => {
-            prototype::change_topics(options, destination, revision, mirror, store_patterns).await?
-        }
-    };
     let is_failover = options.verb == Verb::Remove;
+    // A typo must not hold up the failover of other topics, and stored patterns may match later.
+    if !is_failover && !store_patterns && options.topics.len() > 1 {
+        check_patterns(options, destination, mirror).await?;
+    }
     let is_tarn = destination.implementation == Implementation::Tarn;
     let tells_loss = options.json || (is_tarn && !options.own.has("no-table"));
-    if options.dry_run
-        && (is_failover || options.verb == Verb::Add)
-        && tells_loss
-        && !results.is_empty()
-    {
-        let (done, all_done) = print_errors(options, results);
-        match is_failover {
-            true => loss::preview(destination, mirror, &done, options.json).await?,
-            false => super::cuts::preview::print(options, destination, &done).await?,
-        }
-        return all_done.then_some(()).ok_or(CliError::Partly);
+    let known = match is_failover && tells_loss && !options.dry_run {
+        true => loss::quick_findings(options, destination, mirror).await,
+        false => BTreeSet::new(),
+    };
+    let earlier = EarlierFailures::read(options, destination, mirror).await;
+    let results = send(options, destination, mirror, store_patterns).await?;
+    if results.is_empty() {
+        return print_no_topics(options, mirror, store_patterns);
     }
+    let mut selection = Selection::new(&options.topics, results.iter().map(|it| it.topic.as_str()));
+    selection.print_warnings();
+    if is_failover && (!options.dry_run || !selection.unmatched.is_empty()) {
+        let stored = remove_stored_patterns(destination, mirror, options).await;
+        selection.unmatched.retain(|it| !stored.contains(it));
+    }
+    let unmatched = selection
+        .check()
+        .err()
+        .filter(|_| is_failover || store_patterns);
+    unmatched.iter().for_each(|error| eprintln!("{error}"));
+    let (done, all_done) = print_errors(options, results);
     if options.dry_run {
-        return print_dry_run(options, results);
+        match options.verb {
+            Verb::Remove if tells_loss => {
+                loss::preview(options, destination, mirror, &done).await?
+            }
+            Verb::Add if tells_loss => {
+                super::cuts::preview::print(options, destination, &done).await?
+            }
+            _ => done.iter().for_each(|topic| println!("{topic}")),
+        }
+    } else if !done.is_empty() {
+        println!("{}", style.done(options.verb, mirror, &done));
+        let waited = match options.wait {
+            Some(limit) => wait(destination, options, mirror, &done, limit, earlier.as_ref()).await,
+            None => Ok(()),
+        };
+        if is_failover && tells_loss {
+            loss::after_failover(options, destination, mirror, &done, known).await;
+        } else if is_tarn && options.verb == Verb::Add {
+            let found = loss::quick_findings(options, destination, mirror).await;
+            eprint!(
+                "{}",
+                findings::warnings(found.iter().filter(|it| it.kind == FindingKind::Retention))
+            );
+        }
+        waited?;
     }
-    if results.is_empty() && store_patterns {
+    (all_done && (store_patterns || unmatched.is_none()))
+        .then_some(())
+        .ok_or(CliError::Partly)
+}
+
+async fn send(
+    options: &Options,
+    destination: &Destination,
+    mirror: &str,
+    store_patterns: bool,
+) -> Result<Vec<TopicResult>, CliError> {
+    match destination.implementation {
+        _ if options.verb == Verb::Recover => recover(options, destination, mirror).await,
+        Implementation::Tarn => {
+            change_topics_of_tarn(options, destination, mirror, store_patterns).await
+        }
+        Implementation::Prototype(revision) => {
+            prototype::change_topics(options, destination, revision, mirror, store_patterns).await
+        }
+    }
+}
+
+/// Rejects the command if one of its patterns matches nothing.
+async fn check_patterns(
+    options: &Options,
+    destination: &Destination,
+    mirror: &str,
+) -> Result<(), CliError> {
+    let names: Vec<String> = if options.verb == Verb::Add {
+        let dry_run = Options {
+            dry_run: true,
+            exclude: Vec::new(),
+            ..options.clone()
+        };
+        let results = send(&dry_run, destination, mirror, false).await?;
+        results.into_iter().map(|it| it.topic).collect()
+    } else {
+        let rows = destination.describe(Some(mirror)).await?.rows;
+        rows.into_iter().map(|it| it.topic).collect()
+    };
+    // Without any name the request itself fails, with a more precise error.
+    if names.is_empty() {
+        return Ok(());
+    }
+    Selection::new(&options.topics, names.iter().map(String::as_str)).check()
+}
+
+/// Resumes the topics that have a FAILED partition and should be mirrored, which retries them.
+async fn recover(
+    options: &Options,
+    destination: &Destination,
+    mirror: &str,
+) -> Result<Vec<TopicResult>, CliError> {
+    listed(options, destination).await?;
+    let rows = destination.describe(Some(mirror)).await?.rows;
+    let selection = Selection::new(&options.topics, rows.iter().map(|it| it.topic.as_str()));
+    selection.check()?;
+    let failed = rows.into_iter().filter(|row| {
+        let is_mirrored = row
+            .desired_state
+            .as_deref()
+            .is_none_or(|it| it == options.verb.target_state());
+        row.is_failed() && is_mirrored && selection.topics.contains(&row.topic)
+    });
+    let mut topics: Vec<String> = failed.map(|row| row.topic).collect();
+    topics.dedup();
+    if options.dry_run || topics.is_empty() {
+        return Ok(topics
+            .into_iter()
+            .map(|topic| TopicResult { topic, error: None })
+            .collect());
+    }
+    prototype::change_named(
+        Verb::Resume,
+        destination,
+        destination.revision(),
+        mirror,
+        &topics,
+    )
+    .await
+}
+
+fn print_no_topics(options: &Options, mirror: &str, store_patterns: bool) -> Result<(), CliError> {
+    if options.verb == Verb::Recover {
+        println!("No failed partitions found");
+    } else if store_patterns && !options.dry_run {
         println!(
             "No matching topics found yet. Patterns saved to mirror {mirror} for auto-discovery."
         );
-        return Ok(());
-    }
-    if results.is_empty() {
-        return Err(no_match(options));
-    }
-    if is_failover {
-        remove_stored_patterns(destination, mirror, options).await;
-    }
-    let (done, all_done) = print_results(style, options, mirror, results);
-    let waited = match options.wait {
-        Some(limit) => wait(destination, options, mirror, &done, limit).await,
-        None => Ok(()),
-    };
-    if is_failover && tells_loss {
-        loss::after_failover(destination, mirror, &done, options.wait.is_some()).await;
-    }
-    waited?;
-    if all_done {
-        Ok(())
+    } else if options.all_topics {
+        return Err(selection::no_match(".*"));
     } else {
-        Err(CliError::Partly)
+        return Err(selection::no_match(&options.topics.join(",")));
     }
-}
-
-fn no_match(options: &Options) -> CliError {
-    let pattern = if options.all_topics {
-        ".*".to_owned()
-    } else {
-        options.topics.join(",")
-    };
-    CliError::failed(format!("No topics matching pattern '{pattern}' found"))
-}
-
-/// Prints what `--dry-run` found: the topics that would be changed, and errors.
-fn print_dry_run(options: &Options, results: Vec<TopicResult>) -> Result<(), CliError> {
-    if results.is_empty() {
-        return Err(no_match(options));
-    }
-    let (done, all_done) = print_errors(options, results);
-    for topic in done {
-        println!("{topic}");
-    }
-    if all_done {
-        Ok(())
-    } else {
-        Err(CliError::Partly)
-    }
-}
-
-/// Prints errors and the success line; gives the topics without an error, sorted, and whether these
-/// are all.
-fn print_results(
-    style: ToolStyle,
-    options: &Options,
-    mirror: &str,
-    results: Vec<TopicResult>,
-) -> (Vec<String>, bool) {
-    let (done, all_done) = print_errors(options, results);
-    if !done.is_empty() {
-        println!("{}", style.done(options.verb, mirror, &done));
-    }
-    (done, all_done)
+    Ok(())
 }
 
 /// Prints errors; gives the topics without an error, sorted, and whether these are all.
@@ -366,11 +454,12 @@ async fn change_topics_of_tarn(
 
 /// Removes the patterns of the command from those stored with the mirror, or its topics would join
 /// again at the next refresh. The topics are removed already, so an error is only printed.
+/// Returns the patterns that were stored; a dry run does only that.
 pub(super) async fn remove_stored_patterns(
     destination: &Destination,
     mirror: &str,
     options: &Options,
-) {
+) -> Vec<String> {
     let config = match destination.mirror_config(mirror).await {
         Ok(config) => config,
         Err(e) => {
@@ -378,11 +467,11 @@ pub(super) async fn remove_stored_patterns(
                 "Could not read {INCLUDE_KEY} of mirror {mirror}, so its patterns were not \
                  removed: {e}"
             );
-            return;
+            return Vec::new();
         }
     };
     let Some((_, include)) = config.iter().find(|(key, _)| key == INCLUDE_KEY) else {
-        return;
+        return Vec::new();
     };
     let included = super::patterns::comma_list(include);
     let removed: Vec<String> = options
@@ -391,8 +480,8 @@ pub(super) async fn remove_stored_patterns(
         .filter(|p| included.contains(p))
         .cloned()
         .collect();
-    if removed.is_empty() {
-        return;
+    if removed.is_empty() || options.dry_run {
+        return removed;
     }
     // A stop needs only the rights that stored the pattern. An alter needs more, and is for
     // clusters that do not take this request of July 2026.
@@ -407,7 +496,7 @@ pub(super) async fn remove_stored_patterns(
             .await
             .is_ok_and(|it| it.error_code == 0)
         {
-            return;
+            return removed;
         }
     }
     if let Err(e) = destination
@@ -419,56 +508,5 @@ pub(super) async fn remove_stored_patterns(
     {
         eprintln!("Could not remove the pattern from {INCLUDE_KEY} of mirror {mirror}: {e}");
     }
-}
-
-/// Waits until all partitions of `topics` have the state that the verb leads to.
-async fn wait(
-    destination: &Destination,
-    options: &Options,
-    mirror: &str,
-    topics: &[String],
-    limit: Duration,
-) -> Result<(), CliError> {
-    let deadline = Instant::now() + limit;
-    let target = options.verb.target_state();
-    let progress = Progress::new(format!("topics {target}"));
-    loop {
-        let rows = destination.describe(Some(mirror)).await?.rows;
-        let mut arrived: BTreeMap<&str, bool> = BTreeMap::new();
-        for row in &rows {
-            *arrived.entry(&row.topic).or_insert(true) &= row.state == target;
-        }
-        let names = topics.iter().map(String::as_str);
-        let waiting: Vec<&str> = names.filter(|it| arrived.get(it) != Some(&true)).collect();
-        progress
-            .of(topics.len() as u64)
-            .set((topics.len() - waiting.len()) as u64);
-        progress.say(
-            waiting
-                .first()
-                .map_or(String::new(), |it| format!("(not yet: {it})")),
-        );
-        if waiting.is_empty() {
-            return Ok(());
-        }
-        if Instant::now() >= deadline {
-            let late = rows
-                .iter()
-                .filter(|row| row.state != target && waiting.contains(&row.topic.as_str()));
-            let reasons = late.filter_map(|row| {
-                let (topic, text) = (&row.topic, row.error_message.as_ref()?);
-                Some(format!(
-                    "\n{topic}-{} is {}: {text}",
-                    row.partition, row.state
-                ))
-            });
-            let reasons: String = reasons.take(REASONS_MAX).collect();
-            return Err(CliError::TimedOut(format!(
-                "Not {target} within {} ms: {}{reasons}",
-                limit.as_millis(),
-                waiting.join(", ")
-            )));
-        }
-        tokio::time::sleep(POLL).await;
-    }
+    removed
 }

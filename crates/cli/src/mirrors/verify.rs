@@ -4,6 +4,7 @@
 //! Not here: the comparison (`tarn_mirror::verify`), two directories (`offline`), and what is
 //! printed (`report`).
 
+mod coverage;
 mod offline;
 mod report;
 mod scope;
@@ -12,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use tarn_mirror::verify::PASS_PARTITIONS_MAX;
-use tarn_types::NodeId;
+use tarn_types::{NodeId, TimeMs};
 use tarn_wire::messages::verify_mirror_request::VerifyTopic;
 use tarn_wire::messages::verify_mirror_response::VerifiedPartition;
 use tarn_wire::messages::{VerifyMirrorRequest, VerifyMirrorResponse};
@@ -25,7 +26,8 @@ use super::destination::{Destination, call_own_on};
 use super::options::Options;
 use super::progress::Progress;
 use super::report::PartitionRow;
-use super::{patterns, verbs};
+use super::selection::choose;
+use super::{loss, verbs};
 use crate::CliError;
 
 /// Offsets at the end of each partition that [`tails`] compares.
@@ -49,9 +51,21 @@ pub(super) async fn run(
     }
     let scope = scope::of(options, mirror)?;
     let mut rows = destination.describe(Some(mirror)).await?.rows;
-    let chosen = choose(options, rows.iter().map(|row| row.topic.as_str()))?;
+    let chosen = choose(&options.topics, rows.iter().map(|row| row.topic.as_str()))?;
     rows.retain(|row| chosen.contains(&row.topic));
-    let verified = compare(destination, &scope, rows).await?;
+    let mut verified = compare(destination, &scope, rows).await?;
+    if verified.partitions.iter().any(|it| it.error_code == 0) {
+        let loss = loss::current(destination, mirror, &Vec::from_iter(chosen)).await;
+        loss.notes
+            .iter()
+            .for_each(|note| eprintln!("Warning: {note}"));
+        coverage::check_start(
+            &mut verified,
+            scope.from_offset,
+            Some(TimeMs(scope.from_timestamp_ms)),
+        );
+        verified.extend(coverage::not_copied(loss, &options.topics));
+    }
     match options.json {
         true => println!("{}", verified.json()),
         false => print!("{}", verified.table()),
@@ -74,29 +88,6 @@ pub(super) async fn tails(
     let mut rows = destination.describe(Some(mirror)).await?.rows;
     rows.retain(|row| topics.contains(&row.topic));
     compare(destination, &scope, rows).await
-}
-
-/// The topics of `--topic`, or all. A pattern without a match is an error: a typing mistake must
-/// not pass for a proof.
-pub(super) fn choose<'a>(
-    options: &Options,
-    names: impl Iterator<Item = &'a str>,
-) -> Result<BTreeSet<String>, CliError> {
-    let names = BTreeSet::from_iter(names);
-    if options.topics.is_empty() {
-        return Ok(names.into_iter().map(String::from).collect());
-    }
-    let mut chosen = BTreeSet::new();
-    for pattern in &options.topics {
-        let found = patterns::select(names.iter().copied(), std::slice::from_ref(pattern), &[]);
-        if found.is_empty() {
-            return Err(CliError::Failed(format!(
-                "No topics matching pattern '{pattern}' found"
-            )));
-        }
-        chosen.extend(found);
-    }
-    Ok(chosen)
 }
 
 async fn continuous(

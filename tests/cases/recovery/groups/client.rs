@@ -104,7 +104,7 @@ impl Groups {
     }
 
     /// Becomes the one member of a classic group.
-    pub(super) fn join(&mut self, group: &str) {
+    pub(crate) fn join(&mut self, group: &str) {
         let no_topics = [0, 0, 0, 0, 0, 0, -1, -1, -1, -1];
         let fields = json!({"GroupId": group, "SessionTimeoutMs": SESSION_MS,
             "RebalanceTimeoutMs": 60_000, "ProtocolType": "consumer",
@@ -125,7 +125,7 @@ impl Groups {
         self.members.insert(group.to_owned(), member);
     }
 
-    pub(super) fn leave(&mut self, group: &str) {
+    pub(crate) fn leave(&mut self, group: &str) {
         let (id, _) = self.members.remove(group).unwrap();
         let fields = json!({"GroupId": group, "MemberId": id});
         self.call(group, ("LeaveGroup", 2), fields);

@@ -141,14 +141,13 @@ fn a_pass_covers_what_it_is_asked_to_at_its_rate() {
     let at = tarn.bootstrap();
     assert_eq!(online(&at, &[], 0)["batches"], 166);
     let with = |options: &[&str]| online(&at, &[&["--topic", &topic], options].concat(), 0);
-    for (from, batches) in [
-        ("7550", 25),
-        ("-200", 2),
-        ("1d", 100),
-        ("2999-01-01T00:00Z", 0),
-    ] {
+    for (from, batches) in [("7550", 25), ("-200", 2), ("1d", 100)] {
         assert_eq!(with(&["--from", from])["batches"], batches, "{from}");
     }
+    assert_eq!(
+        online(&at, &["--from", "2999-01-01T00:00Z"], 1)["result"],
+        "INCOMPLETE"
+    );
     let sample = with(&["--sample", "10%"]);
     assert!(
         (9..=11).contains(&sample["batches"].as_i64().unwrap()),

@@ -3,8 +3,10 @@
 //! Not here: that sync; this uses Kafka's own requests, with the rights of the caller.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use tarn_types::NodeId;
+use tarn_wire::messages::drill_mirror_topics_response::{DrillGroup, DrillOffset};
 use tarn_wire::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -19,7 +21,7 @@ use crate::mirrors::destination::Destination;
 const GROUPS_PER_REQUEST_MAX: usize = 100;
 
 /// The offsets of a group, and its coordinator.
-pub(super) type Group = (NodeId, OffsetFetchResponseGroup);
+type Group = (NodeId, OffsetFetchResponseGroup);
 
 fn check(group: &str, code: i16) -> Result<(), CliError> {
     match ErrorCode(code) {
@@ -49,7 +51,7 @@ async fn by_name<R: Request>(
 }
 
 /// The groups that begin with `prefix` and have an offset on one of `topics`.
-pub(super) async fn reading(
+async fn reading(
     destination: &Destination,
     prefix: &str,
     topics: &BTreeSet<Str>,
@@ -88,36 +90,79 @@ pub(super) async fn reading(
     Ok(found)
 }
 
-/// Commits the offsets that `group` has on `topics` for its twin. `false`: the cluster refuses
-/// that for good, which is printed.
+/// The offsets on `topics` of the groups that the caller may describe.
+pub(super) async fn visible(
+    destination: &Destination,
+    topics: &BTreeSet<Str>,
+) -> Result<Vec<DrillGroup>, CliError> {
+    let mut groups = Vec::new();
+    for (_, group) in reading(destination, "", topics).await? {
+        let mut offsets = Vec::new();
+        for topic in group.topics.iter().filter(|it| topics.contains(&it.name)) {
+            for it in &topic.partitions {
+                check(&group.group_id, it.error_code)?;
+                offsets.push(DrillOffset {
+                    topic_name: topic.name.clone(),
+                    partition_index: it.partition_index,
+                    offset: it.committed_offset,
+                    leader_epoch: it.committed_leader_epoch,
+                    metadata: it.metadata.clone().unwrap_or_default(),
+                    ..Default::default()
+                });
+            }
+        }
+        groups.push(DrillGroup {
+            group_id: group.group_id,
+            offsets,
+            ..Default::default()
+        });
+    }
+    Ok(groups)
+}
+
+/// A drill group whose offsets the cluster rejects.
+pub(super) struct Rejected {
+    group: Str,
+    code: ErrorCode,
+}
+
+impl fmt::Display for Rejected {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let reason = match self.code {
+            ErrorCode::UNKNOWN_MEMBER_ID => {
+                "it has members. Stop them and let their sessions expire, or use another --prefix"
+            }
+            code => code.name(),
+        };
+        write!(
+            f,
+            "Group {:?} did not get its offsets: {reason}",
+            self.group.as_str()
+        )
+    }
+}
+
+/// Commits the offsets of `group` for its twin. An error is worth a retry.
 pub(super) async fn copy(
     destination: &Destination,
     prefix: &str,
-    topics: &BTreeSet<Str>,
-    group: &OffsetFetchResponseGroup,
-) -> Result<bool, CliError> {
+    group: &DrillGroup,
+) -> Result<Option<Rejected>, CliError> {
     let twin = Str::from(format!("{prefix}{}", group.group_id));
     let mut request = m::OffsetCommitRequest {
         group_id: twin.clone(),
         ..Default::default()
     };
-    for topic in group.topics.iter().filter(|it| topics.contains(&it.name)) {
-        topic
-            .partitions
-            .iter()
-            .try_for_each(|it| check(&group.group_id, it.error_code))?;
-        let partitions = topic
-            .partitions
-            .iter()
-            .map(|it| OffsetCommitRequestPartition {
-                partition_index: it.partition_index,
-                committed_offset: it.committed_offset,
-                committed_leader_epoch: it.committed_leader_epoch,
-                committed_metadata: it.metadata.clone(),
-                ..Default::default()
-            });
+    for offsets in group.offsets.chunk_by(|a, b| a.topic_name == b.topic_name) {
+        let partitions = offsets.iter().map(|it| OffsetCommitRequestPartition {
+            partition_index: it.partition_index,
+            committed_offset: it.offset,
+            committed_leader_epoch: it.leader_epoch,
+            committed_metadata: Some(it.metadata.clone()),
+            ..Default::default()
+        });
         request.topics.push(OffsetCommitRequestTopic {
-            name: format!("{prefix}{}", topic.name).into(),
+            name: format!("{prefix}{}", offsets[0].topic_name).into(),
             partitions: partitions.collect(),
             ..Default::default()
         });
@@ -144,14 +189,9 @@ pub(super) async fn copy(
         }
     };
     if code.is_none() || code.is_retriable() {
-        return check(&twin, code.0).map(|()| true);
+        return check(&twin, code.0).map(|()| None);
     }
-    eprintln!(
-        "Group {:?} did not get its offsets: {}",
-        twin.as_str(),
-        code.name()
-    );
-    Ok(false)
+    Ok(Some(Rejected { group: twin, code }))
 }
 
 /// Deletes the groups under `prefix` that have offsets on drill `topics` and on nothing else; gives

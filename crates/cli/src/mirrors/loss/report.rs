@@ -4,10 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
+use tarn_mirror::findings::{Finding, MISSING_STATE};
 use tarn_wire::Str;
 use tarn_wire::messages::DescribeMirrorLossResponse;
 use tarn_wire::messages::describe_mirror_loss_response::MirrorLossPartition;
 
+use crate::mirrors::findings;
 use crate::mirrors::report::{number, or_dash, utc};
 use crate::mirrors::table::{span, table};
 
@@ -127,7 +129,8 @@ impl Row {
 pub(crate) struct Loss {
     rows: BTreeMap<(Str, i32), Row>,
     /// Why something is not known.
-    pub(super) notes: BTreeSet<String>,
+    pub(crate) notes: BTreeSet<String>,
+    pub(crate) findings: BTreeSet<Finding>,
 }
 
 impl Loss {
@@ -135,6 +138,8 @@ impl Loss {
     pub(crate) fn add(&mut self, answer: DescribeMirrorLossResponse) {
         let now_ms = answer.now_ms;
         self.notes.extend(answer.notes.iter().map(Str::to_string));
+        self.findings
+            .extend(answer.findings.into_iter().map(Finding::from));
         for topic in answer.topics {
             let name = topic.name;
             if topic.partition_count == 0 && topic.partitions.is_empty() {
@@ -158,6 +163,15 @@ impl Loss {
             let mut indexes = topic.partitions.iter().map(|it| it.partition_index);
             indexes.any(|index| self.rows.contains_key(&(topic.name.clone(), index)))
         })
+    }
+
+    /// Topic, index and end of the partitions that only the source has.
+    pub(crate) fn missing_partitions(&self) -> impl Iterator<Item = (&Str, i32, i64)> {
+        let missing = self
+            .rows
+            .iter()
+            .filter(|it| it.1.told.state == MISSING_STATE);
+        missing.map(|((topic, index), row)| (topic, *index, row.told.source_end))
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -232,7 +246,7 @@ impl Loss {
             text += &line.replace(char::is_control, " ");
             text.push('\n');
         }
-        text
+        text + &findings::warnings(&self.findings)
     }
 
     pub(crate) fn json(&self) -> Value {
@@ -240,11 +254,15 @@ impl Loss {
             .rows
             .iter()
             .map(|((topic, partition), row)| row.json(topic, *partition));
+        let warnings = self.findings.iter().map(
+            |it| json!({"kind": it.kind.name(), "topic": it.topic.as_deref(), "text": it.text}),
+        );
         json!({
             "lostAtLeast": self.lost(),
             "unknownPartitions": self.unknown(),
             "partitions": rows.collect::<Vec<_>>(),
             "notes": self.notes,
+            "warnings": warnings.collect::<Value>(),
         })
     }
 }

@@ -42,6 +42,7 @@ pub(crate) const OWN: &[(&str, Takes, &[Verb])] = &[
     ("deadline", VALUE, &[Verb::Promote]),
     ("quiet-period", VALUE, &[Verb::Promote]),
     ("lease", VALUE, &[Verb::Promote]),
+    ("force", NOTHING, &[Verb::Promote, Verb::Drill]),
     ("no-fence", NOTHING, &[Verb::Promote]),
     ("lift-fence", NOTHING, &[Verb::Promote]),
     (
@@ -123,6 +124,12 @@ impl OwnOptions {
         Err(CliError::failed(format!(
             "--{name} is only valid with --{verbs}"
         )))
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&'static str, &[String])> {
+        self.0
+            .iter()
+            .map(|(name, values)| (*name, values.as_slice()))
     }
 
     pub(crate) fn has(&self, name: &str) -> bool {

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use tarn_mirror::promotion::{BEGIN, COMMIT, FENCE, RENEW};
+use tarn_mirror::promotion::{BEGIN, CHECK, COMMIT, FENCE, FINAL_SYNC, RENEW};
 use tarn_wire::messages as m;
 
 use super::quiet::{Ends, Quiet};
@@ -43,9 +43,10 @@ impl Promotion<'_> {
     }
 
     async fn phases_to_commit(&self) -> Result<(), String> {
-        // What keeps groups from being synced shows before producers are locked out.
-        self.until(async |_| self.sync_groups().await).await?;
+        // Whatever can be checked is checked before producers are fenced.
+        self.require(async || self.findings(CHECK).await).await?;
         self.catch_up().await?;
+        self.require(async || self.tail_findings().await).await?;
         self.fence().await?;
         let mut quiet = Quiet::default();
         loop {
@@ -58,7 +59,11 @@ impl Promotion<'_> {
             );
             self.phases
                 .done("quiet", &text, json!({"quietMs": period_ms}));
-            let synced = self.until(async |_| self.sync_groups().await).await?;
+            let synced = self
+                .unless_forced(async || self.sync_groups().await)
+                .await?;
+            self.require(async || self.findings(FINAL_SYNC).await)
+                .await?;
             let (groups, skipped) = (synced.groups, synced.skipped_groups);
             let text = format!("{groups} group(s) synced, {skipped} skipped");
             self.phases.done(
@@ -82,7 +87,7 @@ impl Promotion<'_> {
     }
 
     /// Runs `step` until it succeeds or is refused for good.
-    async fn until<T>(
+    pub(super) async fn until<T>(
         &self,
         mut step: impl AsyncFnMut(&Progress) -> Result<T, Setback>,
     ) -> Result<T, String> {

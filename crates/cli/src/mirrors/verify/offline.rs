@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tarn_mirror::verify::{ComparedLogs, Directories};
 
 use super::report::{Verified, verdict};
-use super::{choose, scope};
+use super::{choose, coverage, scope};
 use crate::CliError;
 use crate::mirrors::options::Options;
 use crate::mirrors::progress::Progress;
@@ -43,7 +43,7 @@ pub(crate) fn run(options: &Options, roots: [&Path; 2]) -> Result<(), CliError> 
     // Each cluster has internal topics of its own.
     let is_named = |topic: &String| options.topics.contains(topic);
     all.retain(|(topic, _), _| !topic.starts_with("__") || is_named(topic));
-    let chosen = choose(options, all.keys().map(|key| key.0.as_str()))?;
+    let chosen = choose(&options.topics, all.keys().map(|key| key.0.as_str()))?;
     all.retain(|key, _| chosen.contains(&key.0));
     if options.own.has("compacted") {
         chosen
@@ -62,6 +62,7 @@ pub(crate) fn run(options: &Options, roots: [&Path; 2]) -> Result<(), CliError> 
     let results = compared.iter().map(|it| it.result.clone());
     let mut verified = Verified::new(results.collect(), begun.elapsed());
     verified.sides = SIDES;
+    coverage::check_start(&mut verified, from, None);
     let only = [0, 1].map(|side| {
         let here = single.iter().filter(|(_, sizes)| sizes[side].is_some());
         Vec::from_iter(here.map(|((topic, partition), _)| format!("{topic}-{partition}")))

@@ -25,14 +25,20 @@ pub(crate) struct Verified {
 }
 
 impl Verified {
-    pub(super) fn new(mut partitions: Vec<VerifiedPartition>, elapsed: Duration) -> Verified {
-        partitions
-            .sort_by(|a, b| (&a.topic, a.partition_index).cmp(&(&b.topic, b.partition_index)));
-        Verified {
-            partitions,
+    pub(super) fn new(partitions: Vec<VerifiedPartition>, elapsed: Duration) -> Verified {
+        let mut verified = Verified {
+            partitions: Vec::new(),
             sides: SIDES,
             elapsed_ms: elapsed.as_millis() as i64,
-        }
+        };
+        verified.extend(partitions);
+        verified
+    }
+
+    pub(super) fn extend(&mut self, more: Vec<VerifiedPartition>) {
+        self.partitions.extend(more);
+        self.partitions
+            .sort_by(|a, b| (&a.topic, a.partition_index).cmp(&(&b.topic, b.partition_index)));
     }
 
     /// One line, without its end.
@@ -62,7 +68,7 @@ impl Verified {
         let rows = self.partitions.iter().map(|it| {
             [
                 it.topic.to_string(),
-                it.partition_index.to_string(),
+                number(it.partition_index.into()),
                 number(it.start_offset),
                 number(it.next_offset),
                 number(it.source_end_offset),
@@ -112,7 +118,10 @@ impl Verified {
     pub(crate) fn outcome(&self) -> Result<(), CliError> {
         let (mut different, mut incomplete) = (Vec::new(), Vec::new());
         for it in &self.partitions {
-            let name = format!("{}-{}", it.topic, it.partition_index);
+            let name = match it.partition_index {
+                ..0 => it.topic.to_string(),
+                index => format!("{}-{index}", it.topic),
+            };
             if let Some(difference) = it.differences.first() {
                 let mut text = format!("{name} {}", difference_text(difference, self.sides));
                 let headers = [&difference.source_header, &difference.destination_header];
