@@ -1,7 +1,7 @@
 //! TLS, SASL and ACLs: towards clients, between nodes, and towards the source of a mirror.
 
 mod acl_sync;
-mod acls;
+pub(crate) mod acls;
 mod between_nodes;
 mod clients;
 mod guide;

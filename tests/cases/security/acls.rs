@@ -20,7 +20,7 @@ use tarn_tests::wait;
 const LIMIT: Duration = Duration::from_secs(90);
 const TOPIC_DENIED: i64 = 29;
 const CLUSTER_DENIED: i64 = 31;
-const PASSWORD: &str = "the-password";
+pub(crate) const PASSWORD: &str = "the-password";
 
 /// The JAAS text of a listener with these users.
 fn jaas(users: &[&str]) -> String {
@@ -32,7 +32,7 @@ fn jaas(users: &[&str]) -> String {
 }
 
 /// A node with an authoriser and these users.
-fn guarded(users: &[&str]) -> Settings {
+pub(crate) fn guarded(users: &[&str]) -> Settings {
     Settings::default()
         .listener("USERS", "SASL_PLAINTEXT")
         .set("sasl.enabled.mechanisms", "PLAIN")
@@ -53,12 +53,12 @@ fn guarded_controller(users: &[&str]) -> (Settings, [u16; 2]) {
     (settings, ports)
 }
 
-fn call(client: &mut RawClient, api: &str, version: i16, fields: Value) -> Value {
+pub(crate) fn call(client: &mut RawClient, api: &str, version: i16, fields: Value) -> Value {
     let answer = client.call_json(api, version, &fields);
     answer.unwrap_or_else(|e| panic!("{api} {version} {fields}: {e:#}"))
 }
 
-fn log_in(port: u16, user: &str) -> RawClient {
+pub(crate) fn log_in(port: u16, user: &str) -> RawClient {
     let connect = || RawClient::connect(port).map_err(|e| e.to_string());
     let mut client = wait::until(LIMIT, "the listener is there", connect);
     sasl::plain(&mut client, user, PASSWORD).expect(user);
@@ -66,7 +66,7 @@ fn log_in(port: u16, user: &str) -> RawClient {
 }
 
 /// The first error code in an answer that is not 0.
-fn error(answer: &Value) -> i64 {
+pub(crate) fn error(answer: &Value) -> i64 {
     let inner = answer.as_object().into_iter().flat_map(|all| all.values());
     let inner = inner.chain(answer.as_array().into_iter().flatten());
     let mut codes = answer["ErrorCode"]
@@ -77,7 +77,13 @@ fn error(answer: &Value) -> i64 {
 }
 
 /// Calls until the answer has this error code.
-fn call_until(client: &mut RawClient, code: i64, api: &str, version: i16, fields: Value) -> Value {
+pub(crate) fn call_until(
+    client: &mut RawClient,
+    code: i64,
+    api: &str,
+    version: i16,
+    fields: Value,
+) -> Value {
     wait::until(LIMIT, &format!("{api} answers {code}"), || {
         let answer = call(client, api, version, fields.clone());
         if error(&answer) == code {
@@ -107,19 +113,19 @@ fn acl(user: &str, words: &str) -> Value {
     })
 }
 
-fn grant(admin: &mut RawClient, user: &str, acls: &[impl AsRef<str>]) {
+pub(crate) fn grant(admin: &mut RawClient, user: &str, acls: &[impl AsRef<str>]) {
     let acls: Value = acls.iter().map(|it| acl(user, it.as_ref())).collect();
     call_until(admin, 0, "CreateAcls", 3, json!({"Creations": acls}));
 }
 
 /// The filter for all ACLs of a user.
-fn acls_of(user: &str) -> Value {
+pub(crate) fn acls_of(user: &str) -> Value {
     json!({"ResourceTypeFilter": 1, "PatternTypeFilter": 1, "Operation": 1, "PermissionType": 1,
         "PrincipalFilter": format!("User:{user}")})
 }
 
 /// Creates a topic of one partition; gives its id once the broker knows it.
-fn create_topic(admin: &mut RawClient, name: &str) -> String {
+pub(crate) fn create_topic(admin: &mut RawClient, name: &str) -> String {
     let topic = json!({"Name": name, "NumPartitions": 1, "ReplicationFactor": 1});
     let created = call_until(admin, 0, "CreateTopics", 7, json!({"Topics": [topic]}));
     let id = created["Topics"][0]["TopicId"].as_str().unwrap().to_owned();
@@ -133,7 +139,7 @@ fn create_topic(admin: &mut RawClient, name: &str) -> String {
     id
 }
 
-fn produce(topic: &str, batch: &[u8]) -> Value {
+pub(crate) fn produce(topic: &str, batch: &[u8]) -> Value {
     json!({"Acks": -1, "TimeoutMs": 20_000,
         "TopicData": [{"Name": topic, "PartitionData": [{"Records": batch}]}]})
 }

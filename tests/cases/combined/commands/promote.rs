@@ -1,0 +1,270 @@
+//! After a promote or a failback, the synchronized state is that of the side that was active.
+
+use std::os::unix::fs::FileExt;
+use std::process::Command;
+
+use tarn_tests::jars::KAFKA_CURRENT;
+use tarn_tests::kafka::Kafka;
+use tarn_tests::process::Process;
+
+use super::*;
+use crate::recovery::groups::client::Groups;
+
+const SYNC_ACLS: (&str, &str) = ("mirror.acl.sync.enable", "true");
+
+#[track_caller]
+fn promote(tarn: &Tarn, options: &str, code: i32, phrases: &[&str]) {
+    run(tarn, &format!("{PROMOTE} {options}"), code, phrases);
+}
+
+fn await_fetch_error(node: &Secured, user: &str, topic: &str, expected: i64) {
+    wait::until(
+        LIMIT,
+        &format!("{user} gets {expected} for {topic}"),
+        || {
+            let code = node.fetch_error(user, topic);
+            (code == expected).then_some(()).ok_or(code.to_string())
+        },
+    );
+}
+
+#[test]
+fn each_promote_syncs_the_acls_of_its_topics() {
+    let (source, node) = (Secured::start(&[]), Secured::start(&[]));
+    let rules = ["allow read topic first", "allow read topic second"];
+    source.grant("alice", &rules);
+    mirror(
+        source.tarn.port(),
+        &node.tarn,
+        &["first", "second", "bare"],
+        &[SYNC_ACLS, NO_REFRESH],
+    );
+    await_fetch_error(&node, "alice", "first", 0);
+    for (topic, old, new) in [("first", "alice", "bob"), ("second", "bob", "alice")] {
+        source.revoke_all(old);
+        source.grant(new, &rules);
+        promote(&node.tarn, &format!("--topic {topic}"), 0, &[]);
+        assert_eq!(
+            [old, new].map(|it| node.fetch_error(it, topic)),
+            [DENIED, 0]
+        );
+    }
+    // The source no longer decides about a topic that has moved, or an ACL that it may share.
+    assert_eq!(node.fetch_error("bob", "first"), 0);
+    source.grant("bob", &["deny read group shared"]);
+    promote(&node.tarn, "--topic bare", 1, &["GROUP:LITERAL:shared"]);
+    promote(
+        &node.tarn,
+        "--topic bare --force",
+        0,
+        &["GROUP:LITERAL:shared", "No ACL covers topic bare"],
+    );
+    assert!(!node.acls_of("bob").contains("shared"));
+}
+
+#[test]
+fn a_promote_lowers_a_group_that_is_ahead_and_stops_at_one_with_members() {
+    let (source, tarn) = (start(&[]), start(&[]));
+    mirror(source.port(), &tarn, &["t"], &[]);
+    let [mut there, mut here] = [&source, &tarn].map(|it| Groups::at(it.port(), "t"));
+    here.join("busy");
+    for group in ["ahead", "busy"] {
+        here.commit(group, 100);
+        there.commit(group, 20);
+    }
+    promote(
+        &tarn,
+        "--topic t",
+        1,
+        &["Group busy is not synced: it has members"],
+    );
+    assert_all_mirrored(&tarn);
+    assert_eq!(here.offset("ahead"), 100);
+    here.leave("busy");
+    promote(&tarn, "--topic t", 0, &[]);
+    assert_eq!(["ahead", "busy"].map(|it| here.offset(it)), [20, 20]);
+}
+
+#[test]
+fn a_promote_names_what_kafka_hides_from_the_mirror() {
+    let settings = acls::guarded(&["mirror"]);
+    let (source, tarn) = (
+        Kafka::start_with(KAFKA_CURRENT, &settings.pairs()),
+        start(&[]),
+    );
+    let grant = |rules: &[&str]| acls::grant(&mut admin(source.port()), "mirror", rules);
+    grant(&[
+        "allow read topic *",
+        "allow describe_configs topic t",
+        "allow describe group g",
+    ]);
+    let configs = credentials("mirror").set("bootstrap.servers", settings.bootstrap("USERS"));
+    mirror(source.port(), &tarn, &["t", "opaque"], &configs.pairs());
+
+    let retention = "Topic opaque: the source's retention is unknown";
+    run(&tarn, "--remove --topic opaque --dry-run", 0, &[retention]);
+    promote(&tarn, "--topic opaque", 1, &[retention]);
+    promote(
+        &tarn,
+        "--topic opaque --force",
+        0,
+        &[retention, "No group with offsets"],
+    );
+
+    Groups::at(source.port(), "t").commit("g", 20);
+    Groups::at(tarn.port(), "t").await_offset("g", 20);
+    grant(&["deny describe group g"]);
+    await_output(&tarn, "--describe --groups", |text| text.contains("20*"));
+    promote(
+        &tarn,
+        "--topic t",
+        1,
+        &["Group g is not synced: the mirror lacks DESCRIBE"],
+    );
+    run(
+        &tarn,
+        "--alter --add-config mirror.groups.exclude=g",
+        0,
+        &[],
+    );
+    promote(&tarn, "--topic t", 0, &[]);
+}
+
+/// `t` has failed over from the first cluster to the second, where alice is revoked and group `g`
+/// is reset from 90 to 10. The first cluster now mirrors it back.
+fn failing_back(outbound: &[(&str, &str)]) -> (Secured, Secured) {
+    let (a, b) = (Secured::start(&[]), Secured::start(&[]));
+    acls::create_topic(&mut admin(a.tarn.port()), "local");
+    a.grant("alice", &["allow read topic t", "allow read topic local"]);
+    a.grant("bob", &["allow read topic t"]);
+    mirror(a.tarn.port(), &b.tarn, &["t"], outbound);
+    Groups::at(a.tarn.port(), "t").commit("g", 90);
+    promote(&b.tarn, "--topic t", 0, &[]);
+    b.revoke_all("alice");
+    Groups::at(b.tarn.port(), "t").commit("g", 10);
+    a.tarn.create_mirror("m", &b.tarn.bootstrap(), &[SYNC_ACLS]);
+    a.tarn.add_topics("m", "t");
+    (a, b)
+}
+
+#[test]
+fn a_failback_brings_back_revoked_acls_and_reset_offsets() {
+    let (a, b) = failing_back(&[SYNC_ACLS]);
+    // Already before the switch, so that it also holds if the other side dies.
+    Groups::at(a.tarn.port(), "t").await_offset("g", 10);
+    await_fetch_error(&a, "alice", "t", DENIED);
+    await_output(&a.tarn, "--history --kind acl", |text| {
+        text.contains("User:alice")
+    });
+    await_output(&b.tarn, "--describe", |text| !text.contains("fence"));
+    let alter = |request| a.tarn.cluster().call("alter_topic", request);
+    alter(json!({"topic": "t", "set": {"retention.bytes": "123456"}}));
+    promote(
+        &a.tarn,
+        "--topic t",
+        1,
+        &["sets retention.bytes only on the destination"],
+    );
+    alter(json!({"topic": "t", "delete": ["retention.bytes"]}));
+    promote(&a.tarn, "--topic t", 0, &[]);
+    let fetches = [("alice", "t"), ("alice", "local"), ("bob", "t")];
+    assert_eq!(fetches.map(|it| a.fetch_error(it.0, it.1)), [DENIED, 0, 0]);
+    assert_eq!(Groups::at(a.tarn.port(), "t").offset("g"), 10);
+}
+
+#[test]
+fn a_failback_keeps_and_names_acls_that_the_other_side_never_copied() {
+    let (a, _b) = failing_back(&[]);
+    promote(
+        &a.tarn,
+        "--topic t",
+        0,
+        &["User:bob", "only on the destination"],
+    );
+    assert_eq!(a.fetch_error("bob", "t"), 0);
+}
+
+#[test]
+fn a_fence_is_shown_lifted_by_an_add_and_named_by_a_delete() {
+    let (source, tarn) = (Secured::start(&[]), start(&[]));
+    source.grant("alice", &["allow write topic t"]);
+    mirror(source.tarn.port(), &tarn, &["t"], &[]);
+    let await_produce_error = |code| {
+        let request = acls::produce("t", &raw::batch(raw::PLAIN, &["v"]));
+        acls::call_until(
+            &mut acls::log_in(source.users_port, "alice"),
+            code,
+            "Produce",
+            9,
+            request,
+        );
+    };
+    promote(&tarn, "--topic t", 0, &["1 of 1 topic(s) fenced"]);
+    await_produce_error(DENIED);
+    run(
+        &tarn,
+        "--describe",
+        0,
+        &["--promote --lift-fence --topic t"],
+    );
+    tarn.add_topics("m", "t");
+    await_produce_error(0);
+    await_output(&tarn, "--describe", |text| !text.contains("fence"));
+
+    promote(&tarn, "--topic t", 0, &["1 of 1 topic(s) fenced"]);
+    let text = run(&tarn, "--delete", 0, &["still fenced"]);
+    await_produce_error(DENIED);
+    let (_, command) = text.trim().split_once("kafka-acls.sh ").unwrap();
+    let command = command
+        .replace("SOURCE", &source.tarn.bootstrap())
+        .replace('\'', "")
+        + " --force";
+    let words: Vec<_> = command.split(' ').collect();
+    check(
+        &tarn_tests::tools::run("org.apache.kafka.tools.AclCommand", &words),
+        0,
+        &[],
+    );
+    await_produce_error(0);
+}
+
+#[test]
+fn a_promote_of_other_topics_leaves_a_running_promote_alone() {
+    let (mut source, tarn) = (start(&[]), start(&[]));
+    mirror(source.port(), &tarn, &["a", "b"], &[]);
+    let mut command = Command::new(tarn_tests::tarn::program());
+    command.args(["mirrors", "--bootstrap-server", &tarn.bootstrap()]);
+    command
+        .args(arguments(PROMOTE))
+        .args(["--topic", "a", "--lease", "10m"]);
+    // The first run cannot finish while the source is frozen.
+    source.process().freeze(true);
+    let mut first = Process::spawn("tool", command, &tarn.dir().join("tool.log")).unwrap();
+    await_output(&tarn, "--history --kind promote", |text| {
+        text.contains("begun")
+    });
+    promote(
+        &tarn,
+        "--topic b",
+        1,
+        &["another --promote of this mirror is running"],
+    );
+    source.process().freeze(false);
+    assert!(first.wait(LIMIT).unwrap().success(), "{}", first.output());
+    promote(&tarn, "--topic b", 0, &[]);
+}
+
+#[test]
+fn a_promote_compares_the_tails_before_it_commits() {
+    let (source, tarn) = (start(&[]), start(&[]));
+    mirror(source.port(), &tarn, &["t"], &[]);
+    // The mirror itself looks at the last batch only.
+    write(source.port(), "t", 0, 1);
+    tarn.await_caught_up(&source.cluster(), "t", 1, LIMIT);
+    let path = tarn.partition_dir("t", 0).join(format!("{:020}.log", 0));
+    let segment = std::fs::File::options().write(true).open(path).unwrap();
+    segment.write_all_at(b"corrupt", 100).unwrap();
+    run(&tarn, "--verify", 3, &["DIFFERENT"]);
+    promote(&tarn, "--topic t", 1, &["t-0", "--force"]);
+    assert_all_mirrored(&tarn);
+}
