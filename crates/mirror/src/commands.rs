@@ -16,6 +16,7 @@ mod plan;
 pub(crate) mod promotion;
 pub(crate) mod quotas;
 pub(crate) mod rejoin;
+pub(crate) mod retention;
 mod topics;
 
 pub(crate) use self::carried::carried_configs;

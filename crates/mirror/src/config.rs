@@ -9,6 +9,7 @@
 pub(crate) mod acl_rules;
 pub mod broker;
 pub mod compiled;
+pub(crate) mod exclusions;
 mod groups;
 mod keys;
 mod look_around;
@@ -16,6 +17,7 @@ pub mod patterns;
 mod security;
 pub(crate) mod throttles;
 mod unicode;
+pub mod unknown;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -80,8 +82,23 @@ pub fn validate(key: &str, value: &str) -> Result<&'static str, MirrorError> {
 /// As [`definition`], with the refusal of an unknown key.
 pub(crate) fn known(key: &str) -> Result<&'static ConfigDef, MirrorError> {
     definition(key).ok_or_else(|| {
-        MirrorError::InvalidConfig(format!("Unknown mirror configuration: {}", shown_key(key)))
+        let hint = unknown::closest(key).map(|name| format!(" (did you mean {name}?)"));
+        let (key, hint) = (shown_key(key), hint.unwrap_or_default());
+        MirrorError::InvalidConfig(format!("Unknown mirror configuration: {key}{hint}"))
     })
+}
+
+/// [`validate`] for many configs, with their problems in one error.
+pub(crate) fn validate_all<'a>(
+    configs: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Result<(), MirrorError> {
+    const PROBLEMS_MAX: usize = 20;
+    let problems = configs.filter_map(|(key, value)| Some(validate(key, value).err()?.to_string()));
+    let problems: Vec<String> = problems.take(PROBLEMS_MAX).collect();
+    match problems.is_empty() {
+        true => Ok(()),
+        false => Err(MirrorError::InvalidConfig(problems.join("; "))),
+    }
 }
 
 /// What to do when a topic is gone at the source (docs/mirroring.md §5.1).

@@ -16,7 +16,7 @@ use tarn_wire::{Str, Uuid};
 use tokio::time::Instant;
 
 use self::lag::LagDetail;
-use crate::commands::carried_configs;
+use crate::commands::{carried_configs, retention};
 use crate::config::{BOOTSTRAP_SERVERS, MirrorConfig, TOPICS_INCLUDE};
 use crate::lifecycle::{LifeCycle, PartitionStatus, Tools};
 use crate::refresh::problems::ProblemKind;
@@ -140,6 +140,25 @@ pub(crate) fn notices(tools: &Tools, refresher: &Refresher, mirror: &Str) -> Vec
         .chain(durability)
         .chain(carried)
         .take(NOTICES_MAX)
+        .chain(unknown_retention(&image, mirror))
+        .collect()
+}
+
+/// One notice for each topic, beyond [`NOTICES_MAX`] too: a promote must not miss any.
+fn unknown_retention(image: &Image, mirror: &str) -> Vec<Notice> {
+    const TEXT: &str = "the source's retention is unknown, so every record is kept after a \
+        failover unless you set the topic's retention; grant DESCRIBE_CONFIGS at the source, or \
+        add retention.ms to mirror.topic.properties.exclude to use the local retention";
+    let members = image.members_of(mirror);
+    members
+        .filter(|(_, member)| member.desired != DesiredState::Stopped)
+        .filter(|(topic, _)| retention::is_unknown(image, mirror, topic))
+        .map(|(topic, _)| Notice {
+            kind: Str::from_static("retention"),
+            item: topic.clone(),
+            text: TEXT.to_owned(),
+            since_ms: -1,
+        })
         .collect()
 }
 

@@ -72,12 +72,12 @@ pub(crate) fn check_create(
     if members::mirror_exists(image, &request.name) {
         return Err(MirrorError::AlreadyExists(request.name.to_string()));
     }
-    let mut definition = MirrorConfig::default();
-    for (key, value) in &request.configs {
-        let Some(value) = value else { continue };
-        let canonical = config::validate(key, value)?;
-        definition.set(canonical, value);
-    }
+    let configs = request.configs.iter();
+    let configs = configs
+        .filter_map(|(key, value)| Some((key.as_str(), value.as_deref()?)))
+        .filter(|(key, _)| !config::unknown::is_client_setting(key));
+    config::validate_all(configs.clone())?;
+    let definition = MirrorConfig::new(configs);
     if definition.get(BOOTSTRAP_SERVERS).is_none() {
         return Err(MirrorError::InvalidRequest(format!(
             "Missing required config {BOOTSTRAP_SERVERS} for mirror '{}'",
@@ -169,6 +169,10 @@ pub(crate) fn alter_mirror(
         return Err(MirrorError::UnknownMirror(mirror.to_owned()));
     };
     let before = MirrorConfig::new(stored.iter().map(|(k, v)| (k.as_str(), v.as_str())));
+    config::validate_all(ops.iter().filter_map(|(key, op)| match op {
+        AlterOp::Set(value) => Some((key.as_str(), value.as_str())),
+        _ => None,
+    }))?;
     let mut changes: BTreeMap<&'static str, Option<String>> = BTreeMap::new();
     for (key, op) in ops {
         let def = config::known(key)?;

@@ -10,8 +10,8 @@ use tarn_wire::{Str, Uuid};
 
 use super::carried::{self, carried_configs, carried_record};
 use super::definition::{config_record, merged, synced_key, synced_keys};
-use super::members;
 use super::plan::Planner;
+use super::{members, retention};
 use crate::config::patterns::exactly;
 use crate::config::{TOPICS_EXCLUDE, definition};
 use crate::error::MirrorError;
@@ -86,6 +86,9 @@ pub(crate) struct ConfigChanges {
     /// What the source's brokers or defaults decide, as far as it differs from what holds here,
     /// with its value.
     pub carried: Vec<(Str, Str)>,
+    /// The source's configs cannot be read: `carried` is [`retention::unlimited`], and every other
+    /// config keeps its value.
+    pub unreadable: bool,
 }
 
 /// Sets what is missing or different, and takes back keys this mirror set earlier that vanished at
@@ -98,6 +101,16 @@ pub(crate) fn sync_configs(image: &Image, mirror: &str, changes: &ConfigChanges)
     if !active {
         return Vec::new();
     }
+    config_records(image, mirror, changes)
+}
+
+/// As [`sync_configs`], whatever the topic's membership.
+pub(super) fn config_records(image: &Image, mirror: &str, changes: &ConfigChanges) -> Vec<Record> {
+    let topic = &changes.topic;
+    let [wanted, to_carry] = match changes.unreadable {
+        true => retention::over_last_known(image, mirror, topic, &changes.carried),
+        false => [changes.wanted.clone(), changes.carried.clone()],
+    };
     let record = |key: &str, value: Option<&Str>| {
         Record::Config(ConfigRecord {
             resource_type: tarn_metadata::ResourceType::TOPIC.0,
@@ -108,8 +121,9 @@ pub(crate) fn sync_configs(image: &Image, mirror: &str, changes: &ConfigChanges)
         })
     };
     let local = image.topic_configs(topic);
-    let mut records = Vec::new();
-    for (key, value) in &changes.wanted {
+    let is_unknown = changes.unreadable && !changes.carried.is_empty();
+    let mut records = Vec::from_iter(retention::mark(image, mirror, topic, is_unknown));
+    for (key, value) in &wanted {
         if local.and_then(|c| c.get(key.as_str())) != Some(value) {
             records.push(record(key, Some(value)));
         }
@@ -121,22 +135,21 @@ pub(crate) fn sync_configs(image: &Image, mirror: &str, changes: &ConfigChanges)
         .map(owned)
         .collect();
     for key in &before {
-        let vanished = !changes.wanted.iter().any(|(k, _)| k == key.as_str());
+        let vanished = !wanted.iter().any(|(k, _)| k == key.as_str());
         if vanished && left.remove(key.as_str()).is_some() {
             records.push(record(key, None));
         }
     }
-    let own: Vec<&str> = changes.wanted.iter().map(|(key, _)| key.as_str()).collect();
+    let own: Vec<&str> = wanted.iter().map(|(key, _)| key.as_str()).collect();
     let carried_before = carried_configs(image, mirror, topic);
-    let (carried_changes, carried_now) =
-        carried::plan(&left, &own, &changes.carried, &carried_before);
+    let (carried_changes, carried_now) = carried::plan(&left, &own, &to_carry, &carried_before);
     for (key, value) in &carried_changes {
         records.push(record(key, value.as_ref()));
     }
     if carried_now != carried_before {
         records.push(carried_record(mirror, topic, &carried_now));
     }
-    let mut now: Vec<String> = changes.wanted.iter().map(|(k, _)| k.to_string()).collect();
+    let mut now: Vec<String> = wanted.iter().map(|(k, _)| k.to_string()).collect();
     now.sort();
     let mut sorted_before = before;
     sorted_before.sort();

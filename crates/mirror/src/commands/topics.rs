@@ -9,9 +9,10 @@ use tarn_wire::{Str, Uuid};
 
 use super::carried::carried_record;
 use super::definition::config_record;
+use super::growth::{ConfigChanges, config_records};
 use super::patterns::PatternChange;
 use super::plan::{NewTopic, Planner};
-use super::{Decision, TopicResult, members};
+use super::{Decision, TopicResult, members, retention};
 use crate::config::MirrorConfig;
 use crate::error::MirrorError;
 use crate::promotion::fence::lift_here;
@@ -31,6 +32,8 @@ pub(crate) struct TopicAtSource {
     /// Configs that the source's brokers or defaults decide, as far as they differ from what holds
     /// here; valid here.
     pub carried: Vec<(Str, Str)>,
+    /// Its configs cannot be read, and `carried` is [`retention::unlimited`].
+    pub unreadable: bool,
 }
 
 /// One topic to add: name and id are the request's, the rest is found out before the decision.
@@ -286,6 +289,7 @@ fn join(
     if here < there {
         records.extend(planner.grow(image, name, there)?);
     }
+    records.extend(keep_if_unreadable(image, &request.mirror, name, source));
     records.push(members::desire(
         name,
         local.id,
@@ -360,12 +364,44 @@ fn create(
         DesiredState::Mirroring,
         source.topic_id.unwrap_or(Uuid::ZERO),
     ));
-    records.extend(synced_record(request, name, &source.configs));
+    records.extend(origin_records(image, request, name, source));
+    Ok(records)
+}
+
+/// Remembers where the configs of a new topic came from.
+fn origin_records(
+    image: &Image,
+    request: &AddTopics,
+    name: &Str,
+    source: &TopicAtSource,
+) -> Vec<Record> {
+    let mut records = Vec::from_iter(synced_record(request, name, &source.configs));
+    let is_unknown = source.unreadable && !source.carried.is_empty();
+    records.extend(retention::mark(image, &request.mirror, name, is_unknown));
     if !source.carried.is_empty() {
         let carried = source.carried.iter().cloned().collect();
         records.push(carried_record(&request.mirror, name, &carried));
     }
-    Ok(records)
+    records
+}
+
+/// Lifts the retention of an existing topic whose configs cannot be read at the source.
+fn keep_if_unreadable(
+    image: &Image,
+    mirror: &str,
+    topic: &Str,
+    source: &TopicAtSource,
+) -> Vec<Record> {
+    if !source.unreadable {
+        return Vec::new();
+    }
+    let changes = ConfigChanges {
+        topic: topic.clone(),
+        wanted: Vec::new(),
+        carried: source.carried.clone(),
+        unreadable: true,
+    };
+    config_records(image, mirror, &changes)
 }
 
 /// Remembers which configs came from the source, so that they can be taken back when they vanish

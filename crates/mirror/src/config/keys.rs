@@ -4,7 +4,8 @@
 use tarn_metadata::config::ConfigType::{
     Boolean, Class, Double, Int, List, Long, Password, String as Text,
 };
-use tarn_metadata::config::{ConfigDef, ConfigValue, Importance, Validator};
+use tarn_metadata::config::{ConfigDef, ConfigValue, Importance, Validator, topic};
+use tarn_security::SecurityProtocol;
 
 use super::acl_rules::AclRules;
 use super::patterns::Patterns;
@@ -57,6 +58,23 @@ fn acl_rules(value: &ConfigValue) -> Result<(), String> {
     }
 }
 
+fn topic_configs(value: &ConfigValue) -> Result<(), String> {
+    let names = value.clone().into_list().unwrap_or_default();
+    match names.iter().find(|name| topic::find(name).is_none()) {
+        Some(name) => Err(format!("'{name}' is not a topic config")),
+        None => Ok(()),
+    }
+}
+
+/// In any case, as Kafka's clients accept it.
+fn protocol(value: &ConfigValue) -> Result<(), String> {
+    match value {
+        ConfigValue::Text(name) if SecurityProtocol::parse(name).is_some() => Ok(()),
+        _ => Err(PROTOCOLS.into()),
+    }
+}
+
+const PROTOCOLS: &str = "must be one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL";
 const ACL_RULES: Validator = Validator::Rule(acl_rules, "must be a list of rules");
 const ADDRESSES: Validator = Validator::Rule(addresses, "must be a list of host:port");
 const REGEXES: Validator =
@@ -69,7 +87,7 @@ const GROUP_REGEXES: Validator = Validator::Rule(
 /// Topic configs that stay local by default: those that describe brokers of one cluster, and those
 /// that would change the bytes or the safety of the copy. Both spellings of the timestamp limits,
 /// because the prototype's default names keys that do not exist.
-const EXCLUDED_PROPERTIES: &str = "follower.replication.throttled.replicas,\
+pub(super) const EXCLUDED_PROPERTIES: &str = "follower.replication.throttled.replicas,\
     leader.replication.throttled.replicas,\
     message.timestamp.difference.max.ms,\
     log.message.timestamp.before.max.ms,\
@@ -214,9 +232,17 @@ pub static KEYS: &[ConfigDef] = &[
         "mirror.topic.properties.exclude",
         List,
         Some(EXCLUDED_PROPERTIES),
-        "Topic configs that are not synchronised (regular expressions).",
+        "Topic configs that are not copied (regular expressions), in addition to the default.",
     )
     .valid(REGEXES)
+    .importance(Importance::Low),
+    key(
+        "mirror.topic.properties.include",
+        List,
+        Some(""),
+        "Names of topic configs that are copied although they are excluded.",
+    )
+    .valid(Validator::Rule(topic_configs, "must name topic configs"))
     .importance(Importance::Low),
     key(
         "mirror.topics.include",
@@ -409,12 +435,7 @@ pub static KEYS: &[ConfigDef] = &[
         Some("PLAINTEXT"),
         "Protocol towards the source.",
     )
-    .valid(Validator::OneOf(&[
-        "PLAINTEXT",
-        "SSL",
-        "SASL_PLAINTEXT",
-        "SASL_SSL",
-    ])),
+    .valid(Validator::Rule(protocol, PROTOCOLS)),
     key(
         "security.providers",
         Text,
@@ -498,13 +519,13 @@ pub static KEYS: &[ConfigDef] = &[
         "sasl.login.retry.backoff.ms",
         Long,
         None,
-        "Kept for compatibility, not used.",
+        "Initial backoff between token requests; 100 unless set.",
     ),
     key(
         "sasl.login.retry.backoff.max.ms",
         Long,
         None,
-        "Kept for compatibility, not used.",
+        "How long a failing token request is retried; 2000 unless set.",
     ),
     key(
         "sasl.oauthbearer.token.endpoint.url",

@@ -251,17 +251,13 @@ impl Elsewhere {
 
     /// What the others report about a mirror and no partition says.
     pub(crate) fn take_notices(&mut self, mirror: &Str, notices: &mut Vec<Notice>) {
+        let key = |notice: &Notice| (notice.kind.clone(), notice.item.clone());
+        let mut known: std::collections::BTreeSet<_> = notices.iter().map(key).collect();
         for parts in self.brokers.values_mut().flatten() {
             let Some(part) = parts.get_mut(mirror) else {
                 continue;
             };
-            for notice in part.notices.drain(..) {
-                let same =
-                    |known: &Notice| (&known.kind, &known.item) == (&notice.kind, &notice.item);
-                if !notices.iter().any(same) {
-                    notices.push(notice);
-                }
-            }
+            notices.extend(part.notices.drain(..).filter(|it| known.insert(key(it))));
         }
     }
 }

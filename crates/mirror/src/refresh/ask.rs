@@ -11,8 +11,9 @@ use tarn_replica::ReplicaManager;
 use tarn_types::topics;
 use tarn_wire::Str;
 
-use crate::commands::TopicAtSource;
+use crate::commands::{TopicAtSource, retention};
 use crate::config::compiled::blocking;
+use crate::config::exclusions::Exclusions;
 use crate::config::patterns::Patterns;
 use crate::config::{CARRIED, MirrorConfig};
 use crate::lifecycle::Tools;
@@ -49,6 +50,8 @@ pub(crate) struct UsableConfigs {
     pub carried: Vec<(Str, Str)>,
     /// What is left out although it is not excluded, with the reason.
     pub skipped: Vec<String>,
+    /// The source did not report them; `carried` keeps every record.
+    pub unreadable: bool,
 }
 
 /// The values of the keys in [`CARRIED`] that a topic here has when none is set on it.
@@ -62,15 +65,20 @@ pub(crate) fn inherited_configs(replicas: &ReplicaManager) -> InheritedConfigs {
 
 /// Which of a source topic's configs may, can and must be set here.
 pub(crate) fn usable_configs(
-    entries: &SourceEntries,
-    excluded: &Patterns,
+    entries: Option<&SourceEntries>,
+    is_excluded: impl Fn(&str) -> bool,
     here: &InheritedConfigs,
 ) -> UsableConfigs {
     let mut usable = UsableConfigs::default();
+    let Some(entries) = entries else {
+        usable.carried = retention::unlimited(is_excluded);
+        usable.unreadable = true;
+        return usable;
+    };
     let own = entries.own.iter().map(|entry| (entry, true));
     let inherited = entries.inherited.iter().map(|entry| (entry, false));
     for ((key, value), is_own) in own.chain(inherited) {
-        if excluded.matches(key) || *key == topic_keys::MIRROR_NAME {
+        if is_excluded(key) || *key == topic_keys::MIRROR_NAME {
             continue;
         }
         let Some(def) = topic_keys::find(key) else {
@@ -98,9 +106,7 @@ pub(crate) async fn joining(
     config: &MirrorConfig,
     topics: &[SourceTopic],
 ) -> Result<(BTreeMap<Str, TopicAtSource>, BTreeMap<Str, String>), SourceError> {
-    let excluded = config
-        .excluded_properties()
-        .map_err(|e| SourceError::Other(e.to_string()))?;
+    let excluded = Exclusions::of(config).map_err(|e| SourceError::Other(e.to_string()))?;
     let here = inherited_configs(&tools.replicas);
     let found = at_source(source, topics, &excluded, &here).await?;
     let cluster_id = tools.settings.cluster_id.clone();
@@ -111,35 +117,34 @@ pub(crate) async fn joining(
 }
 
 /// Topics as the source has them: partitions, id, usable configs. A topic whose
-/// configs cannot be read is taken without them; the next refresh sets them.
+/// configs cannot be read keeps every record until a refresh reads them.
 async fn at_source(
     source: &Arc<dyn Source>,
     topics: &[SourceTopic],
-    excluded: &Patterns,
+    excluded: &Exclusions,
     here: &InheritedConfigs,
 ) -> Result<BTreeMap<Str, TopicAtSource>, SourceError> {
-    let mut configs: BTreeMap<Str, UsableConfigs> = BTreeMap::new();
+    let mut configs: BTreeMap<Str, SourceEntries> = BTreeMap::new();
     for names in topics.chunks(NAMES_PER_REQUEST_MAX) {
         let names = names.iter().map(|t| t.name.clone()).collect();
-        let told = match source.topic_configs(names).await {
-            // A source that does not serve configs can be copied all the same; the refresh says so.
-            Err(e) if !e.is_unreachable() => continue,
-            told => told?,
+        let Ok(described) = source.topic_configs(names).await else {
+            // A source may reject the request, even by disconnecting, and still serve its records.
+            source.cluster().await?;
+            break;
         };
-        for topic in told {
-            if let Ok(entries) = topic.entries {
-                configs.insert(topic.name, usable_configs(&entries, excluded, here));
-            }
-        }
+        let described = described.into_iter();
+        configs.extend(described.filter_map(|topic| Some((topic.name, topic.entries.ok()?))));
     }
     let one = |topic: &SourceTopic| {
-        let UsableConfigs { own, carried, .. } = configs.remove(&topic.name).unwrap_or_default();
+        let is_excluded = |key: &str| excluded.reason(key, &[]).is_some();
+        let usable = usable_configs(configs.get(&topic.name), is_excluded, here);
         let found = TopicAtSource {
             topic_id: topic.id.filter(|id| !id.is_zero()),
             partitions: topic.partitions.len() as i32,
             replication_factor: topic.replication_factor,
-            configs: own,
-            carried,
+            configs: usable.own,
+            carried: usable.carried,
+            unreadable: usable.unreadable,
         };
         (topic.name.detach(), found)
     };
@@ -211,8 +216,7 @@ mod tests {
             Some((*key, def.parse(def.default?).ok()?))
         };
         let here: InheritedConfigs = CARRIED.iter().filter_map(by_default).collect();
-        let none = Patterns::default();
-        let usable = usable_configs(&entries, &none, &here);
+        let usable = usable_configs(Some(&entries), |_| false, &here);
         assert_eq!(usable.own, pairs(&[("segment.ms", "5000")]));
         let carried = [
             ("retention.ms", "-1"),
@@ -220,8 +224,7 @@ mod tests {
         ];
         assert_eq!(usable.carried, pairs(&carried));
         assert!(usable.skipped[0].starts_with("retention.bytes:"));
-        let excluded = Patterns::new(&["retention.*"]).unwrap();
-        let usable = usable_configs(&entries, &excluded, &here);
+        let usable = usable_configs(Some(&entries), |key| key.starts_with("retention"), &here);
         assert_eq!(usable.carried, pairs(&[carried[1]]));
     }
 }

@@ -7,13 +7,13 @@ use tarn_metadata::Image;
 use tarn_wire::Str;
 
 use super::Refresher;
-use super::ask::{self, NAMES_PER_REQUEST_MAX};
+use super::ask::{self, InheritedConfigs, NAMES_PER_REQUEST_MAX};
 use super::problems::{Found, ProblemKind};
-use crate::commands::{ConfigChanges, Decision, Planner, sync_configs};
+use crate::commands::{ConfigChanges, Decision, Planner, sync_configs, synced_keys};
 use crate::config::MirrorConfig;
-use crate::config::patterns::Patterns;
+use crate::config::exclusions::Exclusions;
 use crate::durable;
-use crate::seam::{Source, SourceEntries, SourceError};
+use crate::seam::{Source, SourceError, SourceTopicConfigs};
 
 /// Most excluded keys that describe names.
 const EXCLUDED_KEYS_MAX: usize = 100;
@@ -28,38 +28,28 @@ impl Refresher {
         topics: &[Str],
         found: &mut Found,
     ) -> Result<(), SourceError> {
-        let excluded = config
-            .excluded_properties()
-            .map_err(|e| SourceError::Other(e.to_string()))?;
+        let excluded = Exclusions::of(config).map_err(|e| SourceError::Other(e.to_string()))?;
         let here = ask::inherited_configs(&self.tools.replicas);
         for names in topics.chunks(NAMES_PER_REQUEST_MAX) {
-            let mut changes = Vec::new();
-            for topic in source.topic_configs(names.to_vec()).await? {
-                match topic.entries {
-                    Ok(entries) => {
-                        note_excluded(found, &topic.name, &entries, &excluded);
-                        let usable = ask::usable_configs(&entries, &excluded, &here);
-                        if !usable.skipped.is_empty() {
-                            let text = format!("not set here: {}", usable.skipped.join("; "));
-                            found.note(ProblemKind::Configs, &topic.name, &text);
-                        }
-                        changes.push(ConfigChanges {
-                            topic: topic.name.detach(),
-                            wanted: usable.own,
-                            carried: usable.carried,
-                        });
-                    }
-                    Err(reason) => {
-                        let text = format!(
-                            "the source does not tell the topic's configs ({reason}); what is set \
-                             here stays as it is, and retention after failover may differ"
-                        );
-                        found.note(ProblemKind::Configs, &topic.name, &text);
-                    }
+            let described = match source.topic_configs(names.to_vec()).await {
+                Err(error @ (SourceError::Unsupported(_) | SourceError::Denied(_))) => {
+                    let unreadable = |name: &Str| SourceTopicConfigs {
+                        name: name.clone(),
+                        entries: Err(error.to_string()),
+                    };
+                    names.iter().map(unreadable).collect()
                 }
+                // A source that is going down must leave the last known configs in place.
+                described => described?,
+            };
+            let image = self.tools.metadata.image();
+            let mut changes = Vec::new();
+            for topic in &described {
+                let synced = synced_keys(&image, mirror, &topic.name);
+                let exclusion = |key: &str| excluded.reason(key, &synced);
+                changes.push(changes_of(topic, exclusion, &here, found));
             }
             // Most refreshes change nothing; then nothing is put before the controller.
-            let image = self.tools.metadata.image();
             changes.retain(|c| !sync_configs(&image, mirror, c).is_empty());
             if changes.is_empty() {
                 continue;
@@ -77,16 +67,39 @@ impl Refresher {
     }
 }
 
-/// Notes each key that is set on a topic at the source and excluded here, once for all topics.
-fn note_excluded(found: &mut Found, topic: &str, entries: &SourceEntries, excluded: &Patterns) {
-    for (key, _) in entries.own.iter().filter(|(key, _)| excluded.matches(key)) {
-        if found.unused.len() < EXCLUDED_KEYS_MAX {
-            found.unused.entry(text_cut(key).into()).or_insert_with(|| {
-                format!(
-                    "set at the source (on {topic}, for one) and not here: it is in \
-                         mirror.topic.properties.exclude"
-                )
-            });
+/// The configs to set on one topic. Notes those that are not copied; an excluded key is noted once
+/// for all topics.
+fn changes_of(
+    topic: &SourceTopicConfigs,
+    exclusion: impl Fn(&str) -> Option<&'static str>,
+    here: &InheritedConfigs,
+    found: &mut Found,
+) -> ConfigChanges {
+    let (name, entries) = (&topic.name, topic.entries.as_ref());
+    for (key, _) in entries.iter().flat_map(|entries| &entries.own) {
+        if let Some(reason) = exclusion(key).filter(|_| found.unused.len() < EXCLUDED_KEYS_MAX) {
+            let text = || format!("set at the source (on {name}, for one) and not here: {reason}");
+            found
+                .unused
+                .entry(text_cut(key).into())
+                .or_insert_with(text);
         }
+    }
+    let usable = ask::usable_configs(entries.ok(), |key| exclusion(key).is_some(), here);
+    if let Err(reason) = entries {
+        let text = format!("the topic's configs cannot be read at the source ({reason})");
+        found.note(ProblemKind::Configs, name, &text);
+    } else if !usable.skipped.is_empty() {
+        let text = format!(
+            "not set here: {}; to accept that, add the keys to mirror.topic.properties.exclude",
+            usable.skipped.join("; ")
+        );
+        found.note(ProblemKind::Configs, name, &text);
+    }
+    ConfigChanges {
+        topic: name.detach(),
+        wanted: usable.own,
+        carried: usable.carried,
+        unreadable: usable.unreadable,
     }
 }

@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 
 use tarn_client::{ClientError, MetadataTopics, text_cut};
 use tarn_metadata::check_topic_name;
+use tarn_metadata::config::topic as topic_keys;
 use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::messages::describe_configs_request::DescribeConfigsResource;
 use tarn_wire::messages::describe_configs_response::DescribeConfigsResult;
@@ -222,7 +223,8 @@ pub(super) async fn configs(
             resources: chunk.iter().map(resource).collect(),
             ..Default::default()
         };
-        let response = client.note(client.cluster()?.ask_any(&request, wanted).await)?;
+        // Some services disconnect at this request, which does not make them unreachable.
+        let response = client.note_answer(client.cluster()?.ask_any(&request, wanted).await)?;
         for result in &response.results {
             found.insert(result.resource_name.detach(), entries_of(result));
         }
@@ -257,6 +259,29 @@ fn entries_of(result: &DescribeConfigsResult) -> Result<SourceEntries, String> {
         } else if CARRIED.contains(&&*pair.0) {
             entries.inherited.push(pair);
         }
+    }
+    with_retention(entries)
+}
+
+/// Kafka reports every config, defaults included. A response without the retention is incomplete,
+/// and must not be read as "nothing is set".
+fn with_retention(mut entries: SourceEntries) -> Result<SourceEntries, String> {
+    let has = |key: &str| {
+        let is_valid =
+            |value: &str| topic_keys::find(key).is_some_and(|it| it.parse(value).is_ok());
+        let mut all = entries.own.iter().chain(&entries.inherited);
+        all.any(|(name, value)| name.as_str() == key && is_valid(value))
+    };
+    if let Some(key) = ["retention.ms", "cleanup.policy"]
+        .iter()
+        .find(|key| !has(key))
+    {
+        return Err(format!("the response has no valid {key}"));
+    }
+    if !has("retention.bytes") {
+        entries
+            .inherited
+            .push(("retention.bytes".into(), "-1".into()));
     }
     Ok(entries)
 }
