@@ -169,7 +169,7 @@ fn errors_have_their_texts_and_exit_codes() {
     );
     let refused = fails(&["--create", "--mirror", "s", "--mirror-config", &secured]);
     assert!(refused.contains("sasl.jaas.config"), "{refused}");
-    let odd = tarn.mirror_config("o", &source.bootstrap(), &[("no.such.key", "1")]);
+    let odd = tarn.mirror_config("o", &source.bootstrap(), &[("mirror.no.such.key", "1")]);
     let refused = fails(&["--create", "--mirror", "o", "--mirror-config", &odd]);
     assert!(refused.contains("no.such.key"), "{refused}");
     for name in [".", "..", "a/b", "x.removed", "x.paused", &"l".repeat(250)] {

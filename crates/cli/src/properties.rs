@@ -1,11 +1,12 @@
 //! Reads the properties files that the mirror tools are given.
 //!
-//! Not here: the text format, which the server crate parses, and what the keys mean.
+//! Not here: the text format, which the security crate parses, and what the keys mean.
 
 use std::path::Path;
 
+use tarn_mirror::config::unknown::is_harmless;
+use tarn_security::properties_file::{self, SyntaxError};
 use tarn_security::{ClientSecurity, InvalidKey, LoginRules, Properties, Providers};
-use tarn_server::parse_properties;
 
 use crate::CliError;
 
@@ -15,10 +16,41 @@ use crate::CliError;
 /// # Errors
 /// The file cannot be read, or a line is not in the properties format.
 pub(crate) fn read(path: &Path) -> Result<Vec<(String, String)>, CliError> {
+    parse(path, &text(path)?)
+}
+
+/// The decoded content of a text file.
+pub(crate) fn text(path: &Path) -> Result<String, CliError> {
     let bytes = std::fs::read(path)
         .map_err(|e| CliError::failed(format!("cannot read {}: {e}", path.display())))?;
-    let entries = parse_properties(&bytes)
-        .map_err(|e| CliError::failed(format!("{}:{}: {}", path.display(), e.line, e.message)))?;
+    properties_file::decode(&bytes).map_err(|error| located(path, &error))
+}
+
+fn located(path: &Path, error: &SyntaxError) -> CliError {
+    CliError::failed(format!(
+        "{}:{}: {}",
+        path.display(),
+        error.line,
+        error.message
+    ))
+}
+
+/// The file of `--mirror-config`, without the properties that a mirror does not use. One warning
+/// names them; their values, which may be secrets, are not sent.
+pub(crate) fn mirror_config(path: &Path) -> Result<Vec<(String, String)>, CliError> {
+    let mut entries = read(path)?;
+    let ignored = entries.extract_if(.., |(key, _)| is_harmless(key));
+    let ignored: Vec<String> = ignored.map(|(key, _)| key).collect();
+    if !ignored.is_empty() {
+        let (path, ignored) = (path.display(), ignored.join(", "));
+        eprintln!("Warning: {path}: ignored, because a mirror does not use them: {ignored}");
+    }
+    Ok(entries)
+}
+
+/// As [`read`], for the `text` of the file at `path`.
+pub(crate) fn parse(path: &Path, text: &str) -> Result<Vec<(String, String)>, CliError> {
+    let entries = properties_file::parse(text.as_bytes()).map_err(|error| located(path, &error))?;
     let mut out: Vec<(String, String)> = Vec::new();
     for entry in entries {
         match out.iter_mut().find(|(key, _)| *key == entry.key) {

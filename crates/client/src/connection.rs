@@ -108,6 +108,17 @@ impl Connection {
     /// Says whether the name does not resolve, nobody listens, nobody answers, or whoever answers
     /// is not a Kafka.
     pub async fn open(peer: Peer, options: ConnectionOptions) -> Result<Connection> {
+        let login = options.security.login.as_ref();
+        if login.is_some_and(|login| login.has_other_encoding()) {
+            match Connection::open_once(peer.clone(), options.clone()).await {
+                Err(ClientError::Login { .. }) => {}
+                outcome => return outcome,
+            }
+        }
+        Connection::open_once(peer, options).await
+    }
+
+    async fn open_once(peer: Peer, options: ConnectionOptions) -> Result<Connection> {
         let limit = options.connect_timeout;
         let (stream, round_trip) = connect(
             &peer,

@@ -37,14 +37,31 @@ pub struct SyntaxError {
     pub message: String,
 }
 
-/// Parses a whole file. Text that is not UTF-8 is read as Latin-1, which is what Kafka does with
-/// every file.
-pub fn parse(bytes: &[u8]) -> Result<Vec<Entry>, SyntaxError> {
-    let text = match std::str::from_utf8(bytes) {
-        Ok(text) => text.trim_start_matches('\u{feff}').to_owned(),
-        Err(_) => bytes.iter().map(|&b| char::from(b)).collect(),
+/// The text of a file: UTF-8 if it is valid as such, else Latin-1, as Kafka reads every file.
+pub fn decode(bytes: &[u8]) -> Result<String, SyntaxError> {
+    let encoding = match bytes {
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => "UTF-32",
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [1..=0xff, 0, ..] | [0, 1..=0xff, ..] => "UTF-16",
+        _ => {
+            let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+            return Ok(str::from_utf8(bytes).map_or_else(|_| latin_1(bytes), str::to_owned));
+        }
     };
-    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    Err(SyntaxError {
+        line: 1,
+        message: format!("the file is encoded as {encoding}; save it as UTF-8"),
+    })
+}
+
+/// What Java reads from these bytes of a properties file. It differs from their UTF-8 reading
+/// unless they are ASCII.
+pub(crate) fn latin_1(bytes: impl AsRef<[u8]>) -> String {
+    bytes.as_ref().iter().copied().map(char::from).collect()
+}
+
+/// Parses a whole file.
+pub fn parse(bytes: &[u8]) -> Result<Vec<Entry>, SyntaxError> {
+    let text = decode(bytes)?.replace("\r\n", "\n").replace('\r', "\n");
     let mut entries = Vec::new();
     let mut lines = text.split('\n').enumerate();
     while let Some((index, natural)) = lines.next() {

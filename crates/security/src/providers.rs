@@ -46,6 +46,20 @@ const PROVIDERS: [(Provider, &str, &str); 3] = [
 ];
 const CLASS_PREFIX: &str = "org.apache.kafka.common.config.provider.";
 
+/// Kafka's parameter of the file and directory providers.
+const PATHS_PARAMETER: &str = ".param.allowed.paths";
+/// Kafka's parameter of the environment provider.
+const PATTERN_PARAMETER: &str = ".param.allowlist.pattern";
+
+/// What the parameters of a provider in `config.providers` allow. They also apply to requests, in
+/// addition to the lists for those.
+#[derive(Clone, Debug)]
+struct Parameters {
+    /// Empty allows all.
+    paths: Vec<PathBuf>,
+    variables: Option<Regex>,
+}
+
 enum Reference<'a> {
     /// A key of a properties file, or a whole file.
     File(PathBuf, Option<&'a str>),
@@ -57,6 +71,7 @@ enum Reference<'a> {
 #[derive(Clone, Debug)]
 pub struct Providers {
     names: BTreeMap<String, Provider>,
+    declared: BTreeMap<String, Parameters>,
     /// The key that lists `directories`.
     paths_key: &'static str,
     directories: Vec<PathBuf>,
@@ -71,6 +86,7 @@ impl Default for Providers {
         let names = PROVIDERS.map(|(provider, name, _)| (name.to_owned(), provider));
         Providers {
             names: names.into(),
+            declared: BTreeMap::new(),
             paths_key: REMOTE_PATHS,
             directories: Vec::new(),
             reserved: Vec::new(),
@@ -84,6 +100,7 @@ impl Providers {
     pub fn of_broker(file: &Properties) -> Result<Providers, InvalidKey> {
         Ok(Providers {
             names: names(file)?,
+            declared: parameters(file)?,
             paths_key: OWN_PATHS,
             directories: directories(file, OWN_PATHS)?,
             reserved: Vec::new(),
@@ -105,6 +122,7 @@ impl Providers {
     pub fn of_requests(file: &Properties, reserved: Vec<PathBuf>) -> Result<Providers, InvalidKey> {
         let mut providers = Providers {
             names: names(file)?,
+            declared: parameters(file)?,
             paths_key: REMOTE_PATHS,
             directories: directories(file, REMOTE_PATHS)?,
             reserved,
@@ -118,9 +136,10 @@ impl Providers {
         Ok(providers)
     }
 
-    /// Whether a key declares a provider: `config.providers.NAME.class`.
+    /// Whether a key declares a provider: `config.providers.NAME.class`, or a parameter.
     pub fn is_declaration(key: &str) -> bool {
-        key.starts_with("config.providers.") && key.ends_with(".class")
+        let endings = [".class", PATHS_PARAMETER, PATTERN_PARAMETER];
+        key.starts_with("config.providers.") && endings.iter().any(|end| key.ends_with(end))
     }
 
     /// Whether a value holds a reference.
@@ -142,16 +161,16 @@ impl Providers {
     /// The value of `key` with each reference replaced, once. Reads files, so it may block.
     pub fn resolve(&self, key: &str, value: &str) -> Result<Secret, InvalidKey> {
         let references = candidates(value)
-            .filter_map(|found| Some((found.get(0)?.range(), self.reference(&found)?)));
+            .filter_map(|found| Some((found.get(0)?.range(), self.reference(&found)?, found)));
         let (mut resolved, mut copied) = (String::new(), 0);
-        for (count, (range, reference)) in references.enumerate() {
+        for (count, (range, reference, found)) in references.enumerate() {
             if count == REFERENCES_MAX {
                 let reason = format!("a value may hold at most {REFERENCES_MAX} references");
                 return Err(InvalidKey::new(key, reason));
             }
             let text = match reference {
-                Reference::File(path, key) => self.read(&path, key),
-                Reference::Variable(name) => self.variable(name),
+                Reference::File(path, key) => self.read(&found[1], &path, key),
+                Reference::Variable(name) => self.variable(&found[1], name),
             };
             resolved.push_str(&value[copied..range.start]);
             resolved.push_str(&text.map_err(|reason| InvalidKey::new(key, reason))?);
@@ -166,7 +185,16 @@ impl Providers {
         written.iter().map(one).collect()
     }
 
-    fn variable(&self, name: &str) -> Result<String, String> {
+    fn variable(&self, provider: &str, name: &str) -> Result<String, String> {
+        let pattern = self
+            .declared
+            .get(provider)
+            .and_then(|it| it.variables.as_ref());
+        if pattern.is_some_and(|pattern| !pattern.is_match(name)) {
+            return Err(format!(
+                "the variable {name} does not match config.providers.{provider}{PATTERN_PARAMETER}"
+            ));
+        }
         if let Some(allowed) = &self.variables
             && !allowed.iter().any(|allowed| allowed == name)
         {
@@ -177,9 +205,9 @@ impl Providers {
         std::env::var(name).map_err(|_| format!("the variable {name} is not set"))
     }
 
-    fn read(&self, path: &Path, key: Option<&str>) -> Result<String, String> {
+    fn read(&self, provider: &str, path: &Path, key: Option<&str>) -> Result<String, String> {
         let (shown, mut bytes) = (path.display(), Vec::new());
-        File::open(self.allowed_file(path)?)
+        File::open(self.allowed_for(provider, path)?)
             .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
             .map_err(|error| format!("cannot read {shown}: {error}"))?;
         if bytes.len() as u64 > FILE_BYTES_MAX {
@@ -195,9 +223,39 @@ impl Providers {
         value.ok_or_else(|| format!("{shown} has no key {key}"))
     }
 
+    /// As [`Providers::allowed_file`], for a reference through `provider`.
+    fn allowed_for(&self, provider: &str, path: &Path) -> Result<PathBuf, String> {
+        let Some(Parameters { paths, .. }) = self.declared.get(provider) else {
+            return self.allowed_file(path);
+        };
+        // As in Kafka, declaring a provider lets the broker's own file use it.
+        let real = match self.paths_key == OWN_PATHS && self.directories.is_empty() {
+            true => self.file_below(path, &["/".into()], OWN_PATHS)?,
+            false => self.allowed_file(path)?,
+        };
+        if paths.is_empty() {
+            return Ok(real);
+        }
+        self.file_below(
+            path,
+            paths,
+            &format!("config.providers.{provider}{PATHS_PARAMETER}"),
+        )
+    }
+
     /// Where `path` leads, if that is an ordinary file that may be read.
     pub(crate) fn allowed_file(&self, path: &Path) -> Result<PathBuf, String> {
-        let (shown, key) = (path.display(), self.paths_key);
+        self.file_below(path, &self.directories, self.paths_key)
+    }
+
+    /// `key` is the config that lists `directories`.
+    fn file_below(
+        &self,
+        path: &Path,
+        directories: &[PathBuf],
+        key: &str,
+    ) -> Result<PathBuf, String> {
+        let shown = path.display();
         if !path.is_absolute() {
             return Err(format!(
                 "`{shown}` is not an absolute path (a reference is ${{file:/PATH:KEY}})"
@@ -206,13 +264,13 @@ impl Providers {
         let outside = || format!("{shown} is not below a directory that {key} names");
         // By its spelling first, so that no answer tells whether a file elsewhere exists.
         let climbs = path.components().any(|part| part == Component::ParentDir);
-        if climbs || !self.directories.iter().any(|dir| path.starts_with(dir)) {
+        if climbs || !directories.iter().any(|dir| path.starts_with(dir)) {
             return Err(outside());
         }
         let real = fs::canonicalize(path).map_err(|e| format!("cannot read {shown}: {e}"))?;
         // Each time anew: Kubernetes changes a mounted secret by turning a link.
         let holds = |dir: &PathBuf| fs::canonicalize(dir).is_ok_and(|dir| real.starts_with(dir));
-        if !self.directories.iter().any(holds) {
+        if !directories.iter().any(holds) {
             return Err(outside());
         }
         if self.reserved.iter().any(holds) {
@@ -234,14 +292,6 @@ fn candidates(value: &str) -> impl Iterator<Item = Captures<'_>> {
 
 /// The providers under their own names, and under those that `config.providers` declares.
 fn names(file: &Properties) -> Result<BTreeMap<String, Provider>, InvalidKey> {
-    let is_parameter = |key: &str| key.starts_with("config.providers.") && key.contains(".param.");
-    if let Some((key, _)) = file.iter().find(|(key, _)| is_parameter(key)) {
-        let reason = format!(
-            "providers take no parameters here: use {OWN_PATHS}, {REMOTE_PATHS} and \
-             {REMOTE_VARIABLES}"
-        );
-        return Err(InvalidKey::new(key, reason));
-    }
     let mut names = Providers::default().names;
     for name in split_list(file.get("config.providers").unwrap_or_default()) {
         let key = format!("config.providers.{name}.class");
@@ -259,6 +309,26 @@ fn names(file: &Properties) -> Result<BTreeMap<String, Provider>, InvalidKey> {
         names.insert(name, *provider);
     }
     Ok(names)
+}
+
+/// The parameters of each provider that `config.providers` lists, or that has any.
+fn parameters(file: &Properties) -> Result<BTreeMap<String, Parameters>, InvalidKey> {
+    let listed = split_list(file.get("config.providers").unwrap_or_default());
+    let mut declared = BTreeMap::new();
+    for name in names(file)?.into_keys() {
+        let paths = directories(file, &format!("config.providers.{name}{PATHS_PARAMETER}"))?;
+        let key = format!("config.providers.{name}{PATTERN_PARAMETER}");
+        let pattern = file
+            .raw(&key)
+            .map(|text| Regex::new(&format!("^(?:{})$", text.trim())));
+        let variables = pattern
+            .transpose()
+            .map_err(|_| InvalidKey::new(&key, "is not a supported regular expression"))?;
+        if listed.contains(&name) || !paths.is_empty() || variables.is_some() {
+            declared.insert(name, Parameters { paths, variables });
+        }
+    }
+    Ok(declared)
 }
 
 fn directories(file: &Properties, key: &str) -> Result<Vec<PathBuf>, InvalidKey> {

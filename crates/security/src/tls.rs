@@ -22,8 +22,8 @@ mod trust;
 
 pub use causes::{cause_at_client, cause_at_listener};
 pub use client::ClientTls;
+pub(crate) use client::client_config;
 pub use server::ServerTls;
-pub use stores::trusted_certificates;
 pub use suites::provider;
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use tarn_metadata::config::{ConfigDef, ConfigValue};
 use tarn_security::acl::Authorizer;
-use tarn_security::properties_file::shown_key;
+use tarn_security::properties_file::{parse as parse_properties, shown_key};
 use tarn_security::{Properties, Providers, RemoteRules, SecurityProtocol};
 use tarn_types::NodeId;
 
@@ -34,7 +34,6 @@ pub use limits_page::limits_page;
 pub(crate) use listeners::{Listener, Voter};
 pub(crate) use metrics::METRICS_LISTENER_NAME;
 pub(crate) use sasl::{EnabledMechanism, ListenerSasl};
-pub use tarn_security::properties_file::parse as parse_properties;
 
 /// Why a configuration cannot be used. The text names file, line, key and the allowed range.
 #[derive(Debug, thiserror::Error)]
@@ -298,7 +297,7 @@ fn value_of(set: &BTreeMap<String, SetValue>, name: &str) -> Option<ConfigValue>
 /// Checks every value against the table; gives the warnings, and one note for all keys without
 /// effect.
 fn check_values(set: &BTreeMap<String, SetValue>) -> Result<Vec<ConfigWarning>, ConfigError> {
-    security::check(set)?;
+    let mut problems = Vec::new();
     let mut warnings = Vec::new();
     let mut inert: Vec<&str> = Vec::new();
     for (name, set) in set
@@ -314,15 +313,20 @@ fn check_values(set: &BTreeMap<String, SetValue>) -> Result<Vec<ConfigWarning>, 
             });
             continue;
         };
-        if let Err(error) = key.def.parse(&set.value) {
-            return Err(ConfigError::Invalid {
-                location: set.location.clone(),
-                message: error.to_string(),
-            });
+        let invalid = || Some(key.def.parse(&set.value).err()?.to_string());
+        if let Some(message) = security::problem(name, &set.value).or_else(invalid) {
+            problems.push((&set.location, message));
         }
         if !key.effect {
             inert.push(name);
         }
+    }
+    if let [(location, first), others @ ..] = &problems[..] {
+        let others = others.iter().map(|(at, text)| format!("\n{at}: {text}"));
+        return Err(ConfigError::Invalid {
+            location: location.to_string(),
+            message: std::iter::once(first.clone()).chain(others).collect(),
+        });
     }
     if let Some(first) = inert.first() {
         warnings.push(ConfigWarning {

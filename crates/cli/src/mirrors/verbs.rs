@@ -38,7 +38,7 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
     let config = options
         .mirror_config
         .as_deref()
-        .map(properties::read)
+        .map(properties::mirror_config)
         .transpose()?
         .unwrap_or_default();
     let revision = style.revision(options.verb);

@@ -105,9 +105,35 @@ fn a_request_reads_nothing_but_what_is_allowed() {
 fn a_provider_or_a_restriction_that_would_not_be_obeyed_is_refused() {
     for pair in [
         ("config.providers", "vault"),
-        ("config.providers.file.param.allowed.paths", "/a"),
+        ("config.providers.file.param.allowed.paths", "a"),
+        ("config.providers.env.param.allowlist.pattern", "("),
         (OWN_PATHS, "/a,"),
     ] {
         assert!(Providers::of_broker(&[pair].into_iter().collect()).is_err());
+    }
+}
+
+#[test]
+fn parameters_restrict_a_provider_and_grant_requests_nothing() {
+    let folder = Folder::new();
+    let file = [
+        ("config.providers", "file,directory,env"),
+        ("config.providers.file.param.allowed.paths", "@/open"),
+        ("config.providers.env.param.allowlist.pattern", "PA.H|HOM"),
+    ];
+    let file = file.iter().map(|(k, v)| (*k, folder.text(v))).collect();
+    let own = Providers::of_broker(&file).unwrap();
+    let remote = Providers::of_requests(&file, Vec::new()).unwrap();
+    for (value, is_allowed) in [
+        ("${file:@/open/a:k}", true),
+        ("${file:@/open-not/a:k}", false),
+        ("${file:@/open/out:k}", false),
+        ("${directory:@/open-not:a}", true),
+        ("${env:PATH}", true),
+        ("${env:HOME}", false),
+    ] {
+        let value = folder.text(value);
+        assert_eq!(own.resolve("key", &value).is_ok(), is_allowed, "{value}");
+        assert!(remote.resolve("key", &value).is_err(), "{value}");
     }
 }

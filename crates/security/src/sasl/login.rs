@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::aws::AwsSigner;
 use super::mechanism::NO_DELEGATION_TOKENS;
@@ -10,6 +11,7 @@ use super::oauth::retriever::Retriever;
 use super::scram::client::ScramClient;
 use super::scram::random_text;
 use super::{LoginRules, Mechanism, jaas, keys, plain};
+use crate::properties_file::latin_1;
 use crate::{InvalidKey, Properties, Secret};
 
 const MECHANISM: &str = "sasl.mechanism";
@@ -30,7 +32,10 @@ impl LoginError {
 #[derive(Clone)]
 pub struct Login {
     mechanism: Mechanism,
-    credentials: Arc<Credentials>,
+    /// As written; then, if a user name or password is not ASCII, as Java reads a UTF-8 file.
+    encodings: Arc<[Credentials]>,
+    /// Index of the encoding to use. A rejection advances it.
+    current: Arc<AtomicUsize>,
 }
 
 enum Credentials {
@@ -53,24 +58,30 @@ impl Login {
             .map_err(|reason| InvalidKey::new(MECHANISM, reason))?;
         let options = jaas::options(properties, mechanism)?;
         check_classes(properties, mechanism)?;
-        let credentials = match mechanism {
-            Mechanism::Plain => {
-                let (user, password) = user_and_password(&options, mechanism)?;
-                Credentials::Plain { user, password }
-            }
-            Mechanism::Scram(hash) => {
-                let (user, password) = user_and_password(&options, mechanism)?;
-                Credentials::Scram(ScramClient::new(hash, user, password))
-            }
+        let encodings = match mechanism {
+            Mechanism::Plain => encodings(user_and_password(&options, mechanism)?)
+                .map(|(user, password)| Credentials::Plain { user, password })
+                .collect(),
+            Mechanism::Scram(hash) => encodings(user_and_password(&options, mechanism)?)
+                .map(|(user, password)| Credentials::Scram(ScramClient::new(hash, user, password)))
+                .collect(),
             Mechanism::OAuthBearer => {
-                Credentials::OAuthBearer(Retriever::new(properties, &options, rules)?)
+                vec![Credentials::OAuthBearer(Retriever::new(
+                    properties, &options, rules,
+                )?)]
             }
-            Mechanism::AwsMskIam => Credentials::AwsMskIam(AwsSigner::new(&options, rules)?),
+            Mechanism::AwsMskIam => vec![Credentials::AwsMskIam(AwsSigner::new(&options, rules)?)],
         };
         Ok(Login {
             mechanism,
-            credentials: Arc::new(credentials),
+            encodings: encodings.into(),
+            current: Arc::default(),
         })
+    }
+
+    /// Whether the attempt after a rejection sends the credentials in another encoding.
+    pub fn has_other_encoding(&self) -> bool {
+        self.encodings.len() > 1
     }
 
     /// Its mechanism.
@@ -81,7 +92,8 @@ impl Login {
     /// An exchange with the broker on `host`, and its first message. Waits only for a token, and
     /// for that no longer than the `sasl.login.*.timeout.ms` say.
     pub async fn begin(&self, host: &str) -> Result<(ClientExchange<'_>, Secret), LoginError> {
-        let (awaited, message, sent) = match &*self.credentials {
+        let encoding = self.current.load(Ordering::Relaxed);
+        let (awaited, message, sent) = match &self.encodings[encoding] {
             Credentials::Plain { user, password } => (
                 Awaited::Consent,
                 plain::message(user, password),
@@ -105,7 +117,13 @@ impl Login {
                 (Awaited::Consent, message, None)
             }
         };
-        Ok((ClientExchange { awaited, sent }, Secret::new(message)))
+        let exchange = ClientExchange {
+            login: self,
+            encoding,
+            awaited,
+            sent,
+        };
+        Ok((exchange, Secret::new(message)))
     }
 }
 
@@ -128,6 +146,15 @@ fn check_classes(properties: &Properties, mechanism: Mechanism) -> Result<(), In
         )?;
     }
     Ok(())
+}
+
+fn encodings(written: (String, Secret)) -> impl Iterator<Item = (String, Secret)> {
+    let as_java = (
+        latin_1(&written.0),
+        Secret::new(latin_1(written.1.expose())),
+    );
+    let other = (as_java != written).then_some(as_java);
+    std::iter::once(written).chain(other)
 }
 
 fn user_and_password(
@@ -154,6 +181,8 @@ fn user_and_password(
 
 /// One login of a client. It ends with the second answer at the latest.
 pub struct ClientExchange<'a> {
+    login: &'a Login,
+    encoding: usize,
     awaited: Awaited<'a>,
     /// The secret that the broker was sent as it is.
     sent: Option<Secret>,
@@ -206,6 +235,8 @@ impl ClientExchange<'_> {
     /// Takes an answer with an error code; gives the broker's text without the secret, which a
     /// broker may quote.
     pub fn refused(self, text: &str) -> String {
+        let next = (self.encoding + 1) % self.login.encodings.len();
+        self.login.current.store(next, Ordering::Relaxed);
         if let Awaited::TokenVerdict(retriever) = self.awaited {
             retriever.token_refused();
         }

@@ -3,6 +3,7 @@
 
 mod cache;
 mod endpoint;
+mod jwk;
 mod jwks;
 mod jwt;
 pub(super) mod retriever;

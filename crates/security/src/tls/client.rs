@@ -65,7 +65,12 @@ impl ClientTls {
 /// A client with these keys that verifies no host name.
 pub(super) fn for_any_host(properties: &Properties) -> Result<Arc<ClientConfig>, InvalidKey> {
     let properties = properties.iter().chain([(IDENTIFICATION, "")]).collect();
-    Ok(Client::load(&properties)?.config)
+    client_config(&properties)
+}
+
+/// A client with these keys, by the stores as they are now.
+pub(crate) fn client_config(properties: &Properties) -> Result<Arc<ClientConfig>, InvalidKey> {
+    Ok(Client::load(properties)?.config)
 }
 
 impl Loaded for Client {

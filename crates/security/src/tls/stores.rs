@@ -212,10 +212,3 @@ pub(super) fn system_roots() -> Result<Vec<CertificateDer<'static>>, InvalidKey>
     }
     Ok(roots)
 }
-
-/// The certificates of `ssl.truststore.*`, else those that this machine trusts. Reads files.
-pub fn trusted_certificates(
-    properties: &Properties,
-) -> Result<Vec<CertificateDer<'static>>, InvalidKey> {
-    truststore(properties)?.map_or_else(system_roots, Ok)
-}

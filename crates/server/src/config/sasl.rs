@@ -115,7 +115,8 @@ impl Config {
         Ok(())
     }
 
-    /// An operator who enables mechanisms believes that callers have to log in.
+    /// An operator who enables mechanisms for one listener expects it to authenticate clients. The
+    /// general config is common in shared templates, and only draws a warning.
     fn check_no_login_expected(&self, listener: &Listener) -> Result<(), InvalidKey> {
         const KEY: &str = "sasl.enabled.mechanisms";
         let mut all = self.listeners.iter().chain(&self.controller_listeners);
@@ -127,6 +128,12 @@ impl Config {
             listener.name.to_lowercase()
         ));
         if is_for_others && !is_own || matches!(properties.get(KEY), None | Some("GSSAPI")) {
+            return Ok(());
+        }
+        if !is_own {
+            if self.listeners.first() == Some(listener) {
+                tracing::warn!("{KEY} has no effect: no listener uses SASL_SSL or SASL_PLAINTEXT");
+            }
             return Ok(());
         }
         let reason = "this listener asks for no login; map it to SASL_SSL or SASL_PLAINTEXT in \

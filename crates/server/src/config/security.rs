@@ -4,9 +4,7 @@
 //!
 //! Not here: listeners that are mapped to TLS or SASL (`rules`), which are refused too.
 
-use std::collections::BTreeMap;
-
-use super::{ConfigError, SetValue, keys};
+use super::keys;
 
 const NO_POLICIES: &str = "this version runs no classes: what the policy forbids would be allowed";
 
@@ -40,20 +38,13 @@ fn lack(key: &str, value: &str) -> Option<&'static str> {
     family.map(|(_, lacks)| *lacks)
 }
 
-/// Refuses the first key that asks for protection the broker does not give.
-pub(super) fn check(set: &BTreeMap<String, SetValue>) -> Result<(), ConfigError> {
-    for (key, value) in set {
-        if let Some(lacks) = lack(key, &value.value) {
-            return Err(ConfigError::Invalid {
-                location: value.location.clone(),
-                message: format!(
-                    "`{key}` asks for protection that this broker does not give: {lacks}; \
-                     remove the key to start without it"
-                ),
-            });
-        }
-    }
-    Ok(())
+/// The error for a key that asks for protection the broker does not give.
+pub(super) fn problem(key: &str, value: &str) -> Option<String> {
+    let lacks = lack(key, value)?;
+    Some(format!(
+        "`{key}` asks for protection that this broker does not give: {lacks}; remove the key to \
+         start without it"
+    ))
 }
 
 #[cfg(test)]

@@ -56,6 +56,8 @@ fn a_token_is_taken_only_as_its_provider_made_it_for_this_cluster() {
         ("exp", json!(-1e300), "has expired"),
         ("exp", Value::Null, "no expiry"),
         ("nbf", json!(1e300), "not valid yet"),
+        ("nbf", json!("99999999999"), "not a number"),
+        ("iat", json!("1"), "not a number"),
         ("iss", json!("https://evil"), "another issuer"),
         ("iss", Value::Null, "another issuer"),
         ("aud", json!("billing"), "another audience"),

@@ -8,7 +8,7 @@ use tarn_tests::kafka::Kafka;
 use tarn_tests::ports::placements;
 use tarn_tests::process::Scratch;
 use tarn_tests::sasl::upsertion;
-use tarn_tests::settings::{Settings, with_settings};
+use tarn_tests::settings::with_settings;
 use tarn_tests::tarn::{self, Tarn};
 use tarn_tests::tools;
 
@@ -149,10 +149,6 @@ fn a_login_that_cannot_be_given_ends_the_start_with_a_sentence() {
             "no Java classes",
         ),
         (settings().set(super::VALIDATOR, ""), "without a signature"),
-        (
-            Settings::default().set(mechanisms, "PLAIN"),
-            "asks for no login",
-        ),
         (
             settings().with("listener.name.controller.", [(mechanisms, "PLAIN")]),
             "asks for no login",

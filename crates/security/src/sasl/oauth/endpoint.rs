@@ -1,21 +1,29 @@
 //! A URL of an identity provider (`https:`, `http:`, `file:`), and reading from it, which blocks.
-//! No redirect is followed, and no error quotes what was read (CVE-2025-27817). Not here: what the
-//! content means.
+//! No error quotes what was read (CVE-2025-27817), except the description of an OAuth error
+//! response. Not here: what the content means.
 
 use std::io::Read;
-use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use ureq::Agent;
-use ureq::http::{Response, Uri};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use serde_json::Value;
+use ureq::http::request::Builder;
+use ureq::http::{Request, Response, Uri};
 
-use crate::sasl::{LoginRules, jaas, keys};
-use crate::tls::{provider, trusted_certificates};
+use crate::sasl::http::{BODY_BYTES_MAX, HttpClient, HttpError, proxy_for};
+use crate::sasl::{LoginRules, keys};
 use crate::{InvalidKey, Properties, Secret};
 
-/// Longest token response or key set.
-const CONTENT_BYTES_MAX: u64 = 1 << 20;
+/// Maximum length of a provider's error description in a message.
+const DESCRIPTION_CHARS_MAX: usize = 300;
+/// The error codes of RFC 6749, section 5.2.
+const ERROR_CODES: [&str; 6] = [
+    "invalid_request",
+    "invalid_client",
+    "invalid_grant",
+    "invalid_scope",
+    "unauthorized_client",
+    "unsupported_grant_type",
+];
 /// For connecting, and again for reading. A client gives a whole connection ten seconds.
 const TIMEOUT_MS_DEFAULT: u64 = 4000;
 const TIMEOUT_MS_MAX: u64 = 120_000;
@@ -24,10 +32,10 @@ pub(super) struct Endpoint {
     /// Errors name the key, since a URL may hold a password.
     key: &'static str,
     url: String,
-    /// Of JAAS: they may name a truststore.
-    options: Properties,
-    connect_timeout: Duration,
-    read_timeout: Duration,
+    client: HttpClient,
+    first_backoff: Duration,
+    /// No retry of a token request begins later than this.
+    retry_for: Duration,
 }
 
 impl Endpoint {
@@ -49,13 +57,10 @@ impl Endpoint {
                 "write an https://, http:// or file:/// URL",
             ));
         }
-        let is_unread =
-            |name: &str| name.starts_with("ssl.") && !name.starts_with("ssl.truststore.");
-        if options.iter().any(|(name, _)| is_unread(name)) {
-            return Err(jaas::invalid(
-                "of the ssl.* options only ssl.truststore.* are read; take the others out",
-            ));
-        }
+        let backoff = |key, default: u64| {
+            let set = properties.get(key).and_then(|text| text.parse().ok());
+            Duration::from_millis(set.unwrap_or(default).clamp(1, TIMEOUT_MS_MAX))
+        };
         let timeout = |key| {
             let set = keys::number(properties, key, 1..=TIMEOUT_MS_MAX)?;
             Ok(Duration::from_millis(set.unwrap_or(TIMEOUT_MS_DEFAULT)))
@@ -63,9 +68,13 @@ impl Endpoint {
         Ok(Some(Endpoint {
             key,
             url: url.to_owned(),
-            options: options.clone(),
-            connect_timeout: timeout("sasl.login.connect.timeout.ms")?,
-            read_timeout: timeout("sasl.login.read.timeout.ms")?,
+            first_backoff: backoff("sasl.login.retry.backoff.ms", 100),
+            retry_for: backoff("sasl.login.retry.backoff.max.ms", 2000),
+            client: HttpClient {
+                tls: options.clone(),
+                connect_timeout: timeout("sasl.login.connect.timeout.ms")?,
+                read_timeout: timeout("sasl.login.read.timeout.ms")?,
+            },
         }))
     }
 
@@ -78,17 +87,34 @@ impl Endpoint {
         match self.file().map(std::fs::File::open) {
             Some(Ok(file)) => self.content(file),
             Some(Err(error)) => Err(self.failed(format!("cannot be opened: {error}"))),
-            None => self.body(self.agent()?.get(&self.url).call()),
+            None => self.body(self.send(Request::get(&self.url), ""), &[]),
         }
     }
 
-    pub(super) fn post_form(&self, authorization: &Secret, form: &str) -> Result<String, String> {
-        let request = self.agent()?.post(&self.url);
-        let request = request
-            .header("Authorization", authorization.expose())
-            .header("Accept", "application/json")
-            .content_type("application/x-www-form-urlencoded");
-        self.body(request.send(form))
+    /// Retries transient failures. An error contains none of the `secrets`.
+    pub(super) fn post_form(
+        &self,
+        authorization: &Secret,
+        form: &str,
+        secrets: &[Secret],
+    ) -> Result<String, String> {
+        let (began, mut backoff) = (Instant::now(), self.first_backoff);
+        loop {
+            let request = Request::post(&self.url)
+                .header("Authorization", authorization.expose())
+                .header("Accept", "application/json")
+                .header("Content-Type", "application/x-www-form-urlencoded");
+            let outcome = self.send(request, form);
+            let is_retriable = match &outcome {
+                Ok(response) => matches!(response.status().as_u16(), 408 | 429 | 500 | 502..=504),
+                Err(error) => error.is_retriable(),
+            };
+            if !is_retriable || began.elapsed() + backoff > self.retry_for {
+                return self.body(outcome, secrets);
+            }
+            std::thread::sleep(backoff);
+            backoff *= 2;
+        }
     }
 
     /// A sentence with the endpoint as its subject.
@@ -96,45 +122,22 @@ impl Endpoint {
         format!("{} {what}", self.key)
     }
 
-    /// Made for each request: they are minutes apart, and the trusted CAs may have changed.
-    fn agent(&self) -> Result<Agent, String> {
-        let roots = match self.url.starts_with("http:") {
-            true => Vec::new(),
-            false => trusted_certificates(&self.options).map_err(|invalid| {
-                self.failed(format!(
-                    "cannot be trusted: check the option {}",
-                    invalid.key
-                ))
-            })?,
-        };
-        let roots = roots
-            .iter()
-            .map(|der| Certificate::from_der(der).to_owned());
-        let tls = TlsConfig::builder()
-            .root_certs(RootCerts::Specific(Arc::new(roots.collect())))
-            .unversioned_rustls_crypto_provider(Arc::new(provider()));
-        let config = Agent::config_builder()
-            .tls_config(tls.build())
-            .proxy(None)
-            .max_redirects(0)
-            .http_status_as_error(false)
-            .timeout_connect(Some(self.connect_timeout))
-            .timeout_global(Some(self.connect_timeout + self.read_timeout));
-        Ok(config.build().into())
+    fn send(&self, request: Builder, body: &str) -> Result<Response<Vec<u8>>, HttpError> {
+        let request = request.body(Vec::from(body)).map_err(ureq::Error::from)?;
+        self.client.send(&request, proxy_for(request.uri()))
     }
 
-    fn body(&self, answer: Result<Response<ureq::Body>, ureq::Error>) -> Result<String, String> {
-        let response = answer.map_err(|error| match error {
-            ureq::Error::Io(error) => self.failed(format!("cannot be reached: {error}")),
-            ureq::Error::Rustls(error) => self.failed(format!("cannot be reached: {error}")),
-            ureq::Error::HostNotFound => self.failed("does not resolve"),
-            ureq::Error::Timeout(_) => self.failed("did not answer in time"),
-            _ => self.failed("gave no HTTP answer"),
-        })?;
+    fn body(
+        &self,
+        outcome: Result<Response<Vec<u8>>, HttpError>,
+        secrets: &[Secret],
+    ) -> Result<String, String> {
+        let response = outcome.map_err(|error| self.failed(error))?;
         match response.status().as_u16() {
-            200 | 201 => self.content(response.into_body().into_reader()),
+            200 | 201 => self.content(response.body().as_slice()),
             status @ (400 | 401 | 403) => Err(self.failed(format!(
-                "refused the request with HTTP {status}; check client id, secret and scope"
+                "refused the request with HTTP {status}{}; check client id, secret and scope",
+                description(response.body(), secrets)
             ))),
             status => Err(self.failed(format!("answered with HTTP {status}"))),
         }
@@ -142,10 +145,26 @@ impl Endpoint {
 
     fn content(&self, reader: impl Read) -> Result<String, String> {
         let mut text = String::new();
-        match reader.take(CONTENT_BYTES_MAX + 1).read_to_string(&mut text) {
-            Ok(bytes) if bytes as u64 <= CONTENT_BYTES_MAX => Ok(text),
-            Ok(_) => Err(self.failed(format!("gave more than {CONTENT_BYTES_MAX} bytes"))),
+        match reader.take(BODY_BYTES_MAX + 1).read_to_string(&mut text) {
+            Ok(bytes) if bytes as u64 <= BODY_BYTES_MAX => Ok(text),
+            Ok(_) => Err(self.failed(format!("gave more than {BODY_BYTES_MAX} bytes"))),
             Err(error) => Err(self.failed(format!("cannot be read: {}", error.kind()))),
         }
     }
+}
+
+/// The code and description of an OAuth error response, each after a colon.
+fn description(body: &[u8], secrets: &[Secret]) -> String {
+    let body: Value = serde_json::from_slice(body).unwrap_or_default();
+    let code = body["error"]
+        .as_str()
+        .filter(|code| ERROR_CODES.contains(code));
+    let is_safe = |text: &&str| !secrets.iter().any(|secret| text.contains(secret.expose()));
+    let text = body["error_description"].as_str().filter(is_safe);
+    let parts = code.into_iter().chain(text);
+    parts
+        .flat_map(|part| ": ".chars().chain(part.chars()))
+        .map(|c| if c.is_control() { ' ' } else { c })
+        .take(DESCRIPTION_CHARS_MAX)
+        .collect()
 }

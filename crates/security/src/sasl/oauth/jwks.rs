@@ -4,12 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jsonwebtoken::Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
-use jsonwebtoken::{Algorithm, DecodingKey};
 use serde_json::Value;
 
 use super::cache::Cache;
 use super::endpoint::Endpoint;
+use super::jwk::PublicKey;
 use super::jwt::Jwt;
 use crate::sasl::keys;
 use crate::{InvalidKey, Properties};
@@ -18,43 +17,6 @@ use crate::{InvalidKey, Properties};
 const KEYS_TRIED_MAX: usize = 4;
 /// Between two requests in the background, whatever the keys say.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
-
-struct PublicKey {
-    id: Option<String>,
-    /// They follow from the key, never from the token: else a public key would do as the secret of
-    /// an HMAC.
-    algorithms: Vec<Algorithm>,
-    key: DecodingKey,
-}
-
-impl PublicKey {
-    /// `None` for a key of another kind or use, of which a provider may publish some.
-    fn parse(jwk: &Value) -> Option<PublicKey> {
-        let text = |name: &str| jwk[name].as_str();
-        let number = |name: &str| Some(text(name)?.trim_end_matches('='));
-        let point = || Some(DecodingKey::from_ec_components(number("x")?, number("y")?));
-        let (key, mut algorithms) = match (text("kty")?, text("crv")) {
-            ("RSA", _) => (
-                DecodingKey::from_rsa_components(number("n")?, number("e")?),
-                vec![RS256, RS384, RS512, PS256, PS384, PS512],
-            ),
-            ("EC", Some("P-256")) => (point()?, vec![ES256]),
-            ("EC", Some("P-384")) => (point()?, vec![ES384]),
-            ("OKP", Some("Ed25519")) => {
-                (DecodingKey::from_ed_components(number("x")?), vec![EdDSA])
-            }
-            _ => return None,
-        };
-        if let Some(only) = text("alg") {
-            algorithms.retain(|algorithm| only.parse().ok() == Some(*algorithm));
-        }
-        matches!(text("use"), None | Some("sig")).then_some(PublicKey {
-            id: text("kid").map(str::to_owned),
-            algorithms,
-            key: key.ok()?,
-        })
-    }
-}
 
 pub(super) struct KeySet {
     keys: Vec<PublicKey>,
@@ -77,16 +39,13 @@ impl KeySet {
     }
 
     pub(super) fn has_signed(&self, token: &Jwt<'_>) -> bool {
-        let Some(Ok(algorithm)) = token.header["alg"].as_str().map(str::parse) else {
+        let Some(algorithm) = token.header["alg"].as_str() else {
             return false;
         };
         let keys = self.named(token.header["kid"].as_str());
-        let keys = keys.filter(|key| key.algorithms.contains(&algorithm));
-        keys.take(KEYS_TRIED_MAX).any(|key| {
-            let signed = token.signed.as_bytes();
-            jsonwebtoken::crypto::verify(token.signature, signed, &key.key, algorithm)
-                .unwrap_or(false)
-        })
+        keys.filter(|key| key.supports(algorithm))
+            .take(KEYS_TRIED_MAX)
+            .any(|key| key.verifies(algorithm, token.signed.as_bytes(), token.signature))
     }
 }
 

@@ -40,6 +40,8 @@ enum Source {
         endpoint: Endpoint,
         authorization: Secret,
         form: String,
+        /// The forms in which a provider may quote the client secret.
+        secrets: [Secret; 3],
     },
     File(Endpoint),
     Unsecured {
@@ -151,8 +153,9 @@ impl Source {
                 endpoint,
                 authorization,
                 form,
+                secrets,
             } => {
-                let answer = endpoint.post_form(authorization, form)?;
+                let answer = endpoint.post_form(authorization, form, secrets)?;
                 let answer: Value = serde_json::from_str(&answer).unwrap_or_default();
                 let text = answer["access_token"]
                     .as_str()
@@ -217,9 +220,12 @@ fn client_credentials(
     if let Some(scope) = value("sasl.oauthbearer.scope", "scope") {
         form = format!("{form}&scope={}", percent_encoded(scope));
     }
+    let basic = BASE64_STANDARD.encode(pair.join(":"));
+    let secret = value(CLIENT_SECRET, "clientSecret").unwrap_or_default();
     Ok(Source::ClientCredentials {
         endpoint,
-        authorization: Secret::new(format!("Basic {}", BASE64_STANDARD.encode(pair.join(":")))),
+        authorization: Secret::new(format!("Basic {basic}")),
+        secrets: [secret.to_owned(), percent_encoded(secret), basic].map(Secret::new),
         form,
     })
 }

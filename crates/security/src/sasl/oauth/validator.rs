@@ -125,6 +125,10 @@ impl Validator {
 
     /// Gives the end of the session.
     fn check_times(&self, token: &Jwt<'_>, now_ms: i64) -> Result<i64, &'static str> {
+        let is_valid = |claim| token.claims[claim].is_null() || token.time_ms(claim).is_some();
+        if !["exp", "nbf", "iat"].into_iter().all(is_valid) {
+            return Err("a time in the token (exp, nbf, iat) is not a number");
+        }
         let expiry_ms = token
             .time_ms("exp")
             .ok_or("the token has no expiry (exp)")?;

@@ -286,8 +286,6 @@ pub(super) const KEYS: &[BrokerKey] = &[
     inert_dynamic("sasl.login.refresh.buffer.seconds", Short, Some("300"), Any, "token tuning"),
     inert_dynamic("sasl.login.refresh.min.period.seconds", Short, Some("60"), Any, "token tuning"),
     inert_dynamic("sasl.login.refresh.window.jitter", Double, Some("0.05"), Any, "token tuning"),
-    inert("sasl.login.retry.backoff.max.ms", Long, Some("10000"), Any, "token tuning"),
-    inert("sasl.login.retry.backoff.ms", Long, Some("100"), Any, "token tuning"),
     inert("sasl.oauthbearer.assertion.algorithm", String, Some("RS256"), Any, "SASL"),
     inert("sasl.oauthbearer.assertion.claim.aud", String, None, Any, "SASL"),
     inert("sasl.oauthbearer.assertion.claim.exp.seconds", Int, Some(
