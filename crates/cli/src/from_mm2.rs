@@ -4,6 +4,7 @@
 //! [`flows`] finds the keys that hold for each flow, [`convert`] translates them; both are pure.
 
 mod convert;
+mod documents;
 mod flows;
 
 use std::fs::OpenOptions;
@@ -14,13 +15,14 @@ use std::path::{Path, PathBuf};
 use clap::Parser;
 
 use self::convert::Mirror;
-use crate::{CliError, properties};
+use crate::CliError;
 
 /// Convert properties of MirrorMaker 2 into configurations of mirrors.
 #[derive(Debug, Parser)]
 #[command(name = "from-mm2")]
 pub(crate) struct FromMm2Arguments {
-    /// Properties of connect-mirror-maker.sh, or of its connectors in a Connect worker.
+    /// Properties of connect-mirror-maker.sh, configs of its connectors (properties or JSON), or
+    /// Kubernetes resources.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Write MIRROR.properties for each flow into this directory. Without it they are printed,
@@ -32,8 +34,16 @@ pub(crate) struct FromMm2Arguments {
 /// Runs the command; the first of the `words` is its name.
 pub(crate) fn run(words: &[String]) -> Result<(), CliError> {
     let arguments = FromMm2Arguments::parse_from(words);
-    let files = arguments.files.iter().map(|path| properties::read(path));
-    let flows = flows::of_files(files.collect::<Result<_, _>>()?).map_err(CliError::Failed)?;
+    let mut configs = Vec::new();
+    for path in &arguments.files {
+        for config in documents::read(path)? {
+            match flows::irrelevance(&config) {
+                Some(reason) => eprintln!("{}: skipped {reason}", path.display()),
+                None => configs.push(config),
+            }
+        }
+    }
+    let flows = flows::of_configs(configs).map_err(CliError::Failed)?;
     let mut are_usable = true;
     for flow in &flows {
         let mirror = convert::mirror(flow, &flows);

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use tarn_mirror::config::patterns::Patterns;
 use tarn_mirror::config::{self, BOOTSTRAP_SERVERS, TOPICS_EXCLUDE, TOPICS_INCLUDE};
 use tarn_security::properties_file::shown_key;
 
@@ -19,8 +20,10 @@ const DEFAULTS: [(&str, &str); 4] = [
     (GROUPS_EXCLUDE, "console-consumer-.*,connect-.*,__.*"),
 ];
 
-/// What MirrorMaker 2 never copies, whatever its lists say.
-const INTERNAL_TOPICS: [&str; 3] = ["__.*", "mm2.*[.]internal", ".*[.]checkpoints[.]internal"];
+/// Topic configs that decide which records a topic keeps.
+const RETENTION_CONFIGS: [&str; 3] = ["retention.ms", "retention.bytes", "cleanup.policy"];
+/// Topic configs that MirrorMaker 2 copies as soon as its exclude list omits them.
+const DURABILITY_CONFIGS: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
 
 /// Keys of a flow that only change their names. Of two spellings the later one wins.
 const RENAMED: [(&str, &str); 9] = [
@@ -69,7 +72,11 @@ const STRUCTURE: [&str; 6] = [
 ];
 
 /// Why a key becomes nothing, by a part of its name; the first row that fits counts.
-const REASONS: [(&[&str], &str); 10] = [
+const REASONS: [(&[&str], &str); 11] = [
+    (
+        &["source.authentication", "source.tls."],
+        "Kubernetes secrets are not read: add the sasl.* and ssl.* configs (docs/security.md)",
+    ),
     (
         &["target.", "producer."],
         "not needed: Tarn is the target, and appends the batches itself",
@@ -142,6 +149,7 @@ pub(super) fn mirror(flow: &Flow, all: &[Flow]) -> Mirror {
     left.retain(|key, _| !STRUCTURE.contains(&key.as_str()));
     mirror.take_consumer_keys(&mut left);
     mirror.take_lists(&mut left);
+    mirror.explain_excluded_configs();
     mirror.take_intervals(&mut left);
     mirror.take_policy(flow, all, &mut left);
     mirror.explain(left.keys());
@@ -165,7 +173,6 @@ impl Mirror {
             self.keys
                 .extend(left.remove(theirs).map(|value| (ours, value)));
         }
-        self.exclude_topics(INTERNAL_TOPICS.map(String::from));
         let mut switch = |key| {
             left.remove(key)
                 .map(|it| it.trim().eq_ignore_ascii_case("true"))
@@ -195,6 +202,35 @@ impl Mirror {
         }
     }
 
+    fn explain_excluded_configs(&mut self) {
+        let list = self
+            .keys
+            .get(CONFIGS_EXCLUDE)
+            .map(|it| crate::mirrors::comma_list(it));
+        // `check` reports an invalid list.
+        let Some(Ok(excluded)) = list.map(|list| Patterns::new(&list)) else {
+            return;
+        };
+        let mut remark = |keys: &[&str], if_excluded: bool, text: &str| {
+            let mut keys = keys.to_vec();
+            keys.retain(|key| excluded.matches(key) == if_excluded);
+            if !keys.is_empty() {
+                self.remarks.push(format!("{}: {text}", keys.join(", ")));
+            }
+        };
+        remark(
+            &RETENTION_CONFIGS,
+            true,
+            "excluded, but a mirror topic has no retention of its own: it deletes what the source \
+             deletes, and after a failover the destination's values apply at once",
+        );
+        remark(
+            &DURABILITY_CONFIGS,
+            false,
+            "not copied unless you add them to mirror.topic.properties.include",
+        );
+    }
+
     fn take_intervals(&mut self, left: &mut BTreeMap<String, String>) {
         for (theirs, ours) in INTERVALS {
             let seconds = left
@@ -215,14 +251,31 @@ impl Mirror {
         let policy = left.remove("replication.policy.class").unwrap_or_default();
         let separator = left.remove("replication.policy.separator");
         let separator = separator.as_deref().map_or(".", str::trim);
+        let is_off = |value: String| !value.trim().eq_ignore_ascii_case("true");
+        let keeps_dots = left.remove("replication.policy.internal.topic.separator.enabled");
+        let dot = literal(if keeps_dots.is_some_and(is_off) {
+            "."
+        } else {
+            separator
+        });
+        // Internal topics, which MirrorMaker 2 never copies, whatever its lists say.
+        self.exclude_topics([
+            "__.*".to_owned(),
+            "[.].*".to_owned(),
+            format!("mm2.*{dot}internal"),
+            format!(".*{dot}checkpoints{dot}internal"),
+        ]);
+        let alias = |key: &str, name: &String| flow.keys.get(key).unwrap_or(name).trim().to_owned();
         match policy.trim().rsplit('.').next() {
             Some("IdentityReplicationPolicy") => {}
             Some("" | "DefaultReplicationPolicy") => {
-                // These came from the target, and MirrorMaker 2 does not send them back.
-                self.exclude_topics([format!("{target}{separator}").replace('.', "[.]") + ".*"]);
-                self.remarks.push(format!(
-                    "topics keep their names: consumers of {source}{separator}NAME must read NAME"
-                ));
+                self.exclude_topics(came_from(&alias("target.cluster.alias", target), separator));
+                let prefix = alias("source.cluster.alias", source) + separator;
+                if !prefix.is_empty() {
+                    self.remarks.push(format!(
+                        "topics keep their names: consumers of {prefix}NAME must read NAME"
+                    ));
+                }
             }
             _ => self
                 .remarks
@@ -288,6 +341,23 @@ impl Mirror {
         };
         self.keys.iter().map(line).collect()
     }
+}
+
+/// The topics that `DefaultReplicationPolicy` does not send back to `target`: split at the
+/// separator, their names have the alias as any part but the last. An empty separator splits a name
+/// into characters.
+fn came_from(target: &str, separator: &str) -> Option<String> {
+    let can_be_part = match separator {
+        "" => target.len() == 1,
+        _ => !target.contains(separator),
+    };
+    let (target, separator) = (literal(target), literal(separator));
+    can_be_part.then(|| format!("(.*{separator})?{target}{separator}.+"))
+}
+
+/// A part of a topic name as a regular expression.
+fn literal(text: &str) -> String {
+    text.replace('.', "[.]")
 }
 
 /// A value as a properties file holds it.
