@@ -100,7 +100,8 @@ impl IdentityProvider {
         }
     }
 
-    /// The URL of a path: `/token`, `/jwks`, or `/moved`, which redirects to `/token`.
+    /// The URL of a path: `/token`, `/jwks`, `/moved`, which redirects to `/token`, or `/flaky`,
+    /// which is `/token` after one HTTP 503.
     #[must_use]
     pub fn url(&self, path: &str) -> String {
         format!("{}://localhost:{}{path}", self.scheme, self.port)
@@ -140,6 +141,12 @@ impl IdentityProvider {
         let mut state = lock(&self.state);
         state.key = SigningKey::Rs256(key);
         state.key_id += 1;
+    }
+
+    /// Its current public key.
+    #[must_use]
+    pub fn jwk(&self) -> Value {
+        lock(&self.state).jwk()
     }
 
     /// How often a path was asked for.
@@ -241,12 +248,14 @@ fn serve(stream: impl Read + Write, state: &Mutex<State>) -> io::Result<()> {
         .and_then(|line| line.split(' ').nth(1))
         .unwrap_or_default();
     let mut state = lock(state);
+    let is_first = !state.paths.iter().any(|asked| asked == path);
     state.paths.push(path.to_owned());
-    let error = json!({"error": ERROR_PAGE});
+    let error = json!({"error": ERROR_PAGE, "error_description": "unknown client"});
     let (status, body) = match (path, client) {
         _ if state.is_down => ("503 Service Unavailable", error),
         ("/jwks", _) => ("200 OK", json!({"keys": [state.jwk()]})),
-        ("/token", Some(id)) => (
+        ("/flaky", _) if is_first => ("503 Service Unavailable", error),
+        ("/token" | "/flaky", Some(id)) => (
             "200 OK",
             json!({"access_token": state.token(&id, |_, _| {})}),
         ),

@@ -169,6 +169,14 @@ impl Identity {
         Self::new(&params(name, THIS_HOST).self_signed(&key).unwrap(), &key)
     }
 
+    /// Self-signed and marked as a CA, as `openssl req -x509` makes it.
+    #[must_use]
+    pub fn self_signed_ca(name: &str) -> Self {
+        let (key, mut params) = (new_key(), params(name, THIS_HOST));
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        Self::new(&params.self_signed(&key).unwrap(), &key)
+    }
+
     fn new(certificate: &rcgen::Certificate, key: &KeyPair) -> Self {
         let dir = Scratch::new("pki");
         let write = |name: &str, text: String| fs::write(dir.path().join(name), text).unwrap();

@@ -1,0 +1,104 @@
+//! The forms in which MirrorMaker 2 is deployed, and the topics it selects.
+
+use regex::Regex;
+use serde_json::{Value, json};
+use tarn_tests::process::Output;
+
+use super::{assert_output, run};
+
+fn convert(file: &str) -> Output {
+    run("mirrors from-mm2 c", &[("c", file.as_bytes())], &[])
+}
+
+/// The expected values are those of `MirrorSourceConnector.shouldReplicateTopic` in Kafka 4.3.1.
+#[test]
+fn a_converted_mirror_excludes_the_topics_that_mirrormaker_excludes() {
+    let topics = "orders drivers dr.a b.dr.a a.dr dr-a us-east-a .a a.checkpoints.internal \
+        a-checkpoints-internal mm2-a-internal";
+    for (separator, target, excluded) in [
+        (".", "dr", "dr.a b.dr.a .a a.checkpoints.internal"),
+        ("", "dr", ".a mm2-a-internal"),
+        ("", "", ".a mm2-a-internal"),
+        ("-", "dr", "dr-a .a a-checkpoints-internal mm2-a-internal"),
+        ("-", "us-east", ".a a-checkpoints-internal mm2-a-internal"),
+    ] {
+        for form in [
+            "clusters=a,dr\na.bootstrap.servers=a:9092\na->dr.enabled=true",
+            "source.cluster.bootstrap.servers=a:9092",
+        ] {
+            let output = convert(&format!(
+                "{form}\nsource.cluster.alias=\ntarget.cluster.alias={target}\n\
+                 replication.policy.separator={separator}"
+            ));
+            assert_output(&output, 0, &[]);
+            let mut lines = output.stdout.lines();
+            let list = lines.find_map(|line| line.strip_prefix("mirror.topics.exclude="));
+            let pattern = Regex::new(&format!("^({})$", list.unwrap().replace(',', "|"))).unwrap();
+            let found: Vec<&str> = topics
+                .split(' ')
+                .filter(|it| pattern.is_match(it))
+                .collect();
+            assert_eq!(found.join(" "), excluded, "{pattern}");
+            assert_eq!(
+                output.stderr.contains("must read NAME"),
+                !separator.is_empty()
+            );
+        }
+    }
+}
+
+fn connector(kind: &str, key: &str, value: &str) -> Value {
+    json!({"connector.class": format!("org.apache.kafka.connect.mirror.Mirror{kind}Connector"),
+        "clusters": "a,dr", "source.cluster.alias": "a", "target.cluster.alias": "dr",
+        "source.cluster.bootstrap.servers": "a:9092", "tasks.max": 4, key: value})
+}
+
+const CONVERTED: [&str; 3] = [
+    "--mirror a-to-dr",
+    "servers=a:9092\n",
+    "topics.include=orders\n",
+];
+
+#[test]
+fn connector_configs_convert_however_they_are_wrapped() {
+    let source = connector("Source", "topics", "orders");
+    let dedicated = "clusters=a,dr\na.bootstrap.servers=a:9092\na->dr.enabled=true\ntopics=orders";
+    for document in [
+        source.clone(),
+        json!({"name": "mm2", "config": source}),
+        json!({"mm2": {"info": {"config": source}, "status": {}}}),
+        json!({"connectorName": "mm2", "connectorConfiguration": source}),
+        json!({"kind": "KafkaConnector", "spec": {"class": "MirrorSource", "config": source}}),
+        json!({"items": [{"kind": "ConfigMap", "data": {"mm2.properties": dedicated}}]}),
+        json!({"kind": "KafkaMirrorMaker2", "spec": {"target": {"alias": "dr"}, "mirrors": [{
+            "source": {"alias": "a", "bootstrapServers": "a:9092"},
+            "sourceConnector": {}, "topicsPattern": "orders"}]}}),
+    ] {
+        assert_output(&convert(&format!("{document:#}")), 0, &CONVERTED);
+    }
+    let heartbeat = connector("Heartbeat", "source.cluster.alias", "back");
+    let all =
+        convert(&json!([connector("Checkpoint", "groups", "g"), heartbeat, source]).to_string());
+    assert_output(&all, 0, &CONVERTED);
+    assert_output(
+        &all,
+        0,
+        &["groups.include=g\n", "skipped the MirrorHeartbeat"],
+    );
+    assert_eq!(all.stdout.matches("--create").count(), 1);
+    assert_output(
+        &convert("{\n\"topics\": orders}"),
+        1,
+        &["invalid JSON", "line 2"],
+    );
+}
+
+#[test]
+fn an_excluded_retention_is_named_as_lost_behavior() {
+    let config = connector("Source", "config.properties.exclude", "retention.ms");
+    let remarks = [
+        "retention.ms: excluded, but",
+        "mirror.topic.properties.include",
+    ];
+    assert_output(&convert(&config.to_string()), 0, &remarks);
+}
