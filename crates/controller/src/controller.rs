@@ -265,7 +265,7 @@ impl Controller {
     /// Whether other nodes belong to this cluster, or may come. A lone node with both roles takes
     /// no registration and no heartbeat from outside before its kraft.version is 1.
     pub fn expects_others(&self) -> bool {
-        self.settings.has_observers() || self.voters().is_dynamic()
+        self.settings.has_peers() || self.voters().is_dynamic()
     }
 
     /// Whether this node is the only voter: no other can lead the quorum.
