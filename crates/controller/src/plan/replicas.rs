@@ -10,7 +10,7 @@ use crate::ApiError;
 
 /// Replicas for so many partitions: round robin over the brokers that may lead, from `start` on.
 /// The replicas of a partition stand in different racks as long as there are any. A broker without
-/// a rack is one of its own.
+/// a rack is one of its own. Brokers that are down are used only when the live ones do not suffice.
 pub(super) fn place(
     image: &Image,
     partitions: usize,
@@ -23,16 +23,17 @@ pub(super) fn place(
             message,
         ))
     };
-    let ring = ring(image);
+    let (down, ring) = (ring(image, false), ring(image, true));
     if factor < 1 {
         return refuse(format!(
             "replication factor must be at least 1, {factor} was asked for"
         ));
     }
     let factor = factor as usize;
-    if factor > ring.len() {
+    if ring.is_empty() || factor > ring.len() + down.len() {
         return refuse(format!(
-            "replication factor {factor} needs {factor} live brokers, there are {}",
+            "replication factor {factor} needs {factor} brokers; {} are registered, {} are live",
+            ring.len() + down.len(),
             ring.len()
         ));
     }
@@ -42,6 +43,10 @@ pub(super) fn place(
         let mut used: Vec<&Str> = Vec::new();
         let mut chosen = Vec::with_capacity(factor);
         while chosen.len() < factor {
+            if left.is_empty() {
+                left.clone_from(&down);
+                left.rotate_left((start + partition) % down.len());
+            }
             let is_new = |broker: &&BrokerImage| {
                 broker
                     .rack
@@ -61,11 +66,11 @@ pub(super) fn place(
     Ok((0..partitions).map(replicas).collect())
 }
 
-/// The live brokers, neighbours in different racks where that is possible.
-fn ring(image: &Image) -> Vec<&BrokerImage> {
+/// The live brokers or the others, neighbours in different racks where that is possible.
+fn ring(image: &Image, is_live: bool) -> Vec<&BrokerImage> {
     let mut racks: BTreeMap<Option<&Str>, Vec<&BrokerImage>> = BTreeMap::new();
-    let live = image.brokers().values().filter(|broker| broker.is_active());
-    for broker in live {
+    let brokers = image.brokers().values();
+    for broker in brokers.filter(|broker| broker.is_active() == is_live) {
         racks.entry(broker.rack.as_ref()).or_default().push(broker);
     }
     let longest = racks.values().map(Vec::len).max().unwrap_or(0);
