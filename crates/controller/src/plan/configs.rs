@@ -190,6 +190,12 @@ fn new_value(
         return Ok(None);
     }
     let def = definition(ctx, resource, &op.key)?;
+    let is_one_broker = resource.kind == ResourceType::BROKER && !resource.name.is_empty();
+    if is_one_broker && *op.key == *"min.insync.replicas" && op.change != ConfigChange::Delete {
+        let message = "min.insync.replicas cannot be set for a single broker: set it for the \
+                       topic, or as the cluster default";
+        return Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
+    }
     let value = match &op.change {
         ConfigChange::Delete => return Ok(None),
         ConfigChange::Set(value) => value.clone(),
