@@ -507,6 +507,7 @@ fn quorum(settings: &Settings, voters: VoterHistory) -> tarn_raft::Settings {
     tarn_raft::Settings {
         election_timeout_ms: settings.election_timeout_ms,
         fetch_timeout_ms: settings.fetch_timeout_ms,
+        first_election_wait_ms: settings.election_timeout_ms.saturating_mul(3),
         seed,
         directory: (!settings.directory_id.is_zero())
             .then_some(DirectoryId(settings.directory_id.0)),

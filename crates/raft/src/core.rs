@@ -34,6 +34,10 @@ pub struct Settings {
     /// heard by a majority for 1.5 times this resigns. A Fetch is sent again after half of it, so
     /// a leader makes nobody wait that long.
     pub fetch_timeout_ms: i64,
+    /// How long a node that has seen no leader since startup waits for the pre-votes of all voters
+    /// once it has a majority. When voters start together, the most complete log then wins even if
+    /// one of them has a stale or empty disk.
+    pub first_election_wait_ms: i64,
     /// Seed of the election timers and of the ids of Fetches; must differ between nodes and
     /// between starts.
     pub seed: u64,
@@ -50,6 +54,7 @@ impl Settings {
             bootstrap: Vec::new(),
             election_timeout_ms: 1_000,
             fetch_timeout_ms: 2_000,
+            first_election_wait_ms: 0,
             seed,
         }
     }
@@ -85,6 +90,8 @@ pub struct Core {
     pub(crate) next_to_ask: usize,
     /// How many of the next ballots are short, because the leader is known to be gone.
     pub(crate) quick_ballots: u32,
+    /// From when a majority of pre-votes is enough; see [`Settings::first_election_wait_ms`].
+    pub(crate) majority_suffices_ms: Option<i64>,
     random: u64,
     next_request: u64,
 }
@@ -149,6 +156,7 @@ impl Core {
             clock: CoreClock::new(),
             next_to_ask: 0,
             quick_ballots: 0,
+            majority_suffices_ms: None,
             random: settings.seed | 1,
             next_request: settings.seed,
             settings,

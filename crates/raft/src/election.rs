@@ -109,7 +109,7 @@ impl Core {
             let (_, fetch) = self.new_fetch();
             self.send(leader, fetch);
         }
-        let majority = self.majority();
+        let (majority, voters) = (self.majority(), self.voters().len());
         let (ballot, is_pre_vote) = match &mut self.role {
             Role::Prospective(ballot) => (ballot, true),
             Role::Candidate(ballot) => (ballot, false),
@@ -126,7 +126,11 @@ impl Core {
         // A lost ballot waits for its deadline, which is the back-off before the next try.
         if ballot.granted.len() >= majority {
             if is_pre_vote {
-                self.become_candidate(now_ms);
+                let until_ms = now_ms.saturating_add(self.settings.first_election_wait_ms);
+                let has_waited = *self.majority_suffices_ms.get_or_insert(until_ms) <= now_ms;
+                if has_waited || ballot.granted.len() >= voters {
+                    self.become_candidate(now_ms);
+                }
             } else {
                 self.become_leader(now_ms);
             }

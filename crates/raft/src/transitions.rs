@@ -212,6 +212,7 @@ impl Core {
     }
 
     pub(crate) fn raise_high_watermark(&mut self, offset: i64) {
+        self.majority_suffices_ms = Some(i64::MIN);
         if self.high_watermark.is_none_or(|known| known < offset) {
             self.high_watermark = Some(offset);
             self.actions.push(Action::HighWatermark(offset));

@@ -129,3 +129,33 @@ fn a_lost_fetch_is_sent_again_by_the_next_tick_and_another_is_not() {
     core.step(Event::FetchLost(request), 51);
     assert!(fetch(&core.step(Event::Tick, 52)).is_some());
 }
+
+#[test]
+fn the_first_election_after_a_start_waits_a_while_for_all_voters() {
+    let settings = Settings {
+        first_election_wait_ms: 500,
+        ..Settings::new(ME, vec![ME, LEADER, THIRD])
+    };
+    let election = Election {
+        epoch: EPOCH,
+        ..Election::default()
+    };
+    let history = EpochHistory::new(0..30, vec![(4, 0)]);
+    let mut core = Core::new(settings, election, history, None).unwrap();
+    core.step(Event::Start, 0);
+    assert_eq!(pre_votes(&core.step(Event::Tick, 2_000)), 2);
+    let stands = |core: &mut Core, voter, now_ms| {
+        let granted = Message::VoteReply {
+            epoch: EPOCH,
+            leader: None,
+            granted: true,
+            pre_vote: true,
+        };
+        core.step(Event::Receive(voter, granted), now_ms);
+        matches!(core.role(), Role::Candidate(_))
+    };
+    assert!(!stands(&mut core, THIRD, 2_000));
+    assert!(stands(&mut core.clone(), LEADER, 2_001));
+    assert!(!stands(&mut core, THIRD, 2_499));
+    assert!(stands(&mut core, THIRD, 2_500));
+}
