@@ -159,9 +159,14 @@ impl EventLoop {
     pub(super) fn commit(&mut self, group: Group) -> Result<(), ControllerError> {
         let end_before = self.journal.end_offset();
         let mut records = group.accepted.iter().flat_map(|(records, _)| records);
-        self.may_use_ballast = !records.any(creates);
+        // One full disk must not block a quorum of several. Its leader uses the reserved space as a
+        // follower does, and halts when that is gone, so that another voter takes over.
+        let has_successor = self.core.voters().len() > 1;
+        self.may_use_ballast = has_successor || !records.any(creates);
         let written = self.write_all(&group.batches);
         let short = matches!(&written, Err(ControllerError::Log(error)) if error.is_shortage());
+        let short =
+            short && !(has_successor && written.as_ref().is_err_and(ControllerError::is_no_space));
         match written {
             Ok(()) => {
                 self.bytes_since_snapshot += group.batches.bytes() as u64;
