@@ -286,12 +286,16 @@ impl LogDir {
         }
     }
     /// Renames the folder of a partition that nobody knows out of the way, and forgets the lines of
-    /// its name. Gives the new path.
+    /// its name. Closes its log if that is open. Gives the new path.
     pub fn set_aside(&self, stray: &PartitionDir) -> Result<PathBuf, LogError> {
         self.state.check_online()?;
         let key = (stray.topic.clone(), stray.partition);
         let busy = self.busy(&key);
         let _one_at_a_time = busy.lock();
+        let open = self.logs.lock().remove(&key);
+        if let Some(log) = open {
+            log.abandon();
+        }
         let away = self.path.join(names::stray_dir(&key.0, key.1));
         fs::rename(&stray.path, &away).map_err(|e| LogError::Io {
             context: "cannot rename",

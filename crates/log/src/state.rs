@@ -177,6 +177,11 @@ impl LogDirState {
     pub fn path(&self) -> &Path {
         &self.dir
     }
+    /// Free space of its file system, if that can be determined.
+    pub fn free_bytes(&self) -> Option<u64> {
+        let space = rustix::fs::statvfs(&self.dir).ok()?;
+        Some(space.f_bavail.saturating_mul(space.f_frsize))
+    }
     /// For metrics.
     pub fn counters(&self) -> &DirCounters {
         &self.counters

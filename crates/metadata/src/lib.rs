@@ -33,6 +33,7 @@ pub use image::{
     QuotaKey, ResourceType, ScramCredential, ScramUsers, TopicImage, Topics,
 };
 pub use image::{Failover, MIRROR_PARTITION_FORMAT, MirrorPartitionImage, StaleReplicas};
+pub use image::{LogEnd, ReplicaCondition, ReplicaReport, ReportedLogEnd};
 pub use names::{TopicNameProblem, check_topic_name, collision_key, names_collide};
 pub use record::Record;
 pub use replay::Replay;

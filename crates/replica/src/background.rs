@@ -247,6 +247,7 @@ impl ReplicaManager {
             error!("every log directory is offline");
             self.halted.cancel();
         }
+        self.shared.health_changed.notify_one();
     }
 
     /// The log directories that were opened at the start, also those that are offline by now.

@@ -123,6 +123,17 @@ impl HostedPartitions {
         .collect()
     }
 
+    /// The partitions that `which` selects, sorted by topic id and index.
+    pub(crate) fn select(&self, which: impl Fn(&Hosted) -> bool) -> Vec<(Uuid, i32, Hosted)> {
+        let mut selected = Vec::new();
+        for (id, topic) in &self.maps.read().by_id {
+            let partitions = topic.partitions.iter().filter(|(_, hosted)| which(hosted));
+            selected.extend(partitions.map(|(index, hosted)| (*id, *index, hosted.clone())));
+        }
+        selected.sort_by_key(|(id, index, _)| (*id, *index));
+        selected
+    }
+
     /// Every partition that could not be opened.
     pub(crate) fn offline(&self) -> Vec<(Str, i32, Arc<str>)> {
         let maps = self.maps.read();

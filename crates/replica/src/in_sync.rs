@@ -80,6 +80,8 @@ pub(crate) struct Situation {
     pub(crate) high_watermark: i64,
     /// `replica.lag.time.max.ms`.
     pub(crate) lag_max: Duration,
+    /// `min.insync.replicas`.
+    pub(crate) min_in_sync: usize,
 }
 
 /// Of this broker over a partition, for one leader epoch.
@@ -91,6 +93,8 @@ pub(crate) struct Leadership {
     pub(crate) start_offset: i64,
     partition_epoch: i32,
     isr: Vec<NodeId>,
+    /// A replica outside the ISR may be elected.
+    has_eligible: bool,
     followers: Vec<Follower>,
     proposed: Option<Proposed>,
     /// No proposal before this time, because the last one was refused.
@@ -161,6 +165,7 @@ impl Leadership {
             start_offset: log_end,
             partition_epoch: assignment.partition_epoch,
             isr: Vec::new(),
+            has_eligible: false,
             followers: Vec::new(),
             proposed: None,
             refused_until: None,
@@ -171,6 +176,10 @@ impl Leadership {
 
     /// Takes newer metadata of the same leadership.
     pub(crate) fn update(&mut self, assignment: &Assignment, now: Instant) {
+        // A follower that left the ISR has to fetch again before it can rejoin.
+        self.followers
+            .retain(|f| assignment.isr.contains(&f.id) || !self.isr.contains(&f.id));
+        self.has_eligible = assignment.has_eligible;
         self.isr.clone_from(&assignment.isr);
         self.partition_epoch = assignment.partition_epoch;
         let others = assignment.replicas.iter().filter(|&&id| id != self.node);
@@ -282,9 +291,9 @@ impl Leadership {
     }
 
     /// Up to where all replicas that count have the log, of which `own_end` is the leader's part.
-    /// `None`: not known, or fewer than `needed` are in sync, which holds the high watermark up.
+    /// `None`: not known, fewer than `needed` are in sync, or a replica outside the ISR may lead.
     pub(crate) fn replicated_end(&self, own_end: i64, needed: usize) -> Option<i64> {
-        if self.isr.len() < needed {
+        if self.isr.len() < needed || self.has_eligible {
             return None;
         }
         let mut counted = self.followers.iter().filter(|f| self.counts(f));
@@ -333,8 +342,10 @@ impl Leadership {
         let wanted: Vec<NodeId> = std::iter::once(self.node).chain(followers).collect();
         let is_same =
             wanted.len() == self.isr.len() && wanted.iter().all(|id| self.isr.contains(id));
+        let ends_eligibility =
+            self.has_eligible && wanted.len() >= situation.min_in_sync.min(self.replicas());
         // What became of the last proposal is found out by another one.
-        (!is_same || undecided.is_some()).then_some(wanted)
+        (!is_same || ends_eligibility || undecided.is_some()).then_some(wanted)
     }
 
     /// The ISR is proposed; gives the partition epoch for which it holds.

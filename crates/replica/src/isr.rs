@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use tarn_client::Backoff;
+use tarn_metadata::ReplicaReport;
 use tarn_types::{BoxFuture, LeaderEpoch, NodeId};
 use tarn_wire::Uuid;
 use tokio::time::Instant;
@@ -42,6 +43,8 @@ pub struct IsrProposal {
     pub partition_epoch: i32,
     /// The new ISR, each with the broker epoch in which it fetches; −1 = not known.
     pub isr: Vec<(NodeId, i64)>,
+    /// The size of the ISR from which this leader commits.
+    pub min_in_sync: usize,
 }
 
 /// Why a proposal came to nothing.
@@ -65,6 +68,13 @@ pub trait IsrWriter: Send + Sync + 'static {
     /// Notes that replicas of this broker are in other log directories from now on. What is refused
     /// is asked for again. The future must end.
     fn place(&self, replicas: Vec<Located>) -> BoxFuture<'static, Result<(), IsrError>>;
+
+    /// Reports replicas of this broker, which is registered with this epoch. The future must end.
+    fn report(
+        &self,
+        broker_epoch: i64,
+        reports: Vec<ReplicaReport>,
+    ) -> BoxFuture<'static, Result<(), IsrError>>;
 }
 
 /// The task that proposes: at once where a follower may join, by the clock where one may have to

@@ -31,6 +31,7 @@ mod durability;
 mod error;
 mod fetch;
 mod guard;
+mod health;
 mod hosted;
 mod in_sync;
 mod isr;

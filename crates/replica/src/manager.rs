@@ -75,6 +75,8 @@ pub struct ReplicaConfig {
     pub cleaner: CleanerConfig,
     /// `replica.lag.time.max.ms`: a follower that had not everything for so long leaves the ISR.
     pub replica_lag_max: Duration,
+    /// `broker.session.timeout.ms`: how long an election waits for other logs to compare with.
+    pub recovery_wait: Duration,
     /// `replica.selector.class` is Kafka's `RackAwareReplicaSelector`: consumers are sent to an
     /// in-sync replica in their rack (KIP-392).
     pub selects_by_rack: bool,
@@ -97,6 +99,7 @@ impl ReplicaConfig {
             stall_offline_after: OFFLINE_AFTER,
             cleaner: CleanerConfig::default(),
             replica_lag_max: REPLICA_LAG_MAX,
+            recovery_wait: Duration::from_secs(9),
             selects_by_rack: false,
         }
     }
@@ -382,6 +385,7 @@ impl ReplicaManager {
         self.progress
             .send_modify(|progress| progress.in_force = image.offset());
         self.roles_changed.notify_one();
+        self.shared.health_changed.notify_one();
         self.delete(to_delete).await;
         if !to_open.is_empty() {
             self.open(to_open).await;
@@ -643,6 +647,7 @@ impl ReplicaManager {
         while let Some(done) = jobs.join_next().await {
             self.host(Some(done));
         }
+        self.shared.health_changed.notify_one();
     }
 
     /// Syncs the next log of each directory, where no threads do that. False: there was none.
@@ -731,6 +736,7 @@ pub(crate) fn assignment(partition: &PartitionImage) -> Assignment {
         partition_epoch: partition.partition_epoch,
         replicas: partition.replicas.clone(),
         isr: partition.isr.clone(),
+        has_eligible: partition.has_eligible(),
     }
 }
 

@@ -28,10 +28,12 @@ use tarn_wire::{Str, Uuid};
 use tokio::time::Instant;
 
 mod committed;
+mod fault;
 mod follower;
 mod leader;
 mod mirrored;
 
+pub(crate) use fault::Fault;
 pub(crate) use follower::ReplicaAppend;
 pub(crate) use leader::Standing;
 pub use leader::{FollowerStatus, Replicas};
@@ -61,6 +63,8 @@ pub struct Assignment {
     pub replicas: Vec<NodeId>,
     /// In-sync replicas.
     pub isr: Vec<NodeId>,
+    /// A replica outside the ISR may be elected, so nothing is committed.
+    pub has_eligible: bool,
 }
 
 /// A partition hosted by this broker.
@@ -94,6 +98,9 @@ pub struct Partition {
     has_followers: AtomicBool,
     /// This broker leads the partition and has its only replica: nobody else is waited for.
     is_alone: AtomicBool,
+    fault: Mutex<Option<Fault>>,
+    /// Whether `fault` is set, without its lock.
+    has_fault: AtomicBool,
     /// Consumers that wait for the high watermark.
     watchers: WatchList,
     /// Followers that wait for the log end or for news of the high watermark.
@@ -156,6 +163,8 @@ impl Partition {
             role: Mutex::new(Role::Alone),
             has_followers: AtomicBool::new(false),
             is_alone: AtomicBool::new(false),
+            fault: Mutex::default(),
+            has_fault: AtomicBool::new(false),
             watchers: WatchList::default(),
             follower_watchers: WatchList::default(),
         });
@@ -172,6 +181,7 @@ impl Partition {
             }
         });
         partition.advance_high_watermark();
+        partition.check_eligible();
         if partition.is_durable_only()
             && partition.log.durable_end() < partition.log.log_end_offset()
         {
@@ -450,7 +460,7 @@ impl Partition {
     /// Takes over what the image says. Wakes waiters when the epoch or the leader changed; opens
     /// the epoch gate.
     pub(crate) fn update(
-        &self,
+        self: &Arc<Self>,
         assignment: Assignment,
         (membership, mirror_durable): (Option<Arc<Membership>>, bool),
     ) {
@@ -482,6 +492,7 @@ impl Partition {
             self.begin_leadership();
         }
         if changed {
+            self.check_eligible();
             self.advance_high_watermark();
             self.signal_all();
             // Fewer replicas may have to be waited for.
@@ -515,8 +526,9 @@ impl Partition {
     }
 
     /// Takes over what the topic's configuration says of replication.
-    pub(crate) fn configure(&self, config: &TopicConfig) {
+    pub(crate) fn configure(self: &Arc<Self>, config: &TopicConfig) {
         self.store_config(config);
+        self.check_eligible();
         if self.has_followers() && self.advance_high_watermark() {
             self.signal_high_watermark();
         }
@@ -642,6 +654,10 @@ impl Partition {
                 self.offline(&reason)
             }
             LogError::Closed { .. } if self.state.lock().deleted => self.unknown(),
+            LogError::NoSpace { .. } => {
+                self.set_fault(Some(Fault::disk_full()));
+                ReplicaError::Log(error)
+            }
             error => ReplicaError::Log(error),
         }
     }

@@ -16,6 +16,7 @@ use tarn_wire::Str;
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
 
+use crate::health::Reporter;
 use crate::isr::{IsrProposer, IsrWriter};
 use crate::manager::ReplicaManager;
 use crate::partition::Partition;
@@ -89,10 +90,13 @@ impl ReplicaManager {
         self.tasks.spawn(followers.run());
     }
 
-    /// Begins to keep the ISR of the partitions led here.
+    /// Begins to keep the ISR of the partitions led here, and to report the replicas here.
     pub fn keep_isr(self: &Arc<Self>, isr: Arc<dyn IsrWriter>) {
         // A second call is a defect of the server; the first writer stays.
         let _ = self.isr_writer.set(isr.clone());
+        let reports = Reporter::new(self.clone(), isr.clone()).run();
+        self.tasks
+            .spawn(self.cancel.clone().run_until_cancelled_owned(reports));
         let epoch = self.broker_epoch.clone();
         self.tasks
             .spawn(IsrProposer::new(self.clone(), epoch, isr).run());

@@ -2,7 +2,7 @@
 //! found before a reader finds it. Also the rebuilding of indexes that were found wrong, and giving
 //! back blocks that idle logs have reserved. One task for each log directory.
 //!
-//! What follows from damage is not decided here: the log of the broker names it.
+//! A corrupt replica is logged here; `health.rs` has it leave the ISR and be rebuilt.
 //!
 //! Guards F-7: rot is found before a reader finds it.
 
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
 use crate::manager::ReplicaManager;
-use crate::partition::Partition;
+use crate::partition::{Fault, Partition};
 use crate::topic_config;
 
 /// Broker key: bytes read a second from each directory; 0 = no scrub.
@@ -180,12 +180,13 @@ impl Pass {
         self.bytes += step.bytes;
         if let Some(damage) = step.damage {
             self.damaged += 1;
+            partition.set_fault(Some(Fault::Corrupt));
             partition.log().dir_state().counters().damaged.add(1);
             error!(
                 topic = %partition.topic(), partition = partition.index(), offset = damage.offset,
                 file = %damage.file.display(), position = damage.position, reason = damage.reason,
-                "the scrub found records that are not what was written: restore them from another \
-                 copy"
+                "the scrub found records that are not what was written: the replica is rebuilt if \
+                 another one is in sync; otherwise restore them from another copy"
             );
         }
         step.next_offset

@@ -52,6 +52,8 @@ pub(crate) struct Shared {
     /// Partitions that a follower may join by now.
     isr_due: Mutex<Vec<Weak<Partition>>>,
     pub(crate) isr_changed: Notify,
+    /// A replica may have to be reported to the controller.
+    pub(crate) health_changed: Notify,
 }
 
 impl Shared {
@@ -72,6 +74,7 @@ impl Shared {
             follower_moved: Notify::new(),
             isr_due: Mutex::default(),
             isr_changed: Notify::new(),
+            health_changed: Notify::new(),
         })
     }
 

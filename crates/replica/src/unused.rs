@@ -13,6 +13,7 @@ use tracing::{error, warn};
 use crate::directories::Located;
 use crate::hosted::Hosted;
 use crate::manager::{OpenJob, ReplicaManager, assignment, directory_of, is_elsewhere};
+use crate::partition::Partition;
 
 /// Longest wait for the controller to note new directories.
 const PLACE_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -60,6 +61,36 @@ impl ReplicaManager {
             self.open(wanted).await;
             self.roles_changed.notify_one();
         }
+    }
+
+    /// Takes a corrupt replica offline once others have its records. [`Self::open_again`] then sets
+    /// its folder aside and starts a new copy.
+    pub(crate) async fn rebuild(&self, corrupt: &Arc<Partition>) {
+        let _one_at_a_time = self.applying.lock().await;
+        let (image, node) = (self.image(), self.config.node_id);
+        let (topic_id, index) = (corrupt.topic_id(), corrupt.index());
+        let hosted = self.hosted.by_id(&topic_id, index);
+        let is_hosted = matches!(&hosted, Some(Hosted::Online(open)) if Arc::ptr_eq(open, corrupt));
+        let Some(topic) = image.topic_by_id(&topic_id).filter(|_| is_hosted) else {
+            return;
+        };
+        let Some(partition) = topic.partition(index).filter(|p| others_have_it(p, node)) else {
+            return;
+        };
+        corrupt.remove(false);
+        let offline = Hosted::Offline("its log is corrupt and is being rebuilt".into());
+        self.hosted.insert(&topic.name, topic_id, index, offline);
+        self.unopened.lock().push(OpenJob {
+            topic: topic.name.clone(),
+            topic_id,
+            index,
+            directory: directory_of(partition, node),
+            assignment: assignment(partition),
+            is_damaged: true,
+            membership: self.membership_of(&image, topic),
+            config: self.config_of(&image, &topic.name),
+        });
+        self.roles_changed.notify_one();
     }
 
     /// Has replicas placed anew that the metadata has in a directory that is not there. Only while
@@ -151,10 +182,10 @@ impl ReplicaManager {
     }
 }
 
-/// Whether another broker leads the partition, and this one is not in sync.
+/// Whether another broker leads the partition, and this one cannot be elected.
 fn others_have_it(partition: &PartitionImage, node: NodeId) -> bool {
     let leader = partition.leader;
-    leader.is_known() && leader != node && !partition.isr.contains(&node)
+    leader.is_known() && leader != node && !partition.is_candidate(node)
 }
 
 fn is_stray(image: &Image, node: NodeId, found: &tarn_log::PartitionDir) -> bool {

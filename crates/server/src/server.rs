@@ -6,6 +6,7 @@
 
 mod directories;
 mod format;
+mod incarnations;
 pub(crate) mod registration;
 mod serving;
 pub(crate) mod settings;

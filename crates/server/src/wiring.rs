@@ -85,9 +85,16 @@ pub(crate) fn registration(
             .iter()
             .filter_map(|dir| tarn_replica::directory_id(dir))
             .collect(),
-        previous_broker_epoch: -1,
+        previous_broker_epoch: clean_shutdown_epoch(dirs).unwrap_or(-1),
         ..BrokerRegistrationRequest::default()
     }
+}
+
+/// The broker epoch of the last run, if it closed all these directories cleanly (KIP-966).
+fn clean_shutdown_epoch(dirs: &[Arc<LogDir>]) -> Option<i64> {
+    let mut epochs = dirs.iter().map(|dir| dir.clean_shutdown_broker_epoch());
+    let first = epochs.next()?;
+    first.filter(|_| epochs.all(|epoch| epoch == first))
 }
 
 /// The one creator of internal topics, with the broker's own identity. A replication factor below 1
@@ -122,8 +129,8 @@ fn new_topic(image: &Image, topic: InternalTopic) -> NewTopic {
     let replication_factor = match topic.replication_factor {
         asked if asked > 0 => asked,
         _ => image
-            .active_brokers()
-            .count()
+            .brokers()
+            .len()
             .clamp(1, internal_topics::wanted_replicas(image)) as i16,
     };
     NewTopic {

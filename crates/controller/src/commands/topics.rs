@@ -1,6 +1,7 @@
 //! CreateTopics, DeleteTopics, CreatePartitions, ElectLeaders, BumpLeaderEpochs.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use tarn_metadata::config::topic::TOPIC_CONFIGS;
 use tarn_metadata::{Image, Record, TopicImage};
@@ -22,11 +23,15 @@ use tarn_wire::{ErrorCode, Str, Uuid};
 
 use crate::plan::internal_topics::check_deletion;
 use crate::plan::{
-    Bump, Draft, ElectionType, NewTopic, Rules, plan_deletion, plan_election, plan_epoch_bumps,
-    plan_partitions, plan_topic, read_only_refusal,
+    Bump, Draft, ElectionType, NewTopic, Rules, awaits_log_ends, plan_deletion, plan_election,
+    plan_epoch_bumps, plan_partitions, plan_topic, read_only_refusal,
 };
 use crate::{ApiError, Controller, Ctx};
 
+/// Maximum time that an unclean election waits for live replicas to report their log ends.
+const LOG_ENDS_WAIT_MAX: Duration = Duration::from_secs(5);
+/// Election type of ElectLeaders.
+const UNCLEAN: i8 = 1;
 /// Config source codes of DescribeConfigs.
 const SOURCE_TOPIC: i8 = 1;
 const SOURCE_STATIC_BROKER: i8 = 4;
@@ -114,6 +119,18 @@ impl Controller {
     /// ElectLeaders, preferred or unclean, of named partitions or of all that need one.
     pub async fn elect_leaders(&self, request: ElectLeadersRequest) -> ElectLeadersResponse {
         let named = request.topic_partitions.clone().unwrap_or_default();
+        if request.election_type == UNCLEAN {
+            let mut images = self.subscribe();
+            let reported = async {
+                while images
+                    .next()
+                    .await
+                    .is_some_and(|(image, _)| awaits_log_ends(&image))
+                {}
+            };
+            // After the timeout, the election compares the logs that were reported.
+            let _ = tokio::time::timeout(LOG_ENDS_WAIT_MAX, reported).await;
+        }
         let elected = self
             .submit("elect leaders", move |image, _| {
                 elect_leaders(image, &request)
@@ -508,7 +525,7 @@ fn growth_result(name: Str, outcome: Result<(), ApiError>) -> CreatePartitionsTo
 fn elect_leaders(image: &Image, request: &ElectLeadersRequest) -> Planned<ReplicaElectionResult> {
     let kind = match request.election_type {
         0 => ElectionType::Preferred,
-        1 => ElectionType::Unclean,
+        UNCLEAN => ElectionType::Unclean,
         other => {
             return Err(ApiError::new(
                 ErrorCode::INVALID_REQUEST,

@@ -10,6 +10,7 @@ use tarn_wire::messages::{
 };
 
 use super::leaders::replace_broker;
+use super::succession::Kept;
 use super::{Ctx, Draft, Rules, fence_broker, hand_over, leads_for_others, unfence_broker};
 use crate::ApiError;
 
@@ -61,7 +62,15 @@ pub fn plan_registration(
             broker_epoch = known.epoch;
             fenced = known.fenced;
         }
-        Some(_) => lost = replace_broker(image, &ctx.rules, broker, &request.log_dirs),
+        Some(known) => {
+            let kept = match request.previous_broker_epoch {
+                epoch if epoch == known.epoch => Kept::All,
+                // The clean-shutdown marker is from an earlier run, and so is the disk.
+                epoch if (0..known.epoch).contains(&epoch) => Kept::Incomplete,
+                _ => Kept::Unsure,
+            };
+            lost = replace_broker(image, &ctx.rules, broker, &request.log_dirs, kept);
+        }
         None => {}
     }
     let mut records = vec![Record::from(registration_record(

@@ -97,7 +97,8 @@ pub fn plan_directories(image: &Image, broker: NodeId, found: &[InDirectory]) ->
         record.directories = Some(directories);
         if partition.last_known_elr.contains(&broker) {
             // What stands in another directory may be a new, empty log.
-            record.last_known_elr = Some(Vec::new());
+            let others = partition.last_known_elr.iter().filter(|id| **id != broker);
+            record.last_known_elr = Some(others.map(|id| id.0).collect());
         }
         Some(record.into())
     };

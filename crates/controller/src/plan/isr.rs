@@ -9,8 +9,8 @@ use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::{ErrorCode, Uuid};
 
 use super::Rules;
-use super::leaders::eligible;
 use super::reassignment::{PartitionPlace, finish, record};
+use super::succession::{Succession, set_isr};
 use crate::ApiError;
 
 /// A broker epoch that the leader does not know.
@@ -29,6 +29,9 @@ pub struct IsrChange {
     pub partition_epoch: i32,
     /// The new in-sync replicas, each with the broker epoch that it fetched with; −1 if unknown.
     pub isr: Vec<(NodeId, i64)>,
+    /// The leader's `min.insync.replicas`. With that many in sync it commits, so no replica outside
+    /// the ISR stays eligible.
+    pub min_in_sync: usize,
 }
 
 /// Records for what `leader` asks for, and what became of each entry, in order. An entry that
@@ -47,7 +50,13 @@ pub fn plan_isr_changes(
         .map(|change| {
             let (topic, partition) = check(image, leader, change)?;
             let isr: Vec<NodeId> = change.isr.iter().map(|(id, _)| *id).collect();
-            if is_same_set(&partition.isr, &isr) {
+            let succession = Succession {
+                image,
+                rules,
+                topic,
+            };
+            let keeps_eligible = succession.keeps_eligible(&isr, change.min_in_sync);
+            if is_same_set(&partition.isr, &isr) && (keeps_eligible || !partition.has_eligible()) {
                 return Ok(());
             }
             if !changed.insert((change.topic_id, change.partition)) {
@@ -55,8 +64,7 @@ pub fn plan_isr_changes(
                 return Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message));
             }
             let mut now = PartitionImage::clone(partition);
-            now.eligible_leader_replicas = eligible(image, rules, topic, partition, &isr);
-            now.isr = isr;
+            set_isr(&mut now, isr, keeps_eligible);
             finish(image, &mut now);
             let place = PartitionPlace(change.topic_id, change.partition);
             records.push(record(image, place, partition, &now));
@@ -185,6 +193,7 @@ mod tests {
             partition: 0,
             leader_epoch: LeaderEpoch(5),
             partition_epoch: 8,
+            min_in_sync: 1,
             isr: isr
                 .iter()
                 .map(|(id, epoch)| (NodeId(*id), *epoch))

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use tarn_metadata::{
-    BrokerImage, ConfigResource, Image, PartitionImage, Record, ResourceType, TopicImage,
-};
+use tarn_metadata::{Image, PartitionImage, Record, ResourceType, TopicImage};
 use tarn_types::NodeId;
 use tarn_wire::messages::ClearElrRecord;
 use tarn_wire::{ErrorCode, Str, Uuid};
 
+use super::Rules;
 use super::reassignment::{PartitionPlace, record};
-use super::{Rules, is_directory};
+use super::recovery::{self, Logs};
+use super::succession::{Kept, Succession, first_in, has_disk, is_in, lead_alone, live_replicas};
 use crate::ApiError;
 
 /// Leaderships that one rebalance moves at most; the next one goes on.
@@ -25,163 +25,75 @@ pub enum ElectionType {
     Unclean,
 }
 
-/// Records for a broker that stopped serving: it leaves the ISR where others remain, and its
-/// partitions go to another in-sync replica, where there is none to one that may lead all the same
-/// ([`eligible`]), and where there is none either to another live one if the topic allows it. Else
-/// nobody leads them. One pass over all partitions.
+/// Records for a broker that stopped serving: it leaves the ISR where others remain, and the
+/// partitions that it led get another leader where one may be elected.
 pub fn fence_broker(image: &Image, rules: &Rules, broker: NodeId) -> Vec<Record> {
-    leave(image, rules, broker, |_| Kept::All)
+    each_replica(image, rules, broker, |succession, partition| {
+        succession.leave(partition, broker, Kept::All);
+    })
 }
 
-/// As [`fence_broker`] for a broker that came back with these log directories: what it had in
-/// others is lost, so that it may not lead there, not even as the last in sync. It is noted as the
-/// last known leader then: should the directory come back, it leads.
+/// As [`fence_broker`], for a broker that restarted and has `kept` in these log directories.
 pub(super) fn replace_broker(
     image: &Image,
     rules: &Rules,
     broker: NodeId,
     log_dirs: &[Uuid],
+    kept: Kept,
 ) -> Vec<Record> {
-    // What was acknowledged from there may have been in memory only.
-    let durability = rules.broker_values.get("log.ack.durability");
-    let forgets = durability.is_some_and(|value| value.trim() == "page-cache");
-    let kept = |partition: &PartitionImage| {
-        if partition.replicas.len() > 1 && is_lost(partition, broker, log_dirs) {
-            Kept::Nothing
-        } else if forgets {
-            Kept::Unsure
-        } else {
-            Kept::All
-        }
-    };
-    leave(image, rules, broker, kept)
+    each_replica(image, rules, broker, |succession, partition| {
+        let is_lost = is_in(partition, broker, |dir| !log_dirs.contains(dir));
+        let kept = if is_lost { Kept::Unreadable } else { kept };
+        succession.leave(partition, broker, kept);
+    })
 }
 
-/// What a broker that left still has of a partition.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Kept {
-    /// All that was acknowledged.
-    All,
-    /// Perhaps: good enough for the last in sync.
-    Unsure,
-    /// Its disk is gone.
-    Nothing,
-}
-
-/// Whether a broker with these log directories lacks the one of its replica.
-fn is_lost(partition: &PartitionImage, broker: NodeId, log_dirs: &[Uuid]) -> bool {
-    let at = partition.replicas.iter().position(|id| *id == broker);
-    let directory = at.and_then(|at| partition.directories.get(at));
-    directory.is_some_and(|dir| is_directory(dir) && !log_dirs.contains(dir))
-}
-
-fn leave(
+/// Records for a fenced broker whose log directories `stale` are older copies: the replicas in them
+/// are no longer candidates for leadership.
+pub fn plan_stale_directories(
     image: &Image,
     rules: &Rules,
     broker: NodeId,
-    kept: impl Fn(&PartitionImage) -> Kept,
+    stale: &[Uuid],
 ) -> Vec<Record> {
-    let without = |mut list: Vec<NodeId>| {
-        list.retain(|id| *id != broker);
-        list
-    };
+    each_replica(image, rules, broker, |succession, partition| {
+        if is_in(partition, broker, |dir| stale.contains(dir)) {
+            succession.leave(partition, broker, Kept::Incomplete);
+        }
+    })
+}
+
+/// Records for what `edit` makes of each partition that has a replica on `broker`.
+fn each_replica(
+    image: &Image,
+    rules: &Rules,
+    broker: NodeId,
+    edit: impl Fn(Succession<'_>, &mut PartitionImage),
+) -> Vec<Record> {
     each_partition(image, |topic, index, partition| {
-        let was_eligible = partition.eligible_leader_replicas.contains(&broker);
-        if !partition.isr.contains(&broker) && !was_eligible {
-            return None;
-        }
-        let kept = kept(partition);
-        let mut now = partition.clone();
-        if partition.isr.contains(&broker) {
-            now.isr = without(now.isr);
-            now.eligible_leader_replicas = eligible(image, rules, topic, partition, &now.isr);
-        }
-        if kept != Kept::All {
-            now.eligible_leader_replicas = without(now.eligible_leader_replicas);
-        }
-        let needs_leader = [broker, NodeId::NONE].contains(&partition.leader);
-        if needs_leader && !now.isr.is_empty() {
-            now.leader = elect(image, partition, &now.isr).unwrap_or(NodeId::NONE);
-        } else if now.isr.is_empty() {
-            let others = without(partition.replicas.clone());
-            let candidates = without(now.eligible_leader_replicas.clone());
-            let any = || elect(image, partition, &others);
-            let next = elect(image, partition, &candidates).map(|id| (id, true));
-            let unclean = || {
-                allows_unclean(image, rules, &topic.name)
-                    .then(any)
-                    .flatten()
-            };
-            match next.or_else(|| unclean().map(|id| (id, false))) {
-                Some((leader, is_clean)) if needs_leader => {
-                    lead_alone(image, rules, topic, &mut now, leader, is_clean);
-                    now.eligible_leader_replicas
-                        .retain(|id| kept == Kept::All || *id != broker);
-                }
-                _ if !partition.isr.contains(&broker) => {}
-                _ => {
-                    // The last member stays in the ISR: it is known to have everything.
-                    if kept == Kept::Nothing {
-                        now.last_known_elr = vec![broker];
-                    } else {
-                        now.isr = vec![broker];
-                        now.eligible_leader_replicas = without(now.eligible_leader_replicas);
-                    }
-                    now.leader = NodeId::NONE;
-                }
-            }
-        }
+        let mut now = partition
+            .replicas
+            .contains(&broker)
+            .then(|| partition.clone())?;
+        edit(
+            Succession {
+                image,
+                rules,
+                topic,
+            },
+            &mut now,
+        );
         change(image, topic, index, partition, &now)
     })
 }
 
-/// Makes one replica the leader and the only one in sync.
-fn lead_alone(
-    image: &Image,
-    rules: &Rules,
-    topic: &TopicImage,
-    partition: &mut PartitionImage,
-    leader: NodeId,
-    is_clean: bool,
-) {
-    partition.eligible_leader_replicas = match is_clean {
-        true => eligible(image, rules, topic, partition, &[leader]),
-        // What others have may not be in its log.
-        false => Vec::new(),
-    };
-    partition.last_known_elr.clear();
-    partition.isr = vec![leader];
-    partition.leader = leader;
-}
-
-/// Who may lead beside the new ISR (KIP-966). While fewer replicas are in sync than
-/// `min.insync.replicas`, nothing is committed; so whoever left the ISR at that point has all that
-/// is. Not for a mirror: its logs are cut as its source says, and only those in sync follow.
-pub(super) fn eligible(
-    image: &Image,
-    rules: &Rules,
-    topic: &TopicImage,
-    before: &PartitionImage,
-    isr: &[NodeId],
-) -> Vec<NodeId> {
-    let wanted = broker_value(image, rules, &topic.name, "min.insync.replicas");
-    let wanted = wanted.and_then(|value| value.trim().parse().ok());
-    let needed = wanted.unwrap_or(1).clamp(1, before.replicas.len().max(1));
-    let membership = image.membership(&topic.name);
-    if isr.len() >= needed || membership.is_some_and(|membership| membership.is_read_only()) {
-        return Vec::new();
-    }
-    let has_all =
-        |id: &NodeId| before.isr.contains(id) || before.eligible_leader_replicas.contains(id);
-    let replicas = before.replicas.iter().copied();
-    replicas
-        .filter(|id| has_all(id) && !isr.contains(id))
-        .collect()
-}
-
-/// Ends what [`eligible`] has noted for the topics that these records concern: another number of
+/// Clears the ELR of the topics that these records concern: another number of
 /// replicas must be in sync from then on, or a mirror may cut the log of those that are.
 pub(crate) fn end_eligibility(image: &Image, records: &mut Vec<Record>) {
+    if recovery::is_enabled(image) {
+        // Leaders end eligibility themselves before they commit.
+        return;
+    }
     let is_noted = |topic: &TopicImage| {
         let mut partitions = topic.partitions.iter();
         partitions.any(|p| !p.eligible_leader_replicas.is_empty() || !p.last_known_elr.is_empty())
@@ -210,25 +122,15 @@ pub(crate) fn end_eligibility(image: &Image, records: &mut Vec<Record>) {
     }));
 }
 
-/// Records for a broker that serves again: it leads the partitions without a leader whose ISR it is
-/// in, which it may lead beside the ISR, or whose topic allows any replica to.
+/// Records for a broker that serves again: its partitions without a leader may now get one.
 pub fn unfence_broker(image: &Image, rules: &Rules, broker: NodeId) -> Vec<Record> {
-    each_partition(image, |topic, index, partition| {
-        if partition.leader != NodeId::NONE || !partition.replicas.contains(&broker) {
-            return None;
+    each_replica(image, rules, broker, |succession, partition| {
+        if !partition.leader.is_known() && has_disk(image, partition, broker) {
+            let others = live_replicas(image, partition);
+            let mut live = partition.replicas.clone();
+            live.retain(|id| *id == broker || others.contains(id));
+            succession.elect(partition, &live, None);
         }
-        let mut now = partition.clone();
-        let has_disk = |known: &BrokerImage| !is_lost(partition, broker, &known.log_dirs);
-        let led_last = partition.last_known_elr.contains(&broker)
-            && image.broker(broker).is_some_and(|known| has_disk(known));
-        if partition.isr.contains(&broker) {
-            now.leader = broker;
-        } else if led_last || partition.eligible_leader_replicas.contains(&broker) {
-            lead_alone(image, rules, topic, &mut now, broker, true);
-        } else if allows_unclean(image, rules, &topic.name) {
-            lead_alone(image, rules, topic, &mut now, broker, false);
-        }
-        change(image, topic, index, partition, &now)
     })
 }
 
@@ -241,18 +143,10 @@ pub fn hand_over(
     broker: NodeId,
     concerns: impl Fn(&PartitionImage) -> bool,
 ) -> Vec<Record> {
-    each_partition(image, |topic, index, partition| {
-        if !concerns(partition) || !partition.isr.contains(&broker) {
-            return None;
+    each_replica(image, rules, broker, |succession, partition| {
+        if concerns(partition) {
+            succession.step_down(partition, broker, Kept::All);
         }
-        let mut now = partition.clone();
-        now.isr.retain(|id| *id != broker);
-        let successor = elect(image, partition, &now.isr)?;
-        if partition.leader == broker {
-            now.leader = successor;
-        }
-        now.eligible_leader_replicas = eligible(image, rules, topic, partition, &now.isr);
-        change(image, topic, index, partition, &now)
     })
 }
 
@@ -296,22 +190,12 @@ pub fn plan_rebalance(image: &Image, percentage: i64) -> Vec<Record> {
     records
 }
 
-/// Whether a replica that is not in sync may lead this topic.
-fn allows_unclean(image: &Image, rules: &Rules, topic: &str) -> bool {
-    let value = broker_value(image, rules, topic, "unclean.leader.election.enable");
-    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-}
-
-/// The value of a key that topics and brokers share, as it is in force for a topic, if it is set.
-fn broker_value(image: &Image, rules: &Rules, topic: &str, key: &str) -> Option<String> {
-    let everywhere = ConfigResource::new(ResourceType::BROKER, "");
-    let of_topic = image
-        .topic_configs(topic)
-        .and_then(|values| values.get(key));
-    of_topic
-        .or_else(|| image.config(&everywhere, key))
-        .map(|value| value.to_string())
-        .or_else(|| rules.broker_values.get(key).cloned())
+/// Whether a live replica of a partition without a leader has yet to report its log end.
+pub(crate) fn awaits_log_ends(image: &Image) -> bool {
+    let partitions = image.topics().iter().flat_map(|topic| &topic.partitions);
+    let mut leaderless = partitions.filter(|partition| !partition.leader.is_known());
+    recovery::is_enabled(image)
+        && leaderless.any(|p| !Logs::new(image, p, &live_replicas(image, p)).all_reported())
 }
 
 /// The record for an election an operator asked for. Refusals: 84 not needed, 80 the preferred
@@ -362,16 +246,13 @@ pub fn plan_election(
                     format!("{name} has a leader"),
                 ));
             }
-            let clean = [&partition.isr, &partition.eligible_leader_replicas];
-            let mut clean = clean.iter().filter_map(|ids| elect(image, partition, ids));
-            let any = || elect(image, partition, &partition.replicas);
-            let leader = clean.next().or_else(any).ok_or_else(nobody)?;
+            let live = live_replicas(image, partition);
+            let leader = first_in(&live, &partition.isr)
+                .or_else(|| first_in(&live, &partition.eligible_leader_replicas))
+                .or_else(|| Logs::new(image, partition, &live).best_available())
+                .ok_or_else(nobody)?;
             let mut now = PartitionImage::clone(partition);
-            now.leader = leader;
-            if !partition.isr.contains(&leader) {
-                now.isr = vec![leader];
-                now.eligible_leader_replicas = Vec::new();
-            }
+            lead_alone(image, &mut now, leader);
             change(image, topic, index, partition, &now).ok_or_else(nobody)
         }
     }
@@ -383,14 +264,8 @@ fn is_active(image: &Image, broker: NodeId) -> bool {
         .is_some_and(|broker| broker.is_active())
 }
 
-/// The first replica, in preference order, that is among `candidates` and alive.
-fn elect(image: &Image, partition: &PartitionImage, candidates: &[NodeId]) -> Option<NodeId> {
-    let mut replicas = partition.replicas.iter().copied();
-    replicas.find(|id| candidates.contains(id) && is_active(image, *id))
-}
-
 /// The record that makes `now` of a partition, if that is another.
-fn change(
+pub(super) fn change(
     image: &Image,
     topic: &TopicImage,
     index: i32,

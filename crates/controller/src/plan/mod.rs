@@ -15,8 +15,11 @@ mod leaders;
 mod partitions;
 mod producer_ids;
 mod reassignment;
+mod recovery;
 mod replicas;
+mod reports;
 mod scram;
+mod succession;
 mod topics;
 
 use std::collections::BTreeMap;
@@ -43,14 +46,15 @@ pub use features::{
     METADATA_VERSION_LEVEL, SupportedFeature, broker_features, plan_feature, supported_features,
 };
 pub use isr::{IsrChange, plan_isr_changes};
-pub(crate) use leaders::end_eligibility;
 pub use leaders::{
     ElectionType, fence_broker, hand_over, leads_for_others, plan_election, plan_rebalance,
-    unfence_broker,
+    plan_stale_directories, unfence_broker,
 };
+pub(crate) use leaders::{awaits_log_ends, end_eligibility};
 pub use partitions::{plan_partitions, read_only_refusal};
 pub use producer_ids::{PRODUCER_ID_BLOCK, low_producer_ids_end, plan_producer_ids};
 pub use reassignment::plan_reassignment;
+pub use reports::plan_reports;
 pub(crate) use scram::{ScramChanges, plan_scram_user};
 pub use topics::{NewTopic, plan_deletion, plan_topic};
 

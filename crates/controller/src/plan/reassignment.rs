@@ -5,7 +5,7 @@
 
 use tarn_metadata::{Image, PartitionImage, Record, TopicImage};
 use tarn_types::NodeId;
-use tarn_wire::messages::PartitionChangeRecord;
+use tarn_wire::messages::{PartitionChangeRecord, partition_change_record};
 use tarn_wire::{ErrorCode, Uuid};
 
 use super::directories::Placement;
@@ -41,6 +41,7 @@ pub fn plan_reassignment(
             let still = partition.adding.iter().copied();
             moved.adding.extend(still.filter(|id| is_in(target, id)));
             moved.replicas = [target, &moved.removing].concat();
+            finish(image, &mut moved);
         }
         None if partition.adding.is_empty() && partition.removing.is_empty() => {
             let message = format!("{}-{index} is not being reassigned", topic.name);
@@ -49,9 +50,9 @@ pub fn plan_reassignment(
         }
         None => {
             moved.removing = std::mem::take(&mut moved.adding);
+            complete(image, &mut moved);
         }
     }
-    finish(image, &mut moved);
     if moved == **partition {
         return Ok(None);
     }
@@ -68,13 +69,34 @@ pub fn plan_reassignment(
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PartitionPlace(pub(super) Uuid, pub(super) i32);
 
-/// Ends a reassignment whose new replicas are all in sync: the old ones go, and with them their
-/// leadership.
+/// Completes a reassignment once all new replicas are in sync, unless that would leave fewer
+/// replicas in sync than the old assignment has. A lower replication factor needs the whole
+/// target in sync.
 pub(super) fn finish(image: &Image, partition: &mut PartitionImage) {
-    let is_whole = partition.adding.iter().all(|id| partition.isr.contains(id));
-    let mut staying = partition.isr.iter().copied();
-    let stays = |id: &NodeId| !partition.removing.contains(id);
-    if !is_whole || !staying.any(|id| stays(&id)) {
+    let PartitionImage {
+        replicas,
+        isr,
+        adding,
+        removing,
+        ..
+    } = &*partition;
+    let in_sync_without = |list: &[NodeId]| isr.iter().filter(|id| !list.contains(id)).count();
+    let needed = match removing.len() > adding.len() {
+        true => replicas.len() - removing.len(),
+        false => in_sync_without(adding),
+    };
+    if adding.iter().all(|id| isr.contains(id)) && in_sync_without(removing) >= needed {
+        complete(image, partition);
+    }
+}
+
+/// Drops the replicas that are being removed, and their leadership, if another one is in sync.
+fn complete(image: &Image, partition: &mut PartitionImage) {
+    if partition
+        .isr
+        .iter()
+        .all(|id| partition.removing.contains(id))
+    {
         return;
     }
     let removing = std::mem::take(&mut partition.removing);
@@ -83,6 +105,7 @@ pub(super) fn finish(image: &Image, partition: &mut PartitionImage) {
     partition.isr.retain(|id| !removing.contains(id));
     let eligible = &mut partition.eligible_leader_replicas;
     eligible.retain(|id| !removing.contains(id));
+    partition.last_known_elr.retain(|id| !removing.contains(id));
     if removing.contains(&partition.leader) {
         let alive = |id: &&NodeId| image.broker(**id).is_some_and(|broker| broker.is_active());
         let mut replicas = partition.replicas.iter();
@@ -100,6 +123,17 @@ pub(super) fn record(
     now: &PartitionImage,
 ) -> Record {
     let numbers = |old: &[NodeId], new: &[NodeId]| (old != new).then(|| NodeId::numbers(new));
+    let reported = now
+        .log_ends
+        .iter()
+        .filter(|log| !before.log_ends.contains(log));
+    let log_ends = reported.map(|log| partition_change_record::ReportedLogEnd {
+        broker_id: log.broker.0,
+        broker_epoch: log.broker_epoch,
+        epoch: log.end.epoch.0,
+        offset: log.end.offset,
+        ..Default::default()
+    });
     let mut record = PartitionChangeRecord {
         topic_id,
         partition_id,
@@ -112,6 +146,7 @@ pub(super) fn record(
             &now.eligible_leader_replicas,
         ),
         last_known_elr: numbers(&before.last_known_elr, &now.last_known_elr),
+        log_ends: log_ends.collect(),
         ..unchanged()
     };
     if record.replicas.is_some() {
@@ -198,6 +233,7 @@ mod tests {
             partition: 0,
             leader_epoch: partition.leader_epoch,
             partition_epoch: partition.partition_epoch,
+            min_in_sync: 1,
             isr: isr.iter().map(|id| (NodeId(*id), -1)).collect(),
         };
         let (records, outcomes) =

@@ -233,6 +233,7 @@ pub(super) fn new_partition(
         replicas,
         directories,
         isr,
+        log_ends: Vec::new(),
         removing: Vec::new(),
         adding: Vec::new(),
         leader,

@@ -393,6 +393,13 @@ impl PartitionLog {
         };
         remove_folder(&self.state, parent, &self.topic, self.partition)
     }
+
+    /// Closes the log for good and leaves its files, which the caller is about to move.
+    pub(crate) fn abandon(&self) {
+        let _no_flush = self.flushing.lock();
+        self.close_dirty();
+        self.lock_writer().deleted = true;
+    }
 }
 
 /// Renames a partition's folder out of the way and removes it. On a disk without space for a new

@@ -19,7 +19,7 @@ use super::{
     MirrorPartitionImage, PartitionImage, ProducerIds, ResourceType, TopicImage,
 };
 use crate::acl::Acl;
-use crate::{Change, Delta, FORMAT_LATEST, FORMAT_VERSION, MetadataError, Record};
+use crate::{Change, Delta, FORMAT_LATEST, FORMAT_VERSION, LogEnd, MetadataError, Record};
 
 /// "Unchanged" in [`PartitionChangeRecord`]'s leader field.
 const LEADER_UNCHANGED: i32 = -2;
@@ -179,10 +179,11 @@ impl Image {
         let optional =
             |nodes: &Option<Vec<i32>>| NodeId::from_numbers(nodes.as_deref().unwrap_or_default());
         let topic = self.topic_mut(PartitionRecord::NAME, &record.topic_id)?;
-        let partition = PartitionImage {
+        let mut partition = PartitionImage {
             replicas: NodeId::from_numbers(&record.replicas),
             directories: record.directories.clone(),
             isr: NodeId::from_numbers(&record.isr),
+            log_ends: Vec::new(),
             removing: NodeId::from_numbers(&record.removing_replicas),
             adding: NodeId::from_numbers(&record.adding_replicas),
             leader: NodeId(record.leader),
@@ -193,6 +194,13 @@ impl Image {
             last_known_elr: optional(&record.last_known_elr),
             mirror: MirrorPartitionImage::default(),
         };
+        for log in &record.log_ends {
+            let end = LogEnd {
+                epoch: LeaderEpoch(log.epoch),
+                offset: log.offset,
+            };
+            partition.set_log_end(NodeId(log.broker_id), log.broker_epoch, end);
+        }
         let index = usize::try_from(record.partition_id).unwrap_or(usize::MAX);
         match index.cmp(&topic.partitions.len()) {
             std::cmp::Ordering::Less => topic.partitions[index] = Arc::new(partition),
@@ -252,10 +260,18 @@ impl Image {
         if record.leader_recovery_state != RECOVERY_UNCHANGED {
             partition.leader_recovery_state = record.leader_recovery_state;
         }
+        for log in &record.log_ends {
+            let end = LogEnd {
+                epoch: LeaderEpoch(log.epoch),
+                offset: log.offset,
+            };
+            partition.set_log_end(NodeId(log.broker_id), log.broker_epoch, end);
+        }
         // Naming a leader, even the present one, is what raises the leader epoch.
         if record.leader != LEADER_UNCHANGED {
             partition.leader = NodeId(record.leader);
             partition.leader_epoch = partition.leader_epoch.plus(1);
+            partition.log_ends.clear();
         }
         partition.partition_epoch += 1;
         partition

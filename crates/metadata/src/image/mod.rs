@@ -8,6 +8,7 @@ mod apply;
 mod cluster;
 mod membership;
 mod mirror_partition;
+mod replicas;
 mod scram;
 mod snapshot;
 mod topic;
@@ -25,6 +26,7 @@ pub use membership::{DesiredState, Membership};
 pub use mirror_partition::{
     Failover, MIRROR_PARTITION_FORMAT, MirrorPartitionImage, StaleReplicas,
 };
+pub use replicas::{LogEnd, ReplicaCondition, ReplicaReport, ReportedLogEnd};
 pub use scram::{ScramCredential, ScramUsers};
 pub use topic::{PartitionImage, TopicImage, Topics};
 

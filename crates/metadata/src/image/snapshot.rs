@@ -7,7 +7,8 @@
 use tarn_types::NodeId;
 use tarn_wire::messages::{
     ClientQuotaRecord, ConfigRecord, MirrorMembershipRecord, PartitionRecord, ProducerIdsRecord,
-    RegisterBrokerRecord, TopicRecord, client_quota_record, register_broker_record,
+    RegisterBrokerRecord, TopicRecord, client_quota_record, partition_record,
+    register_broker_record,
 };
 
 use super::{
@@ -126,11 +127,22 @@ impl PartitionImage {
     /// The record that says this.
     pub fn to_record(&self, topic_id: tarn_wire::Uuid, partition: i32) -> PartitionRecord {
         let optional = |nodes: &[NodeId]| (!nodes.is_empty()).then(|| NodeId::numbers(nodes));
+        let log_ends = self
+            .log_ends
+            .iter()
+            .map(|log| partition_record::ReportedLogEnd {
+                broker_id: log.broker.0,
+                broker_epoch: log.broker_epoch,
+                epoch: log.end.epoch.0,
+                offset: log.end.offset,
+                ..Default::default()
+            });
         PartitionRecord {
             partition_id: partition,
             topic_id,
             replicas: NodeId::numbers(&self.replicas),
             isr: NodeId::numbers(&self.isr),
+            log_ends: log_ends.collect(),
             removing_replicas: NodeId::numbers(&self.removing),
             adding_replicas: NodeId::numbers(&self.adding),
             leader: self.leader.0,

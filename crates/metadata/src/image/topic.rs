@@ -17,6 +17,8 @@ pub struct PartitionImage {
     pub directories: Vec<Uuid>,
     /// In-sync replicas.
     pub isr: Vec<NodeId>,
+    /// Log ends that replicas reported since the partition lost its leader.
+    pub log_ends: Vec<super::ReportedLogEnd>,
     /// Replicas that a reassignment takes away.
     pub removing: Vec<NodeId>,
     /// Replicas that a reassignment adds.

@@ -146,6 +146,7 @@ fn place(
         leader: *isr.first()?,
         isr,
         leader_epoch: original.leader_epoch.max(marker_epoch(snapshot).ok()?),
+        log_ends: Vec::new(),
         removing: Vec::new(),
         adding: Vec::new(),
         partition_epoch: 0,

@@ -13,6 +13,7 @@ fn assignment(isr: &[i32], partition_epoch: i32) -> Assignment {
         partition_epoch,
         replicas: NodeId::from_numbers(&[1, 2, 3]),
         isr: NodeId::from_numbers(isr),
+        has_eligible: false,
     }
 }
 
@@ -41,6 +42,7 @@ impl Leader {
                 leader_end: 10,
                 high_watermark: 0,
                 lag_max: LAG_MAX,
+                min_in_sync: 2,
             },
         }
     }

@@ -61,6 +61,7 @@ impl Partition {
             leader_end: self.log.log_end_offset(),
             high_watermark: self.log.high_watermark(),
             lag_max: self.shared.lag_max,
+            min_in_sync: self.needed_in_sync(usize::MAX),
         }
     }
 
@@ -246,6 +247,14 @@ impl Partition {
             .map(|f| f.id)
     }
 
+    /// Schedules the proposal that ends the eligibility of replicas outside the ISR, if there are
+    /// any: the high watermark waits for it.
+    pub(super) fn check_eligible(self: &Arc<Self>) {
+        if self.has_followers() && self.state.lock().assignment.has_eligible {
+            self.shared.isr_due(self);
+        }
+    }
+
     /// The ISR to be proposed now, if it should be another one.
     fn wanted_isr(&self, leadership: &Leadership) -> Option<Vec<NodeId>> {
         let is_eligible = |f: &Follower| self.is_eligible(f.id, f.broker_epoch);
@@ -271,6 +280,7 @@ impl Partition {
             partition: self.index,
             leader_epoch: leadership.epoch,
             partition_epoch,
+            min_in_sync: self.needed_in_sync(leadership.replicas()),
             isr: isr.into_iter().map(|id| (id, epoch_of(id))).collect(),
         })
     }

@@ -184,6 +184,10 @@ impl FetchPolicy for FollowerPolicy {
         if let Some(until) = partition.blocked_until().filter(|&until| until > now) {
             return NextRequest::NotBefore(until);
         }
+        if let Some(fault) = partition.fault() {
+            self.block(partition, &fault);
+            return NextRequest::NotBefore(partition.blocked_until().unwrap_or(now));
+        }
         if let Some(until) = partition.throttled_until(now) {
             return NextRequest::NotBefore(until);
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tarn_log::{LogError, MetaProperties};
-use tarn_metadata::{Image, Record};
+use tarn_metadata::{Image, Record, ReplicaReport};
 use tarn_records::BatchBuilder;
 use tarn_replica::{
     AppendOrigin, Durability, FetchData, FetchParams, FetchRead, Isolation, IsrError, IsrProposal,
@@ -107,6 +107,14 @@ impl IsrWriter for Writer {
                 answers.push(controller.change_isr(proposal).await);
             }
             answers
+        })
+    }
+
+    fn report(&self, _: i64, _: Vec<ReplicaReport>) -> BoxFuture<'static, Result<(), IsrError>> {
+        Box::pin(async {
+            Err(IsrError::Refused(
+                "these tests elect leaders themselves".to_owned(),
+            ))
         })
     }
 

@@ -161,6 +161,7 @@ pub(super) fn replicas(config: &Config) -> ReplicaConfig {
     };
     replica.replica_lag_max =
         Duration::from_millis(config.number(keys::REPLICA_LAG_TIME_MAX_MS).max(1) as u64);
+    replica.recovery_wait = broker_session(config);
     replica.selects_by_rack = config
         .text(keys::REPLICA_SELECTOR_CLASS)
         .is_some_and(|class| class.ends_with("RackAwareReplicaSelector"));

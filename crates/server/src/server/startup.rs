@@ -14,7 +14,7 @@ use tarn_wire::{Str, Uuid};
 
 use super::registration::{self, Registration};
 use super::serving::{self, ServedNode, Serving, Socket};
-use super::{BoundListener, Followers, Server, directories, settings};
+use super::{BoundListener, Followers, Server, directories, incarnations, settings};
 use crate::config::{BetweenNodes, Config, Listener, keys};
 use crate::error::StartError;
 use crate::fetch_session::SessionCache;
@@ -210,8 +210,8 @@ impl Assembly {
         super::format::check(config, controller).await?;
         let missing = compare_dirs(config, identity, controller, dirs).await?;
         let request = wiring::registration(config, identity, &self.advertised, dirs);
-        let registration =
-            registration::register(controller, request, settings::broker_session(config)).await?;
+        let session = settings::broker_session(config);
+        let registration = incarnations::register(controller, request, dirs, session).await?;
         directories::record(config, controller, dirs, &missing).await?;
         Ok((registration, missing))
     }

@@ -6,8 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_client::ConnectionOptions;
-use tarn_controller::plan::{InDirectory, IsrChange, plan_directories, plan_isr_changes};
+use tarn_controller::plan::{
+    InDirectory, IsrChange, plan_directories, plan_isr_changes, plan_reports,
+};
 use tarn_controller::{ApiError, Controller};
+use tarn_metadata::ReplicaReport;
 use tarn_replica::{IsrError, IsrProposal, IsrWriter, Located, ReplicationConfig};
 use tarn_types::{BoxFuture, NodeId};
 use tarn_wire::{ErrorCode, Str};
@@ -76,6 +79,21 @@ impl IsrWriter for ControllerIsr {
         })
     }
 
+    fn report(
+        &self,
+        broker_epoch: i64,
+        reports: Vec<ReplicaReport>,
+    ) -> BoxFuture<'static, Result<(), IsrError>> {
+        let (controller, broker) = (self.controller.clone(), self.leader);
+        Box::pin(async move {
+            let decided = controller.submit("report replicas", move |image, ctx| {
+                let records = plan_reports(image, &ctx.rules, broker, broker_epoch, &reports)?;
+                Ok::<_, ApiError>((records, ()))
+            });
+            decided.await.map_err(|error| undecided(&error))
+        })
+    }
+
     fn place(&self, replicas: Vec<Located>) -> BoxFuture<'static, Result<(), IsrError>> {
         let (controller, broker) = (self.controller.clone(), self.leader);
         let found: Vec<InDirectory> = replicas.iter().map(in_directory).collect();
@@ -111,5 +129,6 @@ fn change(proposal: IsrProposal) -> IsrChange {
         leader_epoch: proposal.leader_epoch,
         partition_epoch: proposal.partition_epoch,
         isr: proposal.isr,
+        min_in_sync: proposal.min_in_sync,
     }
 }

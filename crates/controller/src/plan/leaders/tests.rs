@@ -5,6 +5,8 @@ use tarn_wire::messages::{
     RegisterBrokerRecord, TopicRecord,
 };
 
+mod recovery;
+
 use super::*;
 use crate::plan::epochs::unchanged;
 use crate::plan::{InDirectory, plan_directories, plan_fencing, plan_heartbeat};
@@ -248,7 +250,10 @@ fn who_left_when_nothing_could_be_committed_any_more_may_lead() {
         broker_values: std::sync::Arc::new([page_cache].into()),
         ..Rules::default()
     };
-    let again = after(&two, &replace_broker(&two, &forgetful, NodeId(3), &[]));
+    let again = after(
+        &two,
+        &replace_broker(&two, &forgetful, NodeId(3), &[], Kept::Unsure),
+    );
     assert_eq!(eligible_now(&again), [] as [i32; 0]);
     // Another number needed: what was committed since is not known to them.
     assert_eq!(eligible_now(&two_in_sync(&back)), [] as [i32; 0]);
@@ -267,9 +272,15 @@ fn a_broker_that_lost_its_disk_does_not_lead_as_the_last_in_sync() {
     };
     image = after(&image, &[found.into()]);
     let rules = Rules::default();
-    let same = after(&image, &replace_broker(&image, &rules, NodeId(1), &[old]));
+    let same = after(
+        &image,
+        &replace_broker(&image, &rules, NodeId(1), &[old], Kept::All),
+    );
     assert_eq!(led(&same), [(vec![1], NOBODY)]);
-    let wiped = after(&image, &replace_broker(&image, &rules, NodeId(1), &[new]));
+    let wiped = after(
+        &image,
+        &replace_broker(&image, &rules, NodeId(1), &[new], Kept::All),
+    );
     assert_eq!(led(&wiped), [(vec![], NOBODY)]);
     let registered = |image: &Image, dir: Uuid| {
         let broker = RegisterBrokerRecord {

@@ -1,0 +1,194 @@
+//! Elections from format 3 on, against a model of the replicas' logs.
+
+use tarn_metadata::{FORMAT_VERSION, LogEnd, ReplicaCondition, ReplicaReport};
+use tarn_types::{LeaderEpoch, TimeMs};
+use tarn_wire::messages::{BrokerRegistrationRequest, FeatureLevelRecord};
+
+use super::*;
+use crate::plan::{Ctx, IsrChange, plan_isr_changes, plan_registration, plan_reports};
+
+/// One partition on brokers 1 to `count`, all in sync.
+fn cluster(count: i32) -> Image {
+    let ids: Vec<i32> = (1..=count).collect();
+    let format = FeatureLevelRecord {
+        name: FORMAT_VERSION.into(),
+        feature_level: 3,
+        ..Default::default()
+    };
+    after(&image(&ids, &[(&ids, &ids, 1)]), &[format.into()])
+}
+
+fn partition(image: &Image) -> &PartitionImage {
+    image.partition("t", 0).unwrap()
+}
+
+fn epoch(image: &Image, id: i32) -> i64 {
+    image.broker(NodeId(id)).unwrap().epoch
+}
+
+/// A new process registers with this clean-shutdown marker, and is unfenced.
+fn restarted(image: &Image, id: i32, marker: i64) -> Image {
+    let request = BrokerRegistrationRequest {
+        broker_id: id,
+        incarnation_id: Uuid::from_halves(1, image.offset() as u64),
+        previous_broker_epoch: marker,
+        ..Default::default()
+    };
+    let ctx = Ctx::new(TimeMs(0), image.offset(), Default::default(), || Uuid::ZERO);
+    let planned = plan_registration(image, &ctx, "", &request).unwrap();
+    beat(&after(image, &planned.records), id, false).0
+}
+
+fn reported(image: &Image, id: i32, condition: ReplicaCondition) -> Image {
+    let report = ReplicaReport {
+        topic_id: TOPIC,
+        partition: 0,
+        leader_epoch: partition(image).leader_epoch,
+        condition,
+    };
+    let records = plan_reports(
+        image,
+        &Rules::default(),
+        NodeId(id),
+        epoch(image, id),
+        &[report],
+    );
+    after(image, &records.unwrap())
+}
+
+fn ends_at(offset: i64, timed_out: bool) -> ReplicaCondition {
+    let end = LogEnd {
+        epoch: LeaderEpoch(0),
+        offset,
+    };
+    ReplicaCondition::Leaderless { end, timed_out }
+}
+
+/// The leader proposes all live replicas as the ISR.
+fn proposed(image: &Image, min_in_sync: usize) -> Image {
+    let now = partition(image);
+    let change = IsrChange {
+        topic_id: TOPIC,
+        partition: 0,
+        leader_epoch: now.leader_epoch,
+        partition_epoch: now.partition_epoch,
+        isr: image.active_brokers().map(|id| (id, -1)).collect(),
+        min_in_sync,
+    };
+    after(
+        image,
+        &plan_isr_changes(image, &Rules::default(), now.leader, &[change]).0,
+    )
+}
+
+#[test]
+fn any_replica_leads_after_all_were_killed_once_it_has_waited_for_the_others() {
+    let dead = (1..=3).fold(cluster(3), |image, id| fenced(&image, id));
+    for id in 1..=3 {
+        let waiting = reported(&restarted(&dead, id, -1), id, ends_at(9, false));
+        assert_eq!(led(&waiting)[0].1, NOBODY);
+        let snapshot = after(&Image::default(), &waiting.to_records());
+        assert_eq!(partition(&snapshot), partition(&waiting));
+        assert_eq!(
+            led(&reported(&waiting, id, ends_at(9, true))),
+            [(vec![id], id)]
+        );
+        assert_eq!(
+            led(&restarted(&dead, id, epoch(&dead, id))),
+            [(vec![id], id)]
+        );
+    }
+}
+
+#[test]
+fn an_automatic_unclean_election_compares_the_live_logs() {
+    let alone = proposed(&fenced(&fenced(&unclean(&cluster(3)), 2), 3), 1);
+    let lagging = restarted(&restarted(&alone, 2, -1), 3, -1);
+    let first = reported(&fenced(&lagging, 1), 2, ends_at(0, false));
+    assert_eq!(led(&first)[0].1, NOBODY);
+    let elected = reported(&first, 3, ends_at(7, false));
+    assert_eq!(led(&elected), [(vec![3], 3)]);
+    assert!(!partition(&elected).has_eligible());
+}
+
+#[test]
+fn the_last_in_sync_replica_keeps_leading_with_a_full_disk_or_a_corrupt_batch() {
+    for fault in [ReplicaCondition::DiskFull, ReplicaCondition::Corrupt] {
+        let image = (1..=3).fold(cluster(3), |image, id| reported(&image, id, fault));
+        assert_eq!(led(&image), [(vec![3], 3)]);
+        assert_eq!(
+            partition(&image).has_eligible(),
+            fault == ReplicaCondition::DiskFull
+        );
+    }
+}
+
+#[test]
+fn an_only_candidate_whose_log_is_unreadable_leads_when_it_is_readable_again() {
+    let alone = proposed(&fenced(&cluster(2), 2), 1);
+    let offline = reported(&restarted(&alone, 2, -1), 1, ReplicaCondition::Unreadable);
+    let waiting = reported(&offline, 2, ends_at(3, true));
+    assert_eq!(led(&waiting), [(vec![], NOBODY)]);
+    assert_eq!(
+        led(&reported(&waiting, 1, ends_at(9, false))),
+        [(vec![1], 1)]
+    );
+}
+
+#[test]
+fn whoever_is_elected_has_every_committed_record() {
+    for seed in 0..300_u64 {
+        let mut state = seed;
+        let mut below = |limit: i32| {
+            state = state
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1);
+            (state >> 33) as i32 % limit
+        };
+        let count = 2 + below(4);
+        let (mut image, mut ends, mut committed) = (cluster(count), [0; 6], 0);
+        for _ in 0..80 {
+            let id = 1 + below(count);
+            let is_redundant = partition(&image).candidates().any(|other| other.0 != id);
+            image = match below(10) {
+                0..=2 => fenced(&image, id),
+                3 => restarted(&image, id, -1),
+                4 => restarted(&image, id, epoch(&image, id)),
+                5 if is_redundant && epoch(&image, id) > 0 => {
+                    ends[id as usize] = 0;
+                    restarted(&image, id, 0)
+                }
+                6 => reported(&image, id, ReplicaCondition::DiskFull),
+                _ if partition(&image).leader.is_known() => {
+                    let image = proposed(&image, 1 + below(count) as usize);
+                    committed += i64::from(!partition(&image).has_eligible());
+                    partition(&image)
+                        .isr
+                        .iter()
+                        .for_each(|id| ends[id.0 as usize] = committed);
+                    image
+                }
+                _ => reported(&image, id, ends_at(ends[id as usize], below(2) == 0)),
+            };
+            let now = partition(&image);
+            let mut electable = now
+                .candidates()
+                .chain(Some(now.leader).filter(|id| id.is_known()));
+            assert!(
+                electable.all(|id| ends[id.0 as usize] == committed),
+                "seed {seed}: {now:?}"
+            );
+        }
+        for id in 1..=count {
+            image = reported(
+                &restarted(&image, id, -1),
+                id,
+                ends_at(ends[id as usize], false),
+            );
+        }
+        for id in 1..=count {
+            image = reported(&image, id, ends_at(ends[id as usize], false));
+        }
+        assert!(partition(&image).leader.is_known(), "seed {seed}");
+    }
+}

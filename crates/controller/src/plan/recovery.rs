@@ -1,0 +1,100 @@
+//! Elections that compare logs (the unclean recovery of KIP-966).
+//!
+//! They are needed when no live replica is known to be complete: the candidates were killed, so
+//! their logs may be shorter than they were, or none is left. Replicas report their log ends into
+//! the metadata while the partition has no leader.
+
+use tarn_metadata::{Image, LogEnd, PartitionImage};
+use tarn_types::NodeId;
+
+/// Whether every node reports log ends, and commits nothing while a partition has eligible
+/// replicas outside its ISR.
+pub(super) fn is_enabled(image: &Image) -> bool {
+    image.allows_format(3)
+}
+
+/// What an election that compares logs may risk.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Policy {
+    /// `unclean.leader.election.enable`.
+    pub(super) allows_unclean: bool,
+    /// Acknowledged records are on disk, so a crash alone loses none of them.
+    pub(super) is_durable: bool,
+    /// This replica has waited long enough for the others.
+    pub(super) timed_out: Option<NodeId>,
+}
+
+/// The log ends of the live replicas of a partition without a leader.
+pub(super) struct Logs<'a> {
+    partition: &'a PartitionImage,
+    /// In preference order; `None` until the replica reports.
+    live: Vec<(NodeId, Option<LogEnd>)>,
+}
+
+impl<'a> Logs<'a> {
+    pub(super) fn new(image: &Image, partition: &'a PartitionImage, live: &[NodeId]) -> Self {
+        let end = |id: NodeId| partition.log_end_of(id, image.broker(id)?.epoch);
+        let live = live.iter().map(|id| (*id, end(*id))).collect();
+        Logs { partition, live }
+    }
+
+    fn readable(&self) -> impl Iterator<Item = (NodeId, LogEnd)> {
+        let reported = self
+            .live
+            .iter()
+            .filter_map(|(id, end)| Some((*id, (*end)?)));
+        reported.filter(|(_, end)| *end != LogEnd::UNREADABLE)
+    }
+
+    /// Whether every live replica has reported.
+    pub(super) fn all_reported(&self) -> bool {
+        self.live.iter().all(|(_, end)| end.is_some())
+    }
+
+    /// The replica with the most complete log. Candidates come first, because the tail of any other
+    /// replica may be one that was never committed.
+    fn most_complete(&self) -> Option<NodeId> {
+        let rank = |(id, end): &(NodeId, LogEnd)| (self.partition.is_candidate(*id), *end);
+        let best = self
+            .readable()
+            .min_by_key(|log| std::cmp::Reverse(rank(log)));
+        best.map(|(id, _)| id)
+    }
+
+    /// The leader for an unclean election that an operator requested.
+    pub(super) fn best_available(&self) -> Option<NodeId> {
+        let unreported = self.live.iter().find(|(_, end)| end.is_none());
+        self.most_complete().or(unreported.map(|(id, _)| *id))
+    }
+
+    /// The replicas whose logs are less complete than that of `leader`.
+    pub(super) fn shorter_than(&self, leader: NodeId) -> Vec<NodeId> {
+        let own = self.readable().find(|(id, _)| *id == leader);
+        let shorter = self
+            .readable()
+            .filter(|(_, end)| own.is_some_and(|own| *end < own.1));
+        shorter.map(|(id, _)| id).collect()
+    }
+
+    /// The leader to elect now; `None` to wait for more reports.
+    pub(super) fn choose(&self, policy: Policy) -> Option<NodeId> {
+        let (partition, best) = (self.partition, self.most_complete()?);
+        let replicas = partition.replicas.len();
+        let timed_out = policy.timed_out == Some(best);
+        let is_due = if partition.is_candidate(best) {
+            let compared = self
+                .readable()
+                .filter(|(id, _)| partition.is_candidate(*id))
+                .count();
+            compared == partition.candidates().count()
+                || compared > replicas / 2
+                || timed_out && (policy.is_durable || policy.allows_unclean)
+        } else {
+            let missing = replicas - self.readable().count();
+            // With none missing, no better log can appear.
+            missing == 0
+                || policy.allows_unclean && (timed_out || missing == 1 && self.all_reported())
+        };
+        is_due.then_some(best)
+    }
+}

@@ -1,0 +1,99 @@
+//! Detects a log directory that was restored from an older copy.
+//!
+//! Each process adds its incarnation id to a file in every log directory before it registers. A
+//! directory that lacks the id of the broker's last registration was copied before that process
+//! started. Unlike the clean-shutdown marker, the file survives a kill.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tarn_controller::plan::plan_stale_directories;
+use tarn_controller::{ApiError, Controller};
+use tarn_log::LogDir;
+use tarn_replica::directory_id;
+use tarn_types::NodeId;
+use tarn_wire::Uuid;
+use tarn_wire::messages::BrokerRegistrationRequest;
+
+use super::registration::{self, Registration};
+use crate::error::StartError;
+
+const FILE: &str = "incarnations";
+/// Earlier ids that are kept: their registrations may still be committed. All fit in one sector.
+const KEPT_MAX: usize = 16;
+
+/// Registers the broker. Its replicas in stale directories lose their eligibility for leadership.
+pub(super) async fn register(
+    controller: &Controller,
+    request: BrokerRegistrationRequest,
+    dirs: &[Arc<LogDir>],
+    session: Duration,
+) -> Result<Registration, StartError> {
+    let (image, broker, own) = (
+        controller.image(),
+        NodeId(request.broker_id),
+        request.incarnation_id,
+    );
+    // Earlier releases do not write the file.
+    let last = image.broker(broker).filter(|_| image.allows_format(3));
+    let is_stale = |dir: &&Arc<LogDir>| {
+        last.zip(directory_id(dir)).is_some_and(|(last, id)| {
+            last.log_dirs.contains(&id) && !read(dir.path()).contains(&last.incarnation)
+        })
+    };
+    let (stale, current): (Vec<_>, Vec<_>) = dirs.iter().partition(is_stale);
+    let stamp = |dir: &Arc<LogDir>| {
+        if let Err(error) = add(dir.path(), own, last.map(|last| last.incarnation)) {
+            tracing::warn!(
+                dir = %dir.path().display(), %error,
+                "cannot write the incarnation id; the next start treats the directory as stale"
+            );
+        }
+    };
+    current.into_iter().for_each(stamp);
+    let registration = registration::register(controller, request, session).await?;
+    for dir in stale {
+        tracing::warn!(
+            dir = %dir.path().display(),
+            "the log directory is older than this broker's last run; its replicas may lack records \
+             and have to catch up before they can lead"
+        );
+        let ids: Vec<Uuid> = directory_id(dir).into_iter().collect();
+        let demoted = controller.submit("stale log directory", move |image, ctx| {
+            Ok::<_, ApiError>((plan_stale_directories(image, &ctx.rules, broker, &ids), ()))
+        });
+        demoted.await.map_err(|error| StartError::Component {
+            component: "the log directories",
+            reason: error.to_string(),
+        })?;
+        // Only now: after a crash before this point the directory is found stale again.
+        stamp(dir);
+    }
+    Ok(registration)
+}
+
+/// The ids in a directory, newest first. An unreadable file proves nothing, so it has none.
+fn read(dir: &Path) -> Vec<Uuid> {
+    let text = fs::read_to_string(dir.join(FILE)).unwrap_or_default();
+    text.lines().filter_map(|line| line.parse().ok()).collect()
+}
+
+/// Adds `own`, and keeps `registered` however old it is. Writes in place, so it needs no space.
+fn add(dir: &Path, own: Uuid, registered: Option<Uuid>) -> io::Result<()> {
+    let mut ids = read(dir);
+    ids.sort_by_key(|id| Some(*id) != registered);
+    ids.truncate(KEPT_MAX);
+    ids.insert(0, own);
+    let text: String = ids.iter().map(|id| format!("{id}\n")).collect();
+    let mut options = File::options();
+    options.write(true).create(true).truncate(false).mode(0o600);
+    let mut file = options.open(dir.join(FILE))?;
+    file.write_all(text.as_bytes())?;
+    file.set_len(text.len() as u64)?;
+    file.sync_all()?;
+    File::open(dir)?.sync_all()
+}
