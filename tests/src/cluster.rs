@@ -1,5 +1,5 @@
-//! Owns several Tarn nodes on loopback that are one cluster: each is broker and controller. Starts,
-//! ends, stops and wakes them one by one, and says who leads what.
+//! Owns several Tarn nodes on loopback that are one cluster, with combined or separate roles.
+//! Starts, ends, stops and wakes them one by one, and says who leads what.
 //!
 //! What one node can do is in `tarn.rs`, which this builds on. What is right is said by the cases.
 
@@ -44,6 +44,8 @@ type Described = Result<Vec<MetadataResponsePartition>, String>;
 #[derive(Debug)]
 pub struct TarnCluster {
     nodes: Vec<Tarn>,
+    /// Nodes that are only controllers; their ids follow those of `nodes`.
+    controllers: Vec<Tarn>,
     placements: Vec<Placement>,
 }
 
@@ -107,6 +109,46 @@ impl TarnCluster {
         placements: Vec<Placement>,
         settings: impl Fn(&Placement, &Path) -> Settings,
     ) -> Self {
+        let brokers = placements.len();
+        Self::launch(cluster_id, placements, brokers, settings)
+    }
+
+    /// Starts brokers with the first ids and a static quorum of separate controllers with the next
+    /// ones. `settings` gives those of each id. [`TarnCluster::ids`] lists only the brokers.
+    ///
+    /// # Panics
+    /// When they do not find each other.
+    #[must_use]
+    pub fn start_separate(
+        brokers: usize,
+        controllers: usize,
+        settings: impl Fn(i32) -> Settings,
+    ) -> Self {
+        let mut all = placements(brokers + controllers);
+        for placement in &mut all {
+            let voters: Vec<&str> = placement.voters.split(',').skip(brokers).collect();
+            placement.voters = voters.join(",");
+        }
+        Self::launch(CLUSTER_ID, all, brokers, |at, _| {
+            let (role, name, port) = if index(at.id) < brokers {
+                ("broker", "PLAINTEXT", at.port)
+            } else {
+                ("controller", "CONTROLLER", at.controller_port)
+            };
+            let listener = format!("{name}://{}:{port}", at.host);
+            settings(at.id)
+                .set("process.roles", role)
+                .set("listeners", &listener)
+                .set("advertised.listeners", &listener)
+        })
+    }
+
+    fn launch(
+        cluster_id: &str,
+        placements: Vec<Placement>,
+        brokers: usize,
+        settings: impl Fn(&Placement, &Path) -> Settings,
+    ) -> Self {
         let replicated = [
             ("default.replication.factor", "3"),
             ("min.insync.replicas", "2"),
@@ -122,7 +164,8 @@ impl TarnCluster {
             Tarn::launch_in(scratch, placement)
         };
         let mut cluster = Self {
-            nodes: placements.iter().map(start).collect(),
+            controllers: placements[brokers..].iter().map(start).collect(),
+            nodes: placements[..brokers].iter().map(start).collect(),
             placements,
         };
         cluster.await_whole();
@@ -134,7 +177,8 @@ impl TarnCluster {
     /// # Panics
     /// When there is none.
     pub fn node(&mut self, id: i32) -> &mut Tarn {
-        &mut self.nodes[index(id)]
+        let mut all = self.nodes.iter_mut().chain(&mut self.controllers);
+        all.nth(index(id)).expect("a node with this id")
     }
 
     /// Where the node with this id is, and who votes.
@@ -146,7 +190,7 @@ impl TarnCluster {
         self.placements[index(id)].clone()
     }
 
-    /// The ids of all nodes.
+    /// The ids of all brokers.
     pub fn ids(&self) -> impl Iterator<Item = i32> + use<> {
         (1..).take(self.nodes.len())
     }
@@ -287,7 +331,7 @@ impl TarnCluster {
 
     fn first<T>(&self, ask: impl Fn(&Tarn) -> Result<T>) -> Result<T, String> {
         let mut refused = String::from("no node");
-        for node in &self.nodes {
+        for node in self.controllers.iter().chain(&self.nodes) {
             match ask(node) {
                 Ok(answer) => return Ok(answer),
                 Err(e) => refused = format!("{}: {e:#}", node.bootstrap()),
@@ -335,7 +379,7 @@ impl TarnCluster {
     /// # Panics
     /// When that is not so.
     pub fn check_healthy(&mut self) {
-        for node in &mut self.nodes {
+        for node in self.nodes.iter_mut().chain(&mut self.controllers) {
             node.check_healthy();
         }
     }

@@ -1,0 +1,132 @@
+//! A replica with a full disk, a missing folder or a corrupt log leaves the ISR and recovers.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{FileExt, symlink};
+
+use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster};
+use tarn_tests::ports::placements;
+use tarn_tests::process::Scratch;
+use tarn_tests::{not_run, wait};
+
+use super::{TOPIC, assert_complete, await_isr, await_records, separate, start, with_topic, write};
+use crate::damage::SmallDisk;
+
+/// Three nodes with a small disk each. Lag alone does not shrink the ISR while a case runs.
+fn on_small_disks(scratch: &Scratch) -> Option<(Vec<SmallDisk>, TarnCluster)> {
+    let path = |id: i32| scratch.path().join(id.to_string());
+    let disks = (1..=3)
+        .map(|id| SmallDisk::mount(&path(id), 32))
+        .collect::<Option<_>>()?;
+    let settings = [("replica.lag.time.max.ms", "600000")];
+    let cluster = TarnCluster::start_at(placements(3), &settings, |at, dir| {
+        symlink(path(at.id), dir.join("data")).unwrap();
+    });
+    Some((disks, cluster))
+}
+
+/// Fills the disk of a node, and has `write_one` write records until the node is out of the ISR.
+fn fill(cluster: &mut TarnCluster, id: i32, mut write_one: impl FnMut(&TarnCluster)) {
+    let mut filler = File::create(cluster.node(id).dir().join("data/filler")).unwrap();
+    wait::until(SETTLE_LIMIT, "the full replica leaves the ISR", || {
+        // The broker frees space that it had preallocated.
+        let error = io::copy(&mut io::repeat(0), &mut filler).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+        write_one(cluster);
+        let isr = cluster.partitions(TOPIC)?.remove(0).isr_nodes;
+        isr.iter()
+            .all(|node| node.0 != id)
+            .then_some(())
+            .ok_or_else(|| format!("{isr:?}"))
+    });
+}
+
+fn free(cluster: &mut TarnCluster, id: i32) {
+    fs::remove_file(cluster.node(id).dir().join("data/filler")).unwrap();
+    await_isr(cluster, &[1, 2, 3]);
+}
+
+#[test]
+fn a_leader_or_follower_with_a_full_disk_leaves_the_isr_until_it_has_space() {
+    let scratch = Scratch::new("full");
+    let Some((_disks, cluster)) = on_small_disks(&scratch) else {
+        return not_run::note("device: no small file system can be mounted here");
+    };
+    let (mut cluster, mut end) = (with_topic(cluster), 5);
+    let mut write_one = |cluster: &TarnCluster| {
+        write(cluster, end..end + 1);
+        end += 1;
+    };
+    for (full, others) in [(1, [2, 3]), (3, [1, 2])] {
+        fill(&mut cluster, full, &mut write_one);
+        write_one(&cluster);
+        await_isr(&cluster, &others);
+        free(&mut cluster, full);
+    }
+    assert_complete(&mut cluster, end.try_into().unwrap());
+}
+
+#[test]
+fn a_mirror_continues_on_another_replica_when_its_leaders_disk_is_full() {
+    let scratch = Scratch::new("full");
+    let Some((_disks, mut cluster)) = on_small_disks(&scratch) else {
+        return not_run::note("device: no small file system can be mounted here");
+    };
+    let source = TarnCluster::start_as("black-box-cluster-from", placements(1), |_, _| {
+        Default::default()
+    });
+    let (source, mut end) = (with_topic(source), 5);
+    cluster.node(1).create_mirror("m", &source.bootstrap(), &[]);
+    cluster.node(1).add_topics("m", TOPIC);
+    await_records(&cluster, 5);
+    let full = cluster.leader(TOPIC, 0);
+    fill(&mut cluster, full, |cluster| {
+        write(&source, end..end + 1);
+        end += 1;
+        await_records(cluster, end.try_into().unwrap());
+    });
+    cluster.mirrors_ok(&["--remove", "--mirror", "m", "--topic", TOPIC, "--wait"]);
+    free(&mut cluster, full);
+    assert_complete(&mut cluster, end.try_into().unwrap());
+}
+
+#[test]
+fn the_last_leader_is_rebuilt_when_its_partition_folder_is_missing() {
+    let mut cluster = separate();
+    for id in [3, 2, 1] {
+        cluster.node(id).stop();
+    }
+    fs::remove_dir_all(cluster.partition_dir(1, TOPIC, 0)).unwrap();
+    start(&mut cluster, &[1]);
+    start(&mut cluster, &[2, 3]);
+    write(&cluster, 5..10);
+    assert_complete(&mut cluster, 10);
+}
+
+#[test]
+fn a_replica_in_which_the_scrub_finds_corruption_is_rebuilt() {
+    let mut cluster = with_topic(TarnCluster::start(&[("log.scrub.interval.ms", "1000")]));
+    // First the leader, then a follower.
+    for (id, end) in [(1, 5), (3, 6)] {
+        let segment = cluster
+            .partition_dir(id, TOPIC, 0)
+            .join("00000000000000000000.log");
+        let intact = fs::read(&segment).unwrap();
+        let file = File::options().write(true).open(&segment).unwrap();
+        file.write_all_at(&[intact[10_000] ^ 1], 10_000).unwrap();
+        wait::until(SETTLE_LIMIT, "the replica is rebuilt", || {
+            let is_intact = fs::read(&segment).is_ok_and(|now| now == intact);
+            is_intact
+                .then_some(())
+                .ok_or_else(|| cluster.node(id).process().tail(5))
+        });
+        await_isr(&cluster, &[1, 2, 3]);
+        assert_ne!(cluster.leader(TOPIC, 0), id);
+        write(&cluster, end..end + 1);
+    }
+    // A rebuilt replica can lead.
+    cluster.node(2).stop();
+    write(&cluster, 7..8);
+    start(&mut cluster, &[2]);
+    assert_complete(&mut cluster, 8);
+}
