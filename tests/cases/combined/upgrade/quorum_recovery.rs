@@ -4,9 +4,10 @@ use std::fs;
 
 use serde_json::{Value, json};
 use tarn_tests::cluster::{CLUSTER_ID, SETTLE_LIMIT, TarnCluster, quorum_voters, wipe};
-use tarn_tests::process::Output;
+use tarn_tests::ports::{Placement, placements};
+use tarn_tests::process::{Output, Scratch};
 use tarn_tests::tarn::{Tarn, program, write_config};
-use tarn_tests::wait;
+use tarn_tests::{raw, wait};
 
 use super::{fails, run, succeeds};
 
@@ -173,4 +174,56 @@ fn a_second_survivor_with_newer_metadata_follows_the_recovered_node() {
     }));
     cluster.node(1).check_healthy();
     cluster.node(2).check_healthy();
+}
+
+#[test]
+fn a_separate_broker_keeps_its_data_when_a_dynamic_quorum_is_recovered() {
+    let places = placements(4);
+    let address = |at: &Placement| format!("{}:{}", at.host, at.controller_port);
+    let servers: Vec<String> = places[..3].iter().map(address).collect();
+    let voter = |(id, server): (u8, &String)| format!("{id}@{server}:{}", raw::id_text([id; 16]));
+    let voters: Vec<String> = (1..).zip(&servers).map(voter).collect();
+    let mut nodes = Vec::new();
+    for mut place in places {
+        place.voters.clear();
+        let (role, listener, first) = match place.id {
+            4 => (
+                "broker",
+                format!("PLAINTEXT://{}:{}", place.host, place.port),
+                "-N".to_owned(),
+            ),
+            _ => (
+                "controller",
+                format!("CONTROLLER://{}", address(&place)),
+                format!("-I {}", voters.join(",")),
+            ),
+        };
+        let settings = [
+            ("process.roles", role),
+            ("listeners", &listener),
+            ("advertised.listeners", &listener),
+            ("controller.quorum.bootstrap.servers", &servers.join(",")),
+        ];
+        let scratch = Scratch::new(role);
+        write_config(scratch.path(), &place, &settings);
+        let format = format!("storage format -t {CLUSTER_ID} -c server.properties {first}");
+        succeeds(run(program(), scratch.path(), &format));
+        nodes.push(Tarn::launch_in(scratch, &place));
+    }
+    // With controller 1 down, every commit includes controller 3.
+    nodes[0].kill();
+    super::await_log(&mut nodes[3], " started ");
+    let clients = nodes[3].cluster();
+    clients.create_topic("orders", 1, json!({}));
+    clients.produce_many("orders", 1, 10, 8, json!({}));
+    nodes[1..].iter_mut().for_each(Tarn::kill);
+
+    fails(&recover(&nodes[3], "1,2"), "process.roles");
+    let report = succeeds(recover(&nodes[2], "1,2 --execute"));
+    assert_eq!(verdict(&report, "orders"), "IN SYNC");
+    nodes[2].launch_again();
+    nodes[3].restart();
+    clients.produce_many("orders", 1, 1, 8, json!({}));
+    assert_eq!(clients.consume("orders", 0, true).len(), 11);
+    nodes[2..].iter_mut().for_each(Tarn::check_healthy);
 }

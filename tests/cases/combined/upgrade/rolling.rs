@@ -219,3 +219,48 @@ fn an_old_or_unreachable_controller_prevents_finalizing() {
     });
     succeeds(features(&nodes[1], "upgrade"));
 }
+
+/// The only case here that the single-node release can run too.
+#[test]
+#[ignore = "needs an earlier release in TARN_TEST_FORMER_BIN"]
+fn a_single_node_rolls_back_until_it_is_finalized() {
+    let source = Tarn::start();
+    let (scratch, placement) = (Scratch::new("single"), placements(1).remove(0));
+    write_config(scratch.path(), &placement, &[]);
+    install(scratch.path(), &former_program());
+    let mut node = Tarn::launch_in(scratch, &placement);
+    node.await_ready();
+    node.create_mirror("dr", &source.bootstrap(), &[]);
+    for (topic, next) in [("a", program()), ("b", former_program()), ("c", program())] {
+        let live = format!("{topic}-live");
+        for topic in [topic, &live] {
+            source.cluster().create_topic(topic, 1, json!({}));
+            source.cluster().produce_many(topic, 1, 3, 8, json!({}));
+            node.add_topics("dr", topic);
+            node.await_caught_up(&source.cluster(), topic, 1, SETTLE_LIMIT);
+        }
+        node.mirrors_ok(&["--remove", "--mirror", "dr", "--topic", topic, "--wait"]);
+        node.cluster().produce_many(topic, 1, 1, 8, json!({}));
+        let offset = json!({"group": "g", "topic": topic, "partition": 0, "offset": 2});
+        node.cluster().call("commit_offset", offset.clone());
+        node.stop();
+        install(node.dir(), &next);
+        node.restart();
+        node.await_state("dr", "STOPPED", SETTLE_LIMIT, |row| row["topic"] == topic);
+        node.cluster().produce_many(topic, 1, 1, 8, json!({}));
+        assert_eq!(node.cluster().consume(topic, 0, true).len(), 5);
+        assert_eq!(node.cluster().call("group_offset", offset)["offset"], 2);
+        source.cluster().produce_many(&live, 1, 3, 8, json!({}));
+        node.await_caught_up(&source.cluster(), &live, 1, SETTLE_LIMIT);
+    }
+    succeeds(features(&node, "upgrade"));
+    node.kill();
+    let old = run(
+        former_program(),
+        node.dir(),
+        "server --config server.properties",
+    );
+    fails(&old, "written by a newer");
+    node.restart();
+    assert_eq!(node.cluster().consume("a", 0, true).len(), 5);
+}
