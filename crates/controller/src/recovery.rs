@@ -47,6 +47,9 @@ pub enum RecoveryError {
     HasMajority,
 }
 
+/// Partition indexes by outcome and topic.
+pub type Outcomes = BTreeMap<Outcome, BTreeMap<Str, Vec<i32>>>;
+
 /// A planned recovery. Nothing changes before [`Recovery::execute`].
 #[derive(Debug)]
 pub struct Recovery {
@@ -54,8 +57,8 @@ pub struct Recovery {
     pub last_offset: i64,
     /// The other nodes of the cluster, lost or not, with their addresses.
     pub others: BTreeMap<NodeId, Vec<HostPort>>,
-    /// The partitions of each topic, by what is left of them.
-    pub partitions: BTreeMap<Outcome, BTreeMap<Str, Vec<i32>>>,
+    /// What is left of each partition.
+    pub partitions: Outcomes,
     dir: PathBuf,
     image: Image,
     voters: Voters,
@@ -79,32 +82,7 @@ impl Recovery {
         if voters.ids().difference(lost).count() > voters.len() / 2 {
             return Err(RecoveryError::HasMajority);
         }
-        let mut records = image.to_records();
-        records.retain_mut(|record| match record {
-            Record::RegisterBroker(broker) => {
-                broker.fenced = true;
-                !lost.contains(&NodeId(broker.broker_id))
-            }
-            Record::ProducerIds(ids) => {
-                ids.next_producer_id = ids.next_producer_id.saturating_add(PRODUCER_ID_MARGIN);
-                true
-            }
-            _ => true,
-        });
-        let mut partitions: BTreeMap<_, BTreeMap<_, Vec<_>>> = BTreeMap::new();
-        let mut brokers = image.brokers().keys().copied();
-        let spare = brokers.find(|id| !lost.contains(id));
-        for topic in image.topics().iter() {
-            let spare = spare.filter(|_| tarn_types::topics::is_internal(&topic.name));
-            for (index, before) in (0..).zip(&topic.partitions) {
-                let (mut after, outcome) = partitions::without(before, lost, spare);
-                after.leader_epoch = after.leader_epoch.plus(EPOCH_MARGIN);
-                after.partition_epoch = after.partition_epoch.saturating_add(EPOCH_MARGIN);
-                records.push(after.to_record(topic.id, index).into());
-                let topics = partitions.entry(outcome).or_default();
-                topics.entry(topic.name.clone()).or_default().push(index);
-            }
-        }
+        let (records, partitions) = records_without(&image, lost);
         let epoch = end.epoch.saturating_add(EPOCH_MARGIN);
         let recovered = Image::default().apply(&records, end.offset + OFFSET_MARGIN, epoch);
         Ok(Recovery {
@@ -122,6 +100,38 @@ impl Recovery {
         let end = snapshot::write(&self.dir, &self.image, &self.voters, now_ms())?;
         Ok(self.dir.join(snapshot::name(end)))
     }
+}
+
+/// The image as records, edited in place so that those that depend on a partition still follow it.
+fn records_without(image: &Image, lost: &BTreeSet<NodeId>) -> (Vec<Record>, Outcomes) {
+    let (mut records, mut outcomes) = (image.to_records(), Outcomes::new());
+    records.retain(|record| {
+        !matches!(record, Record::RegisterBroker(it) if lost.contains(&NodeId(it.broker_id)))
+    });
+    for record in &mut records {
+        match record {
+            Record::RegisterBroker(broker) => broker.fenced = true,
+            Record::ProducerIds(ids) => {
+                ids.next_producer_id = ids.next_producer_id.saturating_add(PRODUCER_ID_MARGIN);
+            }
+            Record::Partition(record) => {
+                let index = record.partition_id;
+                if let Some(topic) = image.topic_by_id(&record.topic_id)
+                    && let Some(before) = topic.partition(index)
+                {
+                    let (mut after, outcome) =
+                        partitions::without(image, &topic.name, before, lost);
+                    after.leader_epoch = after.leader_epoch.plus(EPOCH_MARGIN);
+                    after.partition_epoch = after.partition_epoch.saturating_add(EPOCH_MARGIN);
+                    *record = after.to_record(topic.id, index);
+                    let topics = outcomes.entry(outcome).or_default();
+                    topics.entry(topic.name.clone()).or_default().push(index);
+                }
+            }
+            _ => {}
+        }
+    }
+    (records, outcomes)
 }
 
 /// Everything in this node's log, whose tail the majority may have committed; and the highest
@@ -166,4 +176,46 @@ fn others(settings: &Settings, image: &Image, voters: &Voters) -> BTreeMap<NodeI
     }
     others.remove(&settings.me());
     others
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_wire::Uuid;
+    use tarn_wire::messages::{MirrorPartitionRecord, PartitionRecord, TopicRecord};
+
+    use super::*;
+
+    #[test]
+    fn a_partition_keeps_its_failover_and_gets_an_unused_epoch() {
+        let topic_id = Uuid([1; 16]);
+        let records = [
+            Record::from(TopicRecord {
+                name: "t".into(),
+                topic_id,
+                ..Default::default()
+            }),
+            Record::from(PartitionRecord {
+                topic_id,
+                partition_id: 0,
+                replicas: vec![2, 1],
+                isr: vec![2],
+                leader: 2,
+                leader_epoch: 5,
+                ..Default::default()
+            }),
+            Record::from(MirrorPartitionRecord {
+                topic_id,
+                failover_epoch: 5,
+                ..Default::default()
+            }),
+        ];
+        let image = |records: &[Record]| Image::default().apply(records, 9, 1).unwrap().0;
+        let (records, outcomes) = records_without(&image(&records), &BTreeSet::from([NodeId(2)]));
+        let after = image(&records);
+        let after = after.partition("t", 0).unwrap();
+        assert_eq!(outcomes[&Outcome::OutOfSync]["t"], [0]);
+        assert_eq!([&after.replicas, &after.isr], [&[NodeId(1)]; 2]);
+        assert_eq!(after.leader_epoch.0, 5 + EPOCH_MARGIN);
+        assert_eq!(after.mirror.failover.unwrap().epoch.0, 5);
+    }
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use tarn_metadata::PartitionImage;
-use tarn_types::NodeId;
+use tarn_metadata::{Image, PartitionImage};
+use tarn_types::{NodeId, topics};
 use tarn_wire::Uuid;
 
 /// What is left of a partition, according to the survivor's metadata.
@@ -19,12 +19,12 @@ pub enum Outcome {
     Emptied,
 }
 
-/// The partition without the `lost` brokers, and without a leader until a broker registers. If no
-/// replica is left, `spare` gets an empty one.
+/// The partition without the `lost` brokers, and without a leader until a broker registers.
 pub(super) fn without(
+    image: &Image,
+    topic: &str,
     before: &PartitionImage,
     lost: &BTreeSet<NodeId>,
-    spare: Option<NodeId>,
 ) -> (PartitionImage, Outcome) {
     let surviving = |ids: &[NodeId]| -> Vec<NodeId> {
         ids.iter()
@@ -42,9 +42,13 @@ pub(super) fn without(
         .iter()
         .copied()
         .min_by_key(|id| before.adding.contains(id));
+    let mut brokers = image.brokers().keys().copied();
+    let spare = brokers.find(|id| !lost.contains(id) && topics::is_internal(topic));
     let (isr, outcome) = match (best, spare) {
         _ if !in_sync.is_empty() => (in_sync, Outcome::InSync),
         _ if !eligible.is_empty() => (eligible, Outcome::InSync),
+        // With an empty ISR, the controller compares the logs and elects the most complete one.
+        (Some(_), _) if image.allows_format(3) => (Vec::new(), Outcome::OutOfSync),
         (Some(id), _) => (vec![id], Outcome::OutOfSync),
         (None, Some(id)) => {
             replicas.push(id);
@@ -64,6 +68,9 @@ pub(super) fn without(
     after.adding.clear();
     after.removing.clear();
     after.eligible_leader_replicas.clear();
-    after.last_known_elr.clear();
+    after
+        .last_known_elr
+        .retain(|id| after.isr.is_empty() && !lost.contains(id));
+    after.log_ends.clear();
     (after, outcome)
 }
