@@ -35,7 +35,12 @@ pub(super) fn without(
     let mut after = before.clone();
     after.leader = NodeId::NONE;
     let mut replicas = surviving(&before.replicas);
-    let in_sync = surviving(&before.isr);
+    let mut in_sync = surviving(&before.isr);
+    // A broker that was shutting down may not have seen its own removal from the ISR.
+    let is_active = |id: &NodeId| image.broker(*id).is_some_and(|broker| broker.is_active());
+    if before.isr.iter().any(is_active) {
+        in_sync.retain(is_active);
+    }
     let eligible = surviving(&before.eligible_leader_replicas);
     // A replica that was being added is the least likely to be complete.
     let best = replicas
@@ -47,8 +52,6 @@ pub(super) fn without(
     let (isr, outcome) = match (best, spare) {
         _ if !in_sync.is_empty() => (in_sync, Outcome::InSync),
         _ if !eligible.is_empty() => (eligible, Outcome::InSync),
-        // With an empty ISR, the controller compares the logs and elects the most complete one.
-        (Some(_), _) if image.allows_format(3) => (Vec::new(), Outcome::OutOfSync),
         (Some(id), _) => (vec![id], Outcome::OutOfSync),
         (None, Some(id)) => {
             replicas.push(id);
@@ -68,9 +71,18 @@ pub(super) fn without(
     after.adding.clear();
     after.removing.clear();
     after.eligible_leader_replicas.clear();
-    after
-        .last_known_elr
-        .retain(|id| after.isr.is_empty() && !lost.contains(id));
+    after.last_known_elr.clear();
     after.log_ends.clear();
+    if after.replicas.len() > 1 && image.allows_format(3) {
+        // This ISR may be outdated. Without one, the controller elects the most complete log, which
+        // should not be one that missed a truncation of the mirror.
+        after.isr.clear();
+        if let Some(stale) = &before.mirror.stale {
+            after.last_known_elr.clone_from(&after.replicas);
+            after
+                .last_known_elr
+                .retain(|id| !stale.replicas.contains(id));
+        }
+    }
     (after, outcome)
 }
