@@ -35,13 +35,12 @@ pub(super) fn without(
     let mut after = before.clone();
     after.leader = NodeId::NONE;
     let mut replicas = surviving(&before.replicas);
-    let mut in_sync = surviving(&before.isr);
-    // A broker that was shutting down may not have seen its own removal from the ISR.
-    let is_active = |id: &NodeId| image.broker(*id).is_some_and(|broker| broker.is_active());
-    if before.isr.iter().any(is_active) {
-        in_sync.retain(is_active);
+    let in_sync = surviving(&before.isr);
+    let mut eligible = surviving(&before.eligible_leader_replicas);
+    if before.leader.is_known() && before.isr.len() > 1 {
+        // The others kept committing, and this node may not have seen its eligibility end.
+        eligible.clear();
     }
-    let eligible = surviving(&before.eligible_leader_replicas);
     // A replica that was being added is the least likely to be complete.
     let best = replicas
         .iter()

@@ -254,7 +254,12 @@ pub(super) async fn hand_over(node: &Arc<Node>) {
     }
     registration.leaving.store(true, Ordering::Release);
     let handed_over = async {
-        while !beat(node).await.should_shut_down || leads_for_others(&node.image(), node.id()) {
+        // The local metadata log must show the shutdown: a quorum recovery judges replicas by it.
+        let is_active = || node.image().active_brokers().any(|id| id == node.id());
+        while !beat(node).await.should_shut_down
+            || is_active()
+            || leads_for_others(&node.image(), node.id())
+        {
             tokio::time::sleep(RETRY_EVERY / 4).await;
         }
         node.wait_applied().await;
