@@ -36,11 +36,7 @@ pub(super) fn without(
     after.leader = NodeId::NONE;
     let mut replicas = surviving(&before.replicas);
     let in_sync = surviving(&before.isr);
-    let mut eligible = surviving(&before.eligible_leader_replicas);
-    if before.leader.is_known() && before.isr.len() > 1 {
-        // The others kept committing, and this node may not have seen its eligibility end.
-        eligible.clear();
-    }
+    let eligible = surviving(&before.eligible_leader_replicas);
     // A replica that was being added is the least likely to be complete.
     let best = replicas
         .iter()
@@ -50,6 +46,8 @@ pub(super) fn without(
     let spare = brokers.find(|id| !lost.contains(id) && topics::is_internal(topic));
     let (isr, outcome) = match (best, spare) {
         _ if !in_sync.is_empty() => (in_sync, Outcome::InSync),
+        // A leader may have ended their eligibility and committed more, unseen by this node.
+        _ if !eligible.is_empty() && before.leader.is_known() => (eligible, Outcome::OutOfSync),
         _ if !eligible.is_empty() => (eligible, Outcome::InSync),
         (Some(id), _) => (vec![id], Outcome::OutOfSync),
         (None, Some(id)) => {

@@ -170,8 +170,14 @@ fn covers(now: &Value, recorded: &Value) -> Result<(), String> {
             .iter()
             .zip(recorded)
             .try_for_each(|(new, old)| covers(new, old)),
-        _ if now == "dr b-paused 0 4 4 0 PAUSED" && recorded == "dr b-paused 0 - 4 - PAUSED" => {
-            Ok(())
+        (Value::String(now), Value::String(recorded)) if recorded.ends_with(" PAUSED") => {
+            let words = now.split(' ').zip(recorded.split(' '));
+            let masked: Vec<&str> = words
+                .map(|(new, old)| if old == "-" { old } else { new })
+                .collect();
+            (masked.join(" ") == *recorded)
+                .then_some(())
+                .ok_or(format!("{now} instead of {recorded}"))
         }
         _ if now == recorded => Ok(()),
         _ => Err(format!("{now} instead of {recorded}")),
