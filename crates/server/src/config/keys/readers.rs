@@ -46,13 +46,19 @@ fn every_effective_config_is_read() {
         let is_security = ["ssl.", "sasl.", "config."]
             .iter()
             .any(|p| name.starts_with(p));
-        let of_jwks = name.strip_prefix("sasl.oauthbearer.jwks.endpoint.");
+        // These names are assembled from a prefix and a suffix.
+        let prefixes = [
+            "sasl.oauthbearer.jwks.endpoint.",
+            "ssl.keystore.",
+            "ssl.truststore.",
+        ];
+        let suffix = prefixes.iter().find_map(|prefix| name.strip_prefix(prefix));
         names(&server, name)
             || names(&replica, in_logs)
             || names(&controller, in_logs)
             || (name.starts_with("mirror.") && names(&mirror, name))
             || (is_security && names(&security, name))
-            || of_jwks.is_some_and(|suffix| names(&security, suffix))
+            || suffix.is_some_and(|suffix| names(&security, suffix))
     };
     let effective = super::all()
         .filter(|key| key.effect)
