@@ -308,6 +308,10 @@ impl PartitionState {
             ));
         }
         match self.action {
+            // Added and removed again before this leader acted: confirm that it is still STOPPED.
+            Action::Nothing if self.is_stopped() && stored.change_offset < self.change_offset => {
+                Some(Work::Write(self.write_of(self.now.clone(), state_epoch)))
+            }
             Action::Nothing => None,
             Action::Fetch => {
                 self.due_ms = at.ms + (REASSIGN_MS << self.assigned.min(REASSIGN_DOUBLES_MAX));

@@ -365,7 +365,7 @@ impl LifeCycle {
         let (mut ready, mut open) = (Vec::new(), 0);
         for (count, topic) in topics {
             let of_topic = states.by_ref().take(count as usize);
-            match of_topic.filter(|state| !is_stopped(state)).count() {
+            match of_topic.filter(|state| !is_stopped(state, topic.2)).count() {
                 0 => ready.push(topic),
                 _ => open += 1,
             }
@@ -374,7 +374,11 @@ impl LifeCycle {
     }
 }
 
-fn is_stopped(stored: &Result<Option<Entry>, MirrorError>) -> bool {
+/// STOPPED from an earlier failover does not count: a leader with older metadata may be about to
+/// truncate the partition, which must not become writable without another stop sequence.
+fn is_stopped(stored: &Result<Option<Entry>, MirrorError>, change_offset: i64) -> bool {
     let entry = stored.as_ref().ok().and_then(Option::as_ref);
-    entry.is_some_and(|entry| entry.record.state == MirrorState::Stopped)
+    entry.is_some_and(|entry| {
+        entry.record.state == MirrorState::Stopped && entry.change_offset >= change_offset
+    })
 }

@@ -224,3 +224,17 @@ fn an_answer_of_the_source_ends_the_wait_of_what_could_not_reach_it() {
         assert_eq!(state.due(AT).is_some(), ends, "{kind:?}");
     }
 }
+
+#[test]
+fn stopped_from_an_earlier_failover_is_confirmed_once() {
+    let mut state = mirroring();
+    state.desired = DesiredState::Stopped;
+    let mut earlier = Entry {
+        change_offset: 3,
+        ..Entry::default()
+    };
+    earlier.record.state = MirrorState::Stopped;
+    state.read_done(Ok(Some(earlier)), AT);
+    stored(&mut state);
+    assert!(state.is_stopped() && state.due(AT).is_none());
+}
