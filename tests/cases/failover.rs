@@ -58,7 +58,7 @@ fn failover_works_with_the_source_dead_and_a_transaction_open() {
     );
     let own = own_batches(&at_source[1], &tarn, "open");
     assert_eq!(control_types(&own), [Some(ABORT)], "{own:?}");
-    assert_eq!(control_types(&own_batches(&[], &tarn, "empty")), []);
+    assert_eq!(tarn.cluster().end_offset("empty", 0), 0);
 
     let here = tarn.cluster();
     assert_eq!(

@@ -312,8 +312,9 @@ impl Preparation<'_> {
                 last_mirror_epoch,
                 seen_epoch,
             } => {
-                let local = self.local.clone();
-                let is_outdated = move || failover_order::failed_over_after(&local, seen_epoch);
+                let (local, origin) = (self.local.clone(), self.request.origin);
+                let is_outdated =
+                    move || failover_order::failed_over_after(&local, &origin, seen_epoch);
                 Ok(match on_disk(is_outdated).await? {
                     true => Lookup::NoRecord,
                     false => Lookup::Epoch(last_mirror_epoch),

@@ -2,7 +2,7 @@
 
 mod configs;
 mod features;
-mod fixtures;
+pub(super) mod fixtures;
 mod quorum_recovery;
 mod rolling;
 
@@ -53,7 +53,7 @@ fn fails(output: &Output, reason: &str) {
     );
 }
 
-fn features(node: &Tarn, arguments: &str) -> Output {
+pub(super) fn features(node: &Tarn, arguments: &str) -> Output {
     let arguments = format!(
         "features --bootstrap-server {} {arguments}",
         node.bootstrap()

@@ -9,12 +9,25 @@ use tarn_records::{ControlType, DECOMPRESSED_BYTES_MAX_DEFAULT, batches, parse_c
 use tarn_replica::Partition;
 use tarn_types::LeaderEpoch;
 
+use crate::seam::LogOrigin;
+
 /// Whether this partition was failed over in a leader epoch above `seen`. Blocks on disk.
-pub(super) fn failed_over_after(local: &Partition, seen: LeaderEpoch) -> Result<bool, String> {
+pub(super) fn failed_over_after(
+    local: &Partition,
+    origin: &LogOrigin,
+    seen: LeaderEpoch,
+) -> Result<bool, String> {
     if let Some(failover) = local.last_failover() {
         return Ok(failover.epoch > seen);
     }
-    // Before format 3, the only trace of a failover is its producer reset.
+    // Before format 3, every failover wrote a producer reset in a new epoch. The state of this
+    // mirror shows it even after retention has deleted the record.
+    if origin
+        .last_mirror_epoch
+        .is_some_and(|epoch| epoch >= seen.0)
+    {
+        return Ok(true);
+    }
     for entry in local.log().epochs().iter().filter(|it| it.epoch > seen) {
         if markers_include_reset(local, entry.start_offset).map_err(|e| e.to_string())? {
             return Ok(true);

@@ -106,7 +106,7 @@ fn source_changes(world: &World, partitions: i32, epoch: i32) {
     world.plane.put("t", known, partitions, epoch);
 }
 
-async fn commit(world: &World, record: tarn_metadata::Record) {
+pub(crate) async fn commit(world: &World, record: tarn_metadata::Record) {
     let committed = world.controller.submit("test setup", move |_, _| {
         Ok::<_, tarn_controller::ApiError>((vec![record.clone()], ()))
     });

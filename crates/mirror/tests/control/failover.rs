@@ -305,3 +305,22 @@ async fn many_topics_fail_over_together() {
     println!("150 topics failed over in {:?}", started.elapsed());
     world.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_state_topic_that_an_earlier_release_deleted_is_recreated() {
+    let dir = tempfile::tempdir().unwrap();
+    let world = World::with_mirror(dir.path(), Scripted::new()).await;
+    world.plane.topic("t", 1);
+    world.add(&["t"]).await;
+    world.until("t", "MIRRORING").await;
+    world.mirror("t", 0, &source_batch(0, 0, 2));
+    let image = world.image();
+    for record in tarn_controller::plan::plan_deletion(image.topic("__mirror_state").unwrap()) {
+        crate::crashes::commit(&world, record).await;
+    }
+    world.plane.go_down("connection refused");
+    assert_eq!(world.remove(&["t"]).await, 0);
+    world.until("t", "STOPPED").await;
+    assert_eq!(world.produce("t").unwrap(), 2);
+    world.stop().await;
+}

@@ -1,6 +1,7 @@
 //! Adding a writable topic to a mirror never costs its records or its producers without consent.
 
 use super::*;
+use crate::combined::upgrade::{features, fixtures};
 
 fn assert_rejected(tarn: &Tarn, mirror: &str, pattern: &str, lost: &str) {
     let output = tarn.mirrors(&["--add", "--mirror", mirror, "--topic", pattern]);
@@ -74,4 +75,26 @@ fn a_pattern_does_not_make_a_topic_with_local_writes_read_only() {
     );
     await_output(node, "--describe --notices", "Topic 't' was not added");
     write(&ports(&cluster), "t", "still writable", 21..22);
+}
+
+#[test]
+fn a_failback_before_finalizing_an_upgrade_is_protected_too() {
+    let (home, standby) = (
+        fixtures::open("4652932", "source", &[]),
+        Tarn::start_with(&SMALL),
+    );
+    create_topic(home.port(), "t");
+    write(&[home.port()], "t", "mirrored", 0..10);
+    follow(&standby, "out", &home, &[]);
+    fail_over(&standby, "out");
+    follow(&home, "back", &standby, &[]);
+    fail_over(&home, "back");
+    // Offset 10 is the producer reset.
+    write(&[home.port()], "t", "new", 11..20);
+    assert_rejected(&home, "back", "t", "10 to 19");
+
+    assert_eq!(features(&home, "upgrade").code, 0);
+    run(&home, "--delete --mirror back");
+    home.create_mirror("again", &standby.bootstrap(), &[]);
+    assert_rejected(&home, "again", "t", "10 to 19");
 }

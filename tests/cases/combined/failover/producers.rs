@@ -4,6 +4,7 @@ use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::Writer;
 
 use super::*;
+use crate::combined::upgrade::{features, fixtures};
 use crate::fixture::{mirrored, new_producer, unique};
 
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
@@ -84,4 +85,26 @@ fn a_producer_continues_after_batches_that_were_never_mirrored() {
     assert_eq!(send(30..35), Ok(10));
     assert_eq!(send(40..45), Err(OUT_OF_ORDER_SEQUENCE_NUMBER));
     assert_eq!(send(35..40), Ok(15));
+}
+
+#[test]
+fn an_upgraded_cluster_resets_only_producer_ids_that_it_may_have_issued() {
+    let (source, upgraded) = (Tarn::start(), fixtures::open("4652932", "source", &[]));
+    assert!(new_producer(upgraded.port()).producer_id >= 1 << 62);
+    assert_eq!(features(&upgraded, "upgrade").code, 0);
+    upgraded.create_mirror("in", &source.bootstrap(), &[]);
+    // With the ambiguous id the batch is a local producer's, and follows the reset record.
+    for (topic, producer_id, offset) in [("ambiguous", 0, 3), ("foreign", 1_000_000, 0)] {
+        let producer = Writer {
+            producer_id,
+            epoch: 0,
+            ..raw::PLAIN
+        };
+        create_topic(source.port(), topic);
+        assert_eq!(send(source.port(), topic, producer, 0..2), Ok(0));
+        upgraded.add_topics("in", topic);
+        upgraded.await_caught_up(&source.cluster(), topic, 1, SETTLE_LIMIT);
+        fail_over(&upgraded, "in");
+        assert_eq!(send(upgraded.port(), topic, producer, 0..2), Ok(offset));
+    }
 }

@@ -73,7 +73,7 @@ fn start(scratch: Scratch, settings: &[(&str, &str)]) -> Tarn {
 }
 
 /// Starts this release on the `source` or `destination` of an earlier one.
-pub(super) fn open(release: &str, side: &str, settings: &[(&str, &str)]) -> Tarn {
+pub(in crate::combined) fn open(release: &str, side: &str, settings: &[(&str, &str)]) -> Tarn {
     let scratch = Scratch::new(side);
     let archive = format!("{side}.tar.gz");
     fs::copy(
