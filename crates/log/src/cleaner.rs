@@ -10,6 +10,7 @@
 //!
 //! Guards F-13: internal topics do not grow without bound.
 
+mod filter;
 mod offset_map;
 mod plan;
 
@@ -18,8 +19,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+pub(crate) use filter::{AbortedRanges, BATCH_BYTES_MAX, Expiry, Filter, Verdict, opened};
 pub(crate) use offset_map::OffsetMap;
-pub(crate) use plan::{Bounds, ClosedSegment, Fate, Plan, groups, plan, stays};
+pub(crate) use plan::{Bounds, ClosedSegment, Plan, groups, plan};
 
 use crate::error::LogError;
 use crate::file::FileHandle;

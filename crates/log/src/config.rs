@@ -47,6 +47,8 @@ pub struct LogConfig {
     pub delete_retention_ms: i64,
     /// `min.compaction.lag.ms`: records younger than this are not cleaned.
     pub min_compaction_lag_ms: i64,
+    /// `max.compaction.lag.ms`: records older than this are cleaned whatever the dirty ratio is.
+    pub max_compaction_lag_ms: i64,
     /// `min.cleanable.dirty.ratio` in millionths: a log is cleaned when a larger share of it is
     /// new.
     pub min_cleanable_dirty_ppm: u32,
@@ -82,6 +84,7 @@ impl Default for LogConfig {
             compact: false,
             delete_retention_ms: 86_400_000,
             min_compaction_lag_ms: 0,
+            max_compaction_lag_ms: i64::MAX,
             min_cleanable_dirty_ppm: 500_000,
             compression: None,
             max_message_bytes: 1_048_588,

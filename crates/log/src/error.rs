@@ -86,6 +86,9 @@ pub enum LogError {
     /// one.
     #[error("mirror append was overtaken by another writer, start it again at the log end")]
     Superseded,
+    /// A replacement cannot be committed while part of a batch is written. Retry.
+    #[error("a batch is being appended")]
+    AppendInProgress,
     /// One batch is above `max.message.bytes` (MESSAGE_TOO_LARGE).
     #[error("batch of {size} bytes is above max.message.bytes={max}")]
     BatchTooLarge {

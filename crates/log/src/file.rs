@@ -116,6 +116,11 @@ impl FileHandle {
         }
         file
     }
+    /// Forbids or allows opening the file. A descriptor that is open stays in use.
+    pub(crate) fn set_retired(&self, retired: bool) {
+        let _no_open = self.open.lock();
+        self.retired.store(retired, Ordering::Relaxed);
+    }
     /// Closes it when nobody uses it and every byte is synced; also when it was used `lately`, if
     /// that is said.
     pub(crate) fn close_if_idle(&self, lately: bool) -> Idle {

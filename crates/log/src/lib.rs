@@ -67,8 +67,10 @@ pub use mirror::{MirrorAppend, MirrorAppendInfo, MirrorBounds};
 pub use open_files::{open_files, set_open_files_max};
 pub use partition_log::snapshot::{SnapshotInfo, SnapshotOptions};
 pub use partition_log::{
-    CheckedBatch, Damage, PRODUCED_BYTES_MAX, PartitionLog, ScrubStep, flush_all,
+    CheckedBatch, CleanOptions, CleanerPause, Damage, Generation, PRODUCED_BYTES_MAX, PartitionLog,
+    Replacement, ScrubStep, flush_all,
 };
+pub use partition_metadata::Integrity;
 pub use stall::{OFFLINE_AFTER, Responsiveness, WaitPermit, WorkerGroup};
 pub use state::{DirCounters, LogDirState};
 pub use sync::{SyncDone, SyncPolicy, Syncer};

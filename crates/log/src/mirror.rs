@@ -13,7 +13,8 @@ use tarn_types::{LeaderEpoch, TimeMs};
 
 use crate::error::LogError;
 use crate::partition_log::{
-    CONTROL_BATCH_BYTES_MAX, Fit, Incoming, PartitionLog, Span, Writer, control_or_unknown,
+    CONTROL_BATCH_BYTES_MAX, CopyPoint, Fit, Incoming, PartitionLog, Span, Writer,
+    control_or_unknown,
 };
 use crate::segment::Segment;
 
@@ -342,6 +343,9 @@ impl MirrorAppend {
         if run.is_none() {
             let segment = log.segment_for(w, span, self.now_ms)?;
             let position = segment.size();
+            if position == 0 && log.size_bytes() == 0 {
+                log.note_first_copy(self.copy_point());
+            }
             *run = Some(Run {
                 segment,
                 position,
@@ -351,7 +355,17 @@ impl MirrorAppend {
                 latest_epoch: latest,
             });
         }
+        if h.base_offset > next_offset || h.record_count <= h.last_offset_delta {
+            log.note_hole(h.base_offset, self.copy_point())?;
+        }
         run.as_mut().ok_or(LogError::Superseded)
+    }
+
+    fn copy_point(&self) -> CopyPoint {
+        CopyPoint {
+            time: TimeMs(self.now_ms),
+            source_end: Some(self.bounds.offset_end).filter(|end| *end < i64::MAX),
+        }
     }
 
     fn end_batch(&mut self, run: &mut Run) -> Result<(), LogError> {

@@ -10,15 +10,22 @@ mod aborted;
 mod append;
 mod clean;
 mod flush;
+mod integrity;
 mod maintain;
 mod produce;
 mod read;
 mod recover;
+mod replace;
 mod salvage;
 mod scrub;
 mod side_files;
 pub(crate) mod snapshot;
+mod table;
 
+pub use clean::{CleanOptions, CleanerPause};
+pub(crate) use integrity::CopyPoint;
+pub use integrity::Generation;
+pub use replace::Replacement;
 pub use scrub::{Damage, ScrubStep};
 
 pub(crate) use flush::TOGETHER_MIN;
@@ -31,7 +38,7 @@ pub(crate) use recover::{CONTROL_BATCH_BYTES_MAX, control_or_unknown};
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering, fence};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU32, AtomicU64, Ordering, fence};
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
@@ -80,6 +87,17 @@ pub struct PartitionLog {
     durable_end: AtomicI64,
     /// The cleaner has seen everything below.
     cleaned_to: AtomicI64,
+    /// When everything that the last cleaner run left to expire has expired, epoch milliseconds.
+    delete_horizon: AtomicI64,
+    tracking: Mutex<integrity::Tracking>,
+    /// Keeps a truncation apart from a swap of the cleaner. Locked before `writer`.
+    swapping: Mutex<()>,
+    /// Shared while old segments are removed by path, exclusive for a replacement. Locked first.
+    removing: RwLock<()>,
+    /// Held while a replacement is put in place.
+    reloading: Mutex<()>,
+    /// Incremented before and after a replacement's segments are published.
+    replaced: AtomicU32,
     /// First offset of an undecided transaction, `i64::MAX` for none.
     first_unstable: AtomicI64,
     latest_epoch: AtomicI32,

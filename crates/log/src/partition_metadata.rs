@@ -14,7 +14,50 @@ pub(crate) const FILE: &str = "partition.metadata";
 const TOPIC_ID: &str = "topic_id";
 const LOG_START: &str = "log_start_offset";
 const CONTIGUOUS: &str = "contiguous";
+const INTEGRITY: &str = "integrity";
+const COMPACTED_TO: &str = "compacted_to";
 const CHECKSUM: &str = "checksum";
+
+/// Whether a compacted log holds the key-value table of the log it was copied from. The numbers are
+/// stored, and sent between brokers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Integrity {
+    /// An older release wrote the log, or it was failed over before it could be repaired.
+    #[default]
+    Unknown = 0,
+    /// It does, and the partition never needed a repair.
+    Intact = 1,
+    /// It does, after a repair.
+    Repaired = 2,
+    /// It may not.
+    Suspect = 3,
+}
+
+impl From<i8> for Integrity {
+    fn from(code: i8) -> Integrity {
+        match code {
+            0 => Integrity::Unknown,
+            1 => Integrity::Intact,
+            2 => Integrity::Repaired,
+            _ => Integrity::Suspect,
+        }
+    }
+}
+
+/// What is stored about the compaction of a log.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct CompactionState {
+    pub(crate) integrity: Integrity,
+    /// Records below this offset may have caused a cleaner, local or upstream, to drop older ones.
+    pub(crate) compacted_to: i64,
+}
+
+impl CompactionState {
+    pub(crate) const EMPTY_LOG: CompactionState = CompactionState {
+        integrity: Integrity::Intact,
+        compacted_to: 0,
+    };
+}
 
 /// Content of the file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,6 +68,7 @@ pub(crate) struct PartitionMetadata {
     pub(crate) log_start: Option<i64>,
     /// Each segment begins where the one before it ends, so that a missing one is seen.
     pub(crate) contiguous: bool,
+    pub(crate) compaction: CompactionState,
 }
 
 impl PartitionMetadata {
@@ -38,6 +82,13 @@ impl PartitionMetadata {
         if self.contiguous {
             text.push_str(&format!("{CONTIGUOUS}: true\n"));
         }
+        let (integrity, offset) = (
+            self.compaction.integrity as i8,
+            self.compaction.compacted_to,
+        );
+        text.push_str(&format!(
+            "{INTEGRITY}: {integrity}\n{COMPACTED_TO}: {offset}\n"
+        ));
         text.push_str(&format!("{CHECKSUM}: {:08x}\n", crc32c(text.as_bytes())));
         Some(text.into_bytes())
     }
@@ -59,6 +110,13 @@ impl PartitionMetadata {
                 topic_id,
                 log_start: value(front, LOG_START).and_then(|v| v.parse().ok()),
                 contiguous: value(front, CONTIGUOUS).is_some_and(|v| v == "true"),
+                compaction: CompactionState {
+                    integrity: value(front, INTEGRITY)
+                        .map_or(0, |v| v.parse::<i8>().unwrap_or(-1))
+                        .into(),
+                    compacted_to: value(front, COMPACTED_TO)
+                        .map_or(0, |v| v.parse().unwrap_or(i64::MAX)),
+                },
             },
             _ => PartitionMetadata {
                 topic_id,
@@ -95,6 +153,10 @@ mod tests {
             topic_id: Some("MkU3OEVBNTcwNTJENDM2Qg".to_owned()),
             log_start: Some(900),
             contiguous: true,
+            compaction: CompactionState {
+                integrity: Integrity::Suspect,
+                compacted_to: 77,
+            },
         };
         let text = String::from_utf8(all.format().unwrap()).unwrap();
         assert!(text.starts_with("version: 0\ntopic_id: MkU3OEVBNTcwNTJENDM2Qg\n"));

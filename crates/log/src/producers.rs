@@ -272,13 +272,14 @@ impl Producers {
             self.entries.remove(&id);
         }
     }
-    /// Last offset of each producer's newest batch.
-    pub(crate) fn last_offsets(&self) -> HashMap<i64, i64> {
-        let newest = |e: &Entry| e.batches.back().map(|b| b.last_offset);
-        self.entries
-            .iter()
-            .filter_map(|(id, e)| Some((*id, newest(e)?)))
-            .collect()
+    /// Whether a replica needs this batch to rebuild its producer's state: the newest data batch,
+    /// or a marker of an epoch that has no data yet.
+    pub(crate) fn depends_on(&self, h: &BatchHeader) -> bool {
+        let entry = self.entries.get(&h.producer_id);
+        entry.is_some_and(|entry| match entry.batches.back() {
+            Some(newest) => newest.last_offset == h.last_offset(),
+            None => h.is_control() && h.producer_epoch == entry.epoch,
+        })
     }
     pub(crate) fn active(&self) -> Vec<ActiveProducer> {
         let mut out: Vec<_> = self.entries.iter().map(|(&id, e)| e.describe(id)).collect();

@@ -124,6 +124,10 @@ impl Segment {
         let files = self.files();
         files.iter().filter_map(|file| file.retire()).collect()
     }
+    /// Forbids or allows opening its files.
+    pub(crate) fn set_retired(&self, retired: bool) {
+        self.files().iter().for_each(|it| it.set_retired(retired));
+    }
     /// One that is on disk. Gives whether its indexes by offset and time can be trusted.
     pub(crate) fn load(
         dir: &Path,

@@ -9,6 +9,7 @@ mod identity;
 mod mirroring;
 mod model;
 mod recovery;
+mod repairing;
 mod reserving;
 mod rot;
 mod shortage;

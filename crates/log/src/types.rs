@@ -74,6 +74,8 @@ pub struct Slice {
     pub first_batch_base_offset: i64,
     /// Size in bytes of the first batch.
     pub first_batch_size: u64,
+    /// Lets [`crate::PartitionLog::aborted_in`] detect that the log was replaced after the read.
+    pub replaced: u32,
 }
 
 impl Slice {

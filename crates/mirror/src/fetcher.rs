@@ -37,9 +37,9 @@ use crate::prepare;
 use crate::seam::{
     DataPlane, FailureKind, FetchEvents, FetchFailure, FetchProgress, MirrorPartition,
     PartitionAssignment, PersistIntent, PlannedCut, PrepareOutcome, PrepareRequest, Source,
-    SourceSettings, SourceTopic,
+    SourceError, SourceLog, SourceSettings, SourceTopic,
 };
-use crate::source::{LeaderOf, SourceClient};
+use crate::source::{LeaderOf, SourceClient, SourceReader};
 use mirror::MirrorPlane;
 use threads::Threads;
 use throttles::Throttles;
@@ -219,6 +219,20 @@ impl DataPlane for FetchPlane {
             leader.continues_above(end, epoch).await.ok()
         };
         Box::pin(async move { asked.await == Some(true) })
+    }
+
+    fn source_log(
+        &self,
+        assignment: PartitionAssignment,
+    ) -> BoxFuture<'_, Result<Box<dyn SourceLog>, SourceError>> {
+        Box::pin(async move {
+            let unknown = || SourceError::Other("the mirror is not configured yet".into());
+            let mirror = self
+                .mirror(&assignment.partition.mirror)
+                .ok_or_else(unknown)?;
+            let reader = SourceReader::open(&mirror.source(), assignment).await?;
+            Ok(Box::new(reader) as Box<dyn SourceLog>)
+        })
     }
 
     fn progress(&self, partition: &MirrorPartition) -> Option<FetchProgress> {

@@ -63,6 +63,8 @@ pub(crate) enum EventKind {
     Drill,
     /// The source accepts writes to a topic that has failed over.
     SplitBrain,
+    /// A compacted partition was repaired, or failed over without its repair.
+    Repair,
 }
 
 impl EventKind {

@@ -56,6 +56,7 @@ mod peers;
 mod placement;
 pub mod promotion;
 mod refresh;
+mod repair;
 mod replicas;
 pub mod revision;
 pub mod service;

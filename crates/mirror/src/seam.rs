@@ -542,6 +542,12 @@ pub struct FetchProgress {
     pub error_since_ms: Option<i64>,
 }
 
+/// Reads one partition from one broker of the source, independently of the mirror's fetchers.
+pub trait SourceLog: Send {
+    /// The batches from `offset` on. The last one may be partial; an empty result proves nothing.
+    fn read(&mut self, offset: i64) -> BoxFuture<'_, Result<bytes::Bytes, SourceError>>;
+}
+
 /// The data plane as the control plane sees it.
 pub trait DataPlane: Send + Sync + 'static {
     /// Where the work on partitions runs, apart from who serves clients: thousands of them are
@@ -595,6 +601,13 @@ pub trait DataPlane: Send + Sync + 'static {
         _: LeaderEpoch,
     ) -> BoxFuture<'a, bool> {
         Box::pin(std::future::ready(false))
+    }
+    /// Connects to the source's leader of a partition, to repair the local log.
+    fn source_log(
+        &self,
+        _: PartitionAssignment,
+    ) -> BoxFuture<'_, Result<Box<dyn SourceLog>, SourceError>> {
+        Box::pin(async { Err(SourceError::Unsupported("repairs".into())) })
     }
     /// Last known progress; `None` = never fetched here.
     fn progress(&self, partition: &MirrorPartition) -> Option<FetchProgress>;

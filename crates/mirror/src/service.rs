@@ -5,6 +5,7 @@ mod answers;
 mod control;
 pub mod metrics;
 pub mod own;
+mod read_replica;
 mod reply;
 mod requests;
 mod rights;
@@ -44,6 +45,7 @@ use crate::loss::{self, Losses};
 use crate::metadata::Metadata;
 use crate::peers::{NetworkPeers, Peers};
 use crate::refresh::Refresher;
+use crate::repair::Repairs;
 use crate::revision::{Caller, CallerRevisions, ConnectionRevision, RevisionSetting};
 use crate::seam::{DataPlane, FetchEvents};
 use crate::store::shard::MirrorShard;
@@ -64,6 +66,7 @@ pub struct MirrorService {
     pub(crate) life: Arc<LifeCycle>,
     pub(crate) refresher: Arc<Refresher>,
     pub(crate) verifier: Verifier,
+    repairs: Arc<Repairs>,
     callers: CallerRevisions,
     /// What mirrors want by pattern.
     wanted: Mutex<WantedTopics>,
@@ -143,6 +146,7 @@ impl MirrorService {
         let callers = CallerRevisions::new(tools.settings.callers_max);
         let service = Arc::new(MirrorService {
             verifier: Verifier::new(tools.clone(), life.clone()),
+            repairs: Repairs::new(tools.clone()),
             tools,
             callers,
             life,
@@ -151,12 +155,15 @@ impl MirrorService {
             tasks: TaskTracker::new(),
             cancel: CancellationToken::new(),
         });
-        service.start_recording();
-        service.clean_up_after_tools();
+        service.start_tasks(controller.subscribe());
         service
-            .tasks
-            .spawn(service.clone().follow(controller.subscribe()));
-        service
+    }
+
+    fn start_tasks(self: &Arc<Self>, images: Subscription) {
+        self.start_recording();
+        self.repairs.start(&self.tasks, &self.cancel);
+        self.clean_up_after_tools();
+        self.tasks.spawn(self.clone().follow(images));
     }
 
     /// Starts the tasks that write events and source ends.

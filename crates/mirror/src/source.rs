@@ -14,6 +14,7 @@ mod epoch_ends;
 mod groups;
 mod offsets;
 mod quotas;
+mod reader;
 mod topics;
 
 use std::collections::BTreeMap;
@@ -42,6 +43,7 @@ use crate::seam::{
 pub(crate) use content::{Finding, Subject, compare_all};
 pub(crate) use epoch_ends::{EpochQuestion, ends_of_epochs};
 pub(crate) use offsets::{LeaderOf, list_bounds};
+pub(crate) use reader::SourceReader;
 pub(crate) use topics::source_topic;
 
 /// First pause after a connection attempt that failed.

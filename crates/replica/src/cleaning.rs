@@ -6,7 +6,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tarn_log::LogError;
+use tarn_log::{CleanOptions, Integrity, LogError};
+use tarn_metadata::DesiredState;
 use tarn_types::now_ms;
 use tokio::time::MissedTickBehavior;
 use tracing::{error, info, warn};
@@ -14,6 +15,7 @@ use tracing::{error, info, warn};
 use crate::guard::MirrorGuard;
 use crate::manager::ReplicaManager;
 use crate::partition::Partition;
+use crate::topic_config;
 
 /// A log that could not be cleaned is tried again after this time.
 const FAILED_PAUSE: Duration = Duration::from_secs(3600);
@@ -105,18 +107,18 @@ impl ReplicaManager {
     /// One pass over all logs. Blocks on disk.
     fn clean_what_is_due(&self, failed: &mut Failed) {
         failed.retain(|_, since| since.elapsed() < FAILED_PAUSE);
-        let now = now_ms();
         let mut due = Vec::new();
         for partition in self.hosted.online() {
             let key = (partition.topic().clone(), partition.index());
-            if !may_clean(&partition) || failed.contains_key(&key) {
+            if let Err(error) = self.allow_for_rollback(&partition) {
+                note_failure(failed, &partition, &error);
+            }
+            if !self.may_clean(&partition) || failed.contains_key(&key) {
                 continue;
             }
-            match partition.log().dirty_ppm(now) {
-                Ok(Some(ppm)) if ppm > partition.log().config().min_cleanable_dirty_ppm => {
-                    due.push((ppm, partition));
-                }
-                Ok(_) => {}
+            match partition.log().cleaning_due(self.clean_options(&partition)) {
+                Ok(Some(ppm)) => due.push((ppm, partition)),
+                Ok(None) => {}
                 Err(error) => note_failure(failed, &partition, &error),
             }
         }
@@ -132,11 +134,18 @@ impl ReplicaManager {
     fn clean(&self, partition: &Partition, failed: &mut Failed) {
         let config = self.config.cleaner;
         let mut throttle = Throttle::new(config.bytes_per_second);
+        let mut checked_at: Option<Instant> = None;
+        let mut may_continue = || {
+            checked_at.is_some_and(|at| at.elapsed() < SLEEP_MAX) || {
+                checked_at = Some(Instant::now());
+                self.may_clean(partition)
+            }
+        };
         let mut moved = |bytes| {
             let wait = throttle.wait_after(bytes);
             let until = Instant::now().checked_add(wait);
             loop {
-                if self.cancel.is_cancelled() || !may_clean(partition) {
+                if self.cancel.is_cancelled() || !may_continue() {
                     return false;
                 }
                 let left = until.map_or(SLEEP_MAX, |until| {
@@ -150,7 +159,7 @@ impl ReplicaManager {
         };
         match partition
             .log()
-            .clean(config.map_bytes, now_ms(), &mut moved)
+            .clean_with(self.clean_options(partition), &mut moved)
         {
             Ok(outcome) if outcome.segments_before > 0 => {
                 partition.log().dir_state().note_activity();
@@ -160,18 +169,73 @@ impl ReplicaManager {
             Err(error) => note_failure(failed, partition, &error),
         }
     }
-}
 
-/// Whether the partition is one whose log this broker may rewrite: compacted, and no mirror (whose
-/// bytes are its source's). Each replica cleans its own log.
-fn may_clean(partition: &Partition) -> bool {
-    partition.leader().is_known()
-        && partition.log().config().compact
-        && partition.guard() == MirrorGuard::Writable
+    /// After a rollback, an older release changes the log without updating its stored integrity.
+    fn allow_for_rollback(&self, partition: &Partition) -> Result<(), LogError> {
+        let log = partition.log();
+        if !log.config().compact || log.segment_count() == 0 || self.image().allows_format(3) {
+            return Ok(());
+        }
+        match (log.generation(), log.integrity()) {
+            (now, Integrity::Intact | Integrity::Repaired) => {
+                log.set_integrity(now, Integrity::Unknown)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn clean_options(&self, partition: &Partition) -> CleanOptions {
+        // Read before the ISR: the high watermark passes a replica only after it has left the ISR.
+        let high_watermark = partition.high_watermark();
+        let assignment = partition.assignment();
+        let is_complete = assignment.isr.len() == assignment.replicas.len();
+        CleanOptions {
+            map_bytes: self.config.cleaner.map_bytes,
+            now_ms: now_ms(),
+            replicated_to: if is_complete { high_watermark } else { 0 },
+        }
+    }
+
+    /// Each replica cleans its own log. In a mirror that awaits repair, an aborted record could
+    /// replace a committed one.
+    fn may_clean(&self, partition: &Partition) -> bool {
+        partition.leader().is_known()
+            && partition.log().config().compact
+            && !self.keeps_history(partition)
+            && (partition.guard() == MirrorGuard::Writable || !self.needs_repair(partition))
+    }
+
+    /// `mirror.local.compaction` for this mirror; `None` while an upgrade has left the choice open.
+    pub fn local_compaction(&self, mirror: &str) -> Option<bool> {
+        let config = &self.config;
+        topic_config::local_compaction(&self.image(), mirror, config.node_id, &config.broker_values)
+    }
+
+    /// Whether the partition is in a mirror that is not compacted locally.
+    pub fn keeps_history(&self, partition: &Partition) -> bool {
+        partition.guard() != MirrorGuard::Writable
+            && partition
+                .membership()
+                .is_some_and(|it| self.local_compaction(&it.mirror) != Some(true))
+    }
+
+    /// Whether this replica of a compacted topic must be checked against the source or another
+    /// replica. An upgrade alone starts no check.
+    pub fn needs_repair(&self, partition: &Partition) -> bool {
+        partition.log().config().compact
+            && match partition.log().integrity() {
+                Integrity::Intact | Integrity::Repaired => false,
+                Integrity::Suspect => true,
+                Integrity::Unknown => partition.membership().is_some_and(|it| {
+                    it.desired != DesiredState::Stopped
+                        && self.local_compaction(&it.mirror).is_some()
+                }),
+            }
+    }
 }
 
 fn note_failure(failed: &mut Failed, partition: &Partition, error: &LogError) {
-    if matches!(error, LogError::Closed { .. }) {
+    if matches!(error, LogError::Closed { .. } | LogError::Superseded) {
         return;
     }
     warn!(

@@ -239,7 +239,9 @@ fn log_code(error: &LogError) -> ErrorCode {
         | LogError::Locked { .. } => ErrorCode::KAFKA_STORAGE_ERROR,
         // The partition is being deleted or the broker is stopping: the client finds out by
         // refreshing.
-        LogError::Closed { .. } | LogError::Superseded => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        LogError::Closed { .. } | LogError::Superseded | LogError::AppendInProgress => {
+            ErrorCode::NOT_LEADER_OR_FOLLOWER
+        }
         _ => ErrorCode::UNKNOWN_SERVER_ERROR,
     }
 }

@@ -70,4 +70,4 @@ pub use replication::{FollowerPolicy, ReplicationConfig};
 pub use scrub::{SCRUB_BYTES_PER_SECOND_DEFAULT, SCRUB_INTERVAL_MS_DEFAULT};
 pub use tarn_log::AppendOrigin;
 pub use throttle::ThrottledReplicas;
-pub use topic_config::{BrokerValues, TopicConfig};
+pub use topic_config::{BrokerValues, COMPACTS_BY_DEFAULT, TopicConfig};

@@ -331,7 +331,7 @@ impl Partition {
     }
 
     /// Wakes everybody who waits for this partition.
-    pub(crate) fn signal_all(&self) {
+    pub fn signal_all(&self) {
         self.watchers.signal();
         self.follower_watchers.signal();
     }

@@ -80,6 +80,8 @@ impl TopicConfig {
                     .number("delete.retention.ms", defaults.delete_retention_ms),
                 min_compaction_lag_ms: lookup
                     .number("min.compaction.lag.ms", defaults.min_compaction_lag_ms),
+                max_compaction_lag_ms: lookup
+                    .number("max.compaction.lag.ms", defaults.max_compaction_lag_ms),
                 min_cleanable_dirty_ppm: match lookup.value("min.cleanable.dirty.ratio") {
                     Some(ConfigValue::Double(ratio)) => (ratio * 1e6) as u32,
                     _ => defaults.min_cleanable_dirty_ppm,
@@ -150,6 +152,25 @@ pub(crate) fn has_local_retention(
     of_topic
         .or_else(|| lookup.mirror_value(&membership.mirror, LOCAL_RETENTION))
         .is_some_and(|value| value.eq_ignore_ascii_case("true"))
+}
+
+/// Hidden key of a mirror that was created with format 3 or later, and is compacted by default.
+pub const COMPACTS_BY_DEFAULT: &str = ".compacts";
+
+/// `mirror.local.compaction` of a mirror, else of the broker, else the mirror's default. `None`
+/// while an upgrade has left the choice open.
+pub(crate) fn local_compaction(
+    image: &Image,
+    mirror: &str,
+    node_id: NodeId,
+    broker: &BrokerValues,
+) -> Option<bool> {
+    // Older releases take records that the destination has dropped for a different history.
+    let keys = image.mirror(mirror).filter(|_| image.allows_format(3))?;
+    Lookup::new(image, "", node_id, broker)
+        .mirror_value(mirror, "mirror.local.compaction")
+        .map(|value| value.trim().eq_ignore_ascii_case("true"))
+        .or(keys.contains_key(COMPACTS_BY_DEFAULT).then_some(true))
 }
 
 /// `mirror.visible.after`: when readers see what a mirror copied.

@@ -35,6 +35,7 @@ outcomes! {
     ReadMirrorHistoryResponse
     WriteMirrorRecordsResponse
     ReadMirrorSourceEndsResponse
+    ReadReplicaResponse
     VerifyMirrorResponse
     ListSourceEndsResponse
     PromoteMirrorTopicsResponse

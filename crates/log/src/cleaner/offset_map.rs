@@ -63,7 +63,7 @@ impl OffsetMap {
             self.used += 1;
             slot.hash = hash;
         }
-        slot.offset = slot.offset.max(offset);
+        slot.offset = offset;
         true
     }
 

@@ -26,6 +26,8 @@ pub(crate) struct Bounds {
     pub(crate) stable: i64,
     /// Records younger than this stay out of it.
     pub(crate) newest_timestamp: i64,
+    /// Tombstones or markers have expired, so a run is worthwhile without new records.
+    pub(crate) has_expired: bool,
 }
 
 /// Segments `0 .. until` are rewritten; those from `dirty` on have not been seen yet.
@@ -59,7 +61,7 @@ pub(crate) fn plan(closed: &[ClosedSegment], bounds: &Bounds) -> Option<Plan> {
         dirty_bytes: bytes(&closed[dirty..until]),
         total_bytes: bytes(&closed[..until]),
     };
-    (plan.dirty_bytes > 0).then_some(plan)
+    (plan.dirty_bytes > 0 || (bounds.has_expired && until > 0)).then_some(plan)
 }
 
 /// Neighbours that become one segment: together not above `bytes_max`, and their offsets fit one
@@ -129,6 +131,7 @@ mod tests {
             first_dirty,
             stable,
             newest_timestamp,
+            has_expired: false,
         }
     }
 

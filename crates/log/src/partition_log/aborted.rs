@@ -4,6 +4,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::read::floor;
 use super::recover::read_control;
@@ -63,10 +64,15 @@ impl PartitionLog {
             let indexed = s.offsets.entry(behind)?.filter(|_| !s.index_is_wrong());
             Ok(indexed.map_or(next, |(last_offset, _)| last_offset.saturating_add(1)))
         })?;
-        if end <= from {
-            return Ok(Vec::new());
+        let aborted = match end > from {
+            true => self.find_aborted(from..end.min(upper_offset))?,
+            false => Vec::new(),
+        };
+        // A replacement lacks the entries of aborted records that an older slice still holds.
+        if slice.replaced % 2 == 1 || slice.replaced != self.replaced.load(Ordering::Acquire) {
+            return Err(LogError::Superseded);
         }
-        self.find_aborted(from..end.min(upper_offset))
+        Ok(aborted)
     }
 
     /// Runs `look_up`; where it finds a wrong transaction index, rebuilds that and runs it again.

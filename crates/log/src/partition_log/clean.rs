@@ -6,96 +6,188 @@
 use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tarn_records::{BatchHeader, BatchView, RecordsError};
+use tarn_records::{BatchHeader, BatchView};
+use tarn_types::TimeMs;
 
 use super::PartitionLog;
-use crate::cleaner::{Bounds, ClosedSegment, Fate, OffsetMap, Plan, groups, plan, stays};
+use crate::cleaner::{
+    AbortedRanges, BATCH_BYTES_MAX, Bounds, ClosedSegment, Expiry, Filter, OffsetMap, Plan,
+    Verdict, groups, opened, plan,
+};
 use crate::error::LogError;
 use crate::names;
 use crate::scan::{Found, Scanner};
 use crate::segment::Segment;
 use crate::types::CleanOutcome;
 
-/// A batch that is larger than this, or whose records are, stays as it is: a run works in bounded
-/// memory.
-const BATCH_BYTES_MAX: usize = 64 << 20;
 const OUTPUT_BUFFER_BYTES: usize = 1 << 20;
 
-/// What stays the same during a run.
+/// One run.
 struct Run<'a> {
-    map: OffsetMap,
-    /// Keys were noted up to this offset.
-    seen_to: i64,
-    aborted: AbortedRanges,
-    /// Last offset of each producer's newest batch.
-    producers: HashMap<i64, i64>,
-    now_ms: i64,
-    delete_retention_ms: i64,
+    filter: Filter,
+    /// The log's count of truncations when the run began. Another one invalidates the keys.
+    truncations: u64,
     moved: &'a mut dyn FnMut(u64) -> bool,
 }
 
-/// Aborted transactions by producer: first offset and offset of the marker.
-#[derive(Default)]
-struct AbortedRanges(HashMap<i64, Vec<(i64, i64)>>);
-
-impl AbortedRanges {
-    fn covers(&self, h: &BatchHeader) -> bool {
-        h.is_transactional()
-            && self.0.get(&h.producer_id).is_some_and(|ranges| {
-                // By marker, and they do not overlap: the first that ends behind the batch is the
-                // only one that can hold it.
-                let at = ranges.partition_point(|(_, marker)| *marker < h.base_offset);
-                ranges
-                    .get(at)
-                    .is_some_and(|(first, _)| *first <= h.base_offset)
-            })
-    }
+/// What the caller decides about a run of the cleaner.
+#[derive(Debug, Clone, Copy)]
+pub struct CleanOptions {
+    /// Memory for the map of keys. What does not fit is left for the next run.
+    pub map_bytes: usize,
+    /// Epoch milliseconds.
+    pub now_ms: i64,
+    /// Every replica has the log below this offset. Only there do tombstones and markers expire.
+    pub replicated_to: i64,
 }
 
-/// What becomes of a batch.
-enum Verdict {
-    Stays,
-    Replaced(Vec<u8>),
-    Goes,
+/// See [`PartitionLog::pause_cleaner`].
+#[derive(Debug)]
+pub struct CleanerPause<'a>(&'a PartitionLog);
+
+impl Drop for CleanerPause<'_> {
+    fn drop(&mut self) {
+        self.0.tracking.lock().cleaner_pauses -= 1;
+    }
 }
 
 impl PartitionLog {
     /// Share of what can be cleaned that was not cleaned before, in millionths of its bytes; `None`
     /// when there is nothing new.
-    pub fn dirty_ppm(&self, now_ms: i64) -> Result<Option<u32>, LogError> {
-        let plan = self.cleaning_plan(now_ms)?;
+    #[cfg(test)]
+    pub(crate) fn dirty_ppm(&self, now_ms: i64) -> Result<Option<u32>, LogError> {
+        let plan = self.cleaning_plan(now_ms, false)?;
         Ok(plan.map(|(_, _, plan)| plan.dirty_ppm()))
     }
 
-    /// Cleans the log: of all records with one key the newest stays, a tombstone for
-    /// `delete.retention.ms` after the run that first saw it. Records of aborted transactions go;
-    /// control batches stay. The map of keys takes at most `map_bytes`; what does not fit is left
-    /// for the next run. `moved` is told the bytes read and written, and may sleep; `false` ends
-    /// the run early. Blocks on disk, for long.
+    /// Returns the dirty ratio in millionths if a run is due, because of that ratio,
+    /// `max.compaction.lag.ms` or expired tombstones. First rolls an overdue active segment.
+    pub fn cleaning_due(&self, options: CleanOptions) -> Result<Option<u32>, LogError> {
+        let (config, now) = (self.config(), TimeMs(options.now_ms));
+        let is_late = |segment: &Segment| -> Result<bool, LogError> {
+            Ok(segment.age_at_append_ms(now.0, now)? > config.max_compaction_lag_ms)
+        };
+        {
+            let mut w = self.lock_writer();
+            self.check_writable(&w)?;
+            // An append postpones a roll by `segment.ms` if there were too many of them.
+            if let Some(active) = self.active().filter(|it| w.written_to <= it.size())
+                && (is_late(&active)?
+                    || active.age_at_append_ms(active.largest_timestamp()?.0, now)?
+                        > config.segment_ms)
+            {
+                self.roll(&mut w, self.log_end_offset(), now)?;
+            }
+        }
+        // Only synced segments are cleaned, and nothing else syncs an idle log.
+        if self
+            .active()
+            .is_some_and(|it| it.base_offset > self.recovery_point())
+        {
+            self.flush()?;
+        }
+        let has_expired = self.has_expired(options);
+        let Some((segments, _, plan)) = self.cleaning_plan(now.0, has_expired)? else {
+            return Ok(None);
+        };
+        let is_due = has_expired
+            || plan.dirty_ppm() > config.min_cleanable_dirty_ppm
+            || is_late(&segments[plan.dirty])?;
+        Ok(is_due.then(|| plan.dirty_ppm()))
+    }
+
+    /// Whether everything that the last run left to expire can be removed now.
+    fn has_expired(&self, options: CleanOptions) -> bool {
+        self.delete_horizon.load(Ordering::Acquire) <= options.now_ms
+            && options.replicated_to >= self.first_dirty().max(1)
+    }
+
+    /// Keeps the cleaner from changing the log until the result is dropped. Blocks on disk.
+    pub fn pause_cleaner(&self) -> CleanerPause<'_> {
+        let _no_swap = self.wait_for(&self.swapping);
+        self.tracking.lock().cleaner_pauses += 1;
+        CleanerPause(self)
+    }
+
+    fn is_cleaner_paused(&self) -> bool {
+        self.tracking.lock().cleaner_pauses > 0
+    }
+
+    /// [`Self::clean_with`] for a log without other replicas.
     pub fn clean(
         &self,
         map_bytes: usize,
         now_ms: i64,
         moved: &mut dyn FnMut(u64) -> bool,
     ) -> Result<CleanOutcome, LogError> {
+        let options = CleanOptions {
+            map_bytes,
+            now_ms,
+            replicated_to: self.high_watermark(),
+        };
+        self.clean_with(options, moved)
+    }
+
+    /// Cleans the log: of all records with one key the newest stays, a tombstone for
+    /// `delete.retention.ms` after the run that first saw it. Records of aborted transactions go;
+    /// a marker outlives its transaction by the same time. `moved` is told the bytes read and
+    /// written, and may sleep; `false` ends the run early. Blocks on disk, for long.
+    pub fn clean_with(
+        &self,
+        options: CleanOptions,
+        moved: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<CleanOutcome, LogError> {
+        let (truncations, start) = (self.lock_writer().truncations, self.first_segment_base());
+        let outcome = self.run_cleaner(options, truncations, moved);
+        let has_changed =
+            self.lock_writer().truncations != truncations || self.first_segment_base() != start;
+        match outcome {
+            // Segments were removed while they were read.
+            Err(_) if has_changed => Ok(CleanOutcome::default()),
+            outcome => outcome,
+        }
+    }
+
+    fn run_cleaner(
+        &self,
+        options: CleanOptions,
+        truncations: u64,
+        moved: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<CleanOutcome, LogError> {
         let mut outcome = CleanOutcome::default();
-        let Some((segments, closed, plan)) = self.cleaning_plan(now_ms)? else {
+        let planned = self.cleaning_plan(options.now_ms, self.has_expired(options))?;
+        let Some((segments, closed, plan)) = planned else {
             return Ok(outcome);
         };
-        let mut run = Run {
-            map: self.empty_map(map_bytes, &closed[plan.dirty..plan.until]),
+        let producers = self.producers.lock().clone();
+        let filter = Filter {
+            map: self.empty_map(options.map_bytes, &closed[plan.dirty..plan.until]),
             seen_to: self.first_dirty(),
-            aborted: self.aborted_ranges(&closed[..plan.until])?,
-            producers: self.producers.lock().last_offsets(),
-            now_ms,
-            delete_retention_ms: self.config.load().delete_retention_ms,
+            log_end: self.log_end_offset(),
+            aborted: self.aborted_ranges(closed[0].base..closed[plan.until - 1].end)?,
+            producers,
+            expiry: Expiry {
+                now_ms: options.now_ms,
+                delete_retention_ms: self.config.load().delete_retention_ms,
+                below: options.replicated_to,
+                foreign_from: self.compacted_to(),
+                pending: None,
+            },
+            transactions: HashMap::new(),
+            keeps_tombstones: false,
+            expired_markers: Vec::new(),
+        };
+        let mut run = Run {
+            filter,
+            truncations,
             moved,
         };
-        if !note_keys(&segments[plan.dirty..plan.until], &mut run)? {
+        if plan.dirty_bytes > 0 && !note_keys(&segments[plan.dirty..plan.until], &mut run)? {
             return Ok(outcome);
         }
         let bytes_max = u64::from(self.config.load().segment_bytes);
@@ -104,7 +196,7 @@ impl PartitionLog {
             let Some(new) = self.rewrite(old, &mut run)? else {
                 return Ok(outcome);
             };
-            if !self.swap(old, &new)? {
+            if !self.swap(old, &new, &run)? {
                 return Ok(outcome);
             }
             outcome.segments_before += old.len();
@@ -112,7 +204,12 @@ impl PartitionLog {
             outcome.bytes_before += old.iter().map(|s| s.size()).sum::<u64>();
             outcome.bytes_after += new.size();
         }
-        self.cleaned_to.store(run.seen_to, Ordering::Release);
+        let w = self.lock_writer();
+        if w.truncations == truncations {
+            self.cleaned_to.store(run.filter.seen_to, Ordering::Release);
+            let horizon = run.filter.expiry.pending.unwrap_or(i64::MAX);
+            self.delete_horizon.store(horizon, Ordering::Release);
+        }
         Ok(outcome)
     }
 
@@ -129,6 +226,7 @@ impl PartitionLog {
     fn cleaning_plan(
         &self,
         now_ms: i64,
+        has_expired: bool,
     ) -> Result<Option<(Vec<Arc<Segment>>, Vec<ClosedSegment>, Plan)>, LogError> {
         let segments = self.segments.load_full();
         let mut closed = Vec::new();
@@ -141,6 +239,7 @@ impl PartitionLog {
             });
         }
         let bounds = Bounds {
+            has_expired,
             first_dirty: self.first_dirty(),
             stable: self.last_stable_offset().min(self.recovery_point()),
             newest_timestamp: match self.config.load().min_compaction_lag_ms {
@@ -148,7 +247,7 @@ impl PartitionLog {
                 lag => now_ms.saturating_sub(lag),
             },
         };
-        let plan = plan(&closed, &bounds);
+        let plan = plan(&closed, &bounds).filter(|_| !self.is_cleaner_paused());
         Ok(plan.map(|plan| (segments.to_vec(), closed, plan)))
     }
 
@@ -157,19 +256,8 @@ impl PartitionLog {
         OffsetMap::new(map_bytes, offsets.max(0) as u64)
     }
 
-    fn aborted_ranges(&self, closed: &[ClosedSegment]) -> Result<AbortedRanges, LogError> {
-        let mut ranges = AbortedRanges::default();
-        if let (Some(first), Some(last)) = (closed.first(), closed.last()) {
-            for t in self.aborted_transactions(first.base..last.end)? {
-                let of_producer = ranges.0.entry(t.producer_id).or_default();
-                of_producer.push((t.first_offset, t.last_offset));
-            }
-        }
-        ranges
-            .0
-            .values_mut()
-            .for_each(|r| r.sort_unstable_by_key(|t| t.1));
-        Ok(ranges)
+    pub(super) fn aborted_ranges(&self, offsets: Range<i64>) -> Result<AbortedRanges, LogError> {
+        Ok(AbortedRanges::new(&self.aborted_transactions(offsets)?))
     }
 
     /// Writes what stays of `old` into one new segment, synced but without a name of its own;
@@ -196,7 +284,13 @@ impl PartitionLog {
         run: &mut Run<'_>,
     ) -> Result<Option<Arc<Segment>>, LogError> {
         let failed = |e: io::Error| self.clean_failed("write", path, &e);
-        let new = Segment::unnamed(&self.dir, old[0].base_offset, &self.state, run.now_ms);
+        let new = Segment::unnamed(
+            &self.dir,
+            old[0].base_offset,
+            &self.state,
+            run.filter.expiry.now_ms,
+        );
+        run.filter.expired_markers.clear();
         let mut options = crate::private::options();
         options.read(true).write(true).create(true).truncate(true);
         let file = options.open(path).map_err(failed)?;
@@ -208,10 +302,9 @@ impl PartitionLog {
             let mut walk = Walk::new(s);
             let is_last = at + 1 == old.len();
             while let Some((header, batch, over)) = walk.next()? {
-                let verdict = match batch {
-                    Some(view) => verdict(&view, run, is_last && over)?,
-                    None => Verdict::Stays,
-                };
+                let verdict = run
+                    .filter
+                    .verdict(&header, batch.as_ref(), is_last && over)?;
                 let written = match verdict {
                     Verdict::Goes => 0,
                     Verdict::Stays => {
@@ -236,6 +329,9 @@ impl PartitionLog {
         file.sync_data()
             .map_err(|e| self.state.broken("fdatasync", path, &e))?;
         new.publish(position);
+        // Without its marker, an entry would hide the producer's later transactions.
+        let expired = &run.filter.expired_markers;
+        aborted.retain(|it| expired.binary_search(&it.last_offset).is_err());
         new.txns.hold(aborted);
         new.log
             .hold_open(file)
@@ -244,15 +340,34 @@ impl PartitionLog {
     }
 
     /// Replaces `old` by `new`; false when the log changed there meanwhile.
-    fn swap(&self, old: &[Arc<Segment>], new: &Arc<Segment>) -> Result<bool, LogError> {
+    fn swap(
+        &self,
+        old: &[Arc<Segment>],
+        new: &Arc<Segment>,
+        run: &Run<'_>,
+    ) -> Result<bool, LogError> {
         // Neither a flush nor a deletion works in the directory meanwhile.
         let _no_flush = self.flushing.lock();
-        self.check_writable(&self.lock_writer())?;
+        let _no_truncation = self.swapping.lock();
+        let name = |extension| names::segment_file(&self.dir, new.base_offset, extension);
+        let (cleaned, swap) = (name(names::CLEANED), name(names::SWAP));
+        {
+            let mut w = self.lock_writer();
+            self.check_writable(&w)?;
+            if w.truncations != run.truncations || self.is_cleaner_paused() {
+                // Startup removes it otherwise.
+                let _ = fs::remove_file(&cleaned);
+                return Ok(false);
+            }
+            if let Some(&marker) = run.filter.expired_markers.last() {
+                // A replay from one of these would leave the marker's transaction open.
+                self.drop_snapshots(&mut w, |offset| offset <= marker);
+            }
+        }
+        self.store_compaction(|it| it.compacted_to = it.compacted_to.max(run.filter.seen_to))?;
         // Cleaned segments leave offsets out, also when the topic is not compacted any more one
         // day.
         self.allow_gaps(true)?;
-        let name = |extension| names::segment_file(&self.dir, new.base_offset, extension);
-        let (cleaned, swap) = (name(names::CLEANED), name(names::SWAP));
         self.crash_point(0)?;
         fs::rename(&cleaned, &swap).map_err(|e| self.clean_failed("rename", &cleaned, &e))?;
         // From here on a start finishes what is begun.
@@ -287,9 +402,7 @@ impl PartitionLog {
         self.check_writable(&w)?;
         let list = self.segments.load_full();
         let same = |window: &[Arc<Segment>]| window.iter().zip(old).all(|(a, b)| Arc::ptr_eq(a, b));
-        let at = list.windows(old.len()).position(same);
-        // A live mirror append means that the source decides about this log.
-        let Some(at) = at.filter(|_| w.mirror_token == 0) else {
+        let Some(at) = list.windows(old.len()).position(same) else {
             return Ok(None);
         };
         let mut changed = list.to_vec();
@@ -358,89 +471,31 @@ fn remove_if_there(path: &Path) -> io::Result<()> {
 
 /// Notes the newest offset of every key; false when the run was ended.
 fn note_keys(dirty: &[Arc<Segment>], run: &mut Run<'_>) -> Result<bool, LogError> {
-    let from = run.seen_to;
+    let from = run.filter.seen_to;
     for s in dirty {
         let mut walk = Walk::new(s);
         while let Some((header, batch, _)) = walk.next()? {
             if header.last_offset() < from {
                 continue;
             }
-            let skipped = header.is_control() || run.aborted.covers(&header);
-            if let Some(view) = batch
-                && !skipped
-                && let Some(opened) = opened(&view)?
-            {
+            let skipped = header.is_control() || run.filter.aborted.covers(&header);
+            if !skipped && let Some(opened) = opened(batch.as_ref())? {
                 let mut fits = true;
                 opened.for_each(|r| {
-                    fits &= r.key.is_none_or(|key| run.map.put(key, r.offset));
+                    fits &= r.key.is_none_or(|key| run.filter.map.put(key, r.offset));
                 })?;
                 if !fits {
                     // What is noted of it does no harm: from here on everything stays.
-                    return Ok(run.seen_to > from);
+                    return Ok(run.filter.seen_to > from);
                 }
             }
-            run.seen_to = header.next_offset();
+            run.filter.seen_to = header.next_offset();
             if !(run.moved)(header.size() as u64) {
                 return Ok(false);
             }
         }
     }
-    Ok(run.seen_to > from)
-}
-
-/// The records of a batch; `None` when they are too many to be held.
-fn opened<'a>(view: &BatchView<'a>) -> Result<Option<tarn_records::OpenedBatch<'a>>, LogError> {
-    match view.opened(BATCH_BYTES_MAX) {
-        Ok(opened) => Ok(Some(opened)),
-        Err(RecordsError::TooLarge { .. }) => Ok(None),
-        Err(e) => Err(e.into()),
-    }
-}
-
-fn verdict(view: &BatchView<'_>, run: &Run<'_>, must_stay: bool) -> Result<Verdict, LogError> {
-    let h = &view.header;
-    if h.is_control() || h.base_offset >= run.seen_to {
-        return Ok(Verdict::Stays);
-    }
-    let is_newest_of_producer =
-        h.has_producer_id() && run.producers.get(&h.producer_id) == Some(&h.last_offset());
-    let holds_something = must_stay || is_newest_of_producer;
-    let nothing_left = || match (holds_something, h.record_count) {
-        (true, 0) => Ok(Verdict::Stays),
-        (true, _) => Ok(Verdict::Replaced(view.emptied()?)),
-        (false, _) => Ok(Verdict::Goes),
-    };
-    if h.record_count == 0 || run.aborted.covers(h) {
-        return nothing_left();
-    }
-    let Some(opened) = opened(view)? else {
-        return Ok(Verdict::Stays);
-    };
-    let horizon_passed = h.has_delete_horizon() && h.base_timestamp <= run.now_ms;
-    let keep = |r: tarn_records::KeyedRecord<'_>| {
-        let fate = Fate {
-            newest: r.key.and_then(|key| run.map.get(key)),
-            unseen: r.offset >= run.seen_to,
-            horizon_passed,
-        };
-        stays(r.offset, r.key.is_some(), r.has_value, fate)
-    };
-    let (mut kept, mut tombstones) = (0, 0);
-    opened.for_each(|r| {
-        if keep(r) {
-            kept += 1;
-            tombstones += i32::from(!r.has_value);
-        }
-    })?;
-    let unmarked = tombstones > 0 && !h.has_delete_horizon();
-    let horizon = unmarked.then(|| run.now_ms.saturating_add(run.delete_retention_ms));
-    if kept == h.record_count && horizon.is_none() {
-        return Ok(Verdict::Stays);
-    }
-    match opened.filtered(horizon, keep)? {
-        Some(bytes) => Ok(Verdict::Replaced(bytes)),
-        None => nothing_left(),
-    }
+    Ok(run.filter.seen_to > from)
 }
 
 /// A batch: its header, itself unless it is too large to be read, and whether it is the last
@@ -448,7 +503,7 @@ fn verdict(view: &BatchView<'_>, run: &Run<'_>, must_stay: bool) -> Result<Verdi
 type Batch<'b> = (BatchHeader, Option<BatchView<'b>>, bool);
 
 /// The batches of a segment with their bytes, CRCs checked.
-struct Walk<'a> {
+pub(super) struct Walk<'a> {
     segment: &'a Segment,
     scan: Scanner,
     bytes: Vec<u8>,
@@ -458,7 +513,7 @@ struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    fn new(segment: &'a Segment) -> Self {
+    pub(super) fn new(segment: &'a Segment) -> Self {
         Walk {
             segment,
             scan: Scanner::new(&segment.log, 0..segment.size()),
@@ -469,7 +524,7 @@ impl<'a> Walk<'a> {
     }
 
     /// The next batch. Damage is an error that names segment, position and offset.
-    fn next(&mut self) -> Result<Option<Batch<'_>>, LogError> {
+    pub(super) fn next(&mut self) -> Result<Option<Batch<'_>>, LogError> {
         let found = self.scan.next(|_| true);
         let found = found.map_err(|stop| self.segment.damaged(stop, self.near))?;
         let Some(found) = found else {

@@ -22,6 +22,7 @@ impl PartitionLog {
     /// transactions are rolled back too.
     pub fn truncate_to(&self, offset: i64) -> Result<i64, LogError> {
         let offset = offset.max(0);
+        let no_swap = self.wait_for(&self.swapping);
         let mut w = self.lock_writer();
         self.check_writable(&w)?;
         self.supersede_mirror(&mut w)?;
@@ -29,8 +30,7 @@ impl PartitionLog {
             return Ok(self.log_end_offset());
         }
         if offset <= self.log_start_offset() {
-            self.restart_at(&mut w, offset, TimeMs(0))?;
-            return Ok(offset);
+            return self.restart_at(&mut w, offset, TimeMs(0)).map(|()| offset);
         }
         let segments = self.segments.load_full();
         let mut at = super::read::floor(&segments, offset);
@@ -45,7 +45,7 @@ impl PartitionLog {
         let segment = &segments[at];
         if let Err(LogError::WrongIndex { .. }) = segment.aborted() {
             // It will be appended to, so it must be right; the rebuilding takes the lock itself.
-            drop(w);
+            drop((w, no_swap));
             self.repair_indexes()?;
             return self.truncate_to(offset);
         }
@@ -93,6 +93,7 @@ impl PartitionLog {
 
     /// Drops everything; log start = log end = high watermark = `offset`.
     pub fn truncate_fully_and_start_at(&self, offset: i64) -> Result<(), LogError> {
+        let _no_swap = self.wait_for(&self.swapping);
         let mut w = self.lock_writer();
         self.check_writable(&w)?;
         self.supersede_mirror(&mut w)?;
@@ -137,6 +138,7 @@ impl PartitionLog {
     /// Before bytes above `offset` go away: no recovery point, in memory or on disk, may cover them
     /// any longer.
     pub(super) fn forget_synced_above(&self, w: &mut Writer, offset: i64) -> Result<(), LogError> {
+        self.note_truncation(offset)?;
         w.truncations += 1;
         self.cleaned_to.fetch_min(offset, Ordering::AcqRel);
         self.recovery_point.fetch_min(offset, Ordering::AcqRel);
@@ -149,6 +151,7 @@ impl PartitionLog {
     /// watermark at most, and removes whole segments below. Gives the resulting log start offset. A
     /// lower value changes nothing.
     pub fn advance_log_start(&self, offset: i64) -> Result<i64, LogError> {
+        let _no_replacement = self.removing.read();
         let gone = {
             let mut w = self.lock_writer();
             self.check_writable(&w)?;
@@ -203,6 +206,7 @@ impl PartitionLog {
         now_ms: i64,
     ) -> Result<RetentionOutcome, LogError> {
         let mut outcome = RetentionOutcome::default();
+        let _no_replacement = self.removing.read();
         let gone = {
             let mut w = self.lock_writer();
             self.check_writable(&w)?;

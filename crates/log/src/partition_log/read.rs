@@ -1,6 +1,7 @@
 //! Reading: slices for fetches and look-ups by timestamp. Nothing here takes the writer lock.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tarn_records::{BatchView, NO_TIMESTAMP, StreamPace};
 use tarn_types::LeaderEpoch;
@@ -29,6 +30,7 @@ impl PartitionLog {
         upper_offset: i64,
         min_one: bool,
     ) -> Result<Option<Slice>, LogError> {
+        let replaced = self.replaced.load(Ordering::Acquire);
         self.with_snapshot(|segments, end| {
             let (log_start, log_end) = (self.log_start_offset(), end.offset);
             if offset < log_start || offset > log_end {
@@ -57,6 +59,7 @@ impl PartitionLog {
                 len: (bound - first.position).min(max_bytes.max(first_size)),
                 first_batch_base_offset: first.header.base_offset,
                 first_batch_size: first_size,
+                replaced,
             }))
         })
     }
@@ -161,6 +164,7 @@ impl PartitionLog {
                     if source.kind() == std::io::ErrorKind::NotFound
                         && tries + 1 < SNAPSHOT_TRIES =>
                 {
+                    drop(self.wait_for(&self.reloading));
                     tries += 1;
                 }
                 done => return done,

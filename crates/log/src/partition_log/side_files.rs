@@ -16,7 +16,7 @@ use crate::config::OpenOptions;
 use crate::descriptors::is_shortage;
 use crate::error::LogError;
 use crate::names;
-use crate::partition_metadata::{self, PartitionMetadata};
+use crate::partition_metadata::{self, CompactionState, PartitionMetadata};
 use crate::segment::Segment;
 use crate::types::EpochEntry;
 
@@ -80,6 +80,8 @@ impl PartitionLog {
     pub(super) fn write_first_metadata(&self) -> Result<(), LogError> {
         let mut metadata = self.metadata.lock();
         metadata.content.contiguous = true;
+        metadata.content.compaction = CompactionState::EMPTY_LOG;
+        self.tracking.lock().stored = CompactionState::EMPTY_LOG;
         self.write_metadata(&metadata.content, false)
     }
     /// Offsets are about to be left out between two segments (a source's gap too wide for one
@@ -96,7 +98,11 @@ impl PartitionLog {
         }
         Ok(())
     }
-    fn write_metadata(&self, content: &PartitionMetadata, durable: bool) -> Result<(), LogError> {
+    pub(super) fn write_metadata(
+        &self,
+        content: &PartitionMetadata,
+        durable: bool,
+    ) -> Result<(), LogError> {
         let Some(bytes) = content.format() else {
             return Ok(());
         };
@@ -127,6 +133,7 @@ impl PartitionLog {
             topic_id: wanted.cloned().or(found.topic_id),
             ..found
         };
+        self.tracking.lock().stored = metadata.content.compaction;
         if !lost {
             return Ok(());
         }

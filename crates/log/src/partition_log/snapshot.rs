@@ -105,6 +105,7 @@ impl PartitionLog {
         options: &SnapshotOptions,
         finish: impl FnOnce(&PartitionLog) -> Result<(), LogError>,
     ) -> Result<SnapshotInfo, LogError> {
+        let _no_cleaning = self.pause_cleaner();
         let end = options.end_offset;
         let (all, truncations, start, epochs) = {
             let w = self.lock_writer();
@@ -134,7 +135,7 @@ impl PartitionLog {
         let metadata = PartitionMetadata {
             topic_id: Some(options.topic_id.clone()),
             log_start: (start > 0).then_some(start),
-            contiguous: self.metadata.lock().content.contiguous,
+            ..self.metadata.lock().content.clone()
         };
         let dir_state = LogDirState::detached(folder);
         let write = |name, bytes: Vec<u8>| dir_state.replace_file(&folder.join(name), &bytes, true);

@@ -125,6 +125,10 @@ pub(crate) fn create_mirror(
             .iter()
             .map(|(key, value)| config_record(&request.name, key, Some(value))),
     );
+    if image.allows_format(3) {
+        let key = tarn_replica::COMPACTS_BY_DEFAULT;
+        records.push(config_record(&request.name, key, Some("true")));
+    }
     if let Some(creator) = request.creator {
         records.push(config_record(
             &request.name,

@@ -348,6 +348,13 @@ pub static KEYS: &[ConfigDef] = &[
     )
     .valid(Validator::AtLeast(0)),
     key(
+        "mirror.local.compaction",
+        Boolean,
+        None,
+        "Whether compacted topics are compacted on the destination; false keeps every copied \
+         record. If unset, only mirrors created with tarn.format.version 3 or later are compacted.",
+    ),
+    key(
         "mirror.local.retention",
         Boolean,
         Some("false"),

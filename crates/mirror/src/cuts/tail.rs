@@ -33,6 +33,8 @@ pub(super) struct Tail<'a> {
     /// Transactions that did not commit: last offset and status by producer and first offset.
     uncommitted: BTreeMap<(i64, i64), (i64, Status)>,
     given_up: &'a CancellationToken,
+    /// The batches are read twice, to count and to save them.
+    _no_cleaning: tarn_log::CleanerPause<'a>,
 }
 
 /// What a tail holds.
@@ -49,6 +51,7 @@ impl<'a> Tail<'a> {
         offset: i64,
         given_up: &'a CancellationToken,
     ) -> Result<Tail<'a>, String> {
+        let no_cleaning = log.pause_cleaner();
         let offsets = offset.max(log.log_start_offset())..log.log_end_offset();
         let aborted = log.aborted_transactions(offsets.clone());
         let mut uncommitted = BTreeMap::new();
@@ -64,6 +67,7 @@ impl<'a> Tail<'a> {
             offsets,
             uncommitted,
             given_up,
+            _no_cleaning: no_cleaning,
         })
     }
 

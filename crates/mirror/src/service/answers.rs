@@ -255,6 +255,7 @@ impl MirrorService {
     pub(crate) fn notices(&self, mirror: &Str) -> Vec<Notice> {
         let mut notices = crate::loss::split_brain::notices(&self.tools, mirror);
         notices.extend(describe::notices(&self.tools, &self.refresher, mirror));
+        notices.extend(self.repairs.notices(mirror));
         notices.extend(self.verifier.notices(mirror));
         let fences = self.refresher.fences(mirror).into_iter();
         notices.extend(fences.map(|(item, text)| Notice {

@@ -142,6 +142,10 @@ impl MirrorService {
             None | Some(Reachability::Untried) => None,
             Some(known) => Some(known == Reachability::Reachable),
         };
+        let repairs = self.repairs.pending(name);
+        metrics
+            .problems
+            .extend((repairs > 0).then_some((crate::repair::KIND, repairs)));
         let status = self.refresher.status(name);
         let fails = usize::from(status.error.is_some() && needs_source);
         metrics.problems.insert(ProblemKind::Refresh.name(), fails);

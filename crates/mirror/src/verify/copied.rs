@@ -100,6 +100,11 @@ fn led_here(
     let partition = tools.replicas.partition_by_id(&member.topic_id, *index);
     let partition = partition.ok().filter(|it| it.is_leader());
     let partition = partition.ok_or_else(|| elsewhere("its leader here has changed"))?;
+    if tools.replicas.needs_repair(&partition) {
+        return Err(NoCopy::NotYet(
+            "it awaits repair; see --describe --notices".into(),
+        ));
+    }
     Ok(Copied {
         log: partition.log().clone(),
         end_offset: partition.high_watermark(),

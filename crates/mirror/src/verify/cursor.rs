@@ -225,6 +225,15 @@ impl Cursor {
             Some(code) => return self.refused("Fetch", &NoValue::Refused(code)),
             None => return self.refused("Fetch", &NoValue::left_out(fetched.throttle_ms)),
         }
+        if let Some(offset) = self.missing_marker(answer) {
+            let text = "the marker that ended this transaction at the source is missing";
+            return self.doubt(Stop::differs(
+                offset,
+                "missing",
+                Some(Side::Destination),
+                text,
+            ));
+        }
         let (bytes, offset) = (fetched.records(answer), answer.offset);
         let first = BatchView::first(bytes);
         if let Err(RecordsError::Truncated { need, .. }) = first {
@@ -263,6 +272,18 @@ impl Cursor {
         }
     }
 
+    /// The first offset of a transaction that is open in a complete copy but not at the source.
+    fn missing_marker(&self, answer: &Answer) -> Option<i64> {
+        let copied = self.copied.as_ref().filter(|it| !it.is_failed_over)?;
+        let is_complete = answer.high_watermark <= copied.end_offset;
+        if !is_complete || self.comparison.compaction == Compaction::Off {
+            return None;
+        }
+        let first = copied.log.open_transactions().first()?.first_offset;
+        let start = self.comparison.result.source_start_offset;
+        (first.max(start) < answer.last_stable_offset).then_some(first)
+    }
+
     fn compare(&mut self, mut source: InMemory<'_>, buffer: &mut Vec<u8>) -> Result<(), Stop> {
         let Some(log) = self.copied.as_ref().map(|it| it.log.clone()) else {
             return Ok(());
@@ -297,8 +318,9 @@ impl Cursor {
         let Some(copied) = self.copied.as_ref().filter(|_| offset >= result.end_offset) else {
             return;
         };
-        // Behind the copy a tombstone may have come and gone since the pass began.
-        let is_late = result.source_end_offset > result.end_offset
+        // A tombstone may have expired since the pass began: after the copy's end, or locally.
+        let is_late = (result.source_end_offset > result.end_offset
+            || copied.log.compacted_to() > 0)
             && self.begun.elapsed().as_millis() as i64 >= copied.log.config().delete_retention_ms;
         let gives_up = copied.is_failed_over || is_late || self.searched.1 > SEARCH_BYTES_MAX;
         if keys.is_empty() || gives_up {

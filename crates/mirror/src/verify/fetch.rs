@@ -41,6 +41,7 @@ pub(super) struct Answer {
     /// `None`: the response leaves the partition out.
     pub(super) code: Option<ErrorCode>,
     pub(super) high_watermark: i64,
+    pub(super) last_stable_offset: i64,
     records: Range<usize>,
 }
 
@@ -93,6 +94,7 @@ impl Fetched {
                     };
                     answer.code = Some(ErrorCode(start.error_code));
                     answer.high_watermark = start.high_watermark;
+                    answer.last_stable_offset = start.last_stable_offset;
                     answer.records = self.buffer.len()..end;
                 }
                 FetchEvent::Records(piece) => self.buffer.extend_from_slice(&piece),
@@ -154,6 +156,7 @@ impl Fetcher {
                 offset: wanted.offset,
                 code: None,
                 high_watermark: -1,
+                last_stable_offset: -1,
                 records: 0..0,
             };
             into.answers

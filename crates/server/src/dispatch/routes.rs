@@ -187,6 +187,7 @@ pub(crate) static ROUTES: &[Route] = &[
     route!(ReadMirrorCutRequest, in_handler, h::mirrors::own),
     route!(DeleteMirrorCutsRequest, in_handler, h::mirrors::own),
     route!(TraceMirrorTopicsRequest, in_handler, h::mirrors::own),
+    route!(ReadReplicaRequest, in_handler, h::mirrors::own),
 ];
 
 #[cfg(test)]

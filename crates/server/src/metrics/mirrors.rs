@@ -89,7 +89,7 @@ const MIRRORS: &[Metric<MirrorMetrics>] = &[
 const PROBLEMS: &[Metric<usize>] = &[
     gauge("tarn_mirror_problems", |count| (*count).into(),
         "What the refresh cannot do now, by the kinds of --describe: refresh, topic, configs, \
-         join, quota, acl."),
+         join, quota, acl. Kind repair counts compacted partitions that await repair."),
 ];
 
 #[rustfmt::skip]

@@ -211,6 +211,9 @@ pub(super) const KEYS: &[BrokerKey] = &[
     dynamic("mirror.source.topic.deletion.after.ms", Long, Some(
         "30000"), AtLeast(0), "Default of the mirror key of this name: how long the source must go \
             on lacking a topic before it counts as deleted."),
+    dynamic("mirror.local.compaction", Boolean, None, Any,
+        "Default of the mirror config of this name: whether compacted mirror topics are compacted \
+         on the destination."),
     dynamic("mirror.local.retention", Boolean, Some("false"), Any,
         "Default of the mirror key of this name: whether local retention deletes from topics that \
          are mirrors."),

@@ -1,0 +1,158 @@
+//! Tracks whether a compacted log is known to hold the same key-value table as the log it was
+//! copied from, its upstream (docs/compaction.md). Two events end that knowledge:
+//!
+//! * A copied range has a hole, an offset without a record. It may have held a tombstone or a
+//!   transaction marker for a record that was copied earlier.
+//! * A truncation removes records on whose account a cleaner dropped older ones.
+//!
+//! Both are stored in `partition.metadata` before the log changes. `replace.rs` has the repair.
+
+use tarn_types::TimeMs;
+
+use super::PartitionLog;
+use crate::error::LogError;
+use crate::partition_metadata::{CompactionState, Integrity, PartitionMetadata};
+
+/// Changes with every hole, truncation and replacement, and so invalidates a repair in progress.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Generation(pub i64);
+
+/// The state in memory. Its lock is never held during I/O.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Tracking {
+    pub(super) stored: CompactionState,
+    pub(super) generation: Generation,
+    pub(super) first_copy: Option<CopyPoint>,
+    /// The cleaner changes nothing while this is above 0.
+    pub(super) cleaner_pauses: usize,
+}
+
+/// The circumstances of a verbatim append.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CopyPoint {
+    pub(crate) time: TimeMs,
+    /// The high watermark of a mirror's source; `None` on a follower.
+    pub(crate) source_end: Option<i64>,
+}
+
+impl PartitionLog {
+    /// Whether the log is known to hold the table of its upstream. Never blocks.
+    pub fn integrity(&self) -> Integrity {
+        match self.segment_count() {
+            0 => Integrity::Intact,
+            _ => self.tracking.lock().stored.integrity,
+        }
+    }
+
+    /// The current generation.
+    pub fn generation(&self) -> Generation {
+        self.tracking.lock().generation
+    }
+
+    /// Records below this offset may have caused a cleaner to drop older ones; 0 if none did.
+    pub fn compacted_to(&self) -> i64 {
+        self.tracking.lock().stored.compacted_to
+    }
+
+    /// Whether this process copied the log from empty, and only holes in a leader's log have made
+    /// it suspect since.
+    pub fn is_first_copy(&self) -> bool {
+        self.tracking.lock().first_copy.is_some()
+    }
+
+    /// How long a reader may take for the whole log without missing a tombstone or marker. Half of
+    /// `delete.retention.ms` is left as a margin for the duration of a cleaner run.
+    pub fn safe_read_ms(&self) -> i64 {
+        self.config.load().delete_retention_ms / 2
+    }
+
+    /// Stores the result of a check that needed no replacement. Fails with
+    /// [`LogError::Superseded`] unless the log is still in the `checked` generation.
+    pub fn set_integrity(&self, checked: Generation, integrity: Integrity) -> Result<(), LogError> {
+        let w = self.lock_writer();
+        self.check_writable(&w)?;
+        if self.generation() != checked {
+            return Err(LogError::Superseded);
+        }
+        self.store_compaction(|state| *state = self.checked_state(integrity))
+    }
+
+    /// The state after a check: any committed record may have replaced an older one upstream.
+    pub(super) fn checked_state(&self, integrity: Integrity) -> CompactionState {
+        let before = self.compacted_to().min(self.log_end_offset());
+        CompactionState {
+            integrity,
+            compacted_to: before.max(self.high_watermark()),
+        }
+    }
+
+    /// The first batch is about to be copied into an empty log.
+    pub(crate) fn note_first_copy(&self, at: CopyPoint) {
+        self.tracking.lock().first_copy = Some(at);
+    }
+
+    /// The batch at `base_offset`, which has or follows a hole, is about to be copied.
+    pub(crate) fn note_hole(&self, base_offset: i64, at: CopyPoint) -> Result<(), LogError> {
+        let mut tracking = self.tracking.lock();
+        tracking.generation.0 += 1;
+        // A mirror's initial copy has the guarantee of any consumer that reads from the start.
+        let initial = tracking
+            .first_copy
+            .filter(|first| (0..self.safe_read_ms()).contains(&(at.time.0 - first.time.0)))
+            .and_then(|first| first.source_end.zip(at.source_end))
+            .filter(|(first_end, _)| base_offset < *first_end);
+        if initial.is_none() && at.source_end.is_some() {
+            tracking.first_copy = None;
+        }
+        drop(tracking);
+        self.store_compaction(|state| match initial {
+            None => state.integrity = Integrity::Suspect,
+            // Twice the growth, so that a growing source causes few writes.
+            Some((first_end, end)) if end > state.compacted_to => {
+                state.compacted_to = end.saturating_add((end - first_end).max(0));
+            }
+            Some(_) => {}
+        })
+    }
+
+    /// Everything from `offset` on is about to be truncated.
+    pub(super) fn note_truncation(&self, offset: i64) -> Result<(), LogError> {
+        let mut tracking = self.tracking.lock();
+        tracking.generation.0 += 1;
+        let stored = tracking.stored;
+        // Nothing says how far such a log was compacted, but no cleaner passes the high watermark.
+        let is_unbounded = matches!(stored.integrity, Integrity::Unknown | Integrity::Suspect)
+            && self.config.load().compact;
+        if offset >= stored.compacted_to && !(is_unbounded && offset < self.high_watermark()) {
+            return Ok(());
+        }
+        tracking.first_copy = None;
+        drop(tracking);
+        match self.store_compaction(|state| state.integrity = Integrity::Suspect) {
+            // Discarding the whole log must work on a full disk.
+            Err(e) if e.is_shortage() && offset == 0 => Ok(()),
+            stored => stored,
+        }
+    }
+
+    /// Applies `change` and syncs the result, if it differs.
+    pub(super) fn store_compaction(
+        &self,
+        change: impl FnOnce(&mut CompactionState),
+    ) -> Result<(), LogError> {
+        let mut metadata = self.metadata.lock();
+        let mut compaction = metadata.content.compaction;
+        change(&mut compaction);
+        if metadata.gone || compaction == metadata.content.compaction {
+            return Ok(());
+        }
+        let content = PartitionMetadata {
+            compaction,
+            ..metadata.content.clone()
+        };
+        self.write_metadata(&content, true)?;
+        metadata.content = content;
+        self.tracking.lock().stored = compaction;
+        Ok(())
+    }
+}

@@ -1,0 +1,297 @@
+//! A copy of a compacted log gives the same table as its upstream, or knows that it may not.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use tarn_records::batches;
+use tarn_types::TimeMs;
+
+use super::cleaning::Dice;
+use super::*;
+
+const RETENTION_MS: i64 = 1_000;
+
+fn config() -> LogConfig {
+    LogConfig {
+        compact: true,
+        delete: false,
+        segment_bytes: 600,
+        delete_retention_ms: RETENTION_MS,
+        ..LogConfig::default()
+    }
+}
+
+fn open() -> (Home, Arc<PartitionLog>) {
+    let home = Home::new();
+    let log = home.open(&config());
+    (home, log)
+}
+
+/// Opens the log as after a crash.
+fn recover(home: &Home) -> Arc<PartitionLog> {
+    home.open_with(&config(), false, Some(0)).unwrap()
+}
+
+fn write(log: &PartitionLog, transaction: Option<i64>, key: &str, value: Option<&str>) {
+    let mut batch = BatchBuilder::new();
+    if let Some(id) = transaction {
+        batch = batch
+            .producer(id, 0, log.log_end_offset() as i32)
+            .transactional();
+    }
+    batch.add(NOW, Some(key.as_bytes()), value.map(str::as_bytes), &[]);
+    coordinator(log, batch.build().unwrap()).unwrap();
+    log.set_high_watermark(i64::MAX);
+}
+
+fn end(log: &PartitionLog, transaction: i64, commit: bool) {
+    coordinator(log, marker(transaction, 0, commit, 0)).unwrap();
+    log.set_high_watermark(i64::MAX);
+}
+
+fn close_segment(log: &PartitionLog) {
+    (0..10).for_each(|_| write(log, None, "filler", Some("x")));
+}
+
+fn at(now_ms: i64) -> CleanOptions {
+    CleanOptions {
+        map_bytes: 1 << 20,
+        now_ms,
+        replicated_to: i64::MAX,
+    }
+}
+
+fn clean(log: &PartitionLog, options: CleanOptions) {
+    log.flush().unwrap();
+    log.clean_with(options, &mut |_| true).unwrap();
+}
+
+fn mirror(source: &PartitionLog, copy: &Arc<PartitionLog>, now_ms: i64) {
+    while let Some(slice) = source
+        .read(copy.log_end_offset(), 1 << 20, i64::MAX, true)
+        .unwrap()
+    {
+        let mut append = copy
+            .mirror_append(copy.log_end_offset(), TimeMs(now_ms))
+            .unwrap();
+        append.set_bounds(MirrorBounds {
+            offset_end: source.high_watermark(),
+            ..MirrorBounds::NONE
+        });
+        append.push(&slice.read().unwrap()).unwrap();
+        append.finish().unwrap();
+    }
+    copy.set_high_watermark(i64::MAX);
+}
+
+fn download(source: &PartitionLog, copy: &Arc<PartitionLog>) -> Replacement {
+    let staged = copy
+        .begin_replacement(copy.generation(), TimeMs(NOW))
+        .unwrap();
+    staged.append(&all_bytes(source)).unwrap();
+    staged
+}
+
+/// Reads as a `read_committed` consumer does: a producer is aborted until its next marker.
+fn table(log: &PartitionLog) -> BTreeMap<Bytes, Bytes> {
+    let stable = log.last_stable_offset();
+    let mut upcoming = log.aborted_transactions(0..stable).unwrap();
+    let (mut table, mut aborted) = (BTreeMap::new(), HashSet::new());
+    for batch in batches(&all_bytes(log)).map(Result::unwrap) {
+        let h = batch.header;
+        let begun = upcoming.extract_if(.., |it| it.first_offset <= h.last_offset());
+        aborted.extend(begun.map(|it| it.producer_id));
+        if h.is_control() {
+            aborted.remove(&h.producer_id);
+        } else if h.base_offset < stable && !aborted.contains(&h.producer_id) {
+            for record in batch.records(1 << 20).unwrap().map(Result::unwrap) {
+                match record.value {
+                    Some(value) => table.insert(record.key.unwrap(), value),
+                    None => table.remove(&record.key.unwrap()),
+                };
+            }
+        }
+    }
+    table
+}
+
+fn has_record(log: &PartitionLog, offset: i64) -> bool {
+    let bytes = all_bytes(log);
+    let mut headers = batches(&bytes).map(|it| it.unwrap().header);
+    headers.any(|h| h.base_offset == offset && h.record_count > 0)
+}
+
+#[test]
+fn markers_and_tombstones_expire_in_an_idle_log_once_all_replicas_have_them() {
+    let (home, log) = open();
+    write(&log, Some(1), "a", Some("aborted"));
+    end(&log, 1, false);
+    write(&log, None, "b", None);
+    write(&log, Some(1), "c", Some("committed"));
+    end(&log, 1, true);
+    close_segment(&log);
+    let expected = table(&log);
+    let left = || Vec::from_iter((0..5).filter(|it| has_record(&log, *it)));
+    clean(&log, at(NOW));
+    let expired = at(NOW + RETENTION_MS);
+    let replica_down = CleanOptions {
+        replicated_to: 0,
+        ..expired
+    };
+    for too_early in [at(expired.now_ms - 1), replica_down] {
+        assert_eq!(log.cleaning_due(too_early).unwrap(), None);
+        close_segment(&log);
+        clean(&log, too_early);
+        assert_eq!(left(), [1, 2, 3, 4]);
+    }
+    assert_eq!(log.cleaning_due(expired).unwrap(), Some(0));
+    clean(&log, expired);
+    assert_eq!(left(), [3, 4]);
+    assert_eq!(log.cleaning_due(at(i64::MAX - 1)).unwrap(), None);
+    assert_eq!(log.aborted_transactions(0..5).unwrap(), []);
+    assert_eq!(table(&log), expected);
+    assert_eq!(table(&recover(&home)), expected);
+}
+
+#[test]
+fn the_maximum_compaction_lag_reaches_the_active_segment_but_not_the_last_batch() {
+    let (_home, log) = open();
+    log.update_config(LogConfig {
+        max_compaction_lag_ms: 50,
+        min_cleanable_dirty_ppm: 1_000_000,
+        ..config()
+    });
+    write(&log, None, "a", Some("erased"));
+    let first = all_bytes(&log).len();
+    write(&log, None, "a", None);
+    let last = all_bytes(&log).split_off(first);
+    assert_eq!(log.cleaning_due(at(NOW + 50)).unwrap(), None);
+    assert!(log.cleaning_due(at(NOW + 51)).unwrap().is_some());
+    clean(&log, at(NOW + 51));
+    assert_eq!(all_bytes(&log), last);
+}
+
+#[test]
+fn a_truncation_during_a_cleaner_run_cancels_it() {
+    let (_home, log) = open();
+    write(&log, None, "a", Some("old"));
+    close_segment(&log);
+    let (common, expected) = (log.log_end_offset(), table(&log));
+    write(&log, None, "a", Some("new"));
+    close_segment(&log);
+    log.flush().unwrap();
+    // After the keys were read, while the first segment is rewritten.
+    let mut truncate = |_| {
+        if log.dir().join(format!("{:020}.log.cleaned", 0)).exists() {
+            log.truncate_to(common).unwrap();
+        }
+        true
+    };
+    log.clean_with(at(NOW), &mut truncate).unwrap();
+    assert_eq!(
+        (table(&log), log.integrity()),
+        (expected, Integrity::Intact)
+    );
+}
+
+#[test]
+fn an_initial_copy_is_intact_until_its_compacted_range_is_truncated() {
+    let ((_a, source), (home, copy)) = (open(), open());
+    write(&source, None, "kept", Some("x"));
+    close_segment(&source);
+    clean(&source, at(NOW));
+    mirror(&source, &copy, NOW);
+    let copy = recover(&home);
+    assert_eq!(copy.integrity(), Integrity::Intact);
+    let staged = download(&source, &copy);
+    copy.truncate_to(1).unwrap();
+    mirror(&source, &copy, NOW);
+    let outdated = staged.commit(Integrity::Repaired, false);
+    assert!(
+        matches!(outdated, Err(LogError::Superseded)),
+        "{outdated:?}"
+    );
+    assert_eq!(recover(&home).integrity(), Integrity::Suspect);
+}
+
+#[test]
+fn readers_and_appends_continue_across_replacements() {
+    let ((_a, source), (home, copy)) = (open(), open());
+    close_segment(&source);
+    mirror(&source, &copy, NOW);
+    let done = AtomicBool::new(false);
+    std::thread::scope(|threads| {
+        threads.spawn(|| {
+            while !done.load(Ordering::Relaxed) {
+                assert!(!all_bytes(&copy).is_empty());
+                std::thread::yield_now();
+            }
+        });
+        let writer = threads.spawn(|| {
+            for _ in 0..sized(10, 2) {
+                clean(&source, at(NOW));
+                let staged = download(&source, &copy);
+                close_segment(&source);
+                mirror(&source, &copy, NOW);
+                staged.commit(Integrity::Repaired, false).unwrap();
+                assert_eq!(all_bytes(&copy), all_bytes(&source));
+            }
+        });
+        let outcome = writer.join();
+        done.store(true, Ordering::Relaxed);
+        outcome.unwrap();
+    });
+    assert_eq!(std::fs::read_dir(home.root()).unwrap().count(), 1);
+}
+
+/// `model` gets the same writes as `source` and is never cleaned.
+#[test]
+fn a_copy_has_the_table_of_its_source_or_is_suspect_and_repairable() {
+    let mut wrong_tables = 0;
+    for seed in 0..sized(12, 1) as u64 {
+        let ((_a, source), (_b, model), (home, mut copy)) = (open(), open(), open());
+        let (mut dice, mut now) = (Dice(seed), NOW);
+        for round in 0..25 {
+            for _ in 0..dice.roll(25) {
+                let (key, value) = (dice.roll(15).to_string(), dice.roll(999).to_string());
+                let (step, id) = (dice.roll(8), dice.roll(2) as i64);
+                for log in [&source, &model] {
+                    match step {
+                        0 | 1 => write(log, None, &key, None),
+                        2 | 3 => write(log, None, &key, Some(&value)),
+                        4 | 5 => write(log, Some(id), &key, Some(&value)),
+                        _ => end(log, id, step == 6),
+                    }
+                }
+            }
+            let (expected, case) = (table(&model), format!("seed {seed}, round {round}"));
+            now += RETENTION_MS;
+            if dice.roll(3) == 0 {
+                mirror(&source, &copy, now);
+                if dice.roll(2) == 0 {
+                    copy = recover(&home);
+                }
+                if copy.integrity() == Integrity::Suspect {
+                    let staged = download(&source, &copy);
+                    if table(&copy) != expected {
+                        wrong_tables += 1;
+                        assert!(!staged.has_same_table().unwrap(), "{case}");
+                    }
+                    staged.commit(Integrity::Repaired, false).unwrap();
+                    assert!(download(&model, &copy).has_same_table().unwrap(), "{case}");
+                }
+                clean(&copy, at(now));
+                assert_eq!(table(&copy), expected, "{case}");
+                assert_eq!(
+                    copy.last_stable_offset(),
+                    model.last_stable_offset(),
+                    "{case}"
+                );
+            }
+            clean(&source, at(now));
+            assert_eq!(table(&source), expected, "{case}");
+        }
+    }
+    assert!(wrong_tables >= sized(10, 0), "{wrong_tables}");
+}
