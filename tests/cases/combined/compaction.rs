@@ -1,1 +1,494 @@
 //! A compacted mirror gives the same key-value table as its source.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster};
+use tarn_tests::driver::Cluster;
+use tarn_tests::kafka::Kafka;
+use tarn_tests::raw::{self, Topic};
+use tarn_tests::records::digest;
+use tarn_tests::tarn::Tarn;
+use tarn_tests::{segments, wait};
+
+use crate::fixture::{open_transactional, unique};
+
+const EAGER: &[(&str, &str)] = &[("log.cleaner.backoff.ms", "200")];
+const FULL_HISTORY: &[(&str, &str)] = &[("mirror.local.compaction", "false")];
+
+/// Digests of keys and values.
+type Table = BTreeMap<String, String>;
+
+fn create(cluster: &Cluster, replicas: i32) -> String {
+    let topic = unique("compaction");
+    let configs = json!({"cleanup.policy": "compact", "segment.ms": "500",
+        "delete.retention.ms": "1000", "min.cleanable.dirty.ratio": "0"});
+    let request = json!({"topic": topic, "partitions": 1, "rf": replicas, "configs": configs});
+    cluster.call("create_topic", request);
+    topic
+}
+
+/// Returns the offset.
+fn put(cluster: &Cluster, topic: &str, key: &str, value: Option<&str>) -> i64 {
+    let records = json!([{"key": key, "value": value}]);
+    let sent = cluster.produce(topic, records, json!({"enable.idempotence": "false"}));
+    sent["last"].as_i64().unwrap()
+}
+
+fn begin_and_put(cluster: &Cluster, topic: &str, key: &str, value: &str) {
+    cluster.call("txn_begin", json!({"name": topic}));
+    let records = json!([{"key": key, "value": value}]);
+    cluster.call(
+        "produce",
+        json!({"topic": topic, "name": topic, "records": records}),
+    );
+}
+
+fn text(plain: &str) -> String {
+    digest(Some(plain.as_bytes()))
+}
+
+fn table_of(records: &[String]) -> Table {
+    let mut table = Table::new();
+    for record in records {
+        let fields: Vec<_> = record.split(':').collect();
+        table.insert(fields[3].into(), fields[4].into());
+    }
+    table.retain(|key, value| value != "-" && *key != text("tick"));
+    table
+}
+
+fn expect(pairs: &[(&str, &str)]) -> Table {
+    pairs
+        .iter()
+        .map(|(key, value)| (text(key), text(value)))
+        .collect()
+}
+
+/// Through Kafka's consumer.
+fn table(cluster: &Cluster, topic: &str) -> Table {
+    table_of(&cluster.consume(topic, 0, true))
+}
+
+/// Reads this node's replica, leader or not.
+fn await_table(node: &Tarn, topic: &str, expected: &Table) {
+    wait::until(SETTLE_LIMIT, "the replica has the expected table", || {
+        let records = raw::consume(node.port(), &Topic::Name(topic.into()), 0, true);
+        let found = table_of(&records.map_err(|e| e.to_string())?);
+        (found == *expected)
+            .then_some(())
+            .ok_or(format!("{found:?}"))
+    });
+}
+
+/// Whether the batch that ends at `offset` has records. Fails if a cleaner swaps files meanwhile.
+fn has_batch(dir: &Path, offset: i64) -> Result<bool, String> {
+    let read = || segments::batches(dir).map_err(|e| e.to_string());
+    let batches = read()?;
+    let found = batches
+        .iter()
+        .any(|it| it.next_offset() == offset + 1 && it.record_count() > 0);
+    std::thread::sleep(std::time::Duration::from_millis(100));
+    (batches == read()?)
+        .then_some(found)
+        .ok_or("the log is changing".into())
+}
+
+/// Keeps rolling segments until the log in `dir` has dropped the batch that ends at `offset`.
+fn await_dropped(writer: &Cluster, topic: &str, dir: &Path, offset: i64) {
+    wait::until(SETTLE_LIMIT, "the cleaner drops a batch", || {
+        put(writer, topic, "tick", Some("x"));
+        (!has_batch(dir, offset)?)
+            .then_some(())
+            .ok_or(format!("{offset} is in {dir:?}"))
+    });
+}
+
+fn mirror(source: &Cluster, topic: &str, properties: &[(&str, &str)]) -> Tarn {
+    let tarn = Tarn::start_with(EAGER);
+    tarn.create_mirror("m", &source.bootstrap, properties);
+    tarn.add_topics("m", topic);
+    tarn.await_caught_up(source, topic, 1, SETTLE_LIMIT);
+    tarn
+}
+
+fn change(tarn: &Tarn, verb: &str) {
+    tarn.mirrors_ok(&[verb, "--mirror", "m", "--all-topics", "--wait"]);
+}
+
+fn alter(tarn: &Tarn, config: &str) {
+    tarn.mirrors_ok(&["--alter", "--mirror", "m", "--add-config", config]);
+}
+
+fn repair_notice(tarn: &Tarn) -> Option<Value> {
+    let all = tarn.mirrors_ok(&["--describe", "--mirror", "m", "--notices", "--json"]);
+    let all: Vec<Value> = serde_json::from_str(&all).unwrap();
+    all.into_iter().find(|it| it["kind"] == "repair")
+}
+
+fn await_repaired(tarn: &Tarn, source: &Cluster, topic: &str) {
+    tarn.await_caught_up(source, topic, 1, SETTLE_LIMIT);
+    wait::until(SETTLE_LIMIT, "the repair finishes", || {
+        repair_notice(tarn).map_or(Ok(()), |it| Err(it.to_string()))
+    });
+}
+
+fn verify(tarn: &Tarn) {
+    tarn.mirrors_ok(&["--verify", "--mirror", "m"]);
+}
+
+/// Deletes `key` at the source, and waits until the tombstone has expired there.
+fn delete_without_trace(kafka: &Kafka, topic: &str, key: &str) {
+    let tombstone = put(&kafka.cluster(), topic, key, None);
+    await_dropped(
+        &kafka.cluster(),
+        topic,
+        &kafka.partition_dir(topic, 0),
+        tombstone,
+    );
+}
+
+fn log_bytes(dir: &Path) -> u64 {
+    let files = std::fs::read_dir(dir).unwrap().flatten();
+    let logs = files.filter(|it| it.path().extension().is_some_and(|it| it == "log"));
+    logs.filter_map(|it| Some(it.metadata().ok()?.len())).sum()
+}
+
+#[test]
+fn a_mirror_is_compacted_like_its_source_unless_it_keeps_the_history() {
+    let kafka = Kafka::shared();
+    let source = kafka.cluster();
+    let topic = &create(&source, 1);
+    let set_lag = |ms| {
+        source.call(
+            "alter_topic",
+            json!({"topic": topic, "set": {"min.compaction.lag.ms": ms}}),
+        );
+    };
+    let [mut compacted, history] = [&[][..], FULL_HISTORY].map(|it| mirror(&source, topic, it));
+    // Both mirrors get every record, so only their own cleaners can shrink them.
+    set_lag("3600000");
+    alter(&compacted, "mirror.metadata.refresh.interval.ms=1000");
+    open_transactional(&source, topic);
+    for seed in 0..20 {
+        source.call("txn_begin", json!({"name": topic}));
+        source.call(
+            "produce",
+            json!({"topic": topic, "name": topic, "count": 1000, "seed": seed}),
+        );
+        source.call(
+            if seed == 5 { "txn_abort" } else { "txn_commit" },
+            json!({"name": topic}),
+        );
+    }
+    source.call("producer_close", json!({"name": topic}));
+    let deletes = (0..100).map(|it| json!({"key": format!("k{it}"), "value": null}));
+    let last = source.produce(topic, deletes.collect(), json!({}))["last"]
+        .as_i64()
+        .unwrap();
+    for tarn in [&compacted, &history] {
+        tarn.await_caught_up(&source, topic, 1, SETTLE_LIMIT);
+    }
+    set_lag("0");
+    let (theirs, ours) = (
+        kafka.partition_dir(topic, 0),
+        compacted.partition_dir(topic, 0),
+    );
+    await_dropped(&source, topic, &theirs, last);
+    // The last tombstone, the first COMMIT marker and the ABORT marker.
+    for offset in [last, 1000, 6005] {
+        await_dropped(&source, topic, &ours, offset);
+    }
+    wait::until(
+        SETTLE_LIMIT,
+        "the copy is within twice the source's size",
+        || {
+            let sizes = (log_bytes(&ours), log_bytes(&theirs));
+            (sizes.0 <= 2 * sizes.1)
+                .then_some(())
+                .ok_or(format!("{sizes:?}"))
+        },
+    );
+    let expected = table(&source, topic);
+    assert_eq!(expected.len(), 900);
+    let erased = |tarn: &Tarn| {
+        let records = tarn.cluster().consume(topic, 0, false);
+        records.iter().filter(|it| it.contains(&text("k7"))).count()
+    };
+    assert_eq!([erased(&compacted), erased(&history)], [0, 21]);
+    compacted.kill();
+    compacted.restart();
+    put(&source, topic, "tick", Some("x"));
+    for mut tarn in [compacted, history] {
+        await_repaired(&tarn, &source, topic);
+        assert_eq!(table(&tarn.cluster(), topic), expected);
+        verify(&tarn);
+        tarn.check_healthy();
+    }
+}
+
+#[test]
+fn a_key_deleted_during_a_pause_disappears_from_every_replica() {
+    let kafka = Kafka::shared();
+    let source = kafka.cluster();
+    let topic = &create(&source, 1);
+    put(&source, topic, "deleted", Some("old"));
+    put(&source, topic, "kept", Some("old"));
+    let mut cluster = TarnCluster::start(EAGER);
+    cluster.node(1).create_mirror("m", &kafka.bootstrap(), &[]);
+    cluster.mirrors_ok(&[
+        "--add",
+        "--mirror",
+        "m",
+        "--topic",
+        topic,
+        "--replication-factor",
+        "3",
+        "--wait",
+    ]);
+    for id in cluster.ids() {
+        await_table(
+            cluster.node(id),
+            topic,
+            &expect(&[("deleted", "old"), ("kept", "old")]),
+        );
+    }
+    let leader = cluster.leader(topic, 0);
+    let (down, follower) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    change(cluster.node(leader), "--pause");
+    cluster.node(down).stop();
+    delete_without_trace(kafka, topic, "deleted");
+    change(cluster.node(leader), "--resume");
+    await_repaired(cluster.node(leader), &source, topic);
+    for id in [leader, follower] {
+        let records = raw::consume(
+            cluster.node(id).port(),
+            &Topic::Name(topic.clone()),
+            0,
+            true,
+        );
+        assert_eq!(table_of(&records.unwrap()), expect(&[("kept", "old")]));
+    }
+    verify(cluster.node(leader));
+
+    // The third replica returns after the failover, and loses its leader as soon as it is in sync.
+    change(cluster.node(leader), "--remove");
+    put(&cluster.cluster(), topic, "local", Some("new"));
+    cluster.restart(down);
+    cluster.await_in_sync(topic);
+    cluster.node(leader).kill();
+    for id in [down, follower] {
+        await_table(
+            cluster.node(id),
+            topic,
+            &expect(&[("kept", "old"), ("local", "new")]),
+        );
+        cluster.node(id).check_healthy();
+    }
+}
+
+#[test]
+fn transactions_whose_markers_expired_during_an_outage_end_as_at_the_source() {
+    let kafka = Kafka::shared();
+    let source = kafka.cluster();
+    let (aborted, committed) = (&create(&source, 1), &create(&source, 1));
+    for topic in [aborted, committed] {
+        put(&source, topic, "a", Some("before"));
+        open_transactional(&source, topic);
+        begin_and_put(&source, topic, "a", "inside");
+    }
+    let mut tarn = mirror(&source, aborted, &[]);
+    tarn.add_topics("m", committed);
+    tarn.await_caught_up(&source, committed, 1, SETTLE_LIMIT);
+    tarn.stop();
+    // This one does not know that the topic is compacted, so it repairs nothing.
+    let unaware = [("mirror.topic.properties.exclude", "cleanup.policy")];
+    let unaware = mirror(&source, committed, &unaware);
+    change(&unaware, "--pause");
+    // Without the ABORT marker, this producer's next COMMIT would cover both transactions.
+    source.call("txn_abort", json!({"name": aborted}));
+    begin_and_put(&source, aborted, "b", "later");
+    for topic in [aborted, committed] {
+        source.call("txn_commit", json!({"name": topic}));
+        source.call("producer_close", json!({"name": topic}));
+    }
+    await_marker(&source, committed);
+    put(&source, committed, "a", Some("after"));
+    for topic in [aborted, committed] {
+        await_dropped(&source, topic, &kafka.partition_dir(topic, 0), 2);
+    }
+    tarn.restart();
+    for (topic, expected) in [
+        (aborted, expect(&[("a", "before"), ("b", "later")])),
+        (committed, expect(&[("a", "after")])),
+    ] {
+        await_repaired(&tarn, &source, topic);
+        assert_eq!(table(&source, topic), expected);
+        assert_eq!(table(&tarn.cluster(), topic), expected);
+        let stable = tarn
+            .cluster()
+            .call("offset", json!({"topic": topic, "committed": true}));
+        assert_eq!(stable["offset"], source.end_offset(topic, 0));
+    }
+    verify(&tarn);
+    tarn.mirrors_ok(&["--promote", "--mirror", "m", "--topics", aborted]);
+    assert_eq!(table(&tarn.cluster(), aborted), table(&source, aborted));
+    tarn.check_healthy();
+
+    change(&unaware, "--resume");
+    unaware.await_caught_up(&source, committed, 1, SETTLE_LIMIT);
+    let verified = unaware.mirrors(&["--verify", "--mirror", "m", "--json"]);
+    assert!(
+        verified.code == 3 && verified.stdout.contains("the marker"),
+        "{verified:?}"
+    );
+}
+
+/// The marker is written after the commit is acknowledged.
+fn await_marker(source: &Cluster, topic: &str) {
+    wait::until(SETTLE_LIMIT, "the marker is written", || {
+        let end = source.end_offset(topic, 0);
+        (end == 3).then_some(()).ok_or(end.to_string())
+    });
+}
+
+#[test]
+fn failback_restores_a_value_that_a_truncated_record_had_replaced() {
+    let mut a = Tarn::start_with(EAGER);
+    let topic = &create(&a.cluster(), 1);
+    put(&a.cluster(), topic, "alice", Some("old"));
+    put(&a.cluster(), topic, "bob", Some("old"));
+    let b = mirror(&a.cluster(), topic, &[]);
+    change(&b, "--remove");
+    put(&b.cluster(), topic, "carol", Some("new"));
+    put(&a.cluster(), topic, "alice", Some("new"));
+    await_dropped(&a.cluster(), topic, &a.partition_dir(topic, 0), 0);
+    a.kill();
+    a.restart();
+    a.create_mirror("m", &b.bootstrap(), &[]);
+    a.add_topics("m", topic);
+    await_table(
+        &a,
+        topic,
+        &expect(&[("alice", "old"), ("bob", "old"), ("carol", "new")]),
+    );
+    verify(&a);
+    a.check_healthy();
+}
+
+#[test]
+fn a_tombstone_outlives_the_outage_of_a_replica() {
+    let mut cluster = TarnCluster::start(EAGER);
+    let client = cluster.cluster();
+    let topic = &create(&client, 3);
+    cluster.await_in_sync(topic);
+    put(&client, topic, "deleted", Some("old"));
+    put(&client, topic, "kept", Some("old"));
+    let down = cluster.leader(topic, 0);
+    cluster.node(down).stop();
+    let others = cluster.ids().filter(|id| *id != down);
+    let dirs: Vec<_> = others
+        .map(|id| cluster.partition_dir(id, topic, 0))
+        .collect();
+    let tombstone = put(&client, topic, "deleted", None);
+    // Each round takes at least segment.ms, so later ones clean after the delete horizon.
+    for _ in 0..5 {
+        let tick = put(&client, topic, "tick", Some("x"));
+        dirs.iter()
+            .for_each(|dir| await_dropped(&client, topic, dir, tick));
+    }
+    for dir in &dirs {
+        assert!(wait::until(SETTLE_LIMIT, "the log is read", || has_batch(
+            dir, tombstone
+        )));
+    }
+    cluster.restart(down);
+    cluster.await_in_sync(topic);
+    for id in cluster.ids() {
+        await_dropped(
+            &client,
+            topic,
+            &cluster.partition_dir(id, topic, 0),
+            tombstone,
+        );
+        await_table(cluster.node(id), topic, &expect(&[("kept", "old")]));
+    }
+    cluster.check_healthy();
+}
+
+#[test]
+fn an_unfinished_repair_is_reported_survives_a_crash_and_does_not_block_a_failover() {
+    let kafka = Kafka::shared();
+    let source = kafka.cluster();
+    let topic = &create(&source, 1);
+    source.produce_many(topic, 1, 100, 10_000, json!({}));
+    let mut tarn = mirror(&source, topic, &[]);
+    let old = table(&source, topic);
+    change(&tarn, "--pause");
+    delete_without_trace(kafka, topic, "k0");
+    // Enough to catch up, but the repair would take minutes.
+    alter(&tarn, "mirror.throttled.rate=2000");
+    change(&tarn, "--resume");
+    let await_download = |tarn: &Tarn| {
+        wait::until(SETTLE_LIMIT, "the repair reads the source", || {
+            let notice = repair_notice(tarn).unwrap_or_default().to_string();
+            let is_reading = notice.contains("reading offset") && notice.contains(topic);
+            is_reading.then_some(()).ok_or(notice)
+        });
+    };
+    await_download(&tarn);
+    tarn.kill();
+    tarn.restart();
+    await_download(&tarn);
+    let verified = tarn.mirrors(&["--verify", "--mirror", "m", "--timeout", "200ms", "--json"]);
+    assert!(
+        verified.code == 1 && verified.stdout.contains("awaits repair"),
+        "{verified:?}"
+    );
+
+    change(&tarn, "--remove");
+    assert_eq!(table(&tarn.cluster(), topic), old);
+    wait::until(SETTLE_LIMIT, "the history warns", || {
+        let events = tarn.mirrors(&["--history", "--mirror", "m"]).stdout;
+        events
+            .contains("no replica can confirm")
+            .then_some(())
+            .ok_or(events)
+    });
+    alter(&tarn, "mirror.throttled.rate=1000000000");
+    tarn.add_topics("m", topic);
+    await_table(&tarn, topic, &table(&source, topic));
+    tarn.check_healthy();
+}
+
+#[test]
+fn a_full_history_is_replaced_only_if_its_table_is_wrong_and_is_then_saved() {
+    let kafka = Kafka::shared();
+    let source = kafka.cluster();
+    let topic = &create(&source, 1);
+    put(&source, topic, "a", Some("old"));
+    put(&source, topic, "b", Some("old"));
+    let mut tarn = mirror(&source, topic, FULL_HISTORY);
+    let dir = tarn.partition_dir(topic, 0);
+    let delete_while_paused = |key| {
+        change(&tarn, "--pause");
+        put(&source, topic, "a", Some("new"));
+        delete_without_trace(kafka, topic, key);
+        change(&tarn, "--resume");
+        await_repaired(&tarn, &source, topic);
+        table(&tarn.cluster(), topic)
+    };
+    assert_eq!(
+        delete_while_paused("never written"),
+        expect(&[("a", "new"), ("b", "old")])
+    );
+    assert_eq!(has_batch(&dir, 0), Ok(true));
+    assert_eq!(delete_while_paused("b"), expect(&[("a", "new")]));
+    tarn.stop();
+    tarn.restart();
+    let mut siblings = std::fs::read_dir(dir.parent().unwrap()).unwrap().flatten();
+    let saved = siblings.find(|it| it.file_name().to_string_lossy().ends_with("-stray"));
+    assert_eq!(has_batch(&saved.unwrap().path(), 0), Ok(true));
+    tarn.check_healthy();
+}

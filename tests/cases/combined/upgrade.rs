@@ -1,5 +1,6 @@
 //! Data, settings and scripts of earlier releases keep working.
 
+mod compaction;
 mod configs;
 mod features;
 pub(super) mod fixtures;

@@ -69,7 +69,12 @@ fn offsets_are_synced_and_shown_only_of_groups_that_may_be_described() {
         error(&call(&mut ann, "SyncMirrorGroups", 0, m)),
         MIRROR_DENIED
     );
-    for api in ["ReadGroupOffsets", "WriteGroupOffsets", "ReadMirrorBounds"] {
+    for api in [
+        "ReadGroupOffsets",
+        "WriteGroupOffsets",
+        "ReadMirrorBounds",
+        "ReadReplica",
+    ] {
         assert_eq!(
             error(&call(&mut ann, api, 0, json!({}))),
             CLUSTER_DENIED,
