@@ -6,6 +6,7 @@
 mod convert;
 mod documents;
 mod flows;
+mod yaml;
 
 use std::fs::OpenOptions;
 use std::io::Write;

@@ -7,6 +7,7 @@
 
 mod authenticator;
 mod aws;
+mod cache;
 mod http;
 pub(crate) mod jaas;
 mod keys;

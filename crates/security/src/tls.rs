@@ -24,6 +24,7 @@ pub use causes::{cause_at_client, cause_at_listener};
 pub use client::ClientTls;
 pub(crate) use client::client_config;
 pub use server::ServerTls;
+pub(crate) use stores::read_file;
 pub use suites::provider;
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Configuration files that work with Kafka work with Tarn.
 
+mod aws;
 mod mirror_maker;
 mod properties;
 mod tokens;

@@ -233,13 +233,14 @@ impl Mirror {
 
     fn take_intervals(&mut self, left: &mut BTreeMap<String, String>) {
         for (theirs, ours) in INTERVALS {
-            let seconds = left
-                .get(theirs)
-                .and_then(|it| it.trim().parse::<u32>().ok());
-            let Some(seconds @ 1..) = seconds else {
+            let Some(text) = left.remove(theirs) else {
                 continue;
             };
-            left.remove(theirs);
+            let Ok(seconds @ 1..) = text.trim().parse::<u32>() else {
+                self.remarks
+                    .push(format!("{theirs}: ignored: not a positive integer"));
+                continue;
+            };
             let ms = u64::from(seconds) * 1000;
             self.keys.insert(ours, ms.to_string());
         }

@@ -6,6 +6,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::flows::{CLASS, Keys};
+use super::yaml;
 use crate::{CliError, properties};
 
 /// Fields of a mirror in Strimzi's `KafkaMirrorMaker2`, with the connector configs they set.
@@ -22,11 +23,15 @@ const STRIMZI_PATTERNS: [(&str, &str); 6] = [
 pub(super) fn read(path: &Path) -> Result<Vec<Keys>, CliError> {
     let failed = |text: String| CliError::failed(format!("{}: {text}", path.display()));
     let text = properties::text(path)?;
-    let documents: Vec<Value> = if text.trim_start().starts_with(['{', '[']) {
+    let is_json = text.trim_start().starts_with(['{', '['])
+        || path.extension().is_some_and(|it| it == "json");
+    let documents: Vec<Value> = if is_json {
         let values = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
         values
             .collect::<Result<_, _>>()
             .map_err(|error| failed(format!("invalid JSON: {error}")))?
+    } else if yaml::is_resource(&text) {
+        yaml::parse(&text).map_err(|error| failed(format!("invalid YAML: {error}")))?
     } else {
         return Ok(vec![Keys::from_iter(properties::parse(path, &text)?)]);
     };

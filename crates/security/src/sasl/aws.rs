@@ -1,78 +1,49 @@
 //! AWS_MSK_IAM: the one message is a request for `kafka-cluster:Connect`, presigned with Signature
-//! Version 4 and written as JSON. Not here: credentials that have to be asked for (roles, profiles,
-//! instance metadata); signing needs no network.
+//! Version 4 and written as JSON.
+
+mod context;
+mod credentials;
 
 use jiff::Timestamp;
 use ring::{digest, hmac};
 use serde_json::json;
 
-use super::rules::AWS_ENVIRONMENT;
-use super::{LoginError, LoginRules, jaas};
+use self::credentials::{AwsCredentials, REGION};
+use super::{LoginError, LoginRules};
 use crate::{InvalidKey, Properties, Secret};
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const SERVICE: &str = "kafka-cluster";
 const EXPIRES_SECONDS: &str = "900";
 
-/// Key id, secret key and session token as JAAS options, and as variables of the environment.
-const OPTIONS: [&str; 3] = ["awsAccessKeyId", "awsSecretAccessKey", "awsSessionToken"];
-const VARIABLES: [&str; 3] = [
-    "AWS_ACCESS_KEY_ID",
-    "AWS_SECRET_ACCESS_KEY",
-    "AWS_SESSION_TOKEN",
-];
-const REGION_OPTION: &str = "awsRegion";
-
 pub(super) struct AwsSigner {
-    key_id: String,
-    secret_key: Secret,
-    session_token: Option<Secret>,
+    credentials: AwsCredentials,
     /// `None`: the broker's host name has it.
     region: Option<String>,
 }
 
 impl AwsSigner {
     pub(super) fn new(options: &Properties, rules: &LoginRules) -> Result<AwsSigner, InvalidKey> {
-        if !options
-            .iter()
-            .all(|(name, _)| OPTIONS.contains(&name) || name == REGION_OPTION)
-        {
-            return Err(jaas::invalid(format!(
-                "Tarn assumes no AWS role and reads no profile; use only the options {} and \
-                 {REGION_OPTION}",
-                OPTIONS.join(", ")
-            )));
-        }
-        let values = match OPTIONS.map(|name| options.get(name).map(str::to_owned)) {
-            [None, None, None] if rules.aws_environment => {
-                VARIABLES.map(|name| std::env::var(name).ok().filter(|value| !value.is_empty()))
-            }
-            given => given,
-        };
-        let [Some(key_id), Some(secret_key), session_token] = values else {
-            return Err(jaas::invalid(format!(
-                "AWS_MSK_IAM has no credentials; set the options {} and {}, or start each broker \
-                 with {} and {} in its environment and {AWS_ENVIRONMENT}=true in its file",
-                OPTIONS[0], OPTIONS[1], VARIABLES[0], VARIABLES[1]
-            )));
-        };
         Ok(AwsSigner {
-            key_id,
-            secret_key: Secret::new(secret_key),
-            session_token: session_token.map(Secret::new),
-            region: options.get(REGION_OPTION).map(str::to_owned),
+            credentials: AwsCredentials::new(options, rules)?,
+            region: options.get(REGION).map(str::to_owned),
         })
     }
 
-    pub(super) fn message(&self, host: &str, now: Timestamp) -> Result<String, LoginError> {
+    pub(super) async fn message(&self, host: &str, now: Timestamp) -> Result<String, LoginError> {
         let region = self.region.as_deref().or(region_of(host)).ok_or_else(|| {
             LoginError::new(format!(
-                "the host name tells no AWS region; set {REGION_OPTION} in sasl.jaas.config"
+                "the host name tells no AWS region; set {REGION} in sasl.jaas.config"
             ))
         })?;
+        let keys = self
+            .credentials
+            .current(region)
+            .await
+            .map_err(LoginError::new)?;
         let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
         let scope = format!("{}/{region}/{SERVICE}/aws4_request", now.strftime("%Y%m%d"));
-        let credential = format!("{}/{scope}", self.key_id);
+        let credential = format!("{}/{scope}", keys.access_key_id);
         // In the order of their names, as they are signed.
         let mut query = vec![
             ("Action", "kafka-cluster:Connect"),
@@ -82,9 +53,9 @@ impl AwsSigner {
             ("X-Amz-Expires", EXPIRES_SECONDS),
         ];
         query.extend(
-            self.session_token
+            keys.session_token
                 .iter()
-                .map(|t| ("X-Amz-Security-Token", t.expose())),
+                .map(|t| ("X-Amz-Security-Token", t.as_str())),
         );
         query.push(("X-Amz-SignedHeaders", "host"));
         let pair = |(name, value): &(&str, &str)| format!("{name}={}", percent_encoded(value));
@@ -98,7 +69,7 @@ impl AwsSigner {
             "version": "2020_10_22",
             "host": host,
             "user-agent": concat!("tarn/", env!("CARGO_PKG_VERSION")),
-            "x-amz-signature": request.signature(&self.secret_key),
+            "x-amz-signature": request.signature(&Secret::new(&keys.secret_access_key)),
         });
         for (name, value) in query {
             message[name.to_ascii_lowercase()] = json!(value);
@@ -187,8 +158,8 @@ mod tests {
 
     /// Made by `SigV4QueryAuth(credentials, "kafka-cluster", "eu-west-1", 900)` of botocore
     /// 1.43.11.
-    #[test]
-    fn a_message_is_signed_as_by_amazons_own_library() {
+    #[tokio::test]
+    async fn a_message_is_signed_as_by_amazons_own_library() {
         let host = "b-1.demo.abc123.c2.kafka.eu-west-1.amazonaws.com";
         for (token, expected) in [
             (
@@ -200,16 +171,18 @@ mod tests {
                 "f0fa48e1a510d5e80229857f4a1a2a43da38834f675117154daa693247d6a83f",
             ),
         ] {
-            let options = OPTIONS.into_iter().zip(["AKIDEXAMPLE", SECRET_KEY, token]);
+            let names = ["awsAccessKeyId", "awsSecretAccessKey", "awsSessionToken"];
+            let options = names.into_iter().zip(["AKIDEXAMPLE", SECRET_KEY, token]);
             let signer = AwsSigner::new(&options.collect(), &LoginRules::default()).unwrap();
             let now = "2026-12-24T23:55:56Z".parse().unwrap();
-            let message: serde_json::Value = signer.message(host, now).unwrap().parse().unwrap();
+            let message: serde_json::Value =
+                signer.message(host, now).await.unwrap().parse().unwrap();
             assert_eq!(message["x-amz-signature"], expected);
             assert_eq!(
                 message["x-amz-security-token"].as_str().unwrap_or(""),
                 token
             );
-            assert!(signer.message("localhost", now).is_err());
+            assert!(signer.message("localhost", now).await.is_err());
         }
     }
 }

@@ -113,7 +113,7 @@ impl Login {
                 )
             }
             Credentials::AwsMskIam(signer) => {
-                let message = signer.message(host, jiff::Timestamp::now())?;
+                let message = signer.message(host, jiff::Timestamp::now()).await?;
                 (Awaited::Consent, message, None)
             }
         };

@@ -201,7 +201,9 @@ fn what_a_client_cannot_obey_is_refused_without_its_secret() {
         &[],
         "sasl.aws.environment.credentials.enable",
     );
-    refused(AwsMskIam, "awsRoleArn=$", &[], "no AWS role");
+    refused(AwsMskIam, "awsRoleArn=$", &[], "credentials.enable");
+    refused(AwsMskIam, "awsProfileName=$", &[], "credentials.enable");
+    refused(AwsMskIam, "awsRolArn=$", &[], "unknown");
 }
 
 #[test]

@@ -44,7 +44,7 @@ pub(super) enum Unreadable {
 }
 
 /// The bytes of a regular file: a pipe would never open, a device never end.
-pub(super) fn read_file(path: &str) -> io::Result<Vec<u8>> {
+pub(crate) fn read_file(path: &str) -> io::Result<Vec<u8>> {
     let metadata = fs::metadata(path)?;
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
         let text = format!("it is not a regular file of at most {FILE_BYTES_MAX} bytes");

@@ -76,6 +76,12 @@ fn connector_configs_convert_however_they_are_wrapped() {
     ] {
         assert_output(&convert(&format!("{document:#}")), 0, &CONVERTED);
     }
+    let interval = connector("Source", "refresh.topics.interval.seconds", "10.0");
+    assert_output(
+        &convert(&interval.to_string()),
+        0,
+        &["not a positive integer"],
+    );
     let heartbeat = connector("Heartbeat", "source.cluster.alias", "back");
     let all =
         convert(&json!([connector("Checkpoint", "groups", "g"), heartbeat, source]).to_string());
@@ -101,4 +107,45 @@ fn an_excluded_retention_is_named_as_lost_behavior() {
         "mirror.topic.properties.include",
     ];
     assert_output(&convert(&config.to_string()), 0, &remarks);
+}
+
+const STRIMZI: &str = "apiVersion: kafka.strimzi.io/v1beta2
+kind: KafkaMirrorMaker2
+spec:
+  clusters:
+    - alias: dr
+      bootstrapServers: dr:9092
+      config: &common
+        request.timeout.ms: 45000
+    - alias: a
+      bootstrapServers: a:9092
+      tls: {}
+      authentication: {type: scram-sha-512, username: mm2}
+      config:
+        <<: *common
+  mirrors:
+    - sourceCluster: a
+      targetCluster: dr
+      sourceConnector: {}
+      checkpointConnector:
+        config:
+          sync.group.offsets.interval.seconds: 5
+      topicsPattern: orders
+";
+
+#[test]
+fn a_strimzi_resource_converts_and_its_secrets_are_named_as_missing() {
+    let output = convert(STRIMZI);
+    assert_output(&output, 0, &CONVERTED);
+    assert_output(
+        &output,
+        0,
+        &["=SASL_SSL", "=SCRAM-SHA-512", "secrets are not read"],
+    );
+    assert_output(
+        &output,
+        0,
+        &["request.timeout.ms=45000", "sync.interval.ms=5000"],
+    );
+    assert_output(&convert(&STRIMZI.replace("{}", "{")), 1, &["invalid YAML"]);
 }

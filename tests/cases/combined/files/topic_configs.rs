@@ -64,7 +64,7 @@ impl Source {
     }
 }
 
-fn read_frame(from: &mut TcpStream) -> io::Result<Vec<u8>> {
+pub(super) fn read_frame(from: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut length = [0; 4];
     from.read_exact(&mut length)?;
     let mut frame = vec![0; u32::from_be_bytes(length) as usize];

@@ -103,3 +103,40 @@ fn decode(text: &str) -> Option<Vec<u8>> {
         .replace('/', "_");
     BASE64_URL_SAFE_NO_PAD.decode(text).ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use ring::signature::{EcdsaKeyPair, Ed25519KeyPair, KeyPair};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_curve_key_verifies_only_its_own_algorithm_and_message() {
+        let text = |bytes: &[u8]| BASE64_URL_SAFE_NO_PAD.encode(bytes);
+        let (p384, random) = (
+            &signature::ECDSA_P384_SHA384_FIXED_SIGNING,
+            ring::rand::SystemRandom::new(),
+        );
+        let der = EcdsaKeyPair::generate_pkcs8(p384, &random).unwrap();
+        let ec = EcdsaKeyPair::from_pkcs8(p384, der.as_ref(), &random).unwrap();
+        let (x, y) = ec.public_key().as_ref()[1..].split_at(48);
+        let ed = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
+        for (algorithm, jwk, signed) in [
+            (
+                "ES384",
+                json!({"kty": "EC", "crv": "P-384", "x": text(x), "y": text(y)}),
+                ec.sign(&random, b"m").unwrap(),
+            ),
+            (
+                "EdDSA",
+                json!({"kty": "OKP", "crv": "Ed25519", "x": text(ed.public_key().as_ref())}),
+                ed.sign(b"m"),
+            ),
+        ] {
+            let (key, signed) = (PublicKey::parse(&jwk).unwrap(), text(signed.as_ref()));
+            assert!(key.supports(algorithm) && key.verifies(algorithm, b"m", &signed));
+            assert!(!key.supports("ES256") && !key.verifies(algorithm, b"n", &signed));
+        }
+    }
+}

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::cache::Cache;
 use super::endpoint::Endpoint;
 use super::jwk::PublicKey;
 use super::jwt::Jwt;
+use crate::sasl::cache::Cache;
 use crate::sasl::keys;
 use crate::{InvalidKey, Properties};
 

@@ -9,10 +9,10 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use tarn_types::now_ms;
 
-use super::cache::Cache;
 use super::endpoint::Endpoint;
 use super::jwt::{self, Jwt};
 use crate::sasl::aws::percent_encoded;
+use crate::sasl::cache::Cache;
 use crate::sasl::login::LOGIN_HANDLER;
 use crate::sasl::{LoginError, LoginRules, jaas, keys};
 use crate::{InvalidKey, Properties, Secret};

@@ -74,8 +74,8 @@ pub(super) const KEYS: &[BrokerKey] = &[
     read_only("sasl.oauthbearer.allowed.urls", List, Some(""), Any,
         "The only URLs from which listeners fetch keys and mirrors tokens, each in full."),
     read_only("sasl.aws.environment.credentials.enable", Boolean, Some("false"), Any,
-        "Whether a mirror may sign AWS_MSK_IAM logins with the credentials in the environment of \
-         this process."),
+        "Whether a mirror may use this process's AWS credentials for AWS_MSK_IAM: variables, \
+         profiles, and the role of its pod, container or instance."),
     read_only("response.max.bytes", Int, Some("67108864"), AtLeast(65536),
         "Longest answer whose length its request does not bound (descriptions, committed offsets); \
          what does not fit is answered with POLICY_VIOLATION."),
