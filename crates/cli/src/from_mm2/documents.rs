@@ -77,9 +77,8 @@ fn search(path: &Path, value: &Value, found: &mut Vec<Keys>) -> Result<(), CliEr
 fn strimzi(spec: &Value, mirror: &Value) -> Option<Keys> {
     let connector = mirror.get("sourceConnector")?;
     // API version v1beta2 refers to clusters by alias; v1 has them in place.
-    let cluster = |field: &str| children(&spec["clusters"]).find(|it| it["alias"] == mirror[field]);
-    let source = cluster("sourceCluster").unwrap_or(&mirror["source"]);
-    let target = cluster("targetCluster").unwrap_or(&spec["target"]);
+    let source = children(&spec["clusters"]).find(|it| it["alias"] == mirror["sourceCluster"]);
+    let source = source.unwrap_or(&mirror["source"]);
     let (tls, authentication) = (&source["tls"], &source["authentication"]);
     let mechanism = match authentication["type"].as_str() {
         None | Some("tls" | "custom") => None,
@@ -93,7 +92,10 @@ fn strimzi(spec: &Value, mirror: &Value) -> Option<Keys> {
     let fields = [
         (CLASS, Some("MirrorSourceConnector".to_owned())),
         ("source.cluster.alias", text(&source["alias"])),
-        ("target.cluster.alias", text(&target["alias"])),
+        (
+            "target.cluster.alias",
+            text(&mirror["targetCluster"]).or(text(&spec["target"]["alias"])),
+        ),
         (
             "source.cluster.bootstrap.servers",
             text(&source["bootstrapServers"]),

@@ -135,6 +135,8 @@ spec:
 
 #[test]
 fn a_strimzi_resource_converts_and_its_secrets_are_named_as_missing() {
+    let unlisted_target = STRIMZI.replace("alias: dr", "alias: other");
+    assert_output(&convert(&unlisted_target), 0, &CONVERTED);
     let output = convert(STRIMZI);
     assert_output(&output, 0, &CONVERTED);
     assert_output(
