@@ -239,7 +239,7 @@ fn refusals(tarn: &Tarn, good: &Settings) -> String {
         ("ssl.keystore.key", NEVER.into()),
         ("ssl.truststore.certificates", format!("-----BEGIN {NEVER}")),
         ("ssl.keystore.type", "${env:OPEN}".into()),
-        ("misspelt.password", NEVER.into()),
+        ("ssl.misspelt.password", NEVER.into()),
         (&format!("{NEVER}/LineOfAPrivateKey"), String::new()),
     ];
     let refused = |(key, value): (&str, String)| {
@@ -247,7 +247,10 @@ fn refusals(tarn: &Tarn, good: &Settings) -> String {
         assert_ne!(said.code, 0, "{key}");
         said.stdout + &said.stderr
     };
-    faults.map(refused).concat()
+    let foreign = good.clone().set("registry.password", NEVER);
+    let warned = configure(tarn, "--create", "warned", &foreign);
+    assert!(warned.code == 0 && warned.stderr.contains("registry.password"));
+    faults.map(refused).concat() + &warned.stdout + &warned.stderr
 }
 
 #[test]
