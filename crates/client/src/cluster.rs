@@ -25,6 +25,7 @@ use tokio::time::Instant;
 use crate::backoff::Backoff;
 use crate::connection::{Connection, ConnectionOptions};
 use crate::handle::Handle;
+use crate::race::first_success;
 use crate::{ClientError, HostPort, Peer, Result, text_cut};
 
 /// Longest host name that is accepted from a broker, in bytes: the limit of the domain name
@@ -40,6 +41,8 @@ const METADATA_VERSIONS: VersionRange =
 const QUESTION_TRIES_MAX: usize = 3;
 /// Most addresses tried for one call before it fails.
 const TRIES_MAX: usize = 16;
+/// How long one broker or bootstrap address is tried before the next one is tried as well.
+const NEXT_PEER_AFTER: Duration = Duration::from_secs(1);
 
 /// How to use a cluster.
 #[derive(Clone, Debug)]
@@ -176,11 +179,16 @@ impl Cluster {
     pub async fn any(&self) -> Result<Handle> {
         let mut reasons: Vec<String> = Vec::new();
         let mut wrong = None;
-        for peer in self.candidates() {
-            match self.connect(&peer).await {
-                Ok(handle) => return Ok(handle),
-                Err(e @ ClientError::WrongCluster { .. }) => wrong = Some(e),
-                Err(e) => reasons.push(e.to_string()),
+        let attempt = |peer: Peer| async move { self.connect(&peer).await };
+        let attempts = self.candidates().into_iter().map(attempt).collect();
+        let errors = match first_success(attempts, NEXT_PEER_AFTER).await {
+            Ok(handle) => return Ok(handle),
+            Err(errors) => errors,
+        };
+        for error in errors {
+            match error {
+                ClientError::WrongCluster { .. } => wrong = Some(error),
+                _ => reasons.push(error.to_string()),
             }
         }
         reasons.dedup();

@@ -1,7 +1,8 @@
-//! Connecting to a peer: its socket addresses are tried in order until one takes the connection.
+//! Connecting to one socket address of a peer.
 //! Not here: the transport itself (`tarn-transport`).
 
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use tarn_security::ClientSecurity;
@@ -34,10 +35,10 @@ pub async fn refuses(address: &HostPort, limit: Duration) -> bool {
     tokio::time::timeout(limit, work).await.unwrap_or(false)
 }
 
-/// Connects to the first socket address of `peer` that takes the connection; gives how long that
-/// one took, which is a round trip to whoever listens there. `limit` covers all of it.
+/// Connects to one socket address of `peer` within `limit`. Also returns the round-trip time.
 pub(crate) async fn connect(
     peer: &Peer,
+    address: SocketAddr,
     security: &ClientSecurity,
     receive_buffer: Option<u32>,
     limit: Duration,
@@ -53,21 +54,13 @@ pub(crate) async fn connect(
             })?),
             None => None,
         };
-        let (mut last, mut refusal) = (None, None);
-        for address in peer.resolve(limit).await? {
-            match Transport::connect(address, target.as_ref(), &options).await {
-                Ok(connected) => return Ok(connected),
-                Err(e) => (refusal, last) = (cause_at_client(&e).or(refusal), Some(e)),
-            }
-        }
-        // It says more than that nobody listens at another address of the host.
-        if let Some(cause) = refusal {
-            return Err(ClientError::tls(peer, cause));
-        }
-        let detail = last.as_ref().map_or_else(String::new, plain);
-        Err(ClientError::Connect {
-            peer: peer.clone(),
-            detail,
+        let connected = Transport::connect(address, target.as_ref(), &options).await;
+        connected.map_err(|e| match cause_at_client(&e) {
+            Some(cause) => ClientError::tls(peer, cause),
+            None => ClientError::Connect {
+                peer: peer.clone(),
+                detail: plain(&e),
+            },
         })
     };
     let what = match security.tls {

@@ -9,6 +9,7 @@
 mod login;
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,6 +27,7 @@ use tokio::time::Instant;
 use crate::address::plain;
 use crate::connect::connect;
 use crate::inbound::{Inbound, Limit};
+use crate::race::first_success;
 use crate::versions::Versions;
 use crate::{ClientError, Peer, Result};
 
@@ -35,6 +37,9 @@ pub(crate) use login::LoginSession;
 const IN_FLIGHT_MAX: usize = 128;
 /// Longest answer accepted before the peer has proven to be a Kafka.
 const HANDSHAKE_BYTES_MAX: usize = 256 * 1024;
+/// How long one address of a host name is tried before the next one is tried as well.
+const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(500);
+
 /// How to connect and how long to wait.
 #[derive(Clone, Debug)]
 pub struct ConnectionOptions {
@@ -119,9 +124,41 @@ impl Connection {
     }
 
     async fn open_once(peer: Peer, options: ConnectionOptions) -> Result<Connection> {
+        let addresses = peer.resolve(options.connect_timeout).await?;
+        let mut connection = Self::open_any(peer, addresses, options).await?;
+        connection.log_in().await?;
+        Ok(connection)
+    }
+
+    /// Uses the first address that responds to ApiVersions. A TCP connection is not enough: a load
+    /// balancer without a backend accepts one too.
+    async fn open_any(
+        peer: Peer,
+        addresses: Vec<SocketAddr>,
+        options: ConnectionOptions,
+    ) -> Result<Connection> {
+        let attempt = |address| Self::open_at(peer.clone(), address, options.clone());
+        let attempts = addresses.into_iter().map(attempt).collect();
+        first_success(attempts, NEXT_ADDRESS_AFTER)
+            .await
+            .map_err(|errors| {
+                // Any other error says more than a refused connection at one of the addresses.
+                let is_refusal = |e: &ClientError| matches!(e, ClientError::Connect { .. });
+                let detail = String::new();
+                let error = errors.into_iter().min_by_key(is_refusal);
+                error.unwrap_or(ClientError::Unresolvable { peer, detail })
+            })
+    }
+
+    async fn open_at(
+        peer: Peer,
+        address: SocketAddr,
+        options: ConnectionOptions,
+    ) -> Result<Connection> {
         let limit = options.connect_timeout;
         let (stream, round_trip) = connect(
             &peer,
+            address,
             &options.security,
             options.receive_buffer_bytes,
             limit,
@@ -141,7 +178,6 @@ impl Connection {
             session: None,
         };
         connection.handshake(limit).await?;
-        connection.log_in().await?;
         Ok(connection)
     }
 
@@ -580,4 +616,47 @@ pub(crate) async fn write_frame(
         }
     }
     stream.flush().await
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_wire::messages::api_versions_response::ApiVersion;
+    use tokio::net::{TcpListener, TcpSocket, TcpStream};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn silent_addresses_of_a_host_do_not_hide_one_that_responds() {
+        // With its backlog full, a listener drops connection attempts.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let full = socket.listen(0).unwrap();
+        let _queued = TcpStream::connect(full.local_addr().unwrap())
+            .await
+            .unwrap();
+        let mute = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let good = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addresses = [&full, &mute, &good].map(|it| it.local_addr().unwrap());
+        let broker = async {
+            let response = ApiVersionsResponse {
+                api_keys: vec![ApiVersion::default()],
+                ..Default::default()
+            };
+            let frame = tarn_wire::response_frame(ApiKey::API_VERSIONS, 0, 3, &response).unwrap();
+            let (mut stream, _) = good.accept().await.unwrap();
+            write_frame(&mut stream, &frame).await.unwrap();
+            stream
+        };
+        let options = ConnectionOptions {
+            connect_timeout: Duration::from_secs(600),
+            ..Default::default()
+        };
+        let peer = Peer::bootstrap("localhost:1".parse().unwrap());
+        let client = Connection::open_any(peer, addresses.to_vec(), options);
+        let both = async { tokio::join!(client, broker) };
+        let (opened, _stream) = tokio::time::timeout(Duration::from_secs(60), both)
+            .await
+            .unwrap();
+        assert!(opened.unwrap().versions().range(ApiKey::PRODUCE).is_some());
+    }
 }

@@ -21,6 +21,7 @@ mod error;
 mod handle;
 mod inbound;
 mod lookup;
+mod race;
 mod versions;
 
 pub use address::{HostPort, Peer};
