@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -19,7 +19,7 @@ use tarn_security::Credentials;
 use tarn_types::NodeId;
 use tarn_wire::messages::metadata_request::MetadataRequestTopic;
 use tarn_wire::messages::{MetadataRequest, MetadataResponse};
-use tarn_wire::{Request, Str, Uuid, VersionRange};
+use tarn_wire::{ErrorCode, Request, Str, Uuid, VersionRange};
 use tokio::time::Instant;
 
 use crate::backoff::Backoff;
@@ -37,6 +37,8 @@ const BROKERS_MAX: usize = 10_000;
 /// can forbid auto-creation.
 const METADATA_VERSIONS: VersionRange =
     VersionRange::new(4..=<MetadataRequest as tarn_wire::Message>::VERSIONS.max);
+/// Versions of Metadata whose leader epochs stay current during a reassignment (KAFKA-9212).
+const CURRENT_EPOCHS: VersionRange = VersionRange::new(9..=METADATA_VERSIONS.max);
 /// How often a question is sent before a connectivity error is reported.
 const QUESTION_TRIES_MAX: usize = 3;
 /// Most addresses tried for one call before it fails.
@@ -129,6 +131,8 @@ struct Inner {
     view: Mutex<ClusterView>,
     peers: Mutex<HashMap<Peer, Arc<PeerConnection>>>,
     rotation: AtomicUsize,
+    rebootstraps: AtomicUsize,
+    has_stale_epochs: AtomicBool,
     round_trip_min: Mutex<Option<Duration>>,
 }
 
@@ -153,6 +157,8 @@ impl Cluster {
             view: Mutex::default(),
             peers: Mutex::default(),
             rotation: AtomicUsize::new(0),
+            rebootstraps: AtomicUsize::new(0),
+            has_stale_epochs: AtomicBool::new(false),
             round_trip_min: Mutex::new(None),
         };
         Cluster {
@@ -431,14 +437,45 @@ impl Cluster {
             match handle.call_within(&request, wanted).await {
                 Err(e) if e.is_connectivity() => last = Some(e),
                 Err(e) => return Err(e),
+                Ok(response) if response.error_code != ErrorCode::NONE.0 => {
+                    let code = response.error_code;
+                    if code == ErrorCode::REBOOTSTRAP_REQUIRED.0 {
+                        self.rebootstrap();
+                    }
+                    last = Some(ClientError::refused(handle.peer(), "Metadata", code, None));
+                }
                 Ok(response) => {
                     self.prove(handle.peer(), &response)?;
+                    let current = handle.versions().common::<MetadataRequest>(CURRENT_EPOCHS);
+                    self.inner
+                        .has_stale_epochs
+                        .store(current.is_none(), Ordering::Relaxed);
                     self.learn(&response);
                     return Ok(response);
                 }
             }
         }
         Err(last.unwrap_or_else(|| ClientError::NoBroker(String::new())))
+    }
+
+    /// Forgets all brokers and shared connections, leaving the bootstrap addresses (KIP-1102).
+    fn rebootstrap(&self) {
+        let known = std::mem::take(&mut self.inner.view.lock().brokers);
+        self.inner.peers.lock().clear();
+        if !known.is_empty() {
+            self.inner.rebootstraps.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// How often the cluster has invalidated its broker addresses. Dedicated connections must be
+    /// reopened when this changes.
+    pub fn rebootstraps(&self) -> usize {
+        self.inner.rebootstraps.load(Ordering::Relaxed)
+    }
+
+    /// Whether the leader epochs of the last metadata are only lower bounds, as before Kafka 2.4.
+    pub fn has_stale_epochs(&self) -> bool {
+        self.inner.has_stale_epochs.load(Ordering::Relaxed)
     }
 
     fn learn(&self, response: &MetadataResponse) {

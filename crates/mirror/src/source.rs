@@ -28,7 +28,7 @@ use tarn_client::{
 use tarn_fetch::NoOffset;
 use tarn_metadata::QuotaKey;
 use tarn_metadata::acl::Acl;
-use tarn_types::{BoxFuture, now_ms};
+use tarn_types::{BoxFuture, LeaderEpoch, now_ms};
 use tarn_wire::messages::trace_mirror_topics_response::MirrorPath;
 use tarn_wire::messages::{MetadataResponse, TraceMirrorTopicsRequest};
 use tarn_wire::{ErrorCode, Str, Uuid};
@@ -186,6 +186,15 @@ impl SourceClient {
         self.cluster
             .as_ref()
             .map_err(|e| SourceError::Unreachable(e.clone()))
+    }
+
+    /// The current leader epoch to send in a request. A leader would reject a stale one for as long
+    /// as a reassignment lasts.
+    pub(crate) fn fencing_epoch(&self, from_metadata: LeaderEpoch) -> LeaderEpoch {
+        match &self.cluster {
+            Ok(cluster) if cluster.has_stale_epochs() => LeaderEpoch::NONE,
+            _ => from_metadata,
+        }
     }
 
     /// Notes how an exchange with whichever broker could be had ended and turns its error into

@@ -122,7 +122,7 @@ impl Check<'_> {
             topic: turn.partition.name().topic.clone(),
             topic_id: turn.partition.assignment.source_topic_id,
             partition: turn.partition.name().partition,
-            leader_epoch: turn.leader.epoch,
+            leader_epoch: self.source.fencing_epoch(turn.leader.epoch),
             local: turn.partition.local.clone(),
             agreed: turn.partition.local.log().log_end_offset(),
         };
@@ -158,7 +158,7 @@ impl Check<'_> {
         let question = |turn: &Turn| EpochQuestion {
             topic: turn.partition.name().topic.clone(),
             partition: turn.partition.name().partition,
-            leader_epoch: turn.leader.epoch,
+            leader_epoch: self.source.fencing_epoch(turn.leader.epoch),
             epoch: last_epoch(&turn.partition.local),
         };
         let questions: Vec<EpochQuestion> = turns.iter().map(question).collect();

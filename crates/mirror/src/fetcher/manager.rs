@@ -61,6 +61,7 @@ struct MirrorFetcherManager {
     mirror: Arc<MirrorPlane>,
     source: Arc<SourceClient>,
     generation: u64,
+    rebootstraps: usize,
     policy: Arc<MirrorPolicy>,
     fetchers: FetcherManager<MirrorPolicy>,
     /// Comparisons that are under way.
@@ -76,6 +77,7 @@ impl MirrorFetcherManager {
             policy: MirrorPolicy::new(mirror.clone(), source.clone()),
             source,
             generation: mirror.generation(),
+            rebootstraps: 0,
             mirror,
             fetchers: FetcherManager::default(),
             asking: JoinSet::new(),
@@ -137,6 +139,11 @@ impl MirrorFetcherManager {
         }
         if let Some(when) = self.find_leaders(&partitions).await {
             at(when);
+        }
+        let rebootstraps = self.source.cluster().map_or(0, |it| it.rebootstraps());
+        if std::mem::replace(&mut self.rebootstraps, rebootstraps) < rebootstraps {
+            self.start_over().await;
+            return Some(Instant::now() + first_pause(&self.mirror));
         }
         if let Some(when) = self.check_content(&partitions) {
             at(when);

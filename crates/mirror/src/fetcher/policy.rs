@@ -222,7 +222,8 @@ impl FetchPolicy for MirrorPolicy {
             LeaderEpoch::NONE
         };
         NextRequest::Now(PartitionRequest {
-            current_leader_epoch: leader.map_or(LeaderEpoch::NONE, |l| l.epoch),
+            current_leader_epoch: leader
+                .map_or(LeaderEpoch::NONE, |l| self.source.fencing_epoch(l.epoch)),
             fetch_offset,
             last_fetched_epoch,
             log_start_offset: -1,

@@ -157,7 +157,7 @@ impl<'a> LeaderOf<'a> {
         let question = EpochQuestion {
             topic: self.topic.clone(),
             partition: self.partition,
-            leader_epoch: self.leader_epoch,
+            leader_epoch: self.client.fencing_epoch(self.leader_epoch),
             epoch,
         };
         let answers = ends_of_epochs(self.client, &self.handle, &[question]).await?;
@@ -213,7 +213,7 @@ impl<'a> LeaderOf<'a> {
             topic: self.topic.clone(),
             topic_id: self.topic_id,
             partition: self.partition,
-            leader_epoch: self.leader_epoch,
+            leader_epoch: self.client.fencing_epoch(self.leader_epoch),
             local: local.clone(),
             agreed,
         };
