@@ -32,6 +32,26 @@ impl Versions {
             .map(|&(min, max)| VersionRange { min, max })
     }
 
+    /// Whether the keys from 94 on are the mirror APIs as Tarn and the KIP-1279 prototype number
+    /// them. Apache Kafka assigns these keys consecutively, to other requests. The prototype's
+    /// numbering is recognized by its gaps.
+    pub fn has_prototype_mirror_apis(&self) -> bool {
+        let has = |key: i16| self.ranges.contains_key(&key);
+        let is_renumbered = has(97) || has(107) || (has(105) && has(106));
+        !is_renumbered
+            && [95, 96, 98, 99]
+                .iter()
+                .all(|key| self.ranges.get(key) == Some(&(0, 0)))
+    }
+
+    /// Whether the broker is Tarn and serves this private API. The key alone proves nothing: any
+    /// vendor may use keys from 10000 on.
+    pub fn has_tarn_api(&self, key: ApiKey) -> bool {
+        self.has_prototype_mirror_apis()
+            && self.range(ApiKey::DESCRIBE_MIRROR_GROUPS).is_some()
+            && self.range(key).is_some()
+    }
+
     /// True when nothing was announced, as of something that only resembles a Kafka.
     pub fn is_empty(&self) -> bool {
         self.ranges.is_empty()

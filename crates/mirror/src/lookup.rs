@@ -44,7 +44,7 @@ const MIRROR_KEYS: [i16; 4] = [95, 96, 98, 99];
 /// State name of a partition that is not mirrored any more, the same in all revisions.
 const STOPPED: &str = "STOPPED";
 
-/// Whether a broker has mirroring.
+/// Whether a broker may hold mirror topics. This does not show which requests it understands.
 pub(crate) fn has_mirroring(versions: &Versions) -> bool {
     MIRROR_KEYS.iter().all(|&key| {
         versions
@@ -445,7 +445,7 @@ async fn capable_brokers(client: &SourceClient) -> Result<Option<Brokers>, Sourc
         };
         let Some(Ok(outcome)) = next else { continue };
         match client.note_broker(outcome) {
-            Ok(handle) if has_mirroring(handle.versions()) => handles.push(handle),
+            Ok(handle) if handle.versions().has_prototype_mirror_apis() => handles.push(handle),
             Ok(_) => return Ok(None),
             Err(e) => away = Some(e),
         }

@@ -177,11 +177,7 @@ pub(crate) async fn ask_source(
         .any()
         .await
         .map_err(|e| crate::source::source_error(&e))?;
-    if any
-        .versions()
-        .range(TraceMirrorTopicsRequest::KEY)
-        .is_none()
-    {
+    if !any.versions().has_tarn_api(TraceMirrorTopicsRequest::KEY) {
         return Ok(Vec::new());
     }
     let mut options = cluster.options().clone();

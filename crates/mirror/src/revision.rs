@@ -16,6 +16,13 @@ const OWN_SOFTWARE_NAME: &str = "tarn";
 /// them.
 const JAVA_SOFTWARE_NAME: &str = "apache-kafka-java";
 
+/// Whether a Java client of this version may mean other requests by the keys from 94 on, or by
+/// CreateTopics 8. Kafka 4.4.0 is the first release that assigns one of them.
+fn reassigns_mirror_keys(version: &str) -> bool {
+    let mut numbers = version.split('.').map_while(|it| it.parse::<u32>().ok());
+    version != "4.4.0-SNAPSHOT" && (numbers.next(), numbers.next()) >= (Some(4), Some(4))
+}
+
 /// Setting `mirror.wire.dialect`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RevisionSetting {
@@ -54,7 +61,7 @@ pub struct ConnectionRevision {
     proven: Option<ProtocolRevision>,
     sent_mirror_key: bool,
     own_product: bool,
-    java: bool,
+    may_be_prototype: bool,
 }
 
 impl ConnectionRevision {
@@ -92,16 +99,18 @@ impl ConnectionRevision {
     }
 
     /// The software at the other end named itself (ApiVersions 3 and up).
-    pub fn note_software(&mut self, name: &str) {
+    pub fn note_software(&mut self, name: &str, version: &str) {
         self.own_product = name == OWN_SOFTWARE_NAME;
-        self.java = name == JAVA_SOFTWARE_NAME;
+        let is_forced = self.configured != RevisionSetting::Auto;
+        self.may_be_prototype =
+            name == JAVA_SOFTWARE_NAME && (is_forced || !reassigns_mirror_keys(version));
     }
 
     /// Whether the other end may need the mirror keys announced: it is of this product, it is a
-    /// Java client (a prototype cannot be told from a stock one before it sends such a key, and
-    /// sends none that is not announced), or it has sent one.
+    /// Java client older than Kafka 4.4 (a prototype cannot be told from a stock one before it
+    /// sends such a key, and sends none that is not announced), or it has sent one.
     pub fn may_speak_mirror(&self) -> bool {
-        self.own_product || self.java || self.sent_mirror_key
+        self.own_product || self.may_be_prototype || self.sent_mirror_key
     }
 
     /// Whether the other end is a client of this product.

@@ -42,7 +42,8 @@ APIs of cluster mirroring. What is served has been since 0.1.0, the first versio
   feature is on, and only to clients that may need them: Java clients (`apache-kafka-java`), since a
   prototype's tool cannot be told from a stock one before it sends such a key, this product's own
   (`tarn`), and whoever has sent such a key on the connection. Others, some of which fail on keys
-  that they do not know, see what Kafka announces. The bodies:
+  that they do not know, see what Kafka announces. So do Java clients from Kafka 4.4.0 on, where
+  these numbers mean other requests, unless `mirror.wire.dialect` is set. The bodies:
   [mirror-protocol.md](mirror-protocol.md).
 * AppendMetadata carries what a node decided to the active controller, with the offset at which the
   metadata log ended for it; the log takes it there or not at all.

@@ -175,7 +175,7 @@ impl Destination {
             .map_err(|e| {
                 CliError::failed(format!("Cannot reach the cluster at {bootstrap}: {e}"))
             })?;
-        if probe.versions().range(m::ListMirrorsRequest::KEY).is_none() {
+        if !probe.versions().has_prototype_mirror_apis() {
             return Err(CliError::failed(format!(
                 "The cluster at {bootstrap} does not know mirrors; --bootstrap-server names the \
                  destination, not the source"

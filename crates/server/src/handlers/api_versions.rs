@@ -46,7 +46,10 @@ pub(crate) async fn handle(
     let may_speak_mirror = {
         let mut memory = call.connection.mirror.lock();
         if call.version >= 3 {
-            memory.note_software(&request.client_software_name);
+            memory.note_software(
+                &request.client_software_name,
+                &request.client_software_version,
+            );
         }
         memory.may_speak_mirror()
     };
