@@ -2,12 +2,13 @@
 //! bytes in, verdict out.
 //!
 //! Leader epochs, offsets, topic ids and cluster ids are numbers that a restored or re-made source
-//! repeats; the bytes of a batch are not. Compaction at the source may drop batches and rewrite
-//! them with fewer records, under the same offsets; it never adds or changes one.
+//! repeats; its records are not. A cleaner on either side may drop records, and some sources encode
+//! their batches again for each Fetch. Neither changes the record at an offset.
 //!
 //! Guards F-3 and M-7: content decides between two histories.
 
 use std::fmt;
+use std::ops::Range;
 
 use bytes::Bytes;
 use tarn_records::{BatchHeader, DECOMPRESSED_BYTES_MAX_DEFAULT, Record, RecordsError, records};
@@ -68,23 +69,35 @@ impl fmt::Display for Difference {
 /// The verdict over one batch of ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// The batches are equal, or what compaction left of theirs is in ours.
+    /// The batches have at least one record in common, and none that differs.
     Same,
-    /// The source has nothing left at our batch's offsets: no verdict.
+    /// No offset has a record in both batches: no verdict.
     NothingLeft,
     /// The histories differ.
     Different(Difference),
 }
 
-/// Compares a whole local batch with what a Fetch at its last offset brought (more may follow).
-/// `theirs` without a byte = nothing left.
+/// Whether a cleaner may have removed records from the local log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LocalRecords {
+    Complete,
+    Compacted,
+}
+
+impl LocalRecords {
+    pub(crate) fn of(config: &tarn_log::LogConfig) -> LocalRecords {
+        match config.compact {
+            true => LocalRecords::Compacted,
+            false => LocalRecords::Complete,
+        }
+    }
+}
+
+/// Compares a whole local batch with the first batch of `theirs`, at the offsets that both span.
 ///
 /// # Errors
-/// A text when one of both cannot be read.
-pub(crate) fn compare(ours: &Bytes, theirs: &Bytes) -> Result<Verdict, String> {
-    if theirs.is_empty() {
-        return Ok(Verdict::NothingLeft);
-    }
+/// A text when one of both cannot be read. That includes an empty response, which proves nothing.
+pub(crate) fn compare(ours: &Bytes, theirs: &Bytes, kept: LocalRecords) -> Result<Verdict, String> {
     let unreadable = |whose: &str, e: RecordsError| format!("{whose} batch cannot be read: {e}");
     let local = BatchHeader::parse(ours).map_err(|e| unreadable("our", e))?;
     if theirs.starts_with(ours.get(..local.size()).unwrap_or(ours)) {
@@ -94,28 +107,49 @@ pub(crate) fn compare(ours: &Bytes, theirs: &Bytes) -> Result<Verdict, String> {
     if remote.base_offset > local.last_offset() {
         return Ok(Verdict::NothingLeft);
     }
+    if remote.last_offset() < local.base_offset {
+        return Err("the source returned a batch below the requested offset".into());
+    }
     let different = Verdict::Different(Difference {
         ours: BatchSummary::of(&local),
         theirs: BatchSummary::of(&remote),
     });
-    if !may_be_compacted(&local, &remote) {
+    if is_another_write(&local, &remote) {
         return Ok(different);
     }
-    let read = |whose, batch: &Bytes| {
-        records(batch, DECOMPRESSED_BYTES_MAX_DEFAULT)
-            .and_then(Iterator::collect::<Result<Vec<Record>, RecordsError>>)
-            .map_err(|e| unreadable(whose, e))
-    };
-    let (ours, theirs) = (read("our", ours)?, read("the source's", theirs)?);
-    let mut rest = ours.iter();
-    let all_ours = theirs
-        .iter()
-        .all(|record| rest.any(|kept| is_same_record(kept, record)));
-    Ok(match (all_ours, theirs.is_empty()) {
-        (false, _) => different,
-        (true, true) => Verdict::NothingLeft,
-        (true, false) => Verdict::Same,
-    })
+    let shared =
+        local.base_offset.max(remote.base_offset)..local.next_offset().min(remote.next_offset());
+    let ours = records_within(ours, &shared).map_err(|e| unreadable("our", e))?;
+    let theirs = records_within(theirs, &shared).map_err(|e| unreadable("the source's", e))?;
+    let is_same_kind = local.is_control() == remote.is_control();
+    let mut verdict = Verdict::NothingLeft;
+    for record in &theirs {
+        match ours.binary_search_by_key(&record.offset, |it| it.offset) {
+            Ok(at) if is_same_kind && is_same_record(&ours[at], record) => verdict = Verdict::Same,
+            Err(_) if kept == LocalRecords::Compacted => {}
+            _ => return Ok(different),
+        }
+    }
+    Ok(verdict)
+}
+
+fn records_within(batch: &Bytes, offsets: &Range<i64>) -> Result<Vec<Record>, RecordsError> {
+    records(batch, DECOMPRESSED_BYTES_MAX_DEFAULT)?
+        .filter(|it| !matches!(it, Ok(record) if !offsets.contains(&record.offset)))
+        .collect()
+}
+
+pub(crate) fn has_same_bounds(a: &BatchHeader, b: &BatchHeader) -> bool {
+    (a.base_offset, a.last_offset_delta) == (b.base_offset, b.last_offset_delta)
+}
+
+/// Whether two batches with the same bounds name different leader epochs or producers. A source
+/// that rebuilds batches may omit both, and neither is reliable in a batch with other bounds.
+pub(crate) fn is_another_write(a: &BatchHeader, b: &BatchHeader) -> bool {
+    let producer = |h: &BatchHeader| (h.producer_id, h.producer_epoch, h.base_sequence);
+    let epochs_differ = a.leader_epoch.min(b.leader_epoch) >= 0 && a.leader_epoch != b.leader_epoch;
+    let producers_differ = a.has_producer_id() && b.has_producer_id() && producer(a) != producer(b);
+    has_same_bounds(a, b) && (epochs_differ || producers_differ)
 }
 
 /// The source has a batch at offsets that our log, which begins below and ends above, leaves out.
@@ -150,6 +184,10 @@ mod tests {
 
     use super::*;
 
+    fn compare(ours: &Bytes, theirs: &Bytes) -> Result<Verdict, String> {
+        super::compare(ours, theirs, LocalRecords::Complete)
+    }
+
     fn batch(base: i64, epoch: i32, values: &[(i32, &str)]) -> Bytes {
         let mut builder = BatchBuilder::new()
             .base_offset(base)
@@ -172,7 +210,18 @@ mod tests {
         let ours = batch(50, 2, &[(0, "a"), (9, "b")]);
         let more = [&ours[..], b"the begin of the next"].concat().into();
         assert_eq!(compare(&ours, &more), Ok(Verdict::Same));
-        assert_eq!(compare(&ours, &Bytes::new()), Ok(Verdict::NothingLeft));
+        assert!(compare(&ours, &Bytes::new()).is_err());
+    }
+
+    #[test]
+    fn after_both_cleaners_only_records_on_both_sides_count() {
+        let ours = batch(50, 2, &[(4, "b"), (9, "c")]);
+        let with = |values: &[(i32, &str)]| {
+            super::compare(&ours, &batch(50, 2, values), LocalRecords::Compacted).unwrap()
+        };
+        assert_eq!(with(&[(0, "a"), (4, "b")]), Verdict::Same);
+        assert_eq!(with(&[(0, "a")]), Verdict::NothingLeft);
+        assert!(matches!(with(&[(4, "b"), (9, "x")]), Verdict::Different(_)));
     }
 
     #[test]

@@ -400,8 +400,10 @@ impl Preparation<'_> {
 
     /// Whether the last batch of our log is the source's batch at that offset.
     async fn tail_is_same(&self, leader: &LeaderOf<'_>, end: i64) -> Result<bool, Stop> {
-        let finding = leader.compare_content(&self.local, end).await?;
-        Ok(finding == Finding::Same)
+        match leader.compare_content(&self.local, end).await? {
+            Finding::NotYet(text) => Err(Stop::Retry(text)),
+            finding => Ok(finding == Finding::Same),
+        }
     }
 }
 

@@ -40,7 +40,7 @@ use crate::seam::{
     SourceSettings, SourceTopic, SourceTopicConfigs, StableEnd, TopicAnswer,
 };
 
-pub(crate) use content::{Finding, Subject, compare_all};
+pub(crate) use content::{Finding, REMOTE_READ_WAIT_MS, Subject, batch_from, compare_all};
 pub(crate) use epoch_ends::{EpochQuestion, ends_of_epochs};
 pub(crate) use offsets::{LeaderOf, list_bounds};
 pub(crate) use reader::SourceReader;

@@ -474,7 +474,7 @@ impl Fake {
         let until = Instant::now() + wait;
         loop {
             let (mut response, has_news) = self.fetch_now(&request, version);
-            if has_news || Instant::now() >= until {
+            if has_news || request.min_bytes == 0 || Instant::now() >= until {
                 response.session_id = session_id;
                 if session_id != 0 && !is_first {
                     response.responses.retain_mut(|topic| {

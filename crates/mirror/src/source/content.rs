@@ -6,6 +6,7 @@
 //! hundreds of partitions, outside of fetch sessions and on a shared connection.
 
 use std::collections::HashMap;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use tarn_wire::messages::{FetchRequest, FetchResponse};
 use tarn_wire::{ErrorCode, Str, Uuid, VersionRange};
 
 use super::{AskError, NoValue, SourceClient, SourceError};
-use crate::content::{Difference, Verdict, compare, not_ours};
+use crate::content::{Difference, LocalRecords, Verdict, compare, not_ours};
 
 /// Partitions in one Fetch.
 const PARTITIONS_MAX: usize = 500;
@@ -29,6 +30,11 @@ const PARTITIONS_MAX: usize = 500;
 const BYTES_MAX: usize = 4 << 20;
 /// Asked for where the size of the source's batch cannot be known.
 const GUESS_BYTES: usize = 16 << 10;
+/// Fetches spent on finding a record that both cleaners have kept.
+const SEARCH_ROUNDS_MAX: usize = 8;
+/// `max_wait_ms` of a Fetch with `min_bytes` 0. It delays no local read, but a broker may use it as
+/// the time limit for reading remote storage.
+pub(crate) const REMOTE_READ_WAIT_MS: i32 = 2_000;
 /// Bytes read at once when looking for a local batch.
 const SCAN_BYTES: u64 = 256 << 10;
 /// Versions of Fetch that name topics by name, and by id.
@@ -142,7 +148,8 @@ pub(super) async fn compare_batches(
         let ours: Vec<Option<(Bytes, BatchHeader)>> = ours.await?;
         for ((probe, probed), ours) in chunk.iter().zip(answers).zip(ours) {
             let Some((ours, _)) = ours else { continue };
-            match first_verdict(probe, ours, probed).await {
+            let kept = LocalRecords::of(&subjects[probe.subject].local.log().config());
+            match first_verdict(probe, ours, probed, kept).await {
                 First::Found(finding) => findings[probe.subject] = finding,
                 First::NothingLeft { log_start } => second.push((probe.subject, log_start)),
             }
@@ -179,7 +186,7 @@ enum First {
     },
 }
 
-async fn first_verdict(probe: &Probe, ours: Bytes, probed: Probed) -> First {
+async fn first_verdict(probe: &Probe, ours: Bytes, probed: Probed, kept: LocalRecords) -> First {
     match probed {
         Probed::Refused(ErrorCode::OFFSET_OUT_OF_RANGE) => First::Found(Finding::OutOfRange),
         Probed::Refused(code) => First::Found(Finding::Refused(code)),
@@ -188,16 +195,10 @@ async fn first_verdict(probe: &Probe, ours: Bytes, probed: Probed) -> First {
             bytes,
             high_watermark,
             ..
-        } if bytes.is_empty() && high_watermark <= probe.offset => {
-            let offset = probe.offset;
-            First::Found(Finding::NotYet(format!(
-                "the source shows its log up to {high_watermark} only, ours was copied up to \
-                 {offset}"
-            )))
-        }
+        } if bytes.is_empty() => First::Found(no_records(probe, high_watermark)),
         Probed::Batches {
             bytes, log_start, ..
-        } => match judge(ours, bytes).await {
+        } => match judge(ours, bytes, kept).await {
             Ok(Verdict::Same) => First::Found(Finding::Same),
             Ok(Verdict::Different(d)) => First::Found(Finding::Different(d)),
             Ok(Verdict::NothingLeft) => First::NothingLeft { log_start },
@@ -206,26 +207,57 @@ async fn first_verdict(probe: &Probe, ours: Bytes, probed: Probed) -> First {
     }
 }
 
-/// Compares the first batch the source has with the one of ours at its offsets.
-fn common_verdict(subject: &Subject, theirs: &Bytes) -> Result<Finding, String> {
-    let Ok(remote) = BatchHeader::parse(theirs) else {
-        return Ok(Finding::NothingInCommon);
-    };
-    if remote.base_offset >= subject.agreed {
-        return Ok(Finding::NothingInCommon);
-    }
+/// Only a later batch proves that records are gone. A broker also returns nothing, without an
+/// error, when a read from remote storage times out or exceeds its quota.
+fn no_records(probe: &Probe, high_watermark: i64) -> Finding {
+    let offset = probe.offset;
+    Finding::NotYet(if high_watermark <= offset {
+        format!(
+            "the source shows its log up to {high_watermark} only, ours was copied up to {offset}"
+        )
+    } else {
+        format!(
+            "the source returns no records at offset {offset}, so the logs cannot be compared \
+             yet; its remote storage may be slow"
+        )
+    })
+}
+
+/// Compares the batches of a response with the local log until one gives a verdict. Otherwise
+/// returns the offset at which to continue.
+fn common_verdict(
+    subject: &Subject,
+    mut offset: i64,
+    response: &Bytes,
+) -> Result<ControlFlow<Finding, i64>, String> {
     let log = subject.local.log();
-    let from = remote.base_offset.max(log.log_start_offset());
-    let Some((ours, header)) = batch_from(log, from)? else {
-        return Ok(Finding::NothingInCommon);
-    };
-    if header.base_offset > remote.last_offset() {
-        return Ok(Finding::Different(not_ours(&remote, &header)));
+    let kept = LocalRecords::of(&log.config());
+    for theirs in tarn_records::batches(response).map_while(Result::ok) {
+        let remote = theirs.header;
+        offset = offset.max(remote.base_offset).max(log.log_start_offset());
+        while offset < remote.next_offset().min(subject.agreed) {
+            let Some((ours, header)) = batch_from(log, offset)? else {
+                return Ok(Break(Finding::NothingInCommon));
+            };
+            if header.base_offset > remote.last_offset() {
+                if kept == LocalRecords::Complete && remote.record_count > 0 {
+                    return Ok(Break(Finding::Different(not_ours(&remote, &header))));
+                }
+                offset = header.base_offset;
+                break;
+            }
+            match compare(&ours, &response.slice_ref(theirs.bytes), kept)? {
+                Verdict::Same => return Ok(Break(Finding::Same)),
+                Verdict::Different(difference) => return Ok(Break(Finding::Different(difference))),
+                Verdict::NothingLeft => {
+                    offset = header.next_offset().clamp(offset + 1, remote.next_offset())
+                }
+            }
+        }
     }
-    Ok(match compare(&ours, theirs)? {
-        Verdict::Same => Finding::Same,
-        Verdict::NothingLeft => Finding::NothingInCommon,
-        Verdict::Different(difference) => Finding::Different(difference),
+    Ok(match offset < subject.agreed {
+        true => Continue(offset),
+        false => Break(Finding::NothingInCommon),
     })
 }
 
@@ -249,22 +281,38 @@ impl Asker<'_> {
             offset: log_start.max(self.subjects[subject].local.log().log_start_offset()),
             bytes: GUESS_BYTES,
         };
-        let probes: Vec<Probe> = second.into_iter().map(probe).collect();
-        for chunk in chunks(&probes) {
-            let answers = self.ask(chunk).await?;
-            for (probe, probed) in chunk.iter().zip(answers) {
-                findings[probe.subject] = match probed {
-                    Probed::Refused(ErrorCode::OFFSET_OUT_OF_RANGE) => Finding::OutOfRange,
-                    Probed::Refused(code) => Finding::Refused(code),
-                    Probed::LeftOut(text) => Finding::NotYet(text),
-                    Probed::Batches { bytes, .. } => {
-                        let subject = std::slice::from_ref(&self.subjects[probe.subject]);
-                        on_disk(subject, move |subject| common_verdict(&subject[0], &bytes)).await?
+        let mut probes: Vec<Probe> = second.into_iter().map(probe).collect();
+        for _ in 0..SEARCH_ROUNDS_MAX {
+            let mut next = Vec::new();
+            for chunk in chunks(&probes) {
+                for (probe, probed) in chunk.iter().zip(self.ask(chunk).await?) {
+                    match self.search(probe, probed).await? {
+                        Break(finding) => findings[probe.subject] = finding,
+                        Continue(offset) => next.push(Probe { offset, ..*probe }),
                     }
-                };
+                }
             }
+            probes = next;
         }
         Ok(())
+    }
+
+    async fn search(
+        &self,
+        probe: &Probe,
+        probed: Probed,
+    ) -> Result<ControlFlow<Finding, i64>, AskError> {
+        let (subject, offset) = (&self.subjects[probe.subject], probe.offset);
+        Ok(Break(match probed {
+            Probed::Refused(ErrorCode::OFFSET_OUT_OF_RANGE) => Finding::OutOfRange,
+            Probed::Refused(code) => Finding::Refused(code),
+            Probed::LeftOut(text) => Finding::NotYet(text),
+            Probed::Batches { bytes, .. } if holds_a_batch(&bytes) => {
+                let subject = std::slice::from_ref(subject);
+                return on_disk(subject, move |it| common_verdict(&it[0], offset, &bytes)).await;
+            }
+            Probed::Batches { high_watermark, .. } => no_records(probe, high_watermark),
+        }))
     }
 
     /// What the source has at these probes. What does not come whole among many is asked for alone.
@@ -276,11 +324,14 @@ impl Asker<'_> {
         for (probe, answer) in probes.iter().zip(&mut answers) {
             let is_short = matches!(answer, Probed::Batches { bytes, high_watermark, .. }
                 if *high_watermark > probe.offset && !holds_a_batch(bytes));
-            if is_short {
-                // Larger than ours, or cut by the limit of the whole answer.
+            if is_short || matches!(answer, Probed::LeftOut(_)) {
+                // Larger than ours, or the whole response exceeds its limit or a quota.
                 let alone = self.fetch(std::slice::from_ref(probe)).await?;
                 if let Some(whole) = alone.into_iter().next() {
                     *answer = whole;
+                }
+                if matches!(answer, Probed::LeftOut(_)) {
+                    break;
                 }
             }
         }
@@ -381,7 +432,7 @@ fn request(subjects: &[Subject], probes: &[Probe], by_id: bool) -> FetchRequest 
     }
     FetchRequest {
         replica_id: -1,
-        max_wait_ms: 0,
+        max_wait_ms: REMOTE_READ_WAIT_MS,
         min_bytes: 0,
         max_bytes: bytes,
         session_epoch: -1,
@@ -390,12 +441,12 @@ fn request(subjects: &[Subject], probes: &[Probe], by_id: bool) -> FetchRequest 
     }
 }
 
-async fn judge(ours: Bytes, theirs: Bytes) -> Result<Verdict, String> {
+async fn judge(ours: Bytes, theirs: Bytes, kept: LocalRecords) -> Result<Verdict, String> {
     if theirs.starts_with(&ours) {
         return Ok(Verdict::Same);
     }
     // What compaction rewrote is decompressed.
-    tokio::task::spawn_blocking(move || compare(&ours, &theirs))
+    tokio::task::spawn_blocking(move || compare(&ours, &theirs, kept))
         .await
         .map_err(|e| e.to_string())?
 }
@@ -446,7 +497,10 @@ fn batch_below(log: &PartitionLog, offset: i64) -> Result<Option<BatchHeader>, S
 }
 
 /// The batch of a log that holds `offset`, or the first one after it.
-fn batch_from(log: &PartitionLog, offset: i64) -> Result<Option<(Bytes, BatchHeader)>, String> {
+pub(crate) fn batch_from(
+    log: &PartitionLog,
+    offset: i64,
+) -> Result<Option<(Bytes, BatchHeader)>, String> {
     let Some(bytes) = read(log, offset, 1)? else {
         return Ok(None);
     };

@@ -52,6 +52,8 @@ pub(super) struct Cursor {
     /// Since when attempts make no progress, and how many.
     stalled: Option<(Instant, u32)>,
     fetch_bytes: i32,
+    /// Lowered by empty responses: remote storage may be too slow for a large read.
+    fetch_bytes_max: i32,
     /// How far the source's log was searched behind the copy: offset and bytes.
     searched: (i64, usize),
 }
@@ -80,6 +82,7 @@ impl Cursor {
             begun: Instant::now(),
             stalled: None,
             fetch_bytes: WINDOW_BYTES,
+            fetch_bytes_max: FETCH_BYTES_MAX,
             searched: (-1, 0),
         }
     }
@@ -248,6 +251,8 @@ impl Cursor {
                 let stop = Stop::of_fault(offset, Side::Source, fault);
                 return self.doubt(stop.showing(Side::Source, bytes));
             }
+            self.fetch_bytes = (self.fetch_bytes / 4).max(WINDOW_BYTES);
+            self.fetch_bytes_max = self.fetch_bytes;
         }
         self.comparison.result.source_end_offset = answer.high_watermark;
         // Only a cleaner leaves a log without a batch below its end. One answer is no proof.
@@ -294,7 +299,7 @@ impl Cursor {
         self.comparison
             .run(&mut source, &mut InFiles::new(from..end, buffer, files))?;
         if !self.is_sample() {
-            self.fetch_bytes = (self.fetch_bytes * 4).min(FETCH_BYTES_MAX);
+            self.fetch_bytes = (self.fetch_bytes * 4).min(self.fetch_bytes_max);
         } else if self.offset() > from {
             self.skip_unsampled(self.gap_after(self.offset() - window_start));
         }

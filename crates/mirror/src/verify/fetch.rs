@@ -15,7 +15,7 @@ use tarn_wire::{ErrorCode, Str, VersionRange};
 use tokio::time::Instant;
 
 use super::batches::BATCH_BYTES_MAX;
-use crate::source::source_error;
+use crate::source::{REMOTE_READ_WAIT_MS, source_error};
 
 /// Bytes of records that one Fetch asks for.
 pub(super) const FETCH_BYTES_MAX: i32 = 8 << 20;
@@ -136,6 +136,7 @@ impl Fetcher {
         let allowed = self.bytes_per_second.unwrap_or(i64::MAX) / FETCHES_PER_SECOND;
         let mut request = FetchRequest {
             replica_id: -1,
+            max_wait_ms: REMOTE_READ_WAIT_MS,
             max_bytes: allowed.clamp(1, self.bytes_max.into()) as i32,
             session_epoch: -1,
             ..Default::default()
