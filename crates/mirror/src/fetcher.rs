@@ -11,6 +11,7 @@ mod ends;
 mod lag;
 mod manager;
 mod mirror;
+mod overlap;
 mod partition_response;
 mod partition_state;
 mod policy;

@@ -15,6 +15,7 @@ mod fetch;
 mod keys;
 mod offline;
 mod pass;
+mod rebatched;
 #[cfg(test)]
 mod tests;
 mod totals;

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tarn_fetch::Requested;
 use tarn_log::{LogError, MirrorAppendInfo, MirrorBounds};
 use tarn_records::{ArrivingHeader, HEADER_BYTES};
@@ -12,8 +13,9 @@ use tarn_wire::fetch_stream::FetchPartitionStart;
 use tokio::time::Instant;
 
 use super::partition_state::{AppendId, PartitionFetchState, is_empty};
-use super::proof;
+use super::{overlap, proof};
 use crate::claims;
+use crate::content::Verdict;
 
 /// Why the records of an answer were not all kept.
 #[derive(Debug)]
@@ -74,6 +76,8 @@ enum Begin {
     Append(AppendId),
     /// It is here already.
     PassOver,
+    /// It overlaps the log end: it is buffered, and its records are compared.
+    Compare,
     /// Nothing of this answer is wanted.
     Leave,
 }
@@ -93,6 +97,8 @@ pub(super) struct PartitionResponse {
     bounds: MirrorBounds,
     /// The header of the batch that begins.
     header: ArrivingHeader,
+    /// The received part of a batch that overlaps the log end.
+    overlapping: Option<Vec<u8>>,
     /// Bytes of a batch to be passed over that are still to come, and whether one was.
     pass_over: u64,
     passed_over: bool,
@@ -125,6 +131,7 @@ impl PartitionResponse {
             sent: requested.sent,
             begun: requested.begun,
             header: ArrivingHeader::default(),
+            overlapping: None,
             pass_over: 0,
             passed_over: false,
             left_a_gap: false,
@@ -142,6 +149,20 @@ impl PartitionResponse {
         self.taken += piece.len() as u64;
         let mut rest = piece;
         while self.open.is_none() {
+            if let Some(mut batch) = self.overlapping.take() {
+                let size = self.header.batch_bytes().unwrap_or(0);
+                let (part, later) = rest.split_at(size.saturating_sub(batch.len()).min(rest.len()));
+                batch.extend_from_slice(part);
+                rest = later;
+                if batch.len() < size {
+                    self.overlapping = Some(batch);
+                    return;
+                }
+                if let Err(e) = self.take_overlapping(&batch.into()) {
+                    self.fail(e);
+                }
+                continue;
+            }
             let passed = usize::try_from(self.pass_over).map_or(rest.len(), |n| n.min(rest.len()));
             self.pass_over -= passed as u64;
             self.passed_bytes += passed as u64;
@@ -167,6 +188,7 @@ impl PartitionResponse {
                     self.passed_over = true;
                     self.header.clear();
                 }
+                Ok(Begin::Compare) => self.overlapping = Some(self.header.bytes().to_vec()),
                 Ok(Begin::Leave) => self.over = true,
                 Err(e) => self.fail(e),
             }
@@ -174,6 +196,38 @@ impl PartitionResponse {
         if !self.over && !rest.is_empty() {
             self.append(rest);
         }
+    }
+
+    /// Appends the new records of a batch that overlaps the log end, if the others match ours.
+    fn take_overlapping(&mut self, batch: &Bytes) -> Result<(), ReplicaError> {
+        let end = self.opened_at;
+        let verdict = overlap::compare_with_tail(self.partition.local.log(), end, batch);
+        match verdict {
+            Some(Verdict::Same) => self.proven = self.needs_proof,
+            _ if self.needs_proof => {
+                self.over = true;
+                return Ok(());
+            }
+            Some(Verdict::NothingLeft) => {}
+            Some(Verdict::Different(_)) | None => {
+                return Err(ReplicaError::Log(LogError::NotContinuous {
+                    base_offset: self.header.base_offset().unwrap_or(-1),
+                    log_end: end,
+                }));
+            }
+        }
+        let new =
+            overlap::suffix(batch, end).map_err(|e| ReplicaError::Log(LogError::BadBatch(e)))?;
+        if new.is_empty() {
+            self.passed_bytes += batch.len() as u64;
+            self.passed_over = true;
+            self.header.clear();
+        } else {
+            self.open = self.partition.open_append(end, self.bounds, now_ms())?;
+            self.over = self.open.is_none();
+            self.append(&new);
+        }
+        Ok(())
     }
 
     /// The offset up to which this answer will surely bring whole batches, as far as can be told
@@ -216,16 +270,22 @@ impl PartitionResponse {
             return Ok(Begin::Leave);
         };
         let is_current = self.header.is_current_format();
+        let fits = || self.header.batch_bytes() <= Some(overlap::BATCH_BYTES_MAX);
+        let overlaps = is_current && (0..end).contains(&base) && last >= end - 1 && fits();
+        self.opened_at = end;
         match self.from {
             // The log moved since it was asked for.
             RequestedFrom::AtEnd(asked) if asked != end => return Ok(Begin::Leave),
+            RequestedFrom::AtEnd(_) if overlaps && last >= end && !is_empty(local) => {
+                return Ok(Begin::Compare);
+            }
             RequestedFrom::AtEnd(_) => {
                 let is_claimed = base >= 0 && last < self.bounds.offset_end;
                 if is_current && is_claimed && is_empty(local) && base < end && end <= last {
                     // The source's log starts inside this batch; a log can only start with a whole
                     // one.
                     local.mirror_truncate_fully_and_start_at(base)?;
-                    end = base;
+                    (end, self.opened_at) = (base, base);
                 }
             }
             RequestedFrom::Pipelined | RequestedFrom::AtTail if !is_current => {
@@ -239,6 +299,8 @@ impl PartitionResponse {
                     proof::local_header(local.log(), base).as_deref() == Some(self.header.bytes());
                 return Ok(if self.proven {
                     Begin::PassOver
+                } else if overlaps {
+                    Begin::Compare
                 } else {
                     Begin::Leave
                 });
@@ -252,7 +314,6 @@ impl PartitionResponse {
             }
             RequestedFrom::Pipelined | RequestedFrom::AtTail => {}
         }
-        self.opened_at = end;
         let opened = self.partition.open_append(end, self.bounds, now_ms())?;
         Ok(opened.map_or(Begin::Leave, Begin::Append))
     }
@@ -353,6 +414,28 @@ mod tests {
             assert_eq!((world.end(), end.high_watermark), (20, 40));
             assert_eq!(end.appended.map(|a| a.batches), Some(2));
             assert!(!end.moved_nothing && end.cut_batch_bytes == 0);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_batch_across_the_log_end_is_appended_only_if_its_old_records_match() {
+        let of = |offsets: std::ops::Range<i64>, value: &[u8]| {
+            let mut builder = tarn_records::BatchBuilder::new().base_offset(offsets.start);
+            for offset in offsets {
+                builder.add(offset, None, Some(value), &[]);
+            }
+            builder.build().unwrap()
+        };
+        for from in [RequestedFrom::AtEnd(10), RequestedFrom::AtTail] {
+            for (value, piece_bytes, end) in [(b"a", 1, 30), (b"a", 999, 30), (b"b", 70, 10)] {
+                let world = World::ready().await;
+                respond(&world, RequestedFrom::AtEnd(0), &of(0..10, b"a")).expect("is kept");
+                let bytes = [of(7..20, value), of(20..30, value)].concat();
+                let mut response = response(&world, from, bytes.len());
+                bytes.chunks(piece_bytes).for_each(|it| response.push(it));
+                let is_accepted = response.finish().is_ok_and(|it| !it.unproven);
+                assert_eq!((world.end(), is_accepted), (end, end == 30), "{from:?}");
+            }
         }
     }
 

@@ -83,13 +83,15 @@ impl Stop {
 }
 
 /// The next batch of each side.
-type Pair<'a> = [Option<BatchView<'a>>; 2];
+pub(super) type Pair<'a> = [Option<BatchView<'a>>; 2];
 
 /// The comparison of one partition. It can be taken up again at `result.next_offset`.
 pub(super) struct Comparison {
     pub(super) result: VerifiedPartition,
     pub(super) compaction: Compaction,
     pub(super) keys: DroppedKeys,
+    /// A source may rebuild batches when it serves them. Files must hold the same ones.
+    pub(super) may_be_rebatched: bool,
 }
 
 impl Comparison {
@@ -102,6 +104,7 @@ impl Comparison {
         self.skip_older(source);
         self.skip_older(destination);
         let complete_to = [source.complete_to(), destination.complete_to()];
+        let mut decoded = Default::default();
         while self.result.next_offset < self.result.end_offset {
             let (next, end) = (self.result.next_offset, self.result.end_offset);
             let pair = match (source.peek(), destination.peek()) {
@@ -120,6 +123,12 @@ impl Comparison {
             if lowest >= end || (0..2).any(|i| pair[i].is_none() && bases[i] == lowest) {
                 self.result.next_offset = lowest.clamp(next, end);
                 break;
+            }
+            let by_records = self.by_records(&pair, complete_to, &mut decoded);
+            if by_records.map_err(|stop| stop.showing_both(&pair))? {
+                self.skip_older(source);
+                self.skip_older(destination);
+                continue;
             }
             let due = [0, 1].map(|i| pair[i].filter(|_| bases[i] == lowest));
             let judged = match &due {
@@ -248,7 +257,7 @@ impl Comparison {
     }
 }
 
-fn check_crc(side: Option<Side>, batch: &BatchView<'_>) -> Result<(), Stop> {
+pub(super) fn check_crc(side: Option<Side>, batch: &BatchView<'_>) -> Result<(), Stop> {
     let (offset, text) = (
         batch.header.base_offset,
         "the batch does not fit its checksum",

@@ -71,6 +71,7 @@ impl Cursor {
                 ..Default::default()
             },
             compaction: Compaction::Off,
+            may_be_rebatched: true,
             keys: DroppedKeys::new(key_room),
         };
         Cursor {

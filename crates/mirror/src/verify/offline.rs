@@ -118,6 +118,7 @@ impl Directories {
                 deleted_offsets: (starts[0] - starts[1]).abs(),
                 ..Default::default()
             },
+            may_be_rebatched: false,
             compaction: if is_compacted {
                 Compaction::On
             } else {
