@@ -89,6 +89,11 @@ impl CatchUp {
         self.backlogs[index].ticket.is_some()
     }
 
+    /// Partitions that are behind and requested, and have had no records since.
+    pub(crate) fn admitted(&self) -> impl Iterator<Item = usize> {
+        self.admitted.iter().copied()
+    }
+
     /// Whether records are known to wait at the broker.
     pub(crate) fn is_behind(&self) -> bool {
         !self.behind.is_empty() || !self.admitted.is_empty() || self.has_waiting()

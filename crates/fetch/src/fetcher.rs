@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use crate::assignment::{Assignment, SharedAssignment};
 use crate::held_back::HeldBack;
 use crate::pipelining::Pipelining;
+use crate::size_limits::SizeLimits;
 use crate::sizing::Sizing;
 use crate::{FetchPolicy, FetchSession, FetcherKey, PartitionRequests};
 use bounds::BoundsWanted;
@@ -66,7 +67,7 @@ pub struct FetcherEnd<E> {
 type Result<T, P> = std::result::Result<T, <P as FetchPolicy>::Error>;
 
 /// How often all of so many partitions are scanned.
-fn scan_every(partitions: usize) -> Duration {
+pub fn scan_every(partitions: usize) -> Duration {
     let parts = u32::try_from(partitions / SCAN_PARTITIONS).unwrap_or(u32::MAX);
     SCAN_EVERY
         .saturating_mul(parts)
@@ -144,6 +145,7 @@ pub(crate) struct Fetcher<P: FetchPolicy> {
     lagging: Lagging,
     scan: Scan,
     sizing: Sizing,
+    size_limits: SizeLimits,
     pipelining: Pipelining,
     sent: Sent,
     response: ResponseState,
@@ -165,6 +167,7 @@ impl<P: FetchPolicy> Fetcher<P> {
         let now = Instant::now();
         let mut fetcher = Fetcher {
             sizing: Sizing::new(policy.options().response_bytes_max),
+            size_limits: SizeLimits::default(),
             policy,
             key,
             shared,
@@ -246,6 +249,11 @@ impl<P: FetchPolicy> Fetcher<P> {
             self.read(&mut connection, first, is_pipelined, negotiated)
                 .await?;
             self.pause().await;
+            if self.held_back.outlasts_pause() {
+                // A timeout would end the fetcher, and the next one would request too much again.
+                connection = self.connect_again().await?;
+                connected_at = Instant::now();
+            }
         }
     }
 
@@ -359,6 +367,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             self.response.forget(count);
             self.scan.complete_sent = None;
             self.own.forget(count);
+            self.size_limits.forget_partitions();
             self.scan.at = Instant::now();
         }
         !self.assignment.partitions.is_empty()

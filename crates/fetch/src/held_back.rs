@@ -79,6 +79,11 @@ impl HeldBack {
         self.pause.is_none()
     }
 
+    /// Whether the broker ignores this connection for longer than the pause lasts.
+    pub(crate) fn outlasts_pause(&self) -> bool {
+        Duration::from_millis(self.throttle_ms.unsigned_abs().into()) > THROTTLE_MAX
+    }
+
     /// How long to wait before the next Fetch.
     pub(crate) fn take_pause(&mut self) -> Option<Duration> {
         self.pause.take()

@@ -31,6 +31,7 @@ mod pipelining;
 mod placement;
 mod policy;
 mod session;
+mod size_limits;
 mod sizing;
 mod stalls;
 mod throttle;
@@ -38,7 +39,7 @@ mod topics;
 
 pub use bounds::{LogBounds, NoOffset, bounds_request, read_all_bounds, read_bounds};
 pub use catch_up::{CatchUpOrder, Served};
-pub use fetcher::FetcherEnd;
+pub use fetcher::{FetcherEnd, scan_every};
 pub use held_back::HeldBackReason;
 pub use manager::{Ended, FetcherManager, Outcome, Pause};
 pub use pipelining::{Arrived, estimate};

@@ -274,6 +274,11 @@ pub trait FetchPolicy: Send + Sync + 'static {
     /// their logs end. Repeated while that lasts.
     fn partitions_wait(&self) {}
 
+    /// The broker has records of this partition and sent none. The next Fetch requests `bytes`.
+    fn withheld(&self, partition: &Self::Partition, bytes: i32) {
+        let _ = (partition, bytes);
+    }
+
     /// The broker holds its responses back, or answers without anything.
     fn held_back(&self, partitions: &[Arc<Self::Partition>], reason: HeldBackReason);
 }

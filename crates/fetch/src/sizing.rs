@@ -13,7 +13,7 @@ use crate::FetchOptions;
 /// then the size is ours to choose.
 pub const RESPONSE_BYTES_DEFAULT: i32 = 10 * 1024 * 1024;
 /// What a source with default settings puts into one answer at most (its `fetch.max.bytes`).
-const RESPONSE_BYTES_MAX: i32 = 55 * 1024 * 1024;
+pub(crate) const RESPONSE_BYTES_MAX: i32 = 55 * 1024 * 1024;
 /// Responses grow while waiting takes more than one part in this many of the time that receiving
 /// takes.
 const WAIT_SHARE: u32 = 32;

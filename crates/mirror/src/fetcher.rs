@@ -20,6 +20,7 @@ mod proof;
 mod testing;
 mod threads;
 mod throttles;
+mod watchdog;
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};

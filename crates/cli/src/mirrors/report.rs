@@ -475,6 +475,43 @@ pub(crate) fn unreachable_lines(rows: &[PartitionRow], now_ms: i64) -> Vec<Strin
     unreachable.into_iter().map(line).collect()
 }
 
+/// One line for each other reason why partitions do not progress, naming the first of them.
+pub(crate) fn stalled_lines(rows: &[PartitionRow]) -> Vec<String> {
+    const LINES_MAX: usize = 10;
+    let mut reasons: BTreeMap<(&str, &str), (&PartitionRow, usize)> = BTreeMap::new();
+    for row in rows
+        .iter()
+        .filter(|r| r.state != "FAILED" && r.state != "STOPPED")
+    {
+        if let Some(text) = row
+            .error_message
+            .as_deref()
+            .filter(|it| !it.starts_with(UNREACHABLE))
+        {
+            reasons.entry((&row.mirror, text)).or_insert((row, 0)).1 += 1;
+        }
+    }
+    let mut lines = Vec::new();
+    for ((mirror, text), (row, count)) in reasons.iter().take(LINES_MAX) {
+        let more = match count - 1 {
+            0 => String::new(),
+            others => format!(" and {others} more"),
+        };
+        let text = text.replace(char::is_control, " ");
+        lines.push(format!(
+            "Mirror {mirror}: {}-{}{more}: {text}",
+            row.topic, row.partition
+        ));
+    }
+    if reasons.len() > LINES_MAX {
+        lines.push(format!(
+            "{} more reasons: see --describe --json",
+            reasons.len() - LINES_MAX
+        ));
+    }
+    lines
+}
+
 /// Prefix of the error text that a broker gives for a partition whose source does not answer.
 const UNREACHABLE: &str = "source unreachable: ";
 

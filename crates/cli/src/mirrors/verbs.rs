@@ -168,7 +168,11 @@ async fn describe(
     let topics = selection::choose(&options.topics, known.iter().map(String::as_str))?;
     rows.retain(|it| topics.contains(&it.topic));
     notices.retain(|it| topics.contains(&it.item) || !known.contains(&it.item));
-    let unreachable = report::unreachable_lines(&rows, now_ms());
+    let unreachable = [
+        report::unreachable_lines(&rows, now_ms()),
+        report::stalled_lines(&rows),
+    ]
+    .concat();
     let all_notices = options.own.has("notices");
     let problems = report::notice_lines(if all_notices { &[] } else { &notices }, &rows);
     if options.failed {

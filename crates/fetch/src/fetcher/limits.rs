@@ -6,6 +6,7 @@ use tokio::time::Instant;
 use super::Fetcher;
 use crate::FetchPolicy;
 use crate::catch_up::{CatchUp, Window};
+use crate::size_limits::Scope;
 use crate::throttle::{Demand, Throttling};
 
 /// Without a throttle, partitions for so many responses are admitted: sizes are estimates, and a
@@ -69,10 +70,10 @@ impl<P: FetchPolicy> Fetcher<P> {
             is_behind: own.catch_up.is_behind(),
             may_overlap: !self.assignment.all_have_ids,
         };
-        let bytes_max = own
-            .throttling
-            .bytes_max(demand, now)
-            .min(self.sizing.bytes_max());
+        let bytes_max = own.throttling.bytes_max(demand, now).min(
+            self.size_limits
+                .apply(Scope::Response, self.sizing.bytes_max()),
+        );
         own.response_bytes_max = bytes_max;
         let responses = if own.throttling.is_on() {
             1

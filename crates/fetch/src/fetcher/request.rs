@@ -10,6 +10,7 @@ use tarn_wire::{Str, Uuid};
 use tokio::time::Instant;
 
 use super::{FETCH_FENCED_FROM, FETCH_SESSIONS_FROM, Fetcher, Result};
+use crate::size_limits::Scope;
 use crate::{
     FetchOptions, FetchPolicy, FetchedPartition, NextRequest, PartitionRequest, Plan,
     RequestLimits, fetch_name, push_partition,
@@ -89,9 +90,10 @@ impl<P: FetchPolicy> Fetcher<P> {
                 continue;
             }
             let lags = self.lagging.by_index[index];
+            let bytes_max = if lags { share } else { configured };
             let limits = RequestLimits {
                 version,
-                bytes_max: if lags { share } else { configured },
+                bytes_max: self.size_limits.apply(Scope::Partition(index), bytes_max),
             };
             let partition = &self.assignment.partitions[index];
             let request = match self.policy.next_request(partition, limits, now) {

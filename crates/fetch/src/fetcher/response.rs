@@ -10,8 +10,9 @@ use tokio::time::Instant;
 
 use super::{Fetcher, Result};
 use crate::pipelining::Coming;
+use crate::size_limits::Scope;
 use crate::sizing::{Answer, Sizing};
-use crate::{AfterError, FetchPolicy, FetchedPartition, Finished, Requested};
+use crate::{AfterError, FetchPolicy, FetchedPartition, Finished, HeldBackReason, Requested};
 
 /// Sessions refused in a row before the connection is given up.
 const SESSION_LOSSES_MAX: u32 = 5;
@@ -26,6 +27,8 @@ pub(super) struct ResponseState {
     number: u64,
     /// By partition the last response that spoke of it.
     answered_in: Vec<u64>,
+    /// By partition the last response with records or an error for it.
+    served_in: Vec<u64>,
 }
 
 impl ResponseState {
@@ -35,12 +38,14 @@ impl ResponseState {
             begun: now,
             number: 0,
             answered_in: Vec::new(),
+            served_in: Vec::new(),
         }
     }
 
     /// A new assignment of so many partitions: no response spoke of them yet.
     pub(super) fn forget(&mut self, partitions: usize) {
         self.answered_in = vec![0; partitions];
+        self.served_in = vec![0; partitions];
     }
 
     fn begin(&mut self, sent: Instant) {
@@ -142,6 +147,13 @@ impl<P: FetchPolicy> Fetcher<P> {
         let is_news = self
             .held_back
             .end(answer.waited + answer.receiving, answer.bytes);
+        if answer.bytes > 0 {
+            self.size_limits.served(Scope::Response);
+        }
+        // With pipelining the session describes another request than this response belongs to.
+        if !pipelined && !self.sent.is_pipelined && self.told.losses == 0 {
+            self.limit_withheld(answer);
+        }
         if is_news {
             self.scan.complete_sent = Some(self.response.sent);
             let was_full = answer.bytes > 0 && Sizing::is_full(answer);
@@ -153,6 +165,32 @@ impl<P: FetchPolicy> Fetcher<P> {
                 self.sizing.heard(answer);
             } else {
                 self.sizing.answered(answer);
+            }
+        }
+    }
+
+    /// Requests less where the response had room for records that the broker has and did not send.
+    fn limit_withheld(&mut self, answer: Answer) {
+        let (is_empty, now) = (answer.bytes == 0, self.response.begun);
+        if is_empty && matches!(self.held_back.reason(), Some(HeldBackReason::Throttled(_))) {
+            self.size_limits
+                .withheld(Scope::Response, answer.asked_bytes, now);
+            return;
+        }
+        if !is_empty && (Sizing::is_full(answer) || self.own.throttling.is_on()) {
+            return;
+        }
+        for index in self.own.catch_up.admitted() {
+            if self.response.served_in[index] != self.response.number
+                && let Some(request) = self.told.session.asked(index)
+            {
+                let requested = request.bytes_max.min(answer.asked_bytes);
+                let bytes = self
+                    .size_limits
+                    .withheld(Scope::Partition(index), requested, now);
+                self.told.touched.push(index);
+                self.policy
+                    .withheld(&self.assignment.partitions[index], bytes);
             }
         }
     }
@@ -223,6 +261,10 @@ impl<P: FetchPolicy> Fetcher<P> {
         }
         self.told.touched.push(index);
         let code = ErrorCode(start.error_code);
+        if bytes > 0 || code != ErrorCode::NONE {
+            self.response.served_in[index] = self.response.number;
+            self.size_limits.served(Scope::Partition(index));
+        }
         let response = if code == ErrorCode::NONE {
             let partition = &self.assignment.partitions[index];
             Some(self.policy.begin(partition, start, requested)?)

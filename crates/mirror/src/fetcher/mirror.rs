@@ -277,10 +277,20 @@ impl MirrorPlane {
             .lag
             .local_ends_at(partition.local.log().log_end_offset());
         let mut progress = tracker.snapshot(Some(silence_ms_max), now_ms());
+        let source = progress.source_high_watermark.unwrap_or(-1);
+        let local = partition.local.log().log_end_offset();
+        tracker
+            .watchdog
+            .observe(LogEnds { source, local }, now_ms());
         drop(tracker);
         let is_behind = progress.lag_records != Some(0);
         let throttles = self.throttles.load();
         progress.throttle = throttles.shown(partition.name(), is_behind, Instant::now());
+        if progress.error.is_none()
+            && let Some((text, since_ms)) = self.stall_reason(&partition, &progress)
+        {
+            (progress.error, progress.error_since_ms) = (Some(text), Some(since_ms));
+        }
         Some(progress)
     }
 
@@ -437,6 +447,7 @@ impl MirrorPlane {
             } else {
                 tracker.no_stall();
             }
+            tracker.watchdog.stable_end = progress.last_stable_offset;
             tracker.answered(ends, progress.log_start, Exchange::since(progress.sent));
         }
         partition.clear_error();

@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use super::lag::{Exchange, Lag};
 use super::proof::OverlapProof;
+use super::watchdog::Watchdog;
 use crate::seam::{FetchProgress, MirrorPartition, PartitionAssignment};
 
 /// Longest pause of one partition after errors.
@@ -67,6 +68,9 @@ pub(super) struct SourceLeader {
 pub(super) struct ProgressTracker {
     pub(super) progress: FetchProgress,
     pub(super) lag: Lag,
+    pub(super) watchdog: Watchdog,
+    /// When the error was last reported, epoch ms.
+    error_ms: i64,
     /// Answers in a row that moved nothing.
     stalls: StallCounter,
     /// Divergences reported in a row without any progress, and when the next may be.
@@ -79,6 +83,8 @@ impl Default for ProgressTracker {
         ProgressTracker {
             progress: FetchProgress::default(),
             lag: Lag::default(),
+            watchdog: Watchdog::default(),
+            error_ms: 0,
             stalls: StallCounter::new(STALLS),
             divergences: StallCounter::new(DIVERGENCES),
             divergence_not_before: None,
@@ -125,6 +131,7 @@ impl ProgressTracker {
         self.progress.source_high_watermark = Some(ends.source);
         self.lag.source_ends_at(ends.source, at);
         self.lag.local_ends_at(ends.local);
+        self.watchdog.observe(ends, at.answered_ms);
     }
 
     /// ListOffsets told the source's end. A Fetch may have told a newer one meanwhile. An end below
@@ -146,8 +153,16 @@ impl ProgressTracker {
         self.still_good(at);
     }
 
-    /// The source had nothing new to say about the partition, which is an answer too.
-    pub(super) fn still_good(&mut self, at: Exchange) {
+    /// The source had nothing new to say about the partition, which is an answer too. It does not
+    /// clear an error that was reported after its request was sent.
+    pub(super) fn nothing_new(&mut self, at: Exchange) {
+        if self.progress.error.is_none() || !(at.sent_ms..=at.answered_ms).contains(&self.error_ms)
+        {
+            self.still_good(at);
+        }
+    }
+
+    fn still_good(&mut self, at: Exchange) {
         if self.progress.source_high_watermark.is_none() {
             return;
         }
@@ -159,6 +174,7 @@ impl ProgressTracker {
 
     /// Something is wrong although the state stays MIRRORING.
     pub(super) fn set_error(&mut self, text: &str, now_ms: i64) {
+        self.error_ms = now_ms;
         self.progress.error = Some(Str::from(text));
         self.progress.error_since_ms.get_or_insert(now_ms);
     }
@@ -216,6 +232,11 @@ impl FetchState {
         self.leader = leader;
     }
 
+    /// The broker to fetch from.
+    pub(super) fn fetch_from(&self) -> Option<NodeId> {
+        self.leader.map(|it| it.node)
+    }
+
     /// The control plane lets it go on; true when it was suspended.
     pub(super) fn resume(&mut self) -> bool {
         self.check_due |= self.suspended;
@@ -265,6 +286,11 @@ impl PartitionFetchState {
     ) -> Arc<PartitionFetchState> {
         tracker.lock().progress.appended = false;
         let offsets = local.log().log_start_offset()..local.log().log_end_offset();
+        let ends = LogEnds {
+            source: -1,
+            local: offsets.end,
+        };
+        tracker.lock().watchdog = Watchdog::new(ends, tarn_types::now_ms());
         tracker.lock().lag.sample(offsets, local.log().size_bytes());
         let needs_start = is_empty(&local);
         let state = FetchState {

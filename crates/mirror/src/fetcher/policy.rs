@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tarn_client::{BrokerNode, ClientError, Connection, HostPort};
 use tarn_fetch::{
     AfterError, CatchUpOrder, FetchOptions, FetchPolicy, FetcherKey, Finished, HeldBackReason,
@@ -20,6 +21,7 @@ use tarn_wire::fetch_stream::{
 use tarn_wire::messages::MetadataRequest;
 use tarn_wire::{ErrorCode, Message, Str, VersionRange};
 use tokio::time::Instant;
+use tracing::warn;
 
 use super::answers::{OnError, OutOfRange, on_error, out_of_range};
 use super::checks::no_value;
@@ -38,11 +40,14 @@ const CONSUMER: i32 = -1;
 const DIVERGING_FROM: i16 = 12;
 /// The least of `mirror.socket.timeout.ms` that is obeyed.
 const SOCKET_TIMEOUT_MS_MIN: u64 = 1_000;
+/// Shortest time between two warnings about records that the source withholds.
+const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// One mirror over one set of connections; a changed source makes a new one.
 pub(super) struct MirrorPolicy {
     mirror: Arc<MirrorPlane>,
     source: Arc<SourceClient>,
+    warned_at: Mutex<Option<Instant>>,
 }
 
 /// Why a fetcher ended.
@@ -56,7 +61,11 @@ pub(super) enum FetcherError {
 
 impl MirrorPolicy {
     pub(super) fn new(mirror: Arc<MirrorPlane>, source: Arc<SourceClient>) -> Arc<MirrorPolicy> {
-        Arc::new(MirrorPolicy { mirror, source })
+        Arc::new(MirrorPolicy {
+            mirror,
+            source,
+            warned_at: Mutex::default(),
+        })
     }
 
     fn find_leader(
@@ -403,7 +412,7 @@ impl FetchPolicy for MirrorPolicy {
     ) {
         let at = Exchange::since(sent);
         for partition in partitions {
-            partition.tracker.lock().still_good(at);
+            partition.tracker.lock().nothing_new(at);
             if let Some(offset) = partition.with(|s| s.log_start_due.take())
                 && partition.is_live()
             {
@@ -440,6 +449,18 @@ impl FetchPolicy for MirrorPolicy {
 
     fn partitions_wait(&self) {
         self.mirror.ends_wanted.notify_one();
+    }
+
+    fn withheld(&self, partition: &PartitionFetchState, bytes: i32) {
+        // Once is normal: a batch may not have fitted after those of other partitions.
+        let is_repeated =
+            std::mem::replace(&mut partition.tracker.lock().watchdog.is_withheld, true);
+        let mut warned_at = self.warned_at.lock();
+        if is_repeated && warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+            *warned_at = Some(Instant::now());
+            warn!(mirror = %self.mirror.name(), partition = %partition.name(), bytes,
+                "the source has more records but returns none; reducing the fetch size");
+        }
     }
 
     fn held_back(&self, partitions: &[Arc<PartitionFetchState>], reason: HeldBackReason) {
