@@ -341,8 +341,12 @@ impl FetchPolicy for MirrorPolicy {
         }
         partition.with(|s| s.bytes_min = progress.cut_batch_bytes);
         if progress.proven {
-            let behind = progress.high_watermark > partition.local.log().log_end_offset();
+            let behind = self.served(partition, &progress).offsets_left > 0;
             partition.with(|s| s.overlap.proven(begun, behind));
+            if behind && progress.appended.is_none() {
+                let end = partition.local.log().log_end_offset();
+                partition.with(|s| s.overlap.continue_at(end));
+            }
         }
         if progress.moved_nothing {
             self.mirror.took_nothing(partition, &progress, bytes);

@@ -67,6 +67,13 @@ impl OverlapProof {
         self.is_due = behind;
     }
 
+    /// A response held our last batch and no whole one after it, although the source has more: a
+    /// read never crosses a segment boundary. The next Fetch starts at `end`.
+    pub(super) fn continue_at(&mut self, end: i64) {
+        self.is_due = false;
+        self.trusted_end = Some(end);
+    }
+
     /// An answer should have begun with our last batch and did not.
     pub(super) fn not_proven(&mut self) {
         self.is_due = false;
