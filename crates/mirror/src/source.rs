@@ -159,6 +159,8 @@ pub(crate) struct SourceClient {
     expected_cluster_id: Option<Str>,
     reach: Arc<Reach>,
     lookups: Lookups,
+    /// Topics that a listing of all topics lacked, and when.
+    unlisted: Mutex<BTreeMap<Str, tokio::time::Instant>>,
 }
 
 impl SourceClient {
@@ -170,6 +172,7 @@ impl SourceClient {
             expected_cluster_id: settings.cluster_id.clone(),
             reach: Reach::new(),
             lookups: Lookups::default(),
+            unlisted: Mutex::default(),
         }
     }
 

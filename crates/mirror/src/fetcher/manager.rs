@@ -334,6 +334,13 @@ impl MirrorFetcherManager {
                         name.topic
                     )
                 }
+                _ if name.partition as usize >= topic.partitions.len() => {
+                    self.mirror.refresh_wanted(&name.topic);
+                    format!(
+                        "the source has no partition {} of {}",
+                        name.partition, name.topic
+                    )
+                }
                 _ if self.mirror.learn_leader(partition, topic) => return,
                 // Known already: the refresh told it meanwhile.
                 _ if partition.with(|s| s.leader.is_some()) => return,

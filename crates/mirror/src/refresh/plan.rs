@@ -18,7 +18,10 @@ pub(crate) const DELETED_TEXT: &str = "The source topic is deleted.";
 /// passed between them too: `mirror.source.topic.deletion.after.ms`.
 pub(crate) const ABSENCES_MIN: u32 = 2;
 
-/// An absence that lasts.
+/// How long a topic must have fewer partitions: one broker's metadata may lag after a topic grew.
+const SHRUNK_AFTER_MS: i64 = 2_000;
+
+/// An absence that lasts, of a topic or of some of its partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Absence {
     /// When it was first seen, epoch ms.
@@ -67,6 +70,27 @@ pub(crate) struct RefreshPlan {
     pub less_durable: Vec<(Str, String)>,
     /// Absences that last, of the topics that were asked for.
     pub absences: BTreeMap<Str, Absence>,
+    /// Topics to refresh again soon.
+    pub recheck: Vec<Str>,
+}
+
+impl RefreshPlan {
+    /// Records an absence and returns whether it is confirmed.
+    fn is_missing(
+        &mut self,
+        name: &Str,
+        known: &BTreeMap<Str, Absence>,
+        rule: DeletionRule,
+    ) -> bool {
+        let before = known.get(name);
+        let absence = Absence {
+            first_ms: before.map_or(rule.now_ms, |a| a.first_ms),
+            seen: before.map_or(1, |a| a.seen.saturating_add(1)),
+        };
+        self.absences.insert(name.clone(), absence);
+        absence.seen >= ABSENCES_MIN
+            && rule.now_ms.saturating_sub(absence.first_ms) >= rule.after_ms
+    }
 }
 
 /// Plans from the answers, one per name. `absences` comes from the last plan of this mirror.
@@ -91,14 +115,7 @@ pub(crate) fn plan(
                     .push((name.clone(), "the source has no such topic".into()));
             }
             TopicAnswer::Absent => {
-                let before = absences.get(name).copied();
-                let absence = Absence {
-                    first_ms: before.map_or(rule.now_ms, |a| a.first_ms),
-                    seen: before.map_or(1, |a| a.seen.saturating_add(1)),
-                };
-                plan.absences.insert(name.clone(), absence);
-                let lasts = rule.now_ms.saturating_sub(absence.first_ms) >= rule.after_ms;
-                if absence.seen >= ABSENCES_MIN && lasts {
+                if plan.is_missing(name, absences, rule) {
                     match rule.policy {
                         DeletionPolicy::Fail => {
                             plan.fail.push((member.topic_id, DELETED_TEXT.into()))
@@ -108,10 +125,33 @@ pub(crate) fn plan(
                 }
             }
             TopicAnswer::Present(topic) if member.is_wanted() => plan.fulfil.push(topic.clone()),
+            TopicAnswer::Present(topic) if has_shrunk(image, member, topic) => {
+                let rule = DeletionRule {
+                    after_ms: SHRUNK_AFTER_MS,
+                    ..rule
+                };
+                if plan.is_missing(name, absences, rule) {
+                    let text = format!(
+                        "The source topic was re-created: it has only {} partition(s) now; remove \
+                         '{name}' from the mirror, delete it here and add it again",
+                        topic.partitions.len()
+                    );
+                    plan.fail.push((member.topic_id, text));
+                } else {
+                    plan.recheck.push(name.clone());
+                }
+            }
             TopicAnswer::Present(topic) => present(image, member, topic, &mut plan),
         }
     }
     plan
+}
+
+/// A topic never loses partitions, so without a topic id this is the sign of another topic.
+fn has_shrunk(image: &Image, member: &Membership, topic: &SourceTopic) -> bool {
+    let local = image.topic_by_id(&member.topic_id);
+    (topic.id.is_none() || member.source_topic_id.is_zero())
+        && local.is_some_and(|it| it.partition_count() > topic.partitions.len() as i32)
 }
 
 fn present(image: &Image, member: &Membership, topic: &SourceTopic, plan: &mut RefreshPlan) {

@@ -330,6 +330,11 @@ impl Refresher {
         state
             .absences
             .retain(|name, _| image.membership(name).is_some_and(|m| m.mirror == *mirror));
+        if let Some(running) = self.mirrors.lock().get(mirror) {
+            plan.recheck
+                .iter()
+                .for_each(|it| running.triggers.topic(it));
+        }
         for (topic_id, text) in &plan.fail {
             self.life
                 .fail_topic(*topic_id, FailureKind::Permanent, text);

@@ -2,6 +2,7 @@
 //! configurations. Checks what it believes: names, numbers of partitions, lengths.
 
 use std::collections::{HashMap, HashSet};
+use std::time::Duration;
 
 use tarn_client::{ClientError, MetadataTopics, text_cut};
 use tarn_metadata::check_topic_name;
@@ -12,6 +13,7 @@ use tarn_wire::messages::describe_configs_response::DescribeConfigsResult;
 use tarn_wire::messages::metadata_response::MetadataResponseTopic;
 use tarn_wire::messages::{DescribeConfigsRequest, MetadataRequest, MetadataResponse};
 use tarn_wire::{ErrorCode, Message, Str, VersionRange};
+use tokio::time::Instant;
 
 use super::{SourceClient, SourceError, is_denial};
 use crate::config::CARRIED;
@@ -35,6 +37,9 @@ const CLUSTER_ID_BYTES_MAX: usize = 255;
 const NAME_BYTES_MAX: usize = 255;
 /// Longest value of a topic config that is taken over, in bytes; lists of replicas are the longest.
 const VALUE_BYTES_MAX: usize = 16 * 1024;
+/// How long one listing of all topics confirms an absence. Listings are expensive at a large
+/// source, and a missing topic is requested by name several times in this period.
+const LISTING_VALID: Duration = Duration::from_secs(25);
 /// Oldest Fetch with record batches; an older source cannot be mirrored.
 const FETCH_MIN: i16 = 4;
 
@@ -98,11 +103,19 @@ pub(super) async fn named(
         let response = client
             .metadata(&MetadataTopics::Names(chunk.to_vec()))
             .await?;
+        let mut unlisted = client.unlisted.lock();
+        unlisted.retain(|_, at| at.elapsed() < LISTING_VALID);
         for topic in &response.topics {
             let Some(name) = topic.name.as_ref().map(Str::detach) else {
                 continue;
             };
-            missing |= topic.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0;
+            let is_unknown = topic.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0;
+            if is_unknown && unlisted.contains_key(&name) && knows_its_cluster(&response) {
+                answers.insert(name, TopicAnswer::Absent);
+                continue;
+            }
+            unlisted.remove(&name);
+            missing |= is_unknown;
             let answer = match source_topic(topic) {
                 Ok(present) => TopicAnswer::Present(present),
                 Err(why) => TopicAnswer::Unknown(why),
@@ -140,6 +153,7 @@ async fn confirm_absences(
             && !listed.contains(&**name)
         {
             *answer = TopicAnswer::Absent;
+            client.unlisted.lock().insert(name.clone(), Instant::now());
         }
     }
     Ok(())
