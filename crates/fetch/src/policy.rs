@@ -144,6 +144,11 @@ pub trait FetchPolicy: Send + Sync + 'static {
     /// Options of the Fetches.
     fn options(&self) -> FetchOptions;
 
+    /// The rack to send, so that the leader can name a preferred read replica (KIP-392).
+    fn rack(&self) -> Str {
+        Str::EMPTY
+    }
+
     /// Opens the connection of a fetcher, and proves that it leads to the right cluster.
     fn connect(
         &self,

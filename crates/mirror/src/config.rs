@@ -379,6 +379,11 @@ impl MirrorConfig {
             cluster_id: self.source_cluster_id(),
             connection: ConnectionSettings {
                 bootstrap_servers: self.bootstrap_servers(),
+                client_id: self
+                    .text("client.id")
+                    .filter(|it| !it.is_empty())
+                    .map(Str::from),
+                client_rack: self.text("client.rack").unwrap_or_default().into(),
                 credentials: self.credentials(broker),
                 allowed_addresses: broker.allowed_addresses.clone(),
                 request_timeout_ms: self.int32("request.timeout.ms"),

@@ -16,6 +16,7 @@ mod partition_response;
 mod partition_state;
 mod policy;
 mod proof;
+mod read_replica;
 #[cfg(test)]
 mod testing;
 mod threads;

@@ -65,6 +65,10 @@ impl fmt::Display for MirrorPartition {
 pub struct ConnectionSettings {
     /// `bootstrap.servers`, each `host:port`, never empty.
     pub bootstrap_servers: Vec<Str>,
+    /// `client.id`; without it each kind of connection has its own.
+    pub client_id: Option<Str>,
+    /// `client.rack`, or empty.
+    pub client_rack: Str,
     /// `security.protocol`, `ssl.*` and `sasl.*`; `None` for plain text.
     pub credentials: Option<Credentials>,
     /// `mirror.source.allowed.addresses` of the broker.

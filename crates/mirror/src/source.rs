@@ -300,12 +300,20 @@ fn cluster_of(settings: &SourceSettings) -> Result<Cluster, String> {
     Ok(Cluster::new(options))
 }
 
-/// Options of every connection to the source; fetchers set a client id of their own.
+impl SourceSettings {
+    /// The configured client id, or the mirror's name after a `prefix` for the kind of connection.
+    pub(crate) fn client_id(&self, prefix: &str) -> Str {
+        let default = || format!("{prefix}mirrorName-{}", self.mirror).into();
+        self.connection.client_id.clone().unwrap_or_else(default)
+    }
+}
+
+/// Options of every connection to the source.
 fn connection_options(settings: &SourceSettings) -> ConnectionOptions {
     let connection = &settings.connection;
     let or = |ms: Option<Duration>, default: u64| ms.unwrap_or(Duration::from_millis(default));
     ConnectionOptions {
-        client_id: Str::from(format!("mirrorName-{}", &*settings.mirror)),
+        client_id: settings.client_id(""),
         connect_timeout: or(positive_ms(connection.connect_timeout_ms), 10_000),
         request_timeout: or(positive_ms(connection.request_timeout_ms.into()), 30_000),
         receive_buffer_bytes: u32::try_from(connection.receive_buffer_bytes)

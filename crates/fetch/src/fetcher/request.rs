@@ -18,6 +18,8 @@ use crate::{
 
 /// First version in which a replica names itself with its epoch.
 const REPLICA_STATE_FROM: i16 = 15;
+/// First version with the rack of a consumer.
+const RACK_FROM: i16 = 11;
 
 impl<P: FetchPolicy> Fetcher<P> {
     pub(super) async fn send(
@@ -148,6 +150,9 @@ impl<P: FetchPolicy> Fetcher<P> {
         };
         if version < FETCH_SESSIONS_FROM {
             (request.session_id, request.session_epoch) = (0, -1);
+        }
+        if version >= RACK_FROM {
+            request.rack_id = self.policy.rack();
         }
         if version < REPLICA_STATE_FROM {
             request.replica_id = options.replica_id;

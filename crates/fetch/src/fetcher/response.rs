@@ -27,7 +27,7 @@ pub(super) struct ResponseState {
     number: u64,
     /// By partition the last response that spoke of it.
     answered_in: Vec<u64>,
-    /// By partition the last response with records or an error for it.
+    /// By partition the last response with records, an error or a redirect for it.
     served_in: Vec<u64>,
 }
 
@@ -261,7 +261,7 @@ impl<P: FetchPolicy> Fetcher<P> {
         }
         self.told.touched.push(index);
         let code = ErrorCode(start.error_code);
-        if bytes > 0 || code != ErrorCode::NONE {
+        if bytes > 0 || code != ErrorCode::NONE || start.preferred_read_replica >= 0 {
             self.response.served_in[index] = self.response.number;
             self.size_limits.served(Scope::Partition(index));
         }

@@ -75,6 +75,15 @@ fn protocol(value: &ConfigValue) -> Result<(), String> {
 }
 
 const PROTOCOLS: &str = "must be one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL";
+
+fn short_name(value: &ConfigValue) -> Result<(), String> {
+    match value {
+        ConfigValue::Text(text) if text.len() > 1024 => Err("must be at most 1024 bytes".into()),
+        _ => Ok(()),
+    }
+}
+
+const SHORT_NAME: Validator = Validator::Rule(short_name, "must be at most 1024 bytes");
 const ACL_RULES: Validator = Validator::Rule(acl_rules, "must be a list of rules");
 const ADDRESSES: Validator = Validator::Rule(addresses, "must be a list of host:port");
 const REGEXES: Validator =
@@ -142,6 +151,20 @@ pub static KEYS: &[ConfigDef] = &[
         "Id of the source cluster. Filled at the first contact, then it cannot be changed.",
     )
     .importance(Importance::High),
+    key(
+        "client.id",
+        Text,
+        None,
+        "Client id of all connections to the source.",
+    )
+    .valid(SHORT_NAME),
+    key(
+        "client.rack",
+        Text,
+        None,
+        "Rack sent to the source, which may then name a nearby replica to fetch from.",
+    )
+    .valid(SHORT_NAME),
     key(
         "request.timeout.ms",
         Int,

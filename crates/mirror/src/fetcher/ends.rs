@@ -1,6 +1,6 @@
 //! Asks the source where the logs end of which no Fetch tells: at each refresh, and every second
 //! while our own throttles or the order of catch-up keep partitions waiting. So the lag, and what a
-//! failover would lose, stay true. Decides nothing.
+//! failover would lose, stay true. Also finds read replicas that lag behind their leader.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use tracing::debug;
 use super::lag::Exchange;
 use super::mirror::MirrorPlane;
 use super::partition_state::{LogEnds, PartitionFetchState};
-use crate::source::{AskError, SourceClient, list_bounds};
+use crate::source::{AskError, list_bounds};
 
 /// Shortest time between two rounds.
 const ROUND_EVERY: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ pub(super) async fn keep_fresh(mirror: Arc<MirrorPlane>) {
         for (node, partitions) in due(&mirror) {
             let mirror = mirror.clone();
             let ask = async move {
-                if let Err(e) = log_ends(&mirror.source(), node, &partitions).await {
+                if let Err(e) = log_ends(&mirror, node, &partitions).await {
                     debug!(mirror = %mirror.name(), node = node.0, "log ends are not known: {e}");
                 }
             };
@@ -51,7 +51,8 @@ fn due(mirror: &MirrorPlane) -> BTreeMap<NodeId, Vec<Arc<PartitionFetchState>>> 
     let mut by_node: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
     for partition in mirror.partitions() {
         let told = partition.tracker.lock().progress.last_fetch_ms;
-        if told.is_none_or(|ms| now - ms >= ENDS_AFTER_MS)
+        let uses_follower = partition.with(|s| s.read_replica.is_some());
+        if (uses_follower || told.is_none_or(|ms| now - ms >= ENDS_AFTER_MS))
             && partition.is_live()
             && let Some(leader) = partition.with(|s| s.leader)
         {
@@ -62,10 +63,11 @@ fn due(mirror: &MirrorPlane) -> BTreeMap<NodeId, Vec<Arc<PartitionFetchState>>> 
 }
 
 async fn log_ends(
-    source: &SourceClient,
+    mirror: &MirrorPlane,
     node: NodeId,
     partitions: &[Arc<PartitionFetchState>],
 ) -> Result<(), AskError> {
+    let source = &mirror.source();
     let handle = source.note_broker(source.cluster()?.broker(node).await)?;
     for chunk in partitions.chunks(ENDS_CHUNK) {
         let names: Vec<(Str, i32)> = chunk
@@ -82,6 +84,13 @@ async fn log_ends(
                     local: partition.local.log().log_end_offset(),
                 };
                 partition.tracker.lock().listed(ends, at);
+                if partition.with(|s| {
+                    s.read_replica
+                        .as_mut()
+                        .is_some_and(|it| it.is_stale(ends, sent))
+                }) {
+                    mirror.return_to_leader(partition, "the replica lags");
+                }
             }
         }
     }

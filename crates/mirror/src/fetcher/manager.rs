@@ -19,6 +19,7 @@ use super::ends;
 use super::mirror::MirrorPlane;
 use super::partition_state::PartitionFetchState;
 use super::policy::{FetcherError, MirrorPolicy};
+use super::read_replica;
 use crate::seam::{FailureKind, FetchFailure, Reachability, SourceTopic};
 use crate::source::{AskError, SourceClient, source_topic};
 use crate::supervise::supervise;
@@ -148,7 +149,13 @@ impl MirrorFetcherManager {
         if let Some(when) = self.check_content(&partitions) {
             at(when);
         }
-        if refreshed {
+        let uses_followers = partitions
+            .iter()
+            .any(|p| p.with(|s| s.read_replica.is_some()));
+        if uses_followers {
+            at(Instant::now() + read_replica::CHECK_EVERY);
+        }
+        if refreshed || uses_followers {
             self.mirror.ends_wanted.notify_one();
         }
         if let Some(when) = self.place(&partitions) {
@@ -204,6 +211,7 @@ impl MirrorFetcherManager {
         let FetcherKey { broker, index } = ended.key;
         debug!(mirror = %self.mirror.name(), node = broker.0, fetcher = index, "{text}");
         for partition in &ended.partitions {
+            self.mirror.return_to_leader(partition, &text);
             partition.with(|s| s.set_leader(None));
             partition.tracker.lock().set_error(&text, now);
         }
@@ -224,8 +232,8 @@ impl MirrorFetcherManager {
         let partitions = self.mirror.partitions();
         let placement = Placement::new(&partitions, self.fetchers_per_broker());
         for partition in partitions {
-            let leader = partition.with(|s| s.leader);
-            if leader.is_some_and(|l| self.fetcher_of(&placement, &partition, l.node) == key) {
+            let node = partition.with(|s| s.fetch_from());
+            if node.is_some_and(|it| self.fetcher_of(&placement, &partition, it) == key) {
                 let failure = FetchFailure {
                     kind: FailureKind::Limited,
                     text: text.clone(),
@@ -386,10 +394,10 @@ impl MirrorFetcherManager {
         let mut groups: BTreeMap<FetcherKey, Vec<Arc<PartitionFetchState>>> = BTreeMap::new();
         for partition in partitions {
             // One that is new to its fetcher waits outside: joining is what ends a long poll.
-            let leader = partition.with(|s| s.leader.filter(|_| s.placed || !s.is_unchecked()));
-            if let Some(leader) = leader {
+            let node = partition.with(|s| s.fetch_from().filter(|_| s.placed || !s.is_unchecked()));
+            if let Some(node) = node {
                 partition.with(|s| s.placed = true);
-                let key = self.fetcher_of(&placement, partition, leader.node);
+                let key = self.fetcher_of(&placement, partition, node);
                 groups.entry(key).or_default().push(partition.clone());
             }
         }

@@ -73,6 +73,8 @@ pub(super) struct MirrorPlane {
     log_ends_due: AtomicBool,
     /// Asks for a round of [`super::ends`].
     pub(super) ends_wanted: Notify,
+    /// When a partition last had to leave a read replica.
+    pub(super) follower_failed_at: Mutex<Option<Instant>>,
     /// Of all mirrors.
     pub(super) throttles: Arc<ArcSwap<Throttles>>,
     wake: Notify,
@@ -115,6 +117,7 @@ impl MirrorPlane {
             wrong_cluster: Mutex::default(),
             log_ends_due: AtomicBool::new(false),
             ends_wanted: Notify::new(),
+            follower_failed_at: Mutex::default(),
             throttles,
             wake: Notify::new(),
             replicas,

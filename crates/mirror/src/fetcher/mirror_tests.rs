@@ -66,6 +66,8 @@ fn settings() -> SourceSettings {
         cluster_id: None,
         connection: ConnectionSettings {
             bootstrap_servers: vec!["127.0.0.1:1".into()],
+            client_id: None,
+            client_rack: "".into(),
             credentials: None,
             allowed_addresses: Vec::new(),
             request_timeout_ms: 1_000,

@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use super::lag::{Exchange, Lag};
 use super::proof::OverlapProof;
+use super::read_replica::ReadReplica;
 use super::watchdog::Watchdog;
 use crate::seam::{FetchProgress, MirrorPartition, PartitionAssignment};
 
@@ -202,6 +203,8 @@ pub(super) struct FetchState {
     pub(super) log_start_due: Option<i64>,
     /// `None` = ask for metadata.
     pub(super) leader: Option<SourceLeader>,
+    /// The follower that this leader has named.
+    pub(super) read_replica: Option<ReadReplica>,
     /// Not asked for before.
     pub(super) blocked_until: Option<Instant>,
     /// It waits because nothing moved, which fresh metadata does not change.
@@ -229,12 +232,16 @@ impl FetchState {
         if leader.is_some() && leader != self.leader {
             self.check_due = true;
         }
+        if leader != self.leader {
+            self.read_replica = None;
+        }
         self.leader = leader;
     }
 
     /// The broker to fetch from.
     pub(super) fn fetch_from(&self) -> Option<NodeId> {
-        self.leader.map(|it| it.node)
+        let leader = self.leader?.node;
+        Some(self.read_replica.map_or(leader, |it| it.node))
     }
 
     /// The control plane lets it go on; true when it was suspended.
@@ -298,6 +305,7 @@ impl PartitionFetchState {
             suspended: false,
             log_start_due: None,
             leader: None,
+            read_replica: None,
             blocked_until: None,
             stalled: false,
             check_due: true,

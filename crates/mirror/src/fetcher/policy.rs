@@ -148,13 +148,14 @@ impl FetchPolicy for MirrorPolicy {
         }
     }
 
+    fn rack(&self) -> Str {
+        self.mirror.rack()
+    }
+
     /// Connects and makes sure that this is still the cluster the mirror was made for.
     async fn connect(&self, key: FetcherKey) -> Result<Connection, FetcherError> {
         let settings = self.mirror.settings();
-        let client_id = Str::from(format!(
-            "fetcherId-{}-mirrorName-{}",
-            key.index, &*settings.mirror
-        ));
+        let client_id = settings.client_id(&format!("fetcherId-{}-", key.index));
         let timeout_ms = u64::try_from(settings.connection.socket_timeout_ms).unwrap_or(0);
         let timeout = Duration::from_millis(timeout_ms.max(SOCKET_TIMEOUT_MS_MIN));
         let cluster = self.source.cluster().map_err(AskError::from)?;
@@ -300,6 +301,9 @@ impl FetchPolicy for MirrorPolicy {
         }
         let from = requested_from(partition, requested.offset);
         let has_records = start.records_len.is_some_and(|len| len > 0);
+        if let Some(node) = NodeId(start.preferred_read_replica).known() {
+            self.mirror.use_read_replica(partition, node, ends.source);
+        }
         if has_records && !may_take(partition, from, requested.begun) {
             return None;
         }
@@ -325,8 +329,9 @@ impl FetchPolicy for MirrorPolicy {
         response: PartitionResponse,
     ) -> Finished<PartitionProgress> {
         let begun = response.begun;
+        let is_redirect = response.start.preferred_read_replica >= 0;
         let bytes = response.start.records_len.unwrap_or(0);
-        let progress = match response.finish() {
+        let mut progress = match response.finish() {
             Ok(progress) => progress,
             Err(error) => {
                 self.mirror.append_failed(partition, error);
@@ -339,7 +344,12 @@ impl FetchPolicy for MirrorPolicy {
             self.mirror.wake();
             return Finished::Unused;
         }
-        partition.with(|s| s.bytes_min = progress.cut_batch_bytes);
+        partition.with(|s| {
+            s.bytes_min = progress.cut_batch_bytes;
+            if let Some(replica) = s.read_replica.as_mut().filter(|_| !is_redirect) {
+                progress.high_watermark = replica.responded(progress.high_watermark);
+            }
+        });
         if progress.proven {
             let behind = self.served(partition, &progress).offsets_left > 0;
             partition.with(|s| s.overlap.proven(begun, behind));
@@ -373,6 +383,11 @@ impl FetchPolicy for MirrorPolicy {
             partition.name(),
             code.message()
         );
+        // A follower learns the high watermark a moment after the leader.
+        if code != ErrorCode::OFFSET_NOT_AVAILABLE && self.mirror.return_to_leader(partition, &text)
+        {
+            return AfterError::Nothing;
+        }
         match on_error(code) {
             OnError::FindLeader => self.find_leader(partition, tags, &text),
             OnError::RefreshTopic => self.refresh_topic(partition, &text),
@@ -399,7 +414,9 @@ impl FetchPolicy for MirrorPolicy {
             diverging.end_offset,
             partition.local.log().log_end_offset()
         );
-        self.mirror.diverged(partition, text);
+        if !self.mirror.return_to_leader(partition, &text) {
+            self.mirror.diverged(partition, text);
+        }
     }
 
     fn record_progress(&self, progress: Vec<(Arc<PartitionFetchState>, PartitionProgress)>) {

@@ -262,8 +262,7 @@ impl Work {
 
     async fn connect(&self, leader: NodeId) -> Result<Connection, String> {
         let cluster = self.source.cluster().map_err(|e| e.to_string())?;
-        // A quota of the source on the mirror's client id is not used up by this one.
-        let client_id = Str::from(format!("verify-mirrorName-{}", self.settings.mirror));
+        let client_id = self.settings.client_id("verify-");
         let timeout = cluster.options().connection.request_timeout;
         cluster
             .open_dedicated(leader, client_id, timeout)
