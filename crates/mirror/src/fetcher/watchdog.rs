@@ -86,9 +86,7 @@ impl Watchdog {
         } else if read_committed && self.stable_end == self.local_end {
             Some("waiting for an open transaction at the source (read_committed)")
         } else {
-            Some(
-                "waiting for the next batch: it has not arrived whole, or other partitions go first",
-            )
+            Some("waiting for the next batch: it is incomplete, or other partitions go first")
         }
     }
 }

@@ -182,6 +182,21 @@ async fn a_batch_that_never_comes_whole_is_asked_for_ever_more_seldom() {
     world.stop().await;
 }
 
+/// In a fetch session, a partition whose remote read timed out is missing from the response.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_partition_that_a_session_omits_is_requested_with_a_smaller_size() {
+    let source = Fake::start(16).await;
+    source.state.lock().grants_sessions = true;
+    source.lie(|_, asked, data| {
+        if asked.partition_max_bytes > 1 << 20 {
+            data.records = Some(Records::EMPTY);
+        }
+    });
+    let world = mirrored(&source).await;
+    assert_eq!(world.bytes("t"), batch(0, 4, 10, "first"));
+    world.stop().await;
+}
+
 /// A source that answers at once and brings nothing was asked 6,000 times a second.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_source_that_answers_at_once_with_nothing_is_not_asked_all_the_time() {

@@ -46,16 +46,19 @@ fn a_reassignment_does_not_stop_the_mirror(source: &Kafka, tarn: &Tarn) {
     tarn.add_topics("m", "moved");
     tarn.await_caught_up(&cluster, "moved", 1, LIMIT);
     // Broker 2 does not exist, so the reassignment never ends.
-    let plan = json!({"version": 1, "partitions": [{"topic": "moved", "partition": 0, "replicas": [1, 2]}]});
+    let partition = json!({"topic": "moved", "partition": 0, "replicas": [1, 2]});
+    let plan = json!({"version": 1, "partitions": [partition]});
     let config = fs::read_to_string(source.data_dir().with_file_name("server.properties")).unwrap();
     let zookeeper = config
         .lines()
         .find_map(|it| it.strip_prefix("zookeeper.connect="))
         .unwrap();
-    let mut shell = jars::java("2.1.1", 64, &Logging::write(tarn.dir(), "WARN"));
+    // The jars of 2.1.1 lack a dependency of the ZooKeeper shell.
+    let mut shell = jars::java("2.8.2", 64, &Logging::write(tarn.dir(), "WARN"));
     shell.args(["org.apache.zookeeper.ZooKeeperMain", "-server", zookeeper]);
     shell.args(["create", "/admin/reassign_partitions", &plan.to_string()]);
     let output = process::run(shell, LIMIT).unwrap();
+    assert_eq!(output.code, 0, "{output:?}");
     wait::until(LIMIT, "the leader has a new epoch", || {
         cluster.produce_many("moved", 1, 100, 100, json!({}));
         let batches = segments::batches(&source.partition_dir("moved", 0)).unwrap();
