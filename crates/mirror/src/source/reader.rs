@@ -11,7 +11,7 @@ use tarn_wire::messages::FetchRequest;
 use tarn_wire::messages::fetch_request::FetchPartition;
 use tarn_wire::{ErrorCode, VersionRange};
 
-use super::{SourceClient, source_error};
+use super::{REMOTE_READ_WAIT_MS, SourceClient, source_error};
 use crate::seam::{
     MirrorPartition, PartitionAssignment, Source, SourceError, SourceLog, TopicAnswer,
 };
@@ -55,7 +55,9 @@ impl SourceReader {
         Ok(SourceReader {
             connection: connection.map_err(|e| source_error(&e))?,
             partition,
-            leader_epoch: found.leader_epoch.unwrap_or_default().0,
+            leader_epoch: client
+                .fencing_epoch(found.leader_epoch.unwrap_or_default())
+                .0,
             fetch_bytes: FETCH_BYTES_MAX,
         })
     }
@@ -63,6 +65,7 @@ impl SourceReader {
     async fn fetch(&mut self, offset: i64) -> Result<Bytes, SourceError> {
         let mut request = FetchRequest {
             replica_id: -1,
+            max_wait_ms: REMOTE_READ_WAIT_MS,
             max_bytes: self.fetch_bytes,
             session_epoch: -1,
             ..Default::default()
