@@ -2,6 +2,7 @@
 # Measures Tarn beside a real Kafka and beside MirrorMaker 2 and builds docs/performance.md from the figures.
 #   bin/bench.sh SCENARIO|GOAL…|all [--against kafka,mm2|none] [--rounds N] [--json FILE] [--force] [--again] [--profile] [--scale F]
 #   bin/bench.sh list              what there is;  bin/bench.sh report: only builds the report;  bin/bench.sh settings: tries the rivals' settings;
+#   bin/bench.sh recovery [FILTER] timing goals of the recovery commands and TLS limits, which have no peer
 #   bin/bench.sh --help            every option
 # Run it on a machine that does nothing else. Needs Rust, a C compiler, a JDK of version 17 or newer and Maven; as root it can raise the limit of
 # open files that goals with thousands of partitions want. What is measured and how: docs/performance.md.
@@ -10,6 +11,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 command -v cargo >/dev/null || { echo "bench.sh: Rust is missing: install it with rustup" >&2; exit 1; }
 [ $# -gt 0 ] || set -- --help
+[ "$1" != recovery ] || exec bench/recovery.sh "${@:2}"
 target=${CARGO_TARGET_DIR:-$PWD/target}
 # The harness's dependencies switch on features in crates that tarn uses too. Built together with it,
 # tarn would be another program than users run; so each is built by a command of its own, tarn by the

@@ -1,188 +1,185 @@
 #!/usr/bin/env bash
-# Runs every test: those in the crates, those of the log once more under memcheck, then the black-box cases against real Kafkas, standard clients and the tarn program.
-#   bin/test.sh [FILTER]        FILTER: only tests whose name contains it; `clients`: clients in Java, C, Python, JavaScript and Go beside a real Kafka
-#   bin/test.sh storm [--long]  only the storm: 50,000 broken requests, or 5 million; STORM_SEED=N makes a run again
-#   bin/test.sh memcheck        only the storage tests under valgrind's memcheck
-# Under memcheck all storage tests run, with TARN_MEMCHECK=1: those that repeat a step do it less often (`sized` in crates/log/src/tests.rs).
-# TARN_TEST_NOFILE=1024 gives every node of the black-box cases that limit of open files.
-# Installs what is missing when it may (root and a known package manager), else says in one sentence what to install. Nothing is skipped in
-# silence: what could not run is counted and named at the end; with CI=true that is a failure unless the machine lacks the device for it.
+# Runs the tests and prints the time of each phase. See docs/testing.md.
+#   bin/test.sh                  crate tests and the core black-box cases against a real Kafka
+#   bin/test.sh FILTER           black-box cases whose name contains FILTER; if there are none, crate tests
+#   bin/test.sh crates [FILTER]  crate tests only
+#   bin/test.sh remaining        the black-box cases that are not core cases
+#   bin/test.sh lint             rustfmt, clippy, shellcheck and tidy
+#   bin/test.sh full             all of the above, then memcheck, gates, storm and rolling-upgrade
+#   bin/test.sh memcheck | gates | storm [--long] | rolling-upgrade
+#   bin/test.sh soak [FILTER]    the long forms listed in tests/soak.txt
+# shellcheck disable=SC2317  # The functions are called through `phase`.
 set -uo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 
-if [ "${1:-}" = storm ]; then
-  # The ceilings are for the program that users run.
-  cargo build --release -q -p tarn-cli || exit 1
-  export TARN_BIN=${TARN_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/tarn}
-  [ "${2:-}" != --long ] || export STORM_REQUESTS=${STORM_REQUESTS:-5000000}
-  exec cargo test -q --workspace --test storm -- --nocapture --test-threads=1
-fi
+core='^(broker|crash|failover|fidelity|readd|cluster::(failover|mirror)|combined::(failover|requests))::'
+previous_release=4652932
 
-filter=${1:-}
-not_run=$(mktemp)
-trap 'kill $(jobs -p) 2>/dev/null; rm -f "$not_run" "$not_run.memcheck"' EXIT
-export TARN_NOT_RUN=$not_run
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+# Always the whole workspace: another selection changes the features of dependencies and rebuilds them.
+crates=(--workspace --exclude tarn-tests)
+work=$(mktemp -d)
+trap 'jobs -p | xargs -r kill 2>/dev/null; rm -rf "$work"' EXIT
+export TARN_NOT_RUN=$work/not-run
+export TARN_KAFKA_LIBS=${TARN_KAFKA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tarn/kafka}/4.3.1/libs
+export AWS_EC2_METADATA_DISABLED=true
 failed=()
+times=()
 
-# ---- what the tests need ----
-
-java_major() { java -version 2>&1 | sed -n 's/.* version "\([0-9]*\)\(\.\([0-9]*\)\)\{0,1\}.*/\1/p' | head -1; }
-jdk_is_there() { command -v javac >/dev/null && [ "$(java_major)" -ge 17 ] 2>/dev/null; }
-
-missing() { # the things that are missing, one a line
-  jdk_is_there || echo jdk
-  command -v mvn >/dev/null || echo maven
-  command -v cc >/dev/null || echo cc
-  command -v make >/dev/null || echo make
-  command -v valgrind >/dev/null || echo valgrind
-  command -v curl >/dev/null || echo curl
-  command -v openssl >/dev/null || echo openssl
-  python3 -c 'import venv, ensurepip' 2>/dev/null || echo python
-  command -v npm >/dev/null || echo node
-  command -v go >/dev/null || echo go
-  { command -v prometheus && command -v promtool; } >/dev/null || echo prometheus
-}
-
-packages() { # package manager, thing: names of its packages
-  case $1:$2 in
-    apt-get:jdk) echo "$(apt-cache show openjdk-21-jdk-headless >/dev/null 2>&1 && echo openjdk-21-jdk-headless || echo openjdk-17-jdk-headless)" ;;
-    dnf:jdk|zypper:jdk) echo java-21-openjdk-devel ;;
-    apk:jdk) echo openjdk21-jdk ;;
-    pacman:jdk) echo jdk21-openjdk ;;
-    apt-get:cc) echo gcc g++ libc6-dev ;;
-    apk:cc) echo gcc g++ musl-dev ;;
-    *:cc) echo gcc gcc-c++ ;;
-    apt-get:python) echo python3 python3-venv ;;
-    *:python) echo python3 ;;
-    *:node) echo nodejs npm ;;
-    apt-get:go) echo golang-go ;;
-    dnf:go) echo golang ;;
-    apt-get:prometheus) ;; # see unpack_prometheus
-    dnf:prometheus) echo golang-github-prometheus ;;
-    zypper:prometheus) echo golang-github-prometheus-prometheus ;;
-    *) echo "$2" ;;
-  esac
-}
-
-unpack_prometheus() ( # the two programs alone: installing Debian's package would start a service
-  dir=$(mktemp -d) && cd "$dir" || exit 1
-  trap 'rm -rf "$dir"' EXIT
-  chown _apt . 2>/dev/null
-  # From Debian 13 on promtool is a package of its own.
-  for name in prometheus promtool; do
-    [ -e usr/bin/$name ] || { apt-get download -qq $name && dpkg-deb -x ${name}_*.deb .; } || exit 1
-  done
-  install usr/bin/prometheus usr/bin/promtool /usr/local/bin
-)
-
-install_missing() {
-  local manager thing list=()
-  for manager in apt-get dnf zypper apk pacman; do command -v $manager >/dev/null && break; manager=; done
-  if [ -z "$manager" ] || [ "$(id -u)" != 0 ]; then return 1; fi
-  [ $manager != apt-get ] || apt-get update -qq
-  if [[ $manager = apt-get && $(missing) == *prometheus* ]]; then unpack_prometheus; fi
-  for thing in $(missing); do list+=($(packages $manager $thing)); done
-  echo "installing ${list[*]}"
-  case $manager in
-    apt-get) DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends "${list[@]}" >/dev/null ;;
-    dnf|zypper) $manager install -y -q "${list[@]}" ;;
-    apk) apk add --no-progress -q "${list[@]}" ;;
-    pacman) pacman -S --noconfirm --needed "${list[@]}" >/dev/null ;;
-  esac
-}
-
-command -v cargo >/dev/null || { echo "the tests need Rust: install it with rustup and run this again" >&2; exit 1; }
-if [ -n "$(missing)" ]; then install_missing || true; fi
-for thing in $(missing); do
-  case $thing in
-    cc|make) echo "the tests need a C compiler and make: install gcc and make, or run this as root" >&2; exit 1 ;;
-    jdk|maven) echo "the black-box tests need a JDK of version 17 or newer and Maven: install them, or run this as root" >&2; black_box_reason="no $thing" ;;
-    python|node|go) echo "the cases with clients of every language need Python 3 with venv, Node.js with npm, and Go 1.24: install $thing, or run this as root" >&2 ;;
-    openssl) echo "the tests make key stores with openssl: install it, or run this as root" >&2; exit 1 ;;
-    prometheus) echo "the cases of alerts need prometheus and promtool: install them, or run this as root" >&2 ;;
-    curl) echo "the case of the runbook needs curl: install it, or run this as root" >&2; exit 1 ;;
-    valgrind) echo "the regression gates and memcheck need valgrind: install it, or run this as root" >&2 ;;
-  esac
-done
-
-# ---- the tests ----
-
-run() { # title, command…
-  local title=$1; shift
+phase() { # title, command…
+  local title=$1 began=$SECONDS code=0; shift
   echo "== $title"
-  "$@" || failed+=("$title")
-}
-
-gates() { # instruction and allocation counts of the hot paths against the committed baseline
-  "${CARGO_TARGET_DIR:-target}/release/tarn-gates"
-  local code=$?
-  [ $code != 3 ] || { echo "instruction counts of the regression gates: no valgrind" >> "$not_run"; code=0; }
+  "$@" || { code=1; failed+=("$title"); }
+  times+=("$(printf '%5d s  %s' $((SECONDS - began)) "$title")")
   return $code
 }
 
-memcheck() { # arguments of cargo that choose the packages: the tests of the log under valgrind
+finish() {
+  if [ -s "$TARN_NOT_RUN" ]; then
+    echo "== could not run"
+    sort -u "$TARN_NOT_RUN"
+    # CI excuses only a case that needs a device which the machine lacks.
+    if [ "${CI:-}" = true ] && grep -qv ': device: ' "$TARN_NOT_RUN"; then failed+=("cases that could not run"); fi
+  fi
+  printf '%s\n' "== times" "${times[@]}"
+  printf '%5d s  total\n' $SECONDS
+  [ ${#failed[@]} = 0 ] || { printf 'FAILED: %s\n' "${failed[@]}"; exit 1; }
+  echo "all tests passed"
+  exit 0
+}
+
+required() { phase "$@" || finish; }
+
+prepare() {
+  required "install dependencies" tests/install.sh cc make openssl curl jdk maven
+  required "fetch Kafka" bin/fetch-kafka.sh
+}
+
+# Cases report a missing client language or Prometheus themselves, as "could not run".
+install_clients() { tests/install.sh python node go prometheus || true; }
+
+build_tarn() { [ -n "${TARN_BIN:-}" ] || required "build tarn" cargo build -q --workspace --bin tarn; }
+build_cases() { required "build the black-box cases" cargo test -q --workspace --test blackbox --no-run; }
+build_release() { required "release build" cargo build --release -q -p tarn-cli -p tarn-gates; }
+
+cargo_test() { # arguments of cargo test; fails if no test ran
+  cargo test --no-fail-fast "$@" | tee "$work/output" || return 1
+  grep -qE '^test result: .* [1-9][0-9]* passed' "$work/output" || { echo "No test matches the filter." >&2; return 1; }
+}
+
+list_cases() { cargo test -q --workspace --test blackbox -- --list "$@" | sed -n 's/: test$//p'; }
+cases() { cargo_test --workspace --test blackbox -- --test-threads="${TARN_TEST_THREADS:-3}" "$@"; }
+
+selected_cases() { # arguments of grep
+  local names
+  mapfile -t names < <(list_cases | grep -E "$@")
+  [ ${#names[@]} -gt 0 ] && cases --exact "${names[@]}"
+}
+
+crate_tests() { # filter…
+  required "build the crate tests" cargo test -q "${crates[@]}" --no-run
+  phase "crate tests" cargo_test -q "${crates[@]}" -- "$@"
+}
+
+lint() {
+  required "install shellcheck" tests/install.sh cc make shellcheck
+  { cargo fmt --version && cargo clippy --version; } >/dev/null ||
+    required "install rustfmt and clippy" rustup component add rustfmt clippy
+  phase rustfmt cargo fmt --check
+  phase clippy cargo clippy -q --workspace --all-targets -- -D warnings
+  phase shellcheck shellcheck .ci/run bin/test.sh tests/install.sh bench/recovery.sh
+  phase tidy tidy
+}
+
+tidy() { cargo build -q --workspace --bin xtask && "$target/debug/xtask" tidy; }
+
+memcheck() { # the tests of the log under valgrind
   local tests options output background code=0
   # The two processes take about the same time; what is not named here runs in the second one.
   local first=(tests::cleaning tests::model tests::rot)
-  cargo test -q "$@" --lib --no-run || return 1
-  tests=$(cargo test "$@" --lib --no-run 2>&1 | sed -n 's/.*(\(.*tarn_log-.*\))$/\1/p')
+  cargo test -q "${crates[@]}" --lib --no-run || return 1
+  tests=$(cargo test "${crates[@]}" --lib --no-run 2>&1 | sed -n 's/.*(\(.*tarn_log-.*\))$/\1/p')
   tests=$(realpath "$tests") || return 1
   # Without fair turns a thread that loops keeps the others of its test waiting for minutes.
   options=(-q --tool=memcheck --fair-sched=try --error-exitcode=1
     --leak-check=full --show-leak-kinds=definite --errors-for-leak-kinds=definite)
   local -x TARN_MEMCHECK=1
-  output=$not_run.memcheck
+  output=$work/memcheck
   (cd crates/log && exec valgrind "${options[@]}" "$tests" -q --test-threads=1 "${first[@]}") \
     > "$output" 2>&1 &
   background=$!
   (cd crates/log && exec valgrind "${options[@]}" "$tests" -q --test-threads=1 \
     "${first[@]/#/--skip=}") || code=1
-  wait $background || code=1
+  wait "$background" || code=1
   cat "$output"
-  return $code
+  return "$code"
 }
 
-if [ "$filter" = memcheck ]; then
-  command -v valgrind >/dev/null || exit 1
-  memcheck -p tarn-log && echo "memcheck passed"
-  exit $?
-fi
-run "tests in the crates" cargo test --workspace --exclude tarn-tests --no-fail-fast -q -- --skip bytes_equal_those_of_kafkas_own_classes ${filter:+"$filter"}
-if [ -z "$filter" ] && command -v valgrind >/dev/null; then
-  run "storage tests under memcheck" memcheck --workspace --exclude tarn-tests
-elif [ -z "$filter" ]; then
-  echo "storage tests under memcheck: no valgrind" >> "$not_run"
-fi
-# The release build of the product: the gates add no feature to a dependency, so that this is the
-# program of a plain `-p tarn-cli` and of bin/bench.sh. The counts hold for this profile only.
-run "the program under test" cargo build --release -q -p tarn-cli -p tarn-gates
-if [ -z "$filter" ] || [[ regression-gates == *"$filter"* ]]; then run "regression gates" gates; fi
-if [ -z "${black_box_reason:-}" ] && ! bin/fetch-kafka.sh; then black_box_reason="the jars of Kafka could not be fetched"; fi
-if [ -n "${black_box_reason:-}" ]; then
-  cargo test -q --workspace --test blackbox -- --list 2>/dev/null | sed -n "s/: test$/: $black_box_reason/p" >> "$not_run"
-  echo "bytes_equal_those_of_kafkas_own_classes: $black_box_reason" >> "$not_run"
-else
-  # The same packages as above, so that cargo builds nothing a second time.
-  libs=${TARN_KAFKA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tarn/kafka}/4.3.1/libs
-  TARN_KAFKA_LIBS=$libs run "our bytes against Kafka's own classes" \
-    cargo test --workspace --exclude tarn-tests --test kafka_jar -q -- ${filter:+"$filter"}
-  export TARN_BIN=${TARN_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/tarn}
-  run "black-box cases" cargo test --workspace --test blackbox --test storm --no-fail-fast -- \
-    --test-threads="${TARN_TEST_THREADS:-2}" ${filter:+"$filter"}
-fi
+# The storm's ceilings and the gates' counts hold for the release build only.
+storm() { TARN_BIN=${TARN_BIN:-$target/release/tarn} cargo_test -q --workspace --test storm -- --nocapture --test-threads=1; }
 
-# ---- the account ----
+rolling_upgrade() {
+  local tree=$target/released/$previous_release
+  if [ -z "${TARN_TEST_FORMER_BIN:-}" ]; then
+    mkdir -p "$tree" && git archive "$previous_release" | tar -xC "$tree" &&
+      (cd "$tree" && cargo build -q -p tarn-cli --target-dir target) || return 1
+  fi
+  TARN_TEST_FORMER_BIN=${TARN_TEST_FORMER_BIN:-$tree/target/debug/tarn} \
+    cases --include-ignored combined::upgrade::rolling one_node_becomes_three
+}
 
-if [ -s "$not_run" ]; then
-  echo "== could not run: $(sort -u "$not_run" | wc -l)"
-  sort -u "$not_run"
-  # A case says `device: …` when the machine lacks what it needs; anything else must not be missing in CI.
-  if [ "${CI:-}" = true ] && grep -qv ': device: ' "$not_run"; then failed+=("cases that could not run"); fi
-else
-  echo "== could not run: 0"
-fi
-if [ ${#failed[@]} -gt 0 ]; then
-  printf 'FAILED: %s\n' "${failed[@]}"
-  exit 1
-fi
-echo "all tests passed"
+long_form() ( # a row of tests/soak.txt
+  [ -z "$3" ] || export "${3?}"
+  local test=(--test "$1")
+  [ "$1" != lib ] || test=(--lib)
+  if [ "$1" = storm ]; then build_release; storm; return; fi
+  cargo_test --workspace "${test[@]}" -- --include-ignored --nocapture --test-threads=1 "$2"
+)
+
+soak() { # filter
+  local rows row test filter setting
+  mapfile -t rows < <(grep -v '^#' tests/soak.txt | grep -F -- "$1")
+  [ ${#rows[@]} -gt 0 ] || failed+=("no row of tests/soak.txt matches the filter")
+  for row in "${rows[@]}"; do
+    read -r test filter setting <<< "$row"
+    phase "$filter ($setting)" long_form "$test" "$filter" "$setting"
+  done
+}
+
+command -v cargo >/dev/null || { echo "The tests need Rust. Install it with rustup." >&2; exit 1; }
+case $#:${1:-} in
+  0: | 1:)
+    prepare; build_tarn; crate_tests; build_cases
+    phase "core cases" selected_cases "$core" ;;
+  1:remaining)
+    prepare; install_clients; build_tarn; build_cases
+    phase "remaining cases" selected_cases -v "$core" ;;
+  [12]:crates) prepare; crate_tests "${@:2}" ;;
+  1:lint) lint ;;
+  1:memcheck)
+    required "install valgrind" tests/install.sh cc make valgrind
+    phase memcheck memcheck ;;
+  1:gates | 1:regression-gates)
+    required "install valgrind" tests/install.sh cc valgrind; build_release
+    phase gates "$target/release/tarn-gates" ;;
+  [12]:storm)
+    [ "${2:-}" != --long ] || export STORM_REQUESTS=${STORM_REQUESTS:-5000000}
+    prepare; build_release
+    phase storm storm ;;
+  1:rolling-upgrade) prepare; build_tarn; phase "rolling upgrade" rolling_upgrade ;;
+  1:full)
+    for part in "" lint remaining memcheck gates storm rolling-upgrade; do
+      phase "bin/test.sh $part" bin/test.sh "$part"
+    done ;;
+  [12]:soak) prepare; install_clients; build_tarn; soak "${2:-}" ;;
+  1:[!-]*)
+    prepare; build_cases
+    if [ -n "$(list_cases "$1")" ]; then
+      install_clients; build_tarn
+      phase "black-box cases" cases "$1"
+    else
+      crate_tests "$1"
+    fi ;;
+  *) sed -n 's/^#   //p' bin/test.sh >&2; exit 2 ;;
+esac
+finish

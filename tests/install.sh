@@ -1,0 +1,76 @@
+#!/usr/bin/env bash
+# Installs the named test dependencies that are missing, if run as root with a known package manager.
+# Exits with 1 and names those that are still missing.
+#   tests/install.sh cc make openssl curl jdk maven python node go prometheus valgrind shellcheck
+set -uo pipefail
+wanted=("$@")
+
+java_major() { java -version 2>&1 | sed -n 's/.* version "\([0-9]*\)\(\.\([0-9]*\)\)\{0,1\}.*/\1/p' | head -1; }
+jdk_is_there() { command -v javac >/dev/null && [ "$(java_major)" -ge 17 ] 2>/dev/null; }
+
+is_installed() {
+  case $1 in
+    jdk) jdk_is_there ;;
+    maven) command -v mvn ;;
+    python) python3 -c 'import venv, ensurepip' ;;
+    node) command -v npm ;;
+    prometheus) command -v prometheus && command -v promtool ;;
+    *) command -v "$1" ;;
+  esac >/dev/null 2>&1
+}
+
+missing() {
+  local thing
+  for thing in "${wanted[@]}"; do is_installed "$thing" || echo "$thing"; done
+}
+
+packages() { # package manager, thing: names of its packages
+  case $1:$2 in
+    apt-get:jdk) apt-cache show openjdk-21-jdk-headless >/dev/null 2>&1 && echo openjdk-21-jdk-headless || echo openjdk-17-jdk-headless ;;
+    dnf:jdk|zypper:jdk) echo java-21-openjdk-devel ;;
+    apk:jdk) echo openjdk21-jdk ;;
+    pacman:jdk) echo jdk21-openjdk ;;
+    apt-get:cc) echo gcc g++ libc6-dev ;;
+    apk:cc) echo gcc g++ musl-dev ;;
+    *:cc) echo gcc gcc-c++ ;;
+    apt-get:python) echo python3 python3-venv ;;
+    *:python) echo python3 ;;
+    *:node) echo nodejs npm ;;
+    apt-get:go) echo golang-go ;;
+    dnf:go) echo golang ;;
+    apt-get:prometheus) ;; # see unpack_prometheus
+    dnf:prometheus) echo golang-github-prometheus ;;
+    zypper:prometheus) echo golang-github-prometheus-prometheus ;;
+    *) echo "$2" ;;
+  esac
+}
+
+unpack_prometheus() ( # the two programs alone: installing Debian's package would start a service
+  dir=$(mktemp -d) && cd "$dir" || exit 1
+  trap 'rm -rf "$dir"' EXIT
+  chown _apt . 2>/dev/null
+  # From Debian 13 on promtool is a package of its own.
+  for name in prometheus promtool; do
+    [ -e usr/bin/$name ] || { apt-get download -qq $name && dpkg-deb -x ${name}_*.deb .; } || exit 1
+  done
+  install usr/bin/prometheus usr/bin/promtool /usr/local/bin
+)
+
+install_missing() {
+  local manager thing names list=()
+  for manager in apt-get dnf zypper apk pacman; do command -v $manager >/dev/null && break; manager=; done
+  if [ -z "$manager" ] || [ "$(id -u)" != 0 ]; then return 1; fi
+  [ "$manager" != apt-get ] || apt-get update -qq
+  if [[ $manager = apt-get && $(missing) == *prometheus* ]]; then unpack_prometheus; fi
+  for thing in $(missing); do read -ra names <<< "$(packages "$manager" "$thing")"; list+=("${names[@]}"); done
+  echo "installing ${list[*]}"
+  case $manager in
+    apt-get) DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends "${list[@]}" >/dev/null ;;
+    dnf|zypper) $manager install -y -q "${list[@]}" ;;
+    apk) apk add --no-progress -q "${list[@]}" ;;
+    pacman) pacman -S --noconfirm --needed "${list[@]}" >/dev/null ;;
+  esac
+}
+
+[ -z "$(missing)" ] || install_missing
+[ -z "$(missing)" ] || { echo "Missing: $(missing | xargs). Install them (the JDK must be 17 or newer), or run this as root." >&2; exit 1; }
