@@ -1,0 +1,206 @@
+//! Kafka's admin requests, as sequences need them.
+
+use anyhow::{Result, ensure};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::{self as m, BrokerId, GroupId, TopicName};
+use tarn_model::{Settings, TOPIC};
+use tarn_tests::raw::RawClient;
+
+use super::client::{Client, check};
+
+const CONFIG: &str = "segment.bytes";
+const GROUP: &str = "g";
+const READER: &str = "User:reader-";
+const TOPIC_RESOURCE: i8 = 2;
+const TOPIC_CONFIG_SOURCE: i8 = 1;
+const LITERAL: i8 = 3;
+const READ: i8 = 3;
+const ALLOW: i8 = 3;
+
+fn topic() -> TopicName {
+    TopicName(TOPIC.into())
+}
+
+/// `done` is the error of a request that has already taken effect.
+fn check_or(code: i16, done: ResponseError) -> Result<()> {
+    if code == done.code() {
+        Ok(())
+    } else {
+        check(code)
+    }
+}
+
+impl Client {
+    pub(super) fn create_topic(
+        &self,
+        partitions: usize,
+        configs: &[(&'static str, &'static str)],
+    ) -> Result<()> {
+        let configs = configs.iter().map(|&(name, value)| {
+            m::create_topics_request::CreatableTopicConfig::default()
+                .with_name(name.into())
+                .with_value(Some(value.into()))
+        });
+        let topic = m::create_topics_request::CreatableTopic::default()
+            .with_name(topic())
+            .with_num_partitions(partitions as i32)
+            .with_replication_factor(-1)
+            .with_configs(configs.collect());
+        let response = self.call(
+            5,
+            &m::CreateTopicsRequest::default().with_topics(vec![topic]),
+        )?;
+        check_or(
+            response.topics[0].error_code,
+            ResponseError::TopicAlreadyExists,
+        )
+    }
+
+    pub(super) fn grow(&self, count: usize) -> Result<()> {
+        let topic = m::create_partitions_request::CreatePartitionsTopic::default()
+            .with_name(topic())
+            .with_count(count as i32)
+            .with_assignments(None);
+        let request = m::CreatePartitionsRequest::default()
+            .with_topics(vec![topic])
+            .with_timeout_ms(5000);
+        check_or(
+            self.call(2, &request)?.results[0].error_code,
+            ResponseError::InvalidPartitions,
+        )
+    }
+
+    pub(super) fn reassign(&self, brokers: &[i32]) -> Result<()> {
+        use m::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+        let replicas = Vec::from_iter(brokers.iter().copied().map(BrokerId));
+        let partitions = self.partitions(TOPIC)?.into_iter().map(|it| {
+            ReassignablePartition::default()
+                .with_partition_index(it.partition_index)
+                .with_replicas(Some(replicas.clone()))
+        });
+        let topic = ReassignableTopic::default()
+            .with_name(topic())
+            .with_partitions(partitions.collect());
+        let request = m::AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]);
+        let response = self.call(0, &request)?;
+        check(response.error_code)?;
+        response.responses[0]
+            .partitions
+            .iter()
+            .try_for_each(|it| check(it.error_code))?;
+        for it in self.partitions(TOPIC)? {
+            ensure!(
+                it.replica_nodes == replicas && it.isr_nodes.len() == replicas.len(),
+                "{it:?}"
+            );
+        }
+        Ok(())
+    }
+
+    /// Partitions whose preferred leader is not in sync keep their leader.
+    pub(super) fn elect(&self) -> Result<()> {
+        let request = m::ElectLeadersRequest::default().with_topic_partitions(None);
+        check(self.call(2, &request)?.error_code)
+    }
+
+    pub(super) fn set_config(&self, value: i64) -> Result<()> {
+        let config = m::incremental_alter_configs_request::AlterableConfig::default()
+            .with_name(CONFIG.into())
+            .with_value(Some(value.to_string().into()));
+        let resource = m::incremental_alter_configs_request::AlterConfigsResource::default()
+            .with_resource_type(TOPIC_RESOURCE)
+            .with_resource_name(TOPIC.into())
+            .with_configs(vec![config]);
+        let request = m::IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        check(self.call(1, &request)?.responses[0].error_code)
+    }
+
+    pub(super) fn grant(&self, user: usize) -> Result<()> {
+        let acl = m::create_acls_request::AclCreation::default()
+            .with_resource_type(TOPIC_RESOURCE)
+            .with_resource_name(TOPIC.into())
+            .with_resource_pattern_type(LITERAL)
+            .with_principal(format!("{READER}{user}").into())
+            .with_host("*".into())
+            .with_operation(READ)
+            .with_permission_type(ALLOW);
+        let request = m::CreateAclsRequest::default().with_creations(vec![acl]);
+        check(self.call(2, &request)?.results[0].error_code)
+    }
+
+    pub(super) fn revoke(&self, user: usize) -> Result<()> {
+        let filter = m::delete_acls_request::DeleteAclsFilter::default()
+            .with_resource_type_filter(TOPIC_RESOURCE)
+            .with_resource_name_filter(Some(TOPIC.into()))
+            .with_pattern_type_filter(LITERAL)
+            .with_principal_filter(Some(format!("{READER}{user}").into()))
+            .with_host_filter(None)
+            .with_operation(READ)
+            .with_permission_type(ALLOW);
+        let request = m::DeleteAclsRequest::default().with_filters(vec![filter]);
+        check(self.call(2, &request)?.filter_results[0].error_code)
+    }
+
+    fn coordinator(&self) -> Result<RawClient> {
+        let response = self.call(
+            3,
+            &m::FindCoordinatorRequest::default().with_key(GROUP.into()),
+        )?;
+        check(response.error_code)?;
+        self.connect(response.node_id.0)
+    }
+
+    pub(super) fn commit(&self, offset: i64) -> Result<()> {
+        use m::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+        let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
+        let topic = OffsetCommitRequestTopic::default()
+            .with_name(topic())
+            .with_partitions(vec![partition]);
+        let request = m::OffsetCommitRequest::default()
+            .with_group_id(GroupId(GROUP.into()))
+            .with_topics(vec![topic]);
+        check(self.coordinator()?.call(8, &request)?.topics[0].partitions[0].error_code)
+    }
+
+    pub(super) fn settings(&self) -> Result<Settings> {
+        let request = m::OffsetFetchRequest::default()
+            .with_group_id(GroupId(GROUP.into()))
+            .with_topics(None);
+        let offsets = self.coordinator()?.call(7, &request)?;
+        check(offsets.error_code)?;
+
+        let resource = m::describe_configs_request::DescribeConfigsResource::default()
+            .with_resource_type(TOPIC_RESOURCE)
+            .with_resource_name(TOPIC.into())
+            .with_configuration_keys(Some(vec![CONFIG.into()]));
+        let request = m::DescribeConfigsRequest::default().with_resources(vec![resource]);
+        let described = self.call(4, &request)?.results.remove(0);
+        check_or(described.error_code, ResponseError::UnknownTopicOrPartition)?;
+        let config = described
+            .configs
+            .iter()
+            .find(|it| it.config_source == TOPIC_CONFIG_SOURCE);
+
+        let request = m::DescribeAclsRequest::default()
+            .with_resource_type_filter(TOPIC_RESOURCE)
+            .with_resource_name_filter(Some(TOPIC.into()))
+            .with_pattern_type_filter(LITERAL)
+            .with_principal_filter(None)
+            .with_host_filter(None)
+            .with_operation(READ)
+            .with_permission_type(ALLOW);
+        let response = self.call(2, &request)?;
+        check(response.error_code)?;
+        let acls = response.resources.iter().flat_map(|it| &it.acls);
+        Ok(Settings {
+            config: config.and_then(|it| it.value.as_ref()?.parse().ok()),
+            readers: acls
+                .filter_map(|it| it.principal.strip_prefix(READER)?.parse().ok())
+                .collect(),
+            offset: offsets
+                .topics
+                .first()
+                .map(|it| it.partitions[0].committed_offset),
+        })
+    }
+}

@@ -1,0 +1,211 @@
+//! A minimal Kafka client for sequences: metadata, produce and fetch. It never retries.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::{Context, Result, bail, ensure};
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::messages::metadata_response::MetadataResponsePartition as Partition;
+use kafka_protocol::messages::{InitProducerIdRequest, MetadataRequest, describe_quorum_request};
+use kafka_protocol::protocol::Request;
+use kafka_protocol::records::{self, RecordBatchDecoder, RecordBatchEncoder};
+use kafka_protocol::{ResponseError, messages::TopicName};
+use tarn_model::{Batch, Log, Produced, Record, TOPIC};
+use tarn_tests::raw::{self, RawClient, Topic};
+
+use super::nodes::Layout;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) fn check(code: i16) -> Result<()> {
+    match ResponseError::try_from_code(code) {
+        Some(error) => bail!("{error:?}"),
+        None => Ok(()),
+    }
+}
+
+pub(super) struct Client {
+    pub(super) layout: Layout,
+    /// The brokers that are up. Requests that any broker serves go to the first.
+    pub(super) brokers: Vec<i32>,
+}
+
+impl Client {
+    pub(super) fn connect(&self, id: i32) -> Result<RawClient> {
+        ensure!(id > 0, "no leader");
+        let client = RawClient::connect_within(self.layout.broker(id), REQUEST_TIMEOUT);
+        let client = client.with_context(|| format!("broker {id}"))?;
+        client.set_read_limit(REQUEST_TIMEOUT)?;
+        Ok(client)
+    }
+
+    pub(super) fn call<R: Request>(&self, version: i16, request: &R) -> Result<R::Response> {
+        self.connect(*self.brokers.first().context("no broker is up")?)?
+            .call(version, request)
+    }
+
+    /// The number of live brokers and the partitions of all topics, as broker `id` sees them.
+    fn metadata(&self, id: i32) -> Result<(usize, BTreeMap<String, Vec<Partition>>)> {
+        let response = self
+            .connect(id)?
+            .call(9, &MetadataRequest::default().with_topics(None))?;
+        let topics = response.topics.into_iter().map(|mut topic| {
+            topic.partitions.sort_by_key(|it| it.partition_index);
+            (topic.name.unwrap_or_default().to_string(), topic.partitions)
+        });
+        Ok((response.brokers.len(), topics.collect()))
+    }
+
+    pub(super) fn partitions(&self, topic: &str) -> Result<Vec<Partition>> {
+        let (_, mut topics) = self.metadata(*self.brokers.first().context("no broker is up")?)?;
+        topics
+            .remove(topic)
+            .with_context(|| format!("no topic {topic}"))
+    }
+
+    pub(super) fn check_in_sync(&self) -> Result<()> {
+        for id in &self.brokers {
+            let (live, topics) = self.metadata(*id)?;
+            ensure!(
+                live == self.brokers.len(),
+                "broker {id} sees {live} live brokers"
+            );
+            for (topic, partitions) in topics {
+                for it in partitions {
+                    ensure!(
+                        it.leader_id.0 > 0 && it.isr_nodes.len() == it.replica_nodes.len(),
+                        "{topic}-{} has leader {:?} and ISR {:?} of {:?}",
+                        it.partition_index,
+                        it.leader_id,
+                        it.isr_nodes,
+                        it.replica_nodes
+                    );
+                }
+            }
+        }
+        let topic = describe_quorum_request::TopicData::default()
+            .with_topic_name(TopicName("__cluster_metadata".into()))
+            .with_partitions(vec![Default::default()]);
+        let request =
+            describe_quorum_request::DescribeQuorumRequest::default().with_topics(vec![topic]);
+        let response = self.call(1, &request)?;
+        check(response.error_code)?;
+        let quorum = &response.topics[0].partitions[0];
+        let in_sync = quorum
+            .current_voters
+            .iter()
+            .filter(|it| it.log_end_offset >= quorum.high_watermark);
+        ensure!(
+            in_sync.count() == self.layout.topology.controllers as usize,
+            "{quorum:?}"
+        );
+        Ok(())
+    }
+
+    pub(super) fn producer_id(&self) -> Result<i64> {
+        let response = self.call(
+            4,
+            &InitProducerIdRequest::default().with_transactional_id(None),
+        )?;
+        check(response.error_code).map(|()| response.producer_id.0)
+    }
+
+    pub(super) fn produce(&self, batch: &Batch, value_bytes: usize) -> Result<Produced> {
+        let partitions = self.partitions(TOPIC)?;
+        let partition = partitions
+            .get(batch.partition)
+            .context("no such partition")?;
+        let mut leader = self.connect(partition.leader_id.0)?;
+        let acks = if batch.producer.is_some() { -1 } else { 1 };
+        let (topic, bytes) = (Topic::Name(TOPIC.into()), encode(batch, value_bytes)?);
+        let response = raw::produce(
+            &mut leader,
+            &topic,
+            partition.partition_index,
+            bytes,
+            acks,
+            9,
+        )?;
+        let response = response.context("no response")?;
+        match ResponseError::try_from_code(response.code) {
+            None => Ok(Produced::At(response.offset)),
+            Some(ResponseError::PolicyViolation) => Ok(Produced::ReadOnly),
+            Some(ResponseError::OutOfOrderSequenceNumber | ResponseError::UnknownProducerId) => {
+                Ok(Produced::OutOfSequence)
+            }
+            Some(error) => bail!("{error:?} {:?} from {partition:?}", response.text),
+        }
+    }
+
+    pub(super) fn consume(&self, topic: &str) -> Result<Vec<Log>> {
+        let name = Topic::Name(topic.into());
+        let read = |partition: &Partition| {
+            let (mut leader, mut log) = (self.connect(partition.leader_id.0)?, Log::default());
+            loop {
+                let (index, offset) = (partition.partition_index, log.end);
+                let data = raw::fetch_once(&mut leader, &name, index, offset, 1 << 20, true, 0)?;
+                check(data.error_code)?;
+                decode(data.records.unwrap_or_default(), &mut log)?;
+                if log.end >= data.last_stable_offset || log.end == offset {
+                    return anyhow::Ok(log);
+                }
+            }
+        };
+        let named =
+            |it: &Partition| read(it).with_context(|| format!("{topic}-{}", it.partition_index));
+        self.partitions(topic)?.iter().map(named).collect()
+    }
+}
+
+fn encode(batch: &Batch, value_bytes: usize) -> Result<Bytes> {
+    let timestamp = UNIX_EPOCH.elapsed()?.as_millis() as i64;
+    let record = |(index, record): (i32, &Record)| records::Record {
+        transactional: false,
+        control: false,
+        delete_horizon: false,
+        partition_leader_epoch: -1,
+        producer_id: batch.producer.map_or(-1, |it| it.id),
+        producer_epoch: batch.producer.map_or(-1, |it| it.epoch),
+        sequence: batch.producer.map_or(-1, |it| it.sequence) + index,
+        timestamp_type: records::TimestampType::Creation,
+        timestamp,
+        offset: index.into(),
+        key: Some(record.key.to_string().into()),
+        value: (!record.tombstone).then(|| format!("{:value_bytes$}", record.id).into()),
+        headers: [("id".into(), Some(record.id.to_string().into()))]
+            .into_iter()
+            .collect(),
+    };
+    let all = Vec::from_iter((0..).zip(&batch.records).map(record));
+    let options = records::RecordEncodeOptions {
+        version: 2,
+        compression: records::Compression::None,
+    };
+    let mut bytes = BytesMut::new();
+    RecordBatchEncoder::encode(&mut bytes, &all, &options)?;
+    Ok(bytes.freeze())
+}
+
+/// Appends whole batches to `log`. A wrong checksum is an error.
+pub(super) fn decode(mut bytes: Bytes, log: &mut Log) -> Result<()> {
+    let number =
+        |bytes: Option<&Bytes>| anyhow::Ok(str::from_utf8(bytes.context("null")?)?.parse()?);
+    while !bytes.is_empty() {
+        let header = bytes.clone();
+        let records = RecordBatchDecoder::decode(&mut bytes)?.records;
+        let int = |at: usize| header[at..at + 4].try_into().map(i32::from_be_bytes);
+        let base = i64::from_be_bytes(header[..8].try_into()?);
+        log.batches.push((base, int(12)?, int(17)?.cast_unsigned()));
+        log.end = base + i64::from(int(23)?) + 1;
+        for it in records.iter().filter(|it| !it.control) {
+            let id = number(it.headers.values().flatten().next())?;
+            let record = Record {
+                id,
+                key: number(it.key.as_ref())?,
+                tombstone: it.value.is_none(),
+            };
+            log.records.push((it.offset, record));
+        }
+    }
+    Ok(())
+}

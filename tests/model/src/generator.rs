@@ -1,0 +1,320 @@
+//! Draws the next step from the scenario's weights, among the steps that the model can judge.
+
+use crate::cluster::{Admin, Command, Damage, Outage};
+use crate::random::Random;
+use crate::scenario::Scenario;
+use crate::state::{Expected, Role, Side, SideState, State};
+
+/// Number of idempotent producers.
+pub(crate) const PRODUCERS: usize = 3;
+/// Number of keys. It is small, so that keys are overwritten.
+pub(crate) const KEYS: u32 = 6;
+const PARTITIONS_MAX: usize = 4;
+
+/// A kind of step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    /// Writes to the active side.
+    Write,
+    /// Writes to the former source after a failover.
+    WriteToOldSide,
+    /// Writes with `acks=1`, also to a mirror or to a cluster without a majority.
+    WriteUnacknowledged,
+    /// Writes tombstones.
+    DeleteKeys,
+    /// Sends a producer's last batch again, as after a lost acknowledgement.
+    Resend,
+    /// Replaces a producer by a new one.
+    RestartProducer,
+    /// Rolls segments and waits for the cleaner. It makes the topic a compacted one.
+    Clean,
+    /// Runs a mirror command.
+    Command(Command),
+    /// Repeats any earlier mirror command, whether or not it still makes sense.
+    Repeat,
+    /// Creates, checks and deletes a drill.
+    Drill,
+    /// Adds a partition.
+    Grow,
+    /// Reassigns the partitions.
+    Reassign,
+    /// Runs a preferred leader election.
+    Elect,
+    /// Changes a topic config.
+    SetConfig,
+    /// Grants or revokes a permission.
+    SetAcl,
+    /// Commits a group offset, forwards or backwards.
+    CommitOffset,
+    /// Stops or kills one node.
+    StopNode,
+    /// Stops or kills any set of nodes, in any order.
+    StopNodes,
+    /// Fills a broker's disk.
+    FillDisk,
+    /// Damages a broker's disk.
+    Damage(Damage),
+    /// Starts a minimal majority, or all nodes.
+    Start,
+    /// Kills and restarts a node while a mirror command is being carried out.
+    CrashDuringCommand,
+    /// Waits for longer than the session timeout.
+    Idle,
+    /// Waits for the mirror to catch up and checks both sides.
+    Verify,
+}
+
+/// Each operation, the percentage of seeds that use it, and its base weight.
+pub(crate) const OPERATIONS: &[(Operation, usize, usize)] = &[
+    (Operation::Write, 100, 8),
+    (Operation::WriteToOldSide, 50, 8),
+    (Operation::WriteUnacknowledged, 30, 3),
+    (Operation::DeleteKeys, 50, 3),
+    (Operation::Resend, 25, 4),
+    (Operation::RestartProducer, 25, 2),
+    (Operation::Clean, 35, 6),
+    (Operation::Command(Command::Add), 100, 8),
+    (Operation::Command(Command::Pause), 35, 5),
+    (Operation::Command(Command::Resume), 100, 8),
+    (Operation::Command(Command::Remove), 90, 10),
+    (Operation::Command(Command::Promote), 40, 8),
+    (Operation::Repeat, 50, 4),
+    (Operation::Drill, 20, 3),
+    (Operation::Grow, 25, 1),
+    (Operation::Reassign, 25, 2),
+    (Operation::Elect, 30, 2),
+    (Operation::SetConfig, 25, 2),
+    (Operation::SetAcl, 25, 3),
+    (Operation::CommitOffset, 25, 3),
+    (Operation::StopNode, 70, 5),
+    (Operation::StopNodes, 40, 3),
+    (Operation::FillDisk, 12, 3),
+    (Operation::Damage(Damage::Empty), 12, 3),
+    (Operation::Damage(Damage::Stale), 15, 8),
+    (Operation::Damage(Damage::Corrupt), 10, 3),
+    (Operation::Damage(Damage::MissingPartition), 10, 3),
+    (Operation::Start, 100, 4),
+    (Operation::CrashDuringCommand, 25, 0),
+    (Operation::Idle, 15, 1),
+    (Operation::Verify, 70, 2),
+];
+
+/// What follows a mirror command that took effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Then {
+    Verify,
+    ContinueAfterMs(u64),
+    Crash(i32),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// One batch to every partition.
+    Write {
+        producer: usize,
+        keys: Vec<u32>,
+        tombstones: bool,
+    },
+    WriteUnacknowledged,
+    Resend {
+        producer: usize,
+    },
+    RestartProducer(usize),
+    Clean {
+        rounds: usize,
+    },
+    Command {
+        command: Command,
+        consent: bool,
+        then: Then,
+    },
+    Drill,
+    Admin(Admin),
+    Down(Outage, Vec<i32>),
+    Damage(Damage, i32),
+    Up(Vec<i32>),
+    Idle,
+    Verify,
+}
+
+pub(crate) struct Generator<'a> {
+    scenario: &'a Scenario,
+    random: Random,
+    commands: Vec<(Side, Command)>,
+}
+
+impl<'a> Generator<'a> {
+    pub(crate) fn new(scenario: &'a Scenario) -> Self {
+        let commands = vec![(Side::B, Command::Add)];
+        Self {
+            scenario,
+            random: scenario.random.clone(),
+            commands,
+        }
+    }
+
+    /// Some step is always possible: either a node can start or the active side takes writes.
+    pub(crate) fn next(&mut self, state: &State) -> (Side, Step) {
+        let weights = self.scenario.weights.iter();
+        let urn = Vec::from_iter(weights.flat_map(|(it, weight)| vec![*it; *weight]));
+        loop {
+            let operation = urn[self.random.below(urn.len())];
+            let side = Side::BOTH[usize::from(self.random.percent(self.scenario.focus))];
+            if let Some(step) = self.draw(operation, side, state) {
+                return step;
+            }
+        }
+    }
+
+    fn draw(&mut self, operation: Operation, side: Side, state: &State) -> Option<(Side, Step)> {
+        use Operation as Op;
+        let side = match operation {
+            Op::Write | Op::DeleteKeys | Op::Resend | Op::Grow => state.active,
+            Op::SetConfig | Op::SetAcl | Op::CommitOffset => state.active,
+            Op::WriteToOldSide => state.active.other(),
+            Op::Start if state[side].down.is_empty() => side.other(),
+            Op::Command(Command::Add) => side,
+            Op::Command(_) | Op::Drill => state.active.other(),
+            Op::Repeat => {
+                let (side, command) = self.commands[self.random.below(self.commands.len())];
+                return Some((side, self.command(side, command, false, state)?));
+            }
+            _ => side,
+        };
+        let own = &state[side];
+        let step = match operation {
+            Op::Command(command) => {
+                let consent = command == Command::Add && self.random.percent(self.scenario.consent);
+                let expected = state.expected(side, command, consent);
+                let is_useful = matches!(expected, Expected::Accepted | Expected::Either)
+                    && (command == Command::Add) != own.is_mirror();
+                is_useful.then(|| self.command(side, command, consent, state))??
+            }
+            Op::StopNode | Op::StopNodes | Op::FillDisk => self.outage(operation, own)?,
+            Op::Damage(damage) => self.damage(damage, own)?,
+            Op::Start => self.start(own)?,
+            Op::WriteUnacknowledged => Step::WriteUnacknowledged,
+            Op::RestartProducer => Step::RestartProducer(self.random.below(PRODUCERS)),
+            Op::Idle => Step::Idle,
+            Op::Verify => Step::Verify,
+            _ if own.is_available() => self.request(operation, own)?,
+            _ => return None,
+        };
+        Some((side, step))
+    }
+
+    /// A client request to a cluster that is available.
+    fn request(&mut self, operation: Operation, own: &SideState) -> Option<Step> {
+        use Operation as Op;
+        let random = &mut self.random;
+        let producer = random.below(PRODUCERS);
+        let partitions = own.ledgers.len();
+        Some(match operation {
+            Op::Drill if own.is_mirror() && own.prepared => Step::Drill,
+            Op::Elect => Step::Admin(Admin::Elect),
+            Op::Reassign if own.down.is_empty() && own.topology.brokers > 1 => {
+                let mut brokers = random.shuffled(own.topology.broker_ids());
+                brokers.truncate(brokers.len() - usize::from(!own.narrowed && random.percent(60)));
+                Step::Admin(Admin::Reassign(brokers))
+            }
+            _ if own.role != Role::Writable => return None,
+            Op::Write | Op::WriteToOldSide | Op::DeleteKeys => {
+                let mut keys = random.shuffled(0..KEYS);
+                keys.truncate(1 + random.below(3));
+                Step::Write {
+                    producer,
+                    keys,
+                    tombstones: operation == Op::DeleteKeys,
+                }
+            }
+            Op::Resend if !self.scenario.compacted => Step::Resend { producer },
+            Op::Clean => Step::Clean {
+                rounds: random.pick([2, 2, 6]),
+            },
+            Op::Grow if partitions < PARTITIONS_MAX => Step::Admin(Admin::Grow(partitions + 1)),
+            Op::SetConfig => Step::Admin(Admin::SetConfig(2_000_000 + random.below(1000) as i64)),
+            Op::SetAcl => Step::Admin(Admin::SetAcl(random.below(2), random.percent(50))),
+            Op::CommitOffset => {
+                let offset = random.below(own.ledgers[0].end() as usize + 1);
+                Step::Admin(Admin::CommitOffset(offset as i64))
+            }
+            _ => return None,
+        })
+    }
+
+    fn command(
+        &mut self,
+        side: Side,
+        command: Command,
+        consent: bool,
+        state: &State,
+    ) -> Option<Step> {
+        let own = &state[side];
+        let needs_source = matches!(command, Command::Add | Command::Promote);
+        if !own.is_available() || (needs_source && !state[side.other()].is_available()) {
+            return None;
+        }
+        self.commands.push((side, command));
+        let then = if self.scenario.uses(Operation::CrashDuringCommand) && self.random.percent(50) {
+            Then::Crash(self.running(own)[0])
+        } else if self.random.percent(self.scenario.haste) {
+            Then::ContinueAfterMs(self.random.pick([0, 20, 300, 300]))
+        } else {
+            Then::Verify
+        };
+        Some(Step::Command {
+            command,
+            consent,
+            then,
+        })
+    }
+
+    /// The running nodes in random order.
+    fn running(&mut self, own: &SideState) -> Vec<i32> {
+        let ids = own.topology.node_ids();
+        self.random
+            .shuffled(ids.filter(|id| !own.down.contains_key(id)))
+    }
+
+    fn outage(&mut self, operation: Operation, own: &SideState) -> Option<Step> {
+        let mut nodes = self.running(own);
+        let mut outage = self.random.pick([Outage::Stop, Outage::Kill]);
+        match operation {
+            Operation::StopNodes if self.random.percent(60) => {}
+            Operation::StopNodes => nodes.truncate(1 + self.random.below(nodes.len())),
+            _ if own.down.len() >= (own.topology.brokers as usize / 2).max(1) => return None,
+            Operation::FillDisk => {
+                outage = Outage::FullDisk;
+                nodes.retain(|id| own.topology.broker_ids().contains(id));
+                nodes.truncate(1);
+            }
+            _ => nodes.truncate(1),
+        }
+        (!nodes.is_empty()).then_some(Step::Down(outage, nodes))
+    }
+
+    /// One disk at a time is damaged, so an intact copy of every acknowledged record remains.
+    fn damage(&mut self, damage: Damage, own: &SideState) -> Option<Step> {
+        let topology = &own.topology;
+        let node = self.random.shuffled(topology.broker_ids())[0];
+        // A voter's disk may be replaced only while the other voters run.
+        let loses_votes = matches!(damage, Damage::Empty | Damage::Stale)
+            && topology.controller_ids().contains(&node);
+        let others_run = own.down.keys().all(|id| *id == node);
+        let is_survivable = topology.brokers > 1
+            && own.damaged.is_none()
+            && (!loses_votes || (topology.controllers > 1 && others_run));
+        let is_possible = own.down.get(&node) != Some(&Outage::FullDisk)
+            && (damage != Damage::Stale || own.backups.contains(&node));
+        (is_survivable && is_possible).then_some(Step::Damage(damage, node))
+    }
+
+    fn start(&mut self, own: &SideState) -> Option<Step> {
+        let mut nodes = self.random.shuffled(own.down.keys().copied());
+        if !own.is_available() && self.random.percent(70) {
+            let mut after = own.clone();
+            nodes.retain(|id| !after.is_available() && after.down.remove(id).is_some());
+        }
+        (!nodes.is_empty()).then_some(Step::Up(nodes))
+    }
+}

@@ -1,0 +1,202 @@
+//! Mirror commands and what must hold after each.
+
+use std::time::Duration;
+
+use super::Run;
+use crate::cluster::{Admin, Cluster, Command, DRILL_TOPIC, Fault, Log, Outage, Result, TOPIC};
+use crate::generator::Then;
+use crate::ledger::Ledger;
+use crate::state::{Expected, Role, Side};
+
+/// Time for a command that should have no effect to show one.
+const GRACE: Duration = Duration::from_millis(200);
+
+impl<C: Cluster> Run<'_, C> {
+    pub(super) async fn command(
+        &mut self,
+        side: Side,
+        command: Command,
+        consent: bool,
+        then: Then,
+    ) -> Result {
+        if command == Command::Add && self.state[side].role == Role::Writable {
+            self.prepare_failback(side, consent).await?;
+        }
+        let expected = self.state.expected(side, command, consent);
+        if expected == Expected::Accepted {
+            self.insist(side, command).await?;
+        } else if !self.attempt(side, command, expected).await? {
+            return Ok(());
+        }
+        match then {
+            Then::Verify => {}
+            Then::ContinueAfterMs(ms) => self.cluster(side).sleep(Duration::from_millis(ms)).await,
+            Then::Crash(node) => {
+                self.inject(side, node, Fault::Down(Outage::Kill)).await?;
+                self.inject(side, node, Fault::Up).await?;
+            }
+        }
+        let own = &mut self.state[side];
+        match command {
+            Command::Add if !own.is_mirror() => {
+                (own.role, own.prepared, own.caught_up) = (Role::Mirroring, false, false);
+                self.state.active = side.other();
+            }
+            Command::Add | Command::Resume => own.role = Role::Mirroring,
+            Command::Pause => own.role = Role::Paused,
+            Command::Remove => self.fail_over(side).await?,
+            Command::Promote => self.switch_over(side).await?,
+        }
+        match then {
+            Then::Verify => self.verify().await,
+            _ => Ok(()),
+        }
+    }
+
+    /// The runbook's steps before a writable topic is added to a mirror.
+    async fn prepare_failback(&mut self, side: Side, consent: bool) -> Result {
+        let (source, count) = (&self.state[side.other()], self.state[side].ledgers.len());
+        if source.role == Role::Writable && source.ledgers.len() < count {
+            self.change(side.other(), &Admin::Grow(count)).await?;
+        }
+        self.admin(side, &Admin::AllowTruncation(consent)).await
+    }
+
+    /// Runs a command that must be accepted, again if a recent fault makes it fail.
+    async fn insist(&self, side: Side, command: Command) -> Result {
+        let reached = match command {
+            Command::Add | Command::Promote => None,
+            Command::Pause => Some("PAUSED"),
+            Command::Resume => Some("MIRRORING"),
+            Command::Remove => Some("STOPPED"),
+        };
+        let attempt = async |cluster: &C| match (cluster.command(command).await, reached) {
+            // An attempt whose response was lost may have taken effect.
+            (Err(error), Some(state)) => self.check_state(side, state).await.or(Err(error)),
+            (result, _) => result,
+        };
+        self.eventually(side, &format!("accept {command:?}"), attempt)
+            .await
+    }
+
+    /// Runs a command once and returns whether it took effect. If not, nothing may have changed.
+    async fn attempt(&mut self, side: Side, command: Command, expected: Expected) -> Result<bool> {
+        self.verify().await?;
+        let settings = self.settings(side).await?;
+        let result = self.cluster(side).command(command).await;
+        self.note(side, &format!("  expected {expected:?}, got {result:?}"));
+        if result.is_ok() && expected == Expected::Either {
+            return Ok(true);
+        }
+        self.cluster(side).sleep(GRACE).await;
+        let changed = |error| format!("{command:?} must change nothing, but {error}");
+        self.verify().await.map_err(changed)?;
+        if result.is_ok() && expected == Expected::Rejected {
+            return Err(format!(
+                "{side:?} accepted {command:?}, which it must reject"
+            ));
+        }
+        if !self.state[side].is_mirror() {
+            self.await_settings(side, &settings)
+                .await
+                .map_err(changed)?;
+        }
+        Ok(false)
+    }
+
+    /// After `--remove` the side has every record of its source below the reported loss.
+    async fn fail_over(&mut self, side: Side) -> Result {
+        self.await_state(side, "STOPPED").await?;
+        let read = async |cluster: &C| {
+            let (logs, loss) = (
+                cluster.consume(TOPIC).await?,
+                cluster.reported_loss().await?,
+            );
+            if logs.len() != loss.len() || logs.len() < self.state[side].ledgers.len() {
+                return Err(format!("{} partitions, reported are {loss:?}", logs.len()));
+            }
+            let ledgers = logs.iter().enumerate().map(|(index, log)| {
+                let copy = self.check_copy(side, index, log, loss[index]);
+                copy.map_err(|error| format!("partition {index}: {error}; loss from {loss:?}"))
+            });
+            ledgers.collect()
+        };
+        let ledgers = self
+            .eventually(side, "keep its copy in a failover", read)
+            .await?;
+        self.take_over(side, ledgers);
+        Ok(())
+    }
+
+    /// After `--promote` the side has all records and settings of its source.
+    async fn switch_over(&mut self, side: Side) -> Result {
+        self.take_over(side, self.state[side.other()].ledgers.clone());
+        self.state[side].prepared = true;
+        let mut settings = self.settings(side.other()).await?;
+        // The sync never deletes an offset.
+        settings.offset = settings.offset.or(self.settings(side).await?.offset);
+        self.await_settings(side, &settings).await
+    }
+
+    fn take_over(&mut self, side: Side, ledgers: Vec<Ledger>) {
+        (self.state[side].role, self.state[side].ledgers) = (Role::Writable, ledgers);
+        (self.state.active, self.state.written) = (side, false);
+    }
+
+    /// Checks a log that stopped following its source at some point, and returns its ledger.
+    fn check_copy(
+        &self,
+        side: Side,
+        index: usize,
+        log: &Log,
+        lost_from: Option<i64>,
+    ) -> Result<Ledger> {
+        let (own, compacted) = (&self.state[side], self.scenario.compacted);
+        let ledger = |side: Side| {
+            self.state[side]
+                .ledgers
+                .get(index)
+                .cloned()
+                .unwrap_or_default()
+        };
+        let (before, source, found) = (ledger(side), ledger(side.other()), Ledger::of(log));
+        let shared = before.without(&before.without(&source));
+        let end = lost_from.unwrap_or(found.end());
+        if own.prepared && lost_from.is_some_and(|offset| offset < shared.end()) {
+            return Err(format!("it had copied the log up to {}", shared.end()));
+        }
+        // A truncation may remove more than differs, to copy it again.
+        let copy = source.below(if own.prepared {
+            end.max(shared.end())
+        } else {
+            end
+        });
+        let Err(error) = copy.check(log, compacted) else {
+            return Ok(copy);
+        };
+        if !own.prepared && before.check(log, compacted).is_ok() {
+            // The failover came before the truncation.
+            return Ok(before);
+        }
+        // A partial copy of a compacted log lacks records whose successors it has not reached.
+        let is_partial = compacted && !own.caught_up;
+        match is_partial && found.without(&source).without(&before).0.is_empty() {
+            true => Ok(found),
+            false => Err(error),
+        }
+    }
+
+    /// A drill shows what a failover would leave, and does not disturb the mirror.
+    pub(super) async fn drill(&mut self, side: Side) -> Result {
+        self.admin(side, &Admin::CreateDrill).await?;
+        let check = async |cluster: &C| {
+            for (index, log) in cluster.consume(DRILL_TOPIC).await?.iter().enumerate() {
+                self.check_copy(side, index, log, None)?;
+            }
+            Ok(())
+        };
+        self.eventually(side, "show its copy in a drill", check)
+            .await?;
+        self.admin(side, &Admin::DeleteDrill).await
+    }
+}

@@ -1,0 +1,147 @@
+//! Idempotent producers that keep their ids and sequence numbers when they move to the other side.
+
+use std::collections::BTreeMap;
+
+use super::Run;
+use crate::cluster::{Batch, Cluster, Produced, Producer, Result};
+use crate::generator::PRODUCERS;
+use crate::ledger::Record;
+use crate::state::Side;
+
+#[derive(Default)]
+pub(super) struct Producers {
+    clients: [Client; PRODUCERS],
+    records: u32,
+}
+
+#[derive(Default)]
+struct Client {
+    id: Option<i64>,
+    /// The last batch sent to each partition.
+    last: BTreeMap<usize, (Producer, Vec<Record>)>,
+}
+
+impl Producers {
+    pub(super) fn restart(&mut self, client: usize) {
+        self.clients[client] = Client::default();
+    }
+
+    fn record(&mut self, key: u32, tombstone: bool) -> Record {
+        self.records += 1;
+        Record {
+            id: self.records,
+            key,
+            tombstone,
+        }
+    }
+}
+
+impl<C: Cluster> Run<'_, C> {
+    /// Writes one batch to every partition.
+    pub(super) async fn write(
+        &mut self,
+        side: Side,
+        client: usize,
+        keys: &[u32],
+        tombstones: bool,
+    ) -> Result {
+        let id = match self.producers.clients[client].id {
+            Some(id) => id,
+            None => {
+                self.eventually(side, "issue a producer id", C::producer_id)
+                    .await?
+            }
+        };
+        self.producers.clients[client].id = Some(id);
+        for partition in 0..self.state[side].ledgers.len() {
+            let producer = match self.producers.clients[client].last.get(&partition) {
+                None => Producer {
+                    id,
+                    epoch: 0,
+                    sequence: 0,
+                },
+                Some((last, records)) => Producer {
+                    sequence: last.sequence + records.len() as i32,
+                    ..*last
+                },
+            };
+            let records = keys
+                .iter()
+                .map(|key| self.producers.record(*key, tombstones))
+                .collect();
+            self.send(side, client, partition, producer, records)
+                .await?;
+        }
+        self.state.written |= side == self.state.active;
+        Ok(())
+    }
+
+    pub(super) async fn resend(&mut self, side: Side, client: usize) -> Result {
+        for (partition, (producer, records)) in self.producers.clients[client].last.clone() {
+            if partition < self.state[side].ledgers.len() {
+                self.send(side, client, partition, producer, records)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn send(
+        &mut self,
+        side: Side,
+        client: usize,
+        partition: usize,
+        mut producer: Producer,
+        records: Vec<Record>,
+    ) -> Result {
+        let mut batch = Batch {
+            partition,
+            producer: Some(producer),
+            records,
+        };
+        let mut produced = self.produce(side, &batch).await?;
+        if produced == Produced::OutOfSequence {
+            // Its previous batch went to the other side. Clients recover like this (KIP-360).
+            (producer.epoch, producer.sequence) = (producer.epoch + 1, 0);
+            batch.producer = Some(producer);
+            produced = self.produce(side, &batch).await?;
+        }
+        let Produced::At(offset) = produced else {
+            return Err(format!(
+                "{side:?} rejected a write as {produced:?}: {batch:?}"
+            ));
+        };
+        self.state[side.other()].caught_up = false;
+        let acknowledged = self.state[side].ledgers[partition].acknowledge(offset, &batch.records);
+        self.producers.clients[client]
+            .last
+            .insert(partition, (producer, batch.records));
+        acknowledged.map_err(|error| format!("{side:?} partition {partition}: {error}"))
+    }
+
+    async fn produce(&self, side: Side, batch: &Batch) -> Result<Produced> {
+        self.eventually(side, "take a write", async |it| it.produce(batch).await)
+            .await
+    }
+
+    /// Leaves records that only the leader may have. A mirror must reject them.
+    pub(super) async fn write_unacknowledged(&mut self, side: Side) -> Result {
+        // Until an add is verified, a leader may not have heard of it.
+        if self.state[side].is_mirror() && !self.state[side].prepared {
+            return Ok(());
+        }
+        for partition in 0..self.state[side].ledgers.len() {
+            let records = vec![self.producers.record(Record::UNACKNOWLEDGED, false)];
+            let batch = Batch {
+                partition,
+                producer: None,
+                records,
+            };
+            let produced = self.cluster(side).produce(&batch).await;
+            if self.state[side].is_mirror() && matches!(produced, Ok(Produced::At(_))) {
+                return Err(format!("{side:?} is a mirror and took a write"));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,139 @@
+//! Everything a seed fixes before the first step: topologies, the topic, and operation weights.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+
+use crate::generator::{OPERATIONS, Operation};
+use crate::random::Random;
+
+/// The nodes of one cluster. Node ids count from 1, controllers first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Topology {
+    /// Number of brokers, which is also the replication factor.
+    pub brokers: i32,
+    /// Number of controllers.
+    pub controllers: i32,
+    /// Controllers are nodes of their own; otherwise they are brokers too.
+    pub separate_roles: bool,
+    /// The metadata log names the voters (KIP-853), not `controller.quorum.voters`.
+    pub dynamic_quorum: bool,
+}
+
+impl Topology {
+    fn draw(random: &mut Random) -> Self {
+        let brokers = random.pick([1, 1, 1, 3, 3, 3, 3, 3, 3, 5]);
+        let separate_roles = random.percent(25);
+        let controllers = random.pick([1, 3, 3, 3]);
+        Self {
+            brokers,
+            controllers: match separate_roles {
+                true => random.pick([1, 3]),
+                false => controllers.min(brokers),
+            },
+            separate_roles,
+            dynamic_quorum: random.percent(40),
+        }
+    }
+
+    /// The ids of all nodes.
+    pub fn node_ids(&self) -> RangeInclusive<i32> {
+        1..=*self.broker_ids().end()
+    }
+
+    /// The ids of the controllers.
+    pub fn controller_ids(&self) -> RangeInclusive<i32> {
+        1..=self.controllers
+    }
+
+    /// The ids of the brokers.
+    pub fn broker_ids(&self) -> RangeInclusive<i32> {
+        let before = if self.separate_roles {
+            self.controllers
+        } else {
+            0
+        };
+        before + 1..=before + self.brokers
+    }
+
+    /// `min.insync.replicas`. It is a majority, so any majority includes a complete replica.
+    pub fn min_isr(&self) -> usize {
+        self.brokers as usize / 2 + 1
+    }
+}
+
+/// The fixed parameters of one sequence.
+#[derive(Clone, Debug)]
+pub struct Scenario {
+    /// Cluster A, where the topic is created, and cluster B.
+    pub topologies: [Topology; 2],
+    pub(crate) partitions: usize,
+    pub(crate) compacted: bool,
+    pub(crate) weights: Vec<(Operation, usize)>,
+    /// Percentage of the steps that are aimed at cluster B.
+    pub(crate) focus: usize,
+    /// Percentage of the adds that allow truncation.
+    pub(crate) consent: usize,
+    /// Percentage of the commands that are followed by the next step without waiting.
+    pub(crate) haste: usize,
+    pub(crate) random: Random,
+}
+
+impl Scenario {
+    /// Each seed omits some operations and favours others (swarm testing), which reaches long
+    /// chains of a few operations that uniform weights would almost never produce.
+    pub fn new(seed: u64) -> Self {
+        let mut random = Random(seed);
+        let topologies = [Topology::draw(&mut random), Topology::draw(&mut random)];
+        let weights = OPERATIONS.iter().filter_map(|&(operation, share, weight)| {
+            let weight = weight * random.pick([1, 2, 4]);
+            random.percent(share).then_some((operation, weight))
+        });
+        let mut scenario = Self {
+            topologies,
+            weights: weights.collect(),
+            partitions: random.pick([1, 1, 2, 3]),
+            compacted: false,
+            focus: random.pick([50, 50, 90]),
+            consent: random.pick([0, 50, 100]),
+            haste: random.pick([0, 30, 80]),
+            random,
+        };
+        scenario.compacted = scenario.uses(Operation::Clean);
+        scenario
+    }
+
+    /// Whether the sequence may contain this operation.
+    pub fn uses(&self, operation: Operation) -> bool {
+        self.weights.iter().any(|(used, _)| *used == operation)
+    }
+
+    /// Omits operations that the system under test does not support.
+    pub fn omit(&mut self, operations: &[Operation]) {
+        self.weights.retain(|(used, _)| !operations.contains(used));
+        self.compacted = self.uses(Operation::Clean);
+    }
+
+    pub(crate) fn topic_configs(&self) -> &'static [(&'static str, &'static str)] {
+        match self.compacted {
+            false => &[],
+            true => &[
+                ("cleanup.policy", "compact"),
+                ("segment.ms", "200"),
+                ("delete.retention.ms", "1000"),
+                ("min.cleanable.dirty.ratio", "0"),
+            ],
+        }
+    }
+}
+
+impl fmt::Display for Scenario {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [a, b] = self.topologies;
+        writeln!(f, "A: {a:?}\nB: {b:?}")?;
+        write!(
+            f,
+            "partitions: {}, compacted: {}",
+            self.partitions, self.compacted
+        )
+    }
+}
