@@ -113,6 +113,11 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
     }
 }
 
+/// Runs `tarn mirrors` on the caller's runtime, as the simulator does.
+pub async fn run_mirrors(arguments: Vec<String>) -> ExitCode {
+    mirrors::finish(mirrors::run_line(ToolStyle::Mirrors, &arguments).await)
+}
+
 /// Which mirror tool a program name stands for.
 fn tool_style_of(name: &Path) -> Option<ToolStyle> {
     match name.file_stem()?.to_str()? {

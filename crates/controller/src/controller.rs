@@ -152,6 +152,10 @@ impl Controller {
             shared: shared.clone(),
             commands: commands.clone(),
         })?;
+        if tarn_types::driven::is_enabled() {
+            tarn_types::driven::spawn(event_loop.into_worker(queue));
+            return Ok(Self::new(settings, shared, commands));
+        }
         let guard = EndGuard(shared.clone());
         let spawned = std::thread::Builder::new()
             .name("controller".to_owned())

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use tarn_client::HostPort;
 use tarn_metadata::{Image, Record, Replay};
 use tarn_raft::{Core, DirectoryId, Election, Event, LogEnd, Status, VoterHistory, Voters};
+use tarn_types::driven::{self, Progress};
 use tarn_types::{NodeId, now_ms};
 use tarn_wire::Uuid;
 use tarn_wire::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
@@ -161,6 +162,23 @@ enum Next {
     Command(Command),
     /// Nothing came for a while.
     Tick,
+    /// Under a simulator, in place of blocking until this time.
+    Idle(Option<Instant>),
+}
+
+/// When the loop has work without a command.
+struct Deadlines {
+    quiet_since: Option<Instant>,
+    next_tick: Instant,
+}
+
+impl Deadlines {
+    fn new() -> Self {
+        Self {
+            quiet_since: Some(Instant::now()),
+            next_tick: Instant::now(),
+        }
+    }
 }
 
 impl EventLoop {
@@ -236,49 +254,65 @@ impl EventLoop {
 
     /// Serves until told to stop, or until a write fails.
     pub(crate) fn run(mut self, commands: &Receiver<Command>) {
-        let mut quiet_since = Some(Instant::now());
-        let mut next_tick = Instant::now();
+        let mut deadlines = Deadlines::new();
         loop {
-            let served = match self.next(commands, &mut quiet_since, next_tick) {
-                Ok(Next::Command(command)) => self.serve(command, commands),
-                Ok(Next::Tick) => Ok(true),
-                Err(error) => Err(error),
-            };
-            let now = Instant::now();
-            let served = served.and_then(|goes_on| {
-                if !goes_on {
-                    return Ok(false);
-                }
-                if self.has_peers() {
-                    if now >= next_tick {
-                        next_tick = match self.core.is_urgent() {
-                            true => now + URGENT_TICK,
-                            false => now + TICK,
-                        };
-                        self.step(Event::Tick)?;
-                        self.expire_decisions();
-                        self.check_sessions()?;
-                        self.rebalance_if_due()?;
-                        self.tell_leader_of_this_node();
-                    }
-                    self.settle()?;
-                    self.settle_voters();
-                    self.decide_queued()?;
-                    self.answer_held_fetches()?;
-                }
-                Ok(true)
-            });
-            match served {
-                Ok(true) => {}
-                Ok(false) => return,
-                Err(error) => {
-                    error!(%error, "the controller halts");
-                    self.shared.halt(&error);
-                    break;
-                }
+            match self.run_once(commands, &mut deadlines) {
+                Ok(Progress::Worked | Progress::Idle(_)) => {}
+                Ok(Progress::Ended) => return,
+                Err(error) => break self.halt(&error),
             }
         }
         self.refuse_everything(commands);
+    }
+
+    /// [`EventLoop::run`] for a simulator: one iteration per call.
+    pub(crate) fn into_worker(mut self, commands: Receiver<Command>) -> impl FnMut() -> Progress {
+        let mut deadlines = Deadlines::new();
+        move || {
+            let turn = self.run_once(&commands, &mut deadlines);
+            turn.inspect_err(|error| self.halt(error))
+                .unwrap_or(Progress::Ended)
+        }
+    }
+
+    fn halt(&self, error: &ControllerError) {
+        error!(%error, "the controller halts");
+        self.shared.halt(error);
+    }
+
+    fn run_once(
+        &mut self,
+        commands: &Receiver<Command>,
+        deadlines: &mut Deadlines,
+    ) -> Result<Progress, ControllerError> {
+        match self.next(commands, &mut deadlines.quiet_since, deadlines.next_tick)? {
+            Next::Command(command) => {
+                if !self.serve(command, commands)? {
+                    return Ok(Progress::Ended);
+                }
+            }
+            Next::Idle(until) => return Ok(Progress::Idle(until)),
+            Next::Tick => {}
+        }
+        let now = Instant::now();
+        if self.has_peers() {
+            if now >= deadlines.next_tick {
+                deadlines.next_tick = match self.core.is_urgent() {
+                    true => now + URGENT_TICK,
+                    false => now + TICK,
+                };
+                self.step(Event::Tick)?;
+                self.expire_decisions();
+                self.check_sessions()?;
+                self.rebalance_if_due()?;
+                self.tell_leader_of_this_node();
+            }
+            self.settle()?;
+            self.settle_voters();
+            self.decide_queued()?;
+            self.answer_held_fetches()?;
+        }
+        Ok(Progress::Worked)
     }
 
     /// Halted: every caller still gets an answer, for as long as there are callers.
@@ -329,6 +363,12 @@ impl EventLoop {
             .flatten()
             .min()
         {
+            until if driven::is_enabled() => match commands.recv_timeout(Duration::ZERO) {
+                Err(RecvTimeoutError::Timeout) if until.is_none_or(|at| at > Instant::now()) => {
+                    return Ok(Next::Idle(until));
+                }
+                received => received,
+            },
             None => commands.recv().map_err(|_| RecvTimeoutError::Disconnected),
             Some(at) => commands.recv_timeout(at.saturating_duration_since(Instant::now())),
         };

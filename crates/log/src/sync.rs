@@ -17,6 +17,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
+use tarn_types::driven::{self, Progress};
 
 use crate::error::LogError;
 use crate::partition_log::{PartitionLog, TOGETHER_MIN, flush_all};
@@ -159,6 +160,16 @@ impl std::fmt::Debug for Entry {
 impl Syncer {
     /// Starts `threads` (1..=64) threads.
     pub fn start(threads: usize, policy: SyncPolicy) -> Arc<Syncer> {
+        if driven::is_enabled() {
+            let syncer = Self::without_threads(policy);
+            let weak = Arc::downgrade(&syncer);
+            driven::spawn(move || match weak.upgrade().map(|it| it.sync_next()) {
+                Some(true) => Progress::Worked,
+                Some(false) => Progress::Idle(None),
+                None => Progress::Ended,
+            });
+            return syncer;
+        }
         let threads = threads.clamp(1, THREADS_MAX);
         let shared = Arc::new(Shared {
             policy,

@@ -6,6 +6,7 @@
 //! (`tarn_wire`), what a record batch holds (`tarn_records`).
 
 mod counters;
+pub mod driven;
 mod epoch;
 mod future;
 mod node;

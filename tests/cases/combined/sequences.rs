@@ -1,34 +1,27 @@
 //! Random sequences of commands, writes and faults on two clusters of real processes, compared
 //! with the model of `tarn-model`. See `docs/fault-testing.md`.
 
-mod admin;
-mod client;
-mod cluster;
-mod nodes;
-
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::pin;
-use std::task::{Context, Poll, Waker};
+use std::path::Path;
+use std::process::Command;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::{Duration, Instant};
 
-use tarn_model::{Operation, Scenario, run_seeds};
+use anyhow::{Context, Result, ensure};
+use tarn_model::{ADDRESSES, Host, Scenario, Server, numbers, run_seeds};
 use tarn_tests::not_run;
-
-use cluster::Processes;
+use tarn_tests::ports::free_port;
+use tarn_tests::process::{self, Process};
+use tarn_tests::tarn::program;
 
 const REPLAY: &str = "TARN_TEST_SEQUENCE";
 /// The seeds of a default run. Each of them has found a fault.
 const SEEDS: [u64; 4] = [0, 1, 2, 3];
 /// Sequences mostly wait, so several share a CPU.
 const THREADS_PER_CPU: usize = 4;
-
-fn numbers(variable: &str) -> Option<Vec<u64>> {
-    let text = std::env::var(variable).ok()?;
-    let parse = |it: &str| {
-        it.parse()
-            .unwrap_or_else(|e| panic!("{variable}={text}: {e}"))
-    };
-    Some(text.split(',').map(parse).collect())
-}
+const EXIT_TIMEOUT: Duration = Duration::from_secs(150);
 
 #[test]
 fn random_sequences_agree_with_the_model() {
@@ -39,45 +32,89 @@ fn random_sequences_agree_with_the_model() {
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     let threads =
         number("TARN_TEST_SEQUENCE_THREADS").map_or(cpus * THREADS_PER_CPU, |n| n as usize);
-    let can_fill_disks = nodes::can_mount();
+    let can_fill_disks = tarn_model::can_fill_disks();
     if !can_fill_disks {
         not_run::note("device: cannot mount a tmpfs, so sequences run without full disks");
     }
-    run_seeds(&seeds, threads, REPLAY, |seed| {
-        let mut scenario = Scenario::new(seed);
-        if !can_fill_disks {
-            scenario.omit(&[Operation::FillDisk]);
-        }
-        run(seed, &scenario, seeds.len() == 1)
+    run_seeds(&seeds, threads, REPLAY, |seed, dir| {
+        let scenario = Scenario::new(seed, can_fill_disks);
+        // The harness panics when a node's log shows a panic or an invariant violation.
+        let run = AssertUnwindSafe(|| tarn_model::run(&scenario, &Machine::new(), dir));
+        catch_unwind(run).unwrap_or_else(|panic| {
+            Err(panic
+                .downcast_ref::<String>()
+                .map_or("the harness panicked".into(), Clone::clone))
+        })
     });
 }
 
-fn run(seed: u64, scenario: &Scenario, verbose: bool) -> Result<(), String> {
-    let dir = nodes::scratch(&format!("sequence-{seed}"));
-    let mut steps = Vec::new();
-    let mut log = |line: String| match verbose {
-        true => eprintln!("{line}"),
-        false => steps.push(line),
-    };
-    // The harness panics when a node's log shows a panic or an invariant violation.
-    let outcome = catch_unwind(AssertUnwindSafe(|| {
-        let mut clusters = Processes::pair(scenario, dir.path());
-        let sequence = pin!(tarn_model::run(scenario, &mut clusters, &mut log));
-        match sequence.poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(result) => result,
-            Poll::Pending => unreachable!("every call to a real cluster blocks"),
+/// Each sequence has a loopback address of its own, so that no other test can take the ports of a
+/// node that is down.
+struct Machine {
+    address: Ipv4Addr,
+    began: Instant,
+}
+
+impl Machine {
+    fn new() -> Self {
+        static SEQUENCES: AtomicU16 = AtomicU16::new(1);
+        let [high, low] = SEQUENCES.fetch_add(1, Ordering::Relaxed).to_be_bytes();
+        let address = Ipv4Addr::new(127, 1 + (std::process::id() % 250) as u8, high, low);
+        Self {
+            address,
+            began: Instant::now(),
         }
-    }));
-    let result = outcome.unwrap_or_else(|panic| {
-        Err(panic
-            .downcast_ref::<String>()
-            .map_or("the harness panicked".into(), Clone::clone))
-    });
-    result.map_err(|error| {
-        format!(
-            "{error}\n{}\nlogs and data: {}",
-            steps.join("\n"),
-            dir.keep().display()
-        )
-    })
+    }
+}
+
+impl Host for Machine {
+    fn now(&self) -> Duration {
+        self.began.elapsed()
+    }
+
+    fn sleep(&self, time: Duration) {
+        std::thread::sleep(time);
+    }
+
+    fn address(&self, index: usize) -> SocketAddr {
+        static PORTS: LazyLock<[u16; ADDRESSES]> =
+            LazyLock::new(|| std::array::from_fn(|_| free_port()));
+        (self.address, PORTS[index]).into()
+    }
+
+    fn await_readable(&self, stream: &TcpStream, timeout: Duration) -> Result<()> {
+        stream.set_read_timeout(Some(timeout))?;
+        stream.peek(&mut [0]).map(drop).context("no response")
+    }
+
+    fn start(&self, dir: &Path) -> Result<Box<dyn Server>> {
+        let mut command = Command::new(program());
+        command
+            .args(["server", "--config"])
+            .arg(dir.join("server.properties"));
+        let process = Process::spawn(&dir.display().to_string(), command, &dir.join("tarn.log"))?;
+        Ok(Box::new(Node(process)))
+    }
+
+    fn tarn(&self, arguments: &[&str]) -> Result<String> {
+        let mut command = Command::new(program());
+        command.args(arguments);
+        // A tool that hangs or panics is a failure, not a reason to retry.
+        let output = process::run(command, EXIT_TIMEOUT).unwrap_or_else(|e| panic!("{e:#}"));
+        ensure!(output.code == 0, "exit {}: {}", output.code, output.stderr);
+        Ok(output.stdout)
+    }
+}
+
+struct Node(Process);
+
+impl Server for Node {
+    fn check_running(&mut self) -> Result<()> {
+        self.0.check_running()
+    }
+
+    fn stop(&mut self) -> Result<()> {
+        self.0.terminate();
+        self.0.wait(EXIT_TIMEOUT).map(drop)
+    }
 }

@@ -1,188 +1,246 @@
-//! The interface to the system under test.
+//! One cluster as its users see it. Each method makes a single attempt; the caller retries.
 
+mod admin;
+mod client;
+mod nodes;
+
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::fs;
+use std::io::Write;
+use std::path::Path;
 
-use crate::ledger::Record;
+use serde_json::Value;
 
-/// The topic that every sequence works on.
-pub const TOPIC: &str = "t";
-/// Its copy during a drill.
-pub const DRILL_TOPIC: &str = "drill.t";
+use crate::host::Host;
+use crate::operations::Operation;
+use crate::requests::{Admin, Batch, Command, Fault, Log, Produced, Result, Settings, TOPIC};
+use crate::scenario::Scenario;
+use crate::state::Side;
+use client::{Client, decode};
+pub(crate) use nodes::SESSION_TIMEOUT;
+pub use nodes::can_fill_disks;
+use nodes::{Layout, Node};
 
-/// An error is the text for the failure report.
-pub type Result<T = ()> = std::result::Result<T, String>;
+/// A full disk still takes appends that fit in a file's last page.
+const MORE_THAN_A_PAGE: usize = 5000;
 
-/// A command of the mirror tool for [`TOPIC`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Command {
-    /// `--add`. On the former source this is a failback.
-    Add,
-    /// `--pause`.
-    Pause,
-    /// `--resume`.
-    Resume,
-    /// `--remove`: a failover.
-    Remove,
-    /// `--promote`: a switchover.
-    Promote,
+pub(crate) fn text(error: impl Into<anyhow::Error>) -> String {
+    format!("{:#}", error.into())
 }
 
-/// An administrative request. Repeating one that took effect must succeed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Admin {
-    /// Creates [`TOPIC`] with this many partitions and these configs.
-    CreateTopic(usize, &'static [(&'static str, &'static str)]),
-    /// Creates the mirror of the other cluster.
-    CreateMirror,
-    /// Sets `mirror.allow.full.truncation`.
-    AllowTruncation(bool),
-    /// Raises the partition count to this number.
-    Grow(usize),
-    /// Moves every partition to these brokers. Succeeds once the move is complete.
-    Reassign(Vec<i32>),
-    /// Runs a preferred leader election.
-    Elect,
-    /// Sets the topic's `segment.bytes`.
-    SetConfig(i64),
-    /// Grants (`true`) or revokes a user's permission to read the topic.
-    SetAcl(usize, bool),
-    /// Commits the group's offset for partition 0.
-    CommitOffset(i64),
-    /// Creates [`DRILL_TOPIC`].
-    CreateDrill,
-    /// Deletes [`DRILL_TOPIC`].
-    DeleteDrill,
+pub(crate) struct Cluster<'a> {
+    layout: Layout<'a>,
+    nodes: RefCell<Vec<Node<'a>>>,
+    mirror_config: String,
+    transcript: fs::File,
+    clients: Cell<usize>,
+    value_bytes: usize,
 }
 
-/// How a node goes out of service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outage {
-    /// A controlled shutdown.
-    Stop,
-    /// A crash.
-    Kill,
-    /// The process keeps running on a full disk.
-    FullDisk,
-}
+impl<'a> Cluster<'a> {
+    /// Configures and formats the nodes of one side.
+    pub(crate) fn format(
+        side: Side,
+        scenario: &Scenario,
+        host: &'a dyn Host,
+        dir: &Path,
+    ) -> anyhow::Result<Self> {
+        let [layout, source] = [side, side.other()].map(|side| Layout {
+            side,
+            topology: scenario.topologies[side as usize],
+            host,
+        });
+        let node = |id| Node::new(id, layout, scenario, dir.join(format!("{side:?}{id}")));
+        let nodes = layout
+            .topology
+            .node_ids()
+            .map(node)
+            .collect::<anyhow::Result<_>>()?;
+        let source = source.bootstrap(source.topology.broker_ids());
+        let config = dir.join(format!("{side:?}-mirror.properties"));
+        fs::write(
+            &config,
+            format!("bootstrap.servers={source}\nmirror.acl.sync.enable=true\n"),
+        )?;
+        Ok(Self {
+            layout,
+            nodes: RefCell::new(nodes),
+            mirror_config: config.display().to_string(),
+            transcript: fs::File::create(dir.join(format!("{side:?}-tool.log")))?,
+            clients: Cell::new(0),
+            value_bytes: if scenario.uses(Operation::FillDisk) {
+                MORE_THAN_A_PAGE
+            } else {
+                1
+            },
+        })
+    }
 
-/// What happens to the disk of a node that is down.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Damage {
-    /// It is replaced by a newly formatted one.
-    Empty,
-    /// It is replaced by the copy from [`Fault::Backup`].
-    Stale,
-    /// One bit of a batch in partition 0 flips.
-    Corrupt,
-    /// The directory of partition 0 disappears.
-    MissingPartition,
-}
+    /// Successive clients bootstrap from different brokers.
+    fn client(&self) -> Client<'a> {
+        let nodes = self.nodes.borrow();
+        let ids = self.layout.topology.broker_ids();
+        let mut brokers = Vec::from_iter(ids.filter(|id| nodes[*id as usize - 1].is_up()));
+        let first = self.clients.replace(self.clients.get() + 1) % brokers.len().max(1);
+        brokers.rotate_left(first);
+        Client {
+            layout: self.layout,
+            brokers,
+        }
+    }
 
-/// Something that is done to a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
-    /// Takes it out of service.
-    Down(Outage),
-    /// Copies its disk while it is down.
-    Backup,
-    /// Damages its disk while it is down.
-    Damage(Damage),
-    /// Ends the outage and starts a new process, without waiting for it.
-    Up,
-}
+    /// Runs the mirror tool and returns its standard output.
+    fn tool(&self, arguments: &str) -> Result<String> {
+        let bootstrap = self.layout.bootstrap(self.client().brokers.into_iter());
+        let mut words = vec!["mirrors", "--bootstrap-server", &bootstrap, "--mirror", "m"];
+        words.extend(arguments.split(' '));
+        if arguments == "--create" {
+            words.extend(["--mirror-config", &self.mirror_config]);
+        }
+        let result = self.layout.host.tarn(&words).map_err(text);
+        let (now, Ok(output) | Err(output)) = (self.layout.host.now(), &result);
+        let entry = format!("--- {now:.3?} {arguments}\n{output}");
+        (&self.transcript)
+            .write_all(entry.as_bytes())
+            .map_err(text)?;
+        result.map_err(|error| error.trim().replace('\n', " "))
+    }
 
-/// The state of an idempotent producer for one partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Producer {
-    /// Producer id.
-    pub id: i64,
-    /// Producer epoch.
-    pub epoch: i16,
-    /// Sequence number of the first record.
-    pub sequence: i32,
-}
+    fn json(&self, arguments: &str) -> Result<Value> {
+        serde_json::from_str(&self.tool(arguments)?).map_err(text)
+    }
 
-/// One batch for [`TOPIC`].
-#[derive(Clone, Debug)]
-pub struct Batch {
-    /// Partition index.
-    pub partition: usize,
-    /// With a producer the batch is sent with `acks=all`, otherwise with `acks=1`.
-    pub producer: Option<Producer>,
-    /// Its records.
-    pub records: Vec<Record>,
-}
+    pub(crate) fn inject(&mut self, node: i32, fault: Fault) -> Result {
+        self.nodes.get_mut()[node as usize - 1]
+            .inject(fault)
+            .map_err(text)
+    }
 
-/// The definite outcomes of a Produce request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Produced {
-    /// Acknowledged with this base offset.
-    At(i64),
-    /// The broker does not know the producer or its previous batch.
-    OutOfSequence,
-    /// The topic is a mirror.
-    ReadOnly,
-}
+    /// Fails if a node exited without being told to.
+    pub(crate) fn check_running(&self) -> Result {
+        self.nodes
+            .borrow_mut()
+            .iter_mut()
+            .try_for_each(Node::check_running)
+            .map_err(text)
+    }
 
-/// The content of a partition.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Log {
-    /// Data records with their offsets, in the order read.
-    pub records: Vec<(i64, Record)>,
-    /// Base offset, leader epoch and checksum of every batch.
-    pub batches: Vec<(i64, i32, u32)>,
-    /// The offset after the last batch.
-    pub end: i64,
-}
-
-/// The state that a mirror synchronizes besides records.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Settings {
-    /// See [`Admin::SetConfig`].
-    pub config: Option<i64>,
-    /// See [`Admin::SetAcl`].
-    pub readers: BTreeSet<usize>,
-    /// See [`Admin::CommitOffset`].
-    pub offset: Option<i64>,
-}
-
-/// One of the two clusters. Each method makes a single attempt; the caller retries.
-#[expect(async_fn_in_trait, reason = "a sequence runs on one thread")]
-pub trait Cluster {
-    /// `broker.session.timeout.ms`, the longest session or lag timeout of the cluster.
-    const SESSION_TIMEOUT: Duration;
-
-    /// Time since the sequence began.
-    fn now(&self) -> Duration;
-    /// Lets time pass for both clusters.
-    async fn sleep(&self, time: Duration);
-    /// Applies a fault to a node. All nodes are down at first.
-    async fn inject(&mut self, node: i32, fault: Fault) -> Result;
-    /// Fails if a node ended without being told to.
-    fn check_running(&self) -> Result;
     /// Fails unless all voters and the replicas of all topics are in sync.
-    async fn check_in_sync(&self) -> Result;
+    pub(crate) fn check_in_sync(&self) -> Result {
+        self.client().check_in_sync().map_err(text)
+    }
 
     /// Runs a mirror command without waiting for the partitions to change state.
-    async fn command(&self, command: Command) -> Result;
-    /// Sends an administrative request.
-    async fn admin(&self, request: &Admin) -> Result;
-    /// Allocates a producer id.
-    async fn producer_id(&self) -> Result<i64>;
-    /// Sends a batch to the partition leader.
-    async fn produce(&self, batch: &Batch) -> Result<Produced>;
+    pub(crate) fn command(&self, command: Command) -> Result {
+        let options = match command {
+            Command::Add => "--add",
+            Command::Pause => "--pause",
+            Command::Resume => "--resume",
+            Command::Remove => "--remove --no-table",
+            Command::Promote => "--promote --quiet-period 100ms --deadline 20s",
+        };
+        self.tool(&format!("{options} --topic {TOPIC}")).map(drop)
+    }
+
+    pub(crate) fn admin(&self, request: &Admin) -> Result {
+        let client = self.client();
+        match request {
+            Admin::CreateMirror => match self.tool("--create") {
+                Err(error) if !error.contains("already exists") => Err(error),
+                _ => Ok(()),
+            },
+            Admin::AllowTruncation(allow) => {
+                let config = format!("mirror.allow.full.truncation={allow}");
+                self.tool(&format!("--alter --add-config {config}"))
+                    .map(drop)
+            }
+            Admin::CreateDrill => {
+                // A failed attempt may leave a part that blocks the next one.
+                let created = self.tool("--drill create").map(drop);
+                created.inspect_err(|_| drop(self.tool("--drill delete")))
+            }
+            Admin::DeleteDrill => self.tool("--drill delete").map(drop),
+            Admin::CreateTopic(count, configs) => {
+                client.create_topic(*count, configs).map_err(text)
+            }
+            Admin::Grow(count) => client.grow(*count).map_err(text),
+            Admin::Reassign(brokers) => client.reassign(brokers).map_err(text),
+            Admin::Elect => client.elect().map_err(text),
+            Admin::SetConfig(value) => client.set_config(*value).map_err(text),
+            Admin::SetAcl(user, true) => client.grant(*user).map_err(text),
+            Admin::SetAcl(user, false) => client.revoke(*user).map_err(text),
+            Admin::CommitOffset(offset) => client.commit(*offset).map_err(text),
+        }
+    }
+
+    pub(crate) fn producer_id(&self) -> Result<i64> {
+        self.client().producer_id().map_err(text)
+    }
+
+    pub(crate) fn produce(&self, batch: &Batch) -> Result<Produced> {
+        self.client().produce(batch, self.value_bytes).map_err(text)
+    }
 
     /// Reads every partition of a topic from its leader with `read_committed`.
-    async fn consume(&self, topic: &str) -> Result<Vec<Log>>;
+    pub(crate) fn consume(&self, topic: &str) -> Result<Vec<Log>> {
+        self.client().consume(topic).map_err(text)
+    }
+
     /// Reads the logs of a partition's running in-sync replicas from their disks.
-    async fn replicas(&self, partition: usize) -> Result<BTreeMap<i32, Log>>;
+    pub(crate) fn replicas(&self, partition: usize) -> Result<BTreeMap<i32, Log>> {
+        let partitions = self.client().partitions(TOPIC).map_err(text)?;
+        let isr = &partitions
+            .get(partition)
+            .ok_or("no such partition")?
+            .isr_nodes;
+        let read = |node: &Node<'_>| {
+            let mut log = Log::default();
+            for segment in node.segments(partition) {
+                decode(fs::read(segment)?.into(), &mut log)?;
+            }
+            anyhow::Ok((node.id, log))
+        };
+        let nodes = self.nodes.borrow();
+        let in_sync = nodes
+            .iter()
+            .filter(|it| it.is_up() && isr.contains(&it.id.into()));
+        in_sync
+            .map(|it| read(it).map_err(|error| format!("node {}: {error:#}", it.id)))
+            .collect()
+    }
+
     /// The mirror state of each partition and the reason shown with it.
-    async fn mirror_states(&self) -> Result<Vec<(String, String)>>;
+    pub(crate) fn mirror_states(&self) -> Result<Vec<(String, String)>> {
+        let rows = self.json("--describe --json")?;
+        let rows = rows
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|row| row["partition"] != -1);
+        let field = |row: &Value, name| row[name].as_str().unwrap_or("").to_owned();
+        Ok(rows
+            .map(|row| (field(row, "state"), field(row, "errorMessage")))
+            .collect())
+    }
+
     /// The first lost offset of each partition, where the report of the last failover has one.
-    async fn reported_loss(&self) -> Result<Vec<Option<i64>>>;
+    pub(crate) fn reported_loss(&self) -> Result<Vec<Option<i64>>> {
+        let report = self.json(&format!("--remove --topic {TOPIC} --dry-run --json"))?;
+        let rows = report["partitions"].as_array().into_iter().flatten();
+        Ok(rows.map(|row| row["localEnd"].as_i64()).collect())
+    }
+
     /// The ids of the records that were saved before a truncation.
-    async fn saved_records(&self) -> Result<BTreeSet<u32>>;
-    /// The current settings.
-    async fn settings(&self) -> Result<Settings>;
+    pub(crate) fn saved_records(&self) -> Result<BTreeSet<u32>> {
+        let id = |line: &str| {
+            let record: Value = serde_json::from_str(line).ok()?;
+            record["headers"][0]["value"].as_str()?.parse().ok()
+        };
+        Ok(self.tool("--cut export")?.lines().filter_map(id).collect())
+    }
+
+    pub(crate) fn settings(&self) -> Result<Settings> {
+        self.client().settings().map_err(text)
+    }
 }

@@ -1,32 +1,8 @@
 //! The model of a partition: its acknowledged records, and which logs are consistent with them.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
-use crate::cluster::{Log, Result};
-
-/// A record that the sequence wrote.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Record {
-    /// Unique in the sequence. It travels in a header, so that tombstones have one too.
-    pub id: u32,
-    /// The record key.
-    pub key: u32,
-    /// The value is null.
-    pub tombstone: bool,
-}
-
-impl Record {
-    /// The key of records sent with `acks=1`. They may be lost, so the ledger ignores them.
-    pub(crate) const UNACKNOWLEDGED: u32 = 99;
-}
-
-impl fmt::Debug for Record {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verb = if self.tombstone { "delete" } else { "set" };
-        write!(f, "#{} ({verb} key {})", self.id, self.key)
-    }
-}
+use crate::requests::{Log, Record, Result};
 
 /// Acknowledged records by offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

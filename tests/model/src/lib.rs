@@ -1,24 +1,24 @@
 //! Model-based testing of two clusters that mirror a topic between them.
 //!
 //! A seed determines a [`Scenario`] and a sequence of commands, writes and faults. [`run`] applies
-//! the sequence to any implementation of [`Cluster`] and compares the results with a model. Real
-//! processes and the simulator both implement the trait. See `docs/fault-testing.md`.
+//! the sequence to two clusters on a [`Host`], using only the Kafka protocol, the command line and
+//! the data directories, and compares the results with a model. See `docs/fault-testing.md`.
 
 mod cluster;
 mod generator;
+mod host;
 mod ledger;
+mod operations;
 mod random;
+mod requests;
 mod run;
 mod scenario;
 mod seeds;
 mod state;
 
-pub use cluster::{
-    Admin, Batch, Cluster, Command, DRILL_TOPIC, Damage, Fault, Log, Outage, Produced, Producer,
-    Result, Settings, TOPIC,
-};
-pub use generator::Operation;
-pub use ledger::Record;
+pub use cluster::can_fill_disks;
+pub use host::{ADDRESSES, Host, Server, scratch};
+pub use random::Random;
 pub use run::run;
-pub use scenario::{Scenario, Topology};
-pub use seeds::run_seeds;
+pub use scenario::Scenario;
+pub use seeds::{numbers, run_seeds};

@@ -1,11 +1,12 @@
 //! A seeded random number generator (SplitMix64), so that a seed means the same everywhere.
 
+/// The generator, constructed from its seed.
 #[derive(Clone, Debug)]
-pub(crate) struct Random(pub(crate) u64);
+pub struct Random(pub u64);
 
 impl Random {
     /// A number in `0..bound`.
-    pub(crate) fn below(&mut self, bound: usize) -> usize {
+    pub fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -16,7 +17,8 @@ impl Random {
         self.below(100) < chance
     }
 
-    pub(crate) fn pick<T: Copy, const N: usize>(&mut self, items: [T; N]) -> T {
+    /// One of the items.
+    pub fn pick<T: Copy, const N: usize>(&mut self, items: [T; N]) -> T {
         items[self.below(N)]
     }
 

@@ -4,11 +4,17 @@ mod commands;
 mod producers;
 mod verify;
 
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
 use std::time::Duration;
 
-use crate::cluster::{Admin, Cluster, Command, Damage, Fault, Outage, Result};
-use crate::generator::{Generator, KEYS, Operation, Step, Then};
+use crate::cluster::{Cluster, SESSION_TIMEOUT, text};
+use crate::generator::{Generator, KEYS, Step, Then};
+use crate::host::Host;
 use crate::ledger::Ledger;
+use crate::operations::Operation;
+use crate::requests::{Admin, Command, Damage, Fault, Outage, Result};
 use crate::scenario::Scenario;
 use crate::state::{Role, Side, State};
 use producers::Producers;
@@ -22,37 +28,39 @@ const POLL_MAX: Duration = Duration::from_secs(2);
 /// Longer than `segment.ms` of a compacted topic.
 const CLEANER_ROUND: Duration = Duration::from_millis(300);
 
-/// Runs the sequence of a scenario. `log` receives each step before it is applied.
+/// The file that lists the scenario and the steps.
+pub(crate) const STEP_LOG: &str = "steps.log";
+
+/// Runs the sequence of a scenario, with all files below `dir`.
 ///
 /// # Errors
 /// The first difference between the clusters and the model.
-pub async fn run<C: Cluster>(
-    scenario: &Scenario,
-    clusters: &mut [C; 2],
-    log: &mut dyn FnMut(String),
-) -> Result {
-    log(scenario.to_string());
-    let state = State::new(scenario);
+pub fn run(scenario: &Scenario, host: &dyn Host, dir: &Path) -> Result {
+    let mut log = File::create(dir.join(STEP_LOG)).map_err(text)?;
+    writeln!(log, "{scenario}").map_err(text)?;
+    let cluster = |side| Cluster::format(side, scenario, host, dir).map_err(text);
     let mut run = Run {
         scenario,
-        clusters,
+        host,
+        clusters: [cluster(Side::A)?, cluster(Side::B)?],
         log,
-        state,
+        state: State::new(scenario),
         producers: Producers::default(),
     };
-    run.begin().await?;
+    run.begin()?;
     let mut generator = Generator::new(scenario);
     for _ in 0..STEPS {
         let (side, step) = generator.next(&run.state);
-        run.step(side, step).await?;
+        run.step(side, step)?;
     }
-    run.finish().await
+    run.finish()
 }
 
-struct Run<'a, C> {
+struct Run<'a> {
     scenario: &'a Scenario,
-    clusters: &'a mut [C; 2],
-    log: &'a mut dyn FnMut(String),
+    host: &'a dyn Host,
+    clusters: [Cluster<'a>; 2],
+    log: File,
     state: State,
     producers: Producers,
 }
@@ -73,51 +81,51 @@ fn verified(command: Command) -> Step {
     }
 }
 
-impl<C: Cluster> Run<'_, C> {
+impl<'a> Run<'a> {
     /// Starts both clusters, with B as a mirror of A.
-    async fn begin(&mut self) -> Result {
+    fn begin(&mut self) -> Result {
         for side in Side::BOTH {
             for node in self.state[side].topology.node_ids() {
-                self.inject(side, node, Fault::Up).await?;
+                self.inject(side, node, Fault::Up)?;
             }
         }
         for side in Side::BOTH {
-            self.await_in_sync(side).await?;
+            self.await_in_sync(side)?;
         }
         let topic = Admin::CreateTopic(self.scenario.partitions, self.scenario.topic_configs());
-        self.admin(Side::A, &topic).await?;
+        self.admin(Side::A, &topic)?;
         for side in Side::BOTH {
-            self.admin(side, &Admin::CreateMirror).await?;
+            self.admin(side, &Admin::CreateMirror)?;
             // Also creates the offsets topic, which needs all brokers.
-            self.settings(side).await?;
+            self.settings(side)?;
         }
-        self.step(Side::A, write_all_keys()).await?;
-        self.step(Side::B, verified(Command::Add)).await
+        self.step(Side::A, write_all_keys())?;
+        self.step(Side::B, verified(Command::Add))
     }
 
     /// Ends all outages, outlasts the session timeout, and fails over once more.
-    async fn finish(&mut self) -> Result {
-        self.step(self.state.active, Step::Verify).await?;
+    fn finish(&mut self) -> Result {
+        self.step(self.state.active, Step::Verify)?;
         for side in Side::BOTH {
             let down = Vec::from_iter(self.state[side].down.keys().copied());
             if !down.is_empty() {
-                self.step(side, Step::Up(down)).await?;
+                self.step(side, Step::Up(down))?;
             }
         }
         let standby = self.state.active.other();
-        self.step(standby, Step::Idle).await?;
+        self.step(standby, Step::Idle)?;
         if self.state[standby].role == Role::Paused {
-            self.step(standby, verified(Command::Resume)).await?;
+            self.step(standby, verified(Command::Resume))?;
         }
-        self.step(standby, Step::Verify).await?;
+        self.step(standby, Step::Verify)?;
         if self.state[standby].is_mirror() {
-            self.step(standby, verified(Command::Remove)).await?;
+            self.step(standby, verified(Command::Remove))?;
         }
-        self.step(self.state.active, write_all_keys()).await?;
-        self.step(self.state.active, Step::Verify).await
+        self.step(self.state.active, write_all_keys())?;
+        self.step(self.state.active, Step::Verify)
     }
 
-    async fn step(&mut self, side: Side, step: Step) -> Result {
+    fn step(&mut self, side: Side, step: Step) -> Result {
         self.note(side, &format!("{step:?}"));
         match step {
             Step::Write {
@@ -125,16 +133,16 @@ impl<C: Cluster> Run<'_, C> {
                 keys,
                 tombstones,
             } => {
-                self.write(side, producer, &keys, tombstones).await?;
+                self.write(side, producer, &keys, tombstones)?;
             }
-            Step::WriteUnacknowledged => self.write_unacknowledged(side).await?,
-            Step::Resend { producer } => self.resend(side, producer).await?,
+            Step::WriteUnacknowledged => self.write_unacknowledged(side)?,
+            Step::Resend { producer } => self.resend(side, producer)?,
             Step::RestartProducer(producer) => self.producers.restart(producer),
             Step::Clean { rounds } => {
                 for _ in 0..rounds {
                     // A segment rolls only on an append.
-                    self.write(side, 0, &[KEYS], false).await?;
-                    self.cluster(side).sleep(CLEANER_ROUND).await;
+                    self.write(side, 0, &[KEYS], false)?;
+                    self.host.sleep(CLEANER_ROUND);
                 }
             }
             Step::Command {
@@ -142,82 +150,84 @@ impl<C: Cluster> Run<'_, C> {
                 consent,
                 then,
             } => {
-                self.command(side, command, consent, then).await?;
+                self.command(side, command, consent, then)?;
             }
-            Step::Drill => self.drill(side).await?,
-            Step::Admin(request) => self.change(side, &request).await?,
+            Step::Drill => self.drill(side)?,
+            Step::Admin(request) => self.change(side, &request)?,
             Step::Down(outage, nodes) => {
                 for node in nodes {
-                    self.take_down(side, node, outage).await?;
+                    self.take_down(side, node, outage)?;
                 }
             }
-            Step::Damage(damage, node) => self.damage(side, node, damage).await?,
+            Step::Damage(damage, node) => self.damage(side, node, damage)?,
             Step::Up(nodes) => {
                 for node in nodes {
-                    self.inject(side, node, Fault::Up).await?;
+                    self.inject(side, node, Fault::Up)?;
                 }
             }
-            Step::Idle => self.cluster(side).sleep(C::SESSION_TIMEOUT * 5 / 4).await,
-            Step::Verify => self.verify().await?,
+            Step::Idle => self.host.sleep(SESSION_TIMEOUT * 5 / 4),
+            Step::Verify => self.verify()?,
         }
         Ok(())
     }
 
     fn note(&mut self, side: Side, text: &str) {
-        let seconds = self.cluster(side).now().as_secs_f64();
-        (self.log)(format!("{seconds:7.3}s {side:?} {text}"));
+        let seconds = self.host.now().as_secs_f64();
+        let line = format!("{seconds:7.3}s {side:?} {text}\n");
+        self.log
+            .write_all(line.as_bytes())
+            .expect("a writable step log");
     }
 
-    fn cluster(&self, side: Side) -> &C {
+    fn cluster(&self, side: Side) -> &Cluster<'a> {
         &self.clusters[side as usize]
     }
 
     /// Retries as a client or an operator would. Running out of patience is a liveness failure.
-    async fn eventually<T>(
+    fn eventually<T>(
         &self,
         side: Side,
         goal: &str,
-        attempt: impl AsyncFn(&C) -> Result<T>,
+        attempt: impl Fn(&Cluster<'_>) -> Result<T>,
     ) -> Result<T> {
         let cluster = self.cluster(side);
-        let began = cluster.now();
+        let began = self.host.now();
         loop {
-            self.clusters.iter().try_for_each(C::check_running)?;
-            let waited = cluster.now() - began;
-            match attempt(cluster).await {
+            self.clusters.iter().try_for_each(Cluster::check_running)?;
+            let waited = self.host.now() - began;
+            match attempt(cluster) {
                 Ok(value) => return Ok(value),
                 Err(error) if waited > PATIENCE => {
                     return Err(format!("{side:?} failed to {goal}: {error}"));
                 }
-                Err(_) => cluster.sleep((waited / 2).clamp(POLL_MIN, POLL_MAX)).await,
+                Err(_) => self.host.sleep((waited / 2).clamp(POLL_MIN, POLL_MAX)),
             }
         }
     }
 
-    async fn admin(&self, side: Side, request: &Admin) -> Result {
+    fn admin(&self, side: Side, request: &Admin) -> Result {
         let goal = format!("carry out {request:?}");
-        self.eventually(side, &goal, async |it| it.admin(request).await)
-            .await
+        self.eventually(side, &goal, |it| it.admin(request))
     }
 
     /// Sends an administrative request and applies it to the model.
-    async fn change(&mut self, side: Side, request: &Admin) -> Result {
+    fn change(&mut self, side: Side, request: &Admin) -> Result {
         if let Admin::Reassign(brokers) = request {
             // Dropping an intact replica while another is damaged could lose the last copy.
             if self.state[side].damaged.is_some() {
-                self.verify().await?;
+                self.verify()?;
             }
             self.state[side].narrowed = brokers.len() < self.state[side].topology.brokers as usize;
         }
-        self.admin(side, request).await?;
+        self.admin(side, request)?;
         if let Admin::Grow(count) = request {
             self.state[side].ledgers.resize(*count, Ledger::default());
             self.state[side.other()].caught_up = false;
         }
-        self.await_visible(side, request).await
+        self.await_visible(side, request)
     }
 
-    async fn inject(&mut self, side: Side, node: i32, fault: Fault) -> Result {
+    fn inject(&mut self, side: Side, node: i32, fault: Fault) -> Result {
         let own = &mut self.state[side];
         match fault {
             Fault::Down(outage) => drop(own.down.insert(node, outage)),
@@ -225,47 +235,47 @@ impl<C: Cluster> Run<'_, C> {
             Fault::Backup => drop(own.backups.insert(node)),
             Fault::Damage(_) => own.damaged = Some(node),
         }
-        let injected = self.clusters[side as usize].inject(node, fault).await;
+        let injected = self.clusters[side as usize].inject(node, fault);
         injected.map_err(|error| format!("{side:?} node {node}, {fault:?}: {error}"))
     }
 
-    async fn take_down(&mut self, side: Side, node: i32, outage: Outage) -> Result {
-        self.inject(side, node, Fault::Down(outage)).await?;
+    fn take_down(&mut self, side: Side, node: i32, outage: Outage) -> Result {
+        self.inject(side, node, Fault::Down(outage))?;
         let own = &self.state[side];
         if self.scenario.uses(Operation::Damage(Damage::Stale))
             && outage != Outage::FullDisk
             && !own.backups.contains(&node)
         {
-            self.inject(side, node, Fault::Backup).await?;
+            self.inject(side, node, Fault::Backup)?;
         }
         Ok(())
     }
 
-    async fn damage(&mut self, side: Side, node: i32, damage: Damage) -> Result {
+    fn damage(&mut self, side: Side, node: i32, damage: Damage) -> Result {
         let replaces_disk = matches!(damage, Damage::Empty | Damage::Stale);
         let loses_votes =
             replaces_disk && self.state[side].topology.controller_ids().contains(&node);
         if loses_votes {
             // The operating guide requires a healthy quorum for as long as this takes.
             if self.state[side].down.contains_key(&node) {
-                self.inject(side, node, Fault::Up).await?;
+                self.inject(side, node, Fault::Up)?;
             }
-            self.await_in_sync(side).await?;
+            self.await_in_sync(side)?;
         }
         let was_running = !self.state[side].down.contains_key(&node);
         if was_running {
-            self.inject(side, node, Fault::Down(Outage::Kill)).await?;
+            self.inject(side, node, Fault::Down(Outage::Kill))?;
         }
-        self.inject(side, node, Fault::Damage(damage)).await?;
+        self.inject(side, node, Fault::Damage(damage))?;
         if replaces_disk {
             self.state[side].lost_disk = true;
             self.state[side].backups.remove(&node);
         }
         if was_running {
-            self.inject(side, node, Fault::Up).await?;
+            self.inject(side, node, Fault::Up)?;
         }
         if loses_votes {
-            self.await_in_sync(side).await?;
+            self.await_in_sync(side)?;
         }
         Ok(())
     }

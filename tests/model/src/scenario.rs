@@ -3,27 +3,30 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use crate::generator::{OPERATIONS, Operation};
+use crate::operations::{OPERATIONS, Operation};
 use crate::random::Random;
+
+/// The maximum number of idempotent producers.
+pub(crate) const PRODUCERS: usize = 3;
 
 /// The nodes of one cluster. Node ids count from 1, controllers first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Topology {
+pub(crate) struct Topology {
     /// Number of brokers, which is also the replication factor.
-    pub brokers: i32,
+    pub(crate) brokers: i32,
     /// Number of controllers.
-    pub controllers: i32,
+    pub(crate) controllers: i32,
     /// Controllers are nodes of their own; otherwise they are brokers too.
-    pub separate_roles: bool,
+    pub(crate) separate_roles: bool,
     /// The metadata log names the voters (KIP-853), not `controller.quorum.voters`.
-    pub dynamic_quorum: bool,
+    pub(crate) dynamic_quorum: bool,
 }
 
 impl Topology {
-    fn draw(random: &mut Random) -> Self {
-        let brokers = random.pick([1, 1, 1, 3, 3, 3, 3, 3, 3, 5]);
-        let separate_roles = random.percent(25);
-        let controllers = random.pick([1, 3, 3, 3]);
+    fn draw(random: &mut Random, sizes: [i32; 10]) -> Self {
+        let brokers = random.pick(sizes);
+        let separate_roles = random.percent(20);
+        let controllers = if random.percent(10) { 1 } else { 3 };
         Self {
             brokers,
             controllers: match separate_roles {
@@ -36,17 +39,17 @@ impl Topology {
     }
 
     /// The ids of all nodes.
-    pub fn node_ids(&self) -> RangeInclusive<i32> {
+    pub(crate) fn node_ids(&self) -> RangeInclusive<i32> {
         1..=*self.broker_ids().end()
     }
 
     /// The ids of the controllers.
-    pub fn controller_ids(&self) -> RangeInclusive<i32> {
+    pub(crate) fn controller_ids(&self) -> RangeInclusive<i32> {
         1..=self.controllers
     }
 
     /// The ids of the brokers.
-    pub fn broker_ids(&self) -> RangeInclusive<i32> {
+    pub(crate) fn broker_ids(&self) -> RangeInclusive<i32> {
         let before = if self.separate_roles {
             self.controllers
         } else {
@@ -56,7 +59,7 @@ impl Topology {
     }
 
     /// `min.insync.replicas`. It is a majority, so any majority includes a complete replica.
-    pub fn min_isr(&self) -> usize {
+    pub(crate) fn min_isr(&self) -> usize {
         self.brokers as usize / 2 + 1
     }
 }
@@ -65,8 +68,9 @@ impl Topology {
 #[derive(Clone, Debug)]
 pub struct Scenario {
     /// Cluster A, where the topic is created, and cluster B.
-    pub topologies: [Topology; 2],
+    pub(crate) topologies: [Topology; 2],
     pub(crate) partitions: usize,
+    pub(crate) producers: usize,
     pub(crate) compacted: bool,
     pub(crate) weights: Vec<(Operation, usize)>,
     /// Percentage of the steps that are aimed at cluster B.
@@ -81,17 +85,23 @@ pub struct Scenario {
 impl Scenario {
     /// Each seed omits some operations and favours others (swarm testing), which reaches long
     /// chains of a few operations that uniform weights would almost never produce.
-    pub fn new(seed: u64) -> Self {
+    pub fn new(seed: u64, can_fill_disks: bool) -> Self {
         let mut random = Random(seed);
-        let topologies = [Topology::draw(&mut random), Topology::draw(&mut random)];
+        let topologies = [
+            [1, 1, 1, 1, 1, 1, 3, 3, 3, 5],
+            [1, 1, 3, 3, 3, 3, 3, 3, 3, 5],
+        ]
+        .map(|sizes| Topology::draw(&mut random, sizes));
         let weights = OPERATIONS.iter().filter_map(|&(operation, share, weight)| {
             let weight = weight * random.pick([1, 2, 4]);
-            random.percent(share).then_some((operation, weight))
+            let is_possible = can_fill_disks || operation != Operation::FillDisk;
+            (random.percent(share) && is_possible).then_some((operation, weight))
         });
         let mut scenario = Self {
             topologies,
             weights: weights.collect(),
             partitions: random.pick([1, 1, 2, 3]),
+            producers: random.pick([1, PRODUCERS]),
             compacted: false,
             focus: random.pick([50, 50, 90]),
             consent: random.pick([0, 50, 100]),
@@ -103,14 +113,8 @@ impl Scenario {
     }
 
     /// Whether the sequence may contain this operation.
-    pub fn uses(&self, operation: Operation) -> bool {
+    pub(crate) fn uses(&self, operation: Operation) -> bool {
         self.weights.iter().any(|(used, _)| *used == operation)
-    }
-
-    /// Omits operations that the system under test does not support.
-    pub fn omit(&mut self, operations: &[Operation]) {
-        self.weights.retain(|(used, _)| !operations.contains(used));
-        self.compacted = self.uses(Operation::Clean);
     }
 
     pub(crate) fn topic_configs(&self) -> &'static [(&'static str, &'static str)] {

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut, RangeInclusive};
 
-use crate::cluster::{Command, Outage};
 use crate::ledger::Ledger;
+use crate::requests::{Command, Outage};
 use crate::scenario::{Scenario, Topology};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -233,6 +233,10 @@ impl Peers {
 
     /// Waits until the peers have taken what was sent about elections, not longer than `wait_max`.
     pub(crate) fn flush_elections(&self, wait_max: Duration) {
+        // Under a simulator neither the senders nor the clock run meanwhile.
+        if tarn_types::driven::is_enabled() {
+            return;
+        }
         let until = std::time::Instant::now() + wait_max;
         while self.elections.load(Ordering::Acquire) > 0 && std::time::Instant::now() < until {
             std::thread::sleep(FLUSH_PAUSE);

@@ -26,6 +26,9 @@ impl Threads {
     /// Where to run. Must be called within a runtime, which stands in when threads of its own
     /// cannot be had.
     pub(super) fn handle(&self) -> Handle {
+        if tarn_types::driven::is_enabled() {
+            return Handle::current();
+        }
         let spares = self.spares.get_or_init(SpareWorkers::new);
         let runtime = self.runtime.get_or_init(|| match start(spares) {
             Ok(runtime) => Some(runtime),

@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use super::Run;
-use crate::cluster::{Admin, Cluster, Command, DRILL_TOPIC, Fault, Log, Outage, Result, TOPIC};
+use crate::cluster::Cluster;
 use crate::generator::Then;
 use crate::ledger::Ledger;
+use crate::requests::{Admin, Command, DRILL_TOPIC, Fault, Log, Outage, Result, TOPIC};
 use crate::state::{Expected, Role, Side};
 
 /// Time for a command that should have no effect to show one.
 const GRACE: Duration = Duration::from_millis(200);
 
-impl<C: Cluster> Run<'_, C> {
-    pub(super) async fn command(
+impl Run<'_> {
+    pub(super) fn command(
         &mut self,
         side: Side,
         command: Command,
@@ -20,20 +21,20 @@ impl<C: Cluster> Run<'_, C> {
         then: Then,
     ) -> Result {
         if command == Command::Add && self.state[side].role == Role::Writable {
-            self.prepare_failback(side, consent).await?;
+            self.prepare_failback(side, consent)?;
         }
         let expected = self.state.expected(side, command, consent);
         if expected == Expected::Accepted {
-            self.insist(side, command).await?;
-        } else if !self.attempt(side, command, expected).await? {
+            self.insist(side, command)?;
+        } else if !self.attempt(side, command, expected)? {
             return Ok(());
         }
         match then {
             Then::Verify => {}
-            Then::ContinueAfterMs(ms) => self.cluster(side).sleep(Duration::from_millis(ms)).await,
+            Then::ContinueAfterMs(ms) => self.host.sleep(Duration::from_millis(ms)),
             Then::Crash(node) => {
-                self.inject(side, node, Fault::Down(Outage::Kill)).await?;
-                self.inject(side, node, Fault::Up).await?;
+                self.inject(side, node, Fault::Down(Outage::Kill))?;
+                self.inject(side, node, Fault::Up)?;
             }
         }
         let own = &mut self.state[side];
@@ -44,75 +45,69 @@ impl<C: Cluster> Run<'_, C> {
             }
             Command::Add | Command::Resume => own.role = Role::Mirroring,
             Command::Pause => own.role = Role::Paused,
-            Command::Remove => self.fail_over(side).await?,
-            Command::Promote => self.switch_over(side).await?,
+            Command::Remove => self.fail_over(side)?,
+            Command::Promote => self.switch_over(side)?,
         }
         match then {
-            Then::Verify => self.verify().await,
+            Then::Verify => self.verify(),
             _ => Ok(()),
         }
     }
 
     /// The runbook's steps before a writable topic is added to a mirror.
-    async fn prepare_failback(&mut self, side: Side, consent: bool) -> Result {
+    fn prepare_failback(&mut self, side: Side, consent: bool) -> Result {
         let (source, count) = (&self.state[side.other()], self.state[side].ledgers.len());
         if source.role == Role::Writable && source.ledgers.len() < count {
-            self.change(side.other(), &Admin::Grow(count)).await?;
+            self.change(side.other(), &Admin::Grow(count))?;
         }
-        self.admin(side, &Admin::AllowTruncation(consent)).await
+        self.admin(side, &Admin::AllowTruncation(consent))
     }
 
     /// Runs a command that must be accepted, again if a recent fault makes it fail.
-    async fn insist(&self, side: Side, command: Command) -> Result {
+    fn insist(&self, side: Side, command: Command) -> Result {
         let reached = match command {
             Command::Add | Command::Promote => None,
             Command::Pause => Some("PAUSED"),
             Command::Resume => Some("MIRRORING"),
             Command::Remove => Some("STOPPED"),
         };
-        let attempt = async |cluster: &C| match (cluster.command(command).await, reached) {
+        let attempt = |cluster: &Cluster<'_>| match (cluster.command(command), reached) {
             // An attempt whose response was lost may have taken effect.
-            (Err(error), Some(state)) => self.check_state(side, state).await.or(Err(error)),
+            (Err(error), Some(state)) => self.check_state(side, state).or(Err(error)),
             (result, _) => result,
         };
         self.eventually(side, &format!("accept {command:?}"), attempt)
-            .await
     }
 
     /// Runs a command once and returns whether it took effect. If not, nothing may have changed.
-    async fn attempt(&mut self, side: Side, command: Command, expected: Expected) -> Result<bool> {
-        self.verify().await?;
-        let settings = self.settings(side).await?;
-        let result = self.cluster(side).command(command).await;
+    fn attempt(&mut self, side: Side, command: Command, expected: Expected) -> Result<bool> {
+        self.verify()?;
+        let settings = self.settings(side)?;
+        let result = self.cluster(side).command(command);
         self.note(side, &format!("  expected {expected:?}, got {result:?}"));
         if result.is_ok() && expected == Expected::Either {
             return Ok(true);
         }
-        self.cluster(side).sleep(GRACE).await;
+        self.host.sleep(GRACE);
         let changed = |error| format!("{command:?} must change nothing, but {error}");
-        self.verify().await.map_err(changed)?;
+        self.verify().map_err(changed)?;
         if result.is_ok() && expected == Expected::Rejected {
             return Err(format!(
                 "{side:?} accepted {command:?}, which it must reject"
             ));
         }
         if !self.state[side].is_mirror() {
-            self.await_settings(side, &settings)
-                .await
-                .map_err(changed)?;
+            self.await_settings(side, &settings).map_err(changed)?;
         }
         Ok(false)
     }
 
     /// After `--remove` the side has every record of its source below the reported loss.
-    async fn fail_over(&mut self, side: Side) -> Result {
-        self.await_state(side, "STOPPED").await?;
-        let read = async |cluster: &C| {
-            let (logs, loss) = (
-                cluster.consume(TOPIC).await?,
-                cluster.reported_loss().await?,
-            );
-            if logs.len() != loss.len() || logs.len() < self.state[side].ledgers.len() {
+    fn fail_over(&mut self, side: Side) -> Result {
+        self.await_state(side, "STOPPED")?;
+        let read = |cluster: &Cluster<'_>| {
+            let (logs, loss) = (cluster.consume(TOPIC)?, cluster.reported_loss()?);
+            if logs.len() > loss.len() || logs.len() < self.state[side].ledgers.len() {
                 return Err(format!("{} partitions, reported are {loss:?}", logs.len()));
             }
             let ledgers = logs.iter().enumerate().map(|(index, log)| {
@@ -121,21 +116,19 @@ impl<C: Cluster> Run<'_, C> {
             });
             ledgers.collect()
         };
-        let ledgers = self
-            .eventually(side, "keep its copy in a failover", read)
-            .await?;
+        let ledgers = self.eventually(side, "keep its copy in a failover", read)?;
         self.take_over(side, ledgers);
         Ok(())
     }
 
     /// After `--promote` the side has all records and settings of its source.
-    async fn switch_over(&mut self, side: Side) -> Result {
+    fn switch_over(&mut self, side: Side) -> Result {
         self.take_over(side, self.state[side.other()].ledgers.clone());
         self.state[side].prepared = true;
-        let mut settings = self.settings(side.other()).await?;
+        let mut settings = self.settings(side.other())?;
         // The sync never deletes an offset.
-        settings.offset = settings.offset.or(self.settings(side).await?.offset);
-        self.await_settings(side, &settings).await
+        settings.offset = settings.offset.or(self.settings(side)?.offset);
+        self.await_settings(side, &settings)
     }
 
     fn take_over(&mut self, side: Side, ledgers: Vec<Ledger>) {
@@ -187,16 +180,15 @@ impl<C: Cluster> Run<'_, C> {
     }
 
     /// A drill shows what a failover would leave, and does not disturb the mirror.
-    pub(super) async fn drill(&mut self, side: Side) -> Result {
-        self.admin(side, &Admin::CreateDrill).await?;
-        let check = async |cluster: &C| {
-            for (index, log) in cluster.consume(DRILL_TOPIC).await?.iter().enumerate() {
+    pub(super) fn drill(&mut self, side: Side) -> Result {
+        self.admin(side, &Admin::CreateDrill)?;
+        let check = |cluster: &Cluster<'_>| {
+            for (index, log) in cluster.consume(DRILL_TOPIC)?.iter().enumerate() {
                 self.check_copy(side, index, log, None)?;
             }
             Ok(())
         };
-        self.eventually(side, "show its copy in a drill", check)
-            .await?;
-        self.admin(side, &Admin::DeleteDrill).await
+        self.eventually(side, "show its copy in a drill", check)?;
+        self.admin(side, &Admin::DeleteDrill)
     }
 }

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::Run;
-use crate::cluster::{Batch, Cluster, Produced, Producer, Result};
-use crate::generator::PRODUCERS;
-use crate::ledger::Record;
+use crate::requests::{Batch, Produced, Producer, Record, Result};
+use crate::scenario::PRODUCERS;
 use crate::state::Side;
 
 #[derive(Default)]
@@ -36,9 +35,9 @@ impl Producers {
     }
 }
 
-impl<C: Cluster> Run<'_, C> {
+impl Run<'_> {
     /// Writes one batch to every partition.
-    pub(super) async fn write(
+    pub(super) fn write(
         &mut self,
         side: Side,
         client: usize,
@@ -47,10 +46,7 @@ impl<C: Cluster> Run<'_, C> {
     ) -> Result {
         let id = match self.producers.clients[client].id {
             Some(id) => id,
-            None => {
-                self.eventually(side, "issue a producer id", C::producer_id)
-                    .await?
-            }
+            None => self.eventually(side, "issue a producer id", |it| it.producer_id())?,
         };
         self.producers.clients[client].id = Some(id);
         for partition in 0..self.state[side].ledgers.len() {
@@ -69,24 +65,22 @@ impl<C: Cluster> Run<'_, C> {
                 .iter()
                 .map(|key| self.producers.record(*key, tombstones))
                 .collect();
-            self.send(side, client, partition, producer, records)
-                .await?;
+            self.send(side, client, partition, producer, records)?;
         }
         self.state.written |= side == self.state.active;
         Ok(())
     }
 
-    pub(super) async fn resend(&mut self, side: Side, client: usize) -> Result {
+    pub(super) fn resend(&mut self, side: Side, client: usize) -> Result {
         for (partition, (producer, records)) in self.producers.clients[client].last.clone() {
             if partition < self.state[side].ledgers.len() {
-                self.send(side, client, partition, producer, records)
-                    .await?;
+                self.send(side, client, partition, producer, records)?;
             }
         }
         Ok(())
     }
 
-    async fn send(
+    fn send(
         &mut self,
         side: Side,
         client: usize,
@@ -99,12 +93,12 @@ impl<C: Cluster> Run<'_, C> {
             producer: Some(producer),
             records,
         };
-        let mut produced = self.produce(side, &batch).await?;
+        let mut produced = self.produce(side, &batch)?;
         if produced == Produced::OutOfSequence {
             // Its previous batch went to the other side. Clients recover like this (KIP-360).
             (producer.epoch, producer.sequence) = (producer.epoch + 1, 0);
             batch.producer = Some(producer);
-            produced = self.produce(side, &batch).await?;
+            produced = self.produce(side, &batch)?;
         }
         let Produced::At(offset) = produced else {
             return Err(format!(
@@ -119,13 +113,12 @@ impl<C: Cluster> Run<'_, C> {
         acknowledged.map_err(|error| format!("{side:?} partition {partition}: {error}"))
     }
 
-    async fn produce(&self, side: Side, batch: &Batch) -> Result<Produced> {
-        self.eventually(side, "take a write", async |it| it.produce(batch).await)
-            .await
+    fn produce(&self, side: Side, batch: &Batch) -> Result<Produced> {
+        self.eventually(side, "take a write", |it| it.produce(batch))
     }
 
     /// Leaves records that only the leader may have. A mirror must reject them.
-    pub(super) async fn write_unacknowledged(&mut self, side: Side) -> Result {
+    pub(super) fn write_unacknowledged(&mut self, side: Side) -> Result {
         // Until an add is verified, a leader may not have heard of it.
         if self.state[side].is_mirror() && !self.state[side].prepared {
             return Ok(());
@@ -137,7 +130,7 @@ impl<C: Cluster> Run<'_, C> {
                 producer: None,
                 records,
             };
-            let produced = self.cluster(side).produce(&batch).await;
+            let produced = self.cluster(side).produce(&batch);
             if self.state[side].is_mirror() && matches!(produced, Ok(Produced::At(_))) {
                 return Err(format!("{side:?} is a mirror and took a write"));
             }

@@ -3,78 +3,76 @@
 use std::collections::BTreeSet;
 
 use super::Run;
-use crate::cluster::{Admin, Cluster, Result, Settings, TOPIC};
+use crate::cluster::Cluster;
 use crate::ledger::Ledger;
+use crate::requests::{Admin, Result, Settings, TOPIC};
 use crate::state::{Role, Side};
 
-impl<C: Cluster> Run<'_, C> {
+impl Run<'_> {
     /// Checks every side that must be available.
-    pub(super) async fn verify(&mut self) -> Result {
+    pub(super) fn verify(&mut self) -> Result {
         for side in [self.state.active, self.state.active.other()] {
             let own = &self.state[side];
             if !own.is_available() {
                 continue;
             }
             if own.down.is_empty() {
-                self.await_in_sync(side).await?;
+                self.await_in_sync(side)?;
             }
             match own.role {
-                Role::Writable => self.verify_writable(side).await?,
+                Role::Writable => self.verify_writable(side)?,
                 Role::Mirroring if self.state[side.other()].is_available() => {
-                    self.verify_mirror(side).await?;
+                    self.verify_mirror(side)?;
                 }
                 Role::Paused => {
-                    self.await_state(side, "PAUSED").await?;
+                    self.await_state(side, "PAUSED")?;
                     continue;
                 }
                 Role::Mirroring | Role::Absent => continue,
             }
-            let equal = async |_: &C| self.check_replicas(side).await;
-            self.eventually(side, "keep its in-sync replicas equal", equal)
-                .await?;
+            let equal = |_: &Cluster<'_>| self.check_replicas(side);
+            self.eventually(side, "keep its in-sync replicas equal", equal)?;
             if self.state[side].down.is_empty() && self.state[side].damaged.take().is_some() {
-                self.await_in_sync(side).await?;
+                self.await_in_sync(side)?;
             }
         }
         Ok(())
     }
 
-    async fn verify_writable(&self, side: Side) -> Result {
+    fn verify_writable(&self, side: Side) -> Result {
         let ledgers = &self.state[side].ledgers;
-        let served = async |_: &C| self.check_served(side, ledgers).await;
-        self.eventually(side, "serve its acknowledged records", served)
-            .await?;
-        let writable = async |cluster: &C| {
-            let states = cluster.mirror_states().await?;
+        let served = |_: &Cluster<'_>| self.check_served(side, ledgers);
+        self.eventually(side, "serve its acknowledged records", served)?;
+        let writable = |cluster: &Cluster<'_>| {
+            let states = cluster.mirror_states()?;
             let is_writable = states.iter().all(|(state, _)| state == "STOPPED");
             is_writable.then_some(()).ok_or(format!("{states:?}"))
         };
-        self.eventually(side, "stay writable", writable).await
+        self.eventually(side, "stay writable", writable)
     }
 
-    async fn verify_mirror(&mut self, side: Side) -> Result {
+    fn verify_mirror(&mut self, side: Side) -> Result {
         let source = self.state[side.other()].ledgers.clone();
-        let caught_up = async |cluster: &C| {
-            self.check_state(side, "MIRRORING").await?;
-            self.check_served(side, &source).await?;
-            let config = cluster.settings().await?.config;
-            match self.cluster(side.other()).settings().await?.config {
+        let caught_up = |cluster: &Cluster<'_>| {
+            self.check_state(side, "MIRRORING")?;
+            self.check_served(side, &source)?;
+            let config = cluster.settings()?.config;
+            match self.cluster(side.other()).settings()?.config {
                 Some(value) if config != Some(value) => {
                     Err(format!("config {config:?}, not {value}"))
                 }
                 _ => Ok(()),
             }
         };
-        self.eventually(side, "catch up with its source", caught_up)
-            .await?;
-        self.verify_saved(side, &source).await?;
+        self.eventually(side, "catch up with its source", caught_up)?;
+        self.verify_saved(side, &source)?;
         let own = &mut self.state[side];
         (own.ledgers, own.prepared, own.caught_up) = (source, true, true);
         Ok(())
     }
 
     /// Acknowledged records that a failback truncated can be exported.
-    async fn verify_saved(&self, side: Side, source: &[Ledger]) -> Result {
+    fn verify_saved(&self, side: Side, source: &[Ledger]) -> Result {
         let own = &self.state[side];
         let pairs = own.ledgers.iter().zip(source);
         let truncated = pairs.flat_map(|(own, source)| own.without(source).0.into_values());
@@ -84,19 +82,18 @@ impl<C: Cluster> Run<'_, C> {
         {
             return Ok(());
         }
-        let saved = async |cluster: &C| {
-            let missing = &truncated - &cluster.saved_records().await?;
+        let saved = |cluster: &Cluster<'_>| {
+            let missing = &truncated - &cluster.saved_records()?;
             missing
                 .is_empty()
                 .then_some(())
                 .ok_or(format!("missing ids: {missing:?}"))
         };
         self.eventually(side, "save the records it truncated", saved)
-            .await
     }
 
-    async fn check_served(&self, side: Side, ledgers: &[Ledger]) -> Result {
-        let logs = self.cluster(side).consume(TOPIC).await?;
+    fn check_served(&self, side: Side, ledgers: &[Ledger]) -> Result {
+        let logs = self.cluster(side).consume(TOPIC)?;
         if logs.len() != ledgers.len() {
             return Err(format!(
                 "{} partitions, expected {}",
@@ -112,10 +109,10 @@ impl<C: Cluster> Run<'_, C> {
     }
 
     /// In-sync replicas hold the same batches or, as each runs its own cleaner, the same table.
-    async fn check_replicas(&self, side: Side) -> Result {
+    fn check_replicas(&self, side: Side) -> Result {
         let compacted = self.scenario.compacted;
         for (index, ledger) in self.state[side].ledgers.iter().enumerate() {
-            let replicas = self.cluster(side).replicas(index).await?;
+            let replicas = self.cluster(side).replicas(index)?;
             let (first, reference) = replicas.first_key_value().ok_or("no replica is in sync")?;
             for (node, log) in &replicas {
                 let place = format!("partition {index} on node {node}");
@@ -133,41 +130,37 @@ impl<C: Cluster> Run<'_, C> {
         Ok(())
     }
 
-    pub(super) async fn check_state(&self, side: Side, wanted: &str) -> Result {
-        let states = self.cluster(side).mirror_states().await?;
+    pub(super) fn check_state(&self, side: Side, wanted: &str) -> Result {
+        let states = self.cluster(side).mirror_states()?;
         let is_reached = !states.is_empty() && states.iter().all(|(state, _)| state == wanted);
         is_reached.then_some(()).ok_or(format!("{states:?}"))
     }
 
-    pub(super) async fn await_state(&self, side: Side, wanted: &str) -> Result {
-        let reached = async |_: &C| self.check_state(side, wanted).await;
+    pub(super) fn await_state(&self, side: Side, wanted: &str) -> Result {
+        let reached = |_: &Cluster<'_>| self.check_state(side, wanted);
         self.eventually(side, &format!("reach {wanted}"), reached)
-            .await
     }
 
-    pub(super) async fn await_in_sync(&self, side: Side) -> Result {
-        self.eventually(side, "get all nodes in sync", C::check_in_sync)
-            .await
+    pub(super) fn await_in_sync(&self, side: Side) -> Result {
+        self.eventually(side, "get all nodes in sync", |it| it.check_in_sync())
     }
 
-    pub(super) async fn settings(&self, side: Side) -> Result<Settings> {
-        self.eventually(side, "describe its settings", C::settings)
-            .await
+    pub(super) fn settings(&self, side: Side) -> Result<Settings> {
+        self.eventually(side, "describe its settings", |it| it.settings())
     }
 
-    pub(super) async fn await_settings(&self, side: Side, wanted: &Settings) -> Result {
-        let equal = async |cluster: &C| {
-            let found = cluster.settings().await?;
+    pub(super) fn await_settings(&self, side: Side, wanted: &Settings) -> Result {
+        let equal = |cluster: &Cluster<'_>| {
+            let found = cluster.settings()?;
             (found == *wanted).then_some(()).ok_or(format!("{found:?}"))
         };
         self.eventually(side, &format!("have {wanted:?}"), equal)
-            .await
     }
 
     /// Waits until the setting that `request` changed can be read back.
-    pub(super) async fn await_visible(&self, side: Side, request: &Admin) -> Result {
-        let visible = async |cluster: &C| {
-            let found = cluster.settings().await?;
+    pub(super) fn await_visible(&self, side: Side, request: &Admin) -> Result {
+        let visible = |cluster: &Cluster<'_>| {
+            let found = cluster.settings()?;
             let is_visible = match *request {
                 Admin::SetConfig(value) => found.config == Some(value),
                 Admin::SetAcl(user, granted) => found.readers.contains(&user) == granted,
@@ -177,6 +170,5 @@ impl<C: Cluster> Run<'_, C> {
             is_visible.then_some(()).ok_or(format!("{found:?}"))
         };
         self.eventually(side, &format!("show {request:?}"), visible)
-            .await
     }
 }

@@ -3,10 +3,9 @@
 use anyhow::{Result, ensure};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{self as m, BrokerId, GroupId, TopicName};
-use tarn_model::{Settings, TOPIC};
-use tarn_tests::raw::RawClient;
 
-use super::client::{Client, check};
+use super::client::{Client, Connection, check};
+use crate::requests::{Settings, TOPIC};
 
 const CONFIG: &str = "segment.bytes";
 const GROUP: &str = "g";
@@ -30,7 +29,7 @@ fn check_or(code: i16, done: ResponseError) -> Result<()> {
     }
 }
 
-impl Client {
+impl Client<'_> {
     pub(super) fn create_topic(
         &self,
         partitions: usize,
@@ -141,7 +140,7 @@ impl Client {
         check(self.call(2, &request)?.filter_results[0].error_code)
     }
 
-    fn coordinator(&self) -> Result<RawClient> {
+    fn coordinator(&self) -> Result<Connection<'_>> {
         let response = self.call(
             3,
             &m::FindCoordinatorRequest::default().with_key(GROUP.into()),

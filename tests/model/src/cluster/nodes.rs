@@ -2,23 +2,21 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use tarn_model::{Damage, Fault, Operation, Outage, Scenario, TOPIC, Topology};
-use tarn_tests::ports::free_port;
-use tarn_tests::process::{self, Process};
-use tarn_tests::raw::id_text;
-use tarn_tests::tarn::program;
-use tempfile::TempDir;
 
-pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
-const LIMIT: Duration = Duration::from_secs(60);
+use crate::host::{ADDRESSES, Host, Server, scratch};
+use crate::operations::Operation;
+use crate::requests::{Damage, Fault, Outage, TOPIC};
+use crate::scenario::{Scenario, Topology};
+use crate::state::Side;
+
+/// `broker.session.timeout.ms` and `replica.lag.time.max.ms`.
+pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Short timeouts and small internal topics keep a sequence cheap.
 const COMMON: &str = "\
@@ -38,19 +36,8 @@ mirror.fetch.backoff.ms=200
 mirror.truncation.backoff.ms=500
 mirror.failed.retry.max.backoff.ms=2000
 log.roll.min.interval.ms=0
+socket.listen.backlog.size=4096
 ";
-
-/// A temporary directory, in memory if there is room: no fault here depends on a real fsync.
-pub(super) fn scratch(name: &str) -> TempDir {
-    let memory =
-        rustix::fs::statvfs("/dev/shm").is_ok_and(|it| it.f_bavail * it.f_frsize > 4 << 30);
-    let parent = if memory {
-        "/dev/shm".into()
-    } else {
-        std::env::temp_dir()
-    };
-    TempDir::with_prefix_in(format!("tarn-test-{name}-"), parent).expect("a temporary directory")
-}
 
 fn run(command: &mut Command) -> Result<()> {
     let output = command.output()?;
@@ -76,36 +63,32 @@ impl Drop for Tmpfs {
     }
 }
 
-pub(super) fn can_mount() -> bool {
+/// Whether this process may mount the small file systems that full disks need.
+pub fn can_fill_disks() -> bool {
     let dir = scratch("mount");
     Tmpfs::mount(dir.path()).is_ok()
 }
 
-/// Where the nodes of a cluster listen. Each cluster has a loopback address of its own, so no
-/// other test can take the ports of a node that is down.
+/// The nodes of a cluster and where they listen.
 #[derive(Clone, Copy)]
-pub(super) struct Layout {
+pub(super) struct Layout<'a> {
+    pub(super) side: Side,
     pub(super) topology: Topology,
-    host: Ipv4Addr,
+    pub(super) host: &'a dyn Host,
 }
 
-static PORTS: LazyLock<[[u16; 2]; 8]> =
-    LazyLock::new(|| [(); 8].map(|()| [free_port(), free_port()]));
-
-impl Layout {
-    pub(super) fn new(topology: Topology) -> Self {
-        static CLUSTERS: AtomicU16 = AtomicU16::new(1);
-        let [high, low] = CLUSTERS.fetch_add(1, Ordering::Relaxed).to_be_bytes();
-        let host = Ipv4Addr::new(127, 1 + (std::process::id() % 250) as u8, high, low);
-        Self { topology, host }
+impl Layout<'_> {
+    fn address(&self, index: i32) -> SocketAddr {
+        self.host
+            .address(self.side as usize * ADDRESSES / 2 + index as usize)
     }
 
     pub(super) fn broker(&self, id: i32) -> SocketAddr {
-        (self.host, PORTS[id as usize - 1][0]).into()
+        self.address(2 * id - 2)
     }
 
     fn controller(&self, id: i32) -> SocketAddr {
-        (self.host, PORTS[id as usize - 1][1]).into()
+        self.address(2 * id - 1)
     }
 
     pub(super) fn bootstrap(&self, ids: impl Iterator<Item = i32>) -> String {
@@ -119,23 +102,28 @@ impl Layout {
 
     /// The cluster id for 0, otherwise a node's initial directory id.
     fn uuid(&self, number: i32) -> String {
-        id_text((1 << 124 | u128::from(self.host.to_bits()) << 32 | number as u128).to_be_bytes())
+        format!("sequence-cluster-{:?}-{number}-A", self.side)
     }
 }
 
-pub(super) struct Node {
+pub(super) struct Node<'a> {
     pub(super) id: i32,
-    layout: Layout,
+    layout: Layout<'a>,
     dir: PathBuf,
-    process: Option<Process>,
+    process: Option<Box<dyn Server>>,
     is_full: bool,
     /// Dropped after the process.
     _mount: Option<Tmpfs>,
 }
 
-impl Node {
+impl<'a> Node<'a> {
     /// Configures and formats a node.
-    pub(super) fn new(id: i32, layout: Layout, scenario: &Scenario, dir: PathBuf) -> Result<Self> {
+    pub(super) fn new(
+        id: i32,
+        layout: Layout<'a>,
+        scenario: &Scenario,
+        dir: PathBuf,
+    ) -> Result<Self> {
         let disk = dir.join("disk");
         fs::create_dir_all(&disk)?;
         let mount = scenario
@@ -197,34 +185,46 @@ impl Node {
         text
     }
 
-    fn tarn(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(program());
-        command
-            .args(arguments)
-            .arg("--config")
-            .arg(self.dir.join("server.properties"));
-        command
-    }
-
     fn format(&self, is_initial_voter: bool) -> Result<()> {
         let layout = &self.layout;
-        let mut command = self.tarn(&["storage", "format", "--cluster-id", &layout.uuid(0)]);
+        let (id, config) = (
+            layout.uuid(0),
+            self.dir.join("server.properties").display().to_string(),
+        );
+        let voters = layout.controllers(|id, at| format!("{id}@{at}:{}", layout.uuid(id)));
+        let mut arguments = vec![
+            "storage",
+            "format",
+            "--cluster-id",
+            &id,
+            "--config",
+            &config,
+        ];
         if layout.topology.dynamic_quorum && is_initial_voter {
-            let voters = layout.controllers(|id, at| format!("{id}@{at}:{}", layout.uuid(id)));
-            command.args(["--initial-controllers", &voters]);
+            arguments.extend(["--initial-controllers", &voters]);
         } else if layout.topology.dynamic_quorum {
-            command.arg("--no-initial-controllers");
+            arguments.push("--no-initial-controllers");
         }
-        let output = process::run(command, LIMIT)?;
-        ensure!(output.code == 0, "{output:?}");
-        Ok(())
+        layout.host.tarn(&arguments).map(drop)
     }
 
     fn data(&self) -> PathBuf {
         self.dir.join("disk/data")
     }
 
-    pub(super) fn partition_dir(&self, partition: usize) -> PathBuf {
+    /// The segment files of a partition in offset order. An empty log may have no directory.
+    pub(super) fn segments(&self, partition: usize) -> Vec<PathBuf> {
+        let entries = fs::read_dir(self.partition_dir(partition))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let mut paths = Vec::from_iter(entries.map(|entry| entry.path()));
+        paths.retain(|path| path.extension() == Some("log".as_ref()));
+        paths.sort();
+        paths
+    }
+
+    fn partition_dir(&self, partition: usize) -> PathBuf {
         self.data().join(format!("{TOPIC}-{partition}"))
     }
 
@@ -249,15 +249,10 @@ impl Node {
                 if std::mem::take(&mut self.is_full) {
                     fs::remove_file(filler)?;
                 }
-                let (name, log) = (self.dir.display().to_string(), self.dir.join("tarn.log"));
-                self.process = Some(Process::spawn(&name, self.tarn(&["server"]), &log)?);
+                self.process = Some(self.layout.host.start(&self.dir)?);
             }
             Fault::Down(Outage::Kill) => self.process = None,
-            Fault::Down(Outage::Stop) => {
-                let mut process = self.process.take().context("it is not running")?;
-                process.terminate();
-                process.wait(LIMIT)?;
-            }
+            Fault::Down(Outage::Stop) => self.process.take().context("not running")?.stop()?,
             Fault::Down(Outage::FullDisk) => {
                 let written = io::copy(&mut io::repeat(0), &mut File::create(filler)?);
                 ensure!(written.is_err_and(|error| error.kind() == io::ErrorKind::StorageFull));
@@ -277,16 +272,8 @@ impl Node {
 
     /// Flips a bit in the first record of partition 0, if this node has one.
     fn flip_bit(&self) -> Result<()> {
-        let entries = fs::read_dir(self.partition_dir(0))
-            .into_iter()
-            .flatten()
-            .flatten();
-        let paths = entries.map(|entry| entry.path());
-        if let Some(path) = paths
-            .filter(|it| it.extension() == Some("log".as_ref()))
-            .min()
-        {
-            let mut bytes = fs::read(&path)?;
+        if let Some(path) = self.segments(0).first() {
+            let mut bytes = fs::read(path)?;
             if let Some(byte) = bytes.get_mut(66) {
                 *byte ^= 1;
                 fs::write(path, bytes)?;
@@ -306,5 +293,14 @@ fn remove(dir: &Path) -> io::Result<()> {
 
 fn copy(from: &Path, to: &Path) -> Result<()> {
     remove(to)?;
-    run(Command::new("cp").arg("-a").args([from, to]))
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let target = to.join(entry.file_name());
+        match entry.file_type()?.is_dir() {
+            true => copy(&entry.path(), &target)?,
+            false => drop(fs::copy(entry.path(), target)?),
+        }
+    }
+    Ok(())
 }

@@ -1,19 +1,26 @@
 //! A minimal Kafka client for sequences: metadata, produce and fetch. It never retries.
 
 use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Bytes, BytesMut};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::metadata_response::MetadataResponsePartition as Partition;
-use kafka_protocol::messages::{InitProducerIdRequest, MetadataRequest, describe_quorum_request};
-use kafka_protocol::protocol::Request;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{
+    FetchRequest, InitProducerIdRequest, MetadataRequest, ProduceRequest, RequestHeader,
+    ResponseHeader, TopicName, describe_quorum_request,
+};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request};
 use kafka_protocol::records::{self, RecordBatchDecoder, RecordBatchEncoder};
-use kafka_protocol::{ResponseError, messages::TopicName};
-use tarn_model::{Batch, Log, Produced, Record, TOPIC};
-use tarn_tests::raw::{self, RawClient, Topic};
 
 use super::nodes::Layout;
+use crate::host::Host;
+use crate::requests::{Batch, Log, Produced, Record, TOPIC};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -24,19 +31,54 @@ pub(super) fn check(code: i16) -> Result<()> {
     }
 }
 
-pub(super) struct Client {
-    pub(super) layout: Layout,
+pub(super) struct Connection<'a> {
+    stream: TcpStream,
+    host: &'a dyn Host,
+}
+
+impl Connection<'_> {
+    pub(super) fn call<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response> {
+        let header = RequestHeader::default()
+            .with_request_api_key(R::KEY)
+            .with_request_api_version(version);
+        let mut frame = BytesMut::new();
+        header.encode(&mut frame, R::header_version(version))?;
+        request.encode(&mut frame, version)?;
+        self.stream
+            .write_all(&[&(frame.len() as u32).to_be_bytes(), &frame[..]].concat())?;
+        let length = u32::from_be_bytes(self.read(4)?[..].try_into()?);
+        let mut frame = self.read(length as usize)?;
+        ResponseHeader::decode(&mut frame, R::Response::header_version(version))?;
+        R::Response::decode(&mut frame, version)
+    }
+
+    fn read(&mut self, length: usize) -> Result<Bytes> {
+        let (mut bytes, mut filled) = (vec![0; length], 0);
+        while filled < length {
+            self.host.await_readable(&self.stream, REQUEST_TIMEOUT)?;
+            let count = self.stream.read(&mut bytes[filled..])?;
+            ensure!(count > 0, "the connection was closed");
+            filled += count;
+        }
+        Ok(bytes.into())
+    }
+}
+
+pub(super) struct Client<'a> {
+    pub(super) layout: Layout<'a>,
     /// The brokers that are up. Requests that any broker serves go to the first.
     pub(super) brokers: Vec<i32>,
 }
 
-impl Client {
-    pub(super) fn connect(&self, id: i32) -> Result<RawClient> {
+impl Client<'_> {
+    pub(super) fn connect(&self, id: i32) -> Result<Connection<'_>> {
         ensure!(id > 0, "no leader");
-        let client = RawClient::connect_within(self.layout.broker(id), REQUEST_TIMEOUT);
-        let client = client.with_context(|| format!("broker {id}"))?;
-        client.set_read_limit(REQUEST_TIMEOUT)?;
-        Ok(client)
+        let stream =
+            TcpStream::connect(self.layout.broker(id)).with_context(|| format!("broker {id}"))?;
+        Ok(Connection {
+            stream,
+            host: self.layout.host,
+        })
     }
 
     pub(super) fn call<R: Request>(&self, version: i16, request: &R) -> Result<R::Response> {
@@ -117,33 +159,49 @@ impl Client {
             .context("no such partition")?;
         let mut leader = self.connect(partition.leader_id.0)?;
         let acks = if batch.producer.is_some() { -1 } else { 1 };
-        let (topic, bytes) = (Topic::Name(TOPIC.into()), encode(batch, value_bytes)?);
-        let response = raw::produce(
-            &mut leader,
-            &topic,
-            partition.partition_index,
-            bytes,
-            acks,
-            9,
-        )?;
-        let response = response.context("no response")?;
-        match ResponseError::try_from_code(response.code) {
-            None => Ok(Produced::At(response.offset)),
+        let data = PartitionProduceData::default()
+            .with_index(partition.partition_index)
+            .with_records(Some(encode(batch, value_bytes)?));
+        let topic = TopicProduceData::default()
+            .with_name(TopicName(TOPIC.into()))
+            .with_partition_data(vec![data]);
+        let request = ProduceRequest::default()
+            .with_acks(acks)
+            .with_timeout_ms(3000)
+            .with_topic_data(vec![topic]);
+        let response = &leader.call(9, &request)?.responses[0].partition_responses[0];
+        match ResponseError::try_from_code(response.error_code) {
+            None => Ok(Produced::At(response.base_offset)),
             Some(ResponseError::PolicyViolation) => Ok(Produced::ReadOnly),
             Some(ResponseError::OutOfOrderSequenceNumber | ResponseError::UnknownProducerId) => {
                 Ok(Produced::OutOfSequence)
             }
-            Some(error) => bail!("{error:?} {:?} from {partition:?}", response.text),
+            Some(error) => bail!("{error:?} {:?} from {partition:?}", response.error_message),
         }
     }
 
     pub(super) fn consume(&self, topic: &str) -> Result<Vec<Log>> {
-        let name = Topic::Name(topic.into());
+        let name = TopicName(topic.to_owned().into());
         let read = |partition: &Partition| {
             let (mut leader, mut log) = (self.connect(partition.leader_id.0)?, Log::default());
             loop {
                 let (index, offset) = (partition.partition_index, log.end);
-                let data = raw::fetch_once(&mut leader, &name, index, offset, 1 << 20, true, 0)?;
+                let wanted = FetchPartition::default()
+                    .with_partition(index)
+                    .with_fetch_offset(offset)
+                    .with_partition_max_bytes(i32::MAX);
+                let wanted = FetchTopic::default()
+                    .with_topic(name.clone())
+                    .with_partitions(vec![wanted]);
+                let request = FetchRequest::default()
+                    .with_isolation_level(1)
+                    .with_topics(vec![wanted]);
+                let data = leader
+                    .call(12, &request)?
+                    .responses
+                    .remove(0)
+                    .partitions
+                    .remove(0);
                 check(data.error_code)?;
                 decode(data.records.unwrap_or_default(), &mut log)?;
                 if log.end >= data.last_stable_offset || log.end == offset {

@@ -1,0 +1,169 @@
+//! The requests and faults that a sequence applies to a cluster, and what it reads back.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// The topic that every sequence works on.
+pub(crate) const TOPIC: &str = "t";
+/// Its copy during a drill.
+pub(crate) const DRILL_TOPIC: &str = "drill.t";
+
+/// An error is the text for the failure report.
+pub(crate) type Result<T = ()> = std::result::Result<T, String>;
+
+/// A command of the mirror tool for [`TOPIC`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Command {
+    /// `--add`. On the former source this is a failback.
+    Add,
+    /// `--pause`.
+    Pause,
+    /// `--resume`.
+    Resume,
+    /// `--remove`: a failover.
+    Remove,
+    /// `--promote`: a switchover.
+    Promote,
+}
+
+/// An administrative request. Repeating one that took effect must succeed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Admin {
+    /// Creates [`TOPIC`] with this many partitions and these configs.
+    CreateTopic(usize, &'static [(&'static str, &'static str)]),
+    /// Creates the mirror of the other cluster.
+    CreateMirror,
+    /// Sets `mirror.allow.full.truncation`.
+    AllowTruncation(bool),
+    /// Raises the partition count to this number.
+    Grow(usize),
+    /// Moves every partition to these brokers. Succeeds once the move is complete.
+    Reassign(Vec<i32>),
+    /// Runs a preferred leader election.
+    Elect,
+    /// Sets the topic's `segment.bytes`.
+    SetConfig(i64),
+    /// Grants (`true`) or revokes a user's permission to read the topic.
+    SetAcl(usize, bool),
+    /// Commits the group's offset for partition 0.
+    CommitOffset(i64),
+    /// Creates [`DRILL_TOPIC`].
+    CreateDrill,
+    /// Deletes [`DRILL_TOPIC`].
+    DeleteDrill,
+}
+
+/// How a node goes out of service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outage {
+    /// A controlled shutdown.
+    Stop,
+    /// A crash.
+    Kill,
+    /// The process keeps running on a full disk.
+    FullDisk,
+}
+
+/// What happens to the disk of a node that is down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Damage {
+    /// It is replaced by a newly formatted one.
+    Empty,
+    /// It is replaced by the copy from [`Fault::Backup`].
+    Stale,
+    /// One bit of a batch in partition 0 flips.
+    Corrupt,
+    /// The directory of partition 0 disappears.
+    MissingPartition,
+}
+
+/// Something that is done to a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// Takes it out of service.
+    Down(Outage),
+    /// Copies its disk while it is down.
+    Backup,
+    /// Damages its disk while it is down.
+    Damage(Damage),
+    /// Ends the outage and starts a new process, without waiting for it.
+    Up,
+}
+
+/// The state of an idempotent producer for one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Producer {
+    /// Producer id.
+    pub(crate) id: i64,
+    /// Producer epoch.
+    pub(crate) epoch: i16,
+    /// Sequence number of the first record.
+    pub(crate) sequence: i32,
+}
+
+/// One batch for [`TOPIC`].
+#[derive(Clone, Debug)]
+pub(crate) struct Batch {
+    /// Partition index.
+    pub(crate) partition: usize,
+    /// With a producer the batch is sent with `acks=all`, otherwise with `acks=1`.
+    pub(crate) producer: Option<Producer>,
+    /// Its records.
+    pub(crate) records: Vec<Record>,
+}
+
+/// The definite outcomes of a Produce request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Produced {
+    /// Acknowledged with this base offset.
+    At(i64),
+    /// The broker does not know the producer or its previous batch.
+    OutOfSequence,
+    /// The topic is a mirror.
+    ReadOnly,
+}
+
+/// The content of a partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Log {
+    /// Data records with their offsets, in the order read.
+    pub(crate) records: Vec<(i64, Record)>,
+    /// Base offset, leader epoch and checksum of every batch.
+    pub(crate) batches: Vec<(i64, i32, u32)>,
+    /// The offset after the last batch.
+    pub(crate) end: i64,
+}
+
+/// The state that a mirror synchronizes besides records.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Settings {
+    /// See [`Admin::SetConfig`].
+    pub(crate) config: Option<i64>,
+    /// See [`Admin::SetAcl`].
+    pub(crate) readers: BTreeSet<usize>,
+    /// See [`Admin::CommitOffset`].
+    pub(crate) offset: Option<i64>,
+}
+
+/// A record that the sequence wrote.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Record {
+    /// Unique in the sequence. It travels in a header, so that tombstones have one too.
+    pub(crate) id: u32,
+    /// The record key.
+    pub(crate) key: u32,
+    /// The value is null.
+    pub(crate) tombstone: bool,
+}
+
+impl Record {
+    /// The key of records sent with `acks=1`. They may be lost, so the ledger ignores them.
+    pub(crate) const UNACKNOWLEDGED: u32 = 99;
+}
+
+impl fmt::Debug for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verb = if self.tombstone { "delete" } else { "set" };
+        write!(f, "#{} ({verb} key {})", self.id, self.key)
+    }
+}
