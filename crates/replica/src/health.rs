@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tarn_metadata::{Image, LogEnd, PartitionImage, ReplicaCondition, ReplicaReport};
-use tarn_types::LeaderEpoch;
+use tarn_metadata::{Delta, Image, LogEnd, PartitionImage, ReplicaCondition, ReplicaReport};
+use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::Uuid;
 use tokio::time::Instant;
-use tracing::debug;
+use tracing::{debug, warn};
 
 use crate::hosted::Hosted;
 use crate::isr::IsrWriter;
@@ -162,4 +162,23 @@ impl Reporter {
 
 fn is_offline(partition: &Partition) -> bool {
     partition.log().dir_state().offline_reason().is_some()
+}
+
+/// Logs the partitions that `node` has begun to lead without having been a candidate.
+pub(crate) fn log_unclean_elections(before: &Image, delta: &Delta, now: &Image, node: NodeId) {
+    for (id, change) in &delta.topics {
+        for &index in &change.partitions {
+            let states = before
+                .partition_by_id(id, index)
+                .zip(now.partition_by_id(id, index));
+            if states.is_some_and(|(old, new)| {
+                new.leader == node && !old.leader.is_known() && !old.is_candidate(node)
+            }) {
+                warn!(
+                    topic = %change.name, partition = index,
+                    "this replica won an unclean election; acknowledged records may be lost"
+                );
+            }
+        }
+    }
 }

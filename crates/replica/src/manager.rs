@@ -30,7 +30,7 @@ use crate::isr::IsrWriter;
 use crate::partition::{Assignment, Partition};
 use crate::shared::Shared;
 use crate::topic_config::{self, BrokerValues, TopicConfig};
-use crate::unused;
+use crate::{health, unused};
 
 /// Logs opened, recovered or deleted at the same time.
 const BLOCKING_JOBS_MAX: usize = 8;
@@ -348,6 +348,7 @@ impl ReplicaManager {
     pub async fn apply(&self, image: Arc<Image>, delta: &Delta) {
         let _one_at_a_time = self.applying.lock().await;
         let before = self.shared.image.swap(image.clone());
+        health::log_unclean_elections(&before, delta, &image, self.config.node_id);
         let mut to_delete = Vec::new();
         // The first delta of a subscription names what exists, not what was deleted while the logs
         // were opened. Such a log would be served for the next topic of its name.

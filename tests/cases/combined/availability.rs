@@ -12,6 +12,7 @@ use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment
 use kafka_protocol::messages::{BrokerId, CreateTopicsRequest, TopicName};
 use kafka_protocol::protocol::Request;
 use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster};
+use tarn_tests::ports::placements;
 use tarn_tests::raw::{self, RawClient, Topic};
 use tarn_tests::settings::Settings;
 use tarn_tests::wait;
@@ -31,6 +32,15 @@ fn call<R: Request>(cluster: &TarnCluster, id: i32, version: i16, request: &R) -
 /// Three brokers and one controller, with the topic.
 fn separate() -> TarnCluster {
     with_topic(TarnCluster::start_separate(3, 1, |_| Settings::default()))
+}
+
+/// Another cluster of one node, with the topic.
+fn source() -> TarnCluster {
+    with_topic(TarnCluster::start_as(
+        "black-box-cluster-from",
+        placements(1),
+        |_, _| Settings::default(),
+    ))
 }
 
 /// Creates the topic on all brokers, led by broker 1, and writes five records.

@@ -49,18 +49,32 @@ pub(super) fn replace_broker(
 }
 
 /// Records for a fenced broker whose log directories `stale` are older copies: the replicas in them
-/// are no longer candidates for leadership.
+/// are no longer candidates for leadership. Needs format 3.
 pub fn plan_stale_directories(
     image: &Image,
     rules: &Rules,
     broker: NodeId,
     stale: &[Uuid],
 ) -> Vec<Record> {
-    each_replica(image, rules, broker, |succession, partition| {
-        if is_in(partition, broker, |dir| stale.contains(dir)) {
+    let is_stale = |partition: &PartitionImage| {
+        partition.replicas.len() > 1 && is_in(partition, broker, |dir| stale.contains(dir))
+    };
+    let mut records = each_replica(image, rules, broker, |succession, partition| {
+        if is_stale(partition) {
             succession.leave(partition, broker, Kept::Incomplete);
         }
-    })
+    });
+    // The copy may predate a mirror truncation, which leader epochs cannot reveal.
+    records.extend(each_partition(image, |topic, index, partition| {
+        let was_mirror =
+            partition.mirror.failover.is_some() || image.membership(&topic.name).is_some();
+        (was_mirror && is_stale(partition)).then(|| {
+            let mut mirror = partition.mirror.clone();
+            mirror.add_stale(&[broker], 0);
+            mirror.to_record(topic.id, index).into()
+        })
+    }));
+    records
 }
 
 /// Records for what `edit` makes of each partition that has a replica on `broker`.

@@ -52,9 +52,13 @@ impl<'a> Logs<'a> {
     }
 
     /// The replica with the most complete log. Candidates come first, because the tail of any other
-    /// replica may be one that was never committed.
+    /// replica may be one that was never committed. Those that missed a mirror truncation
+    /// come last.
     fn most_complete(&self) -> Option<NodeId> {
-        let rank = |(id, end): &(NodeId, LogEnd)| (self.partition.is_candidate(*id), *end);
+        let rank = |(id, end): &(NodeId, LogEnd)| {
+            let is_aligned = self.partition.mirror.truncation_for(*id).is_none();
+            (self.partition.is_candidate(*id), is_aligned, *end)
+        };
         let best = self
             .readable()
             .min_by_key(|log| std::cmp::Reverse(rank(log)));

@@ -7,9 +7,12 @@ use std::os::unix::fs::{FileExt, symlink};
 use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster};
 use tarn_tests::ports::placements;
 use tarn_tests::process::Scratch;
-use tarn_tests::{not_run, wait};
+use tarn_tests::{not_run, segments, wait};
 
-use super::{TOPIC, assert_complete, await_isr, await_records, separate, start, with_topic, write};
+use super::{
+    TOPIC, assert_complete, await_isr, await_records, back_up, restore, separate, source, start,
+    with_topic, write,
+};
 use crate::damage::SmallDisk;
 
 /// Three nodes with a small disk each. Lag alone does not shrink the ISR while a case runs.
@@ -72,10 +75,7 @@ fn a_mirror_continues_on_another_replica_when_its_leaders_disk_is_full() {
     let Some((_disks, mut cluster)) = on_small_disks(&scratch) else {
         return not_run::note("device: no small file system can be mounted here");
     };
-    let source = TarnCluster::start_as("black-box-cluster-from", placements(1), |_, _| {
-        Default::default()
-    });
-    let (source, mut end) = (with_topic(source), 5);
+    let (source, mut end) = (source(), 5);
     cluster.node(1).create_mirror("m", &source.bootstrap(), &[]);
     cluster.node(1).add_topics("m", TOPIC);
     await_records(&cluster, 5);
@@ -129,4 +129,37 @@ fn a_replica_in_which_the_scrub_finds_corruption_is_rebuilt() {
     write(&cluster, 7..8);
     start(&mut cluster, &[2]);
     assert_complete(&mut cluster, 8);
+}
+
+#[test]
+fn a_restored_disk_does_not_bring_back_records_that_a_mirror_truncated() {
+    let mut source = source();
+    let mut cluster = TarnCluster::start_separate(3, 1, |_| Default::default());
+    let consent = [("mirror.allow.full.truncation", "true")];
+    cluster
+        .node(1)
+        .create_mirror("m", &source.bootstrap(), &consent);
+    cluster.node(1).add_topics("m", TOPIC);
+    await_records(&cluster, 5);
+    cluster.mirrors_ok(&["--remove", "--mirror", "m", "--topic", TOPIC, "--wait"]);
+    write(&cluster, 5..8);
+    cluster.node(3).stop();
+    back_up(cluster.node(3).dir());
+    start(&mut cluster, &[3]);
+    await_isr(&cluster, &[1, 2, 3]);
+    // The source's leader epoch reaches that of the local writes.
+    let local_epoch =
+        segments::batches(&cluster.partition_dir(3, TOPIC, 0)).unwrap()[5].leader_epoch();
+    write(&source, 5..6);
+    while source.partitions(TOPIC).unwrap()[0].leader_epoch < local_epoch {
+        source.node(1).stop();
+        source.restart(1);
+    }
+    write(&source, 6..10);
+    cluster.node(1).add_topics("m", TOPIC);
+    assert_complete(&mut cluster, 10);
+    cluster.node(3).stop();
+    restore(cluster.node(3).dir());
+    start(&mut cluster, &[3]);
+    assert_complete(&mut cluster, 10);
 }

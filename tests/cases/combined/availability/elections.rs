@@ -165,4 +165,6 @@ fn an_unclean_election_prefers_the_most_complete_log() {
     assert_eq!(cluster.leader(TOPIC, 0), 3);
     await_isr(&cluster, &[1, 2, 3]);
     await_records(&cluster, 10);
+    let log = cluster.node(3).process().output();
+    assert!(log.contains("won an unclean election"), "{log}");
 }

@@ -8,19 +8,14 @@ use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, CreateTopicsRequest, TopicName,
 };
 use tarn_tests::cluster::TarnCluster;
-use tarn_tests::ports::placements;
 
 use super::{
-    TOPIC, assert_complete, await_isr, await_records, call, name, separate, start, with_topic,
-    write,
+    TOPIC, assert_complete, await_isr, await_records, call, name, separate, source, start, write,
 };
 
 #[test]
 fn topics_and_mirror_topics_are_created_with_one_replica_offline() {
-    let source = TarnCluster::start_as("black-box-cluster-from", placements(1), |_, _| {
-        Default::default()
-    });
-    let source = with_topic(source);
+    let source = source();
     let mut cluster = TarnCluster::start(&[]);
     cluster.node(3).stop();
     for (factor, error) in [(4, 38), (3, 0)] {
