@@ -115,9 +115,10 @@ fn a_disk_restored_from_a_snapshot_of_the_last_run_loses_to_a_longer_log() {
     back_up(cluster.node(1).dir());
     cluster.node(1).process().freeze(false);
     write(&cluster, 5..15);
-    for id in [3, 2, 1] {
-        cluster.node(id).kill();
-    }
+    cluster.node(3).kill();
+    cluster.node(2).kill();
+    await_isr(&cluster, &[1]);
+    cluster.node(1).kill();
     restore(cluster.node(1).dir());
     start(&mut cluster, &[1]);
     assert_no_leader(&mut cluster, &[1]);
