@@ -23,6 +23,7 @@ trap 'jobs -p | xargs -r kill 2>/dev/null; rm -rf "$work"' EXIT
 export TARN_NOT_RUN=$work/not-run
 export TARN_KAFKA_LIBS=${TARN_KAFKA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tarn/kafka}/4.3.1/libs
 export AWS_EC2_METADATA_DISABLED=true
+given_bin=${TARN_BIN:-}
 failed=()
 times=()
 
@@ -58,7 +59,14 @@ prepare() {
 # Cases report a missing client language or Prometheus themselves, as "could not run".
 install_clients() { tests/install.sh python node go prometheus || true; }
 
-build_tarn() { [ -n "${TARN_BIN:-}" ] || required "build tarn" cargo build -q --workspace --bin tarn; }
+# The cases run a copy, because building the crate tests replaces the binary with an unoptimized one.
+build_tarn() {
+  [ -z "$given_bin" ] || return 0
+  required "build tarn" cargo build -q --workspace --bin tarn
+  export TARN_BIN=$target/checked/tarn
+  install -D "$target/debug/tarn" "$TARN_BIN" || exit 1
+}
+
 build_cases() { required "build the black-box cases" cargo test -q --workspace --test blackbox --no-run; }
 build_release() { required "release build" cargo build --release -q -p tarn-cli -p tarn-gates; }
 
@@ -116,7 +124,7 @@ memcheck() { # the tests of the log under valgrind
 }
 
 # The storm's ceilings and the gates' counts hold for the release build only.
-storm() { TARN_BIN=${TARN_BIN:-$target/release/tarn} cargo_test -q --workspace --test storm -- --nocapture --test-threads=1; }
+storm() { TARN_BIN=${given_bin:-$target/release/tarn} cargo_test -q --workspace --test storm -- --nocapture --test-threads=1; }
 
 rolling_upgrade() {
   local tree=$target/released/$previous_release
