@@ -59,15 +59,15 @@ prepare() {
 # Cases report a missing client language or Prometheus themselves, as "could not run".
 install_clients() { tests/install.sh python node go prometheus || true; }
 
-# The cases run a copy, because building the crate tests replaces the binary with an unoptimized one.
-build_tarn() {
+# Building the cases too gives the dependencies the features that all tests use. The cases run a
+# copy of the binary, so that another build does not replace it under them.
+build() {
+  required "build tarn and the black-box cases" cargo build -q --workspace --bin tarn --test blackbox
   [ -z "$given_bin" ] || return 0
-  required "build tarn" cargo build -q --workspace --bin tarn
   export TARN_BIN=$target/checked/tarn
   install -D "$target/debug/tarn" "$TARN_BIN" || exit 1
 }
 
-build_cases() { required "build the black-box cases" cargo test -q --workspace --test blackbox --no-run; }
 build_release() { required "release build" cargo build --release -q -p tarn-cli -p tarn-gates; }
 
 cargo_test() { # arguments of cargo test; fails if no test ran
@@ -85,8 +85,8 @@ selected_cases() { # arguments of grep
 }
 
 crate_tests() { # filter…
-  required "build the crate tests" cargo test -q "${crates[@]}" --no-run
-  phase "crate tests" cargo_test -q "${crates[@]}" -- "$@"
+  required "build the crate tests" cargo test -q "${crates[@]}" --tests --no-run
+  phase "crate tests" cargo_test -q "${crates[@]}" --tests -- "$@"
 }
 
 lint() {
@@ -95,11 +95,11 @@ lint() {
     required "install rustfmt and clippy" rustup component add rustfmt clippy
   phase rustfmt cargo fmt --check
   phase clippy cargo clippy -q --workspace --all-targets -- -D warnings
-  phase shellcheck shellcheck .ci/run bin/test.sh tests/install.sh bench/recovery.sh
+  phase shellcheck shellcheck .cargo/rustc.sh .ci/run bin/test.sh tests/install.sh bench/recovery.sh
   phase tidy tidy
 }
 
-tidy() { cargo build -q --workspace --bin xtask && "$target/debug/xtask" tidy; }
+tidy() { cargo build -q --workspace --bin xtask --test blackbox && "$target/debug/xtask" tidy; }
 
 memcheck() { # the tests of the log under valgrind
   local tests options output background code=0
@@ -130,7 +130,7 @@ rolling_upgrade() {
   local tree=$target/released/$previous_release
   if [ -z "${TARN_TEST_FORMER_BIN:-}" ]; then
     mkdir -p "$tree" && git archive "$previous_release" | tar -xC "$tree" &&
-      (cd "$tree" && cargo build -q -p tarn-cli --target-dir target) || return 1
+      (cd "$tree" && CARGO_PROFILE_DEV_DEBUG=0 cargo build -q -p tarn-cli --target-dir target) || return 1
   fi
   TARN_TEST_FORMER_BIN=${TARN_TEST_FORMER_BIN:-$tree/target/debug/tarn} \
     cases --include-ignored combined::upgrade::rolling one_node_becomes_three
@@ -157,10 +157,10 @@ soak() { # filter
 command -v cargo >/dev/null || { echo "The tests need Rust. Install it with rustup." >&2; exit 1; }
 case $#:${1:-} in
   0: | 1:)
-    prepare; build_tarn; crate_tests; build_cases
+    prepare; build; crate_tests
     phase "core cases" selected_cases "$core" ;;
   1:remaining)
-    prepare; install_clients; build_tarn; build_cases
+    prepare; install_clients; build
     phase "remaining cases" selected_cases -v "$core" ;;
   [12]:crates) prepare; crate_tests "${@:2}" ;;
   1:lint) lint ;;
@@ -174,16 +174,16 @@ case $#:${1:-} in
     [ "${2:-}" != --long ] || export STORM_REQUESTS=${STORM_REQUESTS:-5000000}
     prepare; build_release
     phase storm storm ;;
-  1:rolling-upgrade) prepare; build_tarn; phase "rolling upgrade" rolling_upgrade ;;
+  1:rolling-upgrade) prepare; build; phase "rolling upgrade" rolling_upgrade ;;
   1:full)
     for part in "" lint remaining memcheck gates storm rolling-upgrade; do
       phase "bin/test.sh $part" bin/test.sh "$part"
     done ;;
-  [12]:soak) prepare; install_clients; build_tarn; soak "${2:-}" ;;
+  [12]:soak) prepare; install_clients; build; soak "${2:-}" ;;
   1:[!-]*)
-    prepare; build_cases
+    prepare; build
     if [ -n "$(list_cases "$1")" ]; then
-      install_clients; build_tarn
+      install_clients
       phase "black-box cases" cases "$1"
     else
       crate_tests "$1"
