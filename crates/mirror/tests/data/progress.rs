@@ -292,11 +292,12 @@ async fn a_partition_that_an_answer_leaves_out_is_no_missing_topic() {
         if prepares {
             world.remove("t").await;
             world.until_state("t", "STOPPED").await;
-        }
-        source.state.lock().leaves_out = true;
-        if prepares {
+            // Any earlier, and the add itself would be rejected.
+            let state = source.state.clone();
+            *world.before_add.lock() = Some(Box::new(move || state.lock().leaves_out = true));
             world.add("t").await;
         } else {
+            source.state.lock().leaves_out = true;
             source.with("t", |p| p.epoch += 1);
             source.hang_up();
         }

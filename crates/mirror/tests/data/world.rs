@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tarn_mirror::FetchPlane;
+use parking_lot::Mutex;
 use tarn_mirror::seam::{
     CutError, FetchEvents, FetchFailure, MirrorPartition, PersistIntent, PlannedCut,
 };
 use tarn_mirror::service::Seams;
+use tarn_mirror::{DurableWrites, FetchPlane};
 use tarn_replica::Partition;
 use tarn_types::{BoxFuture, LeaderEpoch};
 use tarn_wire::Str;
@@ -22,12 +23,16 @@ use crate::fake::Fake;
 /// Generous: the machine may be busy.
 const SOON: Duration = Duration::from_secs(30);
 
+type Hook = Box<dyn FnOnce() + Send>;
+
 pub(crate) struct World {
     pub(crate) broker: Broker,
     plane: Arc<FetchPlane>,
     pub(crate) source: Fake,
     /// The next report of a failure panics in the task that reports it.
     pub(crate) panics: Arc<AtomicBool>,
+    /// Runs when the next add has passed its checks, before it takes effect.
+    pub(crate) before_add: Arc<Mutex<Option<Hook>>>,
     _dir: Option<tempfile::TempDir>,
 }
 
@@ -117,7 +122,19 @@ impl World {
             panics: panics.clone(),
         };
         let settings = broker::settings(300, retry_ms);
-        let broker = node.with_seams(settings, plane.clone(), Seams::default(), |events| {
+        let before_add = Arc::new(Mutex::new(None::<Hook>));
+        let hook = before_add.clone();
+        let writes = DurableWrites::watched(move |write, _| {
+            if let Some(hook) = hook.lock().take_if(|_| write == "add topics to a mirror") {
+                hook();
+            }
+            true
+        });
+        let seams = Seams {
+            writes,
+            ..Seams::default()
+        };
+        let broker = node.with_seams(settings, plane.clone(), seams, |events| {
             plane.bind(Arc::new(panicky(events)));
         });
         World {
@@ -125,6 +142,7 @@ impl World {
             plane,
             source: source.clone(),
             panics,
+            before_add,
             _dir: None,
         }
     }
