@@ -45,8 +45,8 @@ const INTERRUPT_EVERY: Duration = Duration::from_millis(250);
 const INTERRUPT_EVERY_MIN: Duration = Duration::from_millis(20);
 /// … and so much for each partition, which is named again then.
 const INTERRUPT_PER_PARTITION: Duration = Duration::from_micros(100);
-/// Longest time a fetcher sleeps when no partition may be asked for.
-const IDLE_WAIT_MAX: Duration = Duration::from_secs(30);
+/// Shortest sleep when no partition can be fetched, so that a past deadline causes no busy loop.
+const IDLE_WAIT_MIN: Duration = Duration::from_millis(1);
 /// All partitions are scanned after one second for each [`SCAN_PARTITIONS`] of them, but not sooner
 /// than this; between two scans only those are visited that a response spoke of.
 const SCAN_EVERY: Duration = Duration::from_secs(1);
@@ -421,11 +421,10 @@ impl<P: FetchPolicy> Fetcher<P> {
         }
     }
 
-    /// Sleeps until a partition may be asked for again or the assignment changes.
+    /// Sleeps until the next scan, which is no later than the end of any partition's backoff, or
+    /// until the assignment changes.
     async fn idle_wait(&mut self) {
-        let latest = Instant::now() + IDLE_WAIT_MAX;
-        let next = self.policy.next_try(&self.assignment.partitions);
-        let until = next.unwrap_or(latest).min(latest);
+        let until = self.scan.at.max(Instant::now() + IDLE_WAIT_MIN);
         let _ = tokio::time::timeout_at(until, self.shared.changed()).await;
         self.scan.at = Instant::now();
     }

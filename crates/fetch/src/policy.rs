@@ -186,9 +186,6 @@ pub trait FetchPolicy: Send + Sync + 'static {
         std::future::ready(())
     }
 
-    /// When one of the partitions may be asked for that may not be now.
-    fn next_try(&self, partitions: &[Arc<Self::Partition>]) -> Option<Instant>;
-
     /// Whether the leader has to be asked where its log begins before the partition can be fetched.
     fn needs_start(&self, partition: &Self::Partition, now: Instant) -> bool {
         let _ = (partition, now);

@@ -212,10 +212,6 @@ impl FetchPolicy for Follower {
         })
     }
 
-    fn next_try(&self, _: &[Arc<Replica>]) -> Option<Instant> {
-        None
-    }
-
     fn needs_start(&self, _: &Replica, _: Instant) -> bool {
         false
     }

@@ -244,11 +244,6 @@ impl FetchPolicy for MirrorPolicy {
         })
     }
 
-    fn next_try(&self, partitions: &[Arc<PartitionFetchState>]) -> Option<Instant> {
-        let live = partitions.iter().filter(|p| p.is_live());
-        live.filter_map(|p| p.with(|s| s.blocked_until)).min()
-    }
-
     fn needs_start(&self, partition: &PartitionFetchState, now: Instant) -> bool {
         partition.is_ready(now) && partition.with(|s| s.needs_start)
     }

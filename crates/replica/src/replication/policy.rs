@@ -233,12 +233,6 @@ impl FetchPolicy for FollowerPolicy {
         }
     }
 
-    fn next_try(&self, partitions: &[Arc<Partition>]) -> Option<Instant> {
-        let now = Instant::now();
-        let next = |p: &Arc<Partition>| p.blocked_until().max(p.throttled_until(now));
-        partitions.iter().filter_map(next).min()
-    }
-
     fn out_of_range(&self, partition: &Arc<Partition>, bounds: Result<LogBounds, NoOffset>) {
         let Some(epoch) = partition.take_out_of_range() else {
             return;
