@@ -88,13 +88,17 @@ fn pause_after(scan: &Scan, now_ms: i64) -> u64 {
 }
 
 impl LifeCycle {
+    /// A shutdown does not wait for the controller, which may have no quorum.
     pub(super) async fn reconcile(self: Arc<Self>) {
+        self.cancel.run_until_cancelled(self.scan_forever()).await;
+    }
+
+    async fn scan_forever(self: &Arc<Self>) {
         let mut swept = Instant::now();
         let mut pause_ms = SCAN_MS;
         loop {
             tokio::select! {
                 biased;
-                () = self.cancel.cancelled() => return,
                 () = self.wake.notified() => {}
                 () = tokio::time::sleep(Duration::from_millis(pause_ms)) => {}
             }
@@ -107,11 +111,7 @@ impl LifeCycle {
                 self.tools.store.sweep(&self.tools.metadata).await;
                 swept = Instant::now();
             }
-            tokio::select! {
-                biased;
-                () = self.cancel.cancelled() => return,
-                () = tokio::time::sleep(Duration::from_millis(GATHER_MS)) => {}
-            }
+            tokio::time::sleep(Duration::from_millis(GATHER_MS)).await;
         }
     }
 
@@ -302,16 +302,13 @@ impl LifeCycle {
             return;
         };
         let life = self.clone();
-        self.tasks.spawn(async move {
+        let mark = async move {
             let _one_at_a_time = permit;
             let (ready, open) = life.stopped_everywhere(candidates).await;
             if ready.is_empty() {
                 if open > 0 {
                     // Others are still at it. Asked at every scan, they would store states later.
-                    tokio::select! {
-                        () = life.cancel.cancelled() => {}
-                        () = tokio::time::sleep(Duration::from_millis(STORE_SCAN_MS)) => {}
-                    }
+                    tokio::time::sleep(Duration::from_millis(STORE_SCAN_MS)).await;
                 }
                 return;
             }
@@ -330,7 +327,9 @@ impl LifeCycle {
             {
                 debug!(%error, "stopped topics are marked at the next scan");
             }
-        });
+        };
+        let cancel = self.cancel.clone();
+        self.tasks.spawn(cancel.run_until_cancelled_owned(mark));
     }
 
     /// Of topics whose partitions led here are STOPPED, those of which all are, with the change
