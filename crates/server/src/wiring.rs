@@ -131,7 +131,7 @@ fn new_topic(image: &Image, topic: InternalTopic) -> NewTopic {
         _ => image
             .brokers()
             .len()
-            .clamp(1, internal_topics::wanted_replicas(image)) as i16,
+            .clamp(1, internal_topics::wanted_replicas(image, &topic.name)) as i16,
     };
     NewTopic {
         name: topic.name,

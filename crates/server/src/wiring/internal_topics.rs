@@ -31,26 +31,34 @@ const MIRROR_KEYS: &[&str] = &[
     keys::MIRROR_TOPIC_REPLICATION_FACTOR.name(),
 ];
 
+/// Any partition of a mirror's internal topics can be needed to fail over any topic. With this many
+/// replicas they survive the loss of any two brokers.
+const MIRROR_REPLICAS: usize = 5;
+
 /// A failover needs the internal topics, so they must survive whatever a mirror topic survives.
-pub(super) fn wanted_replicas(image: &Image) -> usize {
+pub(super) fn wanted_replicas(image: &Image, name: &str) -> usize {
+    let least = match name {
+        topics::CONSUMER_OFFSETS => INTERNAL_REPLICAS,
+        _ => MIRROR_REPLICAS,
+    };
     let mirrored = image.memberships().values().filter(|it| it.is_read_only());
     let topics = mirrored.filter_map(|it| image.topic(&it.topic));
     let partitions = topics.flat_map(|topic| &topic.partitions);
     partitions
         .map(|it| it.replicas.len().saturating_sub(it.removing.len()))
-        .fold(INTERNAL_REPLICAS, usize::max)
+        .fold(least, usize::max)
 }
 
 /// Begins to add the replicas that are missing; does not wait. The broker that leads the first
 /// partition of a topic does it.
 pub(crate) fn grow(node: &Arc<Node>, image: &Image) {
-    let wanted = std::cell::LazyCell::new(|| wanted_replicas(image));
     for (name, keys) in GROWING {
         let topic = image.topic(name);
         let first = topic.and_then(|topic| topic.partition(0));
         let is_ours = first.is_some_and(|partition| partition.leader == node.id());
         let is_set = keys.iter().any(|key| node.config.is_set(key));
-        if is_ours && !is_set && !missing_replicas(image, name, *wanted).is_empty() {
+        let missing = || missing_replicas(image, name, wanted_replicas(image, name));
+        if is_ours && !is_set && !missing().is_empty() {
             tokio::spawn(add_replicas(node.clone(), name));
         }
     }
@@ -62,7 +70,7 @@ async fn add_replicas(node: Arc<Node>, name: &'static str) {
             return Ok((Vec::new(), 0));
         };
         let mut records = Vec::new();
-        for (partition, replicas) in missing_replicas(image, name, wanted_replicas(image)) {
+        for (partition, replicas) in missing_replicas(image, name, wanted_replicas(image, name)) {
             records.extend(plan_reassignment(image, topic, partition, Some(&replicas))?);
         }
         let partitions = records.len();

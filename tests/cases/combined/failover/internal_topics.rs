@@ -10,15 +10,28 @@ const OF_MIRRORS: [&str; 3] = ["__mirror_state", "__mirror_history", "__mirror_s
 
 #[test]
 fn five_replicas_fail_over_with_two_nodes_lost() {
+    fail_over_with_two_of_five_lost(5, [2, 3]);
+}
+
+#[test]
+fn three_replicas_fail_over_when_the_other_two_nodes_are_lost() {
+    fail_over_with_two_of_five_lost(3, []);
+}
+
+/// Kills the nodes in `lost`, and all that have no replica of the topic.
+fn fail_over_with_two_of_five_lost<const N: usize>(replicas: i32, lost: [i32; N]) {
     let (mut source, mut cluster) = (source(), TarnCluster::start_of(5, &SMALL));
     cluster.node(1).create_mirror("m", &source.bootstrap(), &[]);
     run(
         cluster.node(1),
-        "--add --mirror m --topic t --replication-factor 5 --wait",
+        &format!("--add --mirror m --topic t --replication-factor {replicas} --wait"),
     );
-    for id in cluster.ids() {
-        await_copy(&source, cluster.node(id));
+    let hosts = cluster.partitions("t").unwrap().remove(0).replica_nodes;
+    for id in &hosts {
+        await_copy(&source, cluster.node(id.0));
     }
+    let is_kept = |id: &i32| hosts.contains(&(*id).into()) && !lost.contains(id);
+    let (kept, lost): (Vec<_>, Vec<_>) = cluster.ids().partition(is_kept);
     for topic in OF_MIRRORS {
         wait::until(SETTLE_LIMIT, "five in-sync replicas", || {
             let partitions = cluster.partitions(topic)?;
@@ -29,14 +42,14 @@ fn five_replicas_fail_over_with_two_nodes_lost() {
         });
     }
     source.kill();
-    for id in [2, 3] {
+    for id in lost {
         cluster.node(id).kill();
     }
     wait::until(SETTLE_LIMIT, "both are fenced", || {
-        let isr = cluster.partitions("t")?.remove(0).isr_nodes;
+        let isr = cluster.partitions(OF_MIRRORS[0])?.remove(0).isr_nodes;
         (isr.len() == 3).then_some(()).ok_or(format!("{isr:?}"))
     });
-    fail_over(cluster.node(1), "m");
+    fail_over(cluster.node(kept[0]), "m");
     write(&ports(&cluster), "t", "new", 10..20);
 }
 

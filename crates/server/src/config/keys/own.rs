@@ -137,7 +137,7 @@ pub(super) const KEYS: &[BrokerKey] = &[
     read_only("mirror.topic.num.partitions", Int, None, AtLeast(1),
         "Other spelling of mirror.state.topic.num.partitions."),
     read_only("mirror.state.topic.replication.factor", Int, None, Between(1, 32767),
-        "Replication factor of __mirror_state; not set: 3 or that of the most replicated mirror \
+        "Replication factor of __mirror_state; not set: 5 or that of the most replicated mirror \
          topic, capped by the brokers."),
     read_only("mirror.topic.replication.factor", Int, None, Between(1, 32767),
         "Other spelling of mirror.state.topic.replication.factor."),
