@@ -4,6 +4,8 @@
 //! their logs may be shorter than they were, or none is left. Replicas report their log ends into
 //! the metadata while the partition has no leader.
 
+use std::cmp::Reverse;
+
 use tarn_metadata::{Image, LogEnd, PartitionImage};
 use tarn_types::NodeId;
 
@@ -52,17 +54,34 @@ impl<'a> Logs<'a> {
     }
 
     /// The replica with the most complete log. Candidates come first, because the tail of any other
-    /// replica may be one that was never committed. Those that missed a mirror truncation
-    /// come last.
+    /// replica may be one that was never committed. A log that missed a mirror truncation counts
+    /// only up to that offset.
     fn most_complete(&self) -> Option<NodeId> {
-        let rank = |(id, end): &(NodeId, LogEnd)| {
-            let is_aligned = self.partition.mirror.truncation_for(*id).is_none();
-            (self.partition.is_candidate(*id), is_aligned, *end)
-        };
-        let best = self
+        let truncation = |id: NodeId| self.partition.mirror.truncation_for(id);
+        let aligned = self.readable().filter(|(id, _)| truncation(*id).is_none());
+        let aligned =
+            aligned.min_by_key(|(id, end)| Reverse((self.partition.is_candidate(*id), *end)));
+        let stale = self
             .readable()
-            .min_by_key(|log| std::cmp::Reverse(rank(log)));
-        best.map(|(id, _)| id)
+            .filter_map(|(id, end)| Some((id, end.offset.min(truncation(id)?))));
+        let is_better = |valid: i64| {
+            aligned.is_none_or(|(id, end)| !self.partition.is_candidate(id) && end.offset < valid)
+        };
+        match stale.min_by_key(|(_, valid)| Reverse(*valid)) {
+            Some((id, valid)) if is_better(valid) => Some(id),
+            _ => aligned.map(|(id, _)| id),
+        }
+    }
+
+    /// The longest log that continues that of `candidate` in the same leader epoch. It holds
+    /// everything that the candidate holds, whose disk may have been restored from a snapshot.
+    fn extension_of(&self, candidate: NodeId) -> Option<NodeId> {
+        let (_, own) = self.readable().find(|(id, _)| *id == candidate)?;
+        let longer = self.readable().filter(|(id, end)| {
+            let is_aligned = self.partition.mirror.truncation_for(*id).is_none();
+            is_aligned && end.epoch == own.epoch && end.offset > own.offset
+        });
+        longer.max_by_key(|(_, end)| *end).map(|(id, _)| id)
     }
 
     /// The leader for an unclean election that an operator requested.
@@ -85,6 +104,11 @@ impl<'a> Logs<'a> {
         let (partition, best) = (self.partition, self.most_complete()?);
         let replicas = partition.replicas.len();
         let timed_out = policy.timed_out == Some(best);
+        if partition.candidates().eq([best]) {
+            // No other candidate can expose a short log, so all live replicas are compared.
+            let is_due = self.all_reported() || timed_out;
+            return is_due.then(|| self.extension_of(best).unwrap_or(best));
+        }
         let is_due = if partition.is_candidate(best) {
             let compared = self
                 .readable()

@@ -102,10 +102,8 @@ impl Succession<'_> {
         let can_recover = recovery::is_enabled(self.image);
         let kept = match kept {
             _ if partition.replicas.len() == 1 => Kept::All,
-            // There is no other log to compare with.
-            Kept::Unsure if is_only_candidate => Kept::All,
             Kept::Unsure if can_recover => Kept::Unsure,
-            Kept::Unsure if self.is_durable() || was_last_in_sync => Kept::All,
+            Kept::Unsure if is_only_candidate || was_last_in_sync || self.is_durable() => Kept::All,
             Kept::Unsure => Kept::Incomplete,
             kept => kept,
         };

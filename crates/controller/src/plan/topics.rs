@@ -229,6 +229,9 @@ pub(super) fn new_partition(
         ));
     };
     let directories = replicas.iter().map(|id| placement.next(*id)).collect();
+    // Nothing is committed yet, so the others can lead if the leader turns out to be dead.
+    let is_eligible = |id: &NodeId| super::recovery::is_enabled(image) && !isr.contains(id);
+    let eligible_leader_replicas = replicas.iter().copied().filter(is_eligible).collect();
     Ok(PartitionImage {
         replicas,
         directories,
@@ -240,7 +243,7 @@ pub(super) fn new_partition(
         leader_epoch: LeaderEpoch(0),
         partition_epoch: 0,
         leader_recovery_state: 0,
-        eligible_leader_replicas: Vec::new(),
+        eligible_leader_replicas,
         last_known_elr: Vec::new(),
         mirror: Default::default(),
     })

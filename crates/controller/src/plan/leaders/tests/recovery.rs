@@ -5,7 +5,9 @@ use tarn_types::{LeaderEpoch, TimeMs};
 use tarn_wire::messages::{BrokerRegistrationRequest, FeatureLevelRecord};
 
 use super::*;
-use crate::plan::{Ctx, IsrChange, plan_isr_changes, plan_registration, plan_reports};
+use crate::plan::{
+    Ctx, IsrChange, plan_isr_changes, plan_partitions, plan_registration, plan_reports,
+};
 
 /// One partition on brokers 1 to `count`, all in sync.
 fn cluster(count: i32) -> Image {
@@ -109,6 +111,44 @@ fn an_automatic_unclean_election_compares_the_live_logs() {
     let elected = reported(&first, 3, ends_at(7, false));
     assert_eq!(led(&elected), [(vec![3], 3)]);
     assert!(!partition(&elected).has_eligible());
+}
+
+#[test]
+fn an_only_candidate_that_was_killed_gives_way_to_a_log_that_continues_its_own() {
+    let alone = proposed(&fenced(&fenced(&cluster(3), 2), 3), 1);
+    let back = restarted(&restarted(&fenced(&alone, 1), 2, -1), 1, -1);
+    let waiting = reported(&back, 1, ends_at(5, false));
+    assert_eq!(led(&waiting)[0].1, NOBODY);
+    for (other_end, leader) in [(4, 1), (5, 1), (15, 2)] {
+        let elected = reported(&waiting, 2, ends_at(other_end, false));
+        assert_eq!(led(&elected), [(vec![leader], leader)]);
+    }
+}
+
+#[test]
+fn an_unclean_election_counts_a_stale_log_up_to_its_missed_truncation() {
+    let alone = proposed(&fenced(&fenced(&unclean(&cluster(3)), 2), 3), 1);
+    let mut mirror = partition(&alone).mirror.clone();
+    mirror.add_stale(&[NodeId(3)], 100);
+    let alone = after(&alone, &[mirror.to_record(TOPIC, 0).into()]);
+    let lost = fenced(&restarted(&restarted(&alone, 2, -1), 3, -1), 1);
+    let waiting = reported(&lost, 3, ends_at(500, false));
+    for (other_end, leader) in [(10, 3), (100, 2)] {
+        let elected = reported(&waiting, 2, ends_at(other_end, false));
+        assert_eq!(led(&elected), [(vec![leader], leader)]);
+    }
+}
+
+#[test]
+fn a_partition_created_on_a_dead_broker_is_led_by_a_replica_that_returns() {
+    let one_left = fenced(&fenced(&cluster(3), 1), 2);
+    let grown = after(
+        &one_left,
+        &plan_partitions(&one_left, "t", 2, None).unwrap(),
+    );
+    assert_eq!(led(&grown)[1], (vec![3], 3));
+    let dead = fenced(&grown, 3);
+    assert_eq!(led(&restarted(&dead, 1, epoch(&dead, 1)))[1], (vec![1], 1));
 }
 
 #[test]
