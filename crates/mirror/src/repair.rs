@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tarn_client::Backoff;
+use tarn_log::Integrity;
 use tarn_replica::Partition;
 use tarn_types::TopicIdPartition;
 use tarn_wire::Str;
@@ -51,6 +52,8 @@ struct Status {
 pub(crate) struct Repairs {
     tools: Tools,
     running: Mutex<HashMap<TopicIdPartition, Status>>,
+    /// For repaired partitions led here: the partition epoch in which no follower needed repair.
+    checked: Mutex<HashMap<TopicIdPartition, i32>>,
     slots: Semaphore,
 }
 
@@ -63,6 +66,7 @@ impl Repairs {
         Arc::new(Repairs {
             tools,
             running: Mutex::default(),
+            checked: Mutex::default(),
             slots: Semaphore::new(CONCURRENT_MAX),
         })
     }
@@ -91,14 +95,35 @@ impl Repairs {
                     std::panic::resume_unwind(panic);
                 }
             }
+            let is_hosted = |key: &TopicIdPartition| {
+                replicas
+                    .partition_by_id(&key.topic_id, key.partition)
+                    .is_ok()
+            };
+            self.checked.lock().retain(|key, _| is_hosted(key));
             for partition in replicas.partitions() {
                 let key = key(&partition);
-                if replicas.needs_repair(&partition) && !self.running.lock().contains_key(&key) {
+                if self.is_due(&partition) && !self.running.lock().contains_key(&key) {
                     self.show(key, &"starting");
                     tasks.spawn(self.clone().repair(key));
                 }
             }
         }
+    }
+
+    /// A follower that missed the leader's repair needs its own when it rejoins the ISR, and only
+    /// the leader can report that.
+    fn is_due(&self, partition: &Partition) -> bool {
+        let has_unchecked_followers = || {
+            let assignment = partition.assignment();
+            let checked = self.checked.lock().get(&key(partition)).copied();
+            assignment.isr.len() > 1 && checked != Some(assignment.partition_epoch)
+        };
+        self.tools.replicas.needs_repair(partition)
+            || partition.log().config().compact
+                && partition.log().integrity() == Integrity::Repaired
+                && partition.is_leader()
+                && has_unchecked_followers()
     }
 
     /// Retries until the replica is repaired and, on a leader, until its in-sync followers are.
@@ -112,8 +137,12 @@ impl Repairs {
             let outcome = if replicas.needs_repair(&partition) {
                 attempt.run(&self.slots).await
             } else {
+                let epoch = partition.assignment().partition_epoch;
                 match upstream::check_followers(tools, &partition).await {
-                    Ok(()) => break,
+                    Ok(()) => {
+                        self.checked.lock().insert(key, epoch);
+                        break;
+                    }
                     pending => pending,
                 }
             };
@@ -156,8 +185,7 @@ impl Repairs {
     }
 
     fn is_pending(&self, partition: &Partition) -> bool {
-        self.tools.replicas.needs_repair(partition)
-            || self.running.lock().contains_key(&key(partition))
+        self.is_due(partition) || self.running.lock().contains_key(&key(partition))
     }
 
     /// The number of partitions with a repair notice.

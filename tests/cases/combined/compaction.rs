@@ -228,8 +228,8 @@ fn a_mirror_is_compacted_like_its_source_unless_it_keeps_the_history() {
     }
 }
 
-#[test]
-fn a_key_deleted_during_a_pause_disappears_from_every_replica() {
+/// Returns the topic, its leader, a repaired follower, and a stopped one that missed the repair.
+fn repair_with_a_replica_down() -> (TarnCluster, String, [i32; 3]) {
     let kafka = Kafka::shared();
     let source = kafka.cluster();
     let topic = &create(&source, 1);
@@ -271,7 +271,23 @@ fn a_key_deleted_during_a_pause_disappears_from_every_replica() {
         assert_eq!(table_of(&records.unwrap()), expect(&[("kept", "old")]));
     }
     verify(cluster.node(leader));
+    (cluster, topic.clone(), [leader, follower, down])
+}
 
+#[test]
+fn a_follower_that_missed_a_repair_is_reported_until_its_table_is_right() {
+    let (mut cluster, topic, [leader, _, down]) = repair_with_a_replica_down();
+    cluster.restart(down);
+    cluster.await_in_sync(&topic);
+    await_repaired(cluster.node(leader), &Kafka::shared().cluster(), &topic);
+    let records = raw::consume(cluster.node(down).port(), &Topic::Name(topic), 0, true);
+    assert_eq!(table_of(&records.unwrap()), expect(&[("kept", "old")]));
+}
+
+#[test]
+fn a_key_deleted_during_a_pause_disappears_from_every_replica() {
+    let (mut cluster, topic, [leader, follower, down]) = repair_with_a_replica_down();
+    let topic = &topic;
     // The third replica returns after the failover, and loses its leader as soon as it is in sync.
     change(cluster.node(leader), "--remove");
     put(&cluster.cluster(), topic, "local", Some("new"));
@@ -342,6 +358,18 @@ fn transactions_whose_markers_expired_during_an_outage_end_as_at_the_source() {
     assert!(
         verified.code == 3 && verified.stdout.contains("the marker"),
         "{verified:?}"
+    );
+    let promoted = unaware.mirrors(&[
+        "--promote",
+        "--mirror",
+        "m",
+        "--all-topics",
+        "--deadline",
+        "20s",
+    ]);
+    assert!(
+        promoted.code != 0 && promoted.stderr.contains("marker"),
+        "{promoted:?}"
     );
 }
 
