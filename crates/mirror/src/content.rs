@@ -11,7 +11,9 @@ use std::fmt;
 use std::ops::Range;
 
 use bytes::Bytes;
-use tarn_records::{BatchHeader, DECOMPRESSED_BYTES_MAX_DEFAULT, Record, RecordsError, records};
+use tarn_records::{
+    BatchHeader, BatchView, DECOMPRESSED_BYTES_MAX_DEFAULT, Record, RecordsError, records,
+};
 
 /// What a batch says of itself in an error text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,9 +106,16 @@ pub(crate) fn compare(ours: &Bytes, theirs: &Bytes, kept: LocalRecords) -> Resul
         return Ok(Verdict::Same);
     }
     let remote = BatchHeader::parse(theirs).map_err(|e| unreadable("the source's", e))?;
+    // Corruption is not divergence. Equal headers carry the CRC of the same original records.
+    let check_crc = |batch: &Bytes| BatchView::first(batch)?.check_crc();
+    if local == remote && (check_crc(ours).is_err() || check_crc(theirs).is_err()) {
+        return Ok(Verdict::Same);
+    }
+    check_crc(ours).map_err(|e| unreadable("our", e))?;
     if remote.base_offset > local.last_offset() {
         return Ok(Verdict::NothingLeft);
     }
+    check_crc(theirs).map_err(|e| unreadable("the source's", e))?;
     if remote.last_offset() < local.base_offset {
         return Err("the source returned a batch below the requested offset".into());
     }
@@ -211,6 +220,22 @@ mod tests {
         let more = [&ours[..], b"the begin of the next"].concat().into();
         assert_eq!(compare(&ours, &more), Ok(Verdict::Same));
         assert!(compare(&ours, &Bytes::new()).is_err());
+    }
+
+    #[test]
+    fn a_flipped_bit_on_either_side_is_never_another_history() {
+        let intact = batch(50, 2, &[(0, "a"), (9, "b")]);
+        for at in BatchHeader::CRC_FROM..intact.len() {
+            let mut corrupt = intact.to_vec();
+            corrupt[at] ^= 1;
+            let corrupt = Bytes::from(corrupt);
+            for verdict in [compare(&corrupt, &intact), compare(&intact, &corrupt)] {
+                match at < tarn_records::HEADER_BYTES {
+                    true => assert!(verdict.is_err(), "byte {at}: {verdict:?}"),
+                    false => assert_eq!(verdict, Ok(Verdict::Same), "byte {at}"),
+                }
+            }
+        }
     }
 
     #[test]
