@@ -225,6 +225,10 @@ impl PartitionState {
             }
             return;
         }
+        if self.missed_an_add() {
+            let added = DesiredState::Mirroring;
+            self.now = step(&self.now, added, &Event::Reconcile, at.ms, at.policy).record;
+        }
         let next = step(&self.now, self.desired, &event, at.ms, at.policy);
         let changed = next.record != self.now || next.action != self.action;
         if changed
@@ -259,6 +263,14 @@ impl PartitionState {
         }
         self.now = next.record;
         self.set_action(next.action, at);
+    }
+
+    /// The topic was added and removed again before a leader acted. That is a failover too: without
+    /// its own stop sequence, an earlier failover of the source would count as the latest one, and
+    /// authorize truncating what is written here from now on.
+    fn missed_an_add(&self) -> bool {
+        let stored = self.stored.as_ref();
+        self.is_stopped() && stored.is_some_and(|it| it.change_offset < self.change_offset)
     }
 
     fn set_action(&mut self, action: Action, at: Now) {
@@ -308,10 +320,6 @@ impl PartitionState {
             ));
         }
         match self.action {
-            // Added and removed again before this leader acted: confirm that it is still STOPPED.
-            Action::Nothing if self.is_stopped() && stored.change_offset < self.change_offset => {
-                Some(Work::Write(self.write_of(self.now.clone(), state_epoch)))
-            }
             Action::Nothing => None,
             Action::Fetch => {
                 self.due_ms = at.ms + (REASSIGN_MS << self.assigned.min(REASSIGN_DOUBLES_MAX));

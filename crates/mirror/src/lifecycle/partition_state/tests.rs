@@ -226,7 +226,7 @@ fn an_answer_of_the_source_ends_the_wait_of_what_could_not_reach_it() {
 }
 
 #[test]
-fn stopped_from_an_earlier_failover_is_confirmed_once() {
+fn an_add_and_remove_that_no_leader_acted_on_is_a_new_failover() {
     let mut state = mirroring();
     state.desired = DesiredState::Stopped;
     let mut earlier = Entry {
@@ -234,7 +234,20 @@ fn stopped_from_an_earlier_failover_is_confirmed_once() {
         ..Entry::default()
     };
     earlier.record.state = MirrorState::Stopped;
+    earlier.record.last_mirror_epoch = Some(2);
+    earlier.record.last_mirror_offset = Some(10);
     state.read_done(Ok(Some(earlier)), AT);
+    assert!(!state.is_stopped());
+    state.quiesced(Ok((Some(7), 25)), AT);
     stored(&mut state);
+    assert!(matches!(state.due(AT), Some(Work::Job(JobKind::Stop))));
+    state.on(Event::StopDone, AT);
+    stored(&mut state);
+    let copied = (state.now.last_mirror_epoch, state.now.last_mirror_offset);
+    assert_eq!(
+        copied,
+        (Some(2), Some(10)),
+        "local records were not mirrored"
+    );
     assert!(state.is_stopped() && state.due(AT).is_none());
 }
