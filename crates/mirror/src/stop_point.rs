@@ -27,7 +27,10 @@ pub(crate) fn decide(
     latest_epoch: Option<i32>,
     log_end: i64,
 ) -> StopPoint {
-    if !before.needs_preparation() && before.state != MirrorState::UleRecovery {
+    // A finished truncation leaves a prefix of the source's log, too.
+    let is_truncated = before.truncate_to.zip(before.last_mirror_offset);
+    let is_truncated = is_truncated.is_some_and(|(cut, known)| known < cut && log_end == cut);
+    if is_truncated || !before.needs_preparation() && before.state != MirrorState::UleRecovery {
         return StopPoint {
             last_mirror_epoch: latest_epoch,
             last_mirror_offset: Some(log_end),
@@ -112,6 +115,17 @@ mod tests {
             decide(&record(MirrorState::Preparing), Some(12), 100),
             StopPoint::default()
         );
+    }
+
+    #[test]
+    fn a_finished_truncation_above_the_point_on_record_moves_it() {
+        let truncating = PartitionRecord {
+            last_mirror_offset: Some(50),
+            truncate_to: Some(70),
+            ..record(MirrorState::Preparing)
+        };
+        let copied = |log_end| decide(&truncating, Some(4), log_end).last_mirror_offset;
+        assert_eq!([copied(100), copied(70)], [Some(50), Some(70)]);
     }
 
     #[test]
