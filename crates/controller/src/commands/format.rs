@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use tarn_metadata::FORMAT_VERSION;
+use tarn_metadata::{FORMAT_LATEST, FORMAT_VERSION, Image, feature_records};
+use tarn_types::NodeId;
 use tarn_wire::ErrorCode;
 
 use crate::quorum::active;
@@ -23,21 +24,55 @@ impl Controller {
         if voters.is_empty() {
             return reject("the active controller is unreachable".to_owned());
         }
-        let addresses = self.voter_addresses();
-        for id in voters.into_iter().filter(|id| *id != self.settings.me()) {
-            let Some((_, address)) = addresses.iter().find(|(voter, _)| *voter == id) else {
-                return reject(format!("controller {id} has no known address"));
-            };
-            let asked =
-                active::supported_levels(&self.settings, id, address.clone(), FORMAT_VERSION);
-            let problem = match tokio::time::timeout(RESPONSE_MAX, asked).await {
-                Ok(Ok((min, max))) if (min..=max).contains(&level) => continue,
-                Ok(Ok(_)) => "does not support it; upgrade it first".to_owned(),
-                Ok(Err(error)) => format!("is unreachable ({error})"),
-                Err(_) => "does not respond".to_owned(),
+        for id in voters {
+            let problem = match self.supports(id, level).await {
+                Ok(true) => continue,
+                Ok(false) => "does not support it; upgrade it first".to_owned(),
+                Err(unreachable) => unreachable,
             };
             return reject(format!("controller {id} {problem}"));
         }
         Ok(())
+    }
+
+    /// Gives a cluster without brokers and topics the newest format, unless a running controller
+    /// does not support it: one of an earlier release, or of Apache Kafka.
+    ///
+    /// # Errors
+    /// When the decision cannot be committed.
+    pub async fn finalize_if_new(&self) -> Result<(), ApiError> {
+        let is_new = |image: &Image| {
+            let is_empty = image.brokers().is_empty() && image.topics().iter().next().is_none();
+            is_empty && image.feature(FORMAT_VERSION) == 0
+        };
+        if !is_new(&self.image()) {
+            return Ok(());
+        }
+        for id in self.voters().ids() {
+            if self.supports(id, FORMAT_LATEST).await == Ok(false) {
+                return Ok(());
+            }
+        }
+        let finalized = self.submit("finalize a new cluster", move |image, _| {
+            let records = is_new(image).then(|| feature_records(FORMAT_VERSION, FORMAT_LATEST));
+            Ok((records.unwrap_or_default(), ()))
+        });
+        finalized.await
+    }
+
+    /// Whether a voter supports a format, or why that is unknown.
+    async fn supports(&self, id: NodeId, level: i16) -> Result<bool, String> {
+        if id == self.settings.me() {
+            return Ok(true);
+        }
+        let mut addresses = self.voter_addresses().into_iter();
+        let address = addresses.find(|(voter, _)| *voter == id);
+        let (_, address) = address.ok_or("has no known address")?;
+        let asked = active::supported_levels(&self.settings, id, address, FORMAT_VERSION);
+        match tokio::time::timeout(RESPONSE_MAX, asked).await {
+            Ok(Ok((min, max))) => Ok((min..=max).contains(&level)),
+            Ok(Err(error)) => Err(format!("is unreachable ({error})")),
+            Err(_) => Err("does not respond".to_owned()),
+        }
     }
 }

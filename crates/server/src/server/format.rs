@@ -1,4 +1,5 @@
-//! The format level at startup: recognizes data of format 1, and logs an unfinalized upgrade.
+//! The format level at startup: finalizes a new cluster, recognizes data of format 1, and logs an
+//! unfinalized upgrade.
 
 use tarn_controller::{ApiError, Controller};
 use tarn_metadata::{FORMAT_FIRST, FORMAT_LATEST, FORMAT_VERSION, feature_records};
@@ -9,6 +10,11 @@ use crate::error::StartError;
 
 /// Must run before the broker registers and records its log directories.
 pub(super) async fn check(config: &Config, controller: &Controller) -> Result<(), StartError> {
+    let failed = |error: ApiError| StartError::Component {
+        component: "the controller",
+        reason: error.to_string(),
+    };
+    controller.finalize_if_new().await.map_err(failed)?;
     let image = controller.image();
     if image.allows_format(FORMAT_LATEST) {
         return Ok(());
@@ -30,8 +36,5 @@ pub(super) async fn check(config: &Config, controller: &Controller) -> Result<()
     let recorded = controller.submit("record the format", |_, _| {
         Ok::<_, ApiError>((feature_records(FORMAT_VERSION, FORMAT_FIRST), ()))
     });
-    recorded.await.map_err(|error| StartError::Component {
-        component: "the controller",
-        reason: error.to_string(),
-    })
+    recorded.await.map_err(failed)
 }

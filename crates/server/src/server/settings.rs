@@ -63,6 +63,10 @@ pub(crate) fn controller(
         ..Rebalance::default()
     };
     quorum(config, bound, &mut settings);
+    if config.has_peers() {
+        // The first broker sets the format, after it has asked the other controllers.
+        settings.bootstrap_features.clear();
+    }
     settings.snapshot_after_bytes = config
         .number(keys::METADATA_LOG_MAX_RECORD_BYTES_BETWEEN_SNAPSHOTS)
         .max(1) as u64;
