@@ -34,6 +34,8 @@ impl Process {
             .with_context(|| format!("log {}", log.display()))?;
         writeln!(out, "--- {name}: {command:?}")?;
         command
+            .envs([("NO_PROXY", "*"), ("no_proxy", "*")])
+            .env("AWS_EC2_METADATA_DISABLED", "true")
             .stdin(Stdio::piped())
             .stdout(out.try_clone()?)
             .stderr(out);

@@ -2,6 +2,7 @@
 //! brokers do, obeys the proxy variables, and follows no redirect.
 
 use std::io::{ErrorKind, Read, Write};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -113,6 +114,13 @@ impl HttpClient {
 
 /// The HTTP proxy that the environment names for `uri`.
 pub(super) fn proxy_for(uri: &Uri) -> Option<Proxy> {
+    let host = uri.host()?.trim_matches(['[', ']']);
+    let is_loopback = host.eq_ignore_ascii_case("localhost")
+        || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    // A plaintext request to a sidecar must not leave the host.
+    if is_loopback && uri.scheme_str() == Some("http") {
+        return None;
+    }
     // ureq evaluates NO_PROXY, but takes the first proxy variable whatever the scheme.
     if Proxy::try_from_env()?.is_no_proxy(uri) {
         return None;

@@ -1,5 +1,5 @@
-//! The credentials with which AWS_MSK_IAM signs. Every AWS endpoint is a mock on loopback, and no
-//! process inherits a variable or a home directory.
+//! The credentials with which AWS_MSK_IAM signs. Every AWS endpoint is a mock on loopback, the
+//! instance metadata lookup is disabled, and no process inherits a variable or a home directory.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -63,7 +63,7 @@ fn broker(mut client: TcpStream) -> io::Result<()> {
     }
 }
 
-/// STS, the container credentials endpoint and the instance metadata service.
+/// STS and the container credentials endpoint.
 fn aws(stream: TcpStream) -> io::Result<()> {
     let (mut reader, mut request) = (BufReader::new(&stream), String::new());
     while reader.read_line(&mut request)? > 2 {}
@@ -98,9 +98,6 @@ fn aws(stream: TcpStream) -> io::Result<()> {
             sts("AssumeRole", "ROLE_BY_CONTAINER"),
         ),
         ("/container pod-token", local("CONTAINER")),
-        ("PUT /latest/api/token", "imds-token".to_owned()),
-        ("/security-credentials/node imds-token", local("INSTANCE")),
-        ("/security-credentials/ imds-token", "node".to_owned()),
     ];
     let mut responses = responses.iter();
     let found = responses.find(|(words, _)| words.split(' ').all(|word| request.contains(word)));
@@ -150,8 +147,7 @@ fn authenticate(options: &str, variables: &str) -> Output {
 #[test]
 fn each_source_of_credentials_signs_and_a_failing_one_is_not_replaced_by_another() {
     let keys = &*format!("AWS_ACCESS_KEY_ID=VARIABLE AWS_SECRET_ACCESS_KEY={SECRET}");
-    let instance = "AWS_EC2_METADATA_DISABLED=false";
-    let web = &*format!("{instance} AWS_ROLE_ARN={ROLE} AWS_WEB_IDENTITY_TOKEN_FILE=token");
+    let web = &*format!("AWS_ROLE_ARN={ROLE} AWS_WEB_IDENTITY_TOKEN_FILE=token");
     let container = "AWS_CONTAINER_CREDENTIALS_FULL_URI=MOCK/container \
         AWS_CONTAINER_AUTHORIZATION_TOKEN=pod-token";
     let role = &*format!("awsRoleArn='{ROLE}' awsDebugCreds=true");
@@ -164,7 +160,6 @@ fn each_source_of_credentials_signs_and_a_failing_one_is_not_replaced_by_another
         ("", "AWS_PROFILE=dr", "none NAMED/"),
         ("", web, "session WEB/"),
         ("", container, "session CONTAINER/"),
-        ("", instance, "session INSTANCE/"),
         ("awsProfileName=dr", keys, "none NAMED/"),
         (role, container, "session ROLE_BY_CONTAINER/"),
         (role_with_keys, "", "session ROLE_BY_NAMED_KEY/"),

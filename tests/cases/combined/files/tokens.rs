@@ -102,6 +102,26 @@ fn a_token_is_fetched_from_a_self_signed_flaky_or_proxied_provider() {
 }
 
 #[test]
+fn a_plaintext_request_to_loopback_bypasses_the_proxy() {
+    let provider = IdentityProvider::start();
+    let (_tarn, settings) = trusting(&provider.jwks_url(), "");
+    let config = format!(
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n\
+         sasl.oauthbearer.token.endpoint.url={}\n\
+         sasl.jaas.config={OAUTH_MODULE} required clientId=c clientSecret={CLIENT_SECRET};",
+        provider.url("/token")
+    );
+    let (url, seen) = proxy(200);
+    let output = list(
+        &settings.bootstrap("USERS"),
+        &config,
+        &[("HTTP_PROXY", &url)],
+    );
+    assert_output(&output, 0, &[]);
+    assert_eq!(seen.try_iter().count(), 0);
+}
+
+#[test]
 fn keys_with_leading_zero_bytes_verify_their_tokens() {
     let (provider, scratch) = (IdentityProvider::start(), Scratch::new("jwks"));
     let padded = |field: &str| {
