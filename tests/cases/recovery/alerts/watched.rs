@@ -136,6 +136,16 @@ impl Watched {
         keys.push(("mirror.allow.full.truncation", "true"));
         let node = self.nodes.node(1);
         node.create_mirror("m", &source.bootstrap, &keys);
+        // With more replicas, a corrupt one would be rebuilt before its alerts fire.
+        node.mirrors_ok(&[
+            "--add",
+            "--mirror",
+            "m",
+            "--topic",
+            "rotten",
+            "--replication-factor",
+            "1",
+        ]);
         node.add_topics("m", ".*");
         self.mirrors("--verify --continuous --interval 1m");
         here.call(
