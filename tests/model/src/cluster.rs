@@ -224,6 +224,14 @@ impl<'a> Cluster<'a> {
             .collect())
     }
 
+    /// Whether a repair is pending, or was given up.
+    pub(crate) fn doubts_its_table(&self) -> Result<bool> {
+        Ok(self
+            .tool("--describe --notices")?
+            .contains("until it is repaired")
+            || self.tool("--history")?.contains("no replica can confirm"))
+    }
+
     /// The first lost offset of each partition, where the report of the last failover has one.
     pub(crate) fn reported_loss(&self) -> Result<Vec<Option<i64>>> {
         let report = self.json(&format!("--remove --topic {TOPIC} --dry-run --json"))?;

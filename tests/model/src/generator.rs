@@ -123,6 +123,8 @@ impl<'a> Generator<'a> {
         let producer = random.below(self.scenario.producers);
         let partitions = own.ledgers.len();
         Some(match operation {
+            // A drill needs space on every in-sync replica.
+            Op::Drill if own.down.values().any(|it| *it == Outage::FullDisk) => return None,
             Op::Drill if own.is_mirror() && own.prepared => Step::Drill,
             Op::Elect => Step::Admin(Admin::Elect),
             Op::Reassign if own.down.is_empty() && own.topology.brokers > 1 => {

@@ -219,6 +219,9 @@ impl<'a> Run<'a> {
             }
             self.state[side].narrowed = brokers.len() < self.state[side].topology.brokers as usize;
         }
+        if matches!(request, Admin::Reassign(_) | Admin::Elect) {
+            self.state[side].leaders_may_change();
+        }
         self.admin(side, request)?;
         if let Admin::Grow(count) = request {
             self.state[side].ledgers.resize(*count, Ledger::default());
@@ -229,6 +232,7 @@ impl<'a> Run<'a> {
 
     fn inject(&mut self, side: Side, node: i32, fault: Fault) -> Result {
         let own = &mut self.state[side];
+        own.leaders_may_change();
         match fault {
             Fault::Down(outage) => drop(own.down.insert(node, outage)),
             Fault::Up => drop(own.down.remove(&node)),

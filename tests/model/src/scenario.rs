@@ -27,14 +27,17 @@ impl Topology {
         let brokers = random.pick(sizes);
         let separate_roles = random.percent(20);
         let controllers = if random.percent(10) { 1 } else { 3 };
+        let controllers = match separate_roles {
+            true => random.pick([1, 3]),
+            false => controllers.min(brokers),
+        };
+        // A single static voter that is also a broker accepts no other nodes.
+        let needs_dynamic = !separate_roles && controllers == 1 && brokers > 1;
         Self {
             brokers,
-            controllers: match separate_roles {
-                true => random.pick([1, 3]),
-                false => controllers.min(brokers),
-            },
+            controllers,
             separate_roles,
-            dynamic_quorum: random.percent(40),
+            dynamic_quorum: random.percent(40) || needs_dynamic,
         }
     }
 

@@ -51,6 +51,11 @@ pub(crate) struct SideState {
     pub(crate) prepared: bool,
     /// It was seen to equal its source, and the source has not changed since.
     pub(crate) caught_up: bool,
+    /// It took the topic over at least once.
+    pub(crate) failed_over: bool,
+    /// Its leaders have not changed or restarted since it was seen to equal its source, so they
+    /// know the source's leader epoch, which orders the failovers of both sides.
+    pub(crate) knows_source_epoch: bool,
     pub(crate) down: BTreeMap<i32, Outage>,
     pub(crate) backups: BTreeSet<i32>,
     /// The node whose disk was damaged since all replicas were last seen in sync.
@@ -64,6 +69,10 @@ pub(crate) struct SideState {
 impl SideState {
     pub(crate) fn is_mirror(&self) -> bool {
         matches!(self.role, Role::Mirroring | Role::Paused)
+    }
+
+    pub(crate) fn leaders_may_change(&mut self) {
+        self.knows_source_epoch &= !self.is_mirror();
     }
 
     /// Whether enough nodes run that the cluster must serve reads, writes and a failover.
@@ -97,6 +106,8 @@ impl State {
             ledgers: Vec::new(),
             prepared: false,
             caught_up: false,
+            failed_over: false,
+            knows_source_epoch: false,
             down: BTreeMap::new(),
             backups: BTreeSet::new(),
             damaged: None,
@@ -128,9 +139,11 @@ impl State {
         // Discarding a whole log always needs consent.
         let mut pairs = self[side].ledgers.iter().zip(&source.ledgers);
         let shares_prefix = pairs.all(|(own, theirs)| own.without(theirs) != *own);
+        let is_ordered = source.knows_source_epoch || !self[side].failed_over;
         if source.role != Role::Writable {
             Expected::Rejected
-        } else if consent || (self.active != side && source.prepared && shares_prefix) {
+        } else if consent || (self.active != side && source.prepared && shares_prefix && is_ordered)
+        {
             Expected::Accepted
         } else if self.active == side && self.written {
             Expected::Rejected

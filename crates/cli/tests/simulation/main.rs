@@ -40,7 +40,8 @@ fn simulated_sequences_agree_with_the_model() {
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     run_seeds(
         &numbers(REPLAY).unwrap_or(range.collect()),
-        cpus,
+        // A seed often waits for its other thread.
+        2 * cpus,
         REPLAY,
         run_child,
     );

@@ -19,7 +19,12 @@ use tarn_types::driven;
 /// The time of day at which every run begins, in seconds. No file looks old from there.
 const EPOCH: i64 = 1_699_920_000;
 /// Real seconds after which a run is taken to hang.
-const TIMEOUT: u32 = 300;
+const TIMEOUT: u32 = 600;
+/// CPU seconds after which it is taken to be in a busy loop.
+const CPU_LIMIT: libc::rlimit = libc::rlimit {
+    rlim_cur: 60,
+    rlim_max: 60,
+};
 
 static NOW_MS: AtomicU64 = AtomicU64::new(0);
 
@@ -35,6 +40,7 @@ pub(crate) fn begin(seed: u64) {
     driven::enable();
     seed_thread(seed);
     unsafe { libc::alarm(TIMEOUT) };
+    unsafe { libc::setrlimit(libc::RLIMIT_CPU, &CPU_LIMIT) };
 }
 
 pub(crate) fn seed_thread(seed: u64) {

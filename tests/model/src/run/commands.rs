@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Run;
 use crate::cluster::Cluster;
-use crate::generator::Then;
+use crate::generator::{KEYS, Then};
 use crate::ledger::Ledger;
 use crate::requests::{Admin, Command, DRILL_TOPIC, Fault, Log, Outage, Result, TOPIC};
 use crate::state::{Expected, Role, Side};
@@ -22,6 +22,9 @@ impl Run<'_> {
     ) -> Result {
         if command == Command::Add && self.state[side].role == Role::Writable {
             self.prepare_failback(side, consent)?;
+        }
+        if command == Command::Promote && self.state[side].role == Role::Mirroring {
+            self.prepare_switchover(side)?;
         }
         let expected = self.state.expected(side, command, consent);
         if expected == Expected::Accepted {
@@ -61,6 +64,18 @@ impl Run<'_> {
             self.change(side.other(), &Admin::Grow(count))?;
         }
         self.admin(side, &Admin::AllowTruncation(consent))
+    }
+
+    /// A promote stops on a config that only the destination sets, and asks for this step.
+    fn prepare_switchover(&mut self, side: Side) -> Result {
+        let configs = (
+            self.settings(side)?.config,
+            self.settings(side.other())?.config,
+        );
+        match configs {
+            (Some(value), None) => self.change(side.other(), &Admin::SetConfig(value)),
+            _ => Ok(()),
+        }
     }
 
     /// Runs a command that must be accepted, again if a recent fault makes it fail.
@@ -105,19 +120,25 @@ impl Run<'_> {
     /// After `--remove` the side has every record of its source below the reported loss.
     fn fail_over(&mut self, side: Side) -> Result {
         self.await_state(side, "STOPPED")?;
+        let is_unconfirmed = self.scenario.compacted
+            && self.eventually(side, "report its repairs", |it| it.doubts_its_table())?;
         let read = |cluster: &Cluster<'_>| {
             let (logs, loss) = (cluster.consume(TOPIC)?, cluster.reported_loss()?);
             if logs.len() > loss.len() || logs.len() < self.state[side].ledgers.len() {
                 return Err(format!("{} partitions, reported are {loss:?}", logs.len()));
             }
             let ledgers = logs.iter().enumerate().map(|(index, log)| {
-                let copy = self.check_copy(side, index, log, loss[index]);
+                let copy = self.check_copy(side, index, log, loss[index], is_unconfirmed);
                 copy.map_err(|error| format!("partition {index}: {error}; loss from {loss:?}"))
             });
             ledgers.collect()
         };
         let ledgers = self.eventually(side, "keep its copy in a failover", read)?;
         self.take_over(side, ledgers);
+        if is_unconfirmed {
+            // A failover does not wait for a repair. Warned, the applications restore their keys.
+            self.write(side, 0, &Vec::from_iter(0..=KEYS), false)?;
+        }
         Ok(())
     }
 
@@ -133,6 +154,7 @@ impl Run<'_> {
 
     fn take_over(&mut self, side: Side, ledgers: Vec<Ledger>) {
         (self.state[side].role, self.state[side].ledgers) = (Role::Writable, ledgers);
+        self.state[side].failed_over = true;
         (self.state.active, self.state.written) = (side, false);
     }
 
@@ -143,6 +165,7 @@ impl Run<'_> {
         index: usize,
         log: &Log,
         lost_from: Option<i64>,
+        is_unconfirmed: bool,
     ) -> Result<Ledger> {
         let (own, compacted) = (&self.state[side], self.scenario.compacted);
         let ledger = |side: Side| {
@@ -174,6 +197,10 @@ impl Run<'_> {
         // A partial copy of a compacted log lacks records whose successors it has not reached.
         let is_partial = compacted && !own.caught_up;
         match is_partial && found.without(&source).without(&before).0.is_empty() {
+            // A repair from another replica may bring them back.
+            true if is_unconfirmed => Ok(Ledger(
+                source.below(log.end).0.into_iter().chain(found.0).collect(),
+            )),
             true => Ok(found),
             false => Err(error),
         }
@@ -184,7 +211,7 @@ impl Run<'_> {
         self.admin(side, &Admin::CreateDrill)?;
         let check = |cluster: &Cluster<'_>| {
             for (index, log) in cluster.consume(DRILL_TOPIC)?.iter().enumerate() {
-                self.check_copy(side, index, log, None)?;
+                self.check_copy(side, index, log, None, false)?;
             }
             Ok(())
         };

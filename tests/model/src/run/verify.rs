@@ -68,6 +68,7 @@ impl Run<'_> {
         self.verify_saved(side, &source)?;
         let own = &mut self.state[side];
         (own.ledgers, own.prepared, own.caught_up) = (source, true, true);
+        own.knows_source_epoch = true;
         Ok(())
     }
 
