@@ -17,8 +17,8 @@ use tarn_tests::process::{self, Process};
 use tarn_tests::tarn::program;
 
 const REPLAY: &str = "TARN_TEST_SEQUENCE";
-/// The seeds of a default run. Each of them has found a fault.
-const SEEDS: [u64; 4] = [0, 1, 2, 3];
+/// The seeds of a default run. Each finds a fault in commit 4652932 (`docs/fault-testing.md`).
+const SEEDS: [u64; 7] = [0, 1, 2, 17, 2634, 9014, 89444];
 /// Sequences mostly wait, so several share a CPU.
 const THREADS_PER_CPU: usize = 4;
 const EXIT_TIMEOUT: Duration = Duration::from_secs(150);

@@ -1,6 +1,6 @@
 //! Idempotent producers that keep their ids and sequence numbers when they move to the other side.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Run;
 use crate::requests::{Batch, Produced, Producer, Record, Result};
@@ -18,6 +18,8 @@ struct Client {
     id: Option<i64>,
     /// The last batch sent to each partition.
     last: BTreeMap<usize, (Producer, Vec<Record>)>,
+    /// Partitions whose last batch was sent in two producer epochs. No broker can deduplicate that.
+    resequenced: BTreeSet<usize>,
 }
 
 impl Producers {
@@ -66,6 +68,9 @@ impl Run<'_> {
                 .map(|key| self.producers.record(*key, tombstones))
                 .collect();
             self.send(side, client, partition, producer, records)?;
+            self.producers.clients[client]
+                .resequenced
+                .remove(&partition);
         }
         self.state.written |= side == self.state.active;
         Ok(())
@@ -73,7 +78,10 @@ impl Run<'_> {
 
     pub(super) fn resend(&mut self, side: Side, client: usize) -> Result {
         for (partition, (producer, records)) in self.producers.clients[client].last.clone() {
-            if partition < self.state[side].ledgers.len() {
+            let is_resequenced = self.producers.clients[client]
+                .resequenced
+                .contains(&partition);
+            if partition < self.state[side].ledgers.len() && !is_resequenced {
                 self.send(side, client, partition, producer, records)?;
             }
         }
@@ -98,6 +106,7 @@ impl Run<'_> {
             // Its previous batch went to the other side. Clients recover like this (KIP-360).
             (producer.epoch, producer.sequence) = (producer.epoch + 1, 0);
             batch.producer = Some(producer);
+            self.producers.clients[client].resequenced.insert(partition);
             produced = self.produce(side, &batch)?;
         }
         let Produced::At(offset) = produced else {
