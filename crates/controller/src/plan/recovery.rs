@@ -4,8 +4,6 @@
 //! their logs may be shorter than they were, or none is left. Replicas report their log ends into
 //! the metadata while the partition has no leader.
 
-use std::cmp::Reverse;
-
 use tarn_metadata::{Image, LogEnd, PartitionImage};
 use tarn_types::NodeId;
 
@@ -54,23 +52,18 @@ impl<'a> Logs<'a> {
     }
 
     /// The replica with the most complete log. Candidates come first, because the tail of any other
-    /// replica may be one that was never committed. A log that missed a mirror truncation counts
-    /// only up to that offset.
+    /// replica may be one that was never committed. Logs that extend beyond a missed mirror
+    /// truncation come last.
     fn most_complete(&self) -> Option<NodeId> {
-        let truncation = |id: NodeId| self.partition.mirror.truncation_for(id);
-        let aligned = self.readable().filter(|(id, _)| truncation(*id).is_none());
-        let aligned =
-            aligned.min_by_key(|(id, end)| Reverse((self.partition.is_candidate(*id), *end)));
-        let stale = self
-            .readable()
-            .filter_map(|(id, end)| Some((id, end.offset.min(truncation(id)?))));
-        let is_better = |valid: i64| {
-            aligned.is_none_or(|(id, end)| !self.partition.is_candidate(id) && end.offset < valid)
+        let rank = |(id, end): &(NodeId, LogEnd)| {
+            let truncation = self.partition.mirror.truncation_for(*id);
+            let is_aligned = truncation.is_none_or(|offset| end.offset <= offset);
+            (self.partition.is_candidate(*id), is_aligned, *end)
         };
-        match stale.min_by_key(|(_, valid)| Reverse(*valid)) {
-            Some((id, valid)) if is_better(valid) => Some(id),
-            _ => aligned.map(|(id, _)| id),
-        }
+        let best = self
+            .readable()
+            .min_by_key(|log| std::cmp::Reverse(rank(log)));
+        best.map(|(id, _)| id)
     }
 
     /// The longest log that continues that of `candidate` in the same leader epoch. It holds

@@ -126,15 +126,15 @@ fn an_only_candidate_that_was_killed_gives_way_to_a_log_that_continues_its_own()
 }
 
 #[test]
-fn an_unclean_election_counts_a_stale_log_up_to_its_missed_truncation() {
+fn an_unclean_election_passes_over_a_stale_log_only_if_it_has_truncated_records() {
     let alone = proposed(&fenced(&fenced(&unclean(&cluster(3)), 2), 3), 1);
     let mut mirror = partition(&alone).mirror.clone();
     mirror.add_stale(&[NodeId(3)], 100);
     let alone = after(&alone, &[mirror.to_record(TOPIC, 0).into()]);
     let lost = fenced(&restarted(&restarted(&alone, 2, -1), 3, -1), 1);
-    let waiting = reported(&lost, 3, ends_at(500, false));
-    for (other_end, leader) in [(10, 3), (100, 2)] {
-        let elected = reported(&waiting, 2, ends_at(other_end, false));
+    let waiting = reported(&lost, 2, ends_at(10, false));
+    for (stale_end, leader) in [(100, 3), (101, 2)] {
+        let elected = reported(&waiting, 3, ends_at(stale_end, false));
         assert_eq!(led(&elected), [(vec![leader], leader)]);
     }
 }
