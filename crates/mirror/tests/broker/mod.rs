@@ -55,7 +55,7 @@ impl Node {
     /// A broker of this cluster, with its logs in this directory.
     pub(crate) async fn join(controller: Controller, node: NodeId, logs: PathBuf) -> Node {
         controller
-            .register_and_unfence(registration(node))
+            .register_and_unfence(registration(&controller.image(), node))
             .await
             .expect("registers");
         let meta = tarn_log::MetaProperties {
@@ -315,8 +315,11 @@ async fn follow(controller: Controller, replicas: Arc<ReplicaManager>) {
     }
 }
 
-fn registration(node: NodeId) -> m::BrokerRegistrationRequest {
+/// These brokers run no replication, which reports the log ends for an election after a crash.
+/// Their logs are always complete, so they register as after a clean shutdown.
+fn registration(image: &Image, node: NodeId) -> m::BrokerRegistrationRequest {
     m::BrokerRegistrationRequest {
+        previous_broker_epoch: image.broker(node).map_or(-1, |it| it.epoch),
         broker_id: node.0,
         cluster_id: Str::from(CLUSTER),
         incarnation_id: Uuid::random(),
