@@ -39,6 +39,9 @@ const GATHER_MS: u64 = 2;
 /// Time between two sweeps for keys of mirrors and topics that are gone.
 const SWEEP_EVERY: Duration = Duration::from_secs(60);
 
+/// Time for a write in progress to finish in a shutdown, so that the history gets its event.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(300);
+
 /// Topics marked as stopped in one decision.
 const STOPPED_PER_DECISION_MAX: usize = 1_000;
 
@@ -213,10 +216,10 @@ impl LifeCycle {
             self.tools.data.add_partition(assignment);
         }
         if !reads.is_empty() {
-            self.tasks.spawn(self.clone().read(reads));
+            self.spawn_request(self.clone().read(reads));
         }
         if !writes.is_empty() {
-            self.tasks.spawn(self.clone().write(writes));
+            self.spawn_request(self.clone().write(writes));
         }
         for (key, generation, kind, cancel) in jobs {
             self.tasks
@@ -225,6 +228,22 @@ impl LifeCycle {
         if !stopped.is_empty() {
             self.mark_stopped(stopped);
         }
+    }
+
+    /// Runs a request to another node, which a shutdown abandons after [`SHUTDOWN_GRACE`].
+    fn spawn_request(&self, request: impl Future<Output = ()> + Send + 'static) {
+        let cancel = self.cancel.clone();
+        let abandoned = async move {
+            cancel.cancelled().await;
+            tokio::time::sleep(SHUTDOWN_GRACE).await;
+        };
+        self.tasks.spawn(async move {
+            tokio::select! {
+                biased;
+                () = request => {}
+                () = abandoned => {}
+            }
+        });
     }
 
     async fn read(self: Arc<Self>, reads: Vec<(TopicIdPartition, u64, StateKey)>) {
@@ -328,8 +347,7 @@ impl LifeCycle {
                 debug!(%error, "stopped topics are marked at the next scan");
             }
         };
-        let cancel = self.cancel.clone();
-        self.tasks.spawn(cancel.run_until_cancelled_owned(mark));
+        self.spawn_request(mark);
     }
 
     /// Of topics whose partitions led here are STOPPED, those of which all are, with the change

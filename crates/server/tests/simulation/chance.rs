@@ -88,10 +88,16 @@ pub(crate) fn run<T>(work: impl Future<Output = T>) -> T {
         .max_blocking_threads(1)
         // The thread ends as soon as there is nothing left to do.
         .thread_keep_alive(Duration::ZERO)
-        .on_thread_start(with(|turn| {
-            turn.change(|now| now.is_blocking = true);
-            turn.wait_while(|now| !now.is_idle);
-        }))
+        // This callback runs on the spawning thread, so the tasks cannot miss a thread that is slow
+        // to start.
+        .thread_name_fn({
+            let note = with(|turn| turn.change(|now| now.is_blocking = true));
+            move || {
+                note();
+                "blocking".into()
+            }
+        })
+        .on_thread_start(with(|turn| turn.wait_while(|now| !now.is_idle)))
         .on_thread_stop(with(|turn| turn.change(|now| now.is_blocking = false)))
         .on_thread_park(with(|turn| turn.change(|now| now.is_idle = true)))
         .on_thread_unpark(with(|turn| {
