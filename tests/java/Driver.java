@@ -59,7 +59,10 @@ public final class Driver {
     private static final ObjectMapper JSON = new ObjectMapper();
     private static final int CALL_TIMEOUT_MS = 30_000;
 
+    /** Longer than any call. */
+    private static final Duration ADMIN_IDLE_MAX = Duration.ofSeconds(120);
     private final Map<String, Admin> admins = new ConcurrentHashMap<>();
+    private final Map<String, Long> adminUsedAt = new ConcurrentHashMap<>();
     private final Map<String, KafkaProducer<byte[], byte[]>> producers = new ConcurrentHashMap<>();
     private final Map<String, Load> loads = new ConcurrentHashMap<>();
 
@@ -150,6 +153,7 @@ public final class Driver {
     // ---- admin ----
 
     private Admin admin(JsonNode c) {
+        closeIdleAdmins(c.get("b").asText());
         return admins.computeIfAbsent(c.get("b").asText(), b -> {
             Properties p = new Properties();
             p.put("bootstrap.servers", b);
@@ -157,6 +161,21 @@ public final class Driver {
             p.put("request.timeout.ms", 10_000);
             p.put("reconnect.backoff.max.ms", 200);
             return Admin.create(p);
+        });
+    }
+
+    /** A client whose cluster is gone keeps reconnecting, and hundreds of them use a whole CPU. */
+    private synchronized void closeIdleAdmins(String inUse) {
+        long now = System.nanoTime();
+        adminUsedAt.put(inUse, now);
+        adminUsedAt.forEach((bootstrap, usedAt) -> {
+            if (now - usedAt > ADMIN_IDLE_MAX.toNanos()) {
+                adminUsedAt.remove(bootstrap);
+                Admin idle = admins.remove(bootstrap);
+                if (idle != null) {
+                    idle.close(Duration.ofSeconds(1));
+                }
+            }
         });
     }
 
