@@ -64,8 +64,8 @@ pub(crate) async fn connect(
         })
     };
     let what = match security.tls {
-        Some(_) => "take the connection and finish the TLS handshake",
-        None => "take the connection",
+        Some(_) => "accept the connection and complete the TLS handshake",
+        None => "accept the connection",
     };
     tokio::time::timeout(limit, work)
         .await

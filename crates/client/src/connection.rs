@@ -232,7 +232,7 @@ impl Connection {
         }
         self.versions = Versions::from_response(&response);
         if self.versions.is_empty() {
-            return Err(self.not_kafka("it announced no request at all"));
+            return Err(self.not_kafka("it advertised no APIs"));
         }
         Ok(())
     }
@@ -243,7 +243,7 @@ impl Connection {
         }
         if self.inbound.is_tls_alert() {
             let cause =
-                "it expects TLS and got plain text; set security.protocol to SSL or SASL_SSL";
+                "it expects TLS but received plaintext; set security.protocol to SSL or SASL_SSL";
             return ClientError::tls(&self.peer, cause);
         }
         ClientError::NotKafka {
@@ -282,10 +282,10 @@ impl Connection {
                     self.not_kafka(format!("it closed the connection: {detail}"))
                 }
                 ClientError::TooLarge { .. } | ClientError::Garbage { .. } => {
-                    self.not_kafka("its answer is not a Kafka frame")
+                    self.not_kafka("its response is not a Kafka frame")
                 }
                 ClientError::TimedOut { .. } => {
-                    ClientError::timed_out(&self.peer, "answer the first request", limit)
+                    ClientError::timed_out(&self.peer, "respond to the first request", limit)
                 }
                 other => other,
             })?;
@@ -319,7 +319,7 @@ impl Connection {
             // Also what a cancelled call leaves behind: its answer would be taken for ours.
             return Err(ClientError::closed(
                 &self.peer,
-                "an earlier exchange was not completed",
+                "an earlier request was interrupted",
             ));
         }
         self.send(request, version).await?;
@@ -358,7 +358,7 @@ impl Connection {
         if self.in_flight.len() >= IN_FLIGHT_MAX {
             return Err(ClientError::closed(
                 &self.peer,
-                format!("{IN_FLIGHT_MAX} requests have no answer yet"),
+                format!("{IN_FLIGHT_MAX} requests are already in flight"),
             ));
         }
         let correlation_id = self.next_correlation_id;
@@ -374,7 +374,7 @@ impl Connection {
             Err(_) => {
                 return Err(ClientError::timed_out(
                     &self.peer,
-                    "take a request",
+                    "accept a request",
                     limit.length,
                 ));
             }
@@ -393,7 +393,7 @@ impl Connection {
         if self.torn {
             return Err(ClientError::closed(
                 &self.peer,
-                "an earlier exchange was not completed",
+                "an earlier request was interrupted",
             ));
         }
         Ok(())
@@ -417,7 +417,7 @@ impl Connection {
             Some(first) if first.key == key && self.fetch.is_none() => Ok(*first),
             _ => Err(ClientError::closed(
                 &self.peer,
-                "no request of this kind is waiting for an answer",
+                "no request of this type is in flight",
             )),
         }
     }
@@ -440,10 +440,7 @@ impl Connection {
     /// length. Takes nothing.
     async fn await_answer(&mut self, len_max: usize) -> Result<usize> {
         let Some(first) = self.in_flight.front() else {
-            return Err(ClientError::closed(
-                &self.peer,
-                "no request is waiting for an answer",
-            ));
+            return Err(ClientError::closed(&self.peer, "no request is in flight"));
         };
         let (len, id) = self
             .inbound
@@ -451,7 +448,7 @@ impl Connection {
             .await?;
         if id != first.correlation_id {
             let detail = format!(
-                "it has correlation id {id}, due was {}",
+                "its correlation id is {id}, expected {}",
                 first.correlation_id
             );
             return Err(ClientError::Garbage {
@@ -497,7 +494,7 @@ impl Connection {
         let Some(active) = &mut self.fetch else {
             return Err(ClientError::closed(
                 &self.peer,
-                "no fetch is being answered",
+                "no fetch response is being read",
             ));
         };
         loop {
@@ -612,7 +609,9 @@ pub(crate) async fn write_frame(
     for segment in &frame.segments {
         match segment {
             Segment::Bytes(bytes) => stream.write_all(bytes).await?,
-            Segment::File(_) => return Err(std::io::Error::other("requests hold no file ranges")),
+            Segment::File(_) => {
+                return Err(std::io::Error::other("requests cannot contain file ranges"));
+            }
         }
     }
     stream.flush().await

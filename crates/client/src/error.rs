@@ -47,8 +47,8 @@ pub enum ClientError {
     },
     /// The peer closed the connection during the handshake or answered something else.
     #[error(
-        "{peer} does not speak the Kafka protocol in plain text ({detail}): check port and \
-         listener (TLS or SASL?)"
+        "{peer} does not speak the Kafka protocol in plaintext ({detail}): check the port and \
+         whether the listener requires TLS or SASL"
     )]
     NotKafka {
         /// Who answered.
@@ -73,7 +73,7 @@ pub enum ClientError {
         detail: String,
     },
     /// The broker refused the login, or there is nothing to log in with.
-    #[error("cannot log in at {peer}: {detail}")]
+    #[error("authentication with {peer} failed: {detail}")]
     Login {
         /// Whom we wanted to reach.
         peer: Peer,
@@ -81,7 +81,7 @@ pub enum ClientError {
         detail: String,
     },
     /// The broker lacks a request or offers only versions we do not speak.
-    #[error("{peer} does not support {api} {wanted} (it offers {offered})")]
+    #[error("{peer} does not support {api} {wanted} (it supports {offered})")]
     Unsupported {
         /// Who was asked.
         peer: Peer,
@@ -93,7 +93,7 @@ pub enum ClientError {
         offered: String,
     },
     /// An answer is longer than the limit.
-    #[error("{peer} announced an answer of {len} bytes, at most {max} are accepted")]
+    #[error("{peer} sent a response size of {len} bytes; the limit is {max}")]
     TooLarge {
         /// Who answered.
         peer: Peer,
@@ -103,7 +103,7 @@ pub enum ClientError {
         max: usize,
     },
     /// An answer cannot be decoded.
-    #[error("{peer} sent an answer to {api} that cannot be read: {detail}")]
+    #[error("{peer} sent a malformed response to {api}: {detail}")]
     Garbage {
         /// Who answered.
         peer: Peer,
@@ -121,7 +121,7 @@ pub enum ClientError {
         detail: String,
     },
     /// The broker answered with an error code.
-    #[error("{peer} refused {api}: {} {}", code.name(), detail)]
+    #[error("{peer} rejected {api}: {} {}", code.name(), detail)]
     Refused {
         /// Who answered.
         peer: Peer,
@@ -133,10 +133,10 @@ pub enum ClientError {
         detail: String,
     },
     /// The cluster has no such broker (any more).
-    #[error("node {0} is not among the brokers the cluster names")]
+    #[error("node {0} is not in the cluster metadata")]
     UnknownNode(NodeId),
     /// Another cluster answers there.
-    #[error("{peer} answered as cluster {found}, not as {expected}")]
+    #[error("{peer} belongs to cluster {found}, expected {expected}")]
     WrongCluster {
         /// Who answered.
         peer: Peer,
@@ -146,7 +146,7 @@ pub enum ClientError {
         expected: Str,
     },
     /// Every address was tried in vain.
-    #[error("no broker of the cluster can be reached: {0}")]
+    #[error("no broker in the cluster is reachable: {0}")]
     NoBroker(String),
     /// Connecting to this address failed a moment ago and is not tried again yet.
     #[error("{0}")]

@@ -197,7 +197,7 @@ impl Handle {
                 // A late answer would block those behind it just as long: give the connection up,
                 // as Kafka's clients do.
                 shared.task.abort();
-                Err(ClientError::timed_out(&shared.peer, "answer", limit))
+                Err(ClientError::timed_out(&shared.peer, "respond", limit))
             }
         }
     }
@@ -254,7 +254,7 @@ impl Driver {
             ClientError::Closed { detail, .. }
                 if first == Some(CORRELATION_ID_FIRST) && !has_login =>
             {
-                let hint = "if its listener expects a SASL login, set security.protocol";
+                let hint = "if its listener requires SASL authentication, set security.protocol";
                 ClientError::closed(&self.peer, format!("{detail} ({hint})"))
             }
             error => error,
@@ -300,12 +300,12 @@ impl Driver {
                 Err(_) => {}
             }
         };
-        next.ok_or_else(|| ClientError::closed(&self.peer, "nobody uses it any more"))
+        next.ok_or_else(|| ClientError::closed(&self.peer, "it is no longer in use"))
     }
 
     async fn write_call(&self, stream: &mut WriteHalf<&mut Transport>, call: Call) -> Result<()> {
         if self.waiting.lock().len() >= IN_FLIGHT_MAX {
-            let full = format!("{IN_FLIGHT_MAX} requests have no answer yet");
+            let full = format!("{IN_FLIGHT_MAX} requests are already in flight");
             let _ = call.answer.send(Err(ClientError::closed(&self.peer, full)));
             return Ok(());
         }
@@ -335,7 +335,7 @@ impl Driver {
                         first => {
                             let due = first.as_ref().map_or(-1, |f| f.correlation_id);
                             let detail =
-                                format!("it has correlation id {correlation_id}, due was {due}");
+                                format!("its correlation id is {correlation_id}, expected {due}");
                             let error = ClientError::Garbage {
                                 peer: self.peer.clone(),
                                 api: "a request",

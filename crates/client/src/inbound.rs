@@ -92,7 +92,7 @@ impl Inbound {
             None => reading.await,
             Some(Limit { until, length }) => tokio::time::timeout_at(until, reading)
                 .await
-                .map_err(|_| ClientError::timed_out(peer, "answer", length))?,
+                .map_err(|_| ClientError::timed_out(peer, "respond", length))?,
         };
         let n = outcome.map_err(|e| ClientError::closed(peer, plain(&e)))?;
         if n == 0 {

@@ -71,7 +71,7 @@ async fn a_listener_that_never_answers_costs_the_connect_timeout_only() {
     assert!(
         error
             .to_string()
-            .contains("did not answer the first request within 500 ms"),
+            .contains("did not respond to the first request within 500 ms"),
         "{error}"
     );
 }
@@ -150,7 +150,7 @@ async fn a_living_bootstrap_address_is_asked_whatever_the_cluster_named() {
     }
     let error = cluster.any().await.unwrap_err().to_string();
     assert!(
-        error.contains("did not answer the first request"),
+        error.contains("did not respond to the first request"),
         "the bootstrap address was not asked: {error}"
     );
 }

@@ -8,8 +8,8 @@ use tarn_wire::ErrorCode;
 pub enum CoordinatorError {
     /// This broker does not lead the partition (or just lost it).
     #[error(
-        "this broker does not coordinate partition {partition} of {topic}, look up the coordinator \
-         again"
+        "this broker is not the coordinator for partition {partition} of {topic}; look up the \
+         coordinator again"
     )]
     NotCoordinator {
         /// The internal topic.
@@ -18,7 +18,7 @@ pub enum CoordinatorError {
         partition: i32,
     },
     /// The partition is being replayed.
-    #[error("partition {partition} of {topic} is still loading, retry")]
+    #[error("partition {partition} of {topic} is still loading; retry")]
     Loading {
         /// The internal topic.
         topic: String,
@@ -34,7 +34,7 @@ pub enum CoordinatorError {
         reason: String,
     },
     /// The queue of the partition is full.
-    #[error("too many requests wait for partition {partition} of {topic}, retry")]
+    #[error("too many requests are queued for partition {partition} of {topic}; retry")]
     Overloaded {
         /// The internal topic.
         topic: String,
@@ -42,7 +42,7 @@ pub enum CoordinatorError {
         partition: i32,
     },
     /// The records did not become durable in time; whether they will is not known.
-    #[error("no durable answer from partition {partition} of {topic} in time, retry")]
+    #[error("timed out waiting for partition {partition} of {topic} to commit; retry")]
     Timeout {
         /// The internal topic.
         topic: String,
@@ -50,7 +50,7 @@ pub enum CoordinatorError {
         partition: i32,
     },
     /// Reading or writing the internal topic failed.
-    #[error("the log of the internal topic failed: {0}")]
+    #[error("log error in the internal topic: {0}")]
     Log(String),
 }
 

@@ -146,7 +146,7 @@ impl<S: Shard> EventLoop<S> {
                 Err(error) => {
                     warn!(
                         topic = %self.config.topic.name, partition = self.partition, %error,
-                        "coordinator partition failed, loading it again"
+                        "coordinator partition failed; reloading it"
                     );
                     error.clone()
                 }
@@ -218,7 +218,7 @@ impl<S: Shard> EventLoop<S> {
                     } else {
                         warn!(
                             topic = %self.config.topic.name, partition = self.partition, %error,
-                            "loading a coordinator partition failed, trying again in {pause_ms} ms"
+                            "cannot load coordinator partition; retrying in {pause_ms} ms"
                         );
                     }
                     tokio::time::sleep(Duration::from_millis(pause_ms)).await;
@@ -248,7 +248,7 @@ impl<S: Shard> EventLoop<S> {
                 }
                 Err(error) => {
                     return Err(CoordinatorError::Log(format!(
-                        "the replay stopped: {error}"
+                        "replay was interrupted: {error}"
                     )));
                 }
             };
@@ -258,13 +258,13 @@ impl<S: Shard> EventLoop<S> {
                     error!(
                         topic = %self.config.topic.name, partition = self.partition, offset = at,
                         %error,
-                        "a record of the internal topic cannot be read and is skipped"
+                        "skipping an unreadable record in the internal topic"
                     );
                 }
             }
             if next <= offset {
                 return Err(CoordinatorError::Log(format!(
-                    "nothing could be read at offset {offset}, log end {end}"
+                    "no records at offset {offset}, although the log end offset is {end}"
                 )));
             }
             offset = next;
@@ -272,7 +272,7 @@ impl<S: Shard> EventLoop<S> {
         if skipped > SKIPPED_NAMED_MAX {
             error!(
                 topic = %self.config.topic.name, partition = self.partition, skipped,
-                "more records of the internal topic were skipped"
+                "skipped more unreadable records in the internal topic"
             );
         }
         self.store.durable(led, end).await?;
@@ -359,10 +359,11 @@ impl<S: Shard> EventLoop<S> {
                 key: record.key,
                 value: record.value,
             };
-            serving
-                .shard
-                .replay(loaded)
-                .map_err(|error| CoordinatorError::Log(format!("own record refused: {error}")))?;
+            serving.shard.replay(loaded).map_err(|error| {
+                CoordinatorError::Log(format!(
+                    "cannot replay a record that this coordinator wrote: {error}"
+                ))
+            })?;
         }
         serving.appended = next_offset;
         Ok(())

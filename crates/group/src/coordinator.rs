@@ -95,7 +95,7 @@ impl GroupCoordinator {
             if let Err(error) = forgotten {
                 tracing::warn!(
                     partition, %error,
-                    "offsets of deleted topics stay until they expire"
+                    "cannot remove the offsets of deleted topics; they remain until they expire"
                 );
             }
         }
@@ -114,7 +114,7 @@ impl GroupCoordinator {
         }
         let missing = || CoordinatorError::Unavailable {
             topic: topics::CONSUMER_OFFSETS.to_owned(),
-            reason: "it does not exist yet, look up the coordinator first".to_owned(),
+            reason: "it does not exist yet; look up the coordinator first".to_owned(),
         };
         Ok(self.runtime.partition_for(group).ok_or_else(missing)?)
     }
@@ -126,7 +126,7 @@ pub(crate) struct Refused(pub(crate) ErrorCode);
 
 impl From<CoordinatorError> for Refused {
     fn from(error: CoordinatorError) -> Self {
-        tracing::debug!(%error, "group request refused");
+        tracing::debug!(%error, "group request rejected");
         Refused(error.code())
     }
 }

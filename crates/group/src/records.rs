@@ -114,7 +114,7 @@ fn parse_group(value: &Bytes) -> Result<Persisted, ReplayError> {
 fn split(bytes: &Bytes) -> Result<(i16, Bytes), ReplayError> {
     let mut rest = bytes.clone();
     if rest.len() < 2 {
-        return Err(ReplayError("record without a version".to_owned()));
+        return Err(ReplayError("record has no version".to_owned()));
     }
     let version = rest.get_i16();
     Ok((version, rest))

@@ -168,7 +168,7 @@ impl GroupShard {
                 // The sizes are checked where they come in, so this is a fault of ours; the log
                 // must not see it.
                 Err(error) => {
-                    tracing::error!(group = %id, %error, "a group could not be written");
+                    tracing::error!(group = %id, %error, "cannot encode the group metadata");
                     answers.refuse(ErrorCode::UNKNOWN_SERVER_ERROR);
                 }
             }
@@ -400,7 +400,7 @@ impl Shard for GroupShard {
                 }
             }
             GroupRecord::Other(kind) => {
-                tracing::debug!(kind, "a record of another group protocol is skipped")
+                tracing::debug!(kind, "skipping a record of an unsupported group protocol")
             }
         }
         Ok(())

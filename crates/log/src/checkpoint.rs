@@ -82,7 +82,7 @@ pub(crate) fn parse_epochs(text: &str) -> Result<Vec<EpochEntry>, String> {
             .last()
             .is_some_and(|l| l.epoch >= entry.epoch || l.start_offset > entry.start_offset)
         {
-            return Err(format!("line \"{line}\" does not rise"));
+            return Err(format!("line \"{line}\" is out of order"));
         }
         out.push(entry);
     }
@@ -96,11 +96,11 @@ fn lines(text: &str) -> Result<Vec<&str>, String> {
     if version.trim() != FORMAT_VERSION {
         return Err(format!("unknown version \"{version}\""));
     }
-    let count: usize = number(all.next().ok_or("no count line")?, "count")?;
+    let count: usize = number(all.next().ok_or("the entry count is missing")?, "count")?;
     let body: Vec<&str> = all.filter(|l| !l.trim().is_empty()).collect();
     if body.len() != count || !text.ends_with('\n') {
         return Err(format!(
-            "{count} lines announced, {} whole ones there",
+            "expected {count} entries, found {} complete lines",
             body.len()
         ));
     }
@@ -117,5 +117,5 @@ fn fields<const N: usize>(line: &str) -> Result<[&str; N], String> {
 fn number<T: std::str::FromStr>(text: &str, line: &str) -> Result<T, String> {
     text.trim()
         .parse()
-        .map_err(|_| format!("line \"{line}\" has a bad number"))
+        .map_err(|_| format!("line \"{line}\" has an invalid number"))
 }

@@ -58,7 +58,7 @@ pub(crate) fn finish_swaps(dir: &Path, state: &Arc<LogDirState>) -> Result<(), L
     for base in swaps {
         let path = names::segment_file(dir, base, names::SWAP);
         let end = end_of(&path, state)?;
-        tracing::info!(segment = %path.display(), end, "an interrupted cleaning is finished");
+        tracing::info!(segment = %path.display(), end, "completing an interrupted log compaction");
         for (_, path) in others.iter().filter(|(b, _)| (base..end).contains(b)) {
             // The segment of the same name is replaced at once, so that there is one at any time.
             if path != &names::segment_file(dir, base, names::LOG) {

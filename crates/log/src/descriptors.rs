@@ -70,7 +70,7 @@ pub fn raise_descriptor_limit() -> u64 {
             maximum: limit.maximum,
         };
         if let Err(error) = setrlimit(Resource::Nofile, raised) {
-            tracing::warn!(%error, "the limit of open files stays as it is");
+            tracing::warn!(%error, "cannot raise the open file limit");
         }
     }
     descriptor_limit()

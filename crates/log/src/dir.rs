@@ -94,7 +94,7 @@ impl LogDir {
         private::create_dir_all(path).map_err(failed("cannot create"))?;
         let lock = take_lock(path)?;
         let (clean, clean_broker_epoch) =
-            consume_marker(path).map_err(failed("cannot take the clean marker out of"))?;
+            consume_marker(path).map_err(failed("cannot remove the clean shutdown marker from"))?;
         let recovery = read_recovery_points(path)?;
         let recovery_points_missing =
             recovery.is_some() && !path.join(checkpoint::RECOVERY_POINTS).exists();
@@ -126,7 +126,8 @@ impl LogDir {
                 .to_str()
                 .is_some_and(names::is_deleted_dir)
             {
-                fs::remove_dir_all(entry.path()).map_err(failed("cannot clear leftovers of"))?;
+                fs::remove_dir_all(entry.path())
+                    .map_err(failed("cannot remove leftover files from"))?;
             }
         }
         Ok(Arc::new(dir))
@@ -221,7 +222,9 @@ impl LogDir {
         if let (Some(want), Some(found)) = (topic_id, &found)
             && want != found
         {
-            let reason = format!("holds topic id {found}, but {topic} has {want}: move it away");
+            let reason = format!(
+                "has topic id {found}, but {topic} has id {want}: move it out of the log directory"
+            );
             return Err(LogError::BadFile { path, reason });
         }
         let adopted = topic_id.map_or(Ok(None), |id| self.adopt_snapshot(topic, partition, id))?;
@@ -410,7 +413,10 @@ impl LogDir {
         let closed = self.close_and_mark(broker_epoch);
         let unlocked = rustix::fs::fcntl_lock(&self.lock, rustix::fs::FlockOperation::Unlock);
         if unlocked.is_err() || self.lock.unlock().is_err() {
-            tracing::warn!(dir = %self.path.display(), "the lock is held until the process ends");
+            tracing::warn!(
+                dir = %self.path.display(),
+                "cannot unlock the log directory; it stays locked until the process exits"
+            );
         }
         closed
     }
@@ -427,7 +433,7 @@ impl LogDir {
             if let Some(d) = unopened {
                 tracing::warn!(
                     log = %d.path.display(),
-                    "was never recovered, the next start checks all logs again"
+                    "log was never recovered; the next startup will run recovery on all logs"
                 );
                 return Ok(());
             }
@@ -554,7 +560,7 @@ fn read_recovery_points(dir: &Path) -> Result<Option<Offsets>, LogError> {
         if partition.is_some_and(|(topic, _)| topic != topics::CLUSTER_METADATA) {
             tracing::warn!(
                 path = %path.display(),
-                "checkpoint is missing, every log is checked from its start"
+                "checkpoint file is missing; recovering every log from its start"
             );
             return Ok(None);
         }
@@ -577,7 +583,7 @@ fn read_offsets(path: &Path) -> Result<Option<Offsets>, LogError> {
         Err(reason) => {
             tracing::warn!(
                 path = %path.display(), reason,
-                "checkpoint is unusable, the safest values are taken instead"
+                "checkpoint file is invalid; using the safest values instead"
             );
             None
         }

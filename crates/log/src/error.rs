@@ -16,7 +16,7 @@ use crate::descriptors::is_shortage;
 #[non_exhaustive]
 pub enum LogError {
     /// The offset is outside `log_start ..= log_end` (OFFSET_OUT_OF_RANGE).
-    #[error("offset {offset} is outside the log, which holds {log_start} to {log_end}")]
+    #[error("offset {offset} is out of range: the log starts at {log_start} and ends at {log_end}")]
     OffsetOutOfRange {
         /// Offset asked for.
         offset: i64,
@@ -26,13 +26,13 @@ pub enum LogError {
         log_end: i64,
     },
     /// The bytes are not a good batch (CORRUPT_MESSAGE); says which rule failed.
-    #[error("batch refused: {0}")]
+    #[error("batch rejected: {0}")]
     BadBatch(#[from] RecordsError),
     /// A batch of message format v0 or v1, which no Kafka ≥ 4 writes and whose epochs cannot be
     /// followed.
     #[error(
-        "batch at offset {offset} has message format v{magic}, only v2 is stored: convert the \
-         topic at its source"
+        "batch at offset {offset} has message format v{magic}, but only v2 is supported: convert \
+         the topic on the source cluster"
     )]
     OldFormat {
         /// Offset in the old header.
@@ -41,7 +41,7 @@ pub enum LogError {
         magic: i8,
     },
     /// A mirrored batch starts below the log end.
-    #[error("batch starts at offset {base_offset}, below the log end {log_end}")]
+    #[error("batch starts at offset {base_offset}, below the log end offset {log_end}")]
     NotContinuous {
         /// Base offset of the refused batch.
         base_offset: i64,
@@ -49,7 +49,7 @@ pub enum LogError {
         log_end: i64,
     },
     /// `mirror_append(expected)` was opened with an offset that is not the log end.
-    #[error("append expected log end {expected}, but it is {log_end}")]
+    #[error("append expected log end offset {expected}, but it is {log_end}")]
     UnexpectedLogEnd {
         /// What the caller believed.
         expected: i64,
@@ -59,7 +59,7 @@ pub enum LogError {
     /// A mirrored batch carries a lower leader epoch than the log already holds, or an epoch below
     /// −1.
     #[error(
-        "batch at offset {offset} has leader epoch {epoch}, the log already has epoch {latest}"
+        "batch at offset {offset} has leader epoch {epoch}, but the log already has epoch {latest}"
     )]
     EpochBackwards {
         /// Base offset of the batch.
@@ -84,13 +84,13 @@ pub enum LogError {
     },
     /// This mirror append was overtaken by a truncation, another append or a close; start a new
     /// one.
-    #[error("mirror append was overtaken by another writer, start it again at the log end")]
+    #[error("mirror append was superseded by another writer; retry from the log end offset")]
     Superseded,
     /// A replacement cannot be committed while part of a batch is written. Retry.
     #[error("a batch is being appended")]
     AppendInProgress,
     /// One batch is above `max.message.bytes` (MESSAGE_TOO_LARGE).
-    #[error("batch of {size} bytes is above max.message.bytes={max}")]
+    #[error("batch of {size} bytes exceeds max.message.bytes={max}")]
     BatchTooLarge {
         /// Whole batch size in bytes.
         size: usize,
@@ -98,7 +98,7 @@ pub enum LogError {
         max: usize,
     },
     /// A leader append larger than a segment (RECORD_LIST_TOO_LARGE).
-    #[error("append of {size} bytes is above segment.bytes={max}")]
+    #[error("append of {size} bytes exceeds segment.bytes={max}")]
     AppendTooLarge {
         /// Size of the append in bytes.
         size: usize,
@@ -106,10 +106,10 @@ pub enum LogError {
         max: usize,
     },
     /// A rule of the produce path is broken (INVALID_RECORD).
-    #[error("record refused: {0}")]
+    #[error("record rejected: {0}")]
     InvalidRecord(String),
     /// A timestamp outside the allowed range, or of the wrong type (INVALID_TIMESTAMP).
-    #[error("timestamp refused: {0}")]
+    #[error("timestamp rejected: {0}")]
     InvalidTimestamp(String),
     /// Sequence gap or replay outside the last five batches (OUT_OF_ORDER_SEQUENCE_NUMBER).
     #[error("producer {producer_id}: sequence {got} does not follow {last} at epoch {epoch}")]
@@ -152,14 +152,14 @@ pub enum LogError {
         current: i32,
     },
     /// No space left on the device. Nothing of the append was kept; the log stays usable.
-    #[error("no space left for {}: free some or shorten retention", path.display())]
+    #[error("no space left for {}: free disk space or reduce retention", path.display())]
     NoSpace {
         /// File being written.
         path: PathBuf,
     },
     /// Descriptors or memory were short at that moment. Nothing was changed; the directory is not
     /// to blame, and the same call works once others have given theirs back.
-    #[error("cannot {what} {}: {reason}; try again, or raise the limit of open files",
+    #[error("cannot {what} {}: {reason}; retry, or raise the open file limit",
         path.display())]
     Shortage {
         /// What was being done.
@@ -170,15 +170,15 @@ pub enum LogError {
         reason: Arc<str>,
     },
     /// The disk of the directory has not answered for a while; it may again.
-    #[error("the disk of log directory {} does not answer: try again later", dir.display())]
+    #[error("the disk of log directory {} is not responding: retry later", dir.display())]
     Stalled {
         /// The directory.
         dir: PathBuf,
     },
     /// Batches that each would need a segment of their own come faster than segments may be made.
     #[error(
-        "batch at offset {offset} needs a new segment, and this partition made {burst} early ones \
-         already: try again in {wait_ms} ms"
+        "batch at offset {offset} needs a new segment, but this partition has already rolled \
+         {burst} segments early: retry in {wait_ms} ms"
     )]
     RollsTooFast {
         /// First offset of the batch.
@@ -208,7 +208,7 @@ pub enum LogError {
     },
     /// Damage in a part of the log that had been synced: never cut silently, an operator must
     /// decide.
-    #[error("{} is damaged at byte {position} (offset about {offset}): {reason}", path.display())]
+    #[error("{} is corrupt at byte {position} (near offset {offset}): {reason}", path.display())]
     Damaged {
         /// The segment.
         path: PathBuf,
@@ -237,7 +237,7 @@ pub enum LogError {
     },
     /// An index is not what was written. The log may well be:
     /// [`crate::PartitionLog::with_right_indexes`] rebuilds it.
-    #[error("{} is missing or wrong, it has to be rebuilt", path.display())]
+    #[error("{} is missing or corrupt and must be rebuilt", path.display())]
     WrongIndex {
         /// The index.
         path: PathBuf,

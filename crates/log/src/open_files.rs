@@ -287,7 +287,11 @@ fn sync_for_closing(state: &LogDirState, files: &[Arc<FileHandle>]) {
     }
     for file in files {
         if let Err(error) = file.sync() {
-            tracing::warn!(path = %file.path().display(), %error, "not closed");
+            tracing::warn!(
+                path = %file.path().display(),
+                %error,
+                "cannot flush a file before closing it"
+            );
         }
     }
 }

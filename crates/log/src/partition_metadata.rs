@@ -134,9 +134,12 @@ impl PartitionMetadata {
     /// What is wrong with a content that is not blank.
     pub(crate) fn complaint(&self, text: &str) -> Option<&'static str> {
         if self.topic_id.is_none() {
-            Some("no topic id can be read, the log is taken for the one its folder is named after")
+            Some(
+                "cannot read the topic id; assuming that the log belongs to the topic in its \
+                 directory name",
+            )
         } else if text.contains(LOG_START) && self.log_start.is_none() {
-            Some("the checksum is wrong, the log start offset in it is not believed")
+            Some("checksum mismatch; ignoring the log start offset in the file")
         } else {
             None
         }

@@ -135,7 +135,7 @@ impl Producers {
             entry.check_sequence(h)?;
         }
         if entry.txn_first.is_some() && !h.is_transactional() && h.producer_epoch == entry.epoch {
-            let reason = "a transaction is open, the batch is not part of it".to_owned();
+            let reason = "a transaction is open, but the batch is not transactional".to_owned();
             return Err(LogError::InvalidTxnState {
                 producer_id: h.producer_id,
                 reason,
@@ -333,12 +333,14 @@ impl Producers {
 
     /// Reads a `.snapshot`; `Err` says what is wrong with it.
     pub(crate) fn from_snapshot(bytes: &[u8]) -> Result<Producers, &'static str> {
-        let header = bytes.get(..SNAPSHOT_HEADER_BYTES).ok_or("cut off")?;
+        let header = bytes
+            .get(..SNAPSHOT_HEADER_BYTES)
+            .ok_or("file is truncated")?;
         if i16::from_be_bytes([header[0], header[1]]) != SNAPSHOT_VERSION {
             return Err("unknown version");
         }
         if u32::from_be_bytes([header[2], header[3], header[4], header[5]]) != crc32c(&bytes[6..]) {
-            return Err("wrong CRC");
+            return Err("CRC mismatch");
         }
         let count = i32::from_be_bytes([header[6], header[7], header[8], header[9]]);
         let body = &bytes[SNAPSHOT_HEADER_BYTES..];
@@ -347,7 +349,7 @@ impl Producers {
             .and_then(|n| n.checked_mul(SNAPSHOT_ENTRY_BYTES))
             != Some(body.len())
         {
-            return Err("entry count does not fit the length");
+            return Err("entry count does not match the file size");
         }
         let mut out = Producers::default();
         for e in body.chunks_exact(SNAPSHOT_ENTRY_BYTES) {

@@ -103,7 +103,10 @@ impl Scanner {
         let header = BatchHeader::parse(window).map_err(|e| bad(e.to_string()))?;
         let next = position + header.size() as u64;
         if next > self.end {
-            return Err(bad(format!("batch of {} bytes is cut off", header.size())));
+            return Err(bad(format!(
+                "batch of {} bytes is incomplete",
+                header.size()
+            )));
         }
         if check(&header) {
             let computed = self.crc(position..next).map_err(Stop::Failed)?;

@@ -271,8 +271,8 @@ impl Segment {
         if !self.wrong.swap(true, Ordering::AcqRel) {
             tracing::error!(
                 segment = %self.log.path().display(), which, offset, position,
-                "an index entry does not name the batch that is there: the index is rebuilt, reads \
-                 go without it until then"
+                "an index entry does not match the batch at its position; reads bypass the index \
+                 until it is rebuilt"
             );
             self.log.state().want_repair();
         }
@@ -453,7 +453,7 @@ impl Segment {
                 Err(e) => {
                     tracing::debug!(
                         segment = %self.log.path().display(), error = %e,
-                        "no blocks reserved ahead"
+                        "cannot preallocate disk space"
                     );
                     self.reserve.lock().failed();
                 }

@@ -282,7 +282,7 @@ pub(crate) fn watch(state: &Arc<LogDirState>) {
     STARTED.get_or_init(|| {
         let thread = std::thread::Builder::new().name("log-watchdog".to_owned());
         if let Err(e) = thread.spawn(|| run(watchdog())) {
-            tracing::error!(error = %e, "cannot start the thread that watches the disks");
+            tracing::error!(error = %e, "cannot start the disk monitor thread");
         }
     });
 }
@@ -379,17 +379,17 @@ fn judge(dir: &LogDirState, longest: Duration, longest_sync: Duration) {
         (Responsiveness::Quick | Responsiveness::Slow, Responsiveness::Stalled) => {
             tracing::warn!(
                 dir = %path, ms = longest.as_millis() as u64,
-                "the disk does not answer, what needs it is refused"
+                "disk is not responding; rejecting operations that need it"
             )
         }
         (Responsiveness::Stalled, Responsiveness::Quick | Responsiveness::Slow) => {
-            tracing::warn!(dir = %path, "the disk answers again")
+            tracing::warn!(dir = %path, "disk is responding again")
         }
         _ => {}
     }
     let limit = dir.health.offline_after();
     let (lasted, what) = if longest >= limit {
-        (longest, "call to the file system")
+        (longest, "file system call")
     } else if longest_sync >= limit * SYNC_PATIENCE {
         (longest_sync, "sync")
     } else {
@@ -397,7 +397,7 @@ fn judge(dir: &LogDirState, longest: Duration, longest_sync: Duration) {
     };
     if dir.offline_reason().is_none() {
         dir.take_offline(&format!(
-            "a {what} has not come back for {} s: check the disk, then start again",
+            "a {what} has not returned for {} s: check the disk, then restart the broker",
             lasted.as_secs()
         ));
     }

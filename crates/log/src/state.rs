@@ -283,7 +283,7 @@ impl LogDirState {
     pub(crate) fn write_failed(&self, what: &'static str, path: &Path, e: &io::Error) -> LogError {
         use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
         if matches!(e.kind(), StorageFull | QuotaExceeded | FileTooLarge) {
-            tracing::warn!(path = %path.display(), error = %e, "no space left");
+            tracing::warn!(path = %path.display(), error = %e, "no space left on device");
             self.counters.no_space.add(1);
             return LogError::NoSpace {
                 path: path.to_path_buf(),

@@ -187,7 +187,7 @@ impl Syncer {
                 .spawn(move || shared.run());
             match spawned {
                 Ok(h) => handles.push(h),
-                Err(e) => tracing::error!(error = %e, "cannot start a syncer thread"),
+                Err(e) => tracing::error!(error = %e, "cannot start a log flush thread"),
             }
         }
         Arc::new(Syncer {
@@ -322,7 +322,7 @@ impl Drop for Syncer {
         for h in self.threads.drain(..) {
             // A callback may hold the last reference: a thread cannot join itself.
             if h.thread().id() != std::thread::current().id() && h.join().is_err() {
-                tracing::error!("a syncer thread panicked");
+                tracing::error!("a log flush thread panicked");
             }
         }
     }

@@ -123,7 +123,7 @@ coded! {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidAcl {
     /// A number that is unknown, or that only a filter may have.
-    #[error("{code} is not a valid {what} of an ACL")]
+    #[error("{code} is not a valid ACL {what}")]
     Code {
         /// Which field.
         what: &'static str,
@@ -131,16 +131,19 @@ pub enum InvalidAcl {
         code: i8,
     },
     /// No resource name.
-    #[error("the resource name of an ACL must not be empty; `*` names all resources")]
+    #[error("the resource name of an ACL must not be empty; use `*` to match all resources")]
     EmptyName,
     /// The cluster under another name.
-    #[error("the resource of type CLUSTER has the name `{CLUSTER_NAME}` and no other")]
+    #[error("the name of a CLUSTER resource must be `{CLUSTER_NAME}`")]
     ClusterName,
     /// A principal without a type.
-    #[error("the principal of an ACL is a type, a colon and a name, such as `User:alice`")]
+    #[error("the principal of an ACL must have the form TYPE:NAME, such as `User:alice`")]
     Principal,
     /// More than [`ACL_TEXT_BYTES_MAX`].
-    #[error("name, principal and host of an ACL may have {ACL_TEXT_BYTES_MAX} bytes each")]
+    #[error(
+        "the resource name, principal and host of an ACL are limited to {ACL_TEXT_BYTES_MAX} \
+         bytes each"
+    )]
     TooLong,
 }
 

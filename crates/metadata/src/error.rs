@@ -8,7 +8,7 @@ use tarn_wire::{Uuid, WireError};
 #[non_exhaustive]
 pub enum MetadataError {
     /// The record's bytes are not what its type and version say.
-    #[error("metadata record of type {record_type} version {version} does not decode: {source}")]
+    #[error("cannot decode metadata record type {record_type} version {version}: {source}")]
     Decode {
         /// Type number.
         record_type: u32,
@@ -19,8 +19,8 @@ pub enum MetadataError {
     },
     /// A record type that this version does not know. Going on without it would lose state.
     #[error(
-        "metadata record type {record_type} version {version} is not known to this version of \
-         tarn: the log was written by a newer or another broker"
+        "this release of Tarn does not support metadata record type {record_type} version \
+         {version}: the log was written by a newer release or by a different kind of broker"
     )]
     UnknownRecord {
         /// Type number.
@@ -38,10 +38,10 @@ pub enum MetadataError {
         level: i16,
     },
     /// The frame before the record is broken.
-    #[error("metadata record frame is broken: {0}")]
+    #[error("metadata record frame is malformed: {0}")]
     Frame(String),
     /// The record cannot be encoded.
-    #[error("metadata record {name} does not encode: {source}")]
+    #[error("cannot encode metadata record {name}: {source}")]
     Encode {
         /// Record name.
         name: &'static str,
@@ -49,7 +49,7 @@ pub enum MetadataError {
         source: WireError,
     },
     /// A record names a topic that does not exist.
-    #[error("{record} names topic id {topic_id}, which does not exist")]
+    #[error("{record} refers to topic id {topic_id}, which does not exist")]
     UnknownTopic {
         /// Record name.
         record: &'static str,
@@ -57,7 +57,9 @@ pub enum MetadataError {
         topic_id: Uuid,
     },
     /// A record names a partition that does not exist.
-    #[error("{record} names partition {partition} of topic id {topic_id}, which does not exist")]
+    #[error(
+        "{record} refers to partition {partition} of topic id {topic_id}, which does not exist"
+    )]
     UnknownPartition {
         /// Record name.
         record: &'static str,
@@ -67,7 +69,7 @@ pub enum MetadataError {
         partition: i32,
     },
     /// A record names a broker that is not registered, or in another incarnation.
-    #[error("{record} names broker {broker} with epoch {epoch}, which is not registered")]
+    #[error("{record} refers to broker {broker} with epoch {epoch}, which is not registered")]
     UnknownBroker {
         /// Record name.
         record: &'static str,
@@ -77,7 +79,7 @@ pub enum MetadataError {
         epoch: i64,
     },
     /// The record contradicts the image.
-    #[error("{record} contradicts what is known: {reason}")]
+    #[error("{record} conflicts with the current metadata: {reason}")]
     Contradiction {
         /// Record name.
         record: &'static str,

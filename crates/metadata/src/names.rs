@@ -16,7 +16,7 @@ pub enum TopicNameProblem {
     #[error("name is longer than 249 characters")]
     TooLong,
     /// Something else than letters, digits, `.`, `_` and `-`.
-    #[error("name may hold only ASCII letters, digits, '.', '_' and '-'")]
+    #[error("name may contain only ASCII letters, digits, '.', '_' and '-'")]
     BadCharacter,
 }
 

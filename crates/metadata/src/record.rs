@@ -186,7 +186,7 @@ impl Record {
         let frame = varint("frame version")?;
         if frame != RECORD_FRAME_VERSION {
             return Err(MetadataError::Frame(format!(
-                "frame version {frame} is not known, {RECORD_FRAME_VERSION} is"
+                "unknown frame version {frame}, expected {RECORD_FRAME_VERSION}"
             )));
         }
         let record_type = varint("record type")?;

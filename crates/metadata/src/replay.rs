@@ -40,7 +40,7 @@ impl Replay {
             match (record, &mut self.open) {
                 (Record::BeginTransaction(_), None) => self.open = Some(Vec::new()),
                 (Record::BeginTransaction(_), Some(_)) => {
-                    return Err(contradiction(name, "a transaction is open already"));
+                    return Err(contradiction(name, "a transaction is already open"));
                 }
                 (Record::EndTransaction(_), Some(held)) => {
                     due.append(held);
@@ -51,7 +51,10 @@ impl Replay {
                     return Err(contradiction(name, "no transaction is open"));
                 }
                 (_, Some(held)) if held.len() >= TRANSACTION_RECORDS_MAX => {
-                    return Err(contradiction(name, "the open transaction has no end"));
+                    return Err(contradiction(
+                        name,
+                        "the open transaction has too many records",
+                    ));
                 }
                 (record, Some(held)) => held.push(record),
                 (record, None) => due.push(record),

@@ -47,13 +47,13 @@ pub use voters::{Endpoint, Voter, VoterHistory, Voters};
 pub enum RaftError {
     /// The voter set is empty.
     #[error(
-        "the quorum has no voters: set controller.quorum.bootstrap.servers, or \
+        "the quorum has no voters: set controller.quorum.bootstrap.servers or \
          controller.quorum.voters"
     )]
     NoVoters,
     /// The stored election state is older than the log.
     #[error(
-        "the log holds epoch {log_epoch} but the stored election state ends at epoch \
+        "the metadata log has epoch {log_epoch}, but the stored election state has epoch \
          {stored_epoch}: quorum-state is missing or was replaced by an old copy"
     )]
     EpochBehindLog {
@@ -64,8 +64,9 @@ pub enum RaftError {
     },
     /// The log was not replaced by an empty one at the end of the snapshot.
     #[error(
-        "the log ends at offset {} in epoch {}, below its snapshot, which ends at offset {} in \
-         epoch {}: what is in the log is older than the snapshot or was never committed",
+        "the metadata log ends at offset {} in epoch {}, before its snapshot, which ends at \
+         offset {} in epoch {}: the log's records are older than the snapshot or were never \
+         committed",
         log_end.offset, log_end.epoch, snapshot.offset, snapshot.epoch
     )]
     LogBehindSnapshot {
@@ -76,8 +77,8 @@ pub enum RaftError {
     },
     /// The log starts above what any snapshot holds.
     #[error(
-        "the log starts at offset {log_start}, but no usable snapshot reaches it: restore the \
-         .checkpoint file"
+        "the metadata log starts at offset {log_start}, but no usable snapshot covers the earlier \
+         offsets: restore the .checkpoint file"
     )]
     SnapshotMissing {
         /// Where the log starts.

@@ -38,36 +38,36 @@ pub enum VoterChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VoterChangeError {
     /// Only the leader changes the set.
-    #[error("this node does not lead the metadata quorum")]
+    #[error("this node is not the leader of the metadata quorum")]
     NotLeader,
     /// Nothing of the leader's epoch is committed yet, or the last change is not.
-    #[error("the voter set before is not committed yet")]
+    #[error("the previous voter change is not committed yet")]
     Pending,
     /// kraft.version is 0.
     #[error(
-        "the voters are those of controller.quorum.voters; let the metadata log name them first: \
+        "the quorum is static (controller.quorum.voters); upgrade to a dynamic quorum first: \
          kafka-features.sh upgrade --feature kraft.version=1"
     )]
     Static,
     /// kraft.version is 1 already, or the nodes would not be the same.
-    #[error("the voters named are not those of controller.quorum.voters")]
+    #[error("the given voters do not match controller.quorum.voters")]
     OtherVoters,
     /// There is a voter with this id, perhaps with another directory.
-    #[error("node {0} is a voter already; remove it first if its disk was replaced")]
+    #[error("node {0} is already a voter; remove it first if its disk was replaced")]
     Duplicate(NodeId),
     /// The set is full.
-    #[error("there are {VOTERS_MAX} voters already; remove one first")]
+    #[error("the quorum already has the maximum of {VOTERS_MAX} voters; remove one first")]
     TooMany,
     /// There is no voter with this id and this directory.
-    #[error("no voter has the id {0} and this directory id")]
+    #[error("no voter has node id {0} and this directory id")]
     NotFound(NodeId),
     /// The node does not follow, or is too far behind.
-    #[error("node {0} has not caught up with the metadata log: is it running?")]
+    #[error("node {0} has not caught up with the metadata log; check that it is running")]
     Lagging(NodeId),
     /// The voters that are left would wait for one that does not run.
     #[error(
-        "without node {0} no majority of the voters would be running: remove those that do not run \
-         first, or start them"
+        "removing node {0} would leave no running majority of voters: start or remove the offline \
+         voters first"
     )]
     NoMajority(NodeId),
     /// Somebody has to vote.

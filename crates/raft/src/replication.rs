@@ -288,8 +288,8 @@ impl Core {
             && cut.is_none_or(|cut| cut < committed)
         {
             self.actions.push(Action::Halt(format!(
-                "the quorum leader's log ends epoch {} at offset {}, but this node holds committed \
-                 records up to {committed}: refusing to cut them",
+                "epoch {} ends at offset {} in the quorum leader's log, but this node has \
+                 committed records up to {committed}: refusing to truncate them",
                 theirs.epoch, theirs.offset
             )));
             return;

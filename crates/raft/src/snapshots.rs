@@ -20,8 +20,8 @@ impl Core {
     pub(crate) fn log_starts_at(&mut self, offset: i64) {
         if self.snapshot.is_none_or(|newest| newest.offset < offset) {
             self.actions.push(Action::Halt(format!(
-                "the metadata log was deleted below offset {offset}, but no snapshot reaches it: \
-                 restore the .checkpoint file"
+                "the metadata log was deleted below offset {offset}, but no snapshot covers the \
+                 deleted offsets: restore the .checkpoint file"
             )));
             return;
         }
@@ -61,9 +61,9 @@ impl Core {
     pub(crate) fn fetch_snapshot(&mut self, leader: NodeId, end: LogEnd) {
         if let Some(committed) = self.high_watermark.filter(|known| end.offset < *known) {
             self.actions.push(Action::Halt(format!(
-                "the quorum leader offers a snapshot that ends at offset {} for a log that does \
-                 not fit its own, but this node holds committed records up to {committed}: \
-                 refusing to drop them",
+                "this node's log does not match the quorum leader's, whose snapshot ends at \
+                 offset {}, but this node has committed records up to {committed}: refusing to \
+                 discard them",
                 end.offset
             )));
             return;

@@ -99,7 +99,7 @@ impl Core {
         let me = self.settings.me;
         let Some(epoch) = self.election.epoch.checked_add(1) else {
             self.actions.push(Action::Halt(
-                "the quorum epoch is used up: 2147483647 elections were held".to_owned(),
+                "the quorum epoch has reached its maximum of 2147483647".to_owned(),
             ));
             return;
         };

@@ -97,7 +97,7 @@ impl ControlRecord {
         // Higher versions only add fields behind these.
         let epoch = value
             .get(2..6)
-            .ok_or(RecordsError::InvalidControl("marker value is cut off"))?;
+            .ok_or(RecordsError::InvalidControl("marker value is incomplete"))?;
         Ok(Some(EndTxnMarker {
             committed,
             coordinator_epoch: i32::from_be_bytes([epoch[0], epoch[1], epoch[2], epoch[3]]),
@@ -112,7 +112,7 @@ pub fn parse_control_record(record: &Record) -> Result<ControlRecord, RecordsErr
         .as_deref()
         .ok_or(RecordsError::InvalidControl("no key"))?;
     let (Some(version), Some(kind)) = (key.get(0..2), key.get(2..4)) else {
-        return Err(RecordsError::InvalidControl("key is cut off"));
+        return Err(RecordsError::InvalidControl("key is incomplete"));
     };
     if i16::from_be_bytes([version[0], version[1]]) < 0 {
         return Err(RecordsError::InvalidControl("negative key version"));

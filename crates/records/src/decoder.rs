@@ -129,7 +129,7 @@ impl<'a> SnappyBlocks<'a> {
         // Streams may be concatenated: a header can stand where a block could.
         while self.rest.starts_with(&XERIAL_MAGIC) {
             let Some(rest) = self.rest.get(XERIAL_HEADER_BYTES..) else {
-                return Some(Err("xerial header is cut off"));
+                return Some(Err("xerial header is incomplete"));
             };
             self.rest = rest;
         }
@@ -142,10 +142,10 @@ impl<'a> SnappyBlocks<'a> {
         let (size, after) = self
             .rest
             .split_first_chunk::<4>()
-            .ok_or("block length is cut off")?;
+            .ok_or("block length is incomplete")?;
         let size =
             usize::try_from(i32::from_be_bytes(*size)).map_err(|_| "negative block length")?;
-        let (block, rest) = after.split_at_checked(size).ok_or("block is cut off")?;
+        let (block, rest) = after.split_at_checked(size).ok_or("block is incomplete")?;
         self.rest = rest;
         Ok(block)
     }
@@ -213,7 +213,7 @@ fn unsnap(block: &[u8], into: &mut Vec<u8>) -> io::Result<()> {
     let size = snap::raw::decompress_len(block).map_err(io::Error::other)?;
     // A length field alone must not reserve memory.
     if size > snappy_bytes_max(block) {
-        return Err(io::Error::other("claimed size is impossible"));
+        return Err(io::Error::other("declared size is invalid"));
     }
     into.resize(size, 0);
     let n = snap::raw::Decoder::new()

@@ -7,7 +7,7 @@ use crate::Compression;
 #[non_exhaustive]
 pub enum RecordsError {
     /// The bytes end before the header or the batch does.
-    #[error("batch is cut off: {have} of {need} bytes")]
+    #[error("batch is incomplete: {have} of {need} bytes")]
     Truncated {
         /// Bytes needed.
         need: usize,
@@ -16,7 +16,7 @@ pub enum RecordsError {
     },
     /// The length field cannot be: negative, or smaller than a header (zero-filled holes end here
     /// too).
-    #[error("batch at offset {base_offset} has impossible length {length}")]
+    #[error("batch at offset {base_offset} has invalid length {length}")]
     InvalidLength {
         /// Base offset field, as found.
         base_offset: i64,
@@ -41,7 +41,7 @@ pub enum RecordsError {
     },
     /// Negative or overflowing offsets, or a negative record count.
     #[error(
-        "batch has impossible offsets: base {base_offset}, last delta {last_offset_delta}, count \
+        "batch has invalid offsets: base {base_offset}, last delta {last_offset_delta}, count \
          {record_count}"
     )]
     InvalidOffsets {
@@ -53,7 +53,7 @@ pub enum RecordsError {
         record_count: i32,
     },
     /// A leader epoch below −1.
-    #[error("batch at offset {base_offset} has impossible leader epoch {epoch}")]
+    #[error("batch at offset {base_offset} has invalid leader epoch {epoch}")]
     InvalidLeaderEpoch {
         /// Base offset.
         base_offset: i64,
@@ -62,7 +62,7 @@ pub enum RecordsError {
     },
     /// The checksum does not fit the bytes.
     #[error(
-        "batch at offset {base_offset} fails its CRC: stored {stored:#010x}, computed \
+        "batch at offset {base_offset} failed its CRC check: stored {stored:#010x}, computed \
          {computed:#010x}"
     )]
     CrcMismatch {
@@ -107,16 +107,18 @@ pub enum RecordsError {
         reason: &'static str,
     },
     /// The one who ran the reading wanted no more of it.
-    #[error("reading of compressed records was stopped")]
+    #[error("decompression was cancelled")]
     Stopped,
     /// A producer's batch breaks a rule of its header.
-    #[error("batch refused: {0}")]
+    #[error("batch rejected: {0}")]
     InvalidBatch(&'static str),
     /// A producer says that the timestamps are the broker's.
     #[error("a producer may not set the timestamp type LogAppendTime")]
     ProducerAppendTime,
     /// A record's timestamp is outside what the topic takes.
-    #[error("record {index} has timestamp {timestamp}, which is outside {oldest} to {newest}")]
+    #[error(
+        "record {index} has timestamp {timestamp}, outside the allowed range {oldest} to {newest}"
+    )]
     TimestampOutOfRange {
         /// Index in the batch.
         index: i32,

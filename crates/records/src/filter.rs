@@ -155,7 +155,7 @@ impl OpenedBatch<'_> {
         };
         read().ok_or(RecordsError::InvalidRecord {
             index,
-            reason: "not a whole record",
+            reason: "incomplete record",
         })
     }
 }

@@ -31,7 +31,7 @@ pub struct RecordRules {
 /// The one batch of a produce request that may stand in `bytes`, by its frame alone: bytes behind
 /// it that are no whole batch do not count, as in Kafka. Nothing else is checked yet.
 pub fn one_batch(bytes: &[u8]) -> Result<BatchView<'_>, RecordsError> {
-    let size = framed(bytes)?.ok_or(RecordsError::InvalidBatch("no whole batch"))?;
+    let size = framed(bytes)?.ok_or(RecordsError::InvalidBatch("no complete batch"))?;
     let (batch, rest) = bytes.split_at(size);
     if batch[MAGIC_OFFSET] as i8 != MAGIC_MAX {
         return Err(RecordsError::OldFormat {
@@ -100,13 +100,13 @@ impl BatchView<'_> {
             return refuse("the last offset is below the first");
         }
         if h.record_count <= 0 || h.record_count - 1 != h.last_offset_delta {
-            return refuse("record count and last offset delta do not fit");
+            return refuse("record count does not match the last offset delta");
         }
         if h.is_control() {
             return refuse("clients may not write control batches");
         }
         if h.has_producer_id() && h.base_sequence < 0 {
-            return refuse("a batch with a producer id needs a sequence");
+            return refuse("a batch with a producer id must have a sequence number");
         }
         let mut seen = Seen::new(rules, h);
         match compression {
@@ -194,7 +194,7 @@ impl<'r> Seen<'r> {
         match self.keyless {
             Some(index) => Err(RecordsError::InvalidRecord {
                 index,
-                reason: "a compacted topic takes no record without key",
+                reason: "a record for a compacted topic must have a key",
             }),
             None => Ok(self.largest),
         }
@@ -225,7 +225,7 @@ fn walk_unsuspicious(
         let record = short_record(payload, at).or_else(|| plain_record(payload, at));
         let (next, timestamp_delta, has_key) = record.ok_or(RecordsError::InvalidRecord {
             index,
-            reason: "not a whole record",
+            reason: "incomplete record",
         })?;
         low = low.min(timestamp_delta);
         high = high.max(timestamp_delta);
@@ -253,7 +253,7 @@ fn walk_each(payload: &[u8], h: &BatchHeader, seen: &mut Seen<'_>) -> Result<(),
         let (next, timestamp_delta, has_key) =
             plain_record(payload, at).ok_or(RecordsError::InvalidRecord {
                 index,
-                reason: "not a whole record",
+                reason: "incomplete record",
             })?;
         let timestamp = fixed.unwrap_or(h.base_timestamp.wrapping_add(timestamp_delta));
         seen.record(index, timestamp, has_key);
@@ -307,7 +307,7 @@ fn short_varint(word: u64) -> Option<(i64, u32)> {
     Some(((v >> 1) as i64 ^ -((v & 1) as i64), bits))
 }
 
-const LEFT_OVER: RecordsError = RecordsError::InvalidBatch("bytes behind the last record");
+const LEFT_OVER: RecordsError = RecordsError::InvalidBatch("trailing bytes after the last record");
 
 /// One record at `at`: where the next one begins, its timestamp delta, and whether it has a key.
 #[inline(always)]
@@ -384,7 +384,7 @@ fn stream(
         if record.offset_delta != index {
             return Err(RecordsError::InvalidRecord {
                 index,
-                reason: "its offset does not follow",
+                reason: "offset is not consecutive",
             });
         }
         seen.record(
@@ -410,7 +410,7 @@ struct StreamedRecord {
 impl Decoder<'_, '_> {
     fn record(&mut self, index: i32) -> Result<StreamedRecord, RecordsError> {
         let bad = |reason| RecordsError::InvalidRecord { index, reason };
-        let short = || bad("not a whole record");
+        let short = || bad("incomplete record");
         let size = self.varint()?.ok_or_else(short)?;
         let start = self.taken();
         let _attributes = self.byte()?.ok_or_else(short)?;
@@ -427,7 +427,7 @@ impl Decoder<'_, '_> {
             self.pass()?.ok_or_else(short)?;
         }
         if u64::try_from(size).ok() != Some(self.taken() - start) {
-            return Err(bad("its length does not fit"));
+            return Err(bad("length does not match the contents"));
         }
         Ok(StreamedRecord {
             timestamp_delta,

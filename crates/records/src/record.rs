@@ -85,7 +85,7 @@ impl RecordIter {
         let start = outer.pos();
         let body = outer
             .take(usize::try_from(size).map_err(|_| "negative length")?)
-            .ok_or("length past the end")?;
+            .ok_or("length exceeds the batch")?;
         let mut c = Cursor::new(body, 0);
         let attributes = c.u8().ok_or("no attributes")? as i8;
         let timestamp_delta = c.i64().ok_or("bad timestamp delta")?;
@@ -94,7 +94,7 @@ impl RecordIter {
         let value = nullable(&mut c).ok_or("bad value")?;
         let count = c.i32().ok_or("bad header count")?;
         if count < 0 || count as usize > body.len() {
-            return Err("impossible header count");
+            return Err("invalid header count");
         }
         let mut headers = Vec::new();
         for _ in 0..count {
@@ -108,7 +108,7 @@ impl RecordIter {
             });
         }
         if c.pos() != body.len() {
-            return Err("bytes left over");
+            return Err("trailing bytes");
         }
         let h = &self.header;
         let timestamp = match h.is_log_append_time() {

@@ -17,7 +17,7 @@ impl ClientSecurity {
     pub fn new(keys: &Properties, rules: &LoginRules) -> Result<ClientSecurity, InvalidKey> {
         const KEY: &str = "security.protocol";
         let protocol = SecurityProtocol::parse(keys.raw(KEY).unwrap_or("PLAINTEXT"));
-        let unknown = || InvalidKey::new(KEY, "write PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL");
+        let unknown = || InvalidKey::new(KEY, "must be PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL");
         let protocol = protocol.ok_or_else(unknown)?;
         let login = protocol.has_sasl().then(|| Login::new(keys, rules));
         let tls = protocol.has_tls().then(|| ClientTls::new(keys));

@@ -53,7 +53,10 @@ impl RemoteRules {
     pub fn resolve(&self, written: &Properties) -> Result<Properties, InvalidKey> {
         for (key, value) in written.iter() {
             if !SECRET_KEYS.contains(&key) && self.providers.has_reference(value) {
-                let reason = format!("references are resolved in {} only", SECRET_KEYS.join(", "));
+                let reason = format!(
+                    "config provider references are supported only in {}",
+                    SECRET_KEYS.join(", ")
+                );
                 return Err(InvalidKey::new(key, reason));
             }
         }
@@ -123,7 +126,7 @@ impl Credentials {
         if let Ok(Ok(outcome)) = tokio::time::timeout(limit, load).await {
             return outcome;
         }
-        let reason = format!("its keys and files could not be read within {limit:?}");
+        let reason = format!("cannot read the security configs and their files within {limit:?}");
         Err(InvalidKey::new("security.protocol", reason))
     }
 
@@ -135,7 +138,7 @@ impl Credentials {
             self.rules.check_stores(&options).map_err(|error| {
                 // Without the path, which is part of a secret value.
                 let reason = format!(
-                    "its option {} names no file that config.providers.remote.allowed.paths allows",
+                    "its option {} is not a file that config.providers.remote.allowed.paths allows",
                     error.key
                 );
                 InvalidKey::new("sasl.jaas.config", reason)

@@ -14,7 +14,7 @@ pub struct Entry {
 
 impl std::fmt::Debug for Entry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "the entry of line {}", self.line)
+        write!(f, "the entry on line {}", self.line)
     }
 }
 
@@ -24,7 +24,7 @@ pub fn shown_key(key: &str) -> &str {
     let is_name = key.contains('.') || key.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
     match is_name {
         true => key,
-        false => "[hidden: it may be part of a value whose line before lacks the closing \\]",
+        false => "[hidden: it may be part of a value whose previous line has no trailing \\]",
     }
 }
 

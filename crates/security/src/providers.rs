@@ -165,7 +165,7 @@ impl Providers {
         let (mut resolved, mut copied) = (String::new(), 0);
         for (count, (range, reference, found)) in references.enumerate() {
             if count == REFERENCES_MAX {
-                let reason = format!("a value may hold at most {REFERENCES_MAX} references");
+                let reason = format!("a value may contain at most {REFERENCES_MAX} references");
                 return Err(InvalidKey::new(key, reason));
             }
             let text = match reference {
@@ -199,7 +199,7 @@ impl Providers {
             && !allowed.iter().any(|allowed| allowed == name)
         {
             return Err(format!(
-                "the variable {name} is not allowed: name it in {REMOTE_VARIABLES} of every broker"
+                "the variable {name} is not allowed: add it to {REMOTE_VARIABLES} on every broker"
             ));
         }
         std::env::var(name).map_err(|_| format!("the variable {name} is not set"))
@@ -211,7 +211,7 @@ impl Providers {
             .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
             .map_err(|error| format!("cannot read {shown}: {error}"))?;
         if bytes.len() as u64 > FILE_BYTES_MAX {
-            return Err(format!("{shown} has more than {FILE_BYTES_MAX} bytes"));
+            return Err(format!("{shown} is larger than {FILE_BYTES_MAX} bytes"));
         }
         let Some(key) = key else {
             return String::from_utf8(bytes).map_err(|_| format!("{shown} is not UTF-8 text"));
@@ -261,7 +261,7 @@ impl Providers {
                 "`{shown}` is not an absolute path (a reference is ${{file:/PATH:KEY}})"
             ));
         }
-        let outside = || format!("{shown} is not below a directory that {key} names");
+        let outside = || format!("{shown} is not in a directory listed in {key}");
         // By its spelling first, so that no answer tells whether a file elsewhere exists.
         let climbs = path.components().any(|part| part == Component::ParentDir);
         if climbs || !directories.iter().any(|dir| path.starts_with(dir)) {
@@ -274,11 +274,13 @@ impl Providers {
             return Err(outside());
         }
         if self.reserved.iter().any(holds) {
-            return Err(format!("{shown} is the broker's own: use another file"));
+            return Err(format!(
+                "{shown} is reserved for the broker itself: use another file"
+            ));
         }
         // A pipe or a device would never end.
         if !real.is_file() {
-            return Err(format!("{shown} is not an ordinary file"));
+            return Err(format!("{shown} is not a regular file"));
         }
         Ok(real)
     }

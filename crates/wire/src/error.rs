@@ -5,7 +5,7 @@
 #[non_exhaustive]
 pub enum WireError {
     /// The input stops inside a value.
-    #[error("input ends inside a value: {needed} bytes needed, {remaining} left")]
+    #[error("unexpected end of input: {needed} bytes needed, {remaining} left")]
     UnexpectedEnd {
         /// Bytes the value needs.
         needed: usize,
@@ -13,7 +13,7 @@ pub enum WireError {
         remaining: usize,
     },
     /// A length that no value can have (below −1, or past the limit of its kind).
-    #[error("length {0} is not possible here")]
+    #[error("invalid length {0}")]
     InvalidLength(i64),
     /// An array announces more elements than the rest of the input could hold.
     #[error(
@@ -29,14 +29,17 @@ pub enum WireError {
         remaining: usize,
     },
     /// The lists of the message have more elements, nested ones included, than the reader allows.
-    #[error("the lists have more than {max} elements together")]
+    #[error("the arrays have more than {max} elements in total")]
     ElementsOverLimit {
         /// Elements that are allowed.
         max: usize,
     },
     /// The lists of the message would take many times the memory of its bytes (only an attack has
     /// such lists).
-    #[error("lists need {needed} bytes of memory, {left} are allowed for the rest of this input")]
+    #[error(
+        "arrays need {needed} bytes of memory, but only {left} remain of the limit for this \
+         message"
+    )]
     ListsTooLarge {
         /// Memory the next list needs in bytes.
         needed: usize,
@@ -61,7 +64,7 @@ pub enum WireError {
         left: usize,
     },
     /// The message does not exist in this version.
-    #[error("{message} has no version {version}, use {min} to {max}")]
+    #[error("{message} does not support version {version}; use {min} to {max}")]
     UnsupportedVersion {
         /// Kafka's name of the message.
         message: &'static str,
@@ -81,7 +84,7 @@ pub enum WireError {
         left: usize,
     },
     /// A field that matters has a value, but the version to be written has no such field.
-    #[error("field {field} cannot be expressed in version {version}")]
+    #[error("field {field} is not supported in version {version}")]
     FieldNotInVersion {
         /// Kafka's name of the field.
         field: &'static str,
@@ -100,6 +103,6 @@ pub enum WireError {
     #[error("value of length {0} is too long for its length field")]
     TooLong(usize),
     /// Text that is not an id in Kafka's 22 character form.
-    #[error("not an id of 22 base64url characters")]
+    #[error("not a valid id: expected 22 base64url characters")]
     InvalidUuid,
 }

@@ -61,7 +61,7 @@ pub enum FetchStreamError {
     #[error("fetch response has {0} bytes after its last field")]
     Trailing(u64),
     /// A list is longer than allowed or its length is not a length.
-    #[error("fetch response claims {count} {what}, at most {max} are accepted")]
+    #[error("fetch response declares {count} {what}; the limit is {max}")]
     TooMany {
         /// What is counted.
         what: &'static str,
@@ -71,7 +71,7 @@ pub enum FetchStreamError {
         max: usize,
     },
     /// A field has a value that cannot be.
-    #[error("fetch response has a bad {0}")]
+    #[error("fetch response has an invalid {0}")]
     Bad(&'static str),
 }
 

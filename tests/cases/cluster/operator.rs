@@ -222,7 +222,7 @@ fn a_voter_that_is_no_controller_is_named_and_holds_up_nobody() {
     let port = cluster.placement(3).controller_port;
     cluster.node(3).kill();
     for (stranger, words) in [
-        (Stranger::Silent, "did not answer the first request"),
+        (Stranger::Silent, "did not respond to the first request"),
         (Stranger::Http, "does not speak the Kafka protocol"),
         (Stranger::Noise, "does not speak the Kafka protocol"),
     ] {

@@ -108,7 +108,7 @@ fn a_rotten_offsets_partition_gives_no_wrong_offset() {
             code => assert_eq!(code, COORDINATOR_LOAD_IN_PROGRESS),
         }
         let said = tarn.process().output();
-        let line = said.lines().find(|l| l.contains("fails its CRC"));
+        let line = said.lines().find(|l| l.contains("failed its CRC"));
         let line = line.ok_or("nothing said yet")?;
         let named = line.contains("__consumer_offsets") && line.contains("partition=0");
         assert!(named && line.contains("at offset 1"), "{line}");

@@ -49,12 +49,7 @@ use Outcome::{Copied, Failed, Told};
 const FORGERIES: &[(&str, usize, &[u8], Outcome)] = &[
     ("nothing", 0, &[], Copied),
     ("checksum", CRC, &[1, 2, 3, 4], Failed("CRC")),
-    (
-        "negative length",
-        8,
-        &[0xff; 4],
-        Failed("impossible length"),
-    ),
+    ("negative length", 8, &[0xff; 4], Failed("invalid length")),
     (
         "endless length",
         8,
@@ -305,7 +300,7 @@ fn a_forged_answer_holds_up_its_mirror_and_no_other() {
         (Lie::Endless, Some("within")),
         (Lie::BrokenRecord, Some("TLS")),
         (Lie::NotUtf8, Some("not UTF-8")),
-        (Lie::OtherHost, Some("not among the addresses")),
+        (Lie::OtherHost, Some("not on this broker's allowlist")),
         (Lie::Names, None),
         (Lie::MillionTopics, None),
     ];

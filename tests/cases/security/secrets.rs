@@ -361,7 +361,7 @@ fn a_request_reads_no_file_and_no_variable_that_the_broker_has_not_allowed() {
         (
             "ssl.keystore.location",
             site.path("mirrors/broker.p12"),
-            "the broker's own",
+            "reserved for the broker",
         ),
     ] {
         let keys = good.clone().set(key, &value);

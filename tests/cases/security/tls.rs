@@ -140,7 +140,7 @@ fn java_produces_and_consumes_with_each_type_of_store_and_version() {
     let bootstrap = settings.bootstrap("L0");
     let call = json!({"topic": "t", "count": 1, "props": props});
     assert!(Cluster { bootstrap }.try_call("produce", call).is_err());
-    await_line(&mut tarn, "it showed no client certificate");
+    await_line(&mut tarn, "it presented no client certificate");
     tarn.check_healthy();
     starts_are_refused(&stores[4]);
 }
@@ -325,7 +325,7 @@ fn certificates_rotate_under_load_and_no_client_notices() {
         rounds += 1;
     }
     fs::write(&file, "half written").unwrap();
-    await_line(&mut tarn, "TLS stores not reloaded");
+    await_line(&mut tarn, "cannot reload the TLS stores");
     await_shown(port, &ca, &shown);
     let sent = cluster.call("load_stop", load);
     println!("{rounds} rotations: {sent}");

@@ -88,7 +88,7 @@ impl Connection {
             Err(_) => {
                 return Err(ClientError::timed_out(
                     &self.peer,
-                    "finish the login",
+                    "complete SASL authentication",
                     limit,
                 ));
             }
@@ -109,12 +109,12 @@ impl Connection {
                 let enabled: Vec<&str> = response.mechanisms.iter().map(Str::as_str).collect();
                 let enabled = enabled.join(", ");
                 format!(
-                    "mechanism {name} is not enabled there; set sasl.mechanism to one of {enabled}"
+                    "mechanism {name} is not enabled on that listener; set sasl.mechanism to one \
+                     of {enabled}"
                 )
             }
             ErrorCode::ILLEGAL_SASL_STATE => {
-                "its listener expects no SASL login; check security.protocol and the port"
-                    .to_owned()
+                "its listener does not use SASL; check security.protocol and the port".to_owned()
             }
             code => code.message().to_owned(),
         };

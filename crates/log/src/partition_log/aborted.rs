@@ -137,7 +137,7 @@ impl PartitionLog {
         if !list.is_empty() || file.len_on_disk()?.is_some() {
             tracing::warn!(
                 index = %file.path().display(), entries = list.len(),
-                "transaction index is missing or wrong, it is rebuilt from the batches"
+                "transaction index is missing or corrupt; rebuilding it from the log"
             );
         }
         s.txns.replace(list, s.size())?;

@@ -375,7 +375,7 @@ impl PartitionLog {
         crate::invariant!(
             "L-1",
             next_offset > end,
-            "an append moved the log end from {end} to {next_offset}"
+            "an append moved the log end offset from {end} to {next_offset}"
         );
         self.unflushed_bytes.fetch_add(bytes, Ordering::AcqRel);
         if segment.take_reserved()
@@ -456,7 +456,7 @@ fn check_batches(
     }
     if walk.rest() > 0 {
         return Err(LogError::InvalidRecord(format!(
-            "{} bytes of a cut-off batch at the end",
+            "{} trailing bytes of an incomplete batch",
             walk.rest()
         )));
     }
@@ -479,7 +479,7 @@ fn control_of(batch: &BatchView<'_>) -> Result<Option<ControlRecord>, LogError> 
     }
     let record = batch.records(DECOMPRESSED_BYTES_MAX_DEFAULT)?.next();
     let record = record
-        .ok_or_else(|| LogError::InvalidRecord("control batch without record".to_owned()))??;
+        .ok_or_else(|| LogError::InvalidRecord("control batch has no record".to_owned()))??;
     Ok(Some(parse_control_record(&record)?))
 }
 

@@ -187,7 +187,7 @@ impl PartitionLog {
             crate::invariant!(
                 "L-5",
                 flushing.end <= log_end,
-                "offsets to {} are synced, the log ends at {log_end}",
+                "offsets up to {} are flushed, but the log end offset is {log_end}",
                 flushing.end
             );
             // A segment that was made during the flush may begin behind epochs that the checkpoint

@@ -86,7 +86,7 @@ impl PartitionLog {
         crate::invariant!(
             "L-6",
             (start..=end).contains(&watermark),
-            "a log of the offsets {start} to {end} has the high watermark {watermark}"
+            "the log has offsets {start} to {end}, but its high watermark is {watermark}"
         );
         Ok(end)
     }
@@ -271,7 +271,7 @@ impl PartitionLog {
         if let Some(timestamp) = outcome.blocked_by_future_timestamp {
             tracing::warn!(
                 log = %self.dir.display(), timestamp,
-                "a record dated in the future holds up time retention"
+                "a record with a future timestamp is blocking time-based retention"
             );
         }
         Ok(count)

@@ -113,7 +113,7 @@ impl PartitionLog {
         now_ms: i64,
     ) -> Result<AppendInfo, LogError> {
         let Some(batch) = bytes.get_mut(..checked.header.size()) else {
-            return Err(LogError::InvalidRecord("no whole batch".to_owned()));
+            return Err(LogError::InvalidRecord("no complete batch".to_owned()));
         };
         let incoming = Incoming {
             header: checked.header,

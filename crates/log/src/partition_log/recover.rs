@@ -64,7 +64,7 @@ impl PartitionLog {
     ) -> Result<Arc<PartitionLog>, LogError> {
         let name = dir.file_name().and_then(|n| n.to_str()).unwrap_or_default();
         let Some((topic, partition)) = names::parse_partition_dir(name) else {
-            let reason = "a log directory is called <topic>-<partition>".to_owned();
+            let reason = "a partition directory must be named <topic>-<partition>".to_owned();
             return Err(LogError::BadFile {
                 path: dir.to_path_buf(),
                 reason,
@@ -174,7 +174,7 @@ impl PartitionLog {
         if known_epochs && !self.epochs_agree(self.log_start_offset()..end) {
             tracing::error!(
                 log = names::partition_dir(&self.topic, self.partition),
-                "{} contradicts the batches, epochs are read from them",
+                "{} does not match the log; rebuilding the leader epochs from the log",
                 checkpoint::LEADER_EPOCHS
             );
             self.rebuild_epochs(&mut w)?;
@@ -334,8 +334,8 @@ impl PartitionLog {
                 position,
                 bytes = lost,
                 reason,
-                "log is damaged: it ends at this offset now, the bytes behind are kept in \
-                 *.damaged files beside it"
+                "log is corrupt and was truncated to this offset; the removed bytes are saved in \
+                 *.damaged files in the partition directory"
             );
         } else {
             tracing::warn!(
@@ -344,7 +344,7 @@ impl PartitionLog {
                 position,
                 bytes = lost,
                 reason,
-                "unclean shutdown: torn end of log is cut"
+                "unclean shutdown: truncated an incomplete write at the end of the log"
             );
         }
         for l in later.iter().rev() {
@@ -381,7 +381,8 @@ impl PartitionLog {
                 log = names::partition_dir(&self.topic, self.partition),
                 start,
                 end,
-                "log ends below its start offset, it goes on there"
+                "log end offset is below the log start offset; continuing from the log start \
+                 offset"
             );
             self.end.store(Arc::new(LogEnd {
                 offset: start,
@@ -432,7 +433,7 @@ impl PartitionLog {
             Err(reason) => {
                 tracing::warn!(
                     path = %path.display(), reason,
-                    "epoch checkpoint is unusable, epochs are read from the batches"
+                    "leader epoch checkpoint is invalid; rebuilding it from the log"
                 );
                 false
             }
@@ -472,7 +473,7 @@ impl PartitionLog {
     pub(super) fn rebuild_indexes(&self, s: &Segment) -> Result<(), LogError> {
         tracing::warn!(
             segment = %s.log.path().display(),
-            "index is missing or wrong, it is rebuilt"
+            "index is missing or corrupt; rebuilding it"
         );
         s.reset_indexes()?;
         let interval = self.config.load().index_interval_bytes;
@@ -532,7 +533,7 @@ impl PartitionLog {
                 Err(reason) => {
                     tracing::warn!(
                         path = %path.display(), reason,
-                        "producer snapshot is unusable, an older one is taken"
+                        "producer snapshot is invalid; falling back to an older one"
                     );
                     unusable.push(offset);
                 }

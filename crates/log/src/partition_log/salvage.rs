@@ -50,7 +50,7 @@ pub(super) fn set_aside(
     for (segment, from) in all {
         let target = names::segment_file(dir, segment.base_offset, DAMAGED);
         copy_from(segment.log.path(), from, &target)
-            .map_err(|e| state.write_failed("set aside", &target, &e))?;
+            .map_err(|e| state.write_failed("save corrupt data to", &target, &e))?;
     }
     state.sync_dir(dir)
 }

@@ -126,7 +126,7 @@ impl PartitionLog {
         let blank = text.bytes().all(|b| b == 0 || b.is_ascii_whitespace());
         let found = PartitionMetadata::parse(&text);
         if let Some(complaint) = found.complaint(&text).filter(|_| !blank) {
-            tracing::error!(path = %path.display(), complaint, "partition.metadata is unusable");
+            tracing::error!(path = %path.display(), complaint, "partition.metadata is invalid");
         }
         let lost = blank && there && wanted.is_some();
         metadata.content = PartitionMetadata {
@@ -159,9 +159,9 @@ impl PartitionLog {
             return Ok(());
         }
         let reason = format!(
-            "the checkpoints say that offsets below {had} were on disk, but the folder or its \
-             segments are not there: bring them back, or delete the topic, or, to begin again \
-             without them, take the line of {} out of {} while the broker is down",
+            "the checkpoints show that offsets below {had} were on disk, but the partition \
+             directory or its segments are missing: restore them or delete the topic; to start \
+             with an empty log instead, stop the broker and remove the line for {} from {}",
             names::partition_dir(&self.topic, self.partition),
             checkpoint::RECOVERY_POINTS
         );
@@ -174,9 +174,9 @@ impl PartitionLog {
         }
         let (end, synced) = (lacking.start, lacking.end);
         let reason = format!(
-            "the log ends at offset {end}, but the checkpoints say that everything below {synced} \
-             was on disk: bring the missing files back, or, to give up what is missing, take the \
-             line of {} out of {} while the broker is down",
+            "data is missing: the log ends at offset {end}, but the checkpoints show that \
+             everything below {synced} was on disk; restore the missing files; to accept the \
+             data loss instead, stop the broker and remove the line for {} from {}",
             names::partition_dir(&self.topic, self.partition),
             checkpoint::RECOVERY_POINTS
         );
@@ -194,9 +194,9 @@ impl PartitionLog {
             return Ok(());
         }
         let reason = format!(
-            "offsets {end} to {} are missing in front of this segment: bring the segment that held \
-             them back, or, to give them up, delete the line `contiguous` of {} while the broker \
-             is down",
+            "offsets {end} to {} are missing before this segment: restore the segment that held \
+             them; to accept the data loss instead, stop the broker and remove the `contiguous` \
+             line from {}",
             next.base_offset - 1,
             partition_metadata::FILE
         );
@@ -228,9 +228,9 @@ impl PartitionLog {
                 && !self.config.load().compact;
             if between || self.is_contiguous() {
                 let reason = format!(
-                    "the segment is missing, its index {} is still there: bring the segment back, \
-                     or, to give up what it held, remove the other files of that name while the \
-                     broker is down",
+                    "the segment is missing, but its index {} exists: restore the segment; to \
+                     accept the data loss instead, stop the broker and delete the other files \
+                     with the same base name",
                     path.display()
                 );
                 let log = names::segment_file(&self.dir, *base, names::LOG);
@@ -253,9 +253,9 @@ impl PartitionLog {
             return Ok(());
         }
         let reason = format!(
-            "the log began at offset {from} or below when it was closed, but its first segment \
-             begins at {base}: bring the segments in front back, or, to give them up, delete the \
-             line `contiguous` of {} while the broker is down",
+            "the log started at or below offset {from} when it was closed, but its first segment \
+             starts at {base}: restore the earlier segments; to accept the data loss instead, \
+             stop the broker and remove the `contiguous` line from {}",
             partition_metadata::FILE
         );
         Err(self.missing(self.dir.clone(), reason))
@@ -286,8 +286,8 @@ impl PartitionLog {
             claim,
             start = own,
             end,
-            "{} names a start offset that the log does not bear out: the line is ignored, nothing \
-             is removed",
+            "{} has a log start offset that does not match the log; ignoring the entry and \
+             deleting nothing",
             checkpoint::LOG_STARTS
         );
         own

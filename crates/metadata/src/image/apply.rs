@@ -153,7 +153,7 @@ impl Image {
             return Err(refuse(format!("topic {} has no id", record.name)));
         }
         if self.topics.by_name(&record.name).is_some() {
-            return Err(refuse(format!("topic {} exists", record.name)));
+            return Err(refuse(format!("topic {} already exists", record.name)));
         }
         if let Some(other) = self.topics.by_id(&record.topic_id) {
             return Err(refuse(format!(
@@ -207,7 +207,7 @@ impl Image {
             std::cmp::Ordering::Equal => topic.partitions.push(Arc::new(partition)),
             std::cmp::Ordering::Greater => {
                 let reason = format!(
-                    "partition {} of topic {} comes after {} partitions",
+                    "partition {} of topic {} is out of sequence: the topic has {} partitions",
                     record.partition_id,
                     topic.name,
                     topic.partitions.len()
@@ -307,7 +307,8 @@ impl Image {
             || record.partition_epoch <= partition.partition_epoch
         {
             let reason = format!(
-                "leader epoch {leader_epoch} and partition epoch {} do not rise",
+                "leader epoch {leader_epoch} and partition epoch {} must both be higher than the \
+                 current ones",
                 record.partition_epoch
             );
             return Err(MetadataError::Contradiction {
@@ -394,7 +395,7 @@ impl Image {
                     MetadataError::Contradiction {
                         record: MirrorMembershipRecord::NAME,
                         reason: format!(
-                            "desired state {} of topic {topic} is not known",
+                            "unknown desired state {} for topic {topic}",
                             record.desired_state
                         ),
                     }
@@ -445,7 +446,7 @@ impl Image {
     ) -> Result<(), MetadataError> {
         if record.next_producer_id < self.producer_ids.next {
             let reason = format!(
-                "the counter would go back from {} to {}",
+                "the next producer id would decrease from {} to {}",
                 self.producer_ids.next, record.next_producer_id
             );
             return Err(MetadataError::Contradiction {

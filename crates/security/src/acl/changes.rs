@@ -18,10 +18,13 @@ pub(super) const COMPARISONS_MAX: usize = 10_000_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TooMany {
     /// ACLs.
-    #[error("one request changes at most {CHANGES_MAX} ACLs: change fewer at a time")]
+    #[error("a request can change at most {CHANGES_MAX} ACLs: change fewer at a time")]
     Acls,
     /// Filters.
-    #[error("filters times ACLs are more than {COMPARISONS_MAX}: send fewer filters at a time")]
+    #[error(
+        "the number of filters times the number of ACLs exceeds {COMPARISONS_MAX}: send fewer \
+         filters at a time"
+    )]
     Filters,
 }
 

@@ -146,8 +146,8 @@ impl Authorizer {
             .map(str::to_owned)
             .collect();
         if super_users.iter().any(|user| !user.contains(':')) {
-            let reason = "write principals with their type and with semicolons between them: \
-                          User:alice;User:bob";
+            let reason = "expected TYPE:NAME principals separated by semicolons, such as \
+                User:alice;User:bob";
             return Err(InvalidKey::new("super.users", reason));
         }
         Ok(Authorizer {
@@ -230,7 +230,7 @@ impl Rights {
             own.report(
                 operation,
                 prefix,
-                "not allowed for all names with this prefix",
+                "not authorized for every name with this prefix",
             );
         }
         allowed
@@ -263,7 +263,9 @@ impl Restricted {
     /// The error is the reason of a denial.
     fn decide(&self, operation: Operation, resource: Resource<'_>) -> Result<(), &'static str> {
         let Some(acls) = &self.acls else {
-            return Err("only super.users pass until this node has caught up with the metadata");
+            return Err(
+                "only super.users are authorized until this node has caught up with the metadata",
+            );
         };
         let (mut covered, mut allowed) = (false, false);
         for pattern in acls.covering(resource.kind, resource.name) {

@@ -29,7 +29,7 @@ impl Identity {
     pub(super) fn new(user: &str, authorization_id: &str) -> Result<Identity, Rejection> {
         if !authorization_id.is_empty() && authorization_id != user {
             return Err(Rejection::new(
-                "the authorization id is not the user's own name",
+                "the authorization id does not match the user name",
             ));
         }
         Ok(Identity {
@@ -62,14 +62,14 @@ impl Rejection {
     }
 
     pub(super) fn malformed() -> Rejection {
-        Rejection::new("the message does not have the form that the mechanism requires")
+        Rejection::new("the message is malformed for this SASL mechanism")
     }
 
     pub(super) fn wrong_password(known_user: Option<&str>) -> Rejection {
         Rejection {
             logged: match known_user {
                 Some(user) => format!("wrong password for user {user:?}"),
-                None => "the user is not known".to_owned(),
+                None => "unknown user".to_owned(),
             },
             ..Rejection::new("invalid user name or password")
         }
@@ -135,7 +135,7 @@ impl Authenticator {
             }
             Mechanism::AwsMskIam => {
                 return Err(unusable(
-                    "only Amazon can check AWS_MSK_IAM; take it out of the list",
+                    "AWS_MSK_IAM can be verified only by Amazon MSK; remove it from the list",
                 ));
             }
         };

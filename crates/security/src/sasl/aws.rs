@@ -33,7 +33,7 @@ impl AwsSigner {
     pub(super) async fn message(&self, host: &str, now: Timestamp) -> Result<String, LoginError> {
         let region = self.region.as_deref().or(region_of(host)).ok_or_else(|| {
             LoginError::new(format!(
-                "the host name tells no AWS region; set {REGION} in sasl.jaas.config"
+                "cannot derive the AWS region from the host name; set {REGION} in sasl.jaas.config"
             ))
         })?;
         let keys = self

@@ -53,6 +53,6 @@ impl<T: Send + Sync + 'static> Cache<T> {
             last.insert(Attempt { ended, outcome }).outcome.clone()
         });
         job.await
-            .unwrap_or_else(|_| Err("the process stops".to_owned()))
+            .unwrap_or_else(|_| Err("the process is shutting down".to_owned()))
     }
 }

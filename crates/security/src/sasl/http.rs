@@ -25,7 +25,7 @@ pub(super) const BODY_BYTES_MAX: u64 = 1 << 20;
 /// a URL nor anything that was received.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HttpError {
-    #[error("cannot be trusted: check the option {}", .0.key)]
+    #[error("has invalid TLS settings: check the option {}", .0.key)]
     Options(#[from] InvalidKey),
     #[error("{}", describe(.0))]
     Direct(#[from] ureq::Error),
@@ -49,9 +49,9 @@ fn describe(error: &ureq::Error) -> String {
         ureq::Error::Io(error) => format!("cannot be reached: {error}"),
         ureq::Error::ConnectProxyFailed(reason) => format!("cannot be reached: {reason}"),
         ureq::Error::HostNotFound => "does not resolve".to_owned(),
-        ureq::Error::Timeout(_) => "did not answer in time".to_owned(),
-        ureq::Error::BodyExceedsLimit(_) => format!("gave more than {BODY_BYTES_MAX} bytes"),
-        _ => "gave no HTTP answer".to_owned(),
+        ureq::Error::Timeout(_) => "did not respond in time".to_owned(),
+        ureq::Error::BodyExceedsLimit(_) => format!("returned more than {BODY_BYTES_MAX} bytes"),
+        _ => "did not return a valid HTTP response".to_owned(),
     }
 }
 

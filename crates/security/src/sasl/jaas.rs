@@ -49,11 +49,11 @@ pub(crate) fn options(
     };
     let tokens = tokens(text).map_err(invalid)?;
     let [Token::Text(module), Token::Text(flag), rest @ ..] = &tokens[..] else {
-        return Err(invalid("write MODULE required name=\"value\" ...;"));
+        return Err(invalid("expected MODULE required name=\"value\" ...;"));
     };
     check_module(module, mechanism)?;
     if !CONTROL_FLAGS.contains(&flag.to_ascii_lowercase().as_str()) {
-        return Err(invalid("write `required` behind the login module"));
+        return Err(invalid("expected `required` after the login module"));
     }
     let (mut options, mut rest) = (Vec::new(), rest);
     while let [Token::Text(name), Token::Equals, Token::Text(value), ..] = rest {
@@ -62,8 +62,10 @@ pub(crate) fn options(
     }
     match rest {
         [Token::Semicolon] => Ok(options.into_iter().collect()),
-        [Token::Semicolon, ..] => Err(invalid("text follows the `;`: name one login module only")),
-        [] => Err(invalid("end the text with `;`")),
+        [Token::Semicolon, ..] => Err(invalid(
+            "unexpected text after `;`: specify only one login module",
+        )),
+        [] => Err(invalid("the value must end with `;`")),
         _ => Err(invalid(format!(
             "option {} is not of the form name=\"value\"",
             options.len() + 1
@@ -83,7 +85,7 @@ fn check_module(module: &str, mechanism: Mechanism) -> Result<(), InvalidKey> {
     }
     let name = mechanism.name();
     Err(invalid(format!(
-        "this login module is not accepted; {name} needs {wanted}"
+        "this login module is not supported; {name} requires {wanted}"
     )))
 }
 

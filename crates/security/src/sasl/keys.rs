@@ -30,8 +30,9 @@ pub(super) fn class(
         Some(name) => Ok(Some(name)),
         None => {
             let reason = format!(
-                "Tarn runs no Java classes; with this mechanism it stands in for the stock {} \
-                 only: remove the key, or name such a class with its package",
+                "Tarn cannot run Java classes; for this mechanism it has built-in equivalents of \
+                 {} only: remove this config, or set it to the fully qualified name of such a \
+                 class",
                 understood.join(", ")
             );
             Err(InvalidKey::new(key, reason))
@@ -48,7 +49,7 @@ pub(super) fn number<T: FromStr + PartialOrd + Display>(
     let parse = |text: &str| {
         let number = text.parse().ok().filter(|number| range.contains(number));
         let (min, max) = (range.start(), range.end());
-        number.ok_or_else(|| InvalidKey::new(key, format!("write a number from {min} to {max}")))
+        number.ok_or_else(|| InvalidKey::new(key, format!("must be a number from {min} to {max}")))
     };
     properties.get(key).map(parse).transpose()
 }

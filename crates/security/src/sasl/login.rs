@@ -172,7 +172,7 @@ fn user_and_password(
     match (option("username"), option("password")) {
         (Some(user), Some(password)) => Ok((user.to_owned(), Secret::new(password))),
         _ => Err(jaas::invalid(format!(
-            "{} needs a user; write {} required username=\"NAME\" password=\"PASSWORD\";",
+            "{} requires credentials; use {} required username=\"NAME\" password=\"PASSWORD\";",
             mechanism.name(),
             jaas::module_of(mechanism)
         ))),
@@ -219,8 +219,7 @@ impl ClientExchange<'_> {
                     return Ok(None);
                 }
                 Err(LoginError::new(
-                    "the broker did not prove that it knows the user (wrong SCRAM signature); \
-                     check that the address is the right one",
+                    "the broker's SCRAM signature is invalid; check that the address is correct",
                 ))
             }
             Awaited::TokenVerdict(_) if answer.is_empty() => Ok(None),
@@ -228,7 +227,7 @@ impl ClientExchange<'_> {
                 retriever.token_refused();
                 Ok(Some(Secret::new("\x01")))
             }
-            Awaited::Failure => Err(LoginError::new("the broker refused the token")),
+            Awaited::Failure => Err(LoginError::new("the broker rejected the token")),
         }
     }
 

@@ -2,10 +2,10 @@
 
 use super::ScramHash;
 
-pub(super) const NO_KERBEROS: &str = "Tarn has no GSSAPI (Kerberos); use SCRAM-SHA-512, \
+pub(super) const NO_KERBEROS: &str = "Tarn has no GSSAPI (Kerberos) support; use SCRAM-SHA-512, \
     SCRAM-SHA-256, OAUTHBEARER, PLAIN or client certificates";
-pub(super) const NO_DELEGATION_TOKENS: &str =
-    "Tarn has no delegation tokens (tokenauth); log in as a SCRAM user or with OAUTHBEARER";
+pub(super) const NO_DELEGATION_TOKENS: &str = "Tarn has no delegation tokens \
+    (tokenauth); authenticate as a SCRAM user or with OAUTHBEARER";
 
 /// A value of `sasl.mechanism`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl Mechanism {
         let is_named = |mechanism: &Mechanism| mechanism.name().eq_ignore_ascii_case(name);
         Self::ALL.into_iter().find(is_named).ok_or_else(|| {
             let known = Self::ALL.map(Mechanism::name).join(", ");
-            format!("the mechanism is not known; use one of {known}")
+            format!("unknown mechanism; use one of {known}")
         })
     }
 

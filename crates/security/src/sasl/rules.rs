@@ -50,8 +50,8 @@ impl LoginRules {
             return Ok(());
         }
         let reason = format!(
-            "the URL is not allowed; add it to {ALLOWED_URLS} in the file of each broker \
-             (the token file of a node itself is never allowed)"
+            "the URL is not allowed; add it to {ALLOWED_URLS} in each broker's config file (a \
+             node's own token file is never allowed)"
         );
         Err(InvalidKey::new(key, reason))
     }

@@ -94,7 +94,7 @@ fn xor(a: &[u8], b: &[u8]) -> Vec<u8> {
 /// A nonce or a salt.
 pub(super) fn random_text() -> Result<String, &'static str> {
     let random = ring::rand::generate::<[u8; RANDOM_CHARS]>(&SystemRandom::new());
-    let random = random.map_err(|_| "the system gives no random numbers")?;
+    let random = random.map_err(|_| "the system's random number generator failed")?;
     Ok(base36(&random.expose()))
 }
 

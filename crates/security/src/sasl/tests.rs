@@ -126,10 +126,13 @@ async fn a_scram_client_does_not_trust_the_broker() {
         (&["r=NONCEx,s=c2FsdA==,i=2147483647"], "iterations"),
         (&["r=NONCE,s=c2FsdA==,i=4096"], "nonce"),
         (&["r=xNONCE,s=c2FsdA==,i=4096"], "nonce"),
-        (&["m=x,r=NONCEx,s=c2FsdA==,i=4096"], "cannot be read"),
-        (&[""], "cannot be read"),
-        (&["r=NONCEx,s=c2FsdA==,i=4096", "v=AAAA"], "did not prove"),
-        (&["r=NONCEx,s=c2FsdA==,i=4096", ""], "did not prove"),
+        (&["m=x,r=NONCEx,s=c2FsdA==,i=4096"], "is malformed"),
+        (&[""], "is malformed"),
+        (
+            &["r=NONCEx,s=c2FsdA==,i=4096", "v=AAAA"],
+            "signature is invalid",
+        ),
+        (&["r=NONCEx,s=c2FsdA==,i=4096", ""], "signature is invalid"),
     ] {
         let (mut exchange, first) = login.begin("host").await.unwrap();
         let (_, nonce) = first.expose().split_once(",r=").unwrap();
@@ -179,7 +182,7 @@ fn what_a_client_cannot_obey_is_refused_without_its_secret() {
         &[],
         "one login module",
     );
-    refused(Plain, "password=$", &[], "needs a user");
+    refused(Plain, "password=$", &[], "requires credentials");
     refused(
         SCRAM,
         "username=u password=$ tokenauth=true",
@@ -187,12 +190,17 @@ fn what_a_client_cannot_obey_is_refused_without_its_secret() {
         "no delegation tokens",
     );
     refused(Plain, "", &[("sasl.mechanism", "GSSAPI")], "no GSSAPI");
-    refused(Plain, "", &[("sasl.mechanism", "NTLM")], "not known");
+    refused(
+        Plain,
+        "",
+        &[("sasl.mechanism", "NTLM")],
+        "unknown mechanism",
+    );
     refused(
         Plain,
         "",
         &[("sasl.login.class", "evil.DefaultLogin")],
-        "no Java classes",
+        "cannot run Java classes",
     );
     refused(OAuthBearer, "clientId=c clientSecret=$", &[], "is not set");
     refused(
@@ -214,16 +222,16 @@ fn what_a_listener_cannot_obey_is_refused() {
         (
             Plain,
             Some((HANDLER, "com.example.Ldap")),
-            "no Java classes",
+            "cannot run Java classes",
         ),
-        (SCRAM, Some((HANDLER, UNSECURED)), "no Java classes"),
-        (OAuthBearer, None, "without a signature"),
+        (SCRAM, Some((HANDLER, UNSECURED)), "cannot run Java classes"),
+        (OAuthBearer, None, "Unsigned tokens"),
         (
             OAuthBearer,
             Some(("sasl.oauthbearer.jwks.endpoint.url", "https://a/")),
             "not allowed",
         ),
-        (AwsMskIam, None, "only Amazon"),
+        (AwsMskIam, None, "only by Amazon"),
     ] {
         let properties = properties(mechanism, "", more.as_slice());
         let refused = Authenticator::new(mechanism, &properties, &LoginRules::default());
@@ -274,7 +282,7 @@ async fn a_token_file_is_followed_and_never_quoted() {
         )
     };
     for (content, why) in [
-        (format!("root:{PLANTED}:0"), "gave no bearer token"),
+        (format!("root:{PLANTED}:0"), "did not return a bearer token"),
         ("a".repeat((1 << 20) + 1), "more than 1048576 bytes"),
         // {}.{"exp":1}.
         ("e30.eyJleHAiOjF9.".to_owned(), "has expired"),
@@ -342,7 +350,7 @@ async fn a_silent_provider_is_asked_once_for_all_who_wait_and_blocks_no_worker()
         }
     };
     assert_eq!((accepted.len(), &first), (1, &second));
-    assert!(first.unwrap_err().contains("did not answer in time"));
+    assert!(first.unwrap_err().contains("did not respond in time"));
 }
 
 proptest! {

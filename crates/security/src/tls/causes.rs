@@ -11,8 +11,8 @@ use super::certificate::moment;
 /// Most letters of the names in a peer's certificate that are repeated.
 const NAMES_LETTERS_MAX: usize = 256;
 const NO_TLS: &str = "check the port and security.protocol (PLAINTEXT or SASL_PLAINTEXT?)";
-const NOTHING_SHARED: &str = "shares no TLS version or cipher suite with us \
-                              (ssl.enabled.protocols, ssl.cipher.suites)";
+const NOTHING_SHARED: &str = "has no TLS version or cipher suite in common with this side \
+    (ssl.enabled.protocols, ssl.cipher.suites)";
 
 /// For who connected; `None` when `error` is not of TLS.
 pub fn cause_at_client(error: &io::Error) -> Option<String> {
@@ -23,18 +23,18 @@ pub fn cause_at_client(error: &io::Error) -> Option<String> {
         error if is_not_tls(error) => format!("it does not speak TLS; {NO_TLS}"),
         TlsError::Protocol(Error::AlertReceived(alert)) => match alert {
             Alert::CertificateRequired => {
-                "it wants a client certificate; set ssl.keystore.location".to_owned()
+                "it requires a client certificate; set ssl.keystore.location".to_owned()
             }
             Alert::CertificateExpired => {
-                "it says that our client certificate has expired; renew it".to_owned()
+                "it reports that our client certificate has expired; renew it".to_owned()
             }
             // Java does not tell a missing certificate from a bad one.
             _ if blames_certificate(*alert) => format!(
-                "it wants a client certificate, and ours is missing, has expired or is not trusted \
-                 there ({alert:?}); check ssl.keystore.location"
+                "it requires a client certificate, and ours is missing, expired or not trusted \
+                 ({alert:?}); check ssl.keystore.location"
             ),
             Alert::HandshakeFailure => {
-                format!("it wants a client certificate, or {NOTHING_SHARED}")
+                format!("it requires a client certificate, or {NOTHING_SHARED}")
             }
             _ => of_alert(*alert),
         },
@@ -50,7 +50,7 @@ pub fn cause_at_listener(error: &io::Error) -> String {
             "it does not speak TLS; its security.protocol must be SSL or SASL_SSL".to_owned()
         }
         Some(TlsError::Protocol(Error::NoCertificatesPresented)) => {
-            "it showed no client certificate, and ssl.client.auth is required".to_owned()
+            "it presented no client certificate, but ssl.client.auth is required".to_owned()
         }
         Some(TlsError::Protocol(Error::AlertReceived(alert))) => of_alert(*alert),
         Some(error) => of_either_side(error),
@@ -84,10 +84,10 @@ fn of_alert(alert: Alert) -> String {
     match alert {
         Alert::ProtocolVersion | Alert::InsufficientSecurity => format!("it {NOTHING_SHARED}"),
         _ if blames_certificate(alert) => format!(
-            "it refused our certificate ({alert:?}); check its truststore, the host name that it \
-             uses, and when the certificate expires"
+            "it rejected our certificate ({alert:?}); check its truststore, the host name that it \
+             connects to, and the certificate's expiry date"
         ),
-        _ => format!("it ended the session with the alert {alert:?}"),
+        _ => format!("it closed the session with TLS alert {alert:?}"),
     }
 }
 
@@ -108,9 +108,9 @@ fn of_certificate(error: &CertificateError) -> String {
     let is_other = |name| matches!(error, E::Other(other) if format!("{other:?}").contains(name));
     let text = match error {
         E::ExpiredContext { not_after, .. } => {
-            return format!("has expired, at {}; it must be renewed", moment(*not_after));
+            return format!("has expired (at {}); renew it", moment(*not_after));
         }
-        E::Expired => "has expired; it must be renewed",
+        E::Expired => "has expired; renew it",
         E::NotValidYetContext { not_before, .. } => {
             return format!(
                 "is not valid before {}; check the clocks",
@@ -127,35 +127,35 @@ fn of_certificate(error: &CertificateError) -> String {
                 .take(NAMES_LETTERS_MAX)
                 .collect();
             return format!(
-                "is for another host name: it names [{names}], not {}; connect by such a name, or \
-                 add this one to its subject alternative names",
+                "does not match the host name: it is valid for [{names}], not {}; connect with \
+                 one of those names, or add this one to its subject alternative names",
                 expected.to_str()
             );
         }
         E::UnknownIssuer => {
-            "is not trusted: it is self-signed or from an unknown authority; add it or its \
-             authority (with CA:TRUE) to the truststore (ssl.truststore.location)"
+            "is not trusted: it is self-signed or issued by an unknown CA; add it or its CA \
+             certificate (with CA:TRUE) to the truststore (ssl.truststore.location)"
         }
         E::BadSignature => {
-            "is not trusted: a signature is wrong; the truststore may hold another authority of \
-             the same name, or an RSA key has fewer than 2048 bits"
+            "is not trusted: a signature is invalid; the truststore may contain a different CA \
+             with the same name, or an RSA key has fewer than 2048 bits"
         }
         E::UnsupportedSignatureAlgorithmContext { .. }
         | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-            "is signed in a way that is not supported (SHA-1, DSA, P-521); issue it with SHA-256, \
-             or add the certificate itself to the truststore"
+            "uses an unsupported signature algorithm (SHA-1, DSA, P-521); reissue it with \
+             SHA-256, or add the certificate itself to the truststore"
         }
         E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
             "has the wrong extended key usage: a listener needs serverAuth, a client clientAuth, \
              a broker both"
         }
         _ if is_other("UnsupportedCertVersion") => {
-            "is not trusted: it is of X.509 version 1, so that the truststore must hold the \
-             authority that signed it directly (not with SHA-1), or the certificate itself"
+            "is not trusted: it is an X.509 version 1 certificate, so the truststore must contain \
+             the CA that signed it directly (not with SHA-1), or the certificate itself"
         }
         _ if is_other("EndEntityUsedAsCa") => "is not trusted: its issuer lacks CA:TRUE",
         _ if is_other("CaUsedAsEndEntity") => {
-            "is that of an authority; issue it without CA:TRUE, or add it to the truststore"
+            "is a CA certificate; reissue it without CA:TRUE, or add it to the truststore"
         }
         error => return format!("is not valid: {error}"),
     };

@@ -78,7 +78,7 @@ impl Loaded for Client {
         let algorithm = properties.raw(IDENTIFICATION).unwrap_or("https").trim();
         let verifies_host_name = !algorithm.is_empty();
         if verifies_host_name && !algorithm.eq_ignore_ascii_case("https") {
-            let reason = "write https, or nothing to take a certificate for any host";
+            let reason = "must be https, or empty to disable host name verification";
             return Err(InvalidKey::new(IDENTIFICATION, reason));
         }
         let Offer { provider, versions } = Offer::new(properties)?;

@@ -16,7 +16,7 @@ const PRIVATE_KEY: usize = 1;
 const TRUSTED_CERTIFICATE: usize = 2;
 /// The format puts these words between password and content.
 const DIGEST_SALT: &[u8] = b"Mighty Aphrodite";
-const DAMAGED: Unreadable = Unreadable::Format("is a damaged JKS file");
+const DAMAGED: Unreadable = Unreadable::Format("is a corrupt JKS file");
 
 /// All certificates, and the keys where `key_password` is given. Without `password` the file is
 /// not checked, as in Java.

@@ -58,9 +58,9 @@ impl MappingRules {
 /// The first rule of `text`, and what stands behind its comma.
 fn parse_rule(text: &str) -> Result<(Rule, &str), &'static str> {
     const FORM: &str =
-        "is neither DEFAULT nor RULE:pattern/replacement/ with L, U or nothing behind";
-    const PATTERN: &str = "has a pattern that cannot be read; look-around and back-references are \
-                           not supported";
+        "must be DEFAULT, or RULE:pattern/replacement/ optionally followed by L or U";
+    const PATTERN: &str =
+        "has an invalid pattern; look-around and back-references are not supported";
     let Some(text) = text.strip_prefix("RULE:") else {
         let (word, rest) = text.split_once(',').unwrap_or((text, ""));
         return (word.trim() == "DEFAULT")
@@ -77,7 +77,7 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), &'static str> {
         _ => return Err(FORM),
     };
     if replacement.contains("${") {
-        return Err("names a group in its replacement; write its number, as in $1");
+        return Err("uses a named group in its replacement; use the group's number, as in $1");
     }
     let pattern = from_java(pattern);
     let rule = Rule::Replace {

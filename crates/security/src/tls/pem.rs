@@ -9,12 +9,12 @@ use super::pkcs12;
 use super::stores::{Contents, Unreadable};
 
 const BEGIN: &str = "-----BEGIN ";
-const DAMAGED: Unreadable = Unreadable::Format("a PEM block is cut short or is not Base64");
+const DAMAGED: Unreadable = Unreadable::Format("a PEM block is incomplete or is not valid Base64");
 
 /// All certificates of `text`, and its keys where `key_password` is given.
 pub(super) fn read(text: &str, key_password: Option<&str>) -> Result<Contents, Unreadable> {
     if !text.contains(BEGIN) {
-        return Err(Unreadable::Format("is neither JKS, PKCS12 nor PEM"));
+        return Err(Unreadable::Format("is not in JKS, PKCS12 or PEM format"));
     }
     let mut contents = Contents::default();
     for block in text.split(BEGIN).skip(1) {

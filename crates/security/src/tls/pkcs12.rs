@@ -10,8 +10,8 @@ use super::der::{self, EXPLICIT_0, INTEGER, OCTET_STRING, OID, SEQUENCE};
 use super::stores::{Contents, Unreadable};
 
 pub(super) const OTHER_ENCRYPTION: Unreadable = Unreadable::Format(
-    "the private key is encrypted in a way that is not supported, or too costly to open; convert \
-     it with `openssl pkcs8 -topk8 -v2 aes-256-cbc`",
+    "the private key's encryption is not supported or is too expensive to decrypt; convert it \
+     with `openssl pkcs8 -topk8 -v2 aes-256-cbc`",
 );
 
 const DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.1");
@@ -28,7 +28,7 @@ pub(super) fn read(bytes: &[u8], password: &str) -> Result<Contents, Unreadable>
     let archive = Pkcs12Archive::from_pkcs12(bytes, password).map_err(|error| match error {
         Error::MacError(_) => Unreadable::StorePassword,
         _ => Unreadable::Format(
-            "cannot be read as PKCS12 with one password for store and key; write it anew with \
+            "cannot be read as PKCS12 with the same password for store and key; recreate it with \
              `keytool -importkeystore`",
         ),
     })?;

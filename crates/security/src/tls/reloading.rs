@@ -93,7 +93,11 @@ impl<T: Loaded> Reloading<T> {
                 Err(error) => {
                     look.failed = Some(found);
                     if !failed_before {
-                        tracing::warn!(owner, %error, "TLS stores not reloaded; the old ones stay");
+                        tracing::warn!(
+                            owner,
+                            %error,
+                            "cannot reload the TLS stores; keeping the previous ones"
+                        );
                     }
                 }
             }

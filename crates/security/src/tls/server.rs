@@ -65,12 +65,12 @@ impl ServerTls {
             (
                 "ssl.allow.dn.changes",
                 old.subject() != new.subject(),
-                "has another subject than",
+                "has a different subject from",
             ),
             (
                 "ssl.allow.san.changes",
                 loses_name,
-                "lacks an alternative name of",
+                "lacks a subject alternative name of",
             ),
         ] {
             if differs
@@ -137,7 +137,7 @@ impl Server {
             .cert
             .first()
             .and_then(|der| Certificate::parse(der).ok());
-        own.ok_or_else(|| InvalidKey::new(KEYSTORE_LOCATION, "holds no certificate"))
+        own.ok_or_else(|| InvalidKey::new(KEYSTORE_LOCATION, "contains no certificate"))
     }
 }
 
@@ -148,7 +148,7 @@ impl Loaded for Server {
             versions,
         } = Offer::new(properties)?;
         let identity = stores::identity(properties, &provider)?.ok_or_else(|| {
-            let reason = "is not set; a TLS listener needs a key and its certificate";
+            let reason = "is not set; a TLS listener requires a private key and its certificate";
             InvalidKey::new(KEYSTORE_LOCATION, reason)
         })?;
         // rustls takes P-384 whenever a client knows it, for a second round trip and ten times the
@@ -174,13 +174,14 @@ impl Loaded for Server {
             }
             // Kafka would let in the customers of every public authority.
             ("requested" | "required", None) => {
-                let reason = "is not set; ssl.client.auth needs the authority of the clients";
+                let reason = "is not set; ssl.client.auth requires the CA that issued the client \
+                    certificates";
                 return Err(InvalidKey::new(TRUSTSTORE_LOCATION, reason));
             }
             _ => {
                 return Err(InvalidKey::new(
                     CLIENT_AUTH,
-                    "write required, requested or none",
+                    "must be required, requested or none",
                 ));
             }
         };

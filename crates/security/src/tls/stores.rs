@@ -69,7 +69,7 @@ fn read(
         ["type", "location", "password"].map(|end| format!("ssl.{role}.{end}"));
     let is_known = |kind: &str| ["JKS", "PKCS12", "PEM"].contains(&&*kind.to_uppercase());
     if !properties.get(&kind).is_none_or(is_known) {
-        return Err(InvalidKey::new(&kind, "write JKS, PKCS12 or PEM"));
+        return Err(InvalidKey::new(&kind, "must be JKS, PKCS12 or PEM"));
     }
     let texts: Vec<&str> = inline
         .iter()
@@ -85,7 +85,10 @@ fn read(
             (read_file(path).map_err(failed)?, &*location)
         }
         (Some(_), false) => {
-            let reason = format!("set either this key or {}", inline.join(" and "));
+            let reason = format!(
+                "set either this config or {}, not both",
+                inline.join(" and ")
+            );
             return Err(InvalidKey::new(&location, reason));
         }
     };
@@ -100,7 +103,7 @@ fn read(
     };
     let contents = contents.map_err(|why| match why {
         Unreadable::StorePassword => {
-            InvalidKey::new(&password, "is wrong or missing, or the file is damaged")
+            InvalidKey::new(&password, "is wrong or missing, or the file is corrupt")
         }
         Unreadable::KeyPassword => InvalidKey::new(
             KEY_PASSWORD,
@@ -124,8 +127,8 @@ pub(super) fn identity(
     };
     let refuse = |reason: &str| InvalidKey::new(&origin, reason);
     let [key] = <[_; 1]>::try_from(contents.keys).map_err(|keys| match keys.len() {
-        0 => refuse("holds no private key; is it a truststore?"),
-        _ => refuse("holds several private keys; keep the one to use (keytool -delete)"),
+        0 => refuse("contains no private key; is it a truststore?"),
+        _ => refuse("contains several private keys; keep only the one to use (keytool -delete)"),
     })?;
     let completed = contents
         .certificates
@@ -135,14 +138,14 @@ pub(super) fn identity(
     let key = forms.find_map(|key| provider.key_provider.load_private_key(key).ok());
     let key = key.ok_or_else(|| {
         refuse(
-            "the private key lacks its certificate, or is of a kind that is not supported; use RSA \
-             of 2048, 3072 or 4096 bits, EC on P-256 or P-384, or Ed25519",
+            "the private key has no certificate, or its type is not supported; use RSA with 2048, \
+             3072 or 4096 bits, EC with P-256 or P-384, or Ed25519",
         )
     })?;
     let chain = key
         .public_key()
         .and_then(|public| chain_of(&public, &contents.certificates));
-    let chain = chain.ok_or_else(|| refuse("no certificate belongs to the private key"))?;
+    let chain = chain.ok_or_else(|| refuse("no certificate matches the private key"))?;
     Ok(Some(Arc::new(CertifiedKey::new(chain, key))))
 }
 
@@ -198,7 +201,7 @@ pub(super) fn truststore(
         .iter()
         .any(|der| Certificate::parse(der).is_ok())
     {
-        return Err(InvalidKey::new(&origin, "holds no certificate"));
+        return Err(InvalidKey::new(&origin, "contains no certificate"));
     }
     Ok(Some(contents.trusted))
 }
@@ -207,7 +210,7 @@ pub(super) fn truststore(
 pub(super) fn system_roots() -> Result<Vec<CertificateDer<'static>>, InvalidKey> {
     let roots = rustls_native_certs::load_native_certs().certs;
     if roots.is_empty() {
-        let reason = "is not set, and this machine has no certificates of public authorities";
+        let reason = "is not set, and no system CA certificates were found";
         return Err(InvalidKey::new(TRUSTSTORE_LOCATION, reason));
     }
     Ok(roots)

@@ -61,7 +61,7 @@ impl Offer {
             if !properties.get(key).is_none_or(is_harmless) {
                 return Err(InvalidKey::new(
                     key,
-                    "names Java code, which cannot run here; remove it",
+                    "refers to Java code, which Tarn cannot run; remove it",
                 ));
             }
         }
@@ -78,7 +78,7 @@ impl Offer {
                 let all: Vec<String> = all.iter().map(java_name).collect();
                 return Err(InvalidKey::new(
                     SUITES,
-                    format!("name one of {}", all.join(", ")),
+                    format!("must include one of {}", all.join(", ")),
                 ));
             }
         }
@@ -102,7 +102,12 @@ fn versions(properties: &Properties) -> Result<Vec<&'static SupportedProtocolVer
     let by_default = match properties.get("ssl.protocol") {
         None | Some("TLSv1.3" | "TLS" | "SSL") => "TLSv1.2,TLSv1.3",
         Some("TLSv1.2") => "TLSv1.2",
-        Some(_) => return Err(InvalidKey::new("ssl.protocol", "write TLSv1.3 or TLSv1.2")),
+        Some(_) => {
+            return Err(InvalidKey::new(
+                "ssl.protocol",
+                "must be TLSv1.3 or TLSv1.2",
+            ));
+        }
     };
     let enabled = properties.get(PROTOCOLS).unwrap_or(by_default).split(',');
     let versions = enabled.filter_map(|name| match name.trim() {
@@ -112,7 +117,10 @@ fn versions(properties: &Properties) -> Result<Vec<&'static SupportedProtocolVer
     });
     let versions: Vec<_> = versions.collect();
     if versions.is_empty() {
-        return Err(InvalidKey::new(PROTOCOLS, "name TLSv1.3, TLSv1.2 or both"));
+        return Err(InvalidKey::new(
+            PROTOCOLS,
+            "must include TLSv1.3, TLSv1.2 or both",
+        ));
     }
     Ok(versions)
 }

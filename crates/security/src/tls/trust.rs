@@ -85,7 +85,7 @@ impl Trust {
         check_chain: impl FnOnce(&[CertificateDer<'_>]) -> Result<(), Error>,
     ) -> Result<(), Error> {
         if intermediates.len() > INTERMEDIATES_MAX {
-            let text = format!("it sent more than {INTERMEDIATES_MAX} certificates of authorities");
+            let text = format!("it sent more than {INTERMEDIATES_MAX} intermediate certificates");
             return Err(Error::General(text));
         }
         let own = Certificate::parse(leaf)?;

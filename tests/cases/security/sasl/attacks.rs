@@ -13,7 +13,7 @@ use crate::fixture::SOON;
 
 const ALICE: &str = "n,,n=alice,r=nonce";
 const WRONG: &str = "error 58: Authentication failed: invalid user name or password";
-const MALFORMED: &str = "error 58: Authentication failed: the message does not have the form";
+const MALFORMED: &str = "error 58: Authentication failed: the message is malformed";
 const DELAY: &str = "connection.failed.authentication.delay.ms";
 const DEADLINE: &str = "sasl.server.login.timeout.ms";
 
@@ -98,7 +98,7 @@ fn an_unknown_user_fails_as_a_wrong_password_does_and_as_late() {
     }
     let log = tarn.process().output();
     assert!(
-        log.contains("wrong password for user") && log.contains("the user is not known"),
+        log.contains("wrong password for user") && log.contains("unknown user"),
         "{log}"
     );
     assert!(!log.contains(PASSWORD) && !log.contains("bobs"), "{log}");
@@ -110,8 +110,8 @@ fn a_mirror_names_no_other_login_module() {
     let (tarn, port) = start(&settings());
     let source = format!("localhost:{port}");
     for (module, why) in [
-        ("Jndi", "not accepted"),
-        ("Ldap", "not accepted"),
+        ("Jndi", "not supported"),
+        ("Ldap", "not supported"),
         ("Krb5", "no GSSAPI"),
     ] {
         let jaas = format!("com.sun.security.auth.module.{module}LoginModule required a=b;");
@@ -262,11 +262,11 @@ fn strangers_hold_up_neither_large_requests_nor_small_logins() {
 fn a_mirror_at_the_wrong_kind_of_listener_is_told_so() {
     let ((source, port), tarn) = (start(&settings()), Tarn::start());
     for (port, keys, why) in [
-        (port, Settings::default(), "expects a SASL login"),
+        (port, Settings::default(), "requires SASL authentication"),
         (
             source.port(),
             client_keys("PLAIN", PASSWORD),
-            "expects no SASL login",
+            "does not use SASL",
         ),
     ] {
         let file = tarn.mirror_config("m", &format!("localhost:{port}"), &keys.pairs());

@@ -178,7 +178,7 @@ fn a_mirror_keeps_its_connections_to_kafka_beyond_their_sessions() {
     );
     let log = tarn.process().output();
     assert!(
-        !log.contains("closed the connection") && !log.contains("cannot log in"),
+        !log.contains("closed the connection") && !log.contains("authentication with"),
         "{log}"
     );
 }

@@ -58,10 +58,10 @@ fn a_token_is_taken_only_as_its_provider_made_it_for_this_cluster() {
         ("nbf", json!(1e300), "not valid yet"),
         ("nbf", json!("99999999999"), "not a number"),
         ("iat", json!("1"), "not a number"),
-        ("iss", json!("https://evil"), "another issuer"),
-        ("iss", Value::Null, "another issuer"),
-        ("aud", json!("billing"), "another audience"),
-        ("aud", Value::Null, "another audience"),
+        ("iss", json!("https://evil"), "issuer does not match"),
+        ("iss", Value::Null, "issuer does not match"),
+        ("aud", json!("billing"), "audience does not match"),
+        ("aud", Value::Null, "audience does not match"),
         ("sub", json!(" "), "no subject"),
     ] {
         refused(
@@ -87,7 +87,7 @@ fn a_token_is_taken_only_as_its_provider_made_it_for_this_cluster() {
         &(unsigned(&provider.token("admin")) + signature),
     );
     refused("signature", &IdentityProvider::start().token("alice"));
-    refused("no JWT", "a.b.c");
+    refused("not a JWT", "a.b.c");
     assert_eq!(
         provider.requests("/jwks"),
         1,
@@ -109,9 +109,11 @@ fn keys_follow_the_provider_and_outlast_its_outage() {
     let (mut tarn, port) = start(&trusting(&provider).with(JWKS, eager));
     let log_in = |token: &str| sasl::bearer(&mut connect(port), "n,,", token);
     let old = provider.token("alice");
-    assert_refused(port, "cannot get the keys", |c| {
-        sasl::bearer(c, "n,,", &old)
-    });
+    assert_refused(
+        port,
+        "cannot fetch the identity provider's signing keys",
+        |c| sasl::bearer(c, "n,,", &old),
+    );
     // The keys come without a login, and are there when the first one meets the next outage.
     for is_down in [false, true] {
         provider.set_down(is_down);
@@ -170,7 +172,7 @@ fn a_mirror_fetches_tokens_only_where_the_brokers_file_allows_it() {
         "sasl.oauthbearer.token.endpoint.url cannot be",
     );
     refused(&allowed[1], &trust, "HTTP 302");
-    refused(&allowed[2], &trust, "no bearer token");
+    refused(&allowed[2], &trust, "did not return a bearer token");
     assert_eq!(provider.requests("/token"), 0);
     refused(
         &allowed[0],

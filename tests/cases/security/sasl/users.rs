@@ -146,9 +146,9 @@ fn a_login_that_cannot_be_given_ends_the_start_with_a_sentence() {
         ),
         (
             settings().set(super::VALIDATOR, "com.example.Validator"),
-            "no Java classes",
+            "cannot run Java classes",
         ),
-        (settings().set(super::VALIDATOR, ""), "without a signature"),
+        (settings().set(super::VALIDATOR, ""), "Unsigned tokens"),
         (
             settings().with("listener.name.controller.", [(mechanisms, "PLAIN")]),
             "asks for no login",
@@ -159,7 +159,7 @@ fn a_login_that_cannot_be_given_ends_the_start_with_a_sentence() {
         ),
         (
             settings().with("listener.name.login.oauth.", issuer),
-            "not known",
+            "unknown mechanism",
         ),
         (voter, "only after an election"),
     ] {

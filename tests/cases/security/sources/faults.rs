@@ -32,7 +32,7 @@ fn faults(pair: &Pair) -> Vec<(Settings, &'static str)> {
         (pair.to("MUTUAL", "SSL"), "ssl.keystore"),
         (pair.to("MUTUAL", "PLAINTEXT"), "TLS"),
         (pair.to("LOGIN", "SSL"), "SASL_PLAINTEXT?"),
-        (pair.to("SECURE", "SSL"), "expects a SASL login"),
+        (pair.to("SECURE", "SSL"), "requires SASL authentication"),
         (pair.token_file(), "expired"),
     ]
 }

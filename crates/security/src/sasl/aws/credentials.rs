@@ -68,7 +68,9 @@ impl AwsCredentials {
             .any(|(name, _)| !known.contains(&name) && !IGNORED.contains(&name))
         {
             let known = known.join(", ");
-            return Err(jaas::invalid(format!("an option is unknown; use {known}")));
+            return Err(jaas::invalid(format!(
+                "unknown option; the supported options are {known}"
+            )));
         }
         let has_key_option = KEYS
             .as_flattened()
@@ -77,7 +79,8 @@ impl AwsCredentials {
         if given_keys(options).is_none() && (has_key_option || !rules.aws_environment) {
             return Err(jaas::invalid(format!(
                 "AWS_MSK_IAM has no credentials; set both awsAccessKeyId and awsSecretAccessKey, \
-                 or neither and {AWS_ENVIRONMENT}=true in each broker's file to use the broker's"
+                 or, to use the broker's credentials, omit both and set {AWS_ENVIRONMENT}=true in \
+                 each broker's config file"
             )));
         }
         Ok(AwsCredentials {
@@ -154,7 +157,8 @@ async fn first_of(providers: Vec<Provider>, context: &Context) -> Result<Credent
         }
     }
     Err(Error::config_invalid(format!(
-        "none found in the profile of {PROFILE} or, without that option, in the default chain"
+        "none found in the profile set by {PROFILE} or, if that option is not set, in the default \
+         provider chain"
     )))
 }
 

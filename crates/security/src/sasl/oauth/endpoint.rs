@@ -54,7 +54,7 @@ impl Endpoint {
         if !url.starts_with("file:/") && !url.parse().is_ok_and(is_http) {
             return Err(InvalidKey::new(
                 key,
-                "write an https://, http:// or file:/// URL",
+                "must be an https://, http:// or file:/// URL",
             ));
         }
         let backoff = |key, default: u64| {
@@ -136,10 +136,10 @@ impl Endpoint {
         match response.status().as_u16() {
             200 | 201 => self.content(response.body().as_slice()),
             status @ (400 | 401 | 403) => Err(self.failed(format!(
-                "refused the request with HTTP {status}{}; check client id, secret and scope",
+                "rejected the request with HTTP {status}{}; check the client id, secret and scope",
                 description(response.body(), secrets)
             ))),
-            status => Err(self.failed(format!("answered with HTTP {status}"))),
+            status => Err(self.failed(format!("returned HTTP {status}"))),
         }
     }
 
@@ -147,7 +147,7 @@ impl Endpoint {
         let mut text = String::new();
         match reader.take(BODY_BYTES_MAX + 1).read_to_string(&mut text) {
             Ok(bytes) if bytes as u64 <= BODY_BYTES_MAX => Ok(text),
-            Ok(_) => Err(self.failed(format!("gave more than {BODY_BYTES_MAX} bytes"))),
+            Ok(_) => Err(self.failed(format!("returned more than {BODY_BYTES_MAX} bytes"))),
             Err(error) => Err(self.failed(format!("cannot be read: {}", error.kind()))),
         }
     }

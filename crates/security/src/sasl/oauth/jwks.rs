@@ -26,7 +26,7 @@ impl KeySet {
     fn fetch(endpoint: &Endpoint) -> Result<KeySet, String> {
         let set: Value = serde_json::from_str(&endpoint.get()?).unwrap_or_default();
         let keys = set["keys"].as_array();
-        let keys = keys.ok_or_else(|| endpoint.failed("gave no JSON Web Key Set"))?;
+        let keys = keys.ok_or_else(|| endpoint.failed("did not return a JSON Web Key Set"))?;
         Ok(KeySet {
             keys: keys.iter().filter_map(PublicKey::parse).collect(),
         })
@@ -88,7 +88,11 @@ impl Jwks {
                 }
                 Err(error) => {
                     let has_keys = self.cache.get().is_some();
-                    tracing::warn!(%error, has_keys, "no new keys of the identity provider");
+                    tracing::warn!(
+                        %error,
+                        has_keys,
+                        "cannot refresh the identity provider's signing keys"
+                    );
                     backoff = (backoff.max(PAUSE_MIN) * 2).min(self.pause);
                     backoff
                 }

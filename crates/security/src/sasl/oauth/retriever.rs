@@ -86,8 +86,8 @@ impl Retriever {
             Some(endpoint) => client_credentials(endpoint, properties, options)?,
             None if has_claims && handler != Some(SIGNED) => unsecured(options)?,
             None => {
-                let reason = "is not set; name the token endpoint of the identity provider, or \
-                              a file:/// that holds a token";
+                let reason = "is not set; set it to the identity provider's token endpoint, or to \
+                    the file:/// URL of a token file";
                 return Err(InvalidKey::new(TOKEN_URL, reason));
             }
         };
@@ -121,7 +121,7 @@ impl Retriever {
         };
         if token.expires_at_ms <= now_ms() {
             return Err(LoginError::new(format!(
-                "the token of {TOKEN_URL} has expired; have it renewed, or check the clocks"
+                "the token from {TOKEN_URL} has expired; renew it, or check the clocks"
             )));
         }
         Ok(token.text.clone())
@@ -178,7 +178,7 @@ impl Source {
         };
         let is_token_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte);
         if text.is_empty() || !text.bytes().all(is_token_byte) {
-            return Err(format!("{TOKEN_URL} gave no bearer token"));
+            return Err(format!("{TOKEN_URL} did not return a bearer token"));
         }
         let lifetime_ms = match Jwt::parse(&text).and_then(|token| token.time_ms("exp")) {
             Some(expiry_ms) => expiry_ms.saturating_sub(now_ms),
@@ -208,7 +208,7 @@ fn client_credentials(
         Some(text) if encodes => Ok(percent_encoded(text)),
         Some(text) => Ok(text.to_owned()),
         None => {
-            let reason = format!("is not set; set it, or the option {option} of sasl.jaas.config");
+            let reason = format!("is not set; set it or the {option} option of sasl.jaas.config");
             Err(InvalidKey::new(key, reason))
         }
     };
@@ -238,7 +238,8 @@ fn unsecured(options: &Properties) -> Result<Source, InvalidKey> {
             Some(("unsecuredLoginStringClaim", name)) => claims[name] = json!(value),
             Some(("unsecuredLoginNumberClaim", name)) => {
                 let number = value.parse::<f64>();
-                claims[name] = json!(number.map_err(|_| jaas::invalid("a claim is no number"))?);
+                claims[name] =
+                    json!(number.map_err(|_| jaas::invalid("a numeric claim is not a number"))?);
             }
             Some(("unsecuredLoginListClaim", name)) => {
                 let separator = value.chars().next().unwrap_or_default();
@@ -263,7 +264,7 @@ fn extensions(options: &Properties) -> Result<String, InvalidKey> {
         let is_name = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphabetic());
         if !is_name || name == "auth" || value.contains(char::is_control) {
             return Err(jaas::invalid(
-                "an extension needs a name of letters other than `auth`, and a printable value",
+                "an extension must have an alphabetic name other than `auth` and a printable value",
             ));
         }
         pairs.push_str(&format!("{name}={value}\x01"));

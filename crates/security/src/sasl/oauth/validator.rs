@@ -54,8 +54,8 @@ impl Validator {
         }
         let endpoint = Endpoint::new(JWKS_URL, properties, options, rules)?.ok_or_else(|| {
             let reason = format!(
-                "is not set; OAUTHBEARER needs the keys of the identity provider. Tokens without a \
-                 signature are taken only if {SERVER_HANDLER} is \
+                "is not set; OAUTHBEARER requires the identity provider's signing keys. Unsigned \
+                 tokens are accepted only if {SERVER_HANDLER} is \
                  org.apache.kafka.common.security.oauthbearer.internals.unsecured.{UNSECURED}"
             );
             InvalidKey::new(JWKS_URL, reason)
@@ -90,7 +90,7 @@ impl Validator {
 
     pub(in crate::sasl) async fn check(&self, message: &str) -> Result<Identity, Rejection> {
         let (authorization_id, token) = parse_message(message).ok_or_else(Rejection::malformed)?;
-        let parse = || Jwt::parse(token).ok_or_else(|| invalid_token("the token is no JWT"));
+        let parse = || Jwt::parse(token).ok_or_else(|| invalid_token("the token is not a JWT"));
         // Parsed JSON is many times as large as its text, so it is not kept during the wait.
         let key_id = parse()?.header["kid"].as_str().map(str::to_owned);
         let keys = match &self.jwks {
@@ -99,7 +99,9 @@ impl Validator {
                     .await
                     .map_err(|logged| Rejection {
                         logged,
-                        ..invalid_token("the broker cannot get the keys of the identity provider")
+                        ..invalid_token(
+                            "the broker cannot fetch the identity provider's signing keys",
+                        )
                     })?,
             ),
             None => None,
@@ -111,7 +113,7 @@ impl Validator {
         };
         // `crit` names extensions that a reader has to understand (RFC 7515, 4.1.11).
         if !is_genuine || !token.header["crit"].is_null() {
-            return Err(invalid_token("the signature of the token is not accepted"));
+            return Err(invalid_token("the token's signature cannot be verified"));
         }
         let expires_at_ms = self
             .check_times(&token, tarn_types::now_ms())
@@ -144,7 +146,7 @@ impl Validator {
     /// Gives the subject.
     fn check_parties<'a>(&self, token: &'a Jwt<'_>) -> Result<&'a str, &'static str> {
         if self.issuer.is_some() && token.claims["iss"].as_str() != self.issuer.as_deref() {
-            return Err("the token is of another issuer (sasl.oauthbearer.expected.issuer)");
+            return Err("the token's issuer does not match sasl.oauthbearer.expected.issuer");
         }
         // A token that names an audience is for nobody else, also where none is expected.
         let is_for_all = self.is_unsecured() || token.claims["aud"].is_null();
@@ -154,7 +156,7 @@ impl Validator {
             .iter()
             .any(|ours| named.contains(&ours.as_str()));
         if !(is_for_us || is_for_all && self.audiences.is_empty()) {
-            return Err("the token is for another audience (sasl.oauthbearer.expected.audience)");
+            return Err("the token's audience does not match sasl.oauthbearer.expected.audience");
         }
         let scopes = token.texts(&self.scope_claim);
         if !self
@@ -166,7 +168,7 @@ impl Validator {
         }
         let subject = token.claims[&self.subject_claim].as_str();
         let subject = subject.filter(|subject| !subject.trim().is_empty());
-        subject.ok_or("the token names no subject (sasl.oauthbearer.sub.claim.name)")
+        subject.ok_or("the token has no subject (sasl.oauthbearer.sub.claim.name)")
     }
 }
 

@@ -61,13 +61,16 @@ impl ScramClient {
         server_first: &str,
     ) -> Result<(String, Secret), LoginError> {
         let (nonces, by) = parse_server_first(server_first)
-            .ok_or_else(|| LoginError::new("the broker's SCRAM message cannot be read"))?;
+            .ok_or_else(|| LoginError::new("the broker's SCRAM message is malformed"))?;
         if nonces.strip_prefix(nonce).is_none_or(str::is_empty) {
-            return Err(LoginError::new("the broker did not add to our SCRAM nonce"));
+            return Err(LoginError::new(
+                "the broker's SCRAM nonce does not extend the client nonce",
+            ));
         }
         if !ITERATIONS.contains(&by.iterations) {
             return Err(LoginError::new(format!(
-                "the broker asks for {} SCRAM iterations; give the user {} to {}",
+                "the broker requires {} SCRAM iterations; recreate the user's credential with {} \
+                 to {}",
                 by.iterations,
                 ITERATIONS.start(),
                 ITERATIONS.end()
@@ -99,7 +102,8 @@ impl ScramClient {
             });
             derived.salted_password.clone()
         });
-        job.await.map_err(|_| LoginError::new("the process stops"))
+        job.await
+            .map_err(|_| LoginError::new("the process is shutting down"))
     }
 }
 

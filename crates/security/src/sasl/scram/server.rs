@@ -101,7 +101,7 @@ impl Challenge {
         // CVE-2024-56128. librdkafka before 2.6.1 puts its own nonce in front once more.
         let in_front = nonces.strip_suffix(&self.nonces);
         if in_front != Some("") && in_front != Some(&self.client_nonce) {
-            return Err(Rejection::new("the nonce is not that of this exchange"));
+            return Err(Rejection::new("the nonce does not match this exchange"));
         }
         let (hash, keys) = (self.hash, &self.credential);
         let signed = [&self.client_first_bare, &self.server_first, without_proof].join(",");

@@ -7,8 +7,8 @@ use super::{SCRAM_ITERATIONS, random_text};
 use crate::Properties;
 use crate::sasl::{Mechanism, keys};
 
-const FORM: &str = "write SCRAM-SHA-512=[name=alice,password=SECRET], or SCRAM-SHA-256; \
-    iterations=N, salt=BASE64 and saltedpassword=BASE64 may stand there too";
+const FORM: &str = "expected SCRAM-SHA-512=[name=alice,password=SECRET] or the same for \
+    SCRAM-SHA-256; optional fields are iterations=N, salt=BASE64 and saltedpassword=BASE64";
 const FIELDS: [&str; 5] = ["name", "password", "iterations", "salt", "saltedpassword"];
 
 /// The record for `MECHANISM=[name=…,password=…]`. An error quotes nothing of the text.
@@ -31,10 +31,10 @@ pub fn scram_user_record(text: &str) -> Result<Record, String> {
     let salted = match (fields.raw("password"), fields.get("saltedpassword")) {
         (Some(password), None) => hash.salted_password(password, &salt, iterations),
         (None, Some(salted)) if fields.get("salt").is_some() => decoded(salted)?,
-        _ => return Err("give either password, or saltedpassword with its salt".to_owned()),
+        _ => return Err("specify either password, or saltedpassword and salt".to_owned()),
     };
     if salted.len() != hash.output_bytes() {
-        return Err("the saltedpassword is not one of this mechanism".to_owned());
+        return Err("saltedpassword has the wrong length for this mechanism".to_owned());
     }
     let name = fields.raw("name").ok_or(FORM)?;
     let credential = hash.credential(&salted, salt, iterations);

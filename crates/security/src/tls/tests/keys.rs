@@ -50,35 +50,38 @@ fn a_key_that_cannot_be_obeyed_is_refused_with_its_reason() {
         stores::FILE_BYTES_MAX + 1
     ));
     for (keys, words) in [
-        ("keystore.location=", "needs a key"),
+        ("keystore.location=", "requires a private key"),
         ("keystore.location=absent", "cannot read"),
         ("keystore.location=pipe", "not a regular file"),
         ("keystore.location=long", "not a regular file"),
-        ("keystore.location=ext", "neither JKS"),
-        ("keystore.location=cut", "cut short"),
+        ("keystore.location=ext", "not in JKS"),
+        ("keystore.location=cut", "is incomplete"),
         ("keystore.location=ca.crt", "no private key"),
         ("keystore.location=two", "several private keys"),
-        ("keystore.location=mixed", "no certificate belongs"),
+        ("keystore.location=mixed", "no certificate matches"),
         ("keystore.key=x", "set either"),
-        ("keystore.type=PKCS11", "write JKS"),
-        ("truststore.location=", "needs the authority"),
-        ("truststore.location=ca.key", "holds no certificate"),
-        ("client.auth=yes", "write required"),
-        ("enabled.protocols=TLSv1.1", "name TLSv1.3"),
+        ("keystore.type=PKCS11", "must be JKS"),
+        ("truststore.location=", "requires the CA"),
+        ("truststore.location=ca.key", "contains no certificate"),
+        ("client.auth=yes", "must be required"),
+        ("enabled.protocols=TLSv1.1", "must include TLSv1.3"),
         ("enabled.protocols=TLSv1.1,TLSv1.2", ""),
         ("cipher.suites=NULL", "TLS_AES_256_GCM_SHA384"),
         ("provider=BCFIPS", "Java code"),
         (
             "principal.mapping.rules=DEFAULT,RULE:a/b",
-            "rule 2 is neither",
+            "rule 2 must be DEFAULT",
         ),
-        ("principal.mapping.rules=RULE:a/b/X", "rule 1 is neither"),
+        (
+            "principal.mapping.rules=RULE:a/b/X",
+            "rule 1 must be DEFAULT",
+        ),
         ("principal.mapping.rules=RULE:(?!a)/b/", "look-around"),
     ] {
         assert_says(&ServerTls::new("L", &files.keys(keys)), words, keys);
     }
     let keys = files.keys("endpoint.identification.algorithm=ldaps");
-    assert_says(&ClientTls::new(&keys), "write https", "ldaps");
+    assert_says(&ClientTls::new(&keys), "must be https", "ldaps");
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ async fn both_sides_believe_what_their_truststore_vouches_for_and_nothing_else()
     for (name, issuer, extensions, trusted, words) in [
         ("x", "ca", HOST, "ca", ""),
         ("x", "middle", HOST, "ca", ""),
-        ("x", "stranger", HOST, "ca", "unknown authority"),
+        ("x", "stranger", HOST, "ca", "unknown CA"),
         ("x", "namesake", HOST, "ca", "not trusted"),
         ("x", "x", HOST, "ca", "self-signed"),
         ("x", "x", AUTHORITY, "ca", "self-signed"),
@@ -60,7 +60,7 @@ async fn both_sides_believe_what_their_truststore_vouches_for_and_nothing_else()
 
 #[tokio::test]
 async fn the_host_is_an_alternative_name_or_else_the_common_name() {
-    const OTHER: &str = "another host name";
+    const OTHER: &str = "does not match the host name";
     const ADDRESS: &str = "subjectAltName=IP:10.0.0.1";
     let files = Files::new();
     files.issue("bound", "bound", "ca", CONSTRAINED);
@@ -103,8 +103,8 @@ async fn a_certificate_is_of_no_use_without_its_key_or_with_an_endless_chain() {
     };
     let (good, old) = (identity("good"), identity("old"));
     for (chain, owner, words) in [
-        (good.cert.clone(), &old, "a signature is wrong"),
-        (old.cert.clone(), &good, "a signature is wrong"),
+        (good.cert.clone(), &old, "a signature is invalid"),
+        (old.cert.clone(), &good, "a signature is invalid"),
         (vec![good.cert[0].clone(); 10], &good, ""),
         (vec![good.cert[0].clone(); 11], &good, "more than 9"),
         (vec![good.cert[0].clone(); 120], &good, "longer than 32768"),
