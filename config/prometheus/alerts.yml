@@ -1,8 +1,8 @@
-# Alerts for Tarn; docs/metrics.md explains the metrics. Give each cluster a job of its own whose
-# name begins with "tarn".
+# Alert rules for Tarn; docs/metrics.md describes the metrics. Scrape each cluster in its own job,
+# with a name that starts with "tarn".
 #
-# A test runs this file against real faults with a shorter minute. It scales what is written as
-# "5m" or "5 * 60", and nothing else.
+# A test runs these rules against real faults with shortened durations. It scales only durations
+# written like "5m" or "5 * 60".
 groups:
   - name: tarn-mirrors
     rules:
@@ -14,8 +14,9 @@ groups:
           summary: >-
             Mirror {{ $labels.mirror }} cannot reach its source from {{ $labels.instance }}
           description: >-
-            kafka-mirrors.sh --describe says why. If the source is lost, --remove --dry-run says
-            what a failover would lose.
+            Run `tarn mirror status {{ $labels.mirror }}` for the cause. If the source is lost,
+            `tarn mirror failover {{ $labels.mirror }} --all --dry-run` shows what a failover would
+            lose.
 
       - alert: TarnMirrorLagging
         expr: max without (topic) (tarn_mirror_topic_lag_seconds) > 5 * 60
@@ -23,10 +24,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind
+            Mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind its source
           description: >-
-            A failover now would lose that much. --describe --lag shows the topics and any throttle.
-            The first copy of a large topic fires this too.
+            A failover now would lose that much data. `tarn mirror status {{ $labels.mirror }}`
+            shows the lagging topics and any throttle. The initial copy of a large topic also fires
+            this alert.
 
       - alert: TarnMirrorLagUnknown
         expr: |
@@ -36,10 +38,10 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            Mirror {{ $labels.mirror }} does not learn where {{ $value }} partitions end
+            Mirror {{ $labels.mirror }} has unknown lag for {{ $value }} partitions
           description: >-
-            The source is silent, throttles the mirror, or has no leader for them. --describe says
-            which.
+            The source is not responding, is throttling the mirror, or has no leader for these
+            partitions. Run `tarn mirror status {{ $labels.mirror }}` for the cause.
 
       - alert: TarnMirrorPartitionsFailed
         expr: tarn_mirror_partitions{state="FAILED"} > 0
@@ -49,7 +51,8 @@ groups:
           summary: >-
             Mirror {{ $labels.mirror }} has {{ $value }} failed partitions
           description: >-
-            They are not copied. --describe gives the reason and what to do.
+            These partitions are not being mirrored. `tarn mirror status {{ $labels.mirror }}` shows
+            the error and how to fix it.
 
       - alert: TarnMirrorPartitionsStuck
         expr: |
@@ -59,9 +62,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Mirror {{ $labels.mirror }} has partitions that do not reach their state
+            Mirror {{ $labels.mirror }} has partitions stuck in a state transition
           description: >-
-            --describe says what they wait for.
+            Run `tarn mirror status {{ $labels.mirror }}` to see what they are waiting for.
 
       - alert: TarnMirrorPaused
         expr: tarn_mirror_partitions{state="PAUSED"} > 0
@@ -71,36 +74,38 @@ groups:
           summary: >-
             Mirror {{ $labels.mirror }} has {{ $value }} paused partitions
           description: >-
-            They fall behind, and the lag leaves them out. --resume them, or silence this alert.
+            Paused partitions fall behind and are not included in the lag metrics. Resume them with
+            `tarn mirror resume`, or silence this alert.
 
       - alert: TarnMirrorOffsetsSkipped
         expr: time() - tarn_mirror_last_skip_timestamp_seconds < 3600
         labels: {severity: critical}
         annotations:
           summary: >-
-            Mirror {{ $labels.mirror }} has skipped offsets within the last hour
+            Mirror {{ $labels.mirror }} skipped offsets in the last hour
           description: >-
-            The source deleted records before they were copied. --history has the ranges. Raise the
-            retention there.
+            The source deleted records before they were mirrored. `tarn mirror history
+            {{ $labels.mirror }}` lists the offset ranges. Increase retention on the source.
 
       - alert: TarnMirrorOffsetsCut
         expr: time() - tarn_mirror_last_truncation_timestamp_seconds < 3600
         labels: {severity: warning}
         annotations:
           summary: >-
-            Mirror {{ $labels.mirror }} has cut offsets within the last hour
+            Mirror {{ $labels.mirror }} truncated records in the last hour
           description: >-
-            A failback does that, and so does an unclean election at the source. --cut list shows
-            what was kept.
+            This happens in a failback and after an unclean leader election at the source. `tarn
+            mirror truncated list {{ $labels.mirror }}` shows the saved records.
 
       - alert: TarnMirrorSplitBrain
         expr: tarn_mirror_split_brain_partitions > 0
         labels: {severity: critical}
         annotations:
-          summary: The source of mirror {{ $labels.mirror }} accepts writes after the failover
+          summary: >-
+            The source of mirror {{ $labels.mirror }} is still accepting writes after the failover
           description: >-
-            These records are not copied. --describe names the topics. Stop their producers at the
-            source, or move them to this cluster.
+            These records are not mirrored. `tarn mirror status {{ $labels.mirror }}` lists the
+            topics. Stop their producers, or point them at the destination.
 
       - alert: TarnMirrorProblems
         expr: |
@@ -113,7 +118,8 @@ groups:
           summary: >-
             Mirror {{ $labels.mirror }} has {{ $value }} problems of kind {{ $labels.kind }}
           description: >-
-            Topics cannot join, or configs or ACLs do not follow the source. --describe names each.
+            Topics cannot be added, or configs or ACLs are not syncing from the source. `tarn mirror
+            status {{ $labels.mirror }}` lists each problem.
 
       - alert: TarnMirrorGroupSyncFailing
         expr: |
@@ -124,9 +130,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Mirror {{ $labels.mirror }} cannot copy all group offsets
+            Mirror {{ $labels.mirror }} cannot sync all consumer group offsets
           description: >-
-            After a failover consumers would read records again. --describe --groups says why.
+            After a failover, consumers would reprocess records. Run `tarn mirror status
+            {{ $labels.mirror }} --groups` for the cause.
 
       - alert: TarnMirrorGroupsSkipped
         expr: tarn_mirror_skipped_groups > 0
@@ -134,10 +141,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Mirror {{ $labels.mirror }} does not copy the offsets of {{ $value }} groups
+            Mirror {{ $labels.mirror }} is not syncing the offsets of {{ $value }} groups
           description: >-
-            --describe --groups says why; a consumer that runs here is one reason. Name groups that
-            need no copy in mirror.groups.exclude.
+            Run `tarn mirror status {{ $labels.mirror }} --groups` for the cause, such as a consumer
+            that is active on the destination. Add groups that need no sync to
+            mirror.groups.exclude.
 
       - alert: TarnMirrorNotVerified
         expr: |
@@ -151,7 +159,8 @@ groups:
           summary: >-
             Mirror {{ $labels.mirror }} cannot verify {{ $value }} partitions
           description: >-
-            No round has been complete for three days, or since the start. --describe says why.
+            No verification round has completed in three days, or since the broker started. Run
+            `tarn mirror status {{ $labels.mirror }}` for the cause.
 
       - alert: TarnMirrorCopyDiffers
         expr: tarn_mirror_verify_different_partitions > 0
@@ -160,7 +169,7 @@ groups:
           summary: >-
             Mirror {{ $labels.mirror }} differs from its source in {{ $value }} partitions
           description: >-
-            --verify prints the first difference of each.
+            `tarn mirror verify {{ $labels.mirror }}` prints the first difference in each partition.
 
   - name: tarn-nodes
     rules:
@@ -170,9 +179,9 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.instance }} does not answer scrapes
+            {{ $labels.instance }} is not responding to scrapes
           description: >-
-            Look at the process, its log and the network.
+            Check the process, its log and the network.
 
       - alert: TarnNodeNotReady
         expr: tarn_ready == 0
@@ -180,9 +189,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.instance }} runs and does not serve
+            {{ $labels.instance }} is running but not ready
           description: >-
-            /readyz says why.
+            The response of /readyz gives the reason.
 
       - alert: TarnNoQuorumLeader
         expr: tarn_quorum_has_leader == 0
@@ -190,10 +199,10 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.instance }} knows no leader of the metadata quorum
+            {{ $labels.instance }} has no metadata quorum leader
           description: >-
-            Without one there is no election and no failover. A majority of the voters has to run
-            and to reach each other.
+            Leader elections and failovers need an active controller. Check that a majority of the
+            voters are running and can reach each other.
 
       - alert: TarnBrokersFenced
         expr: |
@@ -205,7 +214,7 @@ groups:
           summary: >-
             {{ $value }} brokers are fenced
           description: >-
-            Start them again, or unregister those that are gone for good.
+            Restart them, or unregister the ones that are permanently gone.
 
       - alert: TarnOfflinePartitions
         expr: |
@@ -217,8 +226,8 @@ groups:
           summary: >-
             {{ $value }} partitions have no leader
           description: >-
-            Bring back a broker that was in sync. kafka-topics.sh --describe
-            --unavailable-partitions lists them.
+            Restart a broker that was in the ISR. `kafka-topics.sh --describe
+            --unavailable-partitions` lists the partitions.
 
       - alert: TarnUnderMinIsrPartitions
         expr: tarn_under_min_isr_partitions > 0
@@ -226,9 +235,9 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $value }} partitions of {{ $labels.instance }} refuse acks=all
+            {{ $value }} partitions on {{ $labels.instance }} are below min.insync.replicas
           description: >-
-            Bring their replicas back.
+            They reject writes with acks=all. Bring their replicas back online.
 
       - alert: TarnUnderReplicatedPartitions
         expr: tarn_under_replicated_partitions > 0
@@ -236,9 +245,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $value }} partitions of {{ $labels.instance }} lack replicas in sync
+            {{ $value }} partitions on {{ $labels.instance }} are under-replicated
           description: >-
-            Look for a broker that is down or slow.
+            Check for a broker that is down or slow.
 
       - alert: TarnLogsOffline
         expr: tarn_log_dir_offline > 0 or tarn_offline_replicas > 0
@@ -246,19 +255,19 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.instance }} cannot use a log directory or some of its logs
+            {{ $labels.instance }} has an offline log directory or offline replicas
           description: >-
-            Its log has the first error. Repair the disk and start the node again.
+            Find the first error in the node's log. Repair the disk and restart the node.
 
       - alert: TarnLogDamaged
         expr: tarn_log_scrub_errors_total > 0
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.dir }} of {{ $labels.instance }} holds records that are not what was written
+            {{ $labels.dir }} on {{ $labels.instance }} contains corrupt records
           description: >-
-            The log of the node names them. Restore them from another copy; the alert ends with a
-            restart.
+            The node's log identifies them. Restore them from another copy. The alert clears when
+            the node restarts.
 
       - alert: TarnDiskAlmostFull
         expr: tarn_disk_available_bytes / tarn_disk_size_bytes < 0.1
@@ -266,9 +275,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.dir }} of {{ $labels.instance }} has less than a tenth free
+            {{ $labels.dir }} on {{ $labels.instance }} has less than 10% free space
           description: >-
-            Add space. A mirror topic keeps what its source keeps.
+            Add disk space. A mirror topic retains as much data as its source topic.
 
       - alert: TarnSlowSyncs
         expr: histogram_quantile(0.99, rate(tarn_log_sync_duration_seconds_bucket[5m])) > 1
@@ -276,7 +285,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.dir }} of {{ $labels.instance }} takes over a second for some syncs
+            The p99 fsync latency of {{ $labels.dir }} on {{ $labels.instance }} is above 1 second
           description: >-
             The disk is overloaded or failing.
 
@@ -287,9 +296,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.instance }} takes over a second for some Produce requests
+            The p99 Produce latency of {{ $labels.instance }} is above 1 second
           description: >-
-            Look at the syncs of this broker and of its followers.
+            Check the fsync latency of this broker and its followers.
 
       - alert: TarnRequestErrors
         expr: |
@@ -299,9 +308,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.instance }} keeps answering {{ $labels.api }} with {{ $labels.error }}
+            {{ $labels.instance }} keeps returning {{ $labels.error }} for {{ $labels.api }}
+            requests
           description: >-
-            Look at the log of the node.
+            Check the node's log.
 
       - alert: TarnBudgetRefusals
         expr: rate(tarn_budget_refusals_total[5m]) > 0
@@ -309,9 +319,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.instance }} keeps refusing {{ $labels.budget }} at a limit
+            {{ $labels.instance }} keeps reaching its limit for {{ $labels.budget }}
           description: >-
-            Find the client, or raise the limit (docs/limits.md).
+            Connections, requests or parts of responses are being rejected. Find the client
+            responsible, or raise the limit (docs/limits.md).
 
       - alert: TarnCertificateExpires
         expr: |
@@ -320,15 +331,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            A certificate of {{ $labels.instance }} expires within 14 days, or has expired
+            A certificate on {{ $labels.instance }} has expired or expires within 14 days
           description: >-
-            Replace the key store of that listener or mirror; no restart is needed.
+            Replace the listener's or mirror's keystore. No restart is needed.
 
       - alert: TarnInvariantBroken
         expr: tarn_invariants_broken_total > 0
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.instance }} has found a defect of Tarn
+            {{ $labels.instance }} has detected a bug in Tarn
           description: >-
-            Please report the line of its log that says "an invariant is broken".
+            Please report the line in its log that contains "an invariant is broken".

@@ -21,37 +21,38 @@ struct Quorum {
 #[rustfmt::skip]
 const QUORUM: &[Metric<Quorum>] = &[
     gauge("tarn_controller_active", |quorum| quorum.is_leader.into(),
-        "1 on the node that leads the metadata quorum."),
+        "1 if this node is the active controller (the quorum leader)."),
     gauge("tarn_quorum_has_leader", |quorum| quorum.has_leader.into(),
-        "1 when this node knows a leader of the quorum; 0 also while its own metadata log hangs."),
-    gauge("tarn_quorum_epoch", |quorum| quorum.epoch.into(), "Rises with each election."),
+        "1 if this node knows the quorum leader. Also 0 while its own metadata log is stalled."),
+    gauge("tarn_quorum_epoch", |quorum| quorum.epoch.into(),
+        "Current quorum epoch. It increases with each election."),
     gauge("tarn_quorum_high_watermark", |quorum| quorum.high_watermark.into(),
-        "Committed end of the metadata log."),
-    gauge("tarn_quorum_voters", |quorum| quorum.voters.into(), "Voters of the quorum."),
+        "High watermark of the metadata log."),
+    gauge("tarn_quorum_voters", |quorum| quorum.voters.into(), "Number of voters in the quorum."),
 ];
 
 #[rustfmt::skip]
 const VOTERS: &[Metric<Option<i64>>] = &[
     gauge("tarn_quorum_voter_lag_records", |lag| (*lag).into(),
-        "Committed metadata records that a voter lacks. Only the leader tells it."),
+        "Committed metadata records that a voter has not replicated. Reported only by the leader."),
 ];
 
 #[rustfmt::skip]
 const METADATA: &[Metric<Image>] = &[
     gauge("tarn_metadata_offset", |image| image.offset().into(),
-        "Offset of the newest metadata of this node."),
+        "Latest metadata offset that this node has applied."),
     gauge("tarn_cluster_active_brokers", |image| image.active_brokers().count().into(),
-        "Brokers that may lead partitions."),
+        "Number of unfenced brokers."),
     gauge("tarn_cluster_fenced_brokers",
         |image| image.brokers().values().filter(|broker| broker.fenced).count().into(),
-        "Registered brokers that the controller has fenced."),
+        "Number of fenced brokers."),
     gauge("tarn_cluster_topics", |image| image.topics().len().into(),
-        "Topics, internal ones included."),
+        "Number of topics, including internal topics."),
     gauge("tarn_cluster_partitions", |image| partitions(image).count().into(),
-        "Partitions of all topics."),
+        "Number of partitions across all topics."),
     gauge("tarn_cluster_offline_partitions",
         |image| partitions(image).filter(|p| !p.leader.is_known()).count().into(),
-        "Partitions without a leader."),
+        "Number of partitions without a leader."),
 ];
 
 pub(super) async fn quorum(scrape: &mut Scrape, controller: &Controller, node: NodeId) {

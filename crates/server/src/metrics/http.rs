@@ -113,7 +113,7 @@ async fn metrics(
             let listener = METRICS_LISTENER_NAME;
             tracing::warn!(%peer, listener, suppressed, "authentication failed");
         }
-        let response = line(StatusCode::UNAUTHORIZED, "give user name and password");
+        let response = line(StatusCode::UNAUTHORIZED, "user name and password required");
         return with_header(response, header::WWW_AUTHENTICATE, "Basic realm=\"tarn\"");
     }
     let format = match headers.get(header::ACCEPT).map(HeaderValue::to_str) {
@@ -126,7 +126,10 @@ async fn metrics(
             header::CONTENT_TYPE,
             format.content_type(),
         ),
-        None => line(StatusCode::INTERNAL_SERVER_ERROR, "see the log of the node"),
+        None => line(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "the scrape failed; see the node's log",
+        ),
     }
 }
 

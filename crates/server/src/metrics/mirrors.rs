@@ -11,131 +11,134 @@ use super::scrape::{Metric, Scrape, Value, counter, gauge, histogram, labels, se
 
 #[rustfmt::skip]
 const STATES: &[Metric<usize>] = &[
-    gauge("tarn_mirror_partitions", |count| (*count).into(), "Partitions in each state."),
+    gauge("tarn_mirror_partitions", |count| (*count).into(),
+        "Number of mirror partitions in each state."),
 ];
 
 #[rustfmt::skip]
 const LAGS: &[Metric<Lag>] = &[
     gauge("tarn_mirror_lag_records", |lag| or_nan(lag.records),
-        "Offsets that the source has and this broker lacks."),
+        "Total lag behind the source, in offsets."),
     gauge("tarn_mirror_max_lag_records", |lag| or_nan(lag.records_max),
-        "Offsets that the partition lacks which lacks most."),
-    gauge("tarn_mirror_lag_bytes", |lag| or_nan(lag.bytes), "Bytes that are missing, estimated."),
+        "Largest lag of any partition, in offsets."),
+    gauge("tarn_mirror_lag_bytes", |lag| or_nan(lag.bytes), "Estimated total lag, in bytes."),
     gauge("tarn_mirror_lag_seconds", |lag| or_nan(lag.ms.map(seconds)),
-        "Age of the oldest record that is missing; 0 when none is."),
+        "Age of the oldest record not yet mirrored, which is the current RPO. 0 if caught up."),
 ];
 
 #[rustfmt::skip]
 const TOPICS: &[Metric<Lag>] = &[
     gauge("tarn_mirror_topic_lag_records", |lag| or_nan(lag.records),
-        "Offsets of a topic that are missing."),
+        "Lag of a topic, in offsets."),
     gauge("tarn_mirror_topic_lag_bytes", |lag| or_nan(lag.bytes),
-        "Bytes of a topic that are missing, estimated."),
+        "Estimated lag of a topic, in bytes."),
     gauge("tarn_mirror_topic_lag_seconds", |lag| or_nan(lag.ms.map(seconds)),
-        "Age of the oldest record of a topic that is missing."),
+        "Age of the topic's oldest record not yet mirrored."),
 ];
 
 #[rustfmt::skip]
 const OMITTED: &[Metric<usize>] = &[
     gauge("tarn_mirror_topics_omitted", |count| (*count).into(),
-        "Topics without series of their lag, because of metrics.max.topics."),
+        "Topics without lag series because of metrics.max.topics."),
 ];
 
 #[rustfmt::skip]
 const MIRRORS: &[Metric<MirrorMetrics>] = &[
     gauge("tarn_mirror_lag_unknown_partitions", |m| m.lag_unknown.into(),
-        "Partitions that are MIRRORING and whose end the source does not tell."),
+        "MIRRORING partitions whose source end offset is unknown."),
     gauge("tarn_mirror_throttled_partitions", |m| m.throttled.into(),
-        "Partitions that are behind and wait for a throttle of this cluster."),
+        "Lagging partitions that are held back by a throttle on the destination."),
     gauge("tarn_mirror_missing_topics", |m| m.missing_topics.into(),
-        "Topics that were added and do not exist here yet; the same on every broker."),
+        "Topics that were added but do not exist on the destination yet. Same on every broker."),
     gauge("tarn_mirror_split_brain_partitions", |m| m.split_brain.into(),
-        "Partitions that have failed over and whose log at the source grew in the last 10 min."),
+        "Failed-over partitions whose source log grew in the last 10 minutes."),
     gauge("tarn_mirror_source_reachable", |m| m.source_reachable.into(),
-        "0 when no broker of the source can be talked to. Absent while nothing is to be copied."),
+        "0 if no source broker is reachable. Absent while there is nothing to mirror."),
     gauge("tarn_mirror_last_fetch_age_seconds", |m| m.last_fetch_age_ms.map(seconds).into(),
-        "Longest time since a partition had a good Fetch response."),
+        "Longest time since any partition's last successful Fetch response."),
     counter("tarn_mirror_fetch_responses_total", |m| m.fetch.responses.get().into(),
-        "Fetch responses of the source, empty ones included."),
+        "Fetch responses received from the source, including empty ones."),
     counter("tarn_mirror_fetch_errors_total", |m| m.fetch.errors.get().into(),
-        "Times that a fetcher lost its connection or got none."),
+        "Times that a fetcher failed to connect or lost its connection."),
     counter("tarn_mirror_copied_bytes_total", |m| m.fetch.bytes.get().into(),
-        "Bytes of batches that were copied from the source."),
+        "Bytes of record batches mirrored from the source."),
     counter("tarn_mirror_skipped_offsets_total", |m| m.fetch.skipped.offsets.get().into(),
-        "Offsets that the source had deleted before they were copied."),
+        "Offsets that the source deleted before they were mirrored."),
     gauge("tarn_mirror_last_skip_timestamp_seconds",
-        |m| m.fetch.skipped.last_ms().map(seconds).into(), "When offsets were last skipped."),
+        |m| m.fetch.skipped.last_ms().map(seconds).into(), "Time when offsets were last skipped."),
     counter("tarn_mirror_truncated_offsets_total", |m| m.fetch.truncated.offsets.get().into(),
-        "Offsets that were cut here: by a failback, or after an unclean election at the source."),
+        "Offsets truncated on the destination by a failback or an unclean election at the source."),
     gauge("tarn_mirror_last_truncation_timestamp_seconds",
-        |m| m.fetch.truncated.last_ms().map(seconds).into(), "When offsets were last cut."),
+        |m| m.fetch.truncated.last_ms().map(seconds).into(), "Time of the last truncation."),
     counter("tarn_mirror_full_copies_total", |m| m.fetch.full_copies.get().into(),
-        "Cuts that left nothing of a partition, so that all of it is copied again."),
+        "Truncations that emptied a partition, so that it is mirrored again in full."),
     histogram("tarn_mirror_refresh_duration_seconds", |m| (&m.refresh.durations).into(),
-        "Time of each refresh of topics, configs and ACLs."),
+        "Duration of each refresh of topics, configs and ACLs."),
     counter("tarn_mirror_topic_metadata_refresh_errors_total",
         |m| m.refresh.metadata_errors.get().into(),
-        "Refreshes that could not ask the source, or not about every topic."),
+        "Refreshes that failed to get source metadata for some or all topics."),
     counter("tarn_mirror_topic_config_sync_errors_total", |m| m.refresh.config_errors.get().into(),
-        "Refreshes in which the configs of a topic did not follow the source."),
+        "Refreshes that failed to sync a topic's configs."),
     counter("tarn_mirror_acl_sync_errors_total", |m| m.refresh.acl_errors.get().into(),
-        "Refreshes in which an ACL did not follow the source."),
+        "Refreshes that failed to sync an ACL."),
     gauge("tarn_mirror_tls_certificate_expiry_timestamp_seconds",
         |m| m.certificate_expires_at_secs.into(),
-        "When the client certificate of the newest connection to the source expires."),
+        "Expiry time of the client certificate on the newest source connection."),
 ];
 
 #[rustfmt::skip]
 const PROBLEMS: &[Metric<usize>] = &[
     gauge("tarn_mirror_problems", |count| (*count).into(),
-        "What the refresh cannot do now, by the kinds of --describe: refresh, topic, configs, \
-         join, quota, acl. Kind repair counts compacted partitions that await repair."),
+        "Current problems by kind: refresh, topic, configs, join, quota, acl, and repair \
+         (compacted partitions that are waiting for repair)."),
 ];
 
 #[rustfmt::skip]
 const GROUPS: &[Metric<GroupSyncStats>] = &[
     counter("tarn_mirror_group_syncs_total", |g| g.rounds.into(),
-        "Rounds of the sync of group offsets."),
+        "Consumer group offset sync rounds."),
     counter("tarn_mirror_consumer_group_offset_sync_errors_total", |g| g.failed_rounds.into(),
-        "Rounds of the group sync that were not complete."),
+        "Group offset sync rounds that were incomplete."),
     gauge("tarn_mirror_group_sync_failing", |g| g.is_failing.into(),
-        "1 when the last round was not complete."),
+        "1 if the last group offset sync was incomplete."),
     counter("tarn_mirror_group_offsets_written_total", |g| g.offsets_written.into(),
-        "Group offsets that the rounds wrote here."),
-    gauge("tarn_mirror_groups", |g| g.groups.into(), "Groups of the last round."),
+        "Group offsets written to the destination by the sync."),
+    gauge("tarn_mirror_groups", |g| g.groups.into(), "Number of groups in the last sync."),
     gauge("tarn_mirror_skipped_groups", |g| g.skipped_groups.into(),
-        "Groups that the last round skipped; --describe --groups says why."),
+        "Groups that the last sync skipped. tarn mirror status --groups shows why."),
     gauge("tarn_mirror_group_offsets_held_back", |g| g.offsets_held_back.into(),
-        "Group offsets that the last round left below those of the source."),
+        "Group offsets that the last sync held below the source's committed offset."),
     gauge("tarn_mirror_last_group_sync_duration_seconds", |g| seconds(g.last_round_ms).into(),
-        "Time that the last round took."),
+        "Duration of the last group offset sync."),
     gauge("tarn_mirror_last_group_sync_timestamp_seconds",
-        |g| g.last_complete_ms.map(seconds).into(), "When the last complete round ended."),
+        |g| g.last_complete_ms.map(seconds).into(), "End time of the last complete group offset \
+            sync."),
 ];
 
 #[rustfmt::skip]
 const VERIFY: &[Metric<Verification>] = &[
     counter("tarn_mirror_verify_rounds_total", |v| v.rounds_total.into(),
-        "Rounds of continuous verification."),
+        "Continuous verification rounds."),
     counter("tarn_mirror_verified_bytes_total", |v| v.bytes_total.into(),
-        "Bytes that it found equal to the source."),
+        "Bytes that continuous verification found identical to the source."),
     gauge("tarn_mirror_verify_different_partitions", |v| v.different_partitions.into(),
         "Partitions that are known to differ from the source."),
     gauge("tarn_mirror_verify_incomplete_partitions", |v| v.incomplete_partitions.into(),
-        "Partitions that the last round could not compare."),
+        "Partitions that the last verification round could not compare."),
     gauge("tarn_mirror_last_verified_timestamp_seconds", |v| v.last_equal_ms.map(seconds).into(),
-        "When the last round ended that found every partition equal."),
+        "End time of the last round in which every partition matched."),
 ];
 
 #[rustfmt::skip]
 const BROKER: &[Metric<MirroringMetrics>] = &[
     counter("tarn_mirror_epoch_bumps_total", |all| all.epoch_bumps.into(),
-        "Requests for a higher leader epoch of a partition that the controller took."),
+        "Leader epoch bump requests that the controller accepted."),
     counter("tarn_mirror_dropped_events_total", |all| all.dropped_events.into(),
-        "Events that --history lacks because its queue was full."),
+        "Events dropped from the mirror history because its queue was full."),
     gauge("tarn_mirror_kept_cuts", |all| all.kept_cuts.into(),
-        "Cuts that are kept on this broker; --cut list shows them."),
-    gauge("tarn_mirror_kept_cut_bytes", |all| all.kept_cut_bytes.into(), "Bytes of those cuts."),
+        "Saved truncations on this broker. tarn mirror truncated list shows them."),
+    gauge("tarn_mirror_kept_cut_bytes", |all| all.kept_cut_bytes.into(),
+        "Size of the saved truncated records on this broker."),
 ];
 
 /// An unknown lag is not left out: a sum over brokers would then take it for 0.

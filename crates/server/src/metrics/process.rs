@@ -15,30 +15,30 @@ const TICKS_PER_SECOND: f64 = 100.0;
 
 #[rustfmt::skip]
 const INFO: &[Metric<()>] = &[
-    gauge("tarn_node_info", |()| true.into(), "Always 1; the labels say which node this is."),
+    gauge("tarn_node_info", |()| true.into(), "Always 1. The labels identify the node."),
 ];
 
 #[rustfmt::skip]
 const NODE: &[Metric<Monitored>] = &[
-    gauge("tarn_ready", |node| node.readiness().is_ok().into(), "1 when /readyz answers 200."),
+    gauge("tarn_ready", |node| node.readiness().is_ok().into(), "1 if /readyz returns 200."),
     counter("tarn_invariants_broken_total", |_| tarn_log::invariants_broken().into(),
-        "Checks of invariants that failed. Each is a defect of Tarn."),
+        "Failed internal invariant checks. Each one is a bug in Tarn."),
     gauge("process_start_time_seconds", |node| seconds(node.started_ms).into(),
-        "When the node was started."),
+        "Start time of the node."),
     counter("process_cpu_seconds_total", |_| processor_seconds().into(),
-        "Processor time, of user and system."),
-    gauge("process_resident_memory_bytes", |_| resident_bytes().into(), "Resident memory."),
-    gauge("process_open_fds", |_| open_descriptors().into(), "Open files and sockets."),
+        "User and system CPU time."),
+    gauge("process_resident_memory_bytes", |_| resident_bytes().into(), "Resident memory size."),
+    gauge("process_open_fds", |_| open_descriptors().into(), "Number of open file descriptors."),
     gauge("process_max_fds", |_| getrlimit(Resource::Nofile).current.into(),
-        "Limit of open files and sockets."),
+        "Maximum number of open file descriptors."),
 ];
 
 #[rustfmt::skip]
 const TLS: &[Metric<Handshake>] = &[
     gauge("tarn_tls_certificate_expiry_timestamp_seconds", |own| own.tls.expires_at_secs().into(),
-        "When the first certificate of the chain that a listener shows now expires."),
+        "Earliest expiry time in the certificate chain that a listener presents."),
     counter("tarn_tls_failed_handshakes_total", |own| own.failures.get().into(),
-        "TLS handshakes that a caller began and that failed."),
+        "Inbound TLS handshakes that failed."),
 ];
 
 pub(super) fn collect(scrape: &mut Scrape, monitored: &Monitored) {

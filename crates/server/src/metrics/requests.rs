@@ -89,49 +89,49 @@ pub(crate) struct Traffic {
 #[rustfmt::skip]
 const APIS: &[Metric<ApiCounters>] = &[
     counter("tarn_requests_total", |api| api.durations.count().into(),
-        "Requests that have ended, those of other nodes included, those of logins not."),
+        "Completed requests, including those from other nodes and excluding SASL authentication."),
     histogram("tarn_request_duration_seconds", |api| (&api.durations).into(),
-        "Time from the last byte of a request until its response is ready. It includes the wait \
-         for disks and replicas, and that of a Fetch for records."),
+        "Time from the last byte of a request until its response is ready. Includes waiting for \
+         disks, for replicas and, in a Fetch, for records."),
     counter("tarn_request_bytes_total", |api| api.request_bytes.get().into(),
-        "Bytes of requests."),
+        "Request bytes received."),
     counter("tarn_response_bytes_total", |api| api.response_bytes.get().into(),
-        "Bytes of responses."),
+        "Response bytes sent."),
 ];
 
 #[rustfmt::skip]
 const ERRORS: &[Metric<Counter>] = &[
     counter("tarn_request_errors_total", |count| count.into(),
-        "Responses that tell this error, as a whole or for any of their parts."),
+        "Responses that contain this error, at the top level or in any entry."),
 ];
 
 #[rustfmt::skip]
 const NODE: &[Metric<Traffic>] = &[
     counter("tarn_requests_unanswered_total", |t| t.counters.unanswered.get().into(),
-        "Requests that closed their connection: malformed, unsupported, or refused with acks=0."),
+        "Requests that closed their connection: malformed, unsupported, or rejected with acks=0."),
     counter("tarn_failed_logins_total", |t| t.counters.failed_logins.get().into(),
-        "SASL logins that failed."),
+        "Failed SASL authentications."),
     gauge("tarn_connections_limit", |t| t.connections.total_max().into(),
-        "Most connections: max.connections, or what the limit of open files leaves."),
+        "Connection limit: max.connections, or fewer if the open file limit requires it."),
 ];
 
 #[rustfmt::skip]
 const LISTENERS: &[Metric<usize>] = &[
-    gauge("tarn_connections", |open| (*open).into(), "Open connections."),
+    gauge("tarn_connections", |open| (*open).into(), "Number of open connections."),
 ];
 
 #[rustfmt::skip]
 const BUDGETS: &[Metric<ByteBudget>] = &[
     gauge("tarn_budget_used_bytes", |budget| budget.used_bytes().into(),
-        "Memory that large requests or responses hold."),
+        "Memory held by large requests or responses."),
     gauge("tarn_budget_limit_bytes", |budget| budget.limit_bytes().into(),
-        "queued.max.request.bytes or queued.max.response.bytes, as in force."),
+        "Effective queued.max.request.bytes or queued.max.response.bytes."),
 ];
 
 #[rustfmt::skip]
 const REFUSALS: &[Metric<Counter>] = &[
     counter("tarn_budget_refusals_total", |count| count.into(),
-        "Connections, requests or parts of responses that were refused at a limit."),
+        "Connections, requests or parts of responses rejected because a limit was reached."),
 ];
 
 impl Traffic {

@@ -28,29 +28,30 @@ struct Replicas {
 
 #[rustfmt::skip]
 const REPLICAS: &[Metric<Replicas>] = &[
-    gauge("tarn_replicas", |r| r.open.into(), "Replicas on this broker."),
+    gauge("tarn_replicas", |r| r.open.into(), "Number of replicas on this broker."),
     gauge("tarn_offline_replicas", |r| r.unopened.into(),
-        "Replicas of this broker whose log could not be opened."),
+        "Replicas on this broker whose log could not be opened."),
     gauge("tarn_leader_partitions", |r| r.led.into(), "Partitions that this broker leads."),
     gauge("tarn_under_replicated_partitions", |r| r.under_replicated.into(),
-        "Partitions led here with fewer replicas in sync than they should have. Replicas that a \
-         reassignment adds are not missed."),
+        "Under-replicated partitions that this broker leads. Replicas being added by a \
+         reassignment do not count as missing."),
     gauge("tarn_under_min_isr_partitions", |r| r.under_min_isr.into(),
-        "Partitions led here that refuse acks=all: fewer than min.insync.replicas are in sync."),
+        "Partitions that this broker leads whose ISR is below min.insync.replicas. They reject \
+         acks=all."),
     gauge("tarn_log_topics_omitted", |r| r.topics_omitted.into(),
-        "Topics without a series of their size, because of metrics.max.topics."),
+        "Topics without a size series because of metrics.max.topics."),
 ];
 
 #[rustfmt::skip]
 const TOPICS: &[Metric<u64>] = &[
     gauge("tarn_log_topic_size_bytes", |bytes| (*bytes).into(),
-        "Bytes of the segments of a topic on this broker; the largest topics."),
+        "Size of a topic's segments on this broker. Only the largest topics are reported."),
 ];
 
 #[rustfmt::skip]
 const CONFIGURED_DIRS: &[Metric<bool>] = &[
     gauge("tarn_log_dir_offline", |offline| (*offline).into(),
-        "1 when a directory of log.dirs has failed, or could not be opened at the start."),
+        "1 if a log directory has failed or could not be opened at startup."),
 ];
 
 struct Dir {
@@ -64,25 +65,25 @@ struct Dir {
 const DIRS: &[Metric<Dir>] = &[
     gauge("tarn_log_dir_stalled",
         |dir| (dir.state.responsiveness() == Responsiveness::Stalled).into(),
-        "1 while the disk is so late that new work on it is refused."),
-    gauge("tarn_log_size_bytes", |dir| dir.bytes.into(), "Bytes of all segments."),
-    gauge("tarn_log_segments", |dir| dir.segments.into(), "Segments."),
+        "1 while the disk is not responding and new operations on it are rejected."),
+    gauge("tarn_log_size_bytes", |dir| dir.bytes.into(), "Total size of all log segments."),
+    gauge("tarn_log_segments", |dir| dir.segments.into(), "Number of log segments."),
     gauge("tarn_log_unsynced_bytes", |dir| dir.unsynced_bytes.into(),
-        "Bytes that were appended and whose sync has not begun."),
+        "Appended bytes whose flush has not started."),
     histogram("tarn_log_sync_duration_seconds", |dir| (&dir.state.counters().syncs).into(),
-        "Time of each fdatasync of a partition's file, and of each syncfs."),
+        "Duration of each fdatasync of a partition file, and of each syncfs."),
     counter("tarn_log_no_space_errors_total", |dir| dir.state.counters().no_space.get().into(),
-        "Writes that found the disk full."),
+        "Writes that failed because the disk was full."),
     counter("tarn_log_scrub_errors_total", |dir| dir.state.counters().damaged.get().into(),
-        "Damaged places that the scrub has met; each pass counts them again."),
+        "Corrupt locations found by the log scrubber. Each pass counts them again."),
 ];
 
 #[rustfmt::skip]
 const SPACES: &[Metric<StatVfs>] = &[
     gauge("tarn_disk_size_bytes", |fs| fs.f_blocks.saturating_mul(fs.f_frsize).into(),
-        "Size of the file system of a log or metadata directory."),
+        "Size of the file system that holds a log or metadata directory."),
     gauge("tarn_disk_available_bytes", |fs| fs.f_bavail.saturating_mul(fs.f_frsize).into(),
-        "What is left of it."),
+        "Available space on the file system of a log or metadata directory."),
 ];
 
 fn dir_label(path: &Path) -> Labels {
