@@ -19,7 +19,7 @@ an_empty_directory_named     port-open-s                  max 0.1
 bad_handshakes_are_rejected  rejected-handshake-cpu-s     max 0.001
 floods_of_records            tls-flood-bystander-p99-s    max 0.1
 GOALS
-) || { echo "No goal matches the filter." >&2; exit 2; }
+) || { echo "No timing matches the filter." >&2; exit 2; }
 
 [ -n "${TARN_BIN:-}" ] || cargo build --release -q -p tarn-cli
 export TARN_BIN=${TARN_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/tarn}

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Measures Tarn beside a real Kafka and beside MirrorMaker 2 and builds docs/performance.md from the figures.
-#   bin/bench.sh SCENARIO|GOAL…|all [--against kafka,mm2|none] [--rounds N] [--json FILE] [--force] [--again] [--profile] [--scale F]
-#   bin/bench.sh list              what there is;  bin/bench.sh report: only builds the report;  bin/bench.sh settings: tries the rivals' settings;
-#   bin/bench.sh recovery [FILTER] timing goals of the recovery commands and TLS limits, which have no peer
-#   bin/bench.sh --help            every option
-# Run it on a machine that does nothing else. Needs Rust, a C compiler, a JDK of version 17 or newer and Maven; as root it can raise the limit of
-# open files that goals with thousands of partitions want. What is measured and how: docs/performance.md.
+# Benchmarks Tarn against Apache Kafka and MirrorMaker 2, and regenerates docs/performance.md.
+#   bin/bench.sh SCENARIO...|all [OPTIONS]   run scenarios; --help lists the options
+#   bin/bench.sh list                        list the scenarios
+#   bin/bench.sh report                      only regenerate the page
+#   bin/bench.sh settings [SCENARIO...]      compare default and tuned configs of Kafka and MirrorMaker 2
+#   bin/bench.sh recovery [FILTER]           check timings of the recovery commands and TLS limits
+# Run it on an otherwise idle machine. Requirements and method: docs/benchmarking.md.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -34,7 +34,7 @@ esac
 export TARN_BIN=${TARN_BIN:-$target/release/tarn}
 
 # A fault in a mapped file reads ahead as much as the block device is set to. Where that is megabytes, each of Kafka's thousands of mapped, empty
-# indexes fills the memory with zeros, and goals with many partitions measure that. So the run has what Linux sets by itself, and the old value
+# indexes fills the memory with zeros, and scenarios with many partitions measure that. So the run has what Linux sets by itself, and the old value
 # comes back at the end; the report shows the value of each run.
 readahead=/sys/class/bdi/$(stat -c '%Hd:%Ld' "${TMPDIR:-/tmp}" 2>/dev/null)/read_ahead_kb
 readahead_before=$(cat "$readahead" 2>/dev/null || true)
@@ -42,11 +42,11 @@ if [ "${readahead_before:-0}" -gt 128 ] && echo 128 2>/dev/null > "$readahead"; 
   trap 'echo "$readahead_before" > "$readahead"' EXIT
   trap 'exit 130' INT TERM
 elif [ "${readahead_before:-0}" -gt 128 ]; then
-  echo "bench: the disk reads $readahead_before KiB ahead, and this could not be set to 128: goals with thousands of partitions show that" >&2
+  echo "bench: the disk reads $readahead_before KiB ahead, and this could not be set to 128: scenarios with thousands of partitions will be distorted" >&2
 fi
 
 # Loopback has no congestion; where BBR is the default it paces loopback with timers all the same, 0.2 processor seconds for each GB sent, on both
-# sides alike. So everything runs in a network namespace of its own with reno. The WAN link (X8) makes namespaces of its own in it. The second address
+# sides alike. So everything runs in a network namespace of its own with reno. The WAN link makes namespaces of its own in it. The second address
 # is for librdkafka, which looks up no address at all where a machine has none but 127.0.0.1.
 if [ "$(id -u)" = 0 ] && command -v ip >/dev/null && unshare --net true 2>/dev/null; then
   unshare --net -- bash -c 'ip link set lo up && ip addr add 192.0.2.1/32 dev lo && echo reno > /proc/sys/net/ipv4/tcp_congestion_control && exec "$@"' bench "$target/release/tarn-bench" "$@"

@@ -1,10 +1,8 @@
 //! The table of goals: each goal of the broker and of the mirror, its cases, what is counted, and
-//! which figure is the target and which the moonshot.
+//! which figure is the target and which the stretch target.
 //!
 //! A verdict is always computed from this table and the measured figures. Not here: how anything is
 //! measured (`scenarios`).
-
-use crate::scenario::Side;
 
 /// What is counted, with its unit. Scenarios and this table use the same words, so that figures
 /// find their goal.
@@ -70,6 +68,23 @@ pub enum Better {
     More,
 }
 
+impl Better {
+    /// The direction of one of [`measure`]: rates are maximized, costs and times minimized.
+    #[must_use]
+    pub fn of(measure: &str) -> Self {
+        use self::measure::*;
+        match measure {
+            MB_PER_S
+            | GB_PER_S
+            | DISK_MB_PER_S
+            | REQUESTS_SERVED_PER_S
+            | HANDSHAKES_PER_PROCESSOR_S
+            | PERCENT_OF_LINK => Self::More,
+            _ => Self::Less,
+        }
+    }
+}
+
 /// What has to hold for a figure. Everything given must hold.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Bound {
@@ -89,25 +104,19 @@ pub struct Case {
     pub name: &'static str,
     /// One of [`measure`].
     pub measure: &'static str,
-    /// Which way is better.
-    pub better: Better,
     /// What must be shown.
     pub target: Bound,
     /// What to try for.
-    pub moonshot: Bound,
+    pub stretch: Bound,
 }
 
 /// One goal: what shall be shown of the broker or of the mirror.
 #[derive(Clone, Debug)]
 pub struct Goal {
-    /// "P1".
+    /// The key of its samples in the stored results: "P1".
     pub id: &'static str,
-    /// What the goal is about, for the report.
+    /// Its name in the output.
     pub title: &'static str,
-    /// Whom it is measured against; `None`: targets are absolute.
-    pub rival: Option<Side>,
-    /// Target and moonshot in words, as agreed.
-    pub wanted: (&'static str, &'static str),
     /// The figures with targets. Figures that have none are shown beside them.
     pub cases: Vec<Case>,
 }
@@ -119,21 +128,21 @@ pub enum Verdict {
     NotMeasured,
     /// The target was not reached.
     Missed,
-    /// The target was reached, the moonshot was not.
+    /// The target was reached, the stretch target was not.
     Met,
-    /// The moonshot was reached.
-    Moonshot,
+    /// The stretch was reached.
+    Stretch,
 }
 
 impl Verdict {
-    /// How the report says it.
+    /// How the output says it.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
             Self::NotMeasured => "not measured",
-            Self::Missed => "**missed**",
+            Self::Missed => "missed",
             Self::Met => "met",
-            Self::Moonshot => "moonshot",
+            Self::Stretch => "met (stretch)",
         }
     }
 }
@@ -214,24 +223,14 @@ impl Case {
         let Some(own) = own else {
             return Verdict::NotMeasured;
         };
-        let holds = |bound: &Bound| bound.holds(self.better, own, rival, other);
-        match (holds(&self.target), holds(&self.moonshot)) {
+        let holds = |bound: &Bound| bound.holds(Better::of(self.measure), own, rival, other);
+        match (holds(&self.target), holds(&self.stretch)) {
             (None, _) => Verdict::NotMeasured,
             (Some(false), _) => Verdict::Missed,
-            (Some(true), Some(true)) => Verdict::Moonshot,
+            (Some(true), Some(true)) => Verdict::Stretch,
             (Some(true), _) => Verdict::Met,
         }
     }
-}
-
-/// The verdict on a goal from those on its cases: one missed case loses the goal, and a goal with
-/// an unmeasured case has no good verdict.
-#[must_use]
-pub fn of_goal(cases: &[Verdict]) -> Verdict {
-    if cases.contains(&Verdict::Missed) {
-        return Verdict::Missed;
-    }
-    cases.iter().copied().min().unwrap_or(Verdict::NotMeasured)
 }
 
 /// The goal called `id`.
@@ -250,37 +249,17 @@ pub fn all() -> Vec<Goal> {
     goals
 }
 
-fn less(name: &'static str, measure: &'static str, target: Bound, moonshot: Bound) -> Case {
+fn case(name: &'static str, measure: &'static str, target: Bound, stretch: Bound) -> Case {
     Case {
         name,
         measure,
-        better: Better::Less,
         target,
-        moonshot,
+        stretch,
     }
 }
 
-fn more(name: &'static str, measure: &'static str, target: Bound, moonshot: Bound) -> Case {
-    Case {
-        better: Better::More,
-        ..less(name, measure, target, moonshot)
-    }
-}
-
-fn goal(
-    id: &'static str,
-    rival: Option<Side>,
-    title: &'static str,
-    wanted: (&'static str, &'static str),
-    cases: Vec<Case>,
-) -> Goal {
-    Goal {
-        id,
-        title,
-        rival,
-        wanted,
-        cases,
-    }
+fn goal(id: &'static str, title: &'static str, cases: Vec<Case>) -> Goal {
+    Goal { id, title, cases }
 }
 
 fn broker_goals() -> Vec<Goal> {
@@ -292,7 +271,6 @@ fn broker_goals() -> Vec<Goal> {
 
 fn broker_throughput_goals() -> Vec<Goal> {
     use measure::*;
-    let kafka = Some(Side::Kafka);
     let ratio = Bound::ratio;
     let disk_bound = Bound {
         or_share_of: Some((DISK_MB_PER_S, 0.95)),
@@ -301,17 +279,13 @@ fn broker_throughput_goals() -> Vec<Goal> {
     vec![
         goal(
             "P1",
-            kafka,
-            "broker processor time per GB produced, 1 KB records, 256 KiB batches",
-            ("≥ 5× less", "8×"),
-            vec![less("", PROCESSOR_S_PER_GB, ratio(5.0), ratio(8.0))],
+            "Produce CPU, large batches",
+            vec![case("", PROCESSOR_S_PER_GB, ratio(5.0), ratio(8.0))],
         ),
         goal(
             "P2",
-            kafka,
-            "broker processor time per 1,000 small requests, 50 connections",
-            ("≥ 4× less", "8×"),
-            vec![less(
+            "Produce CPU, small requests",
+            vec![case(
                 "",
                 PROCESSOR_S_PER_1000_REQUESTS,
                 ratio(4.0),
@@ -320,40 +294,30 @@ fn broker_throughput_goals() -> Vec<Goal> {
         ),
         goal(
             "P3",
-            kafka,
-            "broker processor time per GB consumed, cached",
-            ("≥ 4× less", "8×"),
-            vec![less("", PROCESSOR_S_PER_GB, ratio(4.0), ratio(8.0))],
+            "Consume CPU",
+            vec![case("", PROCESSOR_S_PER_GB, ratio(4.0), ratio(8.0))],
         ),
         goal(
             "P4",
-            kafka,
-            "produced with our generator",
-            ("≥ 2×", "2.4× or the measured disk bound"),
-            vec![more("", MB_PER_S, ratio(2.0), disk_bound)],
+            "Produce throughput",
+            vec![case("", MB_PER_S, ratio(2.0), disk_bound)],
         ),
         goal(
             "P6",
-            kafka,
-            "produce p99 at 20 MB/s, 50 keyed producers",
-            ("≤ 1/3", "1/5"),
-            vec![less("", P99_MS, ratio(3.0), ratio(5.0))],
+            "Keyed produce latency",
+            vec![case("", P99_MS, ratio(3.0), ratio(5.0))],
         ),
         goal(
             "P7",
-            kafka,
-            "end to end p99 at 1,000 records/s",
-            ("≤ 1/4", "≤ 1 ms"),
-            vec![less("", P99_MS, ratio(4.0), Bound::absolute(1.0))],
+            "End-to-end latency",
+            vec![case("", P99_MS, ratio(4.0), Bound::absolute(1.0))],
         ),
         goal(
             "P8",
-            kafka,
-            "fsync before the acknowledgement, against Kafka without fsync",
-            ("throughput ≥ 1×, p99 ≤ 1×", "2×, 1/2"),
+            "Durable produce",
             vec![
-                more("throughput", MB_PER_S, ratio(1.0), ratio(2.0)),
-                less("latency", P99_MS, ratio(1.0), ratio(2.0)),
+                case("throughput", MB_PER_S, ratio(1.0), ratio(2.0)),
+                case("latency", P99_MS, ratio(1.0), ratio(2.0)),
             ],
         ),
     ]
@@ -361,45 +325,36 @@ fn broker_throughput_goals() -> Vec<Goal> {
 
 fn broker_scale_goals() -> Vec<Goal> {
     use measure::*;
-    let kafka = Some(Side::Kafka);
     let (ratio, absolute) = (Bound::ratio, Bound::absolute);
     vec![
         goal(
             "P9",
-            kafka,
-            "resident memory, idle and under load",
-            ("≥ 12× / ≥ 6× less", "20× / 10×"),
+            "Resident memory",
             vec![
-                less("idle", MIB, ratio(12.0), ratio(20.0)),
-                less("under load", MIB, ratio(6.0), ratio(10.0)),
+                case("idle", MIB, ratio(12.0), ratio(20.0)),
+                case("under load", MIB, ratio(6.0), ratio(10.0)),
             ],
         ),
         goal(
             "P10",
-            kafka,
-            "start to the first accepted produce",
-            ("≥ 30× faster", "80×"),
-            vec![less("", SECONDS, ratio(30.0), ratio(80.0))],
+            "Startup",
+            vec![case("", SECONDS, ratio(30.0), ratio(80.0))],
         ),
         goal(
             "P11",
-            kafka,
-            "restart after kill -9",
-            ("≥ 10× faster", "30×"),
+            "Restart after SIGKILL",
             vec![
-                less("3 GB in 8 partitions", SECONDS, ratio(10.0), ratio(30.0)),
-                less("3,000 partitions", SECONDS, ratio(10.0), ratio(30.0)),
+                case("3 GB in 8 partitions", SECONDS, ratio(10.0), ratio(30.0)),
+                case("3,000 partitions", SECONDS, ratio(10.0), ratio(30.0)),
             ],
         ),
         goal(
             "P12",
-            kafka,
-            "10,000 partitions: create, idle, memory for each",
-            ("≤ 3 s; ≤ 0.5 % of a core; ≤ 50 KiB", "1 s; 0.1 %; 20 KiB"),
+            "Many partitions",
             vec![
-                less("create", SECONDS, absolute(3.0), absolute(1.0)),
-                less("idle", PERCENT_OF_A_CORE, absolute(0.5), absolute(0.1)),
-                less("memory", KIB_PER_PARTITION, absolute(50.0), absolute(20.0)),
+                case("create", SECONDS, absolute(3.0), absolute(1.0)),
+                case("idle", PERCENT_OF_A_CORE, absolute(0.5), absolute(0.1)),
+                case("memory", KIB_PER_PARTITION, absolute(50.0), absolute(20.0)),
             ],
         ),
     ]
@@ -407,113 +362,87 @@ fn broker_scale_goals() -> Vec<Goal> {
 
 fn stock_client_goals() -> Vec<Goal> {
     use measure::*;
-    let kafka = Some(Side::Kafka);
     let ratio = Bound::ratio;
     vec![
         goal(
             "P13",
-            kafka,
-            "Kafka's own producer tool at its defaults, each broker with its own",
-            ("processor time ≥ 4× less, p99 ≤ 1/3", "6×, 1/5"),
+            "Stock producer",
             vec![
-                less("", PROCESSOR_S_PER_GB, ratio(4.0), ratio(6.0)),
-                less("", P99_MS, ratio(3.0), ratio(5.0)),
+                case("", PROCESSOR_S_PER_GB, ratio(4.0), ratio(6.0)),
+                case("", P99_MS, ratio(3.0), ratio(5.0)),
             ],
         ),
         goal(
             "P14",
-            kafka,
-            "Kafka's own consumer tool at its defaults, each broker with its own",
-            ("processor time ≥ 4× less", "6×"),
-            vec![less("", PROCESSOR_S_PER_GB, ratio(4.0), ratio(6.0))],
+            "Stock consumer",
+            vec![case("", PROCESSOR_S_PER_GB, ratio(4.0), ratio(6.0))],
         ),
     ]
 }
 
 fn tls_goals() -> Vec<Goal> {
     use measure::*;
-    let (kafka, ratio) = (Some(Side::Kafka), Bound::ratio);
+    let ratio = Bound::ratio;
     vec![
         goal(
             "S1",
-            kafka,
-            "processor time per GB produced over TLS, Kafka's own tool",
-            ("≥ 2.5× less", "4×"),
-            vec![less("", PROCESSOR_S_PER_GB, ratio(2.5), ratio(4.0))],
+            "Stock producer over TLS",
+            vec![case("", PROCESSOR_S_PER_GB, ratio(2.5), ratio(4.0))],
         ),
         goal(
             "S2",
-            kafka,
-            "processor time per GB consumed over TLS, Kafka's own tool",
-            ("≥ 2× less", "4×"),
-            vec![less("", PROCESSOR_S_PER_GB, ratio(2.0), ratio(4.0))],
+            "Stock consumer over TLS",
+            vec![case("", PROCESSOR_S_PER_GB, ratio(2.0), ratio(4.0))],
         ),
         goal(
             "S3",
-            kafka,
-            "full TLS handshakes per processor second",
-            ("≥ 3×", "6×"),
-            vec![more("", HANDSHAKES_PER_PROCESSOR_S, ratio(3.0), ratio(6.0))],
+            "TLS handshakes",
+            vec![case("", HANDSHAKES_PER_PROCESSOR_S, ratio(3.0), ratio(6.0))],
         ),
         goal(
             "S4",
-            Some(Side::Mm2),
-            "processor time per GB mirrored over TLS, whole destination side",
-            ("≥ 6× less", "10×"),
-            vec![less("", PROCESSOR_S_PER_GB, ratio(6.0), ratio(10.0))],
+            "Mirroring over TLS",
+            vec![case("", PROCESSOR_S_PER_GB, ratio(6.0), ratio(10.0))],
         ),
     ]
 }
 
 fn cluster_goals() -> Vec<Goal> {
     use measure::*;
-    let kafka = Some(Side::Kafka);
     let (ratio, absolute) = (Bound::ratio, Bound::absolute);
     vec![
         goal(
             "R1",
-            kafka,
-            "processor time of all nodes per GB produced, acks=all, three replicas",
-            ("≥ 4× less", "6×"),
-            vec![less("", PROCESSOR_S_PER_GB, ratio(4.0), ratio(6.0))],
+            "Replicated produce CPU",
+            vec![case("", PROCESSOR_S_PER_GB, ratio(4.0), ratio(6.0))],
         ),
         goal(
             "R2",
-            kafka,
-            "produce p99 at 20 MB/s, three replicas, with fsync against Kafka without",
-            ("≤ 1/3", "1/5"),
-            vec![less("", P99_MS, ratio(3.0), ratio(5.0))],
+            "Replicated produce latency",
+            vec![case("", P99_MS, ratio(3.0), ratio(5.0))],
         ),
         goal(
             "R3",
-            kafka,
-            "a node catches up on 10 GB",
-            ("≥ 3×", "5×"),
-            vec![more("", MB_PER_S, ratio(3.0), ratio(5.0))],
+            "Replica catch-up",
+            vec![case("", MB_PER_S, ratio(3.0), ratio(5.0))],
         ),
         goal(
             "R4",
-            Some(Side::Mm2),
-            "processor time per GB mirrored to three replicas, whole destination side",
-            ("≥ 8× less", "12×"),
-            vec![less("", PROCESSOR_S_PER_GB, ratio(8.0), ratio(12.0))],
+            "Mirroring to three replicas",
+            vec![case("", PROCESSOR_S_PER_GB, ratio(8.0), ratio(12.0))],
         ),
         goal(
             "R5",
-            kafka,
-            "a producer without an acknowledgement after its leader is gone",
-            ("killed ≤ 1 s, stopped ≤ 0.1 s", "0.3 s, 0.03 s"),
+            "Partition leader failover",
             vec![
-                less("killed", SECONDS, absolute(1.0), absolute(0.3)),
-                less("stopped in order", SECONDS, absolute(0.1), absolute(0.03)),
+                case("killed", SECONDS, absolute(1.0), absolute(0.3)),
+                case("stopped in order", SECONDS, absolute(0.1), absolute(0.03)),
             ],
         ),
         goal(
             "R6",
-            kafka,
-            "the next topic after the controller was killed",
-            ("≤ 1 s", "0.3 s"),
-            vec![less("", SECONDS, absolute(1.0), absolute(0.3))],
+            "Controller failover",
+            vec![case("", SECONDS, absolute(1.0), absolute(0.3))],
         ),
     ]
 }
@@ -527,105 +456,75 @@ fn mirror_goals() -> Vec<Goal> {
 
 fn mirror_copy_goals() -> Vec<Goal> {
     use measure::*;
-    let mm2 = Some(Side::Mm2);
     let (ratio, absolute, both) = (Bound::ratio, Bound::absolute, Bound::both);
     let mut lag = Vec::new();
     for rate in ["5 MB/s", "10 MB/s"] {
-        lag.push(less(rate, P50_MS, absolute(1.5), absolute(0.7)));
-        lag.push(less(rate, P99_MS, both(3.0, 5.0), both(3.0, 2.0)));
-        lag.push(less(rate, P999_MS, absolute(15.0), absolute(5.0)));
+        lag.push(case(rate, P50_MS, absolute(1.5), absolute(0.7)));
+        lag.push(case(rate, P99_MS, both(3.0, 5.0), both(3.0, 2.0)));
+        lag.push(case(rate, P999_MS, absolute(15.0), absolute(5.0)));
     }
     vec![
         goal(
             "X1",
-            mm2,
-            "processor time per GB, whole destination side, uncompressed",
-            ("≥ 12× less", "25×"),
-            vec![less("", PROCESSOR_S_PER_GB, ratio(12.0), ratio(25.0))],
+            "Mirroring CPU",
+            vec![case("", PROCESSOR_S_PER_GB, ratio(12.0), ratio(25.0))],
         ),
         goal(
             "X2",
-            mm2,
-            "the same, compressed data, per raw GB",
-            ("≥ 40× less", "100×"),
+            "Mirroring compressed batches",
             vec![
-                less("zstd", PROCESSOR_S_PER_GB, ratio(40.0), ratio(100.0)),
-                less("lz4", PROCESSOR_S_PER_GB, ratio(40.0), ratio(100.0)),
+                case("zstd", PROCESSOR_S_PER_GB, ratio(40.0), ratio(100.0)),
+                case("lz4", PROCESSOR_S_PER_GB, ratio(40.0), ratio(100.0)),
             ],
         ),
         goal(
             "X3",
-            mm2,
-            "copy, 8 partitions, nothing else on the cores",
-            ("≥ 4×", "6×"),
-            vec![more("", MB_PER_S, ratio(4.0), ratio(6.0))],
+            "Mirroring throughput",
+            vec![case("", MB_PER_S, ratio(4.0), ratio(6.0))],
         ),
         goal(
             "X4",
-            mm2,
-            "1 GiB from \"add topic\" to lag 0",
-            ("≥ 6× faster and ≤ 3 s", "12×"),
-            vec![less("", SECONDS, both(6.0, 3.0), both(12.0, 3.0))],
+            "Initial copy of 1 GiB",
+            vec![case("", SECONDS, both(6.0, 3.0), both(12.0, 3.0))],
         ),
-        goal(
-            "X5",
-            mm2,
-            "lag, stamped at the source to seen by a reader here",
-            (
-                "p50 / p99 / p99.9 ≤ 1.5 / 5 / 15 ms, p99 ≥ 3× below",
-                "0.7 / 2 / 5 ms",
-            ),
-            lag,
-        ),
+        goal("X5", "Mirror lag", lag),
     ]
 }
 
 fn mirror_wide_goals() -> Vec<Goal> {
     use measure::*;
-    let mm2 = Some(Side::Mm2);
     let (ratio, absolute) = (Bound::ratio, Bound::absolute);
     let mut fan_in = Vec::new();
-    for case in ["1,000 partitions", "5,000 partitions"] {
-        fan_in.push(less(case, PERCENT_OF_A_CORE, ratio(10.0), ratio(20.0)));
-        fan_in.push(less(case, P99_MS, absolute(50.0), absolute(50.0)));
+    for name in ["1,000 partitions", "5,000 partitions"] {
+        fan_in.push(case(name, PERCENT_OF_A_CORE, ratio(10.0), ratio(20.0)));
+        fan_in.push(case(name, P99_MS, absolute(50.0), absolute(50.0)));
     }
-    let wan = |name, moonshot| more(name, PERCENT_OF_LINK, absolute(80.0), absolute(moonshot));
+    let wan = |name, stretch| case(name, PERCENT_OF_LINK, absolute(80.0), absolute(stretch));
     vec![
-        goal(
-            "X6",
-            mm2,
-            "1,000 and 5,000 partitions at 1 record/s each",
-            ("processor time ≥ 10× less; p99 lag ≤ 50 ms", "20×"),
-            fan_in,
-        ),
+        goal("X6", "Mirroring many partitions", fan_in),
         goal(
             "X7",
-            None,
-            "idle mirrored partitions",
-            (
-                "≤ 0.5 % / 1 % of a core, ≤ 2 requests/s per source broker",
-                "0.1 % / 0.3 %",
-            ),
+            "Idle mirrored partitions",
             vec![
-                less(
+                case(
                     "1,000 partitions",
                     PERCENT_OF_A_CORE,
                     absolute(0.5),
                     absolute(0.1),
                 ),
-                less(
+                case(
                     "1,000 partitions",
                     REQUESTS_PER_S,
                     absolute(2.0),
                     absolute(2.0),
                 ),
-                less(
+                case(
                     "10,000 partitions",
                     PERCENT_OF_A_CORE,
                     absolute(1.0),
                     absolute(0.3),
                 ),
-                less(
+                case(
                     "10,000 partitions",
                     REQUESTS_PER_S,
                     absolute(2.0),
@@ -635,9 +534,7 @@ fn mirror_wide_goals() -> Vec<Goal> {
         ),
         goal(
             "X8",
-            None,
-            "100 ms round trip, 50 MB/s link, 0.1 % loss",
-            ("≥ 80 % of the link", "95 %; one partition 90 %"),
+            "Mirroring over a WAN",
             vec![
                 wan("1 partition", 90.0),
                 wan("8 partitions", 95.0),
@@ -653,17 +550,15 @@ fn mirror_end_goals() -> Vec<Goal> {
     vec![
         goal(
             "X10",
-            None,
-            "produce on other topics while 5,000 partitions catch up",
-            ("p99 ≤ 10 ms, ≤ 2× undisturbed", "1.3×"),
+            "Local producers during a catch-up",
             vec![
-                less(
+                case(
                     "during the catch-up",
                     P99_MS,
                     absolute(10.0),
                     absolute(10.0),
                 ),
-                less(
+                case(
                     "during the catch-up",
                     TIMES_UNDISTURBED,
                     absolute(2.0),
@@ -673,21 +568,17 @@ fn mirror_end_goals() -> Vec<Goal> {
         ),
         goal(
             "X11",
-            None,
-            "remove with the source dead, to the first accepted produce",
-            ("≤ 1 / 3 / 15 s", "0.3 / 1 / 5 s"),
+            "Mirror failover",
             vec![
-                less("1 partition", SECONDS, absolute(1.0), absolute(0.3)),
-                less("1,000 partitions", SECONDS, absolute(3.0), absolute(1.0)),
-                less("10,000 partitions", SECONDS, absolute(15.0), absolute(5.0)),
+                case("1 partition", SECONDS, absolute(1.0), absolute(0.3)),
+                case("1,000 partitions", SECONDS, absolute(3.0), absolute(1.0)),
+                case("10,000 partitions", SECONDS, absolute(15.0), absolute(5.0)),
             ],
         ),
         goal(
             "X12",
-            Some(Side::Mm2),
-            "processes and memory for the job",
-            ("≥ 12× less", "20×"),
-            vec![less("", MIB, ratio(12.0), ratio(20.0))],
+            "Mirroring memory",
+            vec![case("", MIB, ratio(12.0), ratio(20.0))],
         ),
     ]
 }
@@ -706,7 +597,7 @@ mod tests {
         let verdict = |own, rival| case.verdict(Some(own), Some(rival), &nothing);
         assert_eq!(verdict(1.0, 4.9), Verdict::Missed);
         assert_eq!(verdict(1.0, 5.0), Verdict::Met);
-        assert_eq!(verdict(0.5, 4.0), Verdict::Moonshot);
+        assert_eq!(verdict(0.5, 4.0), Verdict::Stretch);
     }
 
     #[test]
@@ -724,30 +615,21 @@ mod tests {
         assert_eq!(x4.verdict(Some(3.1), None, &nothing), Verdict::Missed);
         assert_eq!(
             x4.verdict(Some(2.0), Some(30.0), &nothing),
-            Verdict::Moonshot
+            Verdict::Stretch
         );
         assert_eq!(x4.verdict(Some(2.0), Some(11.0), &nothing), Verdict::Missed);
     }
 
     #[test]
-    fn the_disk_bound_counts_as_the_moonshot_of_p4_once_the_target_is_reached() {
+    fn the_disk_bound_counts_as_the_stretch_target_of_p4_once_the_target_is_reached() {
         let p4 = &find("P4").unwrap().cases[0];
         let disk = |measure: &str| (measure == measure::DISK_MB_PER_S).then_some(1000.0);
         assert_eq!(
             p4.verdict(Some(960.0), Some(440.0), &disk),
-            Verdict::Moonshot
+            Verdict::Stretch
         );
         assert_eq!(p4.verdict(Some(900.0), Some(440.0), &disk), Verdict::Met);
         assert_eq!(p4.verdict(Some(960.0), Some(600.0), &disk), Verdict::Missed);
-    }
-
-    #[test]
-    fn one_missed_case_loses_the_goal_and_an_unmeasured_one_leaves_it_open() {
-        use Verdict::*;
-        assert_eq!(of_goal(&[Moonshot, Met]), Met);
-        assert_eq!(of_goal(&[Moonshot, NotMeasured]), NotMeasured);
-        assert_eq!(of_goal(&[NotMeasured, Missed]), Missed);
-        assert_eq!(of_goal(&[]), NotMeasured);
     }
 
     #[test]

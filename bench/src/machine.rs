@@ -179,7 +179,7 @@ pub fn raise_descriptor_limit() -> Option<String> {
     let current = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     Some(format!(
         "the limit of open files could not be raised to {DESCRIPTORS_WANTED}, it is {current}: \
-         goals with thousands of partitions may not fit (run as root, or raise the hard limit)"
+         scenarios with thousands of partitions may not fit (run as root, or raise the hard limit)"
     ))
 }
 

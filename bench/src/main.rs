@@ -10,40 +10,39 @@ use tarn_bench::load;
 use tarn_bench::runner::{self, Options, ROUNDS_MAX};
 use tarn_bench::scenario::{Ctx, Scenario, Side};
 use tarn_bench::store::{Record, Store};
-use tarn_bench::{machine, report, scenarios, settings, table, warm_cache};
+use tarn_bench::{goals, machine, report, scenarios, settings, table, warm_cache};
 
-/// Measures Tarn beside a real Kafka and beside MirrorMaker 2, in rounds that alternate, and builds
-/// docs/performance.md from the figures.
+/// Benchmarks Tarn against Apache Kafka and MirrorMaker 2 in alternating rounds, and regenerates
+/// docs/performance.md from the results.
 ///
-/// Every round is kept in bench/results/SCENARIO.json; a run that was cut short goes on with the
-/// rounds that are left.
+/// Every round is saved in bench/results/SCENARIO.json, so an interrupted run resumes with the
+/// remaining rounds.
 #[derive(Parser, Debug)]
 #[command(name = "bench.sh")]
 struct Arguments {
-    /// Scenarios or goals (P1, X5), "all", "list" to see them, "report" to build the report only,
-    /// "settings" (with scenarios or alone) to try the rivals' settings
+    /// Scenario names or "all"; "list" shows them; "report" only regenerates the page;
+    /// "settings [SCENARIO...]" compares default and tuned configs of Kafka and MirrorMaker 2
     #[arg(required = true, value_name = "SCENARIO")]
     what: Vec<String>,
-    /// Whom to measure against: a list of kafka and mm2, or none
+    /// Systems to compare with: a comma-separated list of kafka and mm2, or none
     #[arg(long, default_value = "kafka,mm2")]
     against: String,
-    /// Rounds of each side; each scenario has its own default
+    /// Rounds per system (default: 5)
     #[arg(long)]
     rounds: Option<u32>,
-    /// Writes the records of the scenarios into one file as well
+    /// Also write the results of this run to one file
     #[arg(long)]
     json: Option<PathBuf>,
-    /// Less than 1: a smoke run with less load, whose figures are never published
+    /// Below 1: a smoke run with less load, whose results are never published
     #[arg(long, default_value_t = 1.0)]
     scale: f64,
-    /// Runs on a busy machine too; the figures are marked
+    /// Run even if the machine is busy; the results are marked
     #[arg(long)]
     force: bool,
-    /// Measures anew instead of going on with the rounds that are left
+    /// Discard the stored rounds instead of resuming
     #[arg(long)]
     again: bool,
-    /// One round of Tarn for each scenario that writes where processor time goes to
-    /// bench/results/profiles, and no figures
+    /// Run one round of Tarn and write a CPU profile to bench/results/profiles instead of results
     #[arg(long)]
     profile: bool,
 }
@@ -68,13 +67,14 @@ fn run(arguments: &Arguments) -> Result<bool> {
     let published = repository.join("bench/results");
     if arguments.what.iter().any(|what| what == "list") {
         for scenario in scenarios::all() {
-            println!("{:<24} {}", scenario.name(), scenario.goals().join(" "));
+            let goals = scenario.goals().iter().filter_map(|id| goals::find(id));
+            let titles: Vec<&str> = goals.map(|goal| goal.title).collect();
+            println!("{:<24} {}", scenario.name(), titles.join("; "));
         }
         return Ok(true);
     }
-    let docs = repository.join("docs");
     if arguments.what == ["report"] {
-        report::write(&published, &docs)?;
+        report::write(&repository)?;
         return Ok(true);
     }
     let options = options(arguments)?;
@@ -111,13 +111,14 @@ fn run(arguments: &Arguments) -> Result<bool> {
                 failed.push(scenario.name());
             }
         }
-        if store.folder() == published || arguments.profile {
-            report::write(&published, &docs)?;
+        if store.folder() == published {
+            report::write(&repository)?;
         }
     }
     warm_cache::release();
-    if tries_settings && store.folder() == published {
-        report::write(&published, &docs)?;
+    if tries_settings {
+        println!("{}", settings::table(store.folder())?.unwrap_or_default());
+        report::write(&repository)?;
     }
     write_json(arguments, &records)?;
     if !failed.is_empty() {
@@ -176,12 +177,9 @@ fn choose(what: &[String]) -> Result<Vec<&'static dyn Scenario>> {
     };
     for name in what {
         if !all.iter().any(|scenario| is(*scenario, name)) {
-            let known: Vec<String> = all
-                .iter()
-                .map(|s| format!("{} ({})", s.name(), s.goals().join(" ")))
-                .collect();
+            let known: Vec<&str> = all.iter().map(|s| s.name()).collect();
             bail!(
-                "there is no scenario or goal {name:?}; there are: all, {}",
+                "unknown scenario {name:?}; choose from: all, {}",
                 known.join(", ")
             );
         }
@@ -199,7 +197,7 @@ fn with_settings(what: &[String]) -> Result<Vec<&'static dyn Scenario>> {
     chosen.retain(|scenario| settings::decides(*scenario));
     if chosen.is_empty() {
         bail!(
-            "{} has no rival whose settings could be tried",
+            "{} has no Kafka or MirrorMaker 2 settings to compare",
             what.join(", ")
         );
     }
@@ -252,7 +250,10 @@ mod tests {
         assert!(!names(&[]).unwrap().contains(&"wan"));
         assert_eq!(names(&["P1", "wan"]).unwrap(), ["broker-throughput"]);
         let said = names(&["wan"]).unwrap_err().to_string();
-        assert_eq!(said, "wan has no rival whose settings could be tried");
+        assert_eq!(
+            said,
+            "wan has no Kafka or MirrorMaker 2 settings to compare"
+        );
     }
 
     #[test]
@@ -260,7 +261,7 @@ mod tests {
         let said = choose(&["P99".to_owned()]).err().unwrap().to_string();
         assert!(
             said.starts_with(
-                "there is no scenario or goal \"P99\"; there are: all, machine-limits (M1)"
+                "unknown scenario \"P99\"; choose from: all, machine-limits, broker-throughput"
             ),
             "{said}"
         );
@@ -275,10 +276,7 @@ mod tests {
         assert_eq!(names.len(), count);
         for scenario in scenarios::all() {
             for goal in scenario.goals() {
-                assert!(
-                    *goal == "M1" || tarn_bench::goals::find(goal).is_some(),
-                    "{goal}"
-                );
+                assert!(*goal == "M1" || goals::find(goal).is_some(), "{goal}");
             }
         }
     }

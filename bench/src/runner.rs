@@ -63,13 +63,13 @@ pub fn run(
     let plan = plan(rounds, &sides(scenario, options), &record);
     if plan.is_empty() {
         ctx.progress(format!(
-            "{rounds} rounds are there already; --again measures anew"
+            "{rounds} rounds are already stored; use --again to measure again"
         ));
         return Ok(record);
     }
     if !record.rounds.is_empty() {
         ctx.progress(format!(
-            "{} rounds are there already, going on with the others",
+            "{} rounds are already stored; resuming",
             record.counted().count()
         ));
     }

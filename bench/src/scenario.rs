@@ -122,7 +122,7 @@ pub trait Scenario: Sync {
         RivalSettings::Default
     }
 
-    /// What is measured and how, in sentences for the report: shapes, settings, what the figures
+    /// What is measured and how, stored with the results: shapes, settings, what the figures
     /// include and what not.
     fn about(&self) -> &'static str {
         ""
@@ -223,7 +223,7 @@ impl Ctx {
         (self.say)(text.as_ref());
     }
 
-    /// Keeps a sentence with the round (or the setup) for the report: a bound that was met, a limit
+    /// Keeps a sentence with the round (or the setup) in the results: a bound that was met, a limit
     /// that could not be raised, a choice made.
     pub fn remark(&self, text: impl Into<String>) {
         let text = text.into();
@@ -259,7 +259,7 @@ impl Ctx {
 
     /// Runs `phase`, the measured part of a round of Tarn whose process is `pid` (`None`: a rival's
     /// round). When the caller asked for profiles, it is sampled meanwhile and the summary becomes
-    /// the profile `name` of the report; such a round gives no figures.
+    /// the stored profile `name`; such a round gives no figures.
     ///
     /// # Errors
     /// What `phase` gives; a profile that cannot be taken is told on standard error only.

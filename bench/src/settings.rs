@@ -1,5 +1,5 @@
 //! Which settings serve the rivals better: a trial of their documented defaults against the tuned
-//! ones, kept beside the figures and shown in the report. The settings themselves stand where they
+//! ones, kept with the stored results. The settings themselves stand where they
 //! are used: Kafka's in `scenarios/broker.rs`, MirrorMaker 2's in `mm2.rs`; which of them a goal
 //! runs with is `Scenario::rival_settings`.
 
@@ -10,13 +10,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::goals::{self, Better, Case, measure};
+use crate::goals::{self, Better, measure};
 use crate::machine::{self, Machine};
 use crate::runner::{self, Options};
 use crate::scenario::{Ctx, RivalSettings, Scenario, Side};
 use crate::scenarios;
-use crate::stats::{Spread, figure, moment};
-use crate::store::Round;
+use crate::stats::{Spread, figure};
+use crate::store::{Record, Round};
+use crate::table::measure_text;
 use crate::warm_cache;
 
 /// What decides: the scenario that runs, and the figures of the rival that are compared. A scenario
@@ -121,7 +122,7 @@ pub fn run(
 ) -> Result<()> {
     let rival = scenario
         .rival()
-        .context("a scenario without a rival has no settings to try")?;
+        .context("the scenario runs Tarn alone, so it has no settings to compare")?;
     runner::check(scenario, ctx)?;
     runner::quiet_machine(ctx, options)?;
     ctx.set_rival_settings(scenario.rival_settings());
@@ -172,22 +173,36 @@ fn load(folder: &Path) -> Result<Option<Trials>> {
     Ok(Some(trials))
 }
 
-/// The report's section about the trial below `folder`; `None` when there was none.
+/// The trial rounds that ran with default configs, as one record `SCENARIO+defaults` per scenario
+/// of MirrorMaker 2. Kafka at its defaults has scenarios of its own.
 ///
 /// # Errors
 /// The file cannot be read.
-pub fn section(folder: &Path) -> Result<Option<String>> {
+pub fn default_config_records(folder: &Path) -> Result<Vec<Record>> {
+    let mut all = load(folder)?.unwrap_or_default();
+    all.trials
+        .retain(|t| t.settings == RivalSettings::Default && t.round.side == Side::Mm2);
+    let scenarios = all.trials.chunk_by(|a, b| a.scenario == b.scenario);
+    let records = scenarios.map(|trials| Record {
+        scenario: format!("{}+defaults", trials[0].scenario),
+        machine: all.machine.clone(),
+        rounds: trials.iter().map(|t| t.round.clone()).collect(),
+        ..Record::default()
+    });
+    Ok(records.collect())
+}
+
+/// The medians of the trials stored in `folder`, as a table; `None` if there are none.
+///
+/// # Errors
+/// The file cannot be read.
+pub fn table(folder: &Path) -> Result<Option<String>> {
     let Some(all) = load(folder)? else {
         return Ok(None);
     };
     let mut text = String::from(
-        "The rival is to run with the better of its documented defaults and the tuned settings; a \
-         scenario gives all its goals the same, so where its figures disagree the last two \
-         columns differ. Kafka: `KAFKA_DEFAULTS` and `KAFKA_TUNED` in \
-         `bench/src/scenarios/broker.rs`; MirrorMaker 2: `Tuning` in `bench/src/mm2.rs`. \
-         `bin/bench.sh settings` tries both, the rival alone (medians):\n\n\
-         | rival | goal | measure | defaults | tuned | better | the goals ran with \
-         |\n|---|---|---|---|---|---|---|\n",
+        "| system | benchmark | measure | defaults | tuned | better | in use |\n\
+         |---|---|---|---|---|---|---|\n",
     );
     for line in DECIDING {
         let mut known = scenarios::all().into_iter();
@@ -200,39 +215,25 @@ pub fn section(folder: &Path) -> Result<Option<String>> {
         let [Some(default), Some(tuned)] = figures else {
             continue;
         };
-        let better = if is_better(&line, tuned, default) {
+        let better = if goals::ratio(Better::of(line.measure), tuned, default) > 1.0 {
             RivalSettings::Tuned
         } else {
             RivalSettings::Default
         };
         let what = if line.case.is_empty() {
-            line.measure.to_owned()
+            measure_text(line.measure)
         } else {
-            format!("{}, {}", line.case, line.measure)
+            format!("{}, {}", line.case, measure_text(line.measure))
         };
         writeln!(
             text,
             "| {} | {} | {what} | {} | {} | {} | {} |",
             side.title(),
-            line.goal,
+            goals::find(line.goal).map_or("", |goal| goal.title),
             figure(default),
             figure(tuned),
             better.title(),
             scenario.rival_settings().title(),
-        )?;
-    }
-    if let Some(last) = all.trials.iter().max_by_key(|t| t.round.ended_unix_s) {
-        let disturbed = all.trials.iter().any(|t| t.round.disturbed());
-        writeln!(
-            text,
-            "\nTried until {} (UTC) on commit {}{}.",
-            moment(last.round.ended_unix_s),
-            last.round.commit,
-            if disturbed {
-                ", on a machine that others used too"
-            } else {
-                ""
-            }
         )?;
     }
     Ok(Some(text.trim_end().to_owned()))
@@ -256,15 +257,6 @@ fn median(all: &Trials, line: &Deciding, settings: RivalSettings) -> Option<f64>
     Some(Spread::of(&values)?.median)
 }
 
-fn is_better(line: &Deciding, a: f64, b: f64) -> bool {
-    let is_it = |case: &Case| case.measure == line.measure;
-    let case = goals::find(line.goal).and_then(|goal| goal.cases.into_iter().find(is_it));
-    match case.map(|case| case.better) {
-        Some(Better::More) => a > b,
-        _ => a < b,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -279,9 +271,9 @@ mod tests {
     }
 
     #[test]
-    fn the_section_names_the_better_settings_and_those_that_ran() {
+    fn the_table_names_the_better_settings_and_those_that_ran() {
         let folder = tempfile::tempdir().unwrap();
-        assert_eq!(section(folder.path()).unwrap(), None);
+        assert_eq!(table(folder.path()).unwrap(), None);
         let all = Trials {
             machine: Machine::default(),
             trials: vec![
@@ -291,8 +283,8 @@ mod tests {
         };
         fs::create_dir_all(folder.path().join("settings")).unwrap();
         fs::write(file(folder.path()), serde_json::to_string(&all).unwrap()).unwrap();
-        let text = section(folder.path()).unwrap().unwrap();
-        let line = "| Kafka | P4 | MB/s | 500 | 400 | defaults | tuned |";
+        let text = table(folder.path()).unwrap().unwrap();
+        let line = "| Kafka | Produce throughput | MB/s | 500 | 400 | defaults | tuned |";
         assert!(text.contains(line), "{text}");
     }
 

@@ -71,15 +71,15 @@ fn thousands(whole: f64) -> String {
     text
 }
 
-/// A moment as `2026-11-29 21:07:03` in UTC.
+/// The UTC date of a Unix time, as `2026-11-29`.
 #[must_use]
-pub fn moment(unix_s: u64) -> String {
+pub fn date(unix_s: u64) -> String {
     let timestamp = i64::try_from(unix_s)
         .ok()
         .and_then(|s| Timestamp::from_second(s).ok());
     timestamp.map_or_else(
         || format!("{unix_s} s after 1970"),
-        |t| t.strftime("%Y-%m-%d %H:%M:%S").to_string(),
+        |t| t.strftime("%Y-%m-%d").to_string(),
     )
 }
 
@@ -125,9 +125,9 @@ mod tests {
     }
 
     #[test]
-    fn moments_are_calendar_days() {
-        assert_eq!(moment(0), "1970-01-01 00:00:00");
-        assert_eq!(moment(1_709_164_800 + 3_723), "2024-02-29 01:02:03");
-        assert_eq!(moment(1_795_986_000), "2026-11-29 21:00:00");
+    fn dates_are_calendar_days() {
+        assert_eq!(date(0), "1970-01-01");
+        assert_eq!(date(1_709_164_800 + 3_723), "2024-02-29");
+        assert_eq!(date(1_795_986_000), "2026-11-29");
     }
 }

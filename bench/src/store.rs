@@ -91,6 +91,14 @@ impl From<Sample> for Stored {
 }
 
 impl Round {
+    /// The value of one sample, if the round has it.
+    #[must_use]
+    pub fn value(&self, goal: &str, case: &str, measure: &str) -> Option<f64> {
+        let mut samples = self.samples.iter();
+        let sample = samples.find(|s| s.goal == goal && s.case == case && s.measure == measure)?;
+        Some(sample.value)
+    }
+
     /// Whether it was disturbed, before or while it ran.
     #[must_use]
     pub fn disturbed(&self) -> bool {

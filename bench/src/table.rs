@@ -1,9 +1,8 @@
-//! The figures of a record as a table on a terminal, and the comparison behind it, which the report
-//! uses too.
+//! The results of a scenario as a table for the terminal, with verdicts against the targets.
 
 use std::fmt::Write as _;
 
-use crate::goals::{self, Better, Bound, Case, Verdict};
+use crate::goals::{self, Better, Case, Verdict, measure};
 use crate::scenario::Side;
 use crate::stats::{Spread, figure};
 use crate::store::Record;
@@ -37,28 +36,31 @@ pub fn lines(record: Option<&Record>, id: &str) -> Vec<Line> {
         .collect();
     let measured = record.map_or_else(Vec::new, |record| record.cases(id));
     for (case, measure) in measured {
-        if lines
-            .iter()
-            .any(|line| line.case == case && line.measure == measure)
-        {
+        if cases.iter().any(|c| c.name == case && c.measure == measure) {
             continue;
         }
         // What shares its measure with a target is better in the same direction.
         let better = cases
             .iter()
             .find(|case| case.measure == measure)
-            .map(|case| case.better);
+            .map(|case| Better::of(case.measure));
         lines.push(line(record, id, (&case, &measure), better));
     }
     lines
 }
 
 fn with_target(record: Option<&Record>, id: &str, case: &Case) -> Line {
-    let mut line = line(record, id, (case.name, case.measure), Some(case.better));
+    let better = Better::of(case.measure);
+    let mut line = line(record, id, (case.name, case.measure), Some(better));
     let other = |measure: &str| {
         let spread = record?.spread(Side::Tarn, id, case.name, measure)?;
         Some(spread.median)
     };
+    if let Some(held) = other(measure::PARTITIONS_HELD) {
+        // The target is for the nominal size, so a smaller run gets no verdict.
+        line.case = format!("{} (only {} ran)", case.name, figure(held));
+        return line;
+    }
     let median = |spread: Option<Spread>| spread.map(|s| s.median);
     line.verdict = Some(case.verdict(median(line.own), median(line.rival), &other));
     line
@@ -89,84 +91,56 @@ fn line(
     }
 }
 
-/// A spread as "0.61 (0.58 to 0.70)"; "–" when there is none.
+/// A spread as "0.61 (0.58–0.70)"; "–" when there is none.
 #[must_use]
 pub fn spread_text(spread: Option<Spread>) -> String {
     spread.map_or_else(
         || "–".to_owned(),
         |s| match s.count {
             1 => figure(s.median),
-            _ => format!(
-                "{} ({} to {})",
-                figure(s.median),
-                figure(s.min),
-                figure(s.max)
-            ),
+            _ => format!("{} ({}–{})", figure(s.median), figure(s.min), figure(s.max)),
         },
     )
 }
 
-/// A bound in words, such as "≥ 6× less and ≤ 3 s".
-#[must_use]
-pub fn bound_text(bound: &Bound, better: Better, measure: &str) -> String {
-    let mut parts = Vec::new();
-    if let Some(ratio) = bound.ratio {
-        let less = match better {
-            Better::Less => " less",
-            Better::More => "",
-        };
-        parts.push(format!("≥ {ratio}×{less}"));
-    }
-    if let Some(absolute) = bound.absolute {
-        let sign = match better {
-            Better::Less => "≤",
-            Better::More => "≥",
-        };
-        // "p99 ms" says what is counted; the bound is in its unit.
-        let is_percentile = measure.starts_with('p') && measure.ends_with(" ms");
-        let unit = if is_percentile { "ms" } else { measure };
-        parts.push(format!("{sign} {absolute} {unit}"));
-    }
-    let mut text = parts.join(" and ");
-    if let Some((of, _)) = bound.or_share_of {
-        write!(text, " or {of}").ok();
-    }
-    text
-}
-
-/// The table of one record for a terminal.
+/// The table of one record.
 #[must_use]
 pub fn text(record: &Record) -> String {
+    let row = |[case, measure, own, other, ratio, target]: [&str; 6]| {
+        format!("  {case:<38} {measure:<30} {own:<26} {other:<26} {ratio:>8}  {target}\n")
+    };
+    let other = record.sides().into_iter().find(|side| *side != Side::Tarn);
+    let other = other.map_or("", Side::title);
     let mut text = format!("\n{}\n", record.scenario);
-    writeln!(
-        text,
-        "{:<5} {:<34} {:<26} {:<30} {:<30} {:>8}  verdict",
-        "goal", "case", "measure", "Tarn", "rival", "ratio"
-    )
-    .ok();
+    text.push_str(&row(["case", "measure", "Tarn", other, "ratio", "target"]));
     for id in &record.goals {
+        if let Some(goal) = goals::find(id) {
+            writeln!(text, "{}", goal.title).ok();
+        }
         for line in lines(Some(record), id) {
-            writeln!(
-                text,
-                "{id:<5} {:<34} {:<26} {:<30} {:<30} {:>8}  {}",
-                line.case,
-                line.measure,
-                spread_text(line.own),
-                spread_text(line.rival),
-                line.ratio
-                    .map_or_else(String::new, |r| format!("{}×", figure(r))),
-                line.verdict.map_or("", Verdict::word).trim_matches('*')
-            )
-            .ok();
+            let ratio = line.ratio.map(|ratio| format!("{}×", figure(ratio)));
+            text.push_str(&row([
+                &line.case,
+                &measure_text(&line.measure),
+                &spread_text(line.own),
+                &spread_text(line.rival),
+                &ratio.unwrap_or_default(),
+                line.verdict.map_or("", Verdict::word),
+            ]));
         }
     }
     text
 }
 
+/// A measure as it is printed. The stored names are keys of the results and cannot change.
+#[must_use]
+pub fn measure_text(measure: &str) -> String {
+    measure.replace("processor", "CPU")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::goals::measure;
     use crate::store::tests::round;
 
     #[test]
@@ -186,7 +160,7 @@ mod tests {
         let line = lines(Some(&record), "P1").remove(0);
         assert!((line.ratio.unwrap() - 4.1 / 0.6).abs() < 1e-9);
         assert_eq!(line.verdict, Some(Verdict::Met));
-        assert!(text(&record).contains("0.600 (0.500 to 0.700)"));
+        assert!(text(&record).contains("0.600 (0.500–0.700)"));
     }
 
     #[test]
@@ -201,11 +175,19 @@ mod tests {
     }
 
     #[test]
-    fn bounds_are_written_out() {
-        let x4 = goals::find("X4").unwrap().cases.remove(0);
-        assert_eq!(
-            bound_text(&x4.target, x4.better, x4.measure),
-            "≥ 6× less and ≤ 3 s"
-        );
+    fn a_run_below_the_nominal_size_gets_no_verdict() {
+        let mut run = round(1, Side::Tarn, "X11", measure::SECONDS, 2.0);
+        let held = round(1, Side::Tarn, "X11", measure::PARTITIONS_HELD, 7900.0);
+        run.samples.extend(held.samples);
+        for sample in &mut run.samples {
+            sample.case = "10,000 partitions".to_owned();
+        }
+        let record = Record {
+            rounds: vec![run],
+            ..Record::default()
+        };
+        let line = lines(Some(&record), "X11").remove(2);
+        assert_eq!(line.case, "10,000 partitions (only 7,900 ran)");
+        assert_eq!(line.verdict, None);
     }
 }

@@ -4,25 +4,25 @@ use std::fmt::Write as _;
 
 /// Where a text stands relative to its point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Anchor {
+pub(super) enum Anchor {
     /// The text begins there.
     Start,
-    /// Its middle is there.
-    Middle,
+    /// It begins there, in bold.
+    Title,
     /// It ends there.
     End,
 }
 
 /// A picture in the making. Lengths are in pixels from the upper left corner.
 #[derive(Debug)]
-pub(crate) struct Canvas {
+pub(super) struct Canvas {
     width: f64,
     height: f64,
     body: String,
 }
 
 impl Canvas {
-    pub(crate) fn new(width: f64, height: f64) -> Self {
+    pub(super) fn new(width: f64, height: f64) -> Self {
         Self {
             width,
             height,
@@ -30,46 +30,27 @@ impl Canvas {
         }
     }
 
-    pub(crate) fn bar(&mut self, (x, y): (f64, f64), (width, height): (f64, f64), colour: &str) {
+    pub(super) fn bar(&mut self, (x, y): (f64, f64), (width, height): (f64, f64), color: &str) {
         self.add(format_args!(
             "<rect x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" \
-             fill=\"{colour}\"/>"
+             fill=\"{color}\"/>"
         ));
     }
 
-    pub(crate) fn line(&mut self, (x1, y1): (f64, f64), (x2, y2): (f64, f64), colour: &str) {
+    pub(super) fn dot(&mut self, (x, y): (f64, f64)) {
         self.add(format_args!(
-            "<line x1=\"{x1:.1}\" y1=\"{y1:.1}\" x2=\"{x2:.1}\" y2=\"{y2:.1}\" \
-             stroke=\"{colour}\"/>"
+            "<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"1.8\"/>"
         ));
     }
 
-    pub(crate) fn path(&mut self, points: &[(f64, f64)], colour: &str) {
-        let list: Vec<String> = points
-            .iter()
-            .map(|(x, y)| format!("{x:.1},{y:.1}"))
-            .collect();
-        self.add(format_args!(
-            "<polyline points=\"{}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"2\"/>",
-            list.join(" ")
-        ));
-    }
-
-    pub(crate) fn dot(&mut self, (x, y): (f64, f64), colour: &str) {
-        self.add(format_args!(
-            "<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\" fill=\"{colour}\" stroke=\"#222\" \
-             stroke-width=\"0.6\"/>"
-        ));
-    }
-
-    pub(crate) fn text(&mut self, (x, y): (f64, f64), anchor: Anchor, text: &str) {
-        let anchor = match anchor {
-            Anchor::Start => "start",
-            Anchor::Middle => "middle",
-            Anchor::End => "end",
+    pub(super) fn text(&mut self, (x, y): (f64, f64), anchor: Anchor, text: &str) {
+        let style = match anchor {
+            Anchor::Start => "",
+            Anchor::Title => " font-weight=\"bold\"",
+            Anchor::End => " text-anchor=\"end\"",
         };
         self.add(format_args!(
-            "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\">{}</text>",
+            "<text x=\"{x:.1}\" y=\"{y:.1}\"{style}>{}</text>",
             escaped(text)
         ));
     }
@@ -78,7 +59,7 @@ impl Canvas {
         writeln!(self.body, "{shape}").ok();
     }
 
-    pub(crate) fn finish(self) -> String {
+    pub(super) fn finish(self) -> String {
         let (width, height) = (self.width, self.height);
         format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width:.0}\" height=\"{height:.0}\" \
