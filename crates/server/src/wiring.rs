@@ -173,6 +173,7 @@ pub(crate) fn groups(
 pub(crate) async fn follow_metadata(node: Arc<Node>, stop: CancellationToken) {
     let mut images = node.controller.subscribe();
     let mut before: Option<Arc<Image>> = None;
+    let mut reassignments = tokio::task::JoinSet::new();
     loop {
         let next = tokio::select! {
             () = stop.cancelled() => return,
@@ -189,7 +190,7 @@ pub(crate) async fn follow_metadata(node: Arc<Node>, stop: CancellationToken) {
             || !delta.memberships.is_empty()
             || delta.topics.values().any(matters)
         {
-            internal_topics::grow(&node, &image);
+            internal_topics::grow(&node, &image, &mut reassignments);
         }
         node.live.follow(&node.config, &image);
         node.connections

@@ -9,6 +9,7 @@ use tarn_controller::plan::plan_reassignment;
 use tarn_coordinator::{INTERNAL_REPLICAS, missing_replicas};
 use tarn_metadata::Image;
 use tarn_types::topics;
+use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 use crate::config::keys;
@@ -50,8 +51,9 @@ pub(super) fn wanted_replicas(image: &Image, name: &str) -> usize {
 }
 
 /// Begins to add the replicas that are missing; does not wait. The broker that leads the first
-/// partition of a topic does it.
-pub(crate) fn grow(node: &Arc<Node>, image: &Image) {
+/// partition of a topic does it. The work runs in `tasks` and ends when the caller drops them.
+pub(crate) fn grow(node: &Arc<Node>, image: &Image, tasks: &mut JoinSet<()>) {
+    while tasks.try_join_next().is_some() {}
     for (name, keys) in GROWING {
         let topic = image.topic(name);
         let first = topic.and_then(|topic| topic.partition(0));
@@ -59,7 +61,7 @@ pub(crate) fn grow(node: &Arc<Node>, image: &Image) {
         let is_set = keys.iter().any(|key| node.config.is_set(key));
         let missing = || missing_replicas(image, name, wanted_replicas(image, name));
         if is_ours && !is_set && !missing().is_empty() {
-            tokio::spawn(add_replicas(node.clone(), name));
+            tasks.spawn(add_replicas(node.clone(), name));
         }
     }
 }
