@@ -22,6 +22,7 @@ mod handle;
 mod inbound;
 mod lookup;
 mod race;
+mod rate_limiter;
 mod versions;
 
 pub use address::{HostPort, Peer};
@@ -32,6 +33,7 @@ pub use connection::{Connection, ConnectionOptions};
 pub use error::{ClientError, FOREIGN_TEXT_BYTES_MAX, text_cut};
 pub use handle::Handle;
 pub use lookup::CoordinatorKind;
+pub use rate_limiter::RateLimiter;
 pub use tarn_security::ClientSecurity;
 pub use versions::Versions;
 

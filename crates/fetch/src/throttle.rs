@@ -10,10 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tarn_client::RateLimiter;
 use tokio::time::Instant;
 
-/// The rate of so many seconds is kept when nobody uses it. It makes up for round trips.
-const CREDIT_SECONDS_MAX: f64 = 1.0;
+/// Unused capacity accumulates for this long, which makes up for round trips.
+const BURST: Duration = Duration::from_secs(1);
 /// The fetchers of a throttle together ask for the rate of so many seconds at a time.
 const SLICE_SECONDS: f64 = 0.25;
 /// A fetcher that waits for a rate checks again after this time.
@@ -37,9 +38,7 @@ pub struct Throttle {
 struct Account {
     /// All bytes that came.
     counted: u64,
-    /// Bytes that may still come at `at`; negative = debt.
-    credit: f64,
-    at: Instant,
+    limiter: RateLimiter,
     fetchers: u32,
     waited_at: Option<Instant>,
 }
@@ -47,12 +46,12 @@ struct Account {
 impl Throttle {
     /// Of at least one byte per second, without credit.
     pub fn new(bytes_per_second: i64, now: Instant) -> Arc<Throttle> {
+        let bytes_per_second = bytes_per_second.max(1);
         Arc::new(Throttle {
-            bytes_per_second: bytes_per_second.max(1),
+            bytes_per_second,
             account: Mutex::new(Account {
                 counted: 0,
-                credit: 0.0,
-                at: now,
+                limiter: RateLimiter::empty(bytes_per_second as f64, BURST, now),
                 fetchers: 0,
                 waited_at: None,
             }),
@@ -68,15 +67,6 @@ impl Throttle {
     pub fn is_reached(&self, now: Instant) -> bool {
         let waited_at = self.account.lock().waited_at;
         waited_at.is_some_and(|at| now < at + REACHED_FOR)
-    }
-
-    /// Gives the account as of `now`, and the rate.
-    fn with<T>(&self, now: Instant, access: impl FnOnce(&mut Account, f64) -> T) -> T {
-        let (mut account, rate) = (self.account.lock(), self.bytes_per_second as f64);
-        let earned = now.saturating_duration_since(account.at).as_secs_f64() * rate;
-        account.credit = (account.credit + earned).min(rate * CREDIT_SECONDS_MAX);
-        account.at = account.at.max(now);
-        access(&mut account, rate)
     }
 }
 
@@ -98,13 +88,12 @@ impl Share {
     }
 
     fn wait(&mut self, now: Instant) -> Option<Duration> {
-        self.throttle.with(now, |account, rate| {
-            let later = account.counted - *self.waits_for.get_or_insert(account.counted);
-            let debt = -account.credit - later as f64;
-            (debt >= 1.0).then(|| {
-                account.waited_at = Some(now);
-                Duration::from_secs_f64((debt / rate).min(WAIT_MAX.as_secs_f64()))
-            })
+        let mut account = self.throttle.account.lock();
+        let later = account.counted - *self.waits_for.get_or_insert(account.counted);
+        let debt = -account.limiter.available(now) - later as f64;
+        (debt >= 1.0).then(|| {
+            account.waited_at = Some(now);
+            Duration::from_secs_f64((debt / account.limiter.rate()).min(WAIT_MAX.as_secs_f64()))
         })
     }
 }
@@ -152,10 +141,9 @@ impl Throttling {
     /// So many bytes of records come for a partition, whether or not they are kept.
     pub(crate) fn count(&self, index: usize, bytes: u32, now: Instant) {
         for throttle in self.by_index.get(index).into_iter().flatten() {
-            throttle.with(now, |account, _| {
-                account.counted += u64::from(bytes);
-                account.credit -= f64::from(bytes);
-            });
+            let mut account = throttle.account.lock();
+            account.counted += u64::from(bytes);
+            account.limiter.record(bytes.into(), now);
         }
     }
 
@@ -179,17 +167,13 @@ impl Throttling {
     pub(crate) fn bytes_max(&self, demand: Demand, now: Instant) -> i32 {
         let (mut bytes, mut is_used_up) = (f64::from(i32::MAX), false);
         for share in &self.shares {
-            share.throttle.with(now, |account, rate| {
-                let slice = rate * SLICE_SECONDS / f64::from(account.fetchers);
-                // Every idle fetcher sees the same credit; together they would overdraw it.
-                let credit = if demand.is_behind {
-                    account.credit
-                } else {
-                    0.0
-                };
-                bytes = bytes.min(slice.max(credit));
-                is_used_up |= account.credit < rate * CREDIT_SECONDS_MAX / 2.0;
-            });
+            let account = share.throttle.account.lock();
+            let (rate, available) = (account.limiter.rate(), account.limiter.available(now));
+            let slice = rate * SLICE_SECONDS / f64::from(account.fetchers);
+            // Every idle fetcher sees the same credit; together they would overdraw it.
+            let credit = if demand.is_behind { available } else { 0.0 };
+            bytes = bytes.min(slice.max(credit));
+            is_used_up |= available < rate * BURST.as_secs_f64() / 2.0;
         }
         let batches = |count: u32| f64::from(self.batch_bytes) * f64::from(count);
         if demand.may_overlap {

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tarn_client::RateLimiter;
 use tarn_log::{CleanOptions, Integrity, LogError};
 use tarn_metadata::DesiredState;
 use tarn_types::now_ms;
@@ -46,29 +47,9 @@ impl Default for CleanerConfig {
     }
 }
 
-/// Bytes since a moment, and when the next ones are due.
-struct Throttle {
-    bytes_per_second: f64,
-    begun: Instant,
-    bytes: f64,
-}
-
-impl Throttle {
-    fn new(bytes_per_second: f64) -> Self {
-        Throttle {
-            bytes_per_second,
-            begun: Instant::now(),
-            bytes: 0.0,
-        }
-    }
-
-    /// How long to wait after so many more bytes.
-    fn wait_after(&mut self, bytes: u64) -> Duration {
-        self.bytes += bytes as f64;
-        let due = self.bytes / self.bytes_per_second.max(1.0);
-        let due = Duration::try_from_secs_f64(due).unwrap_or(Duration::MAX);
-        due.saturating_sub(self.begun.elapsed())
-    }
+/// Limits the average rate of one run, so time spent without I/O is credited in full.
+fn io_limiter(bytes_per_second: f64, now: Instant) -> RateLimiter {
+    RateLimiter::empty(bytes_per_second.max(1.0), Duration::MAX, now.into())
 }
 
 /// Logs that could not be cleaned, since when.
@@ -133,7 +114,7 @@ impl ReplicaManager {
 
     fn clean(&self, partition: &Partition, failed: &mut Failed) {
         let config = self.config.cleaner;
-        let mut throttle = Throttle::new(config.bytes_per_second);
+        let mut limiter = io_limiter(config.bytes_per_second, Instant::now());
         let mut checked_at: Option<Instant> = None;
         let mut may_continue = || {
             checked_at.is_some_and(|at| at.elapsed() < SLEEP_MAX) || {
@@ -142,15 +123,12 @@ impl ReplicaManager {
             }
         };
         let mut moved = |bytes| {
-            let wait = throttle.wait_after(bytes);
-            let until = Instant::now().checked_add(wait);
+            limiter.record(bytes, Instant::now().into());
             loop {
                 if self.cancel.is_cancelled() || !may_continue() {
                     return false;
                 }
-                let left = until.map_or(SLEEP_MAX, |until| {
-                    until.saturating_duration_since(Instant::now())
-                });
+                let left = limiter.throttle_time(Instant::now().into());
                 if left.is_zero() {
                     return true;
                 }
@@ -256,10 +234,11 @@ mod tests {
 
     #[test]
     fn a_throttled_run_waits_as_its_rate_says() {
-        let mut throttle = Throttle::new(1000.0);
-        let wait = throttle.wait_after(500) + throttle.wait_after(500);
-        assert!(wait > Duration::from_millis(1200), "{wait:?}");
-        let mut free = Throttle::new(f64::MAX);
-        assert_eq!(free.wait_after(u64::MAX), Duration::ZERO);
+        let now = Instant::now();
+        let mut limiter = io_limiter(1000.0, now);
+        let waits = [500, 500].map(|bytes| limiter.record(bytes, now.into()).as_millis());
+        assert_eq!(waits, [500, 1000]);
+        let mut free = io_limiter(f64::MAX, now);
+        assert_eq!(free.record(u64::MAX, now.into()), Duration::ZERO);
     }
 }

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tarn_client::RateLimiter;
 use tarn_log::{LogDir, LogError, Responsiveness, ScrubStep};
 use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
@@ -150,6 +151,7 @@ impl ReplicaManager {
         pass: &mut Pass,
     ) {
         let mut next = Some(partition.log().log_start_offset());
+        let mut limiter = RateLimiter::empty(1.0, Duration::ZERO, Instant::now());
         while let Some(from) = next {
             let rate = self.scrub_number(RATE, SCRUB_BYTES_PER_SECOND_DEFAULT);
             if rate == 0 || dir.state().responsiveness() != Responsiveness::Quick {
@@ -167,7 +169,8 @@ impl ReplicaManager {
                 Ok(Err(error)) => return debug!(?partition, %error, "not scrubbed"),
                 Err(error) => return error!(%error, "the scrub stopped"),
             };
-            let pause = Duration::from_secs_f64(step.bytes as f64 / rate as f64);
+            limiter.set_rate(rate as f64);
+            let pause = limiter.record(step.bytes, Instant::now());
             next = pass.take(partition, step);
             tokio::time::sleep(pause.max(STEP_PAUSE)).await;
         }

@@ -2,10 +2,10 @@
 //! that all of them share on this broker, one as a leader and one as a follower. A replica that the
 //! high watermark waits for is not throttled: producers wait with it.
 
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tarn_client::RateLimiter;
 use tarn_types::NodeId;
 use tokio::time::Instant;
 
@@ -19,48 +19,33 @@ const DEBT_MAX: Duration = Duration::from_secs(60);
 /// Who waits looks again after this time: the rate may have been raised.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// A rate over time. Bytes are counted when they are known; what exceeds the rate is waited for
-/// afterwards.
-#[derive(Debug)]
-pub(crate) struct Throttle {
-    bytes_per_second: AtomicI64,
-    /// When everything counted so far is paid for.
-    paid_at: Mutex<Option<Instant>>,
-}
+/// A replication quota of this broker; `None` while it is unlimited.
+#[derive(Debug, Default)]
+pub(crate) struct Throttle(Mutex<Option<RateLimiter>>);
 
 impl Throttle {
-    pub(crate) fn new() -> Throttle {
-        Throttle {
-            bytes_per_second: AtomicI64::new(i64::MAX),
-            paid_at: Mutex::default(),
-        }
-    }
-
-    /// A new rate holds for what was counted before, too.
+    /// `i64::MAX` is unlimited. Changing the rate forgives the debt of the old one.
     pub(crate) fn set_rate(&self, bytes_per_second: i64) {
-        let rate = bytes_per_second.max(1);
-        if self.bytes_per_second.swap(rate, Ordering::Relaxed) != rate {
-            *self.paid_at.lock() = None;
+        let rate = (bytes_per_second != i64::MAX).then_some(bytes_per_second.max(1) as f64);
+        let mut limiter = self.0.lock();
+        if limiter.as_ref().map(RateLimiter::rate) != rate {
+            *limiter = rate.map(|rate| {
+                RateLimiter::full(rate, CREDIT_MAX, Instant::now()).with_throttle_time_max(DEBT_MAX)
+            });
         }
     }
 
-    /// So much was sent or received.
+    /// Records bytes that were sent or received.
     pub(crate) fn count(&self, bytes: u64, now: Instant) {
-        let rate = self.bytes_per_second.load(Ordering::Relaxed);
-        if bytes == 0 || rate == i64::MAX {
-            return;
+        if let Some(limiter) = self.0.lock().as_mut() {
+            limiter.record(bytes, now);
         }
-        let cost = Duration::from_secs_f64(bytes as f64 / rate as f64).min(DEBT_MAX);
-        let mut paid_at = self.paid_at.lock();
-        let earliest = now.checked_sub(CREDIT_MAX).unwrap_or(now);
-        let from = paid_at.map_or(earliest, |at| at.max(earliest));
-        *paid_at = Some((from + cost).min(now + DEBT_MAX));
     }
 
-    /// When to look again, while nothing more is due.
+    /// When to check again, if the quota is exceeded.
     pub(crate) fn wait_until(&self, now: Instant) -> Option<Instant> {
-        let paid_at = self.paid_at.lock().filter(|&at| at > now)?;
-        Some(paid_at.min(now + LOOK_AGAIN_AFTER))
+        let wait = self.0.lock().as_ref()?.throttle_time(now);
+        (!wait.is_zero()).then(|| now + wait.min(LOOK_AGAIN_AFTER))
     }
 }
 
@@ -96,7 +81,7 @@ mod tests {
 
     #[test]
     fn what_exceeds_the_rate_is_waited_for_and_unused_time_counts_for_a_second() {
-        let throttle = Throttle::new();
+        let throttle = Throttle::default();
         let now = Instant::now() + Duration::from_secs(100);
         throttle.count(1 << 40, now);
         assert_eq!(throttle.wait_until(now), None, "no rate is set");

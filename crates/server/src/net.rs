@@ -8,5 +8,4 @@ pub(crate) mod frames;
 pub(crate) mod handshake;
 pub(crate) mod listener;
 pub(crate) mod meter;
-mod rate;
 pub(crate) mod write;

@@ -5,14 +5,15 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use tarn_client::RateLimiter;
 use tarn_transport::{Incoming, Listener};
 use tarn_types::Counter;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::rate::Rate;
 use crate::log_limit::LogLimit;
 
 /// Pause after an accept that failed for want of descriptors or memory; the client waits in the
@@ -20,6 +21,8 @@ use crate::log_limit::LogLimit;
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// Shortages in a row that give one line of the log.
 const SHORT_ACCEPTS_TOLD: u64 = 100;
+/// After an idle time, the connections allowed in this long are accepted at once.
+const CONNECTION_BURST: Duration = Duration::from_secs(1);
 
 /// Caps on connections.
 #[derive(Debug, Clone)]
@@ -61,7 +64,7 @@ struct Open {
 pub(crate) struct ConnectionCounter {
     caps: RwLock<ConnectionCaps>,
     open: Mutex<Open>,
-    rate: Mutex<Rate>,
+    rate: Mutex<RateLimiter>,
     /// Connections that met a cap.
     pub(crate) refused: Counter,
 }
@@ -71,7 +74,7 @@ impl ConnectionCounter {
         Arc::new(ConnectionCounter {
             caps: RwLock::new(caps),
             open: Mutex::default(),
-            rate: Mutex::default(),
+            rate: Mutex::new(creation_rate_limiter()),
             refused: Counter::default(),
         })
     }
@@ -92,11 +95,16 @@ impl ConnectionCounter {
     }
 
     /// Counts a new connection of `listener`, whose own count is `rate`; gives how long it waits.
-    fn delay(&self, listener: &str, rate: &mut Rate) -> Duration {
+    fn delay(&self, listener: &str, rate: &mut RateLimiter) -> Duration {
         let (caps, now) = (self.caps.read(), Instant::now());
         let own = caps.listeners.get(listener).copied().unwrap_or_default();
-        let of_all = (!own.is_for_nodes).then(|| self.rate.lock().delay(caps.per_second, now));
-        let of_listener = own.per_second.map(|cap| rate.delay(cap, now));
+        let record = |limiter: &mut RateLimiter, cap: u32| {
+            // As in Kafka, a limit of 0 still admits one connection a second.
+            limiter.set_rate(cap.max(1).into());
+            limiter.record(1, now)
+        };
+        let of_all = (!own.is_for_nodes).then(|| record(&mut self.rate.lock(), caps.per_second));
+        let of_listener = own.per_second.map(|cap| record(rate, cap));
         of_all.max(of_listener).unwrap_or_default()
     }
 
@@ -131,6 +139,11 @@ impl ConnectionCounter {
             listener: listener.clone(),
         })
     }
+}
+
+/// The limit is dynamic, so [`ConnectionCounter::delay`] sets the rate before each use.
+fn creation_rate_limiter() -> RateLimiter {
+    RateLimiter::full(1.0, CONNECTION_BURST, Instant::now())
 }
 
 /// IPv6 addresses are counted per /64: one host owns a whole one.
@@ -201,7 +214,7 @@ pub(crate) async fn accept_loop(
     serve: impl Fn(Incoming, SocketAddr, ConnectionPermit),
 ) {
     let mut short = 0_u64;
-    let mut rate = Rate::default();
+    let mut rate = creation_rate_limiter();
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => return,
