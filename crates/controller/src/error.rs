@@ -37,6 +37,14 @@ impl ApiError {
     }
 }
 
+/// The error code and error message fields of a response.
+pub(crate) fn code_and_text(outcome: Result<(), ApiError>) -> (i16, Option<Str>) {
+    outcome.map_or_else(
+        |error| (error.code.0, error.text()),
+        |()| (ErrorCode::NONE.0, None),
+    )
+}
+
 impl From<InvalidConfig> for ApiError {
     fn from(error: InvalidConfig) -> Self {
         Self::new(ErrorCode::INVALID_CONFIG, error.to_string())

@@ -16,6 +16,7 @@
 //! * C-5 a decision is made once, on whatever node, and whatever becomes of the leader;
 //! * C-6 who leads a partition, or joins its ISR, is alive in its present incarnation.
 
+mod alter_configs;
 mod atomic_file;
 mod ballast;
 mod commands;
@@ -36,6 +37,7 @@ mod subscription;
 mod synced_end;
 mod tail_check;
 
+pub use alter_configs::{ConfigUpdate, ConfigUpdateResult, ConfigUpdates, UpdateMode};
 pub use controller::Controller;
 pub use driven::{Driver, QueuedDecision};
 pub use error::{ApiError, ControllerError};

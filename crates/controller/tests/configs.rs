@@ -41,10 +41,8 @@ async fn alter(
         resources,
         ..Default::default()
     };
-    let responses = controller
-        .incremental_alter_configs(request)
-        .await
-        .responses;
+    let results = controller.alter_configs(request.into()).await;
+    let responses = IncrementalAlterConfigsResponse::from_iter(results).responses;
     responses
         .into_iter()
         .map(|r| (ErrorCode(r.error_code), r.error_message))
@@ -239,13 +237,12 @@ async fn the_legacy_form_replaces_everything() {
         configs: vec![config],
         ..Default::default()
     };
-    let response = controller
-        .alter_configs(AlterConfigsRequest {
-            resources: vec![resource],
-            ..Default::default()
-        })
-        .await;
-    assert_eq!(response.responses[0].error_code, 0);
+    let request = AlterConfigsRequest {
+        resources: vec![resource],
+        ..Default::default()
+    };
+    let results = controller.alter_configs(request.into()).await;
+    assert_eq!(results[0].outcome, Ok(()));
     assert_eq!(
         (
             value(&controller, "t", "retention.ms"),
@@ -266,14 +263,8 @@ async fn validate_only_changes_nothing_and_no_change_writes_nothing() {
         validate_only: true,
         ..Default::default()
     };
-    assert_eq!(
-        controller
-            .incremental_alter_configs(request)
-            .await
-            .responses[0]
-            .error_code,
-        0
-    );
+    let results = controller.alter_configs(request.into()).await;
+    assert_eq!(results[0].outcome, Ok(()));
     assert_eq!(value(&controller, "t", "retention.ms"), None);
     alter(&controller, resources.clone()).await;
     let offset = controller.image().offset();

@@ -91,12 +91,12 @@ fn take_refused<P, A>(parts: &mut Vec<P>, mut refusal: impl FnMut(&P) -> Option<
 }
 
 /// Asks a gate. Nothing is computed for a caller who has all rights.
-pub(crate) fn decide<R: Request>(
+pub(crate) fn decide<R, T>(
     node: &Node,
     call: &Call,
     request: &mut R,
-    gate: fn(Access<'_>, &mut R) -> Verdict<R::Response>,
-) -> Verdict<R::Response> {
+    gate: fn(Access<'_>, &mut R) -> Verdict<T>,
+) -> Verdict<T> {
     match &node.rights(call) {
         rights if rights.are_all() => Verdict::Pass,
         rights => gate(Access { node, call, rights }, request),

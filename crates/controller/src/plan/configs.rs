@@ -1,4 +1,4 @@
-//! Changing configurations, the incremental and the legacy way.
+//! Validates config changes and turns them into records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,32 +52,6 @@ pub fn plan_alter(
         }
     }
     Ok(records)
-}
-
-/// Records that make these the only values of a resource (legacy AlterConfigs).
-pub fn plan_replace(
-    image: &Image,
-    ctx: &Ctx,
-    resource: &ConfigResource,
-    values: &[(Str, Str)],
-) -> Result<Vec<Record>, ApiError> {
-    let set = |(key, value): &(Str, Str)| ConfigOp {
-        key: key.clone(),
-        change: ConfigChange::Set(value.clone()),
-    };
-    let mut ops: Vec<ConfigOp> = values.iter().map(set).collect();
-    if let Some(present) = image.configs(resource) {
-        // Keys that begin with a dot are notes of the crate that owns the resource: nobody can set
-        // them, so nobody leaves them out.
-        let gone = present
-            .keys()
-            .filter(|key| !key.starts_with('.') && !values.iter().any(|(kept, _)| kept == *key));
-        ops.extend(gone.map(|key| ConfigOp {
-            key: key.clone(),
-            change: ConfigChange::Delete,
-        }));
-    }
-    plan_alter(image, ctx, resource, &ops)
 }
 
 /// The refusal of a topic key that nobody may set, or that does not exist; `Ok` with its definition

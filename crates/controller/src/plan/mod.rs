@@ -36,7 +36,7 @@ pub use brokers::{
     Heartbeat, Registration, check_duplicate, plan_fencing, plan_heartbeat, plan_registration,
     plan_unregistration,
 };
-pub use configs::{plan_alter, plan_replace, topic_config_refusal};
+pub use configs::{plan_alter, topic_config_refusal};
 pub use directories::{
     InDirectory, held_by, is_directory, plan_directories, plan_online_directories,
 };

@@ -54,7 +54,8 @@ async fn alter_of(
         resources: vec![resource],
         ..Default::default()
     };
-    let answer = world.controller.incremental_alter_configs(request).await;
+    let results = world.controller.alter_configs(request.into()).await;
+    let answer = m::IncrementalAlterConfigsResponse::from_iter(results);
     let first = answer.responses.into_iter().next().unwrap();
     (first.error_code, first.error_message.map(|e| e.to_string()))
 }

@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use tarn_controller::{ConfigChange, ConfigOp};
+use tarn_controller::{ApiError, ConfigUpdate, ConfigUpdateResult, ConfigUpdates};
 use tarn_metadata::ResourceType;
 use tarn_security::acl::Operation::{self, AlterConfigs, ClusterAction, Describe, DescribeConfigs};
 use tarn_security::acl::Resource;
@@ -11,46 +11,51 @@ use tarn_wire::{ErrorCode, Str, messages as m};
 
 use super::{Access, Verdict, cluster, lacks};
 
-type Refused = (ErrorCode, Option<Str>);
-
 /// Also for mirrors: clients of these APIs know no error of theirs.
 const CLUSTER_DENIED: ErrorCode = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
 
 /// What has no resource type of its own in ACLs belongs to the cluster.
-fn refusal(access: Access<'_>, operation: Operation, kind: i8, name: &str) -> Option<Refused> {
-    let (resource, code) = match ResourceType(kind) {
+fn authorize(
+    access: Access<'_>,
+    operation: Operation,
+    kind: ResourceType,
+    name: &str,
+) -> Result<(), ApiError> {
+    let (resource, code) = match kind {
         ResourceType::TOPIC => (Resource::topic(name), ErrorCode::TOPIC_AUTHORIZATION_FAILED),
         ResourceType::GROUP => (Resource::group(name), ErrorCode::GROUP_AUTHORIZATION_FAILED),
         ResourceType::MIRROR => (Resource::mirror(name), CLUSTER_DENIED),
         _ => (Resource::CLUSTER, CLUSTER_DENIED),
     };
-    (!access.rights.check(operation, resource)).then(|| (code, lacks(operation, resource)))
+    if access.rights.check(operation, resource) {
+        return Ok(());
+    }
+    let message = lacks(operation, resource).unwrap_or_default();
+    Err(ApiError::new(code, message))
 }
 
 /// `seen` has the mirrors that the request has named: checking one costs as much as its lists.
-fn change_refusal(
+fn authorize_update(
     access: Access<'_>,
     seen: &mut HashSet<Str>,
-    kind: i8,
-    name: &Str,
-    ops: impl FnOnce() -> Vec<ConfigOp>,
-) -> Option<Refused> {
-    // Kafka's controllers ask for another right than its brokers.
-    let operation = match ResourceType(kind) {
+    update: &ConfigUpdate,
+) -> Result<(), ApiError> {
+    let (kind, name) = (update.resource.kind, &update.resource.name);
+    // Kafka's controllers require a different permission than its brokers.
+    let operation = match kind {
         ResourceType::BROKER_LOGGER if access.call.connection.listener.controller => ClusterAction,
         _ => AlterConfigs,
     };
-    let refused = refusal(access, operation, kind, name);
-    if refused.is_some() || ResourceType(kind) != ResourceType::MIRROR {
-        return refused;
+    authorize(access, operation, kind, name)?;
+    if kind != ResourceType::MIRROR {
+        return Ok(());
     }
     if !seen.insert(name.clone()) {
-        let text = Str::from_static("the mirror is named twice in one request");
-        return Some((ErrorCode::INVALID_REQUEST, Some(text)));
+        let message = "duplicate mirror in the request";
+        return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     }
     let image = access.node.image();
-    let checked = tarn_mirror::check_alteration(access.rights, &image, name, &ops());
-    checked.err().map(|error| (error.code, error.text()))
+    tarn_mirror::check_alteration(access.rights, &image, name, &update.effective_ops(&image))
 }
 
 /// DESCRIBE_CONFIGS.
@@ -60,10 +65,10 @@ pub(crate) fn describe(
 ) -> Verdict<m::DescribeConfigsResponse> {
     let refusal = |asked: &m::describe_configs_request::DescribeConfigsResource| {
         let (kind, name) = (asked.resource_type, &asked.resource_name);
-        let (code, error_message) = refusal(access, DescribeConfigs, kind, name)?;
+        let error = authorize(access, DescribeConfigs, ResourceType(kind), name).err()?;
         Some(m::describe_configs_response::DescribeConfigsResult {
-            error_code: code.0,
-            error_message,
+            error_code: error.code.0,
+            error_message: error.text(),
             resource_type: kind,
             resource_name: name.clone(),
             ..Default::default()
@@ -75,60 +80,14 @@ pub(crate) fn describe(
 /// ALTER_CONFIGS.
 pub(crate) fn alter(
     access: Access<'_>,
-    request: &mut m::IncrementalAlterConfigsRequest,
-) -> Verdict<m::IncrementalAlterConfigsResponse> {
-    use m::incremental_alter_configs_response::AlterConfigsResourceResponse;
+    request: &mut ConfigUpdates,
+) -> Verdict<Vec<ConfigUpdateResult>> {
     let mut seen = HashSet::new();
-    let refusal = |asked: &m::incremental_alter_configs_request::AlterConfigsResource| {
-        let (kind, name) = (asked.resource_type, &asked.resource_name);
-        // The controller refuses a resource that has an operation which cannot be read.
-        let ops = || asked.configs.iter().flat_map(ConfigOp::try_from).collect();
-        let (code, error_message) = change_refusal(access, &mut seen, kind, name, ops)?;
-        Some(AlterConfigsResourceResponse {
-            error_code: code.0,
-            error_message,
-            resource_type: kind,
-            resource_name: name.clone(),
-            ..Default::default()
-        })
+    let refusal = |update: &ConfigUpdate| {
+        let error = authorize_update(access, &mut seen, update).err()?;
+        Some(update.result(Err(error)))
     };
-    Verdict::each(&mut request.resources, refusal, |all| &mut all.responses)
-}
-
-/// ALTER_CONFIGS, for the old form, which deletes the keys that it does not name.
-pub(crate) fn replace(
-    access: Access<'_>,
-    request: &mut m::AlterConfigsRequest,
-) -> Verdict<m::AlterConfigsResponse> {
-    let image = access.node.image();
-    let mut seen = HashSet::new();
-    let refusal = |asked: &m::alter_configs_request::AlterConfigsResource| {
-        let (kind, name) = (asked.resource_type, &asked.resource_name);
-        let op = |key: &Str, value: Option<Str>| ConfigOp {
-            key: key.clone(),
-            change: value.map_or(ConfigChange::Delete, ConfigChange::Set),
-        };
-        let ops = || {
-            let stored = image.mirror(name).into_iter().flat_map(|keys| keys.keys());
-            let is_named = |key: &Str| asked.configs.iter().any(|set| set.name == *key);
-            // Keys with a dot in front are the mirror's own notes, and stay.
-            let gone = stored.filter(|key| !key.starts_with('.') && !is_named(key));
-            let set = asked
-                .configs
-                .iter()
-                .map(|set| op(&set.name, set.value.clone()));
-            set.chain(gone.map(|key| op(key, None))).collect()
-        };
-        let (code, error_message) = change_refusal(access, &mut seen, kind, name, ops)?;
-        Some(m::alter_configs_response::AlterConfigsResourceResponse {
-            error_code: code.0,
-            error_message,
-            resource_type: kind,
-            resource_name: name.clone(),
-            ..Default::default()
-        })
-    };
-    Verdict::each(&mut request.resources, refusal, |all| &mut all.responses)
+    Verdict::each(&mut request.updates, refusal, |results| results)
 }
 
 /// DESCRIBE_CONFIGS on the cluster. Mirrors are listed as by ListMirrors.

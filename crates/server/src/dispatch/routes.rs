@@ -1,6 +1,9 @@
 //! The table: which API is implemented, who may use it, and which handler answers. What is not
 //! here is not announced.
 
+use std::convert::identity;
+
+use tarn_controller::ConfigUpdates;
 use tarn_wire::{ApiKey, Request, messages};
 
 use super::{Answer, Route, Run};
@@ -24,22 +27,33 @@ macro_rules! route {
         }
     };
     ($request:ident, $gate:path, $handler:path $(, $accepted_max:expr)?) => {
+        route!(@gated $request, identity, identity, $gate, $handler, route!(@max $($accepted_max)?))
+    };
+    // The gate and the handler take the request as `$form`, and return a list of results.
+    ($request:ident as $form:ty, $gate:path, $handler:path) => {
+        route!(@gated $request, <$form>::from, <messages::$request as Request>::Response::from_iter,
+            $gate, $handler, None)
+    };
+    (@gated $request:ident, $from_wire:expr, $to_wire:expr, $gate:path, $handler:path,
+        $accepted_max:expr) => {
         Route {
             key: messages::$request::KEY,
-            accepted_max: route!(@max $($accepted_max)?),
+            accepted_max: $accepted_max,
             run: Run::Waiting(|node, call, body| {
                 Box::pin(async move {
-                    let mut request = call.decode::<messages::$request>(body)?;
+                    let mut request = $from_wire(call.decode::<messages::$request>(body)?);
                     let amend = match access::decide(&node, &call, &mut request, $gate) {
                         Verdict::Pass => None,
                         Verdict::Amend(amend) => Some(amend),
-                        Verdict::Refuse(answer) => return call.encode(&answer).map(Answer::Ready),
+                        Verdict::Refuse(denied) => {
+                            return call.encode(&$to_wire(denied)).map(Answer::Ready);
+                        }
                     };
                     let mut response = $handler(&node, &call, request).await;
                     if let Some(amend) = amend {
                         amend(&mut response);
                     }
-                    call.encode(&response).map(Answer::Ready)
+                    call.encode(&$to_wire(response)).map(Answer::Ready)
                 })
             }),
         }
@@ -118,13 +132,14 @@ pub(crate) static ROUTES: &[Route] = &[
     route!(CreateAclsRequest, cluster::alter, h::acls::create),
     route!(DeleteAclsRequest, cluster::alter, h::acls::delete),
     encoding_route!(DescribeConfigsRequest, configs::describe, h::describe_configs::handle),
-    route!(AlterConfigsRequest, configs::replace, h::admin::alter_configs),
+    route!(AlterConfigsRequest as ConfigUpdates, configs::alter, h::alter_configs::handle),
     route!(DescribeLogDirsRequest, cluster::describe, h::describe_log_dirs::handle),
     route!(SaslAuthenticateRequest, anybody, h::sasl::authenticate),
     route!(CreatePartitionsRequest, topics::grow, h::admin::create_partitions),
     route!(DeleteGroupsRequest, groups::delete, h::groups::delete_groups),
     route!(ElectLeadersRequest, cluster::alter, h::admin::elect_leaders),
-    route!(IncrementalAlterConfigsRequest, configs::alter, h::admin::incremental_alter_configs),
+    route!(IncrementalAlterConfigsRequest as ConfigUpdates,
+        configs::alter, h::alter_configs::handle),
     route!(AlterPartitionReassignmentsRequest, cluster::alter,
         h::admin::alter_partition_reassignments),
     route!(ListPartitionReassignmentsRequest, cluster::describe,

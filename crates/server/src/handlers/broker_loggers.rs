@@ -3,13 +3,10 @@
 //!
 //! The levels themselves are [`crate::log_levels`]'s; here stand Kafka's error codes.
 
+use tarn_controller::{ApiError, ConfigChange, ConfigOp, ConfigUpdate};
 use tarn_types::NodeId;
 use tarn_wire::messages::describe_configs_request::DescribeConfigsResource;
 use tarn_wire::messages::describe_configs_response::DescribeConfigsResourceResult;
-use tarn_wire::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use tarn_wire::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use tarn_wire::{ErrorCode, Str};
 
 use crate::log_levels;
@@ -17,9 +14,6 @@ use crate::node::Node;
 
 /// `config_source` of a logger.
 const SOURCE: i8 = 6;
-/// Operations of IncrementalAlterConfigs.
-const SET: i8 = 0;
-const DELETE: i8 = 1;
 
 type Refused = (ErrorCode, String);
 
@@ -59,57 +53,40 @@ pub(crate) fn describe(
 /// Changes levels, all of one resource or none.
 pub(crate) fn alter(
     node: &Node,
-    resource: &AlterConfigsResource,
+    update: &ConfigUpdate,
     validate_only: bool,
-) -> AlterConfigsResourceResponse {
-    let changed = check_broker(node, &resource.resource_name)
-        .and_then(|()| resource.configs.iter().try_for_each(check))
-        .and_then(|()| {
-            let changes = if validate_only {
-                &[]
-            } else {
-                &resource.configs[..]
-            };
-            changes.iter().try_for_each(change)
-        });
-    let (code, message) = match changed {
-        Ok(()) => (ErrorCode::NONE, None),
-        Err((code, text)) => (code, Some(Str::from(text))),
-    };
-    AlterConfigsResourceResponse {
-        error_code: code.0,
-        error_message: message,
-        resource_type: resource.resource_type,
-        resource_name: resource.resource_name.clone(),
-        ..AlterConfigsResourceResponse::default()
+) -> Result<(), ApiError> {
+    check_broker(node, &update.resource.name).map_err(|(code, text)| ApiError::new(code, text))?;
+    update.check_well_formed()?;
+    for op in &update.ops {
+        log_levels::check(&op.key, level(op)?).map_err(invalid_config)?;
     }
+    if validate_only {
+        return Ok(());
+    }
+    for op in &update.ops {
+        let level = level(op)?;
+        log_levels::set(&op.key, level).map_err(invalid_config)?;
+        tracing::info!(logger = %op.key, level = level.unwrap_or("as root"), "log level changed");
+    }
+    Ok(())
 }
 
 /// The level that an operation asks for; `None` = that of the root.
-fn level(config: &AlterableConfig) -> Result<Option<&str>, Refused> {
-    match (config.config_operation, &config.value) {
-        (SET, Some(level)) => Ok(Some(level)),
-        (DELETE, _) => Ok(None),
-        _ => Err((
+fn level(op: &ConfigOp) -> Result<Option<&str>, ApiError> {
+    match &op.change {
+        ConfigChange::Set(level) => Ok(Some(level)),
+        ConfigChange::Delete => Ok(None),
+        ConfigChange::Append(_) | ConfigChange::Subtract(_) => Err(ApiError::new(
             ErrorCode::INVALID_REQUEST,
             format!(
-                "the level of logger {} can be set or deleted only",
-                config.name
+                "the level of logger {} supports only SET and DELETE",
+                op.key
             ),
         )),
     }
 }
 
-fn check(config: &AlterableConfig) -> Result<(), Refused> {
-    let level = level(config)?;
-    log_levels::check(&config.name, level)
-        .map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))
-}
-
-fn change(config: &AlterableConfig) -> Result<(), Refused> {
-    let level = level(config)?;
-    log_levels::set(&config.name, level)
-        .map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
-    tracing::info!(logger = %config.name, level = level.unwrap_or("as root"), "log level changed");
-    Ok(())
+fn invalid_config(error: impl ToString) -> ApiError {
+    ApiError::new(ErrorCode::INVALID_CONFIG, error.to_string())
 }

@@ -231,8 +231,8 @@ async fn stock_requests_do_not_get_around_the_fences() {
         }],
         ..Default::default()
     };
-    let replaced = world.controller.alter_configs(replace).await;
-    assert_eq!(replaced.responses[0].error_code, 0, "{replaced:?}");
+    let replaced = world.controller.alter_configs(replace.into()).await;
+    assert_eq!(replaced[0].outcome, Ok(()));
     assert_eq!(list(&world, "mirror.fetch.min.bytes").as_deref(), Some("2"));
     assert_eq!(hidden(&world), before);
     world.stop().await;
