@@ -22,20 +22,17 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 const CLIENTS: u16 = 9094;
 const CONTROLLERS: u16 = 9095;
 
-/// The lines under a heading of `docs/operating.md` that are commands.
+/// The lines of the shell blocks under a heading of `docs/operating.md`.
 fn commands(heading: &str) -> Vec<String> {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operating.md");
     let page = fs::read_to_string(page).unwrap();
     let (_, section) = page.split_once(&format!("\n### {heading}\n")).unwrap();
     let section = section.lines().take_while(|line| !line.starts_with('#'));
-    let programs = ["kafka-", "bin/tarn ", "sed "];
-    let is_command = |line: &&str| {
-        let text = line.trim_start();
-        line.len() >= text.len() + 4 && programs.iter().any(|program| text.starts_with(program))
-    };
-    let found: Vec<String> = section
-        .filter(is_command)
-        .map(|line| line.trim().to_owned())
+    let section = section.map(str::trim).collect::<Vec<_>>().join("\n");
+    let blocks = section.split("```sh\n").skip(1);
+    let found: Vec<String> = blocks
+        .flat_map(|block| block.lines().take_while(|line| *line != "```"))
+        .map(String::from)
         .collect();
     assert!(!found.is_empty(), "no commands under {heading}");
     found
@@ -82,7 +79,7 @@ impl Operator {
     }
 
     fn run(&mut self, command: &str) {
-        if let Some(file) = command.strip_prefix("bin/tarn server --config node-") {
+        if let Some(file) = command.strip_prefix("tarn server --config node-") {
             let id = file.strip_suffix(".properties").unwrap().parse().unwrap();
             return self.start(id);
         }
@@ -92,7 +89,7 @@ impl Operator {
             ("kafka-metadata-quorum.sh", rest) => {
                 kafka("org.apache.kafka.tools.MetadataQuorumCommand", rest)
             }
-            ("bin/tarn", rest) => {
+            ("tarn", rest) => {
                 let mut tarn = Command::new(program());
                 tarn.args(rest.split(' '));
                 process::run(tarn, COMMAND_LIMIT).unwrap()

@@ -1,4 +1,4 @@
-//! The runbook in `docs/operating.md`: a shell runs each command as it is written, and it prints
+//! `docs/runbook.md`: a shell runs each command as it is written, and it prints
 //! what the page shows, but for times, sizes and ids. `TARN_TEST_RUNBOOK=write` puts what the
 //! commands print into the page.
 
@@ -21,10 +21,10 @@ use tarn_tests::wait;
 const LIMIT: Duration = Duration::from_secs(120);
 /// A command with one of these changes nothing, so it is repeated until things have settled.
 const ONLY_LOOKS: [&str; 7] = [
-    "--describe",
+    "mirror status",
     "--dry-run",
-    "--history",
-    "--cut list",
+    "mirror history",
+    "truncated list",
     "/metrics",
     "curl -fsS localhost",
     "get-offsets",
@@ -61,6 +61,8 @@ struct Site {
     home: Tarn,
     /// Each address of the page, and the one that it has here.
     addresses: [(&'static str, String); 5],
+    /// The `export` commands so far, which every later shell repeats.
+    exports: String,
     scratch: Scratch,
 }
 
@@ -69,7 +71,7 @@ impl Site {
         let [metrics, connect] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
         let dr = Tarn::start_with(&[("metrics.listener", &format!("http://{metrics}"))]);
         let (kafka, home, scratch) = (Kafka::start(), Tarn::start(), Scratch::new("runbook"));
-        let tool = scratch.path().join("kafka-mirrors.sh");
+        let tool = scratch.path().join("tarn");
         std::os::unix::fs::symlink(program().canonicalize().unwrap(), tool).unwrap();
         let addresses = [
             ("kafka:9092", kafka.bootstrap()),
@@ -84,6 +86,7 @@ impl Site {
             dr,
             home,
             addresses,
+            exports: String::new(),
             scratch,
         }
     }
@@ -137,7 +140,9 @@ impl Site {
             script += &format!("{name}() {{ exec {java} org.apache.kafka.{class} \"$@\"; }}\n");
         }
         let addresses = self.addresses.iter();
-        script += &addresses.fold(command.to_owned(), |text, it| text.replace(it.0, &it.1));
+        script += &addresses.fold(self.exports.clone() + command, |text, it| {
+            text.replace(it.0, &it.1)
+        });
         let mut shell = Command::new("bash");
         shell
             .current_dir(dir)
@@ -147,6 +152,9 @@ impl Site {
 
     /// Runs a command, which must succeed and print what is `shown`, if that is given.
     fn run(&mut self, command: &str, shown: Option<&str>) -> String {
+        if command.starts_with("export ") {
+            self.exports += command;
+        }
         if let Some(server) = command.strip_suffix(" &\n") {
             let log = self.scratch.path().join("background.log");
             self.background
@@ -218,7 +226,7 @@ fn steady(output: &str) -> Vec<String> {
 
 #[test]
 fn the_commands_of_the_runbook_print_what_it_shows() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operating.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/runbook.md");
     let page = fs::read_to_string(&path).unwrap();
     let writes = env::var("TARN_TEST_RUNBOOK").is_ok_and(|it| it == "write");
     let (mut site, mut written) = (Site::start(), String::new());

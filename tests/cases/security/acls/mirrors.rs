@@ -428,11 +428,11 @@ fn a_user_fails_over_her_own_topics_and_no_others() {
     assert!(!run("--describe --config").contains("team"));
 }
 
-/// The commands of docs/security.md §4.
+/// The commands of docs/acls.md.
 #[test]
 fn kafka_acls_works_unchanged_beside_the_acls_of_mirrors() {
     let world = World::new();
-    let page = include_str!("../../../../docs/security.md").replace(" \\\n        ", " ");
+    let page = include_str!("../../../../docs/acls.md").replace(" \\\n  ", " ");
     let documented = |start: &str| {
         let line = page
             .lines()
