@@ -1,5 +1,5 @@
 //! What turns a copy into disaster recovery: group offsets, the way back, proof, and knowing what
-//! would be lost (docs/recovery.md).
+//! would be lost (docs/runbook.md).
 
 mod alerts;
 mod conversion;

@@ -556,7 +556,7 @@ fn partitions_added_at_the_source_are_mirrored() {
     assert_same(source, &tarn, &topic, 3);
 }
 
-/// docs/mirroring.md §5.1: settings follow the source, one lost topic does not stop the others.
+/// docs/mirroring.md: settings follow the source, one lost topic does not stop the others.
 #[test]
 fn topic_settings_follow_the_source_even_beside_a_deleted_topic() {
     let source = Kafka::shared();

@@ -1,4 +1,4 @@
-//! Who may append to a partition: the read-only rule of mirror topics (docs/mirroring.md §3), as a
+//! Who may append to a partition: the read-only rule of mirror topics (docs/mirroring.md), as a
 //! pure decision.
 //!
 //! It has two inputs. The *membership* comes from the metadata image: the topic belongs to a

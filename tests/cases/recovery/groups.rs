@@ -1,5 +1,5 @@
-//! Group offsets follow the source (docs/recovery.md §1): the rules, the failover, the way back.
-//! Not here: clusters of several nodes, real consumers and the cost (`groups/consumers.rs`).
+//! Group offsets follow the source (docs/consumer-groups.md): the rules, the failover, the way
+//! back. Not here: clusters of several nodes, real consumers and the cost (`groups/consumers.rs`).
 
 pub(crate) mod client;
 mod consumers;

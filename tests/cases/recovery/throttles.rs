@@ -1,6 +1,6 @@
 //! Rates of broker, mirror and topic, the order of catch-up, and the lag that is shown meanwhile
-//! (docs/recovery.md §2, §11). That no rate is exceeded is always asserted; that it is reached
-//! depends on the machine, and is asserted with `TARN_TEST_THROTTLE_SECONDS` only.
+//! (docs/monitoring.md, docs/mirroring.md). That no rate is exceeded is always asserted; that it is
+//! reached depends on the machine, and is asserted with `TARN_TEST_THROTTLE_SECONDS` only.
 
 use std::time::{Duration, Instant};
 

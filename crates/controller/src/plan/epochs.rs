@@ -1,4 +1,4 @@
-//! Raising leader epochs (BumpLeaderEpochs, docs/mirroring.md §4.4).
+//! Raising leader epochs (BumpLeaderEpochs, docs/mirror-internals.md).
 
 use tarn_metadata::{Image, Record};
 use tarn_types::LeaderEpoch;
