@@ -5,7 +5,7 @@ mod answers;
 mod control;
 pub mod metrics;
 pub mod own;
-mod read_replica;
+
 mod reply;
 mod requests;
 mod rights;
@@ -17,68 +17,67 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tarn_controller::{AlterHook, ApiError, ConfigChange, ConfigOp, Controller, Subscription};
-use tarn_coordinator::{ReplicaStore, Runtime, RuntimeConfig, TopicCreator};
+use tarn_client::ConnectionOptions;
+use tarn_controller::{AlterHook, ConfigChange, ConfigOp, Controller};
+use tarn_coordinator::{NetworkPeers, PeerClient, PeerTransport, TopicCreator};
 use tarn_metadata::{Change, Image};
+use tarn_mirror_control::broker::Broker;
+use tarn_mirror_control::commands::{self, AlterOp};
+use tarn_mirror_control::cuts::Truncations;
+use tarn_mirror_control::describe::Describer;
+use tarn_mirror_control::durable::{self, DurableWrites};
+use tarn_mirror_control::epochs::EpochBumper;
+use tarn_mirror_control::error::{MirrorError, api_error};
+use tarn_mirror_control::history::History;
+use tarn_mirror_control::history::commands::Command;
+use tarn_mirror_control::lifecycle::LifeCycle;
+use tarn_mirror_control::refresh::Refresher;
+use tarn_mirror_control::revision::{Caller, CallerRevisions, ConnectionRevision, RevisionSetting};
+use tarn_mirror_control::store::StateStore;
+use tarn_mirror_model::config::patterns::Patterns;
+use tarn_mirror_model::config::{BrokerSettings, DescribedKey, MirrorConfig};
+use tarn_mirror_model::task::{Task, Tasks};
+use tarn_mirror_recovery::Recovery;
+use tarn_mirror_recovery::groups::LocalGroups;
+use tarn_mirror_recovery::verify::Verification;
+use tarn_mirror_source::seam::{DataPlane, FetchEvents};
+use tarn_mirror_source::throttles::ThrottleSettings;
 use tarn_replica::ReplicaManager;
 use tarn_security::acl::{Operation, Resource, Rights};
 use tarn_types::{Clock, system_clock};
 use tarn_wire::{ApiKey, ProtocolRevision, Str};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio::runtime::Handle;
 use tracing::warn;
 
 pub use self::reply::{Body, MirrorReply};
 use self::requests::{MirrorRequest, Parsed, Proof};
-use crate::commands::{self, AlterOp, Decision, Planner};
-use crate::config::patterns::Patterns;
-use crate::config::{BrokerSettings, DescribedKey, MirrorConfig, ThrottleSettings};
-use crate::cuts::KeptCuts;
-use crate::durable::{self, DurableWrites, NamedDecisions};
-use crate::epochs::EpochBumper;
-use crate::error::MirrorError;
-use crate::groups::{GroupSync, LocalGroups};
-use crate::history::commands::Command;
-use crate::history::{self, History};
-use crate::lifecycle::{LifeCycle, Tools};
-use crate::loss::{self, Losses};
-use crate::metadata::Metadata;
-use crate::peers::{NetworkPeers, Peers};
-use crate::refresh::Refresher;
-use crate::repair::Repairs;
-use crate::revision::{Caller, CallerRevisions, ConnectionRevision, RevisionSetting};
-use crate::seam::{DataPlane, FetchEvents};
-use crate::store::shard::MirrorShard;
-use crate::store::{StateStore, state_topic};
-use crate::verify::Verifier;
 use wanted::WantedTopics;
-
-/// How long a stored state may take to be durable. Less than another broker waits for the answer,
-/// so that one slow partition of the store does not cost it the answers of the others.
-const STATE_WRITE_MS_MAX: u64 = 3_000;
 
 /// How long the partitions may be behind the controller before an image is taken over anyway.
 const REPLICAS_BEHIND_MS_MAX: u64 = 10_000;
 
 /// Everything of mirroring in a broker.
 pub struct MirrorService {
-    pub(crate) tools: Tools,
-    pub(crate) life: Arc<LifeCycle>,
-    pub(crate) refresher: Arc<Refresher>,
-    pub(crate) verifier: Verifier,
-    repairs: Arc<Repairs>,
+    broker: Arc<Broker>,
+    data: Arc<dyn DataPlane>,
+    store: StateStore,
+    history: History,
+    truncations: Arc<Truncations>,
+    bumper: Arc<EpochBumper>,
+    life: Arc<LifeCycle>,
+    refresher: Arc<Refresher>,
+    describer: Arc<Describer>,
+    recovery: Recovery,
     callers: CallerRevisions,
     /// What mirrors want by pattern.
     wanted: Mutex<WantedTopics>,
-    tasks: TaskTracker,
-    cancel: CancellationToken,
 }
 
 /// What a broker and the tests provide each in their own way.
 #[derive(Default)]
 pub struct Seams {
     /// The way to the other brokers; `None` = the network.
-    pub peers: Option<Arc<dyn Peers>>,
+    pub peers: Option<Arc<dyn PeerTransport>>,
     /// Who watches the durable writes.
     pub writes: DurableWrites,
     /// The time; `None` = that of the system.
@@ -100,108 +99,72 @@ impl MirrorService {
         seams: Seams,
         bind: impl FnOnce(Arc<dyn FetchEvents>),
     ) -> Arc<MirrorService> {
-        let clock = seams.clock.unwrap_or_else(system_clock);
-        let topic = state_topic(
-            settings.state_topic_partitions,
-            settings.state_topic_replication_factor.unwrap_or(-1),
-        );
-        let runtime = Runtime::new(
-            RuntimeConfig {
-                write_timeout_ms: STATE_WRITE_MS_MAX,
-                ..RuntimeConfig::new(topic.clone())
-            },
-            ReplicaStore::new(replicas.clone(), topic.name),
-            creator.clone(),
-            clock.clone(),
-            |_| MirrorShard::default(),
-        );
-        let metadata: Arc<dyn Metadata> = Arc::new(NamedDecisions {
-            metadata: Arc::new(controller.clone()),
-            writes: seams.writes.clone(),
+        let transport = seams
+            .peers
+            .unwrap_or_else(|| network(&settings, controller.clone()));
+        let broker = Arc::new(Broker {
+            settings,
+            controller,
+            replicas,
+            peers: PeerClient::new(transport),
+            tasks: Tasks::default(),
+            writes: seams.writes,
+            clock: seams.clock.unwrap_or_else(system_clock),
         });
-        let node = settings.broker_id;
-        let network =
-            || -> Arc<dyn Peers> { Arc::new(NetworkPeers::new(metadata.clone(), &settings)) };
-        let peers = seams.peers.unwrap_or_else(network);
-        let around = (peers.clone(), seams.writes);
-        let tools = Tools {
-            losses: Losses::new(&settings, &replicas, &creator, &clock),
-            creator,
-            settings: Arc::new(settings),
-            metadata: metadata.clone(),
-            replicas: replicas.clone(),
-            cuts: KeptCuts::open(&replicas),
-            store: StateStore::new(runtime, metadata.clone(), node, around),
-            data,
-            groups: GroupSync::new(seams.groups),
-            bumper: EpochBumper::new(metadata, replicas),
-            peers,
-            history: History::new(clock.clone()),
-            clock,
-        };
-        let life = LifeCycle::new(tools.clone());
-        let refresher = Refresher::new(tools.clone(), life.clone());
+        let store = StateStore::new(broker.clone(), creator.clone());
+        let history = History::new(broker.clock.clone());
+        let truncations =
+            Truncations::open(broker.clone(), store.clone(), data.clone(), history.clone());
+        let bumper = EpochBumper::start(broker.clone());
+        let life = LifeCycle::new(
+            broker.clone(),
+            store.clone(),
+            data.clone(),
+            truncations.clone(),
+            bumper.clone(),
+            history.clone(),
+        );
+        let refresher = Refresher::new(life.clone());
+        let describer = Arc::new(Describer {
+            broker: broker.clone(),
+            store: store.clone(),
+            data: data.clone(),
+            life: life.clone(),
+            refresher: refresher.clone(),
+        });
         bind(life.clone());
-        life.start();
-        let callers = CallerRevisions::new(tools.settings.callers_max);
+        let recovery = Recovery::start(&describer, &history, creator, seams.groups);
         let service = Arc::new(MirrorService {
-            verifier: Verifier::new(tools.clone(), life.clone()),
-            repairs: Repairs::new(tools.clone()),
-            tools,
-            callers,
+            callers: CallerRevisions::new(broker.settings.callers_max),
+            wanted: Mutex::default(),
+            broker,
+            data,
+            store,
+            history,
+            truncations,
+            bumper,
             life,
             refresher,
-            wanted: Mutex::default(),
-            tasks: TaskTracker::new(),
-            cancel: CancellationToken::new(),
+            describer,
+            recovery,
         });
-        service.start_tasks(controller.subscribe());
+        let own = service.clone();
+        let follow = move |task| own.clone().follow(task);
+        service
+            .broker
+            .tasks
+            .start("metadata", None, &Handle::current(), follow);
         service
     }
 
-    fn start_tasks(self: &Arc<Self>, images: Subscription) {
-        self.start_recording();
-        self.repairs.start(&self.tasks, &self.cancel);
-        self.clean_up_after_tools();
-        self.tasks.spawn(self.clone().follow(images));
+    /// Records that these configs of a mirror were altered.
+    pub fn record_alteration(&self, caller: &Caller, mirror: &str, names: &[Str]) {
+        Command::begin(&self.history, caller).of_configs(mirror, names);
     }
 
-    /// Starts the tasks that write events and source ends.
-    fn start_recording(&self) {
-        let (tools, cancel) = (self.tools.clone(), self.cancel.clone());
-        let refresher = self.refresher.clone();
-        let recording =
-            crate::supervise::supervise("the history of mirrors", cancel.clone(), move || {
-                let (tools, refresher, cancel) = (tools.clone(), refresher.clone(), cancel.clone());
-                async move {
-                    tokio::select! {
-                        biased;
-                        () = cancel.cancelled() => {}
-                        () = history::writer::run(tools.clone()) => {}
-                        () = loss::rounds::run(tools, refresher) => {}
-                    }
-                }
-            });
-        self.tasks.spawn_on(recording, &self.tools.data.threads());
-    }
-
-    /// Starts the task that ends the promotions and drills of tools that died.
-    fn clean_up_after_tools(self: &Arc<Self>) {
-        let service = self.clone();
-        let begin = move || {
-            let service = service.clone();
-            async move {
-                tokio::select! {
-                    biased;
-                    () = service.cancel.cancelled() => {}
-                    () = crate::promotion::leases::run(&service) => {}
-                    () = crate::drill::discard_abandoned(&service.tools) => {}
-                }
-            }
-        };
-        let (what, cancel) = ("the watch over promotions", self.cancel.clone());
-        self.tasks
-            .spawn(crate::supervise::supervise(what, cancel, begin));
+    /// The mirrors that this broker verifies continuously. Never waits.
+    pub fn verifications(&self) -> Vec<(Str, Verification)> {
+        self.recovery.verifier.verifications()
     }
 
     /// Whom the data plane reports to.
@@ -209,52 +172,34 @@ impl MirrorService {
         self.life.clone()
     }
 
-    /// Ends every task. States stay as they are stored and are taken up again at the
-    /// next start.
+    /// Ends every task. The stored states are resumed at the next start.
     pub async fn shutdown(&self) {
-        self.cancel.cancel();
-        self.tasks.close();
-        self.tasks.wait().await;
-        self.verifier.shutdown().await;
-        self.tools.groups.shutdown().await;
-        self.refresher.shutdown().await;
-        self.life.shutdown().await;
-        loss::rounds::finish(&self.tools, &self.refresher).await;
-        self.tools.store.runtime().shutdown().await;
+        self.broker.tasks.shutdown().await;
+        self.recovery.losses.shutdown().await;
+        self.store.runtime().shutdown().await;
     }
 
     /// Follows the image: coordinators, life cycles and refresh tasks are brought in line with each
     /// one.
-    async fn follow(self: Arc<Self>, mut images: Subscription) {
-        let mut before = Arc::new(Image::default());
-        loop {
-            let next = tokio::select! {
-                biased;
-                () = self.cancel.cancelled() => return,
-                next = images.next() => next,
-            };
-            let Some((image, delta)) = next else { return };
-            tokio::select! {
-                biased;
-                () = self.cancel.cancelled() => return,
-                () = self.replicas_caught_up(image.offset()) => {}
-            }
-            self.tools
-                .store
-                .runtime()
-                .apply(&image, self.tools.settings.broker_id);
-            self.tools.groups.apply(&self, &image);
+    async fn follow(self: Arc<Self>, task: Task) {
+        let (mut images, mut before) = (
+            self.broker.controller.subscribe(),
+            Arc::new(Image::default()),
+        );
+        while let Some((image, delta)) = task.idle(images.next()).await {
+            self.replicas_caught_up(image.offset()).await;
+            self.store.runtime().apply(&image, self.broker.id());
+            self.recovery.groups.apply(&image);
             // Before any partition of this image is fetched.
             let throttles =
-                ThrottleSettings::of(&image, &self.tools.settings, &self.tools.replicas);
-            self.tools.data.throttle(throttles);
+                ThrottleSettings::of(&image, &self.broker.settings, &self.broker.replicas);
+            self.data.throttle(throttles);
             self.life.apply(&image);
-            let source_ends = &self.tools.losses.runtime;
-            source_ends.apply(&image, self.tools.settings.broker_id);
+            self.recovery.losses.apply(&image);
             if delta.mirrors().next().is_some() || before.mirrors().next().is_none() {
                 let compiled = self.prepare_patterns(&image).await;
                 self.wanted.lock().keep(compiled);
-                self.verifier.apply(&image);
+                self.recovery.verifier.apply(&image);
             }
             self.refresher.apply(&image);
             for change in delta
@@ -277,7 +222,7 @@ impl MirrorService {
     async fn prepare_patterns(&self, image: &Image) -> Vec<Arc<Patterns>> {
         let mut held = Vec::new();
         for (name, _) in image.mirrors() {
-            let config = MirrorConfig::of(image, name, &self.tools.settings);
+            let config = MirrorConfig::of(image, name, &self.broker.settings);
             held.extend(config.prepare_patterns().await);
         }
         held
@@ -286,7 +231,7 @@ impl MirrorService {
     /// Waits until the partitions of this broker obey the image of `offset`: who leads, who may
     /// append.
     async fn replicas_caught_up(&self, offset: i64) {
-        let mut progress = self.tools.replicas.progress();
+        let mut progress = self.broker.replicas.progress();
         let in_force = progress.wait_for(|progress| progress.in_force >= offset);
         let limit = Duration::from_millis(REPLICAS_BEHIND_MS_MAX);
         if tokio::time::timeout(limit, in_force).await.is_err() {
@@ -303,7 +248,7 @@ impl MirrorService {
         let Some(member) = before.membership(topic).filter(|m| !m.is_wanted()) else {
             return;
         };
-        let config = MirrorConfig::of(image, &member.mirror, &self.tools.settings);
+        let config = MirrorConfig::of(image, &member.mirror, &self.broker.settings);
         let matches = config
             .topic_patterns()
             .is_ok_and(|(include, exclude)| include.matches(topic) && !exclude.matches(topic));
@@ -311,14 +256,10 @@ impl MirrorService {
             return;
         }
         let (mirror, topic) = (member.mirror.clone(), topic.clone());
-        let decide = move |image: &Image, _: &mut dyn Planner| {
-            let records = commands::exclude_topic(image, &mirror, &topic);
-            Ok(Decision::without_topics(records))
-        };
+        let decide = move |image: &Image| Ok(commands::exclude_topic(image, &mirror, &topic));
         if let Err(error) = self
-            .tools
-            .metadata
-            .decide(durable::EXCLUDE_DELETED, Box::new(decide))
+            .broker
+            .decide_records(durable::EXCLUDE_DELETED, decide)
             .await
         {
             warn!(%error, "a deleted mirror topic could not be put on the exclude list");
@@ -355,7 +296,7 @@ impl MirrorService {
         } else {
             self.revision(memory, caller, &request, proof)
         };
-        if !self.tools.settings.enabled {
+        if !self.broker.settings.enabled {
             return reply::refusal(key, revision, &MirrorError::FeatureOff);
         }
         // A broker that asks what this one leads has checked the rights of its own caller.
@@ -366,7 +307,7 @@ impl MirrorService {
         if let Err(error) = rights::check(rights, &request) {
             return reply::refusal(key, revision, &error);
         }
-        let command = Command::begin(&self.tools.history, caller);
+        let command = Command::begin(&self.history, caller);
         self.serve(key, revision, rights, request, command).await
     }
 
@@ -412,7 +353,7 @@ impl MirrorService {
             return revision;
         }
         let of_mirrors = || {
-            let image = self.tools.metadata.image();
+            let image = self.broker.image();
             (!caller.is_own_product)
                 .then(|| commands::creators_revision(&image, mirrors))
                 .flatten()
@@ -430,7 +371,7 @@ impl MirrorService {
         if image.membership(topic).is_some() {
             return true;
         }
-        let lists = self.wanted.lock().of(image, &self.tools.settings);
+        let lists = self.wanted.lock().of(image, &self.broker.settings);
         lists
             .iter()
             .any(|lists| lists.0.matches(topic) && !lists.1.matches(topic))
@@ -447,8 +388,12 @@ impl MirrorService {
         with_defaults: bool,
     ) -> Option<Vec<DescribedKey>> {
         image.mirror(mirror).filter(|c| !c.is_empty())?;
-        let config = MirrorConfig::of(image, mirror, &self.tools.settings);
-        let mut keys = crate::config::describe(&config, asked, self.tools.settings.show_sensitive);
+        let config = MirrorConfig::of(image, mirror, &self.broker.settings);
+        let mut keys = tarn_mirror_model::config::describe(
+            &config,
+            asked,
+            self.broker.settings.show_sensitive,
+        );
         if !with_defaults {
             keys.retain(|key| key.is_set && key.value.is_some());
         }
@@ -479,13 +424,20 @@ pub fn alter_hook() -> AlterHook {
     })
 }
 
-/// For stock APIs, whose clients know no mirror error: the July numbers would be foreign, so
-/// unknown ones become an invalid request.
-pub(crate) fn api_error(error: MirrorError) -> ApiError {
-    let code = match &error {
-        MirrorError::UnknownMirror(_) => tarn_wire::ErrorCode::INVALID_REQUEST,
-        MirrorError::NotAllowed(_) => tarn_wire::ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
-        other => tarn_wire::ErrorCode(other.code(ProtocolRevision::April2026)),
+fn network(settings: &BrokerSettings, controller: Controller) -> Arc<dyn PeerTransport> {
+    let connection = ConnectionOptions {
+        security: settings.inter_broker_security.clone(),
+        request_timeout: settings.request_timeout,
+        ..ConnectionOptions::default()
     };
-    ApiError::new(code, error.to_string())
+    let (cluster_id, listener) = (
+        settings.cluster_id.clone(),
+        settings.inter_broker_listener.clone(),
+    );
+    Arc::new(NetworkPeers::new(
+        cluster_id,
+        listener,
+        connection,
+        move || controller.image(),
+    ))
 }

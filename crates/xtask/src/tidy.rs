@@ -6,6 +6,7 @@
 //! signatures, invariants, tables.
 
 mod crates;
+mod cycles;
 mod invariants;
 mod modules;
 mod references;
@@ -120,6 +121,7 @@ const CHECKS: &[fn(&Repository, &mut Violations)] = &[
     crates::check_code_map,
     crates::check_dependencies,
     crates::check_files,
+    cycles::check,
     modules::check,
     width::check,
     width::check_exceptions,

@@ -4,24 +4,23 @@ use std::collections::{BTreeSet, HashSet};
 
 use tarn_client::text_cut;
 use tarn_metadata::{DesiredState, Image, Membership};
+use tarn_mirror_control::access::need;
+use tarn_mirror_control::describe::{self, DescribedPartition, DescribedTopic};
+use tarn_mirror_control::error::MirrorError;
+use tarn_mirror_control::store::table::{Entry, StateKey};
+use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::notice::Notice;
+use tarn_mirror_model::state::MirrorState;
+use tarn_mirror_source::LookupAnswer;
 use tarn_security::acl::{Operation, Resource, Rights};
-use tarn_wire::messages as m;
 use tarn_wire::messages::{
     describe_cluster_mirrors_response as july, describe_mirrors_response as april,
     list_cluster_mirrors_response, list_mirrors_response,
 };
-use tarn_wire::{ApiKey, ProtocolRevision, Str, Uuid};
+use tarn_wire::{ApiKey, ProtocolRevision, Str, Uuid, messages as m};
 
 use super::requests::MirrorRequest;
 use super::{MirrorReply, MirrorService, reply, states};
-use crate::access::need;
-use crate::config::MirrorConfig;
-use crate::describe::elsewhere;
-use crate::describe::{self, DescribedPartition, DescribedTopic, Notice};
-use crate::error::MirrorError;
-use crate::lookup::LookupAnswer;
-use crate::state::MirrorState;
-use crate::store::table::{Entry, StateKey};
 
 /// Partitions, by topic id, of which the last mirror epoch is asked.
 type Lookups = Vec<(Uuid, Vec<i32>)>;
@@ -53,7 +52,7 @@ impl MirrorService {
         rights: &Rights,
         request: MirrorRequest,
     ) -> MirrorReply {
-        let image = self.tools.metadata.image();
+        let image = self.broker.image();
         match request {
             MirrorRequest::List { names } => self.list(revision, rights, names),
             MirrorRequest::Describe {
@@ -74,11 +73,11 @@ impl MirrorService {
                     .await
             }
             MirrorRequest::ReadStates(request) => {
-                states::read(&self.tools.store, &image, request, revision).await
+                states::read(&self.store, &image, request, revision).await
             }
             MirrorRequest::WriteStates(request) => {
-                let now_ms = (self.tools.clock)();
-                states::write(&self.tools.store, &image, request, revision, now_ms).await
+                let now_ms = self.broker.now_ms();
+                states::write(&self.store, &image, request, revision, now_ms).await
             }
             _ => reply::refusal(
                 key,
@@ -89,9 +88,9 @@ impl MirrorService {
     }
 
     fn list(&self, revision: ProtocolRevision, rights: &Rights, with_names: bool) -> MirrorReply {
-        let image = self.tools.metadata.image();
-        let product = self.tools.settings.product.clone();
-        let mut mirrors = describe::list(&image, &self.tools);
+        let image = self.broker.image();
+        let product = self.broker.settings.product.clone();
+        let mut mirrors = self.describer.list(&image);
         mirrors.retain(|mirror| is_visible(rights, &mirror.name));
         if revision == ProtocolRevision::April2026 {
             let mirrors = mirrors
@@ -113,9 +112,9 @@ impl MirrorService {
             return MirrorReply::new(ApiKey::LIST_MIRRORS, response);
         }
         let acl_rules = |mirror: &str| {
-            let rules = MirrorConfig::of(&image, mirror, &self.tools.settings).acl_rules();
+            let rules = MirrorConfig::of(&image, mirror, &self.broker.settings).acl_rules();
             let is_shown = with_names
-                && self.tools.settings.has_authorizer
+                && self.broker.settings.has_authorizer
                 && rights.may(Operation::Describe, Resource::CLUSTER);
             rules
                 .filter(|_| is_shown)
@@ -153,7 +152,7 @@ impl MirrorService {
         cluster_id: Option<Str>,
         lookups: Lookups,
     ) -> MirrorReply {
-        let image = self.tools.metadata.image();
+        let image = self.broker.image();
         let AskedMirrors {
             names,
             operations,
@@ -215,7 +214,7 @@ impl MirrorService {
         led_here_only: bool,
     ) -> Vec<Described> {
         let exists = |name: &Str| image.mirror(name).is_some_and(|c| !c.is_empty());
-        let (tools, refresher) = (&self.tools, &self.refresher);
+        let (describer, losses) = (&self.describer, &self.recovery.losses);
         let until = describe::stored_until();
         let mut mirrors = Vec::with_capacity(names.len());
         for name in names {
@@ -223,8 +222,12 @@ impl MirrorService {
             let (topics, notices) = if let Err(error) = allowed {
                 (Err(error), Vec::new())
             } else if exists(&name) {
-                let topics = describe::topics(tools, &self.life, refresher, &name, until).await;
-                (Ok(topics), self.notices(&name))
+                let topics = describer
+                    .topics(&name, until, &|shown, of, progress| {
+                        losses.complete(shown, of, progress)
+                    })
+                    .await;
+                (Ok(topics), self.recovery.readiness.notices(&name))
             } else {
                 let unknown = MirrorError::UnknownMirror(name.to_string());
                 (Err(unknown), Vec::new())
@@ -240,36 +243,22 @@ impl MirrorService {
         }
         let existing = mirrors.iter().filter(|mirror| mirror.topics.is_ok());
         let existing: Vec<Str> = existing.map(|mirror| mirror.name.clone()).collect();
-        let mut elsewhere = elsewhere::ask(tools, &existing).await;
+        let mut elsewhere = describer.ask_others(&existing).await;
         let until = describe::stored_until();
         for mirror in &mut mirrors {
             if let Ok(topics) = &mut mirror.topics {
-                elsewhere.complete(tools, &mirror.name, topics, until).await;
+                elsewhere
+                    .complete(describer, &mirror.name, topics, until)
+                    .await;
                 elsewhere.take_notices(&mirror.name, &mut mirror.notices);
             }
         }
         mirrors
     }
 
-    /// The notices of this broker alone.
-    pub(crate) fn notices(&self, mirror: &Str) -> Vec<Notice> {
-        let mut notices = crate::loss::split_brain::notices(&self.tools, mirror);
-        notices.extend(describe::notices(&self.tools, &self.refresher, mirror));
-        notices.extend(self.repairs.notices(mirror));
-        notices.extend(self.verifier.notices(mirror));
-        let fences = self.refresher.fences(mirror).into_iter();
-        notices.extend(fences.map(|(item, text)| Notice {
-            kind: Str::from_static(crate::promotion::FENCE_NOTICE),
-            item,
-            text,
-            since_ms: -1,
-        }));
-        notices
-    }
-
     /// Topics of a mirror that have a FAILED partition, whoever leads it.
     pub(super) async fn failed_topics(&self, mirror: &Str) -> BTreeSet<Str> {
-        let image = self.tools.metadata.image();
+        let image = self.broker.image();
         let described = self
             .described(&image, &Rights::ALL, vec![mirror.clone()], false)
             .await;
@@ -287,9 +276,9 @@ impl MirrorService {
         cluster: &str,
         lookups: Vec<(Uuid, Vec<i32>)>,
     ) -> Vec<july::LookupResult> {
-        let image = self.tools.metadata.image();
+        let image = self.broker.image();
         let from_there = |name: &Str| {
-            let config = MirrorConfig::of(&image, name, &self.tools.settings);
+            let config = MirrorConfig::of(&image, name, &self.broker.settings);
             config.source_cluster_id().is_some_and(|id| *id == *cluster)
         };
         let (mirrors, hidden): (Vec<Str>, Vec<Str>) = image
@@ -312,7 +301,7 @@ impl MirrorService {
             of_topic.collect::<Vec<_>>()
         };
         let keys: Vec<StateKey> = lookups.iter().flat_map(each).collect();
-        let mut stored = self.tools.store.read(keys).await.into_iter();
+        let mut stored = self.store.read(keys).await.into_iter();
         let mut results = Vec::with_capacity(lookups.len());
         for (topic_id, partitions) in lookups {
             let member = image
@@ -515,7 +504,7 @@ fn july_mirror(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transition::PartitionRecord;
+    use tarn_mirror_model::transition::PartitionRecord;
 
     fn member(desired: DesiredState) -> Membership {
         Membership {

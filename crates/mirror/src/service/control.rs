@@ -7,6 +7,20 @@ use std::time::Duration;
 
 use tarn_metadata::config::split_list;
 use tarn_metadata::{DesiredState, Image};
+use tarn_mirror_control::commands::{
+    self, AddTopic, AddTopics, BumpRefusal, Change, ChangeTopics, CreateMirror, Decision,
+    DryPlanner, EarlierParts, Planner, TopicResult, add_topics, bump_epochs, bump_members,
+    change_topics, check_create, create_mirror, delete_mirror,
+};
+use tarn_mirror_control::durable;
+use tarn_mirror_control::error::{MirrorError, wrong_cluster_text};
+use tarn_mirror_control::history::commands::Command;
+use tarn_mirror_control::refresh::ask::{self, NAMES_PER_REQUEST_MAX, PREFLIGHT_MS_MAX};
+use tarn_mirror_control::replicas::may_have_data;
+use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::config::patterns::{PatternError, Patterns};
+use tarn_mirror_model::task::blocking;
+use tarn_mirror_source::seam::{Source, SourceError, SourceTopic, TopicAnswer};
 use tarn_security::acl::Rights;
 use tarn_types::{LeaderEpoch, TopicIdPartition};
 use tarn_wire::messages::BumpLeaderEpochsRequest;
@@ -15,21 +29,6 @@ use tarn_wire::{ApiKey, ProtocolRevision, Str, Uuid};
 use super::requests::MirrorRequest;
 use super::rights::{admit_found, refuse_members};
 use super::{MirrorReply, MirrorService, reply};
-use crate::commands::{
-    self, AddTopic, AddTopics, BumpRefusal, Change, ChangeTopics, CreateMirror, Decision,
-    DryPlanner, EarlierParts, Planner, TopicResult, add_topics, bump_epochs, bump_members,
-    change_topics, check_create, create_mirror, delete_mirror,
-};
-use crate::config::MirrorConfig;
-use crate::config::compiled::blocking;
-use crate::config::patterns::{PatternError, Patterns};
-use crate::cuts::add_check;
-use crate::durable;
-use crate::error::MirrorError;
-use crate::history::{self, commands::Command};
-use crate::refresh::ask::{self, NAMES_PER_REQUEST_MAX, PREFLIGHT_MS_MAX};
-use crate::refresh::wrong_cluster_text;
-use crate::seam::{Source, SourceError, SourceTopic, TopicAnswer};
 
 /// Topics in one controller decision.
 const TOPICS_PER_DECISION_MAX: usize = 500;
@@ -75,7 +74,7 @@ impl MirrorService {
                     name: mirror.clone(),
                     configs,
                     found_cluster_id: None,
-                    own_cluster_id: self.tools.settings.cluster_id.clone(),
+                    own_cluster_id: self.broker.settings.cluster_id.clone(),
                     creator,
                 };
                 let result = self.create(request, allow_unreachable).await;
@@ -95,11 +94,7 @@ impl MirrorService {
                         state_validation_offset,
                     )?))
                 };
-                let result = self
-                    .tools
-                    .metadata
-                    .decide(durable::DELETE_MIRROR, Box::new(decide))
-                    .await;
+                let result = self.broker.decide(durable::DELETE_MIRROR, decide).await;
                 command.of_mirror(&name, "delete", &result);
                 reply::plain(key, revision, result.err().as_ref())
             }
@@ -152,8 +147,8 @@ impl MirrorService {
     }
 
     async fn wait_while(&self, is_stopping: impl Fn(&Image) -> bool) {
-        let mut progress = self.tools.replicas.progress();
-        let marked = progress.wait_for(|_| !is_stopping(&self.tools.metadata.image()));
+        let mut progress = self.broker.replicas.progress();
+        let marked = progress.wait_for(|_| !is_stopping(&self.broker.image()));
         let _ = tokio::time::timeout(STOPPED_MARK_WAIT_MAX, marked).await;
     }
 
@@ -174,15 +169,14 @@ impl MirrorService {
         };
         let wanted: Vec<(TopicIdPartition, LeaderEpoch)> =
             request.topics.iter().flat_map(partition).collect();
-        let (_, refused) = bump_members(&self.tools.metadata.image(), &wanted);
+        let (_, refused) = bump_members(&self.broker.image(), &wanted);
         let asked = wanted.len();
         let decide = move |image: &Image, _: &mut dyn Planner| {
             let (granted, _) = bump_members(image, &wanted);
             Ok(Decision::without_topics(bump_epochs(image, &granted)))
         };
-        self.tools
-            .metadata
-            .decide(durable::BUMP_EPOCHS, Box::new(decide))
+        self.broker
+            .decide(durable::BUMP_EPOCHS, decide)
             .await
             .map(|_| (refused, asked))
     }
@@ -193,18 +187,17 @@ impl MirrorService {
         allow_unreachable: bool,
     ) -> Result<(), MirrorError> {
         let name = request.name.clone();
-        let image = self.tools.metadata.image();
+        let image = self.broker.image();
         let (definition, mut request) = blocking(move || {
             check_create(&image, &request).map(|definition| (definition, request))
         })
         .await?;
         let began = tokio::time::Instant::now();
-        definition.check_security(&self.tools.settings).await?;
+        definition.check_security(&self.broker.settings).await?;
         let left_ms = PREFLIGHT_MS_MAX.saturating_sub(began.elapsed().as_millis() as u64);
         let source = self
-            .tools
             .data
-            .probe(definition.source_settings(&name, &self.tools.settings));
+            .probe(definition.source_settings(&name, &self.broker.settings));
         match ask::within(left_ms, source.cluster()).await {
             Ok(cluster) => request.found_cluster_id = cluster.cluster_id.map(|id| id.detach()),
             Err(_) if allow_unreachable => {}
@@ -212,16 +205,15 @@ impl MirrorService {
         }
         drop(source);
         // Refused before anything is created.
-        create_mirror(&self.tools.metadata.image(), &request)?;
+        create_mirror(&self.broker.image(), &request)?;
         // First the internal topic, so that a mirror never exists without it.
-        self.tools.store.ensure_topic().await?;
-        history::topics::create(&self.tools).await;
+        self.store.ensure_topic().await?;
+        self.recovery.topics.create().await;
         let decide = move |image: &Image, _: &mut dyn Planner| {
             Ok(Decision::without_topics(create_mirror(image, &request)?))
         };
-        self.tools
-            .metadata
-            .decide(durable::CREATE_MIRROR, Box::new(decide))
+        self.broker
+            .decide(durable::CREATE_MIRROR, decide)
             .await
             .map(|_| ())
     }
@@ -233,14 +225,14 @@ impl MirrorService {
         mirror: &str,
         change: impl FnOnce(&mut MirrorConfig),
     ) -> Result<(), MirrorError> {
-        let broker = &self.tools.settings;
-        let before = MirrorConfig::of(&self.tools.metadata.image(), mirror, broker);
+        let broker = &self.broker.settings;
+        let before = MirrorConfig::of(&self.broker.image(), mirror, broker);
         let mut after = before.clone();
         change(&mut after);
         if before.is_empty() || before.credentials(broker) == after.credentials(broker) {
             return Ok(());
         }
-        after.check_security(broker).await
+        Ok(after.check_security(broker).await?)
     }
 
     async fn add(
@@ -255,12 +247,12 @@ impl MirrorService {
             prepared(&request.stored_include).await?,
             prepared(&request.stored_exclude).await?,
         );
-        let image = self.tools.metadata.image();
+        let image = self.broker.image();
         let mirror = request.mirror.clone();
         if image.mirror(&mirror).is_none_or(|c| c.is_empty()) {
             return Err(MirrorError::UnknownMirror(mirror.to_string()));
         }
-        let config = MirrorConfig::of(&image, &mirror, &self.tools.settings);
+        let config = MirrorConfig::of(&image, &mirror, &self.broker.settings);
         let _compiled_before = config.prepare_patterns().await;
         let (included, excluded) = config.topic_lists();
         check_stored(included, &request.stored_include).await?;
@@ -272,11 +264,10 @@ impl MirrorService {
         }
         self.wait_released(&request).await;
         if request.validate_only {
-            return add_topics(&self.tools.metadata.image(), &mut DryPlanner, &request)
-                .map(|d| d.topics);
+            return add_topics(&self.broker.image(), &mut DryPlanner, &request).map(|d| d.topics);
         }
-        self.tools.store.ensure_topic().await?;
-        add_check::reject_unsafe(&self.tools, &mut request).await;
+        self.store.ensure_topic().await?;
+        self.truncations.reject_unsafe(&mut request).await;
         let results = self.decide_adds(request).await?;
         self.refresher.refresh_soon(&mirror);
         Ok(results)
@@ -303,11 +294,7 @@ impl MirrorService {
             };
             let decide =
                 move |image: &Image, planner: &mut dyn Planner| add_topics(image, planner, &part);
-            let decided = self
-                .tools
-                .metadata
-                .decide(durable::ADD_TOPICS, Box::new(decide))
-                .await?;
+            let decided = self.broker.decide(durable::ADD_TOPICS, decide).await?;
             for result in &decided {
                 let EarlierParts { done, refused } = &mut add.earlier;
                 match result.error {
@@ -328,11 +315,11 @@ impl MirrorService {
         patterns: (&Arc<Patterns>, &Arc<Patterns>),
     ) -> Result<Vec<AddTopic>, MirrorError> {
         let mirror = &request.mirror;
-        let image = self.tools.metadata.image();
-        let config = MirrorConfig::of(&image, mirror, &self.tools.settings);
+        let image = self.broker.image();
+        let config = MirrorConfig::of(&image, mirror, &self.broker.settings);
         let probe = || {
-            let settings = config.source_settings(mirror, &self.tools.settings);
-            self.tools.data.probe(settings)
+            let settings = config.source_settings(mirror, &self.broker.settings);
+            self.data.probe(settings)
         };
         let source = self.refresher.source(mirror).unwrap_or_else(probe);
         // What the mirror's own connections know may be of the past (a source that was away, an
@@ -362,7 +349,7 @@ impl MirrorService {
         {
             return Err(SourceError::Other(wrong_cluster_text(&stored, found)));
         }
-        let image = self.tools.metadata.image();
+        let image = self.broker.image();
         let mut present: Vec<SourceTopic> = Vec::new();
         let mut topics: Vec<AddTopic> = Vec::new();
         let mut seen = BTreeSet::new();
@@ -402,11 +389,11 @@ impl MirrorService {
         if topics.is_empty() {
             return Ok(topics);
         }
-        let (mut found, loops) = ask::joining(&self.tools, source, config, &present).await?;
+        let (mut found, loops) = ask::joining(&self.broker, source, config, &present).await?;
         for topic in &mut topics {
             topic.source = found.remove(&topic.name);
             topic.fresh_id = Uuid::random();
-            topic.has_local_data = self.tools.may_have_data(&image, &topic.name);
+            topic.has_local_data = may_have_data(&self.broker, &image, &topic.name);
             if let Some(text) = loops.get(&topic.name) {
                 topic.refused = Some(MirrorError::Loop(text.clone()));
             }
@@ -425,7 +412,7 @@ impl MirrorService {
         if request.change == Change::Resume {
             request.failed = self.failed_topics(&request.mirror).await;
         }
-        let image = self.tools.metadata.image();
+        let image = self.broker.image();
         let (of_image, of_request) = (image.clone(), request.clone());
         let members = blocking(move || {
             let all = of_request.all_topics;
@@ -434,7 +421,7 @@ impl MirrorService {
         });
         request.topics.extend(members.await);
         let refused = refuse_members(rights, &image, &mut request);
-        let config = MirrorConfig::of(&image, &request.mirror, &self.tools.settings);
+        let config = MirrorConfig::of(&image, &request.mirror, &self.broker.settings);
         if let Err(error) = check_stored(config.topic_lists().1, &request.stored_patterns).await {
             if request.topics.is_empty() {
                 return Err(error);
@@ -447,9 +434,8 @@ impl MirrorService {
             return change_topics(&image, &request).map(|d| with_refused(d.topics));
         }
         let decide = move |image: &Image, _: &mut dyn Planner| change_topics(image, &request);
-        self.tools
-            .metadata
-            .decide(durable::CHANGE_TOPICS, Box::new(decide))
+        self.broker
+            .decide(durable::CHANGE_TOPICS, decide)
             .await
             .map(with_refused)
     }

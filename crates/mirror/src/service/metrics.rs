@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use tarn_metadata::{DesiredState, Image};
+use tarn_mirror_control::lifecycle::PartitionStatus;
+use tarn_mirror_control::refresh::problems::ProblemKind;
+use tarn_mirror_control::replicas::led_by;
+use tarn_mirror_model::counters::{FetchCounters, RefreshCounters};
+use tarn_mirror_model::state::MirrorState;
+use tarn_mirror_recovery::groups::GroupSyncStats;
+use tarn_mirror_source::seam::{FetchProgress, Reachability};
 use tarn_types::TopicIdPartition;
 use tarn_wire::Str;
 
 use super::MirrorService;
-use crate::counters::{FetchCounters, RefreshCounters};
-use crate::describe::led_by;
-use crate::groups::GroupSyncStats;
-use crate::lifecycle::PartitionStatus;
-use crate::refresh::problems::ProblemKind;
-use crate::seam::{FetchProgress, Reachability};
-use crate::state::MirrorState;
 
 /// The lag of some partitions. `None`: it is not known of at least one of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,15 +107,15 @@ pub struct MirroringMetrics {
 impl MirrorService {
     /// Takes time by the number of partitions: call it on a thread that may block.
     pub fn metrics(&self) -> MirroringMetrics {
-        let image = self.tools.metadata.image();
+        let image = self.broker.image();
         let mirrors = image
             .mirrors()
             .map(|(name, _)| self.metrics_of(&image, name));
-        let cuts = self.tools.cuts.usage();
+        let cuts = self.truncations.usage();
         MirroringMetrics {
             mirrors: mirrors.collect(),
-            epoch_bumps: self.tools.bumper.bumps.get(),
-            dropped_events: self.tools.history.dropped(),
+            epoch_bumps: self.bumper.bumps.get(),
+            dropped_events: self.history.dropped(),
             kept_cuts: cuts.count,
             kept_cut_bytes: cuts.bytes,
         }
@@ -129,10 +129,10 @@ impl MirrorService {
             certificate_expires_at_secs: source
                 .as_ref()
                 .and_then(|s| s.certificate_expires_at_secs()),
-            fetch: self.tools.data.counters(name).unwrap_or_default(),
+            fetch: self.data.counters(name).unwrap_or_default(),
             refresh: self.refresher.counters(name).unwrap_or_default(),
-            groups: self.tools.groups.stats(name),
-            split_brain: crate::loss::split_brain::active_partitions(&self.tools, name),
+            groups: self.recovery.groups.stats(name),
+            split_brain: self.recovery.losses.split_brain_partitions(name),
             ..MirrorMetrics::default()
         };
         self.count_partitions(image, &mut metrics);
@@ -142,10 +142,10 @@ impl MirrorService {
             None | Some(Reachability::Untried) => None,
             Some(known) => Some(known == Reachability::Reachable),
         };
-        let repairs = self.repairs.pending(name);
+        let repairs = self.recovery.repairs.pending(name);
         metrics
             .problems
-            .extend((repairs > 0).then_some((crate::repair::KIND, repairs)));
+            .extend((repairs > 0).then_some((tarn_mirror_recovery::repair::KIND, repairs)));
         let status = self.refresher.status(name);
         let fails = usize::from(status.error.is_some() && needs_source);
         metrics.problems.insert(ProblemKind::Refresh.name(), fails);
@@ -159,7 +159,7 @@ impl MirrorService {
 
     /// Goes by the metadata, so that a partition which the life cycle has not taken up yet counts.
     fn count_partitions(&self, image: &Image, metrics: &mut MirrorMetrics) {
-        let (mirror, now_ms) = (metrics.name.clone(), (self.tools.clock)());
+        let (mirror, now_ms) = (metrics.name.clone(), self.broker.now_ms());
         let statuses = self.life.statuses(&mirror).into_iter();
         let statuses: HashMap<_, _> = statuses.map(|s| (s.partition.key(), s)).collect();
         for (name, member) in image.members_of(&mirror) {
@@ -169,7 +169,7 @@ impl MirrorService {
                 continue;
             };
             let mut lag = None;
-            for partition in led_by(topic, self.tools.settings.broker_id) {
+            for partition in led_by(topic, self.broker.id()) {
                 let status = statuses.get(&TopicIdPartition::new(topic.id, partition));
                 let state = match member.stopped {
                     true => MirrorState::Stopped,
@@ -177,7 +177,7 @@ impl MirrorService {
                 };
                 *metrics.states.entry(state).or_default() += 1;
                 if is_copied {
-                    let progress = status.and_then(|s| self.tools.data.progress(&s.partition));
+                    let progress = status.and_then(|s| self.data.progress(&s.partition));
                     let progress = progress.unwrap_or_default();
                     metrics.add(state, &progress, now_ms, lag.get_or_insert_default());
                 }
@@ -191,7 +191,7 @@ impl MirrorService {
         let waits_for_epoch = || {
             let name = &status.partition;
             let found = self
-                .tools
+                .broker
                 .replicas
                 .partition_by_id(&name.topic_id, name.partition);
             found.is_ok_and(|found| found.log().latest_epoch() > Some(found.leader_epoch()))

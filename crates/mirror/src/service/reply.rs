@@ -1,17 +1,17 @@
 //! Answers in the caller's revision. The only place where symbolic errors become numbers and states
 //! become names.
 
-use tarn_wire::messages as m;
+use tarn_mirror_control::commands::{BumpRefusal, TopicResult};
+use tarn_mirror_control::error::MirrorError;
 use tarn_wire::messages::{
     bump_leader_epochs_response as april_bump, july_bump_leader_epochs_response as july_bump,
 };
 use tarn_wire::{
     ApiKey, ErrorCode, Frame, ProtocolRevision, Str, WireError, answer_frame, encode_body,
+    messages as m,
 };
 
 use super::requests::VERSION;
-use crate::commands::{BumpRefusal, TopicResult};
-use crate::error::MirrorError;
 
 /// An answer that is ready to be written.
 #[derive(Clone, Debug, PartialEq)]

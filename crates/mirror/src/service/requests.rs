@@ -4,13 +4,11 @@
 //! done with the proof.
 
 use bytes::Bytes;
-use tarn_wire::messages as m;
-use tarn_wire::{ApiKey, Message, ProtocolRevision, Reader, Str, Uuid};
-
-use crate::commands::{AddTopic, AddTopics, Change, ChangeTopics};
-use crate::config::SOURCE_CLUSTER_ID;
-use crate::error::MirrorError;
-use crate::revision::RevisionSetting;
+use tarn_mirror_control::commands::{AddTopic, AddTopics, Change, ChangeTopics};
+use tarn_mirror_control::error::MirrorError;
+use tarn_mirror_control::revision::RevisionSetting;
+use tarn_mirror_model::config::SOURCE_CLUSTER_ID;
+use tarn_wire::{ApiKey, Message, ProtocolRevision, Reader, Str, Uuid, messages as m};
 
 /// All mirror bodies are version 0.
 pub(super) const VERSION: i16 = 0;

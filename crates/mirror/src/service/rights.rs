@@ -4,15 +4,15 @@
 
 use tarn_controller::{ConfigChange, ConfigOp};
 use tarn_metadata::Image;
+use tarn_mirror_control::access::{need, need_keys, need_patterns, need_topic};
+use tarn_mirror_control::commands::{AddTopic, AddTopics, Change, ChangeTopics, TopicResult};
+use tarn_mirror_control::error::MirrorError;
+use tarn_mirror_model::config::patterns::Patterns;
 use tarn_security::acl::Operation::{Alter, Create, Delete, Describe};
 use tarn_security::acl::{Resource, Rights};
 use tarn_wire::Str;
 
 use super::requests::MirrorRequest;
-use crate::access::{need, need_keys, need_patterns, need_topic};
-use crate::commands::{AddTopic, AddTopics, Change, ChangeTopics, TopicResult};
-use crate::config::patterns::Patterns;
-use crate::error::MirrorError;
 
 /// What a request needs as a whole.
 pub(super) fn check(rights: &Rights, request: &MirrorRequest) -> Result<(), MirrorError> {

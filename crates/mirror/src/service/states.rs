@@ -5,20 +5,19 @@
 use std::collections::HashSet;
 
 use tarn_metadata::Image;
+use tarn_mirror_control::error::MirrorError;
+use tarn_mirror_control::store::StateStore;
+use tarn_mirror_control::store::table::{Entry, StateKey, Write};
+use tarn_mirror_model::state::MirrorState;
+use tarn_mirror_model::transition::PartitionRecord;
 use tarn_types::LeaderEpoch;
-use tarn_wire::messages as m;
 use tarn_wire::messages::{
     july_read_mirror_states_response as july_read, july_write_mirror_states_response as july_write,
     read_mirror_states_response as read, write_mirror_states_response as write,
 };
-use tarn_wire::{ApiKey, ProtocolRevision, Str, Uuid};
+use tarn_wire::{ApiKey, ProtocolRevision, Str, Uuid, messages as m};
 
 use super::reply::{MirrorReply, Top};
-use crate::error::MirrorError;
-use crate::state::MirrorState;
-use crate::store::StateStore;
-use crate::store::table::{Entry, StateKey, Write};
-use crate::transition::PartitionRecord;
 
 /// The local id of a topic that a caller named: our own brokers say it.
 fn topic_id(image: &Image, name: &Str, tagged: Uuid) -> Uuid {

@@ -4,9 +4,8 @@
 use std::sync::Arc;
 
 use tarn_metadata::Image;
-
-use crate::config::patterns::Patterns;
-use crate::config::{BrokerSettings, MirrorConfig};
+use tarn_mirror_model::config::patterns::Patterns;
+use tarn_mirror_model::config::{BrokerSettings, MirrorConfig};
 
 /// Include and exclude patterns of one mirror.
 type Lists = (Arc<Patterns>, Arc<Patterns>);

@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tarn_controller::{ApiError, Controller, Ctx};
+use tarn_coordinator::{PeerError, PeerRequest, PeerTransport};
 use tarn_metadata::{Image, Record};
-use tarn_mirror::Peers;
 use tarn_mirror::revision::{ConnectionRevision, RevisionSetting};
 use tarn_mirror::service::{MirrorService, Seams};
 use tarn_types::{BoxFuture, LeaderEpoch, NodeId, TimeMs, topics};
 use tarn_wire::messages::PartitionChangeRecord;
 use tarn_wire::messages::describe_mirrors_response::DescribedMirrorPartition;
-use tarn_wire::{ApiKey, Str, Uuid};
+use tarn_wire::{Str, Uuid};
 use tokio::task::JoinHandle;
 
 use crate::broker::{self, Broker, MIRROR, Node};
@@ -50,25 +50,23 @@ impl Links {
     }
 }
 
-impl Peers for Links {
-    fn call(
+impl PeerTransport for Links {
+    fn send(
         &self,
         node: NodeId,
-        key: ApiKey,
-        body: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
+        PeerRequest { key, body, .. }: PeerRequest,
+    ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
         let found = self.0.services.lock().get(&node).and_then(Weak::upgrade);
         let is_silent = self.0.silent.lock().contains(&node);
         Box::pin(async move {
             if is_silent {
                 std::future::pending::<()>().await;
             }
-            let service = found.ok_or("connection refused")?;
+            let service = found.ok_or(PeerError::NotRegistered(node))?;
             let mut connection = ConnectionRevision::new(RevisionSetting::Auto);
             let caller = broker::own_tool();
             let reply = service.handle(key, body, &caller, &mut connection).await;
-            let frame = reply.bytes().map_err(|e| e.to_string())?;
-            frame.to_bytes().ok_or_else(|| "no bytes".to_owned())
+            Ok(reply.bytes().unwrap().to_bytes().unwrap())
         })
     }
 }

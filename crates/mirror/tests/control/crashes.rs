@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tarn_metadata::acl::{Acl, AclResourceType, Operation, PatternType, Permission};
-use tarn_mirror::seam::{FailureKind, FetchFailure, MirrorPartition};
+use tarn_mirror::partition::{FailureKind, MirrorPartition};
+use tarn_mirror::seam::FetchFailure;
 use tarn_mirror::{DURABLE_WRITES, DurableWrites, Moment};
 use tarn_records::ControlType;
-use tarn_wire::messages as m;
-use tarn_wire::{ApiKey, Str};
+use tarn_wire::{ApiKey, Str, messages as m};
 
 use crate::failover::control_tail;
 use crate::refresh::alter;

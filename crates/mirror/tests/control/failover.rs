@@ -1,6 +1,7 @@
 //! Failover: works with the source dead, in every state, and again after a restart.
 
-use tarn_mirror::seam::{FailureKind, FetchFailure, MirrorPartition, PrepareOutcome};
+use tarn_mirror::partition::{FailureKind, MirrorPartition};
+use tarn_mirror::seam::{FetchFailure, PrepareOutcome};
 use tarn_records::{ControlType, DECOMPRESSED_BYTES_MAX_DEFAULT, batches, parse_control_record};
 use tarn_wire::Str;
 

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tarn_metadata::QuotaKey;
+use tarn_mirror::config::SourceSettings;
+use tarn_mirror::partition::MirrorPartition;
 use tarn_mirror::seam::{
-    DataPlane, FetchProgress, MirrorPartition, PartitionAssignment, PersistIntent, PrepareOutcome,
-    PrepareRequest, Reachability, Source, SourceAcls, SourceCluster, SourceEntries, SourceError,
-    SourceMirror, SourcePartition, SourceSettings, SourceTopic, SourceTopicConfigs, TopicAnswer,
+    DataPlane, FetchProgress, PartitionAssignment, PersistIntent, PrepareOutcome, PrepareRequest,
+    Reachability, Source, SourceAcls, SourceCluster, SourceEntries, SourceError, SourceMirror,
+    SourcePartition, SourceTopic, SourceTopicConfigs, TopicAnswer,
 };
 use tarn_types::{BoxFuture, LeaderEpoch, NodeId};
 use tarn_wire::{Str, Uuid};

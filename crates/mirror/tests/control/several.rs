@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use tarn_mirror::seam::{FailureKind, FetchFailure, MirrorPartition, PrepareOutcome};
+use tarn_mirror::partition::{FailureKind, MirrorPartition};
+use tarn_mirror::seam::{FetchFailure, PrepareOutcome};
 use tarn_types::topics;
 use tarn_wire::Str;
 

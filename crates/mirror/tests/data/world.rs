@@ -7,9 +7,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tarn_mirror::seam::{
-    CutError, FetchEvents, FetchFailure, MirrorPartition, PersistIntent, PlannedCut,
-};
+use tarn_mirror::partition::MirrorPartition;
+use tarn_mirror::seam::{CutError, FetchEvents, FetchFailure, PersistIntent, PlannedCut};
 use tarn_mirror::service::Seams;
 use tarn_mirror::{DurableWrites, FetchPlane};
 use tarn_replica::Partition;

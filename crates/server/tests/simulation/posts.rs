@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tarn_mirror::Peers;
+use tarn_coordinator::{PeerError, PeerRequest, PeerTransport};
 use tarn_types::{BoxFuture, NodeId};
 use tarn_wire::ApiKey;
 use tokio::sync::oneshot;
@@ -72,13 +72,12 @@ impl Posts {
 /// The way from one broker to the others.
 pub(crate) struct Links(pub(crate) std::sync::Arc<Posts>, pub(crate) NodeId);
 
-impl Peers for Links {
-    fn call(
+impl PeerTransport for Links {
+    fn send(
         &self,
         to: NodeId,
-        key: ApiKey,
-        body: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
+        PeerRequest { key, body, .. }: PeerRequest,
+    ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
         let (reply, answer) = oneshot::channel();
         let from = self.1;
         self.0.send(Post::Asked(Question {
@@ -91,7 +90,7 @@ impl Peers for Links {
         Box::pin(async {
             let answer = tokio::time::timeout(ANSWER_MAX, answer).await;
             let answer = answer.map(|answer| answer.ok()).ok().flatten();
-            answer.unwrap_or(Err("no answer".to_owned()))
+            answer.and_then(Result::ok).ok_or(PeerError::TimedOut)
         })
     }
 }

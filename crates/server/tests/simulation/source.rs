@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tarn_metadata::QuotaKey;
+use tarn_mirror::config::SourceSettings;
+use tarn_mirror::partition::{FailureKind, MirrorPartition};
 use tarn_mirror::seam::{
-    DataPlane, FailureKind, FetchEvents, FetchFailure, FetchProgress, MirrorPartition,
-    PartitionAssignment, PersistIntent, PrepareOutcome, PrepareRequest, Reachability, Source,
-    SourceAcls, SourceEntries, SourceError, SourceMirror, SourcePartition, SourceSettings,
-    SourceTopic, SourceTopicConfigs, TopicAnswer,
+    DataPlane, FetchEvents, FetchFailure, FetchProgress, PartitionAssignment, PersistIntent,
+    PrepareOutcome, PrepareRequest, Reachability, Source, SourceAcls, SourceEntries, SourceError,
+    SourceMirror, SourcePartition, SourceTopic, SourceTopicConfigs, TopicAnswer,
 };
 use tarn_records::BatchBuilder;
 use tarn_replica::{Partition, ReplicaManager};

@@ -17,7 +17,11 @@ const LAYERS: &[&[&str]] = &[
     &["fetch"],
     &["replica"],
     &["coordinator"],
-    &["group", "mirror"],
+    &["group", "mirror-model"],
+    &["mirror-source"],
+    &["mirror-control"],
+    &["mirror-recovery"],
+    &["mirror"],
     &["server"],
     &["cli"],
 ];

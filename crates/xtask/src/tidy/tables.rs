@@ -12,7 +12,7 @@ const ROUTES: &str = "crates/server/src/dispatch/routes.rs";
 const KEYS: &[&str] = &[
     "crates/server/src/config/keys/",
     "crates/metadata/src/config/",
-    "crates/mirror/src/config/",
+    "crates/mirror-model/src/config/",
 ];
 /// The golden bytes of the mirror protocol.
 const GOLDEN: &str = "crates/wire/src/tests/golden.rs";

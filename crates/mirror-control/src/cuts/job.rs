@@ -1,0 +1,183 @@
+//! One cut, in its order: make sure of room, store the intent, keep, cut, record the event. Not
+//! here: the limits and the sum of all cuts ([`super::KeptCuts`]).
+//!
+//! Guards M-10: what is cut is on disk beside the log first.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tarn_metadata::DesiredState;
+use tarn_mirror_model::partition::MirrorPartition;
+use tarn_mirror_source::seam::{CutError, PersistIntent, PlannedCut};
+use tarn_replica::Partition;
+use tarn_wire::messages::list_mirror_cuts_response::ListedCut;
+use tokio_util::sync::CancellationToken;
+
+use super::tail::Tail;
+use super::{CutBytesMax, Truncations, file, works};
+use crate::history::{Event, EventKind};
+
+impl Truncations {
+    /// See `FetchEvents::cut`. Room comes before the intent: a stored intent is carried
+    /// out without a question, and after a long wait the source or the consent may be gone.
+    pub async fn cut(
+        self: Arc<Self>,
+        name: MirrorPartition,
+        planned: PlannedCut,
+        intent: Option<PersistIntent>,
+    ) -> Result<i64, CutError> {
+        let local = self
+            .broker
+            .replicas
+            .partition_by_id(&name.topic_id, name.partition);
+        let local = local.map_err(|e| CutError::NotNow(e.to_string()))?;
+        let config = self.broker.config(&name.mirror);
+        let job = Arc::new(CutJob {
+            owner: self,
+            name,
+            end: local.log().log_end_offset(),
+            local,
+            planned,
+            bytes_max: CutBytesMax(config.cut_bytes_max()),
+            given_up: CancellationToken::new(),
+        });
+        // Nobody waits for the copy: it ends by itself when this future is dropped.
+        let _give_up = job.given_up.clone().drop_guard();
+        let kept = job
+            .on_disk(|job| job.describe().map_err(|why| job.not_now(&why)))
+            .await?;
+        if let Some(intent) = intent {
+            let unstored =
+                |e| CutError::NotNow(format!("the intent to cut could not be stored: {e}"));
+            intent(job.planned.offset).await.map_err(unstored)?;
+        }
+        job.on_disk(move |job| job.run(kept.as_ref())).await
+    }
+}
+
+struct CutJob {
+    owner: Arc<Truncations>,
+    name: MirrorPartition,
+    local: Arc<Partition>,
+    /// The log end before the cut.
+    end: i64,
+    planned: PlannedCut,
+    bytes_max: CutBytesMax,
+    given_up: CancellationToken,
+}
+
+impl CutJob {
+    async fn on_disk<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&CutJob) -> Result<T, CutError> + Send + 'static,
+    ) -> Result<T, CutError> {
+        let job = self.clone();
+        let done = tokio::task::spawn_blocking(move || work(&job)).await;
+        done.map_err(|e| CutError::NotNow(e.to_string()))?
+    }
+
+    fn not_now(&self, why: &str) -> CutError {
+        let first = self.planned.offset.max(self.local.log().log_start_offset());
+        let last = self.end - 1;
+        CutError::NotNow(format!(
+            "offsets {first} to {last} must be kept before they are cut: {why}"
+        ))
+    }
+
+    fn tail(&self) -> Result<Tail<'_>, String> {
+        Tail::of(self.local.log(), self.planned.offset, &self.given_up)
+    }
+
+    /// The file that is still to be written. The id follows from the content, so after a crash it
+    /// may be there already.
+    fn missing_file(&self, cut: &ListedCut) -> Option<PathBuf> {
+        let path = file::path(self.local.log().dir_state().path(), &cut.cut_id);
+        file::CutFile::open(&path).is_err().then_some(path)
+    }
+
+    /// What is to be kept, if anything. An error when there is no room for it.
+    fn describe(&self) -> Result<Option<ListedCut>, String> {
+        if self.bytes_max.0 == 0 {
+            return Ok(None);
+        }
+        let (cuts, key, tail) = (&self.owner.kept, self.name.key(), self.tail()?);
+        let check_room = |bytes| {
+            let room = cuts.check_room(self.local.log().dir_state().path(), bytes, self.bytes_max);
+            room.inspect_err(|_| cuts.note_waiting(key, tail.offsets(), bytes))
+        };
+        let waiting = cuts.state.lock().waiting.remove(&key);
+        if let Some((_, bytes)) = waiting.filter(|(offsets, _)| *offsets == tail.offsets()) {
+            check_room(bytes)?;
+        }
+        let summary = tail.summary(&self.name)?;
+        if !summary.is_worth_keeping {
+            return Ok(None);
+        }
+        let cut = ListedCut {
+            cut_at_ms: self.owner.broker.now_ms(),
+            reason: tarn_client::text_cut(&self.planned.reason).into(),
+            ..summary.cut
+        };
+        if self.missing_file(&cut).is_some() {
+            check_room(file::head(&cut)?.len() as u64 + cut.size_bytes as u64)?;
+        }
+        Ok(Some(cut))
+    }
+
+    /// Makes the cut durable; gives its file if this call wrote it.
+    fn keep(&self, cut: &ListedCut) -> Result<Option<PathBuf>, String> {
+        let (dir, missing) = (self.local.log().dir_state().path(), self.missing_file(cut));
+        if missing.is_some() {
+            self.owner
+                .kept
+                .write(dir, cut, &self.tail()?, self.bytes_max)?;
+        }
+        file::sync_dir(dir).map_err(|e| e.to_string())?;
+        Ok(missing)
+    }
+
+    fn run(&self, kept: Option<&ListedCut>) -> Result<i64, CutError> {
+        let (cuts, log) = (&self.owner.kept, self.local.log());
+        let turn = cuts.turn(self.name.key());
+        let turn = turn.ok_or_else(|| self.not_now("an earlier attempt has not ended yet"))?;
+        let new_file = kept.map_or(Ok(None), |cut| self.keep(cut));
+        let new_file = new_file.map_err(|why| self.not_now(&why))?;
+        // In this order: a failover either is seen here, or sees the truncation and lets it end.
+        turn.begin_truncation();
+        let is_wanted = self
+            .local
+            .membership()
+            .is_some_and(|it| it.desired == DesiredState::Mirroring);
+        let start = log.log_start_offset();
+        let made = if is_wanted && !self.given_up.is_cancelled() && log.log_end_offset() == self.end
+        {
+            let made = self.local.mirror_truncate_to(self.planned.offset);
+            made.map_err(|e| CutError::Failed(e.to_string()))
+        } else {
+            Err(self.not_now("the partition changed meanwhile"))
+        };
+        // Records that stay in the log are no cut. A broker that leads no more keeps its copy: the
+        // next leader makes the cut, and may have less.
+        let is_whole = log.log_end_offset() >= self.end && works(log.dir_state());
+        if let Some(path) = new_file.filter(|_| made.is_err() && is_whole && self.local.is_leader())
+        {
+            let _ = cuts.remove(&path);
+        }
+        let new_end = made?;
+        let kept = match kept {
+            Some(cut) => format!(
+                "{} records kept as cut {} on broker {}",
+                cut.record_count,
+                cut.cut_id,
+                self.owner.broker.id()
+            ),
+            None if self.bytes_max.0 == 0 => "not kept (mirror.cut.max.bytes=0)".to_owned(),
+            None => "markers only".to_owned(),
+        };
+        let (first, last, reason) = (new_end.max(start), self.end - 1, &self.planned.reason);
+        let text = format!("offsets {first} to {last} were cut, {kept}: {reason}");
+        let event = Event::of_partition(&self.name, EventKind::Cut, text);
+        self.owner.history.record(event);
+        Ok(new_end)
+    }
+}

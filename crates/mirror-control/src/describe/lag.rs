@@ -1,0 +1,72 @@
+//! What describe shows of a lag beyond records and time: bytes, since when it is not known, and the
+//! throttle. Pure. The fetchers measure it.
+
+use tarn_mirror_source::seam::FetchProgress;
+use tarn_wire::Str;
+use tarn_wire::messages::describe_mirrors_response::DescribedMirrorPartition;
+
+use super::DescribedPartition;
+
+/// Of one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LagDetail {
+    /// Estimated.
+    pub bytes: Option<i64>,
+    /// Epoch ms.
+    pub unknown_since_ms: Option<i64>,
+    /// Whose rate applies, and its bytes per second.
+    pub throttle: Option<(Str, i64)>,
+    /// The partition waits for that rate.
+    pub is_throttled: bool,
+}
+
+impl LagDetail {
+    pub(super) fn of(progress: &FetchProgress) -> LagDetail {
+        let throttle = progress.throttle;
+        LagDetail {
+            bytes: progress.lag_bytes,
+            unknown_since_ms: progress.lag_unknown_since_ms,
+            throttle: throttle.map(|it| (Str::from_static(it.scope.name()), it.bytes_per_second)),
+            is_throttled: throttle.is_some_and(|it| it.holds_back),
+        }
+    }
+
+    /// As another broker told it.
+    pub(super) fn from_wire(p: &DescribedMirrorPartition) -> LagDetail {
+        let known = |value: i64| (value >= 0).then_some(value);
+        LagDetail {
+            bytes: known(p.lag_bytes),
+            unknown_since_ms: known(p.lag_unknown_since_ms),
+            throttle: known(p.throttle_rate).map(|rate| (p.throttle_scope.detach(), rate)),
+            is_throttled: p.throttled,
+        }
+    }
+
+    /// A partition with these fields, and defaults in the others.
+    pub fn into_wire(self) -> DescribedMirrorPartition {
+        let (throttle_scope, throttle_rate) = self.throttle.unwrap_or((Str::EMPTY, -1));
+        DescribedMirrorPartition {
+            lag_bytes: self.bytes.unwrap_or(-1),
+            lag_unknown_since_ms: self.unknown_since_ms.unwrap_or(-1),
+            throttle_scope,
+            throttle_rate,
+            throttled: self.is_throttled,
+            ..Default::default()
+        }
+    }
+}
+
+/// Partitions of one topic that have had no records yet take the size of records from the others.
+pub(super) fn estimate_bytes(partitions: &mut [DescribedPartition]) {
+    let (mut bytes, mut records) = (0.0, 0.0);
+    for partition in partitions.iter() {
+        if let Some(known @ 1..) = partition.lag_detail.bytes {
+            bytes += known as f64;
+            records += partition.lag as f64;
+        }
+    }
+    for partition in partitions.iter_mut().filter(|p| p.lag > 0 && records > 0.0) {
+        let estimate = (partition.lag as f64 * bytes / records).ceil() as i64;
+        partition.lag_detail.bytes.get_or_insert(estimate);
+    }
+}

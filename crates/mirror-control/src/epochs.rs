@@ -1,0 +1,220 @@
+//! Raising leader epochs above the source's (docs/mirroring.md §4.4): requests of all partitions
+//! are coalesced into one controller decision per [`COALESCE_MS`], and each caller waits until this
+//! broker's own partition carries the epoch.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tarn_metadata::{Failover, Image, MIRROR_PARTITION_FORMAT, Record};
+use tarn_mirror_model::task::Task;
+use tarn_replica::Partition;
+use tarn_types::{Counter, LeaderEpoch, TopicIdPartition};
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tracing::{debug, warn};
+
+use crate::broker::Broker;
+use crate::commands::{LEADER_EPOCH_MAX, bump_epochs};
+use crate::durable;
+
+/// At most one controller request per broker in this time: after an election at the source, all its
+/// partitions ask at once.
+pub(crate) const COALESCE_MS: u64 = 100;
+
+/// How far beyond the epoch asked for a raise goes, so that the next source elections need none.
+pub(crate) const EPOCH_LEAD: i32 = 10;
+
+/// How long a caller waits for its epoch before it fails and is retried.
+const WAIT_MS_MAX: u64 = 10_000;
+
+/// The leader epochs that the epoch of a failover must exceed, besides those in the log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct EpochsBeforeFailover {
+    /// The epoch in which STOPPING was stored. Records written in it may have been truncated since
+    /// and still be on an offline replica.
+    pub stopping: LeaderEpoch,
+    /// The latest epoch seen at the source, if any.
+    pub source: LeaderEpoch,
+}
+
+/// Raises the leader epochs of partitions that this broker leads.
+pub struct EpochBumper {
+    broker: Arc<Broker>,
+    /// Highest "must exceed" wanted per partition; bounded by the partitions led here.
+    wanted: Mutex<HashMap<TopicIdPartition, LeaderEpoch>>,
+    /// Failovers to record in the same decision.
+    failovers: Mutex<HashMap<TopicIdPartition, Failover>>,
+    wake: Notify,
+    /// Requests that the controller took, one a partition.
+    pub bumps: Counter,
+}
+
+impl EpochBumper {
+    /// Starts the task that sends the requests to the controller.
+    pub fn start(broker: Arc<Broker>) -> Arc<EpochBumper> {
+        let bumper = Arc::new(EpochBumper {
+            broker,
+            wanted: Mutex::default(),
+            failovers: Mutex::default(),
+            wake: Notify::new(),
+            bumps: Counter::default(),
+        });
+        let own = bumper.clone();
+        bumper
+            .broker
+            .tasks
+            .start("leader-epochs", None, &Handle::current(), move |task| {
+                own.clone().run(task)
+            });
+        bumper
+    }
+
+    /// Asks that the partition's epoch exceed `min_epoch`, without waiting.
+    pub fn request(&self, partition: TopicIdPartition, min_epoch: LeaderEpoch) {
+        let mut wanted = self.wanted.lock();
+        let entry = wanted.entry(partition).or_insert(min_epoch);
+        *entry = min_epoch.max(*entry);
+        drop(wanted);
+        self.wake.notify_one();
+    }
+
+    /// Resolves with the epoch in force once this broker's partition carries at least `epoch`. Asks
+    /// for [`EPOCH_LEAD`] more.
+    pub(crate) async fn raise_to(
+        &self,
+        partition: TopicIdPartition,
+        epoch: LeaderEpoch,
+    ) -> Result<LeaderEpoch, String> {
+        self.raise(partition, epoch.plus(-1), EPOCH_LEAD - 1).await
+    }
+
+    /// Resolves when the partition is in a leader epoch that no replica has used, and the failover
+    /// is recorded. A retry, also by another leader, finds the record and changes nothing.
+    pub(crate) async fn begin_failover(
+        &self,
+        partition: &Partition,
+        before: EpochsBeforeFailover,
+    ) -> Result<(), String> {
+        let key = TopicIdPartition::new(partition.topic_id(), partition.index());
+        // Running out of epochs must not block a failover.
+        let highest = LEADER_EPOCH_MAX.plus(-1);
+        let stopping = before.stopping.min(highest);
+        let recorded = || partition.last_failover().filter(|it| it.epoch > stopping);
+        let log = partition.log();
+        let used = log.latest_epoch().unwrap_or_default().max(stopping);
+        let failover = recorded().unwrap_or(Failover {
+            epoch: used.max(before.source).min(highest).plus(1),
+            offset: log.log_end_offset(),
+            source_epoch: before.source,
+        });
+        if self
+            .broker
+            .replicas
+            .image()
+            .allows_format(MIRROR_PARTITION_FORMAT)
+            && recorded().is_none()
+        {
+            self.failovers.lock().insert(key, failover);
+            self.wake.notify_one();
+            let mut progress = self.broker.replicas.progress();
+            let applied = progress.wait_for(|_| recorded().is_some());
+            let _ = tokio::time::timeout(Duration::from_millis(WAIT_MS_MAX), applied).await;
+            recorded().ok_or("the controller has not recorded the failover yet")?;
+        }
+        self.raise(key, failover.epoch.plus(-1), 0).await.map(drop)
+    }
+
+    async fn raise(
+        &self,
+        partition: TopicIdPartition,
+        min_epoch: LeaderEpoch,
+        lead: i32,
+    ) -> Result<LeaderEpoch, String> {
+        if min_epoch >= LEADER_EPOCH_MAX {
+            return Err(format!(
+                "leader epoch {min_epoch} is too high to be exceeded, at most {LEADER_EPOCH_MAX} \
+                 is possible"
+            ));
+        }
+        let deadline = tokio::time::Instant::now() + Duration::from_millis(WAIT_MS_MAX);
+        let ask = min_epoch.plus(lead).min(LEADER_EPOCH_MAX.plus(-1));
+        let mut asked = false;
+        let mut progress = self.broker.replicas.progress();
+        loop {
+            progress.borrow_and_update();
+            let found = self
+                .broker
+                .replicas
+                .partition_by_id(&partition.topic_id, partition.partition)
+                .map_err(|e| e.to_string())?;
+            let current = found.leader_epoch();
+            if current > min_epoch {
+                return Ok(current);
+            }
+            if !asked {
+                self.request(partition, ask);
+                asked = true;
+            }
+            // The epoch comes with a metadata image.
+            let next_image = tokio::time::timeout_at(deadline, progress.changed());
+            if !matches!(next_image.await, Ok(Ok(()))) {
+                return Err(format!(
+                    "the leader epoch did not rise above {min_epoch} in {WAIT_MS_MAX} ms"
+                ));
+            }
+        }
+    }
+
+    async fn run(self: Arc<Self>, task: Task) {
+        loop {
+            task.idle(self.wake.notified()).await;
+            let mut wanted: Vec<_> = self.wanted.lock().drain().collect();
+            let failovers: Vec<_> = self.failovers.lock().drain().collect();
+            wanted.extend(failovers.iter().map(|(key, it)| (*key, it.epoch.plus(-1))));
+            if wanted.is_empty() {
+                continue;
+            }
+            debug!(partitions = wanted.len(), "raising leader epochs");
+            let (asked, to_record) = (wanted.clone(), failovers.clone());
+            let decide = move |image: &Image| {
+                let mut records = bump_epochs(image, &asked);
+                records.extend(
+                    to_record
+                        .iter()
+                        .filter_map(|(key, it)| failover_record(image, *key, *it)),
+                );
+                Ok(records)
+            };
+            let decided = self
+                .broker
+                .decide_records(durable::RAISE_EPOCHS, decide)
+                .await;
+            task.report(decided.as_ref().err());
+            if let Err(error) = decided {
+                warn!(%error, "leader epochs could not be raised, trying again");
+                for (key, failover) in failovers {
+                    self.failovers.lock().entry(key).or_insert(failover);
+                }
+                for (partition, min) in wanted {
+                    self.request(partition, min);
+                }
+            } else {
+                self.bumps.add(wanted.len() as u64);
+            }
+            tokio::time::sleep(Duration::from_millis(COALESCE_MS)).await;
+        }
+    }
+}
+
+/// `None` if the partition is gone, or this failover or a later one is recorded.
+fn failover_record(image: &Image, key: TopicIdPartition, failover: Failover) -> Option<Record> {
+    let mut mirror = image
+        .partition_by_id(&key.topic_id, key.partition)?
+        .mirror
+        .clone();
+    let previous = mirror.failover.replace(failover);
+    let is_new = previous.is_none_or(|it| it.epoch < failover.epoch);
+    is_new.then(|| mirror.to_record(key.topic_id, key.partition).into())
+}

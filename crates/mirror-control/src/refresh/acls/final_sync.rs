@@ -1,0 +1,157 @@
+//! The ACL sync of a promote. It also runs after other topics of the mirror have failed over, but
+//! changes nothing that their users may depend on.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+
+use tarn_metadata::acl::{Acl, Permission};
+use tarn_metadata::{DesiredState, Image};
+use tarn_mirror_model::config::acl_rules::AclRules;
+use tarn_mirror_model::findings::{Finding, FindingKind};
+use tarn_mirror_model::promotion::fence::drop_fences;
+use tarn_mirror_model::task::blocking;
+use tarn_mirror_source::seam::{Source, SourceError, SourceMirror};
+use tarn_wire::Str;
+
+use super::failback::{ReverseRules, local_acls};
+use super::plan::{AclChange, AclSync};
+use super::{concerns, members};
+use crate::commands::rejoin::has_rejoined;
+use crate::refresh::Refresher;
+
+impl Refresher {
+    /// Returns the differences that remain. `reverse`: the source's mirrors of this cluster.
+    pub async fn final_acl_sync(
+        &self,
+        mirror: &Str,
+        source: &Arc<dyn Source>,
+        topics: &BTreeSet<Str>,
+        reverse: Vec<SourceMirror>,
+    ) -> Result<Vec<Finding>, SourceError> {
+        let config = self.broker.config(mirror);
+        let Some((rules, cluster_id)) = config.acl_rules().zip(config.source_cluster_id()) else {
+            return Ok(Vec::new());
+        };
+        let mut first = match source.acls().await {
+            Err(error @ SourceError::Unsupported(_)) => return unsynced(false, &error.to_string()),
+            Err(error @ SourceError::Denied(_)) => return unsynced(true, &error.to_string()),
+            response => response?.valid,
+        };
+        if !self.broker.settings.has_authorizer {
+            return unsynced(
+                !first.is_empty(),
+                "this cluster has no authorizer.class.name",
+            );
+        }
+        self.adopt_acls(mirror, source, &config, &first).await?;
+        let mut second = source.acls().await?;
+        let (image, name, topics) = (self.broker.image(), mirror.clone(), topics.clone());
+        let stopped = members(&image, mirror, DesiredState::Stopped);
+        let planned = blocking(move || {
+            let sync = AclSync {
+                mirror: &name,
+                source_cluster_id: &cluster_id,
+                rules: &AclRules::new(&rules)?,
+            };
+            drop_fences(&mut first);
+            drop_fences(&mut second.valid);
+            let mut findings = only_local(&sync, &image, &topics, &second.valid, &reverse);
+            findings.extend(second.invalid.iter().map(|(acl, reason)| {
+                Finding::warning(
+                    FindingKind::Acl,
+                    format!("ACL {acl} is not copied: {reason}"),
+                )
+            }));
+            let missed = sync
+                .plan(image.acls().iter(), first, &BTreeSet::new())
+                .missing;
+            let mut plan = sync.plan(image.acls().iter(), second.valid, &missed);
+            if !plan.missing.is_empty() {
+                return Err("its ACLs are changing".to_owned());
+            }
+            plan.changes.retain(|it| concerns(&it.acl, &topics));
+            findings.extend(withhold(&mut plan.changes, &image, &name));
+            Ok((plan.changes, findings))
+        });
+        let (changes, findings) = planned.await.map_err(SourceError::Other)?;
+        let holds = move |image: &Image, mirror: &str| {
+            members(image, mirror, DesiredState::Stopped) == stopped
+        };
+        self.change_acls(mirror, &config, &changes, holds).await?;
+        let image = self.broker.image();
+        match changes.iter().any(|it| it.record(&image).is_some()) {
+            true => Err(SourceError::Other(
+                "the mirror changed during the ACL sync".into(),
+            )),
+            false => Ok(findings),
+        }
+    }
+}
+
+fn unsynced(blocking: bool, reason: &str) -> Result<Vec<Finding>, SourceError> {
+    let finding = Finding::warning(
+        FindingKind::Access,
+        format!("ACLs are not synced: {reason}"),
+    );
+    Ok(vec![Finding {
+        blocking,
+        ..finding
+    }])
+}
+
+/// Removes the changes that would affect topics which have failed over, and reports them.
+fn withhold(changes: &mut Vec<AclChange>, image: &Image, mirror: &str) -> Vec<Finding> {
+    let stopped = members(image, mirror, DesiredState::Stopped);
+    let withheld: Vec<AclChange> = changes
+        .extract_if(.., |it| concerns(&it.acl, &stopped))
+        .filter(|it| !it.is_added || image.acls().ids_of(&it.acl).next().is_none())
+        .collect();
+    // A grant may rely on a restriction that was withheld.
+    let restricts = |it: &AclChange| it.is_added == (it.acl.permission == Permission::Deny);
+    if withheld.iter().any(|it| it.is_added && restricts(it)) {
+        changes.retain(restricts);
+    }
+    let finding = |change: &AclChange| {
+        let side = if change.is_added {
+            "source"
+        } else {
+            "destination"
+        };
+        let text = format!(
+            "ACL {} exists only on the {side}. Change it yourself, because it may affect topics \
+             that have already failed over",
+            change.acl
+        );
+        Finding::blocker(FindingKind::Acl, text)
+    };
+    withheld.iter().map(finding).collect()
+}
+
+/// After a failback: the local ACLs that the source lacks. If the source copies such ACLs from this
+/// cluster, it has probably revoked them.
+fn only_local(
+    sync: &AclSync<'_>,
+    image: &Image,
+    topics: &BTreeSet<Str>,
+    at_source: &[Acl],
+    reverse: &[SourceMirror],
+) -> Vec<Finding> {
+    let rejoined = topics
+        .iter()
+        .filter(|it| has_rejoined(image, sync.mirror, it));
+    let at_source: HashSet<&Acl> = at_source.iter().collect();
+    let reverse = ReverseRules::new(reverse);
+    let finding = |acl: &Acl| {
+        let text = format!("ACL {acl} exists only on the destination. Delete it if it was revoked");
+        Finding {
+            blocking: reverse.include(acl),
+            ..Finding::warning(FindingKind::Acl, text)
+        }
+    };
+    let local = local_acls(sync, image, &rejoined.cloned().collect()).into_iter();
+    local
+        .map(|it| it.1)
+        .filter(|acl| !at_source.contains(acl))
+        .map(finding)
+        .collect()
+}

@@ -1,0 +1,230 @@
+//! Questions to a source that both the refresh and the add command ask. Turns the answers into what
+//! decisions of [`crate::commands`] take; decides nothing itself.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tarn_metadata::config::{ConfigValue, topic as topic_keys};
+use tarn_mirror_model::config::exclusions::Exclusions;
+use tarn_mirror_model::config::patterns::Patterns;
+use tarn_mirror_model::config::{CARRIED, MirrorConfig};
+use tarn_mirror_model::task::blocking;
+use tarn_mirror_source::seam::{Source, SourceEntries, SourceError, SourceMirror, SourceTopic};
+use tarn_replica::ReplicaManager;
+use tarn_types::topics;
+use tarn_wire::Str;
+
+use super::loops;
+use crate::broker::Broker;
+use crate::commands::{TopicAtSource, retention};
+
+/// How long create and add wait for a source before they give up (docs/mirroring.md §2).
+pub const PREFLIGHT_MS_MAX: u64 = 15_000;
+
+/// Most names in one request to the source, so that its answer stays small.
+pub const NAMES_PER_REQUEST_MAX: usize = 1_000;
+
+/// Bounds the wait for an answer of the source.
+pub async fn within<T>(
+    ms: u64,
+    question: impl Future<Output = Result<T, SourceError>>,
+) -> Result<T, SourceError> {
+    match tokio::time::timeout(Duration::from_millis(ms), question).await {
+        Ok(answer) => answer,
+        Err(_) => Err(SourceError::Unreachable(format!(
+            "no answer within {} s",
+            ms.div_ceil(1_000)
+        ))),
+    }
+}
+
+/// The configs of a source topic, sorted by what becomes of them here.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct UsableConfigs {
+    /// Set on the topic there, and valid here.
+    pub own: Vec<(Str, Str)>,
+    /// Decided by the source's brokers or defaults, and another value than a topic has here by
+    /// itself.
+    pub carried: Vec<(Str, Str)>,
+    /// What is left out although it is not excluded, with the reason.
+    pub skipped: Vec<String>,
+    /// The source did not report them; `carried` keeps every record.
+    pub unreadable: bool,
+}
+
+/// The values of the keys in [`CARRIED`] that a topic here has when none is set on it.
+pub(crate) type InheritedConfigs = BTreeMap<&'static str, ConfigValue>;
+
+/// What a topic inherits from this broker.
+pub(crate) fn inherited_configs(replicas: &ReplicaManager) -> InheritedConfigs {
+    let value = |key: &&'static str| Some((*key, replicas.inherited_topic_config(key)?));
+    CARRIED.iter().filter_map(value).collect()
+}
+
+/// Which of a source topic's configs may, can and must be set here.
+pub(crate) fn usable_configs(
+    entries: Option<&SourceEntries>,
+    is_excluded: impl Fn(&str) -> bool,
+    here: &InheritedConfigs,
+) -> UsableConfigs {
+    let mut usable = UsableConfigs::default();
+    let Some(entries) = entries else {
+        usable.carried = retention::unlimited(is_excluded);
+        usable.unreadable = true;
+        return usable;
+    };
+    let own = entries.own.iter().map(|entry| (entry, true));
+    let inherited = entries.inherited.iter().map(|entry| (entry, false));
+    for ((key, value), is_own) in own.chain(inherited) {
+        if is_excluded(key) || *key == topic_keys::MIRROR_NAME {
+            continue;
+        }
+        let Some(def) = topic_keys::find(key) else {
+            let text = format!("{key}: not known to this broker");
+            usable.skipped.push(text);
+            continue;
+        };
+        match def.parse(value) {
+            Ok(_) if is_own => usable.own.push((key.detach(), value.detach())),
+            Ok(parsed) if here.get(&**key) != Some(&parsed) => {
+                usable.carried.push((key.detach(), value.detach()));
+            }
+            Ok(_) => {}
+            Err(error) => usable.skipped.push(format!("{key}: {error}")),
+        }
+    }
+    usable
+}
+
+/// What a source says of topics that are to join, and those that would close a loop, with the
+/// text of the refusal.
+pub async fn joining(
+    broker: &Broker,
+    source: &Arc<dyn Source>,
+    config: &MirrorConfig,
+    topics: &[SourceTopic],
+) -> Result<(BTreeMap<Str, TopicAtSource>, BTreeMap<Str, String>), SourceError> {
+    let excluded = Exclusions::of(config).map_err(|e| SourceError::Other(e.to_string()))?;
+    let here = inherited_configs(&broker.replicas);
+    let found = at_source(source, topics, &excluded, &here).await?;
+    let cluster_id = broker.settings.cluster_id.clone();
+    let names: Vec<Str> = found.keys().cloned().collect();
+    let mut loops = loops::find(source, &cluster_id, config.source_cluster_id(), &names).await;
+    loops.extend(looping(&source.mirrors_from(cluster_id).await?));
+    Ok((found, loops))
+}
+
+/// Topics as the source has them: partitions, id, usable configs. A topic whose
+/// configs cannot be read keeps every record until a refresh reads them.
+async fn at_source(
+    source: &Arc<dyn Source>,
+    topics: &[SourceTopic],
+    excluded: &Exclusions,
+    here: &InheritedConfigs,
+) -> Result<BTreeMap<Str, TopicAtSource>, SourceError> {
+    let mut configs: BTreeMap<Str, SourceEntries> = BTreeMap::new();
+    for names in topics.chunks(NAMES_PER_REQUEST_MAX) {
+        let names = names.iter().map(|t| t.name.clone()).collect();
+        let Ok(described) = source.topic_configs(names).await else {
+            // A source may reject the request, even by disconnecting, and still serve its records.
+            source.cluster().await?;
+            break;
+        };
+        let described = described.into_iter();
+        configs.extend(described.filter_map(|topic| Some((topic.name, topic.entries.ok()?))));
+    }
+    let one = |topic: &SourceTopic| {
+        let is_excluded = |key: &str| excluded.reason(key, &[]).is_some();
+        let usable = usable_configs(configs.get(&topic.name), is_excluded, here);
+        let found = TopicAtSource {
+            topic_id: topic.id.filter(|id| !id.is_zero()),
+            partitions: topic.partitions.len() as i32,
+            replication_factor: topic.replication_factor,
+            configs: usable.own,
+            carried: usable.carried,
+            unreadable: usable.unreadable,
+        };
+        (topic.name.detach(), found)
+    };
+    Ok(topics.iter().map(one).collect())
+}
+
+/// Topics that the source itself mirrors from this cluster, with a text for each: adding them
+/// here would close a loop.
+fn looping(mirrors: &[SourceMirror]) -> BTreeMap<Str, String> {
+    let pairs = mirrors.iter().flat_map(|m| {
+        m.active_topics
+            .iter()
+            .map(|t| (t.clone(), loop_text(t, &m.name)))
+    });
+    pairs.collect()
+}
+
+/// Text of a refused loop.
+fn loop_text(topic: &str, foreign_mirror: &str) -> String {
+    format!(
+        "Detected mirror loop: the source mirrors topic '{topic}' from this cluster with its \
+         mirror '{foreign_mirror}'; remove it there first"
+    )
+}
+
+/// Source topics that patterns name: matched by `wanted` and not by `without`; internal topics
+/// never.
+pub async fn select(
+    mut topics: Vec<SourceTopic>,
+    wanted: &Arc<Patterns>,
+    without: &Arc<Patterns>,
+) -> Vec<SourceTopic> {
+    let (wanted, without) = (wanted.clone(), without.clone());
+    blocking(move || {
+        topics.retain(|t| {
+            let name = &t.name;
+            !topics::is_internal(name) && wanted.matches(name) && !without.matches(name)
+        });
+        topics
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pairs(list: &[(&str, &str)]) -> Vec<(Str, Str)> {
+        list.iter()
+            .map(|(k, v)| (Str::from(*k), Str::from(*v)))
+            .collect()
+    }
+
+    /// What the source's broker decides is carried where this broker would decide otherwise, and
+    /// only there.
+    #[test]
+    fn an_inherited_value_is_carried_only_where_it_differs_from_what_holds_here() {
+        let entries = SourceEntries {
+            own: pairs(&[("segment.ms", "5000"), ("retention.bytes", "many")]),
+            inherited: pairs(&[
+                ("retention.ms", "-1"),
+                ("cleanup.policy", "delete"),
+                ("max.message.bytes", "1048588"),
+                ("message.timestamp.type", "LogAppendTime"),
+            ]),
+        };
+        let by_default = |key: &&'static str| {
+            let def = topic_keys::find(key)?;
+            Some((*key, def.parse(def.default?).ok()?))
+        };
+        let here: InheritedConfigs = CARRIED.iter().filter_map(by_default).collect();
+        let usable = usable_configs(Some(&entries), |_| false, &here);
+        assert_eq!(usable.own, pairs(&[("segment.ms", "5000")]));
+        let carried = [
+            ("retention.ms", "-1"),
+            ("message.timestamp.type", "LogAppendTime"),
+        ];
+        assert_eq!(usable.carried, pairs(&carried));
+        assert!(usable.skipped[0].starts_with("retention.bytes:"));
+        let usable = usable_configs(Some(&entries), |key| key.starts_with("retention"), &here);
+        assert_eq!(usable.carried, pairs(&[carried[1]]));
+    }
+}

@@ -1,0 +1,105 @@
+//! The step of a refresh that makes topic configs follow the source.
+
+use std::sync::Arc;
+
+use tarn_client::text_cut;
+use tarn_metadata::Image;
+use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::config::exclusions::Exclusions;
+use tarn_mirror_source::seam::{Source, SourceError, SourceTopicConfigs};
+use tarn_wire::Str;
+
+use super::Refresher;
+use super::ask::{self, InheritedConfigs, NAMES_PER_REQUEST_MAX};
+use super::problems::{Found, ProblemKind};
+use crate::commands::{ConfigChanges, Decision, Planner, sync_configs, synced_keys};
+use crate::durable;
+
+/// Most excluded keys that describe names.
+const EXCLUDED_KEYS_MAX: usize = 100;
+
+impl Refresher {
+    /// Makes topic configs follow the source; notes each key that cannot.
+    pub(super) async fn sync_configs(
+        &self,
+        mirror: &Str,
+        source: &Arc<dyn Source>,
+        config: &MirrorConfig,
+        topics: &[Str],
+        found: &mut Found,
+    ) -> Result<(), SourceError> {
+        let excluded = Exclusions::of(config).map_err(|e| SourceError::Other(e.to_string()))?;
+        let here = ask::inherited_configs(&self.broker.replicas);
+        for names in topics.chunks(NAMES_PER_REQUEST_MAX) {
+            let described = match source.topic_configs(names.to_vec()).await {
+                Err(error @ (SourceError::Unsupported(_) | SourceError::Denied(_))) => {
+                    let unreadable = |name: &Str| SourceTopicConfigs {
+                        name: name.clone(),
+                        entries: Err(error.to_string()),
+                    };
+                    names.iter().map(unreadable).collect()
+                }
+                // A source that is going down must leave the last known configs in place.
+                described => described?,
+            };
+            let image = self.broker.image();
+            let mut changes = Vec::new();
+            for topic in &described {
+                let synced = synced_keys(&image, mirror, &topic.name);
+                let exclusion = |key: &str| excluded.reason(key, &synced);
+                changes.push(changes_of(topic, exclusion, &here, found));
+            }
+            // Most refreshes change nothing; then nothing is put before the controller.
+            changes.retain(|c| !sync_configs(&image, mirror, c).is_empty());
+            if changes.is_empty() {
+                continue;
+            }
+            let m = mirror.clone();
+            let decide = move |image: &Image, _: &mut dyn Planner| {
+                let records = changes.iter().flat_map(|c| sync_configs(image, &m, c));
+                Ok(Decision::without_topics(records.collect()))
+            };
+            self.decide(durable::SYNC_CONFIGS, mirror, decide)
+                .await
+                .map_err(|e| SourceError::Other(e.to_string()))?;
+        }
+        Ok(())
+    }
+}
+
+/// The configs to set on one topic. Notes those that are not copied; an excluded key is noted once
+/// for all topics.
+fn changes_of(
+    topic: &SourceTopicConfigs,
+    exclusion: impl Fn(&str) -> Option<&'static str>,
+    here: &InheritedConfigs,
+    found: &mut Found,
+) -> ConfigChanges {
+    let (name, entries) = (&topic.name, topic.entries.as_ref());
+    for (key, _) in entries.iter().flat_map(|entries| &entries.own) {
+        if let Some(reason) = exclusion(key).filter(|_| found.unused.len() < EXCLUDED_KEYS_MAX) {
+            let text = || format!("set at the source (on {name}, for one) and not here: {reason}");
+            found
+                .unused
+                .entry(text_cut(key).into())
+                .or_insert_with(text);
+        }
+    }
+    let usable = ask::usable_configs(entries.ok(), |key| exclusion(key).is_some(), here);
+    if let Err(reason) = entries {
+        let text = format!("the topic's configs cannot be read at the source ({reason})");
+        found.note(ProblemKind::Configs, name, &text);
+    } else if !usable.skipped.is_empty() {
+        let text = format!(
+            "not set here: {}; to accept that, add the keys to mirror.topic.properties.exclude",
+            usable.skipped.join("; ")
+        );
+        found.note(ProblemKind::Configs, name, &text);
+    }
+    ConfigChanges {
+        topic: name.detach(),
+        wanted: usable.own,
+        carried: usable.carried,
+        unreadable: usable.unreadable,
+    }
+}

@@ -1,0 +1,126 @@
+//! The step of a refresh that applies the patterns: topics of the source that match them join,
+//! members that an exclusion matches are failed over.
+
+use std::sync::Arc;
+
+use tarn_metadata::{DesiredState, Image};
+use tarn_mirror_model::config::patterns::Patterns;
+use tarn_mirror_model::config::{MirrorConfig, TOPICS_EXCLUDE, definition};
+use tarn_mirror_model::task::blocking;
+use tarn_mirror_source::seam::{Source, SourceError, SourceTopic};
+use tarn_wire::{Str, Uuid};
+
+use super::problems::{Found, ProblemKind};
+use super::{Refresher, ask};
+use crate::commands::{AddTopic, AddTopics, Planner, TopicAtSource, add_topics};
+use crate::durable;
+use crate::error::MirrorError;
+use crate::replicas::may_have_data;
+
+impl Refresher {
+    /// Patterns: source topics that match join, members that a written exclusion matches are failed
+    /// over.
+    pub(super) async fn discover(
+        &self,
+        mirror: &Str,
+        source: &Arc<dyn Source>,
+        config: &MirrorConfig,
+        image: &Image,
+        found: &mut Found,
+    ) -> Result<(), SourceError> {
+        let (include, exclude) = config
+            .topic_patterns()
+            .map_err(|e| SourceError::Other(e.to_string()))?;
+        if config.get(TOPICS_EXCLUDE).is_some() {
+            self.stop_excluded(mirror, (config, image), &exclude).await;
+        }
+        if include.is_empty() {
+            return Ok(());
+        }
+        let all = source.all_topics().await?;
+        let mut fresh = ask::select(all, &include, &exclude).await;
+        fresh.retain(|t| image.membership(&t.name).is_none());
+        if fresh.is_empty() {
+            return Ok(());
+        }
+        self.join(mirror, source, (config, image), &fresh, found)
+            .await
+    }
+
+    /// Adds discovered topics; each that cannot join says why in describe.
+    async fn join(
+        &self,
+        mirror: &Str,
+        source: &Arc<dyn Source>,
+        (config, image): (&MirrorConfig, &Image),
+        fresh: &[SourceTopic],
+        found: &mut Found,
+    ) -> Result<(), SourceError> {
+        let (at_source, loops) = ask::joining(&self.broker, source, config, fresh).await?;
+        let topic = |(name, at_source): (Str, TopicAtSource)| {
+            let looped = loops.get(&name).cloned().map(MirrorError::Loop);
+            let has_local_data = may_have_data(&self.broker, image, &name);
+            AddTopic {
+                name,
+                source: Some(at_source),
+                fresh_id: Uuid::random(),
+                has_local_data,
+                refused: looped,
+                ..Default::default()
+            }
+        };
+        let mut request = AddTopics {
+            mirror: mirror.clone(),
+            topics: at_source.into_iter().map(topic).collect(),
+            ..Default::default()
+        };
+        self.truncations.reject_unsafe(&mut request).await;
+        let decide =
+            move |image: &Image, planner: &mut dyn Planner| add_topics(image, planner, &request);
+        match self.decide(durable::DISCOVER_TOPICS, mirror, decide).await {
+            Ok(results) => {
+                for result in results {
+                    match result.error {
+                        None => self.record(mirror, &result.name, "discovered by pattern"),
+                        Some(error) => {
+                            let text = error.to_string();
+                            found.note(ProblemKind::Join, &result.name, &text);
+                        }
+                    }
+                }
+            }
+            Err(error) => return Err(SourceError::Other(error.to_string())),
+        }
+        Ok(())
+    }
+
+    async fn stop_excluded(
+        &self,
+        mirror: &Str,
+        (config, image): (&MirrorConfig, &Image),
+        exclude: &Arc<Patterns>,
+    ) {
+        let mut topics: Vec<Str> = image
+            .members_of(mirror)
+            .filter(|(_, m)| m.desired == DesiredState::Mirroring)
+            .map(|(topic, _)| topic.clone())
+            .collect();
+        let (exclude, mut chosen) = (exclude.clone(), config.topic_lists().1);
+        let topics = blocking(move || {
+            topics.retain(|topic| exclude.matches(topic));
+            if !topics.is_empty() {
+                // The default entry is copied into every written list; nobody chose it.
+                let default = definition(TOPICS_EXCLUDE).and_then(|def| def.default);
+                chosen.retain(|entry| Some(entry.as_str()) != default);
+                let chosen = Patterns::shared(&chosen).unwrap_or_default();
+                topics.retain(|topic| chosen.matches(topic));
+            }
+            topics
+        })
+        .await;
+        if !topics.is_empty() {
+            self.fail_over(mirror, &topics, durable::STOP_EXCLUDED)
+                .await;
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! The steps of a refresh for the members of its mirror: topics grow, source ids are stored,
+//! deleted topics are failed over, wanted topics are created. [`super::plan`] decided which.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tarn_metadata::Image;
+use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_source::seam::{Source, SourceError};
+use tarn_wire::{Str, Uuid};
+use tracing::warn;
+
+use super::plan::RefreshPlan;
+use super::problems::{Found, ProblemKind};
+use super::{Refresher, Running, WantedStatus, ask};
+use crate::commands::{
+    AddTopic, Change, ChangeTopics, Decision, Planner, adopt_source_id, change_topics,
+    fulfil_wanted, grow_topic,
+};
+use crate::durable;
+use crate::history::{Event, EventKind};
+
+impl Refresher {
+    /// Growth, source ids, and topics to fail over.
+    pub(super) async fn change(&self, mirror: &Str, plan: &RefreshPlan, found: &mut Found) {
+        for (topic, topic_id, partitions) in &plan.grow {
+            let (m, t, id, n) = (mirror.clone(), topic.clone(), *topic_id, *partitions);
+            let decide = move |image: &Image, planner: &mut dyn Planner| {
+                Ok(Decision::without_topics(grow_topic(
+                    image, planner, &m, &t, id, n,
+                )?))
+            };
+            match self.decide(durable::GROW_TOPIC, mirror, decide).await {
+                Ok(_) => {
+                    let text = format!("the source topic has {partitions} partitions now");
+                    self.record(mirror, topic, &text);
+                }
+                Err(error) => {
+                    let text = format!("cannot grow to {partitions} partitions: {error}");
+                    found.note(ProblemKind::Topic, topic, &text);
+                }
+            }
+        }
+        if !plan.adopt.is_empty() {
+            let (m, adopt) = (mirror.clone(), plan.adopt.clone());
+            let decide = move |image: &Image, _: &mut dyn Planner| {
+                let ids = adopt.iter();
+                let records = ids.flat_map(|(topic, id)| adopt_source_id(image, &m, topic, *id));
+                Ok(Decision::without_topics(records.collect()))
+            };
+            if let Err(error) = self.decide(durable::STORE_TOPIC_IDS, mirror, decide).await {
+                warn!(%mirror, %error, "the source's topic ids are stored at the next refresh");
+            }
+        }
+        if !plan.stop.is_empty() {
+            for topic in &plan.stop {
+                let text = "deleted at the source, failing over by policy";
+                let event = Event::of_topic(mirror, topic, EventKind::Refresh, text);
+                self.history.record(event.warning());
+            }
+            self.fail_over(mirror, &plan.stop, durable::STOP_DELETED)
+                .await;
+        }
+    }
+
+    /// Fails topics over. When it does not succeed, the next refresh finds them again.
+    pub(super) async fn fail_over(&self, mirror: &Str, topics: &[Str], name: &'static str) {
+        let request = ChangeTopics {
+            topics: topics.iter().map(|t| (t.clone(), Uuid::ZERO)).collect(),
+            ..ChangeTopics::new(mirror.clone(), Change::Remove)
+        };
+        let decide = move |image: &Image, _: &mut dyn Planner| change_topics(image, &request);
+        let decided = self.decide(name, mirror, decide).await;
+        if let Err(error) = decided {
+            warn!(%mirror, decision = name, %error, "topics are failed over at the next refresh");
+        }
+    }
+
+    /// Creates wanted topics that the source has now.
+    pub(super) async fn fulfil(
+        &self,
+        mirror: &Str,
+        source: &Arc<dyn Source>,
+        config: &MirrorConfig,
+        plan: &RefreshPlan,
+        running: &Running,
+    ) -> Result<(), SourceError> {
+        let mut wanted: BTreeMap<Str, WantedStatus> = BTreeMap::new();
+        for (topic, reason) in &plan.missing {
+            let status = WantedStatus {
+                partitions: None,
+                error: Some(reason.clone()),
+            };
+            wanted.insert(topic.clone(), status);
+        }
+        let created = self
+            .create_wanted(mirror, source, config, plan, &mut wanted)
+            .await;
+        running.status.lock().wanted = wanted;
+        created
+    }
+
+    async fn create_wanted(
+        &self,
+        mirror: &Str,
+        source: &Arc<dyn Source>,
+        config: &MirrorConfig,
+        plan: &RefreshPlan,
+        wanted: &mut BTreeMap<Str, WantedStatus>,
+    ) -> Result<(), SourceError> {
+        if plan.fulfil.is_empty() {
+            return Ok(());
+        }
+        let (found, loops) = ask::joining(&self.broker, source, config, &plan.fulfil).await?;
+        for (topic, at_source) in found {
+            let partitions = Some(at_source.partitions);
+            if let Some(text) = loops.get(&topic) {
+                let error = Some(text.clone());
+                wanted.insert(topic, WantedStatus { partitions, error });
+                continue;
+            }
+            let add = AddTopic {
+                name: topic.clone(),
+                source: Some(at_source),
+                fresh_id: Uuid::random(),
+                ..Default::default()
+            };
+            let m = mirror.clone();
+            let decide = move |image: &Image, planner: &mut dyn Planner| {
+                Ok(Decision::without_topics(fulfil_wanted(
+                    image, planner, &m, &add,
+                )?))
+            };
+            if let Err(error) = self.decide(durable::CREATE_WANTED, mirror, decide).await {
+                let error = Some(error.to_string());
+                wanted.insert(topic, WantedStatus { partitions, error });
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,91 @@
+//! Which topic configs of the source are deliberately not copied.
+
+use std::sync::Arc;
+
+use super::MirrorConfig;
+use super::keys::EXCLUDED_PROPERTIES;
+use super::patterns::{PatternError, Patterns};
+
+/// Prefixes of configs that cannot have an effect on Tarn, with the reason.
+const INAPPLICABLE: [(&[&str], &str); 3] = [
+    (
+        &[
+            "remote.",
+            "local.retention.",
+            "retention.local.",
+            "initial.retention.local.",
+        ],
+        "Tarn has no tiered storage",
+    ),
+    (
+        &[
+            "automq.",
+            "confluent.",
+            "diskless.",
+            "redpanda.",
+            "warpstream.",
+            "write.caching",
+        ],
+        "it is a vendor's extension",
+    ),
+    (
+        &["message.downconversion.enable", "message.format.version"],
+        "Kafka 4.0 removed it",
+    ),
+];
+
+/// `mirror.topic.properties.exclude` and `mirror.topic.properties.include` of one mirror.
+pub struct Exclusions {
+    exclude: Arc<Patterns>,
+    include: Vec<String>,
+}
+
+impl Exclusions {
+    /// The exclusions of a mirror.
+    pub fn of(config: &MirrorConfig) -> Result<Exclusions, PatternError> {
+        Ok(Exclusions {
+            exclude: config.excluded_properties()?,
+            include: config.list("mirror.topic.properties.include"),
+        })
+    }
+
+    /// Why `key` is not copied to a topic to which the mirror already copies the keys `synced`.
+    ///
+    /// The exclude list adds to its default. In earlier releases it replaced the default, and an
+    /// upgrade must not remove a `min.insync.replicas` that was copied that way.
+    pub fn reason(&self, key: &str, synced: &[String]) -> Option<&'static str> {
+        let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|it| key.starts_with(it));
+        if let Some((_, reason)) = INAPPLICABLE.iter().find(|(it, _)| has_prefix(it)) {
+            return Some(reason);
+        }
+        let is_in = |keys: &[String]| keys.iter().any(|it| it == key);
+        if is_in(&self.include) {
+            return None;
+        }
+        if self.exclude.matches(key) {
+            return Some("it is in mirror.topic.properties.exclude");
+        }
+        (EXCLUDED_PROPERTIES.split(',').any(|it| it == key) && !is_in(synced))
+            .then_some("it is excluded by default; mirror.topic.properties.include copies it")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_config_that_is_already_copied_stays_until_the_list_names_it() {
+        let key = "min.insync.replicas";
+        let is_excluded = |list, synced: &[String]| {
+            let config = MirrorConfig::new([("mirror.topic.properties.exclude", list)]);
+            Exclusions::of(&config)
+                .unwrap()
+                .reason(key, synced)
+                .is_some()
+        };
+        assert!(is_excluded("flush.ms", &[]));
+        assert!(!is_excluded("flush.ms", &[key.to_owned()]));
+        assert!(is_excluded("min.*", &[key.to_owned()]));
+    }
+}

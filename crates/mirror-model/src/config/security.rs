@@ -1,0 +1,77 @@
+//! The keys by which a mirror secures the connections to its source. Not here: what they mean, and
+//! which files they may name (`tarn_security`).
+
+use tarn_security::{Credentials, SecurityProtocol};
+
+use super::{BrokerSettings, InvalidConfig, MirrorConfig};
+
+const PROTOCOL: &str = "security.protocol";
+const MECHANISM: &str = "sasl.mechanism";
+const STORES: [&str; 4] = [
+    "ssl.keystore.key",
+    "ssl.keystore.location",
+    "ssl.truststore.certificates",
+    "ssl.truststore.location",
+];
+
+/// Whether a key has a say in TLS or in the login.
+fn is_security_key(key: &str) -> bool {
+    let families = ["security.", "ssl.", "sasl."];
+    families.iter().any(|family| key.starts_with(family))
+}
+
+impl MirrorConfig {
+    /// Unlike other keys, one that does not parse is not read as its default, which is plain text.
+    fn protocol(&self) -> Option<SecurityProtocol> {
+        let written = self.get(PROTOCOL);
+        written.map_or(Some(SecurityProtocol::Plaintext), SecurityProtocol::parse)
+    }
+
+    /// `None` for plain text. The mirror inherits no key of the broker, whose identity is its own.
+    pub fn credentials(&self, broker: &BrokerSettings) -> Option<Credentials> {
+        if self.protocol() == Some(SecurityProtocol::Plaintext) {
+            return None;
+        }
+        let mechanism = self.text(MECHANISM).unwrap_or_default();
+        let written = self.iter().filter(|(key, _)| is_security_key(key));
+        let keys = written.chain([(MECHANISM, mechanism.as_str())]).collect();
+        Some(Credentials::new(keys, broker.remote_rules.clone()))
+    }
+
+    /// Refuses keys with which this broker could not even try to connect. Asks nobody.
+    pub async fn check_security(&self, broker: &BrokerSettings) -> Result<(), InvalidConfig> {
+        let Some(credentials) = self.credentials(broker) else {
+            return Ok(());
+        };
+        let loaded = credentials.current().await.map(drop);
+        loaded.map_err(|error| InvalidConfig(error.to_string()))
+    }
+
+    /// What Kafka's clients accept as well, although it protects less than it seems to.
+    pub fn weaknesses(&self) -> Vec<&'static str> {
+        let Some(protocol) = self.protocol() else {
+            return Vec::new();
+        };
+        let is_set = |key| self.get(key).is_some_and(|value| !value.trim().is_empty());
+        let is_emptied = |key| self.get(key).is_some() && !is_set(key);
+        let all = [
+            (
+                protocol.has_tls() && is_emptied("ssl.endpoint.identification.algorithm"),
+                "host name verification is off (ssl.endpoint.identification.algorithm is empty): \
+                 whoever has a certificate of a trusted authority can pose as the source",
+            ),
+            (
+                !protocol.has_tls() && STORES.into_iter().any(is_set),
+                "its ssl stores are not used and nothing is encrypted: set security.protocol to \
+                 SSL or SASL_SSL",
+            ),
+            (
+                !protocol.has_sasl() && is_set("sasl.jaas.config"),
+                "its sasl.jaas.config is not used: set security.protocol to SASL_SSL",
+            ),
+        ];
+        all.into_iter()
+            .filter_map(|(holds, text)| holds.then_some(text))
+            .collect()
+    }
+}

@@ -1,0 +1,93 @@
+//! Properties that a mirror does not have: which can be ignored, and which are errors.
+//!
+//! A mirror's config is often a client's file, with settings for producers, consumers and the
+//! application. A misspelt mirror config or an unsupported security setting is never ignored.
+
+use tarn_security::properties_file::shown_key;
+
+use super::keys::{ALIASES, KEYS};
+
+/// Prefixes of the settings of Kafka's clients and serializers, separated by spaces.
+const CLIENT_PREFIXES: &str = "acks allow.auto. auto. basic.auth. batch. bearer.auth. buffer. \
+    check.crcs client. compression. config.providers default.api. delivery. enable. \
+    exclude.internal. fetch.max.wait.ms group. heartbeat. interceptor. isolation.level key. \
+    linger. max. metadata. metric partition receive.buffer. reconnect. retries retry. \
+    schema.registry. send.buffer. session. share. transaction value.";
+
+/// Security settings that a client's authentication does not depend on: those of a broker, and
+/// Kerberos tuning (the GSSAPI mechanism itself is rejected).
+const INERT_SECURITY_PREFIXES: &str = "sasl.enabled.mechanisms sasl.kerberos. \
+    sasl.mechanism.inter.broker.protocol sasl.oauthbearer.clock.skew. sasl.oauthbearer.expected. \
+    sasl.oauthbearer.jwks. sasl.oauthbearer.scope.claim.name sasl.oauthbearer.sub.claim.name \
+    security.inter.broker.protocol ssl.client.auth";
+
+/// Prefixes under which every other unknown name is an error.
+const RESERVED_PREFIXES: &str = ". mirror. security. ssl. sasl. topics. groups. acls.";
+
+/// Names of librdkafka, with their counterparts.
+const LIBRDKAFKA_NAMES: [(&str, &str); 6] = [
+    ("metadata.broker.list", "bootstrap.servers"),
+    ("sasl.password", "sasl.jaas.config"),
+    ("sasl.username", "sasl.jaas.config"),
+    ("ssl.ca.location", "ssl.truststore.location"),
+    ("ssl.certificate.location", "ssl.keystore.location"),
+    ("ssl.key.location", "ssl.keystore.location"),
+];
+
+/// Maximum edit distance of a misspelling.
+const TYPOS_MAX: usize = 2;
+
+fn has_prefix(key: &str, prefixes: &str) -> bool {
+    prefixes.split(' ').any(|prefix| key.starts_with(prefix))
+}
+
+/// The mirror config that `key` is, or was probably meant to be.
+pub(super) fn closest(key: &str) -> Option<&'static str> {
+    // Also the spelling of environment variables, and a missing `mirror.`.
+    let key = key.to_ascii_lowercase().replace(['_', '-'], ".");
+    let names = KEYS.iter().map(|def| (def.name, def.name));
+    let short = KEYS
+        .iter()
+        .filter_map(|def| Some((def.name.strip_prefix("mirror.")?, def.name)));
+    names
+        .chain(short)
+        .chain(ALIASES.iter().copied())
+        .chain(LIBRDKAFKA_NAMES)
+        .filter(|(spelling, _)| spelling.len().abs_diff(key.len()) <= TYPOS_MAX)
+        .map(|(spelling, name)| (strsim::osa_distance(spelling, &key), name))
+        .filter(|(distance, _)| *distance <= TYPOS_MAX)
+        .min()
+        .map(|(_, name)| name)
+}
+
+/// Whether `key` is a setting of Kafka's clients that a mirror does not use. The broker ignores
+/// these when a mirror is created, whichever tool sends them.
+pub fn is_client_setting(key: &str) -> bool {
+    (has_prefix(key, CLIENT_PREFIXES) || has_prefix(key, INERT_SECURITY_PREFIXES))
+        && closest(key).is_none()
+}
+
+/// Whether a tool may skip `key` in a file, with a warning.
+pub fn is_harmless(key: &str) -> bool {
+    // Not the remainder of a value whose line continuation is missing.
+    let is_name = shown_key(key) == key;
+    let is_reserved = has_prefix(&key.to_ascii_lowercase(), RESERVED_PREFIXES);
+    is_name && (is_client_setting(key) || !is_reserved && closest(key).is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_mirror_config_is_ignored_even_with_a_character_missing() {
+        let names = KEYS.iter().map(|def| def.name);
+        for name in names.chain(ALIASES.iter().map(|(alias, _)| *alias)) {
+            assert!(!is_harmless(name), "{name}");
+            for at in 0..name.len() {
+                let typo = format!("{}{}", &name[..at], &name[at + 1..]);
+                assert!(!is_harmless(&typo), "{typo}");
+            }
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! The lowest layer of cluster mirroring (KIP-1279): the states of a partition and their
+//! transitions, the configs of a mirror, the types that brokers and tools share, and the task type
+//! of all background work. It has no access to logs, sources or the controller.
+
+pub mod config;
+pub mod counters;
+pub mod drill;
+pub mod findings;
+pub mod notice;
+pub mod partition;
+pub mod promotion;
+pub mod state;
+pub mod stop_point;
+pub mod task;
+pub mod transition;
+pub mod verify;

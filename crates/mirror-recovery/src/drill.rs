@@ -1,0 +1,387 @@
+//! The broker's part of a drill (docs/recovery.md §7): every in-sync replica takes the same
+//! snapshot of its log and ends it as a failover would. The topics are created only then, so that
+//! nobody sees one that is not whole, and no metadata waits for a snapshot.
+//!
+//! Not here: the decisions (`commands/drill.rs`), the files (`tarn_log`), and the order of the
+//! steps, which the tool runs.
+
+mod inspect;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use tarn_log::{LogError, PartitionLog, SnapshotOptions};
+use tarn_metadata::Image;
+use tarn_mirror_control::access::need;
+use tarn_mirror_control::broker::Broker;
+use tarn_mirror_control::commands::drill::{self, DrillTarget, Drilled};
+use tarn_mirror_control::commands::{Decision, Planner};
+use tarn_mirror_control::error::MirrorError;
+use tarn_mirror_control::history::{Event, EventKind, History};
+use tarn_mirror_control::revision::Caller;
+use tarn_mirror_control::{durable, stop};
+use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::drill::{
+    CHOOSE_ENDS, CLOSE_SEGMENTS, CREATE, DELETE, DISCARD, INSPECT, LIST, PARTITIONS_PER_DECISION,
+    SNAPSHOT,
+};
+use tarn_mirror_model::task::{Task, blocking};
+use tarn_records::mirror_pid_reset;
+use tarn_replica::{AppendOrigin, Partition};
+use tarn_security::acl::Operation::{Alter, Create, Delete, Describe, Read};
+use tarn_security::acl::{Resource, Rights};
+use tarn_types::{LeaderEpoch, NodeId, TimeMs};
+use tarn_wire::ErrorCode;
+use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
+use tarn_wire::messages::drill_mirror_topics_response::{DrillPartitionResult, DrillTopic};
+use tarn_wire::messages::{DrillMirrorTopicsRequest, DrillMirrorTopicsResponse};
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tracing::warn;
+
+use crate::groups::GroupSync;
+
+/// How long an answer waits for those logs, so that decisions do not pile up.
+const LOGS_WAIT_MAX: Duration = Duration::from_secs(30);
+/// Snapshots mostly wait for syncs, and those that wait together share a commit of the journal.
+const PARTITIONS_AT_ONCE_MAX: usize = 8;
+/// After so long a request takes up no further partition; the tool asks for the rest again.
+const REQUEST_WORK_MAX: Duration = Duration::from_secs(2);
+/// How long a log may take to be between two batches. After that its active segment is copied.
+const CLOSE_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long a follower may take to reach the end that its leader chose.
+const END_WAIT_MAX: Duration = Duration::from_secs(30);
+/// Pause between two looks at a log.
+const POLL: Duration = Duration::from_millis(5);
+/// Snapshots of one log that retention or the cleaner may spoil in a row.
+const SNAPSHOT_ATTEMPTS_MAX: usize = 3;
+/// How long snapshots wait for their topic, and how often that is checked.
+const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(3600);
+
+/// Serves the steps of drills.
+pub struct Drills {
+    broker: Arc<Broker>,
+    history: History,
+    groups: Arc<GroupSync>,
+}
+
+impl Drills {
+    /// Starts the task that removes abandoned snapshots.
+    pub fn start(broker: Arc<Broker>, history: History, groups: Arc<GroupSync>) -> Drills {
+        let own = broker.clone();
+        let run = move |task| discard_abandoned(own.clone(), task);
+        broker
+            .tasks
+            .start("drill-cleanup", None, &Handle::current(), run);
+        Drills {
+            broker,
+            history,
+            groups,
+        }
+    }
+
+    /// Serves DrillMirrorTopics.
+    pub async fn serve(
+        &self,
+        caller: &Caller,
+        request: DrillMirrorTopicsRequest,
+    ) -> Result<DrillMirrorTopicsResponse, MirrorError> {
+        check_rights(&caller.rights, &request)?;
+        let (broker, mirror) = (&self.broker, request.mirror_name.clone());
+        let mut answer = DrillMirrorTopicsResponse::default();
+        match request.action {
+            CLOSE_SEGMENTS | CHOOSE_ENDS | SNAPSHOT => {
+                answer.partitions = on_partitions(broker, request).await?
+            }
+            CREATE => {
+                let count = request.partitions.len();
+                let text = format!(
+                    "created {count} partition(s) under the prefix {} by {} from {}",
+                    request.prefix, caller.principal, caller.address
+                );
+                let creator = caller.principal.clone();
+                let decide = move |image: &Image, planner: &mut dyn Planner| {
+                    drill::create(image, planner, &request, &creator).map(Decision::without_topics)
+                };
+                broker.decide(durable::CREATE_DRILL, decide).await?;
+                self.history
+                    .record(Event::of_mirror(&mirror, EventKind::Drill, text));
+                logs_followed(broker).await;
+            }
+            DISCARD => {
+                let image = newest_image(broker).await?;
+                let target =
+                    |it: &DrillPartition| DrillTarget::new(&image, &request, &it.topic_name).ok();
+                let ids: BTreeSet<String> = request
+                    .partitions
+                    .iter()
+                    .filter_map(target)
+                    .map(|it| it.id.to_string())
+                    .collect();
+                discard(broker, move |id, _| ids.contains(id)).await;
+            }
+            LIST | DELETE => answer.topics = list_or_delete(self, caller, &request).await?,
+            INSPECT => answer = inspect::run(self, &caller.rights, &request).await?,
+            other => {
+                return Err(MirrorError::InvalidRequest(format!(
+                    "unknown action {other}"
+                )));
+            }
+        }
+        Ok(answer)
+    }
+}
+
+/// A drill shows the records of a topic under a new name.
+fn check_rights(rights: &Rights, request: &DrillMirrorTopicsRequest) -> Result<(), MirrorError> {
+    let operation = if request.action == LIST {
+        Describe
+    } else {
+        Alter
+    };
+    need(rights, operation, Resource::mirror(&request.mirror_name))?;
+    for topic in BTreeSet::from_iter(request.partitions.iter().map(|it| &it.topic_name)) {
+        need(rights, Read, Resource::topic(topic))?;
+        if !rights.may(Create, Resource::CLUSTER) {
+            need(
+                rights,
+                Create,
+                Resource::topic(&format!("{}{topic}", request.prefix)),
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// An image with everything that was committed before the call: a decision without records ends
+/// when this broker has that.
+async fn newest_image(broker: &Broker) -> Result<Arc<Image>, MirrorError> {
+    broker
+        .decide_records(durable::DELETE_DRILL, |_| Ok(Vec::new()))
+        .await?;
+    Ok(broker.image())
+}
+
+async fn logs_followed(broker: &Broker) {
+    let (offset, mut progress) = (broker.image().offset(), broker.replicas.progress());
+    let followed = progress.wait_for(|it| it.complete >= offset);
+    let _ = tokio::time::timeout(LOGS_WAIT_MAX, followed).await;
+}
+
+async fn list_or_delete(
+    drills: &Drills,
+    caller: &Caller,
+    request: &DrillMirrorTopicsRequest,
+) -> Result<Vec<DrillTopic>, MirrorError> {
+    let (image, mirror) = (
+        newest_image(&drills.broker).await?,
+        request.mirror_name.clone(),
+    );
+    if image.mirror(&mirror).is_none() {
+        return Err(MirrorError::UnknownMirror(mirror.to_string()));
+    }
+    let mut found = drill::list(&image, &mirror);
+    let all_prefixes = request.action == LIST && request.prefix.is_empty();
+    found.retain(|it| all_prefixes || request.prefix == *it.prefix);
+    found.retain(|it| request.drill_id.is_zero() || request.drill_id == it.drill_id);
+    if request.action == DELETE && !found.is_empty() {
+        found
+            .iter()
+            .try_for_each(|it| need(&caller.rights, Delete, Resource::topic(&it.topic.name)))?;
+        let mut partitions = 0;
+        found.retain(|it| {
+            let has_room = partitions < PARTITIONS_PER_DECISION;
+            partitions += it.topic.partitions.len();
+            has_room
+        });
+        let ids = found.iter().map(|it| it.topic.id).collect();
+        let text = format!(
+            "deleted {} topic(s) under the prefix {} by {} from {}",
+            found.len(),
+            request.prefix,
+            caller.principal,
+            caller.address
+        );
+        let event = Event::of_mirror(&mirror, EventKind::Drill, text);
+        let delete = move |image: &Image| Ok(drill::delete(image, &mirror, &ids));
+        drills
+            .broker
+            .decide_records(durable::DELETE_DRILL, delete)
+            .await?;
+        drills.history.record(event);
+        logs_followed(&drills.broker).await;
+    }
+    let shown = |it: &Drilled<'_>| DrillTopic {
+        topic_name: it.topic.name.clone(),
+        prefix: it.prefix.into(),
+        partitions: it.topic.partition_count(),
+        time_ms: it.time_ms,
+        ..Default::default()
+    };
+    Ok(found.iter().map(shown).collect())
+}
+
+/// Works on the first partitions of the request. No work is under way when it fails, so that a
+/// discard finds all snapshots.
+async fn on_partitions(
+    broker: &Arc<Broker>,
+    request: DrillMirrorTopicsRequest,
+) -> Result<Vec<DrillPartitionResult>, MirrorError> {
+    let (began, request, mut results) = (Instant::now(), Arc::new(request), Vec::new());
+    for part in request.partitions.chunks(PARTITIONS_AT_ONCE_MAX) {
+        let mut jobs = JoinSet::new();
+        for asked in part {
+            let (broker, request, asked) = (broker.clone(), request.clone(), asked.clone());
+            jobs.spawn(async move { on_partition(&broker, &request, &asked).await });
+        }
+        for result in jobs.join_all().await {
+            results.push(result?);
+        }
+        if began.elapsed() > REQUEST_WORK_MAX {
+            break;
+        }
+    }
+    Ok(results)
+}
+
+async fn on_partition(
+    broker: &Broker,
+    request: &DrillMirrorTopicsRequest,
+    asked: &DrillPartition,
+) -> Result<DrillPartitionResult, MirrorError> {
+    let (image, topic, index) = (broker.image(), &asked.topic_name, asked.partition_index);
+    let target = DrillTarget::new(&image, request, topic)?;
+    let failed = |why: String| MirrorError::Other {
+        code: ErrorCode::REPLICA_NOT_AVAILABLE,
+        text: format!("{topic}-{index} on broker {}: {why}", broker.id()),
+    };
+    let partition = broker.replicas.partition_by_id(&target.original.id, index);
+    let partition = partition.map_err(|e| failed(e.to_string()))?;
+    let done = match request.action {
+        CLOSE_SEGMENTS => {
+            let closed = close_segment(partition.log(), TimeMs(tarn_types::now_ms())).await;
+            closed.map(|()| DrillPartitionResult::default())
+        }
+        CHOOSE_ENDS => choose_end(&partition),
+        _ => {
+            let options = SnapshotOptions {
+                topic: target.name.to_string(),
+                topic_id: target.id.to_string(),
+                end_offset: asked.end_offset,
+                last_epoch: LeaderEpoch(asked.last_epoch),
+                now_ms: request.time_ms,
+            };
+            let config = MirrorConfig::of(&image, &request.mirror_name, &broker.settings);
+            let source = config.source_cluster_id().unwrap_or_default();
+            let reset = mirror_pid_reset(&source, request.time_ms);
+            let reset = reset.map_err(|e| failed(e.to_string()))?;
+            snapshot(
+                partition.log().clone(),
+                options,
+                drill::marker_epoch(asked)?,
+                reset,
+            )
+            .await
+        }
+    };
+    Ok(DrillPartitionResult {
+        topic_name: topic.clone(),
+        partition_index: index,
+        ..done.map_err(failed)?
+    })
+}
+
+async fn close_segment(log: &Arc<PartitionLog>, now: TimeMs) -> Result<(), String> {
+    let began = Instant::now();
+    loop {
+        let log = log.clone();
+        let closed = blocking(move || log.close_segment(now)).await;
+        if closed.map_err(|e| e.to_string())? || began.elapsed() > CLOSE_WAIT_MAX {
+            return Ok(());
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// The log end, as for a failover. No replica has closed its segment above it.
+fn choose_end(partition: &Partition) -> Result<DrillPartitionResult, String> {
+    partition.check_leader().map_err(|e| e.to_string())?;
+    let log = partition.log();
+    let end_offset = log.log_end_offset();
+    let last_epoch = match end_offset > log.log_start_offset() {
+        true => log.epoch_for_offset(end_offset - 1).unwrap_or_default(),
+        false => partition.leader_epoch(),
+    };
+    Ok(DrillPartitionResult {
+        end_offset,
+        last_epoch: last_epoch.0,
+        replicas: NodeId::numbers(&partition.assignment().isr),
+        ..Default::default()
+    })
+}
+
+async fn snapshot(
+    log: Arc<PartitionLog>,
+    options: SnapshotOptions,
+    epoch: LeaderEpoch,
+    reset: Vec<u8>,
+) -> Result<DrillPartitionResult, String> {
+    let (began, end, now_ms) = (Instant::now(), options.end_offset, options.now_ms);
+    while log.log_end_offset() < end && began.elapsed() < END_WAIT_MAX {
+        tokio::time::sleep(POLL).await;
+    }
+    let finish = move |copy: &PartitionLog| {
+        let append = |mut batch: Vec<u8>| {
+            copy.append_as_leader(&mut batch, epoch, AppendOrigin::MirrorStop, now_ms)
+        };
+        for open in copy.open_transactions() {
+            append(stop::abort_marker(&open, now_ms)?)?;
+        }
+        append(reset.clone()).map(drop)
+    };
+    let taken = blocking(move || {
+        let mut attempts = (0..SNAPSHOT_ATTEMPTS_MAX).map(|_| log.snapshot(&options, &finish));
+        attempts.find(|taken| !matches!(taken, Err(LogError::Superseded)))
+    });
+    let changed =
+        || format!("the log does not reach offset {end}, or was cut meanwhile: try again");
+    let info = taken
+        .await
+        .ok_or_else(changed)?
+        .map_err(|e| e.to_string())?;
+    Ok(DrillPartitionResult {
+        end_offset: info.end_offset,
+        linked_bytes: info.linked_bytes.cast_signed(),
+        copied_bytes: info.copied_bytes.cast_signed(),
+        aborted_transactions: (info.end_offset - end - 1) as i32,
+        ..Default::default()
+    })
+}
+
+async fn discard(broker: &Broker, which: impl Fn(&str, SystemTime) -> bool + Send + 'static) {
+    let replicas = broker.replicas.clone();
+    blocking(move || {
+        let dirs = replicas.log_dirs().iter();
+        for dir in dirs.filter(|dir| dir.state().offline_reason().is_none()) {
+            if let Err(error) = dir.discard_snapshots(&which) {
+                warn!(dir = %dir.path().display(), %error, "snapshots of a drill stay for now");
+            }
+        }
+    })
+    .await;
+}
+
+/// Removes the snapshots that a killed tool left behind, until it is dropped.
+async fn discard_abandoned(broker: Arc<Broker>, task: Task) {
+    loop {
+        task.idle(tokio::time::sleep(SNAPSHOT_AGE_MAX)).await;
+        let image = broker.image();
+        let is_abandoned = move |id: &str, changed: SystemTime| {
+            changed.elapsed().is_ok_and(|age| age > SNAPSHOT_AGE_MAX)
+                && id.parse().is_ok_and(|id| image.topic_by_id(&id).is_none())
+        };
+        discard(&broker, is_abandoned).await;
+    }
+}

@@ -1,0 +1,201 @@
+//! The sync of group offsets (docs/recovery.md §1): its tasks, one for each mirror.
+//!
+//! A round reads the offsets here, then those of the source, then the bounds of the logs, and
+//! writes what [`plan`] makes of them, each offset only if it still is what was read. So any broker
+//! may run a round at any time. And a round never overwrites a commit made after a failover: it
+//! read the offsets before a leader told it that the partition is still mirrored.
+//!
+//! What a round remembers of the source is in the offset's own record; nothing in memory decides.
+//! Not here: groups and their records, which belong to the group coordinator ([`LocalGroups`]).
+//!
+//! Guards M-11: no sync overwrites a group with members here, or a commit after the failover.
+
+mod bounds;
+mod coordinators;
+mod failovers;
+mod plan;
+pub mod promotion;
+mod requests;
+mod round;
+mod schedule;
+mod truncations;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+use tarn_metadata::Image;
+use tarn_mirror_control::broker::Broker;
+use tarn_mirror_control::history::History;
+use tarn_mirror_control::lifecycle::LifeCycle;
+use tarn_mirror_control::refresh::Refresher;
+use tarn_mirror_control::store::StateStore;
+use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::task::Task;
+use tarn_types::TopicIdPartition;
+use tarn_wire::messages::read_group_offsets_response::StoredGroup;
+use tarn_wire::{Str, Uuid};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, Semaphore};
+
+use self::coordinators::Coordinators;
+pub use self::coordinators::LocalGroups;
+use self::failovers::Failovers;
+use self::round::Round;
+pub use self::schedule::GroupSyncStats;
+use self::truncations::Truncations;
+
+/// Rounds at a time that callers have asked for; each holds all offsets of a mirror.
+const REQUESTED_ROUNDS_MAX: usize = 2;
+
+/// The sync of group offsets on this broker.
+pub struct GroupSync {
+    broker: Arc<Broker>,
+    store: StateStore,
+    history: History,
+    life: Arc<LifeCycle>,
+    refresher: Arc<Refresher>,
+    /// `None`: this process has no group coordinator, and nothing is synced.
+    local: Option<Arc<dyn LocalGroups>>,
+    mirrors: Mutex<BTreeMap<Str, Arc<MirrorGroups>>>,
+    requested: Semaphore,
+}
+
+/// What the task of one mirror shares with its callers.
+#[derive(Default)]
+struct MirrorGroups {
+    /// The configuration, and the newest change offset of the topics.
+    applied: Mutex<(MirrorConfig, Option<i64>)>,
+    changed: Notify,
+    stats: Mutex<Option<GroupSyncStats>>,
+    failovers: Failovers,
+    truncations: Truncations,
+    task: OnceLock<Task>,
+}
+
+/// What groups had committed at the source when they were last synced.
+#[derive(Debug, Default)]
+pub(crate) struct LastKnown {
+    /// Group, partition, and the offset at the source.
+    pub offsets: Vec<(Str, TopicIdPartition, i64)>,
+    /// Why groups may be missing.
+    pub problems: Vec<String>,
+}
+
+impl GroupSync {
+    /// Without a `local` group coordinator nothing is synced.
+    pub fn new(
+        broker: Arc<Broker>,
+        store: StateStore,
+        history: History,
+        life: Arc<LifeCycle>,
+        refresher: Arc<Refresher>,
+        local: Option<Arc<dyn LocalGroups>>,
+    ) -> Arc<GroupSync> {
+        Arc::new(GroupSync {
+            broker,
+            store,
+            history,
+            life,
+            refresher,
+            local,
+            mirrors: Mutex::default(),
+            requested: Semaphore::new(REQUESTED_ROUNDS_MAX),
+        })
+    }
+
+    /// Brings the tasks in line with the mirrors of the image. Contacts nobody.
+    pub fn apply(self: &Arc<Self>, image: &Image) {
+        let Some(local) = &self.local else { return };
+        let mut mirrors = self.mirrors.lock();
+        mirrors.retain(|name, groups| {
+            let exists = image.mirror(name).is_some();
+            if let Some(task) = groups.task.get().filter(|_| !exists) {
+                task.stop();
+            }
+            exists
+        });
+        for (name, _) in image.mirrors() {
+            let start = || self.start(local.clone(), name.clone());
+            let groups = mirrors.entry(name.clone()).or_insert_with(start);
+            let config = MirrorConfig::of(image, name, &self.broker.settings);
+            let changes = image.members_of(name).map(|(_, m)| m.change_offset);
+            let (now, mut applied) = ((config, changes.max()), groups.applied.lock());
+            if *applied != now {
+                *applied = now;
+                groups.changed.notify_one();
+            }
+        }
+    }
+
+    fn start(self: &Arc<Self>, local: Arc<dyn LocalGroups>, mirror: Str) -> Arc<MirrorGroups> {
+        let groups = Arc::new(MirrorGroups::default());
+        let shared = (self.clone(), local, mirror.clone(), groups.clone());
+        let run = move |task| {
+            let (sync, local, mirror, groups) = shared.clone();
+            async move {
+                let round = Round::new(&sync, &local, &mirror);
+                tokio::select! {
+                    () = schedule::run(&round, &groups, &task) => {}
+                    () = groups.failovers.serve(&round) => {}
+                    () = groups.truncations.serve(&round) => {}
+                }
+            }
+        };
+        let task = self
+            .broker
+            .tasks
+            .start("group-sync", Some(mirror), &Handle::current(), run);
+        groups.task.get_or_init(|| task);
+        groups
+    }
+
+    fn of(&self, mirror: &str) -> Option<Arc<MirrorGroups>> {
+        self.mirrors.lock().get(mirror).cloned()
+    }
+
+    /// Of the regular rounds; `None` unless this broker runs them.
+    pub fn stats(&self, mirror: &str) -> Option<GroupSyncStats> {
+        *self.of(mirror)?.stats.lock()
+    }
+
+    /// The groups of this cluster with offsets on these topics, or why some cannot be read.
+    pub async fn stored(&self, topic_ids: &[Uuid]) -> Result<Vec<StoredGroup>, String> {
+        let Some(local) = &self.local else {
+            return Ok(Vec::new());
+        };
+        let mut here = Coordinators {
+            broker: &self.broker,
+            local,
+        }
+        .read(topic_ids)
+        .await;
+        let groups = here
+            .groups
+            .into_values()
+            .filter(|it| !it.offsets.is_empty());
+        here.problems
+            .pop_first()
+            .map_or_else(|| Ok(groups.collect()), Err)
+    }
+
+    /// Asks the group coordinators of this cluster, never the source.
+    pub(crate) async fn last_known(&self, topic_ids: &[Uuid]) -> LastKnown {
+        let Some(local) = &self.local else {
+            return LastKnown::default();
+        };
+        let here = Coordinators {
+            broker: &self.broker,
+            local,
+        }
+        .read(topic_ids)
+        .await;
+        let mut offsets = Vec::new();
+        for (id, group) in &here.groups {
+            let synced = group.offsets.iter().filter(|it| it.source_offset >= 0);
+            offsets.extend(synced.map(|it| (id.clone(), plan::key(it), it.source_offset)));
+        }
+        let problems = here.problems.into_iter().collect();
+        LastKnown { offsets, problems }
+    }
+}

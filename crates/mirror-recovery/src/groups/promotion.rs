@@ -1,0 +1,126 @@
+//! The group sync of a promote: every group gets exactly the source's offsets, or is reported.
+
+use std::collections::BTreeSet;
+
+use tarn_mirror_control::commands::promotion::PromoteTopics;
+use tarn_mirror_control::error::{MirrorError, unavailable};
+use tarn_mirror_model::findings::{Finding, FindingKind};
+use tarn_mirror_model::task::blocking;
+use tarn_mirror_source::seam::groups::SourceGroup;
+use tarn_security::acl::Operation::Describe;
+use tarn_security::acl::{Resource, Rights};
+use tarn_wire::Str;
+use tarn_wire::messages::WriteGroupOffsetsRequest;
+
+use super::bounds::Bounds;
+use super::requests::{in_turn, round};
+use super::round::{BothSides, SOURCE_LIMIT, Summary};
+use super::{GroupSync, plan};
+
+const NO_GROUPS: &str = "No group with offsets on these topics is visible at the source. If there \
+                         are any, check mirror.groups.include and the mirror's DESCRIBE permission";
+
+/// Reports the groups that cannot be synced. Writes the others only if `is_final`.
+pub(crate) async fn run(
+    sync: &GroupSync,
+    rights: &Rights,
+    run: &PromoteTopics,
+    is_final: bool,
+) -> Result<Vec<Finding>, MirrorError> {
+    let mut round = round(sync, &run.mirror)?;
+    round.finds_hidden = true;
+    let (image, rights) = (sync.broker.image(), rights.clone());
+    let topics = round.topics(&image, |it| run.topics.contains(&it.topic));
+    let mut problems = BTreeSet::new();
+    let work = async {
+        let (sides, bounds) = round.gather(topics, SOURCE_LIMIT, &mut problems).await?;
+        let planned = blocking(move || {
+            let mut is_waiting = false;
+            let writes = sides.writes(&mut Summary::default(), |key, pair| {
+                let (source, log) = (pair.source?, bounds.get(&key).filter(|it| it.mirroring));
+                is_waiting |= log.is_none();
+                plan::exact(source, pair.here, log?)
+            });
+            (findings(&sides, &bounds, &rights), writes, is_waiting)
+        });
+        let (findings, groups, is_waiting) = planned.await;
+        if is_final {
+            problems.extend(is_waiting.then(|| "a partition is not MIRRORING".to_owned()));
+            let request = WriteGroupOffsetsRequest {
+                metadata_offset: image.offset(),
+                groups,
+                ..Default::default()
+            };
+            problems.extend(round.coordinators.write(request).await.problems);
+        }
+        Some(findings)
+    };
+    let findings = in_turn(sync, work).await?;
+    match problems.first() {
+        Some(problem) => Err(unavailable(format!("groups are not synced: {problem}"))),
+        None => Ok(findings.unwrap_or_default()),
+    }
+}
+
+fn findings(sides: &BothSides, bounds: &Bounds, rights: &Rights) -> Vec<Finding> {
+    let ids: BTreeSet<&Str> = sides
+        .source
+        .groups
+        .keys()
+        .chain(sides.here.groups.keys())
+        .collect();
+    let selected = ids
+        .into_iter()
+        .filter(|id| sides.selection.rejects(id).is_none());
+    let mut findings: Vec<_> = selected
+        .filter_map(|id| finding(sides, bounds, rights, id))
+        .collect();
+    if !sides
+        .source
+        .groups
+        .values()
+        .any(|it| matches!(it, SourceGroup::Offsets(_)))
+    {
+        findings.push(Finding::warning(FindingKind::Group, NO_GROUPS));
+    }
+    findings
+}
+
+fn finding(sides: &BothSides, bounds: &Bounds, rights: &Rights, id: &str) -> Option<Finding> {
+    let pairs = sides.pairs(id);
+    let has_members = sides.here.groups.get(id).is_some_and(|it| it.has_members);
+    let differs = pairs.iter().any(|(key, pair)| {
+        let start = bounds.get(key).map_or(0, |log| log.log_start_offset);
+        let here = pair.here.map(|it| it.offset.max(start));
+        pair.source
+            .is_some_and(|it| Some(it.offset.max(start)) != here)
+    });
+    let (blocking, reason) = match sides.source.groups.get(id) {
+        Some(SourceGroup::Denied) => (
+            true,
+            "the mirror lacks DESCRIBE on it at the source. Grant it, or add the group to \
+             mirror.groups.exclude",
+        ),
+        // A share group, which may not read these topics at all.
+        Some(SourceGroup::Skipped(reason)) => (false, reason.as_str()),
+        _ if has_members && differs => (
+            true,
+            "it has members on the destination. Stop them, or add the group to \
+             mirror.groups.exclude",
+        ),
+        _ if pairs.values().any(|it| it.source.is_none()) => (
+            false,
+            "it keeps offsets on the destination that the source does not have",
+        ),
+        _ => return None,
+    };
+    let name = match rights.may(Describe, Resource::group(id)) {
+        true => tarn_client::text_cut(id),
+        false => "(name hidden: you lack DESCRIBE on it)",
+    };
+    let text = format!("Group {name} is not synced: {reason}");
+    Some(Finding {
+        blocking,
+        ..Finding::warning(FindingKind::Group, text)
+    })
+}

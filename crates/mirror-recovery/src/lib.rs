@@ -1,0 +1,152 @@
+//! The recovery features of mirroring, on top of its control plane: consumer group offsets, loss
+//! reports, the event history, verification, repairs, promotions and drills. Each is a struct that
+//! receives the parts that it uses and serves its own requests. No failover depends on any of them
+//! succeeding.
+
+mod drill;
+pub mod groups;
+mod history;
+mod hooks;
+mod loss;
+mod promotion;
+mod readiness;
+pub mod repair;
+mod topics;
+pub mod verify;
+
+use std::sync::Arc;
+
+use tarn_coordinator::TopicCreator;
+use tarn_mirror_control::access::need_broker;
+use tarn_mirror_control::describe::Describer;
+use tarn_mirror_control::error::MirrorError;
+use tarn_mirror_control::history::History;
+use tarn_mirror_control::revision::Caller;
+use tarn_types::topics::{MIRROR_HISTORY, MIRROR_SOURCE_ENDS};
+use tarn_wire::messages::{WriteMirrorRecordsRequest, WriteMirrorRecordsResponse};
+
+pub use self::drill::Drills;
+use self::groups::{GroupSync, LocalGroups};
+pub use self::history::HistoryLog;
+use self::hooks::RecoveryHooks;
+pub use self::loss::Losses;
+pub use self::promotion::Promotions;
+pub use self::readiness::Readiness;
+use self::repair::Repairs;
+pub use self::topics::RecordTopics;
+use self::verify::Verifier;
+
+/// The running features.
+pub struct Recovery {
+    /// The internal topics of the history and the source ends.
+    pub topics: RecordTopics,
+    /// The stored events.
+    pub history: Arc<HistoryLog>,
+    /// Consumer group offsets.
+    pub groups: Arc<GroupSync>,
+    /// Loss reports.
+    pub losses: Arc<Losses>,
+    /// Repairs of compacted replicas.
+    pub repairs: Arc<Repairs>,
+    /// Comparisons with the source.
+    pub verifier: Arc<Verifier>,
+    /// Notices and findings.
+    pub readiness: Arc<Readiness>,
+    /// Switchovers.
+    pub promotions: Arc<Promotions>,
+    /// Drills.
+    pub drills: Drills,
+}
+
+impl Recovery {
+    /// Starts every feature, and then the life cycle with their hooks.
+    pub fn start(
+        describer: &Arc<Describer>,
+        events: &History,
+        creator: TopicCreator,
+        local_groups: Option<Arc<dyn LocalGroups>>,
+    ) -> Recovery {
+        let Describer {
+            broker,
+            store,
+            data,
+            life,
+            refresher,
+        } = &**describer;
+        let topics = RecordTopics {
+            broker: broker.clone(),
+            creator,
+        };
+        let history = HistoryLog::start(topics.clone(), events.clone(), &data.threads());
+        let groups = GroupSync::new(
+            broker.clone(),
+            store.clone(),
+            events.clone(),
+            life.clone(),
+            refresher.clone(),
+            local_groups,
+        );
+        let losses = Losses::start(
+            describer.clone(),
+            groups.clone(),
+            history.clone(),
+            topics.clone(),
+        );
+        let repairs = Repairs::start(broker.clone(), data.clone(), events.clone());
+        let verifier = Verifier::new(
+            broker.clone(),
+            store.clone(),
+            life.clone(),
+            events.clone(),
+            data.clone(),
+        );
+        let readiness = Arc::new(Readiness {
+            broker: broker.clone(),
+            describer: describer.clone(),
+            losses: losses.clone(),
+            repairs: repairs.clone(),
+            verifier: verifier.clone(),
+        });
+        life.start(Arc::new(RecoveryHooks {
+            groups: groups.clone(),
+            losses: losses.clone(),
+        }));
+        Recovery {
+            promotions: Promotions::start(
+                store.clone(),
+                events.clone(),
+                refresher.clone(),
+                groups.clone(),
+                readiness.clone(),
+            ),
+            drills: Drills::start(broker.clone(), events.clone(), groups.clone()),
+            topics,
+            history,
+            groups,
+            losses,
+            repairs,
+            verifier,
+            readiness,
+        }
+    }
+
+    /// Serves WriteMirrorRecords, with which other brokers write to the internal topics.
+    pub async fn write_records(
+        &self,
+        caller: &Caller,
+        request: WriteMirrorRecordsRequest,
+    ) -> Result<WriteMirrorRecordsResponse, MirrorError> {
+        need_broker::<WriteMirrorRecordsRequest>(caller)?;
+        match request.topic.as_str() {
+            _ if request.records.is_empty() => {}
+            MIRROR_SOURCE_ENDS => self.losses.merge_source_ends(request.records).await?,
+            MIRROR_HISTORY => self.history.append(request.records).await?,
+            _ => {
+                let text =
+                    format!("only {MIRROR_HISTORY} and {MIRROR_SOURCE_ENDS} are written this way");
+                return Err(MirrorError::InvalidRequest(text));
+            }
+        }
+        Ok(WriteMirrorRecordsResponse::default())
+    }
+}

@@ -1,0 +1,303 @@
+//! What a failover loses (docs/recovery.md §3): what this broker knows in memory of the partitions
+//! that it leads. A failover only leaves a note here and waits for nothing; no decision reads it.
+//!
+//! Not here: the rules ([`known`]), the topic that keeps it ([`store`]), the task that keeps it
+//! fresh and reports failovers ([`rounds`]), the rows ([`table`]) and the request ([`preview`]).
+
+mod known;
+mod missing;
+mod preview;
+mod rounds;
+mod split_brain;
+mod store;
+mod table;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tarn_coordinator::{ReplicaStore, Runtime, RuntimeConfig};
+use tarn_log::PartitionLog;
+use tarn_metadata::{Image, Membership};
+use tarn_mirror_control::broker::Broker;
+use tarn_mirror_control::describe::{DescribedPartition, Describer};
+use tarn_mirror_control::error::MirrorError;
+use tarn_mirror_control::store::table::StateKey;
+use tarn_mirror_model::partition::MirrorPartition;
+use tarn_mirror_model::state::MirrorState;
+use tarn_mirror_source::seam::FetchProgress;
+use tarn_types::TimeMs;
+use tarn_types::topics::MIRROR_SOURCE_ENDS;
+
+use self::known::{Known, merge, observed};
+use self::store::{PARTITIONS_PER_REQUEST_MAX, SourceEnds};
+use crate::groups::GroupSync;
+use crate::history::HistoryLog;
+use crate::topics::{self, RecordTopics};
+
+#[derive(Default)]
+struct Tracked {
+    known: Known,
+    /// What the topic has; `None` = not read yet.
+    stored: Option<Known>,
+    /// When a round first found that this broker does not lead it any more, epoch ms.
+    left_ms: Option<i64>,
+    split_brain: Option<split_brain::SplitBrain>,
+}
+
+/// Source ends and failovers of the partitions led here.
+pub struct Losses {
+    broker: Arc<Broker>,
+    describer: Arc<Describer>,
+    groups: Arc<GroupSync>,
+    history: Arc<HistoryLog>,
+    topics: RecordTopics,
+    /// Serves `__mirror_source_ends` while this broker leads it.
+    runtime: Arc<Runtime<SourceEnds>>,
+    partitions: Mutex<BTreeMap<MirrorPartition, Tracked>>,
+}
+
+impl Losses {
+    /// Starts the task that stores source ends and reports failovers.
+    pub(crate) fn start(
+        describer: Arc<Describer>,
+        groups: Arc<GroupSync>,
+        history: Arc<HistoryLog>,
+        topics: RecordTopics,
+    ) -> Arc<Losses> {
+        let broker = describer.broker.clone();
+        let runtime = Runtime::new(
+            RuntimeConfig::new(topics::definition(&broker.settings, MIRROR_SOURCE_ENDS)),
+            ReplicaStore::new(broker.replicas.clone(), MIRROR_SOURCE_ENDS.into()),
+            topics.creator.clone(),
+            broker.clock.clone(),
+            |_| SourceEnds::default(),
+        );
+        let losses = Arc::new(Losses {
+            broker,
+            describer,
+            groups,
+            history,
+            topics,
+            runtime,
+            partitions: Mutex::default(),
+        });
+        let (own, threads) = (losses.clone(), losses.describer.data.threads());
+        losses
+            .broker
+            .tasks
+            .start("source-ends", None, &threads, move |task| {
+                rounds::run(own.clone(), task)
+            });
+        losses
+    }
+
+    /// Loads or unloads `__mirror_source_ends` when its leader changes.
+    pub fn apply(&self, image: &Image) {
+        self.runtime.apply(image, self.broker.id());
+    }
+
+    fn known(&self, partition: &MirrorPartition) -> Known {
+        self.partitions
+            .lock()
+            .get(partition)
+            .map(|it| it.known.clone())
+            .unwrap_or_default()
+    }
+
+    fn learn(&self, partition: &MirrorPartition, news: &Known) {
+        let mut partitions = self.partitions.lock();
+        merge(
+            &mut partitions.entry(partition.clone()).or_default().known,
+            news,
+            self.broker.now_ms(),
+        );
+    }
+
+    /// The topic has this record.
+    fn learn_stored(&self, partition: &MirrorPartition, stored: Known) {
+        let mut partitions = self.partitions.lock();
+        let tracked = partitions.entry(partition.clone()).or_default();
+        merge(&mut tracked.known, &stored, self.broker.now_ms());
+        tracked.stored = Some(stored);
+    }
+
+    /// Shows the source's end in describe where more is known here than the fetcher knows.
+    pub fn complete(
+        &self,
+        shown: &mut DescribedPartition,
+        partition: &MirrorPartition,
+        progress: &FetchProgress,
+    ) {
+        let known = self.known(partition);
+        let is_newer = known.source_end_at_ms > progress.source_end_ms.unwrap_or(-1);
+        // While a log is prepared, its end says nothing of what was copied.
+        use MirrorState::{Preparing, Stopped, Unknown};
+        if !is_newer || matches!(shown.state, Stopped | Preparing | Unknown) {
+            return;
+        }
+        shown.source_offset = known.source_end;
+        if progress.source_end_ms.is_none() {
+            shown.lag_detail.unknown_since_ms = Some(known.source_end_at_ms);
+        }
+        let lag = known
+            .source_end
+            .saturating_sub(shown.destination_offset)
+            .max(0);
+        // Who waits for a lag of 0 must not get it from before a restart.
+        if shown.destination_offset >= 0 && (lag > 0 || shown.lag >= 0) {
+            shown.lag = lag;
+        }
+        if progress.last_fetch_ms.is_none() {
+            shown.last_fetch_age_ms = (self.broker.now_ms() - known.source_end_at_ms).max(0);
+        }
+    }
+}
+
+/// A partition of a mirror that this broker leads, failed over or not.
+#[derive(Clone)]
+struct Led {
+    partition: MirrorPartition,
+    member: Arc<Membership>,
+}
+
+impl Led {
+    /// Whether `known` has the failover that is desired now, not one before the last add.
+    fn has_failed_over(&self, known: &Known) -> bool {
+        known.change_offset >= self.member.change_offset
+    }
+}
+
+/// The partitions led here of the members that are `chosen`, in order.
+fn led(losses: &Losses, image: &Image, chosen: impl Fn(&Membership) -> bool) -> Vec<Led> {
+    let mut all = Vec::new();
+    for (name, member) in image
+        .memberships()
+        .iter()
+        .filter(|(_, member)| chosen(member))
+    {
+        let Some(topic) = image.topic_by_id(&member.topic_id) else {
+            continue;
+        };
+        let indexes = tarn_mirror_control::replicas::led_by(topic, losses.broker.id());
+        all.extend(indexes.map(|partition| Led {
+            partition: MirrorPartition {
+                mirror: member.mirror.clone(),
+                topic: name.clone(),
+                topic_id: topic.id,
+                partition,
+            },
+            member: member.clone(),
+        }));
+    }
+    all.sort_by(|a, b| a.partition.cmp(&b.partition));
+    all
+}
+
+fn log_of(losses: &Losses, of: &MirrorPartition) -> Option<Arc<PartitionLog>> {
+    let found = losses
+        .broker
+        .replicas
+        .partition_by_id(&of.topic_id, of.partition);
+    found.ok().map(|found| found.log().clone())
+}
+
+/// Takes over what the fetcher has heard.
+fn take_progress(losses: &Losses, partition: &MirrorPartition) {
+    let Some(progress) = losses.describer.data.progress(partition) else {
+        return;
+    };
+    let Some((end, at_ms)) = progress.source_high_watermark.zip(progress.source_end_ms) else {
+        return;
+    };
+    let mut news = observed(end, TimeMs(at_ms));
+    if let Some((log, until_ms)) = log_of(losses, partition).zip(progress.complete_until_ms) {
+        (news.copied_offset, news.copied_at_ms) = (log.log_end_offset().min(end), until_ms);
+    }
+    losses.learn(partition, &news);
+}
+
+impl Losses {
+    /// Notes a failover after fetching has ended and before any transaction is aborted.
+    pub(crate) fn note_failover(
+        &self,
+        partition: &MirrorPartition,
+        change_offset: i64,
+        last_mirror_offset: Option<i64>,
+    ) {
+        let Some(log) = log_of(self, partition) else {
+            return;
+        };
+        take_progress(self, partition);
+        let last_mirror_offset = last_mirror_offset.unwrap_or(-1);
+        let news = Known {
+            change_offset,
+            failed_over_at_ms: self.broker.now_ms(),
+            last_mirror_offset,
+            aborted_transactions: match log.log_end_offset() == last_mirror_offset {
+                true => log.open_transactions().len() as i32,
+                // An earlier run may have aborted some.
+                false => -1,
+            },
+            ..Known::default()
+        };
+        self.learn(partition, &news);
+    }
+}
+
+/// Reads what earlier leaders knew of these partitions, once.
+async fn load(losses: &Losses, led: &[Led]) -> Result<(), MirrorError> {
+    let is_unread = |partition: &&MirrorPartition| {
+        losses
+            .partitions
+            .lock()
+            .get(*partition)
+            .is_none_or(|it| it.stored.is_none())
+    };
+    let unread: Vec<_> = led
+        .iter()
+        .map(|it| &it.partition)
+        .filter(is_unread)
+        .cloned()
+        .collect();
+    for chunk in unread.chunks(PARTITIONS_PER_REQUEST_MAX) {
+        for (partition, stored) in chunk.iter().zip(store::read(losses, chunk).await?) {
+            losses.learn_stored(partition, stored);
+        }
+    }
+    recover_failovers(losses, led).await;
+    Ok(())
+}
+
+/// Takes failovers from the stored states where the broker died before it had stored its note.
+async fn recover_failovers(losses: &Losses, led: &[Led]) {
+    let lacks_note =
+        |it: &&Led| it.member.stopped && !it.has_failed_over(&losses.known(&it.partition));
+    let lacking: Vec<&Led> = led.iter().filter(lacks_note).collect();
+    let key = |it: &&Led| StateKey {
+        mirror: it.partition.mirror.clone(),
+        topic_id: it.partition.topic_id,
+        partition: it.partition.partition,
+    };
+    let keys = lacking.iter().map(key).collect();
+    let states = losses.describer.store.read(keys).await;
+    for (it, state) in lacking.into_iter().zip(states) {
+        let Ok(state) = state else { continue };
+        let record = state.map(|state| state.record);
+        let news = Known {
+            change_offset: it.member.change_offset,
+            // A partition that was created after the failover has no state, and no loss.
+            reported: if record.is_some() {
+                known::UNREPORTED
+            } else {
+                known::SETTLED
+            },
+            failed_over_at_ms: record.as_ref().map_or(-1, |record| record.changed_at_ms),
+            last_mirror_offset: record
+                .and_then(|record| record.last_mirror_offset)
+                .unwrap_or(-1),
+            ..Known::default()
+        };
+        losses.learn(&it.partition, &news);
+    }
+}

@@ -1,0 +1,130 @@
+//! What a failover would lose now, or has lost, of the partitions that this broker leads. The tool
+//! asks each broker.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tarn_metadata::Membership;
+use tarn_mirror_control::error::unavailable;
+use tarn_mirror_model::findings::MISSING_STATE;
+use tarn_mirror_model::state::MirrorState;
+use tarn_mirror_model::stop_point;
+use tarn_mirror_model::transition::PartitionRecord;
+use tarn_wire::Str;
+use tarn_wire::messages::DescribeMirrorLossResponse;
+
+use super::known::{Known, merge};
+use super::table::{self, Row};
+use super::{Led, Losses, led, load, log_of, missing, rounds, take_progress};
+
+/// Stored ends and groups are waited for as long as the source, and at least this long.
+const PEERS_WAIT_MIN: Duration = Duration::from_millis(300);
+
+impl Losses {
+    /// The included topics that have not joined the mirror; see [`missing::topics`].
+    pub(crate) async fn unjoined_topics(&self, mirror: &str, wait: Duration) -> Vec<Str> {
+        missing::topics(self, mirror, wait).await
+    }
+
+    /// The loss table of the chosen topics. Waits for the source for at most `wait`.
+    pub(crate) async fn table(
+        &self,
+        mirror: &Str,
+        is_chosen: &(dyn Fn(&Membership) -> bool + Sync),
+        wait: Duration,
+    ) -> DescribeMirrorLossResponse {
+        let (losses, image) = (self, self.broker.image());
+        let led = led(losses, &image, is_chosen);
+        let (fresh, loaded) = tokio::join!(
+            rounds::ask_source(losses, &led, wait),
+            tokio::time::timeout(wait.max(PEERS_WAIT_MIN), load(losses, &led)),
+        );
+        let statuses = self.describer.life.statuses(mirror).into_iter();
+        let records: BTreeMap<_, _> = statuses
+            .filter_map(|it| Some((it.partition.key(), it.record?)))
+            .collect();
+        let mut rows = Vec::new();
+        for it in &led {
+            let fresh = fresh
+                .as_ref()
+                .ok()
+                .and_then(|fresh| fresh.get(&it.partition));
+            let (row, known) = row(losses, it, records.get(&it.partition.key()), fresh);
+            rows.extend(missing::with_rows(&image, &it.partition, &known, row));
+        }
+        // The final sync of a failover uses the same connections, and must not wait behind this.
+        if !wait.is_zero()
+            || rows.iter().all(|(_, row)| {
+                row.state == MirrorState::Stopped.name() || row.state == MISSING_STATE
+            })
+        {
+            table::add_groups(losses, &mut rows, wait.max(PEERS_WAIT_MIN)).await;
+        }
+        let members = image
+            .members_of(mirror)
+            .filter(|(_, member)| is_chosen(member));
+        let counts = members.map(|(name, member)| {
+            let topic = image.topic_by_id(&member.topic_id);
+            (
+                name.clone(),
+                topic.map_or(0, |topic| topic.partition_count()),
+            )
+        });
+        let mut answer = table::table(&rows, counts.collect(), losses.broker.now_ms());
+        if let Err(error) = fresh {
+            answer
+                .notes
+                .push(format!("The source did not answer: {error}").into());
+        }
+        if let Err(error) = loaded.unwrap_or_else(|_| Err(unavailable("no answer in time"))) {
+            answer
+                .notes
+                .push(format!("Stored source ends cannot be read now: {error}").into());
+        }
+        answer
+    }
+}
+
+fn row(
+    losses: &Losses,
+    led: &Led,
+    record: Option<&PartitionRecord>,
+    fresh: Option<&Known>,
+) -> (Row, Known) {
+    use MirrorState::{Stopped, Stopping, Unknown};
+    let partition = &led.partition;
+    let state = match led.member.stopped {
+        true => Stopped,
+        false => record.map_or(Unknown, |record| record.state),
+    };
+    // In this order: the source's end is not newer than the log's, and a failover that has
+    // appended its markers by then has left its note.
+    take_progress(losses, partition);
+    let log = log_of(losses, partition);
+    let local_end = log.as_ref().zip(record).map_or(-1, |(log, record)| {
+        let mirrored = match state {
+            Stopped => record.last_mirror_offset,
+            // An earlier leader may have appended markers.
+            Stopping if losses.describer.data.progress(partition).is_none() => None,
+            _ => stop_point::decide(record, None, log.log_end_offset()).last_mirror_offset,
+        };
+        mirrored.unwrap_or(-1)
+    });
+    let open = log
+        .filter(|_| state != Stopped)
+        .map(|log| log.open_transactions().len() as i32);
+    let mut known = losses.known(partition);
+    if let Some(fresh) = fresh {
+        merge(&mut known, fresh, losses.broker.now_ms());
+    }
+    if led.has_failed_over(&known) {
+        // What is kept of a failover does not follow the source any more.
+        return (table::failover_row(&known, state), known);
+    }
+    losses.learn(partition, &known);
+    let row = Row {
+        open_transactions: open.unwrap_or(-1),
+        ..table::row(&known, state, local_end)
+    };
+    (row, known)
+}

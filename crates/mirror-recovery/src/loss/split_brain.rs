@@ -1,0 +1,120 @@
+//! Detects a source that keeps accepting writes to a topic after its failover. The baseline is the
+//! source's first response after the failover, which is stored; the rest is in memory.
+
+use std::collections::BTreeMap;
+
+use tarn_mirror_control::history::{Event, EventKind};
+use tarn_mirror_model::notice::Notice;
+use tarn_mirror_model::partition::MirrorPartition;
+use tarn_wire::Str;
+
+use super::Losses;
+use super::known::{Known, SETTLED};
+
+/// How long a partition counts as being written to after its log at the source has grown.
+const ACTIVE_MS: i64 = 600_000;
+
+#[derive(Clone, Copy)]
+pub(super) struct SplitBrain {
+    /// Identifies the failover.
+    change_offset: i64,
+    /// Offsets beyond the baseline.
+    offsets: i64,
+    since_ms: i64,
+    grown_ms: i64,
+}
+
+fn growth(baseline: &Known, now: &Known) -> i64 {
+    let before = |index| {
+        let all = &baseline.missing_partitions;
+        let found = all.binary_search_by_key(&index, |it| it.partition_index);
+        found.map_or(0, |at| all[at].source_end)
+    };
+    let missing = now.missing_partitions.iter();
+    missing
+        .map(|it| it.source_end.saturating_sub(before(it.partition_index)))
+        .chain([now.source_end.saturating_sub(baseline.source_end)])
+        .fold(0, |sum, grown| sum.saturating_add(grown.max(0)))
+}
+
+fn text(offsets: i64) -> String {
+    format!(
+        "split brain: the source has accepted at least {offsets} more offsets since the failover, \
+         and they are not copied; stop its producers or move them to this cluster"
+    )
+}
+
+/// Takes the current ends at the source. Records an event when writes begin or resume.
+pub(super) fn observe(losses: &Losses, ends: &[(MirrorPartition, Known)]) {
+    let (now_ms, mut begun) = (losses.broker.now_ms(), BTreeMap::<_, i64>::new());
+    for (partition, now) in ends {
+        let mut partitions = losses.partitions.lock();
+        let Some(tracked) = partitions.get_mut(partition) else {
+            continue;
+        };
+        let (offsets, change_offset) = (growth(&tracked.known, now), tracked.known.change_offset);
+        let last = tracked
+            .split_brain
+            .filter(|it| it.change_offset == change_offset);
+        if offsets <= last.map_or(0, |it| it.offsets) {
+            continue;
+        }
+        if last.is_none_or(|it| now_ms - it.grown_ms >= ACTIVE_MS) {
+            let sum = begun
+                .entry((&partition.mirror, &partition.topic))
+                .or_default();
+            *sum = sum.saturating_add(offsets);
+        }
+        tracked.split_brain = Some(SplitBrain {
+            change_offset,
+            offsets,
+            since_ms: last.map_or(now_ms, |it| it.since_ms),
+            grown_ms: now_ms,
+        });
+    }
+    for ((mirror, topic), offsets) in begun {
+        let event = Event::of_topic(mirror, topic, EventKind::SplitBrain, text(offsets));
+        losses.history.record(event.warning());
+    }
+}
+
+/// One entry for each affected partition that this broker leads, sorted by topic.
+fn current(losses: &Losses, mirror: &Str) -> Vec<(Str, SplitBrain)> {
+    let (image, partitions) = (losses.broker.image(), losses.partitions.lock());
+    let found = partitions.iter().filter_map(|(of, tracked)| {
+        let split = tracked.split_brain.filter(|_| of.mirror == *mirror)?;
+        let is_current = image.membership(&of.topic)?.change_offset <= split.change_offset;
+        (is_current && tracked.known.reported == SETTLED).then(|| (of.topic.clone(), split))
+    });
+    found.collect()
+}
+
+impl Losses {
+    pub(crate) fn split_brain_notices(&self, mirror: &Str) -> Vec<Notice> {
+        let notice = |all: &[(Str, SplitBrain)]| Notice {
+            kind: Str::from_static("split-brain"),
+            item: all[0].0.clone(),
+            text: text(
+                all.iter()
+                    .map(|it| it.1.offsets)
+                    .fold(0, i64::saturating_add),
+            ),
+            since_ms: all.iter().map(|it| it.1.since_ms).min().unwrap_or(-1),
+        };
+        current(self, mirror)
+            .chunk_by(|a, b| a.0 == b.0)
+            .map(notice)
+            .collect()
+    }
+}
+
+impl Losses {
+    /// The number of partitions whose log at the source has grown recently.
+    pub fn split_brain_partitions(&self, mirror: &Str) -> usize {
+        let now_ms = self.broker.now_ms();
+        current(self, mirror)
+            .iter()
+            .filter(|it| now_ms - it.1.grown_ms < ACTIVE_MS)
+            .count()
+    }
+}

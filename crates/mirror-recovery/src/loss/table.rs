@@ -1,0 +1,124 @@
+//! The rows of the table of a loss, with the groups that point into it. Not here: how it is
+//! printed; that is the tool's.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tarn_mirror_model::partition::MirrorPartition;
+use tarn_mirror_model::state::MirrorState;
+use tarn_wire::Str;
+use tarn_wire::messages::DescribeMirrorLossResponse as Table;
+use tarn_wire::messages::describe_mirror_loss_response::MirrorLossTopic;
+
+use super::Losses;
+use super::known::{Known, complete_until_ms};
+pub(super) use tarn_wire::messages::describe_mirror_loss_response::MirrorLossPartition as Row;
+
+/// Most groups that a row names; it counts all.
+const GROUP_NAMES_MAX: usize = 5;
+/// A longer name of a group is only counted.
+const GROUP_NAME_BYTES_MAX: usize = 255;
+
+pub(super) type Rows = [(MirrorPartition, Row)];
+
+/// The row of a partition whose copy ends at `local_end`.
+pub(super) fn row(known: &Known, state: MirrorState, local_end: i64) -> Row {
+    Row {
+        state: state.name().into(),
+        local_end,
+        // What was copied since the source told its end was there, too.
+        source_end: if known.source_end < 0 {
+            -1
+        } else {
+            known.source_end.max(local_end)
+        },
+        source_end_at_ms: known.source_end_at_ms,
+        complete_until_ms: complete_until_ms(known, local_end),
+        ..Default::default()
+    }
+}
+
+/// The row of the last failover.
+pub(super) fn failover_row(known: &Known, state: MirrorState) -> Row {
+    let mut row = row(known, state, known.last_mirror_offset);
+    row.open_transactions = known.aborted_transactions;
+    row.failed_over_at_ms = known.failed_over_at_ms;
+    if (0..known.source_end_at_ms).contains(&known.failed_over_at_ms) {
+        // It may have come back with less than is here.
+        row.source_end = known.source_end;
+    }
+    row
+}
+
+/// Fills in the groups, unless their coordinators take longer than `wait`.
+pub(super) async fn add_groups(losses: &Losses, rows: &mut Rows, wait: Duration) {
+    let mut topics: Vec<_> = rows.iter().map(|(of, _)| of.topic_id).collect();
+    topics.dedup();
+    if topics.is_empty() {
+        return;
+    }
+    let found = tokio::time::timeout(wait, losses.groups.last_known(&topics)).await;
+    let Ok(mut found) = found else { return };
+    let with_end = rows.iter_mut().filter(|(_, row)| row.local_end >= 0);
+    let mut rows: BTreeMap<_, _> = with_end.map(|(of, row)| (of.key(), row)).collect();
+    if found.problems.is_empty() {
+        rows.values_mut().for_each(|row| row.group_count = 0);
+    }
+    found
+        .offsets
+        .retain(|(_, key, offset)| rows.get(key).is_some_and(|it| *offset > it.local_end));
+    found.offsets.sort();
+    for (group, key, _) in found.offsets {
+        rows.entry(key).and_modify(|row| add_group(row, group));
+    }
+}
+
+fn add_group(row: &mut Row, group: Str) {
+    row.group_count = row.group_count.max(0) + 1;
+    if row.groups.len() < GROUP_NAMES_MAX && group.len() <= GROUP_NAME_BYTES_MAX {
+        row.groups.push(group);
+    }
+}
+
+/// The table of these rows. It also has the topics of `partition_counts` that have no row.
+pub(super) fn table(rows: &Rows, partition_counts: Vec<(Str, i32)>, now_ms: i64) -> Table {
+    let mut topics: BTreeMap<Str, MirrorLossTopic> = BTreeMap::new();
+    for (name, count) in partition_counts {
+        topics.entry(name).or_default().partition_count = count;
+    }
+    for (of, row) in rows {
+        let row = Row {
+            partition_index: of.partition,
+            ..row.clone()
+        };
+        topics
+            .entry(of.topic.clone())
+            .or_default()
+            .partitions
+            .push(row);
+    }
+    let topics = topics
+        .into_iter()
+        .map(|(name, topic)| MirrorLossTopic { name, ..topic });
+    Table {
+        now_ms,
+        topics: topics.collect(),
+        ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_groups_are_counted_and_few_are_named() {
+        let mut row = Row::default();
+        add_group(&mut row, "g".repeat(GROUP_NAME_BYTES_MAX + 1).into());
+        (0..9).for_each(|group: i32| add_group(&mut row, group.to_string().into()));
+        assert_eq!(
+            (row.group_count, row.groups.len(), &*row.groups[0]),
+            (10, 5, "0")
+        );
+    }
+}

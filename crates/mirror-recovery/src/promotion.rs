@@ -1,0 +1,312 @@
+//! The broker's part of a planned switch (docs/recovery.md §6): it tells where the logs of the
+//! source end, sets and lifts fences there, and has the decisions made.
+//!
+//! Not here: the decisions (`commands/promotion.rs`), and the phases, which the tool runs.
+
+mod check;
+mod leases;
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use tarn_metadata::{Image, Record};
+use tarn_mirror_control::access::{need, need_topic};
+use tarn_mirror_control::broker::Broker;
+use tarn_mirror_control::commands::promotion::{Fence, PromoteTopics};
+use tarn_mirror_control::durable::{COMMIT_PROMOTION, STORE_PROMOTION};
+use tarn_mirror_control::error::MirrorError;
+use tarn_mirror_control::history::{Event, EventKind, History};
+use tarn_mirror_control::refresh::Refresher;
+use tarn_mirror_control::refresh::ask::{PREFLIGHT_MS_MAX, within};
+use tarn_mirror_control::revision::Caller;
+use tarn_mirror_control::store::StateStore;
+use tarn_mirror_model::promotion::fence::SourceFences;
+use tarn_mirror_model::promotion::{ABORT, BEGIN, CHECK, COMMIT, FENCE, FINAL_SYNC, LIFT, RENEW};
+use tarn_mirror_source::seam::{Source, SourceError};
+use tarn_security::acl::Operation::{Alter, Describe, Read};
+use tarn_security::acl::{Resource, Rights};
+use tarn_wire::messages::list_source_ends_response::SourcePartitionEnd;
+use tarn_wire::messages::{
+    ListSourceEndsRequest, ListSourceEndsResponse, PromoteMirrorTopicsRequest,
+    PromoteMirrorTopicsResponse,
+};
+use tarn_wire::{ErrorCode, Str};
+use tokio::runtime::Handle;
+
+use crate::groups::GroupSync;
+use crate::readiness::Readiness;
+
+/// The leases that a caller may ask for.
+const LEASE_MS: RangeInclusive<i32> = 1_000..=3_600_000;
+
+/// One decision of a promotion.
+type Step = fn(&PromoteTopics, &Image) -> Result<Vec<Record>, MirrorError>;
+
+/// Serves the steps of promotions, and aborts those whose tool has died.
+pub struct Promotions {
+    broker: Arc<Broker>,
+    store: StateStore,
+    history: History,
+    refresher: Arc<Refresher>,
+    groups: Arc<GroupSync>,
+    readiness: Arc<Readiness>,
+}
+
+impl Promotions {
+    /// Starts the task that watches the leases.
+    pub fn start(
+        store: StateStore,
+        history: History,
+        refresher: Arc<Refresher>,
+        groups: Arc<GroupSync>,
+        readiness: Arc<Readiness>,
+    ) -> Arc<Promotions> {
+        let broker = readiness.broker.clone();
+        let promotions = Arc::new(Promotions {
+            broker,
+            store,
+            history,
+            refresher,
+            groups,
+            readiness,
+        });
+        let own = promotions.clone();
+        let run = move |task| leases::run(own.clone(), task);
+        promotions
+            .broker
+            .tasks
+            .start("promotion-leases", None, &Handle::current(), run);
+        promotions
+    }
+}
+
+/// With a code that tells the tool to ask again.
+fn unanswered(error: SourceError) -> MirrorError {
+    MirrorError::Other {
+        code: ErrorCode::NETWORK_EXCEPTION,
+        text: format!("the source gives no answer: {error}"),
+    }
+}
+
+impl Promotions {
+    /// Serves ListSourceEnds.
+    pub async fn list_source_ends(
+        &self,
+        caller: &Caller,
+        request: ListSourceEndsRequest,
+    ) -> Result<ListSourceEndsResponse, MirrorError> {
+        let mirror = &request.mirror_name;
+        need(&caller.rights, Describe, Resource::mirror(mirror))?;
+        let image = self.broker.image();
+        let mut topics = Vec::new();
+        for name in BTreeSet::from_iter(&request.topics) {
+            let member = image.membership(name).filter(|it| it.mirror == *mirror);
+            let foreign = || MirrorError::InvalidRequest(format!("'{name}' is not in the mirror"));
+            let id = member.ok_or_else(foreign)?.source_topic_id;
+            topics.push((name.clone(), (!id.is_zero()).then_some(id)));
+        }
+        let source = self.running_source(mirror).map_err(unanswered)?;
+        let ends = within(PREFLIGHT_MS_MAX, source.stable_ends(topics)).await;
+        let partitions = ends
+            .map_err(unanswered)?
+            .into_iter()
+            .map(|end| SourcePartitionEnd {
+                topic_name: end.topic,
+                partition_index: end.partition,
+                high_watermark: end.high_watermark,
+                last_stable_offset: end.last_stable_offset,
+                ..Default::default()
+            });
+        Ok(ListSourceEndsResponse {
+            partitions: partitions.collect(),
+            ..Default::default()
+        })
+    }
+}
+
+fn check_rights(rights: &Rights, request: &PromoteMirrorTopicsRequest) -> Result<(), MirrorError> {
+    need(rights, Alter, Resource::mirror(&request.mirror_name))?;
+    if request.action == LIFT {
+        need(rights, Alter, Resource::CLUSTER)?;
+    }
+    for topic in &request.topics {
+        need_topic(rights, topic)?;
+        if request.action == BEGIN {
+            // The check of the tails needs it, when it is too late to refuse.
+            need(rights, Read, Resource::topic(topic))?;
+        }
+    }
+    Ok(())
+}
+
+impl Promotions {
+    /// Serves PromoteMirrorTopics.
+    pub async fn promote(
+        &self,
+        caller: &Caller,
+        request: PromoteMirrorTopicsRequest,
+    ) -> Result<PromoteMirrorTopicsResponse, MirrorError> {
+        let (rights, mirror) = (&caller.rights, &request.mirror_name);
+        check_rights(rights, &request)?;
+        let run = PromoteTopics {
+            mirror: mirror.clone(),
+            id: request.promotion_id,
+            topics: request.topics.iter().cloned().collect(),
+            lease_ms: request.lease_ms.unsigned_abs(),
+        };
+        let note = |what| {
+            let text = format!("{what} by {} from {}", caller.principal, caller.address);
+            self.note_promotion(
+                mirror,
+                format!("{text} ({} topic(s) named)", run.topics.len()),
+            );
+        };
+        let step = |name, decision: Step| self.promotion_step(name, &run, decision);
+        let mut answer = PromoteMirrorTopicsResponse::default();
+        match request.action {
+            BEGIN if run.topics.is_empty() || !LEASE_MS.contains(&request.lease_ms) => {
+                let text = "a promotion needs topics, and a lease between 1 s and 1 h";
+                return Err(MirrorError::InvalidRequest(text.into()));
+            }
+            BEGIN => {
+                step(STORE_PROMOTION, PromoteTopics::begin).await?;
+                // Partitions and settings that the source has got lately.
+                self.refresher.refresh_soon(mirror);
+                note("begun");
+            }
+            RENEW => step(STORE_PROMOTION, PromoteTopics::renew).await?,
+            FENCE => (answer.topics, answer.fence_message) = self.fence(rights, &run).await?,
+            CHECK | FINAL_SYNC => answer = self.check(rights, &run, request.action).await?,
+            COMMIT => {
+                step(COMMIT_PROMOTION, PromoteTopics::commit).await?;
+                note("committed");
+            }
+            ABORT => {
+                let was_running = run.running(&self.broker.image()).is_ok();
+                step(STORE_PROMOTION, PromoteTopics::abort).await?;
+                if was_running && !run.is_committed(&self.broker.image()) {
+                    note("aborted");
+                }
+            }
+            LIFT => {
+                step(STORE_PROMOTION, PromoteTopics::lift).await?;
+                note("fences released");
+            }
+            other => {
+                return Err(MirrorError::InvalidRequest(format!(
+                    "unknown action {other}"
+                )));
+            }
+        }
+        answer.committed = run.is_committed(&self.broker.image());
+        if matches!(request.action, ABORT | LIFT) {
+            match self.lift_released(mirror).await {
+                Ok(topics) => answer.topics = topics,
+                Err(error) => answer.fence_message = Some(error.to_string().into()),
+            }
+        }
+        Ok(answer)
+    }
+
+    async fn promotion_step(
+        &self,
+        name: &'static str,
+        run: &PromoteTopics,
+        step: Step,
+    ) -> Result<(), MirrorError> {
+        let run = run.clone();
+        self.broker
+            .decide_records(name, move |image| step(&run, image))
+            .await
+    }
+
+    fn note_promotion(&self, mirror: &str, text: String) {
+        self.history
+            .record(Event::of_mirror(mirror, EventKind::Promote, text));
+    }
+
+    fn running_source(&self, mirror: &str) -> Result<Arc<dyn Source>, SourceError> {
+        let unknown = || SourceError::Other("this broker does not know the mirror yet".into());
+        self.refresher.source(mirror).ok_or_else(unknown)
+    }
+
+    async fn source_fences(&self, mirror: &str) -> Result<SourceFences, SourceError> {
+        let acls = within(PREFLIGHT_MS_MAX, self.running_source(mirror)?.acls()).await?;
+        Ok(SourceFences::new(
+            &self.broker.settings.cluster_id,
+            mirror,
+            acls.valid,
+        ))
+    }
+
+    /// Gives the topics that are fenced now, and why others are not.
+    async fn fence(
+        &self,
+        rights: &Rights,
+        run: &PromoteTopics,
+    ) -> Result<(Vec<Str>, Option<Str>), MirrorError> {
+        let unfenced = |why: String| Ok((Vec::new(), Some(why.into())));
+        let failed = |error| match error {
+            SourceError::Denied(_) | SourceError::Unsupported(_) => unfenced(error.to_string()),
+            _ => Err(unanswered(error)),
+        };
+        // The caller borrows the mirror's right to change ACLs, and so needs that right here.
+        if let Err(error) = need(rights, Alter, Resource::CLUSTER) {
+            return unfenced(error.to_string());
+        }
+        let found = match self.source_fences(&run.mirror).await {
+            Ok(found) => found,
+            Err(error) => return failed(error),
+        };
+        let fenced = PromoteTopics {
+            topics: found.fenceable(&run.topics),
+            ..run.clone()
+        };
+        self.promotion_step(STORE_PROMOTION, &fenced, PromoteTopics::hold_fences)
+            .await?;
+        let acls = found.acls_of(fenced.topics.iter().filter(|it| !found.is_fenced(it)));
+        if !acls.is_empty() {
+            let source = self.running_source(&run.mirror).map_err(unanswered)?;
+            if let Err(error) = within(PREFLIGHT_MS_MAX, source.create_acls(acls)).await {
+                return failed(error);
+            }
+            let text = format!("fenced {} topic(s) at the source", fenced.topics.len());
+            self.note_promotion(&run.mirror, text);
+            // An abort may have overtaken this request. After an error `leases` tries again.
+            let _ = self.lift_released(&run.mirror).await;
+        }
+        let why = run.topics.difference(&fenced.topics).next().map(|topic| {
+            format!("{topic} has no ACL at the source, and a first one could lock its readers out")
+        });
+        Ok((fenced.topics.into_iter().collect(), why.map(Str::from)))
+    }
+
+    /// Deletes the released fences that bear our mark; gives their topics.
+    async fn lift_released(&self, mirror: &str) -> Result<Vec<Str>, SourceError> {
+        let released = || Fence::Released.topics(&self.broker.image(), mirror);
+        if released().is_empty() {
+            return Ok(Vec::new());
+        }
+        let found = self.source_fences(mirror).await?;
+        // Read again: a new run may have taken some over while the source was asked.
+        let ours: Vec<Str> = released()
+            .into_iter()
+            .filter(|it| found.is_ours(it))
+            .collect();
+        if !ours.is_empty() {
+            let mut marks_last = found.acls_of(ours.iter());
+            marks_last.reverse();
+            within(
+                PREFLIGHT_MS_MAX,
+                self.running_source(mirror)?.delete_acls(marks_last),
+            )
+            .await?;
+            self.note_promotion(
+                mirror,
+                format!("lifted the fence of {} topic(s)", ours.len()),
+            );
+        }
+        Ok(ours)
+    }
+}

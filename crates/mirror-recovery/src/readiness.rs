@@ -1,0 +1,160 @@
+//! What an operator must know before a failover: the notices of every feature, the findings that
+//! follow from them, and the loss.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tarn_metadata::Membership;
+use tarn_mirror_control::access::need;
+use tarn_mirror_control::broker::Broker;
+use tarn_mirror_control::describe::Describer;
+use tarn_mirror_control::error::MirrorError;
+use tarn_mirror_control::revision::Caller;
+use tarn_mirror_model::findings::{Finding, FindingKind};
+use tarn_mirror_model::notice::Notice;
+use tarn_mirror_model::promotion::{FENCE_NOTICE, fence};
+use tarn_mirror_model::task::Task;
+use tarn_security::acl::Operation::Describe;
+use tarn_security::acl::{Resource, Rights};
+use tarn_wire::Str;
+use tarn_wire::messages::describe_mirror_loss_response::FailoverFinding;
+use tarn_wire::messages::{DescribeMirrorLossRequest, DescribeMirrorLossResponse};
+
+use crate::history::hide_groups;
+use crate::loss::Losses;
+use crate::repair::Repairs;
+use crate::verify::Verifier;
+
+/// Longest wait for the source that a caller can ask for.
+const SOURCE_WAIT_MS_MAX: i32 = 10_000;
+/// A task that fails for less than this is not reported; a leader election causes such failures.
+const TASK_FAILURE_MIN: Duration = Duration::from_secs(60);
+
+/// Collects the notices and findings of this broker.
+pub struct Readiness {
+    /// This broker.
+    pub broker: Arc<Broker>,
+    /// Reports the problems of the refresh.
+    pub describer: Arc<Describer>,
+    /// Reports the loss, and writes at the source after a failover.
+    pub losses: Arc<Losses>,
+    /// Reports pending repairs.
+    pub repairs: Arc<Repairs>,
+    /// Reports differences from the source.
+    pub verifier: Arc<Verifier>,
+}
+
+impl Readiness {
+    /// The notices of this broker about a mirror.
+    pub fn notices(&self, mirror: &Str) -> Vec<Notice> {
+        let mut notices = self.losses.split_brain_notices(mirror);
+        notices.extend(self.describer.notices(mirror));
+        notices.extend(self.repairs.notices(mirror));
+        notices.extend(self.verifier.notices(mirror));
+        let fences = self.describer.refresher.fences(mirror).into_iter();
+        notices.extend(fences.map(|(item, text)| Notice {
+            kind: Str::from_static(FENCE_NOTICE),
+            item,
+            text,
+            since_ms: -1,
+        }));
+        let tasks = self.broker.tasks.running();
+        notices.extend(tasks.iter().filter_map(|it| self.task_notice(it)));
+        notices
+    }
+
+    /// Only for tasks that serve all mirrors: the others report through their own feature, and
+    /// their errors may concern a mirror that the caller cannot describe.
+    fn task_notice(&self, task: &Task) -> Option<Notice> {
+        let failure = task.failure().filter(|_| task.mirror().is_none())?;
+        let age = Some(failure.since.elapsed()).filter(|it| *it >= TASK_FAILURE_MIN)?;
+        Some(Notice {
+            kind: Str::from_static("task"),
+            item: format!("{} on broker {}", task.name(), self.broker.id()).into(),
+            text: format!("this background task is failing: {}", failure.reason),
+            since_ms: self.broker.now_ms() - age.as_millis() as i64,
+        })
+    }
+
+    /// Serves DescribeMirrorLoss for the partitions that this broker leads.
+    pub async fn describe_loss(
+        &self,
+        caller: &Caller,
+        request: DescribeMirrorLossRequest,
+    ) -> Result<DescribeMirrorLossResponse, MirrorError> {
+        let mirror = &request.mirror_name;
+        need(&caller.rights, Describe, Resource::mirror(mirror))?;
+        if self
+            .broker
+            .image()
+            .mirror(mirror)
+            .is_none_or(|it| it.is_empty())
+        {
+            return Err(MirrorError::UnknownMirror(mirror.to_string()));
+        }
+        let names: BTreeSet<_> = request.topics.iter().collect();
+        let is_chosen = |it: &Membership| {
+            it.mirror == *mirror && (names.is_empty() || names.contains(&it.topic))
+        };
+        let wait =
+            Duration::from_millis(request.source_wait_ms.clamp(0, SOURCE_WAIT_MS_MAX) as u64);
+        let table = async {
+            match request.findings_only {
+                true => DescribeMirrorLossResponse::default(),
+                false => self.losses.table(mirror, &is_chosen, wait).await,
+            }
+        };
+        let (mut response, unjoined) =
+            tokio::join!(table, self.losses.unjoined_topics(mirror, wait));
+        hide_groups(&mut response, &caller.rights);
+        response.findings = self.findings(&caller.rights, mirror, &unjoined);
+        Ok(response)
+    }
+
+    /// Covers all topics of the mirror; the tool selects.
+    fn findings(&self, rights: &Rights, mirror: &Str, unjoined: &[Str]) -> Vec<FailoverFinding> {
+        let notices = self.notices(mirror).into_iter();
+        let mut all: Vec<_> = notices
+            .filter_map(|it| Finding::of_notice(&it.kind, &it.item, &it.text))
+            .collect();
+        let explained = all.iter().filter(|it| it.kind == FindingKind::Join);
+        let explained: BTreeSet<Str> = explained.filter_map(|it| it.topic.clone()).collect();
+        let new = unjoined.iter().filter(|it| !explained.contains(*it));
+        all.extend(new.map(|topic| Finding::unjoined(topic, "it has not been discovered yet")));
+        let image = self.broker.image();
+        all.extend(self.access_findings(rights, image.members_of(mirror).map(|it| it.0)));
+        all.into_iter().map(Into::into).collect()
+    }
+
+    /// Warnings about topics that applications will probably be unable to use.
+    pub(crate) fn access_findings<'a>(
+        &self,
+        rights: &Rights,
+        topics: impl Iterator<Item = &'a Str>,
+    ) -> Vec<Finding> {
+        if !self.broker.settings.has_authorizer || !rights.may(Describe, Resource::CLUSTER) {
+            return Vec::new();
+        }
+        let image = self.broker.image();
+        let finding = |topic: &Str| {
+            let text = if image
+                .acls()
+                .covering(Resource::topic(topic).kind, topic)
+                .next()
+                .is_none()
+            {
+                format!(
+                    "No ACL covers topic {topic} on the destination: only super users can use it, \
+                     or everyone if allow.everyone.if.no.acl.found=true"
+                )
+            } else if fence::denies_all_writes(&image, topic) {
+                format!("An ACL on the destination denies all writes to topic {topic}")
+            } else {
+                return None;
+            };
+            Some(Finding::warning(FindingKind::Access, text).about(topic))
+        };
+        topics.filter_map(finding).collect()
+    }
+}

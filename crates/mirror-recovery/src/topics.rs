@@ -1,0 +1,133 @@
+//! `__mirror_history` and `__mirror_source_ends`: their creation, and the way of records to their
+//! leaders. They are apart from `__mirror_state`, so that a failover never waits behind their
+//! writes or their loading. Not here: what the records mean.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tarn_coordinator::{InternalTopic, TopicCreator};
+use tarn_mirror_control::broker::Broker;
+use tarn_mirror_control::error::{MirrorError, unavailable};
+use tarn_mirror_model::config::BrokerSettings;
+use tarn_types::NodeId;
+use tarn_types::topics::{MIRROR_HISTORY, MIRROR_SOURCE_ENDS};
+use tarn_wire::messages::WriteMirrorRecordsRequest;
+use tarn_wire::messages::write_mirror_records_request::WrittenMirrorRecord;
+use tarn_wire::{Message, Str, decode_exact, encode_body};
+
+/// The one partition of each topic.
+pub(crate) const PARTITION: i32 = 0;
+/// How long a read or a write may take.
+const WAIT_MAX: Duration = Duration::from_secs(4);
+
+/// 90 days or 256 MiB. Retention deletes whole segments, so they are small.
+const HISTORY_CONFIGS: &[(&str, &str)] = &[
+    ("cleanup.policy", "delete"),
+    ("retention.ms", "7776000000"),
+    ("retention.bytes", "268435456"),
+    ("segment.ms", "604800000"),
+];
+const SOURCE_ENDS_CONFIGS: &[(&str, &str)] = &[("cleanup.policy", "compact")];
+/// The newest segment is never compacted, and a new leader reads all of it.
+const COMMON_CONFIGS: &[(&str, &str)] = &[
+    ("segment.bytes", "8388608"),
+    ("compression.type", "producer"),
+    ("max.message.bytes", "2097152"),
+];
+
+/// One of the two topics, as it is created.
+pub(crate) fn definition(settings: &BrokerSettings, topic: &str) -> InternalTopic {
+    let own = match topic {
+        MIRROR_HISTORY => HISTORY_CONFIGS,
+        _ => SOURCE_ENDS_CONFIGS,
+    };
+    let configs = own.iter().chain(COMMON_CONFIGS);
+    InternalTopic {
+        name: Str::from(topic),
+        partitions: 1,
+        replication_factor: settings.state_topic_replication_factor.unwrap_or(-1),
+        configs: configs
+            .map(|&(key, value)| (key.into(), value.into()))
+            .collect(),
+    }
+}
+
+pub(crate) async fn in_time<T>(
+    topic: &str,
+    work: impl Future<Output = Result<T, MirrorError>>,
+) -> Result<T, MirrorError> {
+    let late = |_| unavailable(format!("{topic} did not answer in {WAIT_MAX:?}; try again"));
+    tokio::time::timeout(WAIT_MAX, work).await.map_err(late)?
+}
+
+pub(crate) fn encode(message: &impl Message) -> Result<Bytes, MirrorError> {
+    let bytes = encode_body(message, 0)
+        .ok()
+        .and_then(|frame| frame.to_bytes());
+    bytes.ok_or_else(|| MirrorError::InvalidRequest("a record cannot be encoded".into()))
+}
+
+pub(crate) fn decode<M: Message>(bytes: &Bytes) -> Option<M> {
+    decode_exact(bytes.clone(), 0).ok()
+}
+
+/// Creates the two topics and routes writes to their leaders.
+#[derive(Clone)]
+pub struct RecordTopics {
+    /// This broker.
+    pub broker: Arc<Broker>,
+    /// Creates an internal topic.
+    pub creator: TopicCreator,
+}
+
+impl RecordTopics {
+    /// Creates both topics. A mirror works without them, and each write retries the creation.
+    pub async fn create(&self) {
+        let _ = tokio::join!(self.ensure(MIRROR_HISTORY), self.ensure(MIRROR_SOURCE_ENDS));
+    }
+
+    async fn ensure(&self, topic: &str) -> Result<(), MirrorError> {
+        if self.broker.image().topic(topic).is_some() {
+            return Ok(());
+        }
+        let created = (self.creator)(definition(&self.broker.settings, topic));
+        in_time(topic, async { created.await.map_err(unavailable) }).await
+    }
+
+    pub fn leader(&self, topic: &str) -> Result<NodeId, MirrorError> {
+        let image = self.broker.image();
+        let leader = image
+            .topic(topic)
+            .and_then(|it| it.partition(PARTITION)?.leader.known());
+        leader
+            .ok_or_else(|| unavailable(format!("no broker leads {topic} at the moment; try again")))
+    }
+
+    /// Writes keys and values durably: with `local` if this broker leads the topic, otherwise by a
+    /// request to the leader.
+    pub async fn write<F: Future<Output = Result<(), MirrorError>>>(
+        &self,
+        topic: &str,
+        records: Vec<(Bytes, Bytes)>,
+        local: impl FnOnce(Vec<WrittenMirrorRecord>) -> F,
+    ) -> Result<(), MirrorError> {
+        self.ensure(topic).await?;
+        let record = |(key, value)| WrittenMirrorRecord {
+            key,
+            value,
+            ..Default::default()
+        };
+        let request = WriteMirrorRecordsRequest {
+            topic: topic.into(),
+            records: records.into_iter().map(record).collect(),
+            ..Default::default()
+        };
+        match self.leader(topic)? {
+            node if node == self.broker.id() => local(request.records).await,
+            node => in_time(topic, self.broker.call(node, &request))
+                .await
+                .map(drop),
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! `mirror.verify.continuous`: one task for each such mirror makes round after round through the
+//! partitions led here, and keeps the last result in memory for describe, metrics and the history.
+//! Not here: a round itself, which is a `pass`.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tarn_metadata::{DesiredState, Image};
+use tarn_mirror_control::history::{Event, EventKind};
+use tarn_mirror_control::replicas::led_by;
+use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::notice::Notice;
+use tarn_mirror_model::task::Task;
+use tarn_mirror_model::verify::Schedule;
+use tarn_wire::messages::VerifyMirrorRequest;
+use tarn_wire::messages::verify_mirror_request::VerifyTopic;
+use tarn_wire::{ErrorCode, Str};
+
+use super::pass::Pass;
+use super::{SIDES, Totals, VerifiedPartition, Verifier, difference_text};
+
+/// How often a broker that leads nothing of the mirror looks again.
+const IDLE_PAUSE: Duration = Duration::from_secs(5);
+/// The longest pause after a round that could compare no partition.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
+/// Rounds with the same outcome make one event in this time: they must not fill the history.
+const SAME_EVENT_MS_MIN: i64 = 3_600_000;
+/// Differences of one broker and mirror that are notices and events; the others are counted.
+const NAMED_MAX: usize = 10;
+
+/// What continuous verification has found in the partitions of one mirror that this broker leads.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Verification {
+    /// Rounds that have ended.
+    pub rounds_total: u64,
+    /// Bytes that were found equal.
+    pub bytes_total: u64,
+    /// Partitions that are known to differ from their source.
+    pub different_partitions: u64,
+    /// Partitions that the last round could not compare.
+    pub incomplete_partitions: u64,
+    /// End of the last round, epoch ms.
+    pub last_round_ms: Option<i64>,
+    /// End of the last round that compared every partition and left no difference, epoch ms.
+    pub last_equal_ms: Option<i64>,
+}
+
+#[derive(Default)]
+struct Findings {
+    counts: Verification,
+    /// Offset and notice of each partition that differs.
+    differences: BTreeMap<(Str, i32), (i64, Notice)>,
+    /// For describe; `None` while this broker leads nothing.
+    summary: Option<String>,
+    /// Different and incomplete partitions in the last event of a round, and its time.
+    recorded: Option<((u64, u64), i64)>,
+}
+
+/// The task of one mirror.
+pub(super) struct Running {
+    schedule: Schedule,
+    findings: Arc<Mutex<Findings>>,
+    task: Task,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.task.stop();
+    }
+}
+
+impl Verifier {
+    /// Brings the tasks in line with the image. A changed schedule begins a round at once.
+    pub fn apply(self: &Arc<Self>, image: &Image) {
+        let mut running = self.continuous.lock();
+        let mut before = std::mem::take(&mut *running);
+        for (mirror, _) in image.mirrors() {
+            let config = MirrorConfig::of(image, mirror, &self.broker.settings);
+            let Some(schedule) = config.verify_schedule() else {
+                continue;
+            };
+            let task = match before.remove(mirror) {
+                Some(task) if task.schedule == schedule => task,
+                other => self.start(Rounds {
+                    verifier: self.clone(),
+                    mirror: mirror.clone(),
+                    schedule,
+                    findings: other.map(|task| task.findings.clone()).unwrap_or_default(),
+                }),
+            };
+            running.insert(mirror.clone(), task);
+        }
+    }
+
+    fn start(&self, rounds: Rounds) -> Running {
+        let (schedule, findings) = (rounds.schedule, rounds.findings.clone());
+        let (mirror, threads) = (Some(rounds.mirror.clone()), self.data.threads());
+        let run = move |task| rounds.clone().run(task);
+        let task = self.broker.tasks.start("verify", mirror, &threads, run);
+        Running {
+            schedule,
+            findings,
+            task,
+        }
+    }
+
+    /// The last result of a mirror on this broker.
+    pub(crate) fn notices(&self, mirror: &Str) -> Vec<Notice> {
+        let running = self.continuous.lock();
+        let Some(findings) = running.get(mirror).map(|task| task.findings.lock()) else {
+            return Vec::new();
+        };
+        let summary = findings.summary.clone().map(|text| {
+            let broker = format!("broker {}", self.broker.id());
+            notice(
+                broker.into(),
+                text,
+                findings.counts.last_round_ms.unwrap_or(-1),
+            )
+        });
+        let differences = findings.differences.values().map(|it| it.1.clone());
+        differences.take(NAMED_MAX).chain(summary).collect()
+    }
+
+    /// The mirrors that this broker verifies continuously. Never waits.
+    pub fn verifications(&self) -> Vec<(Str, Verification)> {
+        let running = self.continuous.lock();
+        let counts = running.iter().filter_map(|(mirror, task)| {
+            let findings = task.findings.lock();
+            findings
+                .summary
+                .as_ref()
+                .map(|_| (mirror.clone(), findings.counts.clone()))
+        });
+        counts.collect()
+    }
+}
+
+fn notice(item: Str, text: String, since_ms: i64) -> Notice {
+    Notice {
+        kind: Str::from_static("verify"),
+        item,
+        text,
+        since_ms,
+    }
+}
+
+#[derive(Clone)]
+struct Rounds {
+    verifier: Arc<Verifier>,
+    mirror: Str,
+    schedule: Schedule,
+    findings: Arc<Mutex<Findings>>,
+}
+
+impl Rounds {
+    async fn run(self, task: Task) {
+        loop {
+            let pause_max = self.round().await;
+            task.report((pause_max == RETRY_PAUSE_MAX).then_some("no partition could be compared"));
+            task.idle(tokio::time::sleep(self.schedule.interval.min(pause_max)))
+                .await;
+        }
+    }
+
+    /// Gives the longest pause before the next round.
+    async fn round(&self) -> Duration {
+        let topics = self.led_here();
+        if topics.is_empty() {
+            let mut findings = self.findings.lock();
+            findings.differences.clear();
+            (findings.summary, findings.counts.different_partitions) = (None, 0);
+            return IDLE_PAUSE;
+        }
+        let first = || "the first round is under way".into();
+        self.findings.lock().summary.get_or_insert_with(first);
+        let scope = VerifyMirrorRequest {
+            mirror_name: self.mirror.clone(),
+            topics,
+            sample_ppm: self.schedule.sample_ppm,
+            bytes_per_second: self.schedule.bytes_per_second,
+            ..Default::default()
+        };
+        let mut pass = Pass::new(&self.verifier, scope);
+        let mut results = Vec::new();
+        while !pass.id().is_zero() {
+            for result in pass.step().await.partitions {
+                // Its new leader verifies it.
+                if result.error_code != ErrorCode::NOT_LEADER_OR_FOLLOWER.0 {
+                    self.note(&result);
+                    results.push(result);
+                }
+            }
+        }
+        self.conclude(&results);
+        match results.iter().all(|it| it.error_code != 0) {
+            true => RETRY_PAUSE_MAX,
+            false => Duration::MAX,
+        }
+    }
+
+    fn led_here(&self) -> Vec<VerifyTopic> {
+        let image = self.verifier.broker.image();
+        let topics = image.members_of(&self.mirror).filter_map(|(name, member)| {
+            let topic = image.topic_by_id(&member.topic_id)?;
+            (member.desired != DesiredState::Stopped).then(|| VerifyTopic {
+                name: name.clone(),
+                partitions: led_by(topic, self.verifier.broker.id()).collect(),
+                ..Default::default()
+            })
+        });
+        topics.filter(|it| !it.partitions.is_empty()).collect()
+    }
+
+    /// A difference is on show at once, and until a round has looked at its place again.
+    fn note(&self, result: &VerifiedPartition) {
+        let mut findings = self.findings.lock();
+        let key = (result.topic.clone(), result.partition_index);
+        let known = findings.differences.get(&key).map(|it| it.0);
+        if let Some(difference) = result.differences.first() {
+            if known != Some(difference.offset) {
+                let (name, text) = (
+                    format!("{}-{}", key.0, key.1),
+                    difference_text(difference, SIDES),
+                );
+                if findings.differences.len() < NAMED_MAX {
+                    let text = format!("{name} {text}");
+                    let event = Event::of_topic(&self.mirror, &key.0, EventKind::Verify, text);
+                    self.verifier.history.record(event);
+                }
+                let shown = notice(name.into(), text, self.verifier.broker.now_ms());
+                findings.differences.insert(key, (difference.offset, shown));
+            }
+        } else if result.error_code == 0
+            && (result.unsampled_offsets == 0 || known < Some(result.start_offset))
+        {
+            findings.differences.remove(&key);
+        }
+        findings.counts.bytes_total += result.bytes as u64;
+        findings.counts.different_partitions = findings.differences.len() as u64;
+    }
+
+    fn conclude(&self, results: &[VerifiedPartition]) {
+        let (mut findings, now_ms) = (self.findings.lock(), self.verifier.broker.now_ms());
+        let led: HashSet<_> = results
+            .iter()
+            .map(|it| (it.topic.clone(), it.partition_index))
+            .collect();
+        findings.differences.retain(|key, _| led.contains(key));
+        let incomplete: Vec<_> = results.iter().filter(|it| it.error_code != 0).collect();
+        let outcome = (findings.differences.len() as u64, incomplete.len() as u64);
+        let counts = &mut findings.counts;
+        counts.rounds_total += 1;
+        (counts.different_partitions, counts.incomplete_partitions) = outcome;
+        counts.last_round_ms = Some(now_ms);
+        if outcome == (0, 0) && !results.is_empty() {
+            counts.last_equal_ms = Some(now_ms);
+        }
+        let totals = Totals {
+            different: findings.differences.len(),
+            ..Totals::of(results)
+        };
+        let mut text = totals.to_string();
+        if let Some(it) = incomplete.first() {
+            let reason = it.error_message.as_deref().unwrap_or_default();
+            text.push_str(&format!("; {}-{}: {reason}", it.topic, it.partition_index));
+        }
+        let is_news =
+            |(last, at_ms)| last != outcome || now_ms >= SAME_EVENT_MS_MIN.saturating_add(at_ms);
+        if findings.recorded.is_none_or(is_news) {
+            findings.recorded = Some((outcome, now_ms));
+            self.verifier
+                .history
+                .record(Event::of_mirror(&self.mirror, EventKind::Verify, &text));
+        }
+        findings.summary = Some(text);
+    }
+}

@@ -1,0 +1,193 @@
+//! One Fetch of a pass: outside of sessions, at a limited rate, into a buffer that is used again.
+//! Not here: what is asked for, and what an answer means (`cursor`).
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use tarn_client::{ClientError, Connection};
+use tarn_fetch::{fetch_name, push_partition};
+use tarn_mirror_source::source::{REMOTE_READ_WAIT_MS, source_error};
+use tarn_records::BatchView;
+use tarn_wire::fetch_stream::{FetchEvent, FetchLimits};
+use tarn_wire::messages::FetchRequest;
+use tarn_wire::messages::fetch_request::FetchPartition;
+use tarn_wire::{ErrorCode, Str, VersionRange};
+use tokio::time::Instant;
+
+use super::batches::BATCH_BYTES_MAX;
+
+/// Bytes of records that one Fetch asks for.
+pub(super) const FETCH_BYTES_MAX: i32 = 8 << 20;
+/// Under a rate, a Fetch asks for this part of what one second allows.
+const FETCHES_PER_SECOND: i64 = 8;
+/// The longest pause that a quota of the source can ask for.
+const THROTTLE_MS_MAX: i32 = 30_000;
+/// Every source has one of these. They name topics by name; ids are checked in the metadata.
+const VERSIONS: VersionRange = VersionRange::new(4..=12);
+
+/// What is asked for one partition.
+pub(super) struct Wanted {
+    pub(super) topic: Str,
+    pub(super) partition: i32,
+    pub(super) offset: i64,
+    pub(super) bytes: i32,
+}
+
+/// What came for one partition.
+pub(super) struct Answer {
+    /// The offset that was asked for.
+    pub(super) offset: i64,
+    /// `None`: the response leaves the partition out.
+    pub(super) code: Option<ErrorCode>,
+    pub(super) high_watermark: i64,
+    pub(super) last_stable_offset: i64,
+    records: Range<usize>,
+}
+
+/// One response.
+#[derive(Default)]
+pub(super) struct Fetched {
+    pub(super) buffer: Vec<u8>,
+    pub(super) answers: HashMap<(Str, i32), Answer>,
+    pub(super) throttle_ms: i32,
+}
+
+impl Fetched {
+    pub(super) fn records(&self, answer: &Answer) -> &[u8] {
+        &self.buffer[answer.records.clone()]
+    }
+
+    /// A broker sends at least one whole batch if it has any. So only in a response without one
+    /// does a partition without a batch say something about its log.
+    pub(super) fn has_a_batch(&self) -> bool {
+        self.answers
+            .values()
+            .any(|it| BatchView::first(self.records(it)).is_ok())
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.buffer.clear();
+        self.answers.clear();
+    }
+
+    async fn receive(&mut self, connection: &mut Connection) -> Result<(), String> {
+        let limits = FetchLimits {
+            topics_max: self.answers.len(),
+            partitions_max: self.answers.len(),
+            ..FetchLimits::default()
+        };
+        loop {
+            match connection.next_fetch_event(limits).await.map_err(text)? {
+                FetchEvent::Header(header) if header.error_code != 0 => {
+                    let code = ErrorCode(header.error_code).name();
+                    return Err(format!("the source refused Fetch: {code}"));
+                }
+                FetchEvent::Header(header) => {
+                    self.throttle_ms = header.throttle_time_ms.clamp(0, THROTTLE_MS_MAX);
+                }
+                FetchEvent::PartitionStart(start) => {
+                    let end = self.buffer.len() + start.records_len.unwrap_or(0) as usize;
+                    let answer = self.answers.get_mut(&(start.topic, start.partition_index));
+                    let Some(answer) = answer.filter(|_| end <= BATCH_BYTES_MAX) else {
+                        return Err("the source sends more than it was asked for".into());
+                    };
+                    answer.code = Some(ErrorCode(start.error_code));
+                    answer.high_watermark = start.high_watermark;
+                    answer.last_stable_offset = start.last_stable_offset;
+                    answer.records = self.buffer.len()..end;
+                }
+                FetchEvent::Records(piece) => self.buffer.extend_from_slice(&piece),
+                FetchEvent::End { .. } => return Ok(()),
+                FetchEvent::Topic { .. } | FetchEvent::PartitionEnd(_) => {}
+            }
+        }
+    }
+}
+
+/// Sends the Fetches of one pass.
+pub(super) struct Fetcher {
+    bytes_per_second: Option<i64>,
+    bytes_max: i32,
+    not_before: Instant,
+}
+
+impl Fetcher {
+    /// A rate below 1 is no limit.
+    pub(super) fn new(bytes_per_second: i64) -> Fetcher {
+        Fetcher {
+            bytes_per_second: Some(bytes_per_second).filter(|rate| *rate > 0),
+            bytes_max: FETCH_BYTES_MAX,
+            not_before: Instant::now(),
+        }
+    }
+
+    /// After an error neither the connection nor the answers are of use.
+    pub(super) async fn fetch(
+        &mut self,
+        connection: &mut Connection,
+        wanted: Vec<Wanted>,
+        into: &mut Fetched,
+    ) -> Result<(), String> {
+        into.clear();
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let allowed = self.bytes_per_second.unwrap_or(i64::MAX) / FETCHES_PER_SECOND;
+        let mut request = FetchRequest {
+            replica_id: -1,
+            max_wait_ms: REMOTE_READ_WAIT_MS,
+            max_bytes: allowed.clamp(1, self.bytes_max.into()) as i32,
+            session_epoch: -1,
+            ..Default::default()
+        };
+        for wanted in wanted {
+            let partition = FetchPartition {
+                partition: wanted.partition,
+                fetch_offset: wanted.offset,
+                partition_max_bytes: wanted.bytes,
+                ..Default::default()
+            };
+            push_partition(
+                &mut request.topics,
+                fetch_name(&wanted.topic, None, false),
+                partition,
+            );
+            let left_out = Answer {
+                offset: wanted.offset,
+                code: None,
+                high_watermark: -1,
+                last_stable_offset: -1,
+                records: 0..0,
+            };
+            into.answers
+                .insert((wanted.topic, wanted.partition), left_out);
+        }
+        // A timer that is due at once would still wait for the next tick.
+        if self.not_before > Instant::now() {
+            tokio::time::sleep_until(self.not_before).await;
+        }
+        let sent = Instant::now();
+        let version = connection
+            .versions()
+            .require::<FetchRequest>(connection.peer(), VERSIONS);
+        connection
+            .send_fetch(&request, version.map_err(text)?)
+            .await
+            .map_err(text)?;
+        into.receive(connection).await?;
+        // A quota refuses an answer as a whole, so a smaller one gets through sooner.
+        self.bytes_max = match into.throttle_ms {
+            0 => (self.bytes_max * 2).min(FETCH_BYTES_MAX),
+            _ => (request.max_bytes / 8).max(1),
+        };
+        let seconds = |rate| into.buffer.len() as f64 / rate as f64;
+        let by_rate = Duration::from_secs_f64(self.bytes_per_second.map_or(0.0, seconds));
+        self.not_before = sent + by_rate.max(Duration::from_millis(into.throttle_ms as u64));
+        Ok(())
+    }
+}
+
+pub(super) fn text(error: ClientError) -> String {
+    source_error(&error).to_string()
+}

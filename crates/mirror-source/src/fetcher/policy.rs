@@ -1,0 +1,493 @@
+//! What a mirror asks for, does with a response, and makes of an error: its policy of the fetch
+//! engine.
+//!
+//! A mirror asks as a consumer. Records are taken within what the source claims
+//! ([`crate::claims`]), and, where the source has no topic ids, only when they are proven to follow
+//! ours ([`super::proof`]).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tarn_client::{BrokerNode, ClientError, Connection, HostPort};
+use tarn_fetch::{
+    AfterError, CatchUpOrder, FetchOptions, FetchPolicy, FetcherKey, Finished, HeldBackReason,
+    LogBounds, NextRequest, NoOffset, PartitionRequest, RequestLimits, Requested, Served, Throttle,
+};
+use tarn_mirror_model::config::Isolation;
+use tarn_types::{LeaderEpoch, NodeId, now_ms};
+use tarn_wire::fetch_stream::{
+    DivergingEpoch, FetchPartitionEnd, FetchPartitionStart, NodeEndpoint,
+};
+use tarn_wire::messages::MetadataRequest;
+use tarn_wire::{ErrorCode, Message, Str, VersionRange};
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::answers::{OnError, OutOfRange, on_error, out_of_range};
+use super::checks::no_value;
+use super::lag::Exchange;
+use super::mirror::MirrorPlane;
+use super::partition_response::{PartitionProgress, PartitionResponse, RequestedFrom};
+use super::partition_state::{LogEnds, PartitionFetchState, SourceLeader, is_empty, last_epoch};
+use super::proof::tail;
+use crate::source::{AskError, NoValue, SourceClient, believed_bound, throttled};
+
+/// Replica id and epoch of a consumer.
+const CONSUMER: i32 = -1;
+/// First version of Fetch in which the source compares the epoch of our last record with its log.
+const DIVERGING_FROM: i16 = 12;
+/// The least of `mirror.socket.timeout.ms` that is obeyed.
+const SOCKET_TIMEOUT_MS_MIN: u64 = 1_000;
+/// Shortest time between two warnings about records that the source withholds.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
+/// One mirror over one set of connections; a changed source makes a new one.
+pub(super) struct MirrorPolicy {
+    mirror: Arc<MirrorPlane>,
+    source: Arc<SourceClient>,
+    warned_at: Mutex<Option<Instant>>,
+}
+
+/// Why a fetcher ended.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FetcherError {
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error(transparent)]
+    Ask(#[from] AskError),
+}
+
+impl MirrorPolicy {
+    pub(super) fn new(mirror: Arc<MirrorPlane>, source: Arc<SourceClient>) -> Arc<MirrorPolicy> {
+        Arc::new(MirrorPolicy {
+            mirror,
+            source,
+            warned_at: Mutex::default(),
+        })
+    }
+
+    fn find_leader(
+        &self,
+        partition: &Arc<PartitionFetchState>,
+        tags: &FetchPartitionEnd,
+        text: &str,
+    ) {
+        let hint = tags.current_leader.map(|l| SourceLeader {
+            node: NodeId(l.leader_id),
+            epoch: LeaderEpoch(l.leader_epoch),
+        });
+        let hint = hint.filter(|h| h.node.is_known());
+        let known = partition.with(|s| s.leader);
+        let moved = hint.filter(|h| known.is_none_or(|k| h.epoch >= k.epoch && *h != k));
+        partition.with(|s| s.set_leader(moved));
+        if moved.is_none() {
+            partition.back_off(text, now_ms());
+            self.mirror.refresh_wanted(&partition.name().topic);
+        } else {
+            self.mirror.stalled(partition, text);
+        }
+        self.mirror.wake();
+    }
+
+    fn refresh_topic(&self, partition: &Arc<PartitionFetchState>, text: &str) {
+        partition.with(|s| s.set_leader(None));
+        partition.back_off(text, now_ms());
+        self.mirror.refresh_wanted(&partition.name().topic);
+        self.mirror.wake();
+    }
+
+    fn no_bounds(&self, partition: &Arc<PartitionFetchState>, why: &NoValue) {
+        no_value(&self.mirror, partition, why, "ListOffsets");
+        self.mirror.wake();
+    }
+}
+
+/// From where a partition was asked for with this offset.
+fn requested_from(partition: &PartitionFetchState, offset: Option<i64>) -> RequestedFrom {
+    let Some(offset) = offset else {
+        return RequestedFrom::Pipelined;
+    };
+    let needs_proof = partition.assignment.source_topic_id.is_none();
+    if needs_proof && offset >= 0 && offset < partition.local.log().log_end_offset() {
+        RequestedFrom::AtTail
+    } else {
+        RequestedFrom::AtEnd(offset)
+    }
+}
+
+/// Whether records behind our log end may be taken without our last batch in front of them.
+fn may_take(partition: &PartitionFetchState, from: RequestedFrom, begun: Instant) -> bool {
+    if partition.assignment.source_topic_id.is_some() || from == RequestedFrom::AtTail {
+        return true;
+    }
+    let end = partition.local.log().log_end_offset();
+    is_empty(&partition.local) || partition.with(|s| s.overlap.may_take(begun, end))
+}
+
+impl FetchPolicy for MirrorPolicy {
+    type Partition = PartitionFetchState;
+    type PartitionResponse = PartitionResponse;
+    type Progress = PartitionProgress;
+    type Error = FetcherError;
+
+    fn options(&self) -> FetchOptions {
+        let settings = self.mirror.settings();
+        let fetch = &settings.fetch;
+        FetchOptions {
+            replica_id: CONSUMER,
+            replica_epoch: CONSUMER.into(),
+            wait_ms_max: fetch.wait_ms_max,
+            quiet_wait_ms_max: fetch.wait_ms_max.saturating_mul(2),
+            min_bytes: fetch.min_bytes,
+            partition_bytes_max: fetch.partition_bytes_max,
+            response_bytes_max: fetch.response_bytes_max,
+            read_committed: fetch.isolation == Isolation::ReadCommitted,
+            acknowledges: false,
+        }
+    }
+
+    fn rack(&self) -> Str {
+        self.mirror.rack()
+    }
+
+    /// Connects and makes sure that this is still the cluster the mirror was made for.
+    async fn connect(&self, key: FetcherKey) -> Result<Connection, FetcherError> {
+        let settings = self.mirror.settings();
+        let client_id = settings.client_id(&format!("fetcherId-{}-", key.index));
+        let timeout_ms = u64::try_from(settings.connection.socket_timeout_ms).unwrap_or(0);
+        let timeout = Duration::from_millis(timeout_ms.max(SOCKET_TIMEOUT_MS_MIN));
+        let cluster = self.source.cluster().map_err(AskError::from)?;
+        let mut connection = cluster
+            .open_dedicated(key.broker, client_id, timeout)
+            .await?;
+        let request = MetadataRequest {
+            topics: Some(Vec::new()),
+            allow_auto_topic_creation: false,
+            ..Default::default()
+        };
+        let wanted = VersionRange::new(4..=MetadataRequest::VERSIONS.max);
+        let version = connection
+            .versions()
+            .require::<MetadataRequest>(connection.peer(), wanted)?;
+        let response = connection.call_at(&request, version).await?;
+        self.source
+            .check_cluster_id(response.cluster_id.as_deref())?;
+        Ok(connection)
+    }
+
+    fn answered(&self) {
+        self.mirror.counters.responses.add(1);
+        self.source.reach().answered();
+    }
+
+    fn failed(&self, error: &FetcherError) {
+        self.mirror.counters.errors.add(1);
+        if let FetcherError::Client(e) = error
+            && e.is_connectivity()
+        {
+            self.source.reach().broker_failed(now_ms());
+        }
+    }
+
+    fn learn_broker(&self, endpoint: &NodeEndpoint) {
+        let port = u16::try_from(endpoint.port).ok().filter(|&p| p > 0);
+        if let (Ok(cluster), Some(port)) = (self.source.cluster(), port) {
+            let address = HostPort {
+                host: endpoint.host.clone(),
+                port,
+            };
+            cluster.learn_node(BrokerNode {
+                id: NodeId(endpoint.node_id),
+                address,
+                rack: endpoint.rack.clone(),
+            });
+        }
+    }
+
+    fn next_request(
+        &self,
+        partition: &PartitionFetchState,
+        limits: RequestLimits,
+        now: Instant,
+    ) -> NextRequest {
+        let (leader, bytes_min, blocked, starts) =
+            partition.with(|s| (s.leader, s.bytes_min, s.blocked_until, s.needs_start));
+        if !partition.is_ready(now) || starts {
+            let later = blocked.filter(|&until| until > now);
+            return later.map_or(NextRequest::Never, NextRequest::NotBefore);
+        }
+        let overlap = if partition.assignment.source_topic_id.is_some() {
+            None
+        } else {
+            let overlaps = partition.with(|s| s.overlap.is_due());
+            overlaps.then(|| tail(partition.local.log())).flatten()
+        };
+        let (fetch_offset, overlap_bytes) =
+            overlap.unwrap_or_else(|| (partition.local.log().log_end_offset(), 0));
+        let last_fetched_epoch = if limits.version >= DIVERGING_FROM && overlap.is_none() {
+            last_epoch(&partition.local)
+        } else {
+            LeaderEpoch::NONE
+        };
+        NextRequest::Now(PartitionRequest {
+            current_leader_epoch: leader
+                .map_or(LeaderEpoch::NONE, |l| self.source.fencing_epoch(l.epoch)),
+            fetch_offset,
+            last_fetched_epoch,
+            log_start_offset: -1,
+            bytes_max: limits
+                .bytes_max
+                .max(bytes_min)
+                .saturating_add(overlap_bytes),
+        })
+    }
+
+    fn needs_start(&self, partition: &PartitionFetchState, now: Instant) -> bool {
+        partition.is_ready(now) && partition.with(|s| s.needs_start)
+    }
+
+    fn start_found(&self, partition: &Arc<PartitionFetchState>, start: Result<i64, NoOffset>) {
+        match start.map_err(NoValue::from).and_then(believed_bound) {
+            Ok(start) => self.mirror.start_at(partition, start),
+            Err(e) => self.no_bounds(partition, &e),
+        }
+    }
+
+    fn out_of_range(
+        &self,
+        partition: &Arc<PartitionFetchState>,
+        bounds: Result<LogBounds, NoOffset>,
+    ) {
+        let believed = bounds.map_err(NoValue::from).and_then(|b| {
+            believed_bound(b.start)?;
+            believed_bound(b.end)?;
+            Ok(b)
+        });
+        let LogBounds { start, end } = match believed {
+            Ok(bounds) => bounds,
+            Err(e) => return self.no_bounds(partition, &e),
+        };
+        let local_end = partition.local.log().log_end_offset();
+        match out_of_range(local_end, last_epoch(&partition.local), start..end) {
+            OutOfRange::StartAt(start) => self.mirror.skip_to(partition, start),
+            OutOfRange::Diverged(text) => self.mirror.diverged(partition, text),
+            OutOfRange::Again(text) => partition.back_off(&text, now_ms()),
+        }
+    }
+
+    fn begin(
+        &self,
+        partition: &Arc<PartitionFetchState>,
+        start: FetchPartitionStart,
+        requested: Requested,
+    ) -> Option<PartitionResponse> {
+        let ends = LogEnds {
+            source: start.high_watermark,
+            local: partition.local.log().log_end_offset(),
+        };
+        // Now, because a source that dies in the middle of the records had them all the same.
+        if ends.source > ends.local && believed_bound(ends.source).is_ok() {
+            partition
+                .tracker
+                .lock()
+                .ends_at(ends, Exchange::since(requested.sent));
+        }
+        let from = requested_from(partition, requested.offset);
+        let has_records = start.records_len.is_some_and(|len| len > 0);
+        if let Some(node) = NodeId(start.preferred_read_replica).known() {
+            self.mirror.use_read_replica(partition, node, ends.source);
+        }
+        if has_records && !may_take(partition, from, requested.begun) {
+            return None;
+        }
+        Some(PartitionResponse::new(
+            partition.clone(),
+            start,
+            from,
+            requested,
+        ))
+    }
+
+    fn push(&self, response: &mut PartitionResponse, piece: &[u8]) {
+        response.push(piece);
+    }
+
+    fn estimate(&self, response: &PartitionResponse) -> Option<i64> {
+        response.estimate()
+    }
+
+    fn finish(
+        &self,
+        partition: &Arc<PartitionFetchState>,
+        response: PartitionResponse,
+    ) -> Finished<PartitionProgress> {
+        let begun = response.begun;
+        let is_redirect = response.start.preferred_read_replica >= 0;
+        let bytes = response.start.records_len.unwrap_or(0);
+        let mut progress = match response.finish() {
+            Ok(progress) => progress,
+            Err(error) => {
+                self.mirror.append_failed(partition, error);
+                return Finished::Failed;
+            }
+        };
+        if progress.unproven {
+            // It is compared in full, as compaction may have changed the batch.
+            partition.with(|s| s.overlap_not_proven());
+            self.mirror.wake();
+            return Finished::Unused;
+        }
+        partition.with(|s| {
+            s.bytes_min = progress.cut_batch_bytes;
+            if let Some(replica) = s.read_replica.as_mut().filter(|_| !is_redirect) {
+                progress.high_watermark = replica.responded(progress.high_watermark);
+            }
+        });
+        if progress.proven {
+            let behind = self.served(partition, &progress).offsets_left > 0;
+            partition.with(|s| s.overlap.proven(begun, behind));
+            if behind && progress.appended.is_none() {
+                let end = partition.local.log().log_end_offset();
+                partition.with(|s| s.overlap.continue_at(end));
+            }
+        }
+        if progress.moved_nothing {
+            self.mirror.took_nothing(partition, &progress, bytes);
+            return Finished::Unused;
+        }
+        Finished::Good {
+            appended: progress.appended.is_some(),
+            lagging: progress.high_watermark > partition.local.log().log_end_offset(),
+            left_a_gap: progress.left_a_gap,
+            progress,
+        }
+    }
+
+    fn error(
+        &self,
+        partition: &Arc<PartitionFetchState>,
+        code: ErrorCode,
+        tags: &FetchPartitionEnd,
+        _: Requested,
+    ) -> AfterError {
+        let text = format!(
+            "the source answered {} for {}: {}",
+            code.name(),
+            partition.name(),
+            code.message()
+        );
+        // A follower learns the high watermark a moment after the leader.
+        if code != ErrorCode::OFFSET_NOT_AVAILABLE && self.mirror.return_to_leader(partition, &text)
+        {
+            return AfterError::Nothing;
+        }
+        match on_error(code) {
+            OnError::FindLeader => self.find_leader(partition, tags, &text),
+            OnError::RefreshTopic => self.refresh_topic(partition, &text),
+            OnError::Wait => partition.back_off(&text, now_ms()),
+            OnError::CompareBounds => {
+                self.mirror.stalled(partition, &text);
+                return AfterError::AskBounds;
+            }
+            OnError::Fail(failure) => self.mirror.failed(partition, failure),
+        }
+        AfterError::Nothing
+    }
+
+    fn diverged(
+        &self,
+        partition: &Arc<PartitionFetchState>,
+        diverging: DivergingEpoch,
+        _: Requested,
+    ) {
+        let text = format!(
+            "the source's log differs from ours: its epoch {} ends at offset {}, ours goes on to \
+             {}",
+            diverging.epoch,
+            diverging.end_offset,
+            partition.local.log().log_end_offset()
+        );
+        if !self.mirror.return_to_leader(partition, &text) {
+            self.mirror.diverged(partition, text);
+        }
+    }
+
+    fn record_progress(&self, progress: Vec<(Arc<PartitionFetchState>, PartitionProgress)>) {
+        let now = now_ms();
+        for (partition, progress) in progress {
+            self.mirror.answered(&partition, &progress, now);
+        }
+    }
+
+    fn nothing_new<'a>(
+        &self,
+        partitions: impl Iterator<Item = &'a Arc<PartitionFetchState>>,
+        sent: Instant,
+    ) {
+        let at = Exchange::since(sent);
+        for partition in partitions {
+            partition.tracker.lock().nothing_new(at);
+            if let Some(offset) = partition.with(|s| s.log_start_due.take())
+                && partition.is_live()
+            {
+                self.mirror.follow_log_start(partition, offset);
+            }
+        }
+    }
+
+    fn throttles(&self, partitions: &[Arc<PartitionFetchState>]) -> Vec<Vec<Arc<Throttle>>> {
+        let all = self.mirror.throttles.load();
+        let of = |p: &Arc<PartitionFetchState>| all.of(p.name()).map(|it| it.1.clone()).collect();
+        partitions.iter().map(of).collect()
+    }
+
+    fn catch_up_order(&self) -> CatchUpOrder {
+        self.mirror.throttles.load().order(self.mirror.name())
+    }
+
+    fn served(&self, partition: &PartitionFetchState, progress: &PartitionProgress) -> Served {
+        let mut end = progress.high_watermark;
+        if progress.last_stable_offset < end && self.options().read_committed {
+            end = progress.last_stable_offset;
+        }
+        let left = end.saturating_sub(partition.local.log().log_end_offset());
+        let appended = progress.appended.as_ref();
+        let offsets = appended.and_then(|it| Some(it.end_offset.abs_diff(it.first_offset?)));
+        Served {
+            offsets_left: u64::try_from(left).unwrap_or(0),
+            offsets: offsets.unwrap_or(0),
+            batches: appended.map_or(0, |it| it.batches),
+            bytes: appended.map_or(0, |it| it.bytes),
+        }
+    }
+
+    fn partitions_wait(&self) {
+        self.mirror.ends_wanted.notify_one();
+    }
+
+    fn withheld(&self, partition: &PartitionFetchState, bytes: i32) {
+        // Once is normal: a batch may not have fitted after those of other partitions.
+        let is_repeated =
+            std::mem::replace(&mut partition.tracker.lock().watchdog.is_withheld, true);
+        let mut warned_at = self.warned_at.lock();
+        if is_repeated && warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+            *warned_at = Some(Instant::now());
+            warn!(mirror = %self.mirror.name(), partition = %partition.name(), bytes,
+                "the source has more records but returns none; reducing the fetch size");
+        }
+    }
+
+    fn held_back(&self, partitions: &[Arc<PartitionFetchState>], reason: HeldBackReason) {
+        let text = match reason {
+            HeldBackReason::Throttled(throttle_ms) => throttled(throttle_ms),
+            HeldBackReason::Empty(times) => {
+                format!("the source answers at once and brings nothing ({times} times in a row)")
+            }
+        };
+        let now = now_ms();
+        for partition in partitions.iter().filter(|p| p.is_live()) {
+            partition.tracker.lock().set_error(&text, now);
+        }
+    }
+}

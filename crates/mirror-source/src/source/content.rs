@@ -1,0 +1,522 @@
+//! Compares batches of local logs with the source's, many partitions with few requests
+//! ([`crate::content`] judges).
+//!
+//! For each partition the last local batch below the offset up to which both logs should agree;
+//! where the source has nothing left of it, the first batch that both have. One small Fetch for
+//! hundreds of partitions, outside of fetch sessions and on a shared connection.
+
+use std::collections::HashMap;
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tarn_client::Handle;
+use tarn_fetch::{fetch_name, push_partition};
+use tarn_log::PartitionLog;
+use tarn_records::BatchHeader;
+use tarn_replica::Partition;
+use tarn_types::LeaderEpoch;
+use tarn_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use tarn_wire::messages::fetch_response::PartitionData;
+use tarn_wire::messages::{FetchRequest, FetchResponse};
+use tarn_wire::{ErrorCode, Str, Uuid, VersionRange};
+
+use super::{AskError, NoValue, SourceClient, SourceError};
+use crate::content::{Difference, LocalRecords, Verdict, compare, not_ours};
+
+/// Partitions in one Fetch.
+const PARTITIONS_MAX: usize = 500;
+/// Bytes of records that one Fetch asks for, unless its only batch is larger.
+const BYTES_MAX: usize = 4 << 20;
+/// Asked for where the size of the source's batch cannot be known.
+const GUESS_BYTES: usize = 16 << 10;
+/// Fetches spent on finding a record that both cleaners have kept.
+const SEARCH_ROUNDS_MAX: usize = 8;
+/// `max_wait_ms` of a Fetch with `min_bytes` 0. It delays no local read, but a broker may use it as
+/// the time limit for reading remote storage.
+pub const REMOTE_READ_WAIT_MS: i32 = 2_000;
+/// Bytes read at once when looking for a local batch.
+const SCAN_BYTES: u64 = 256 << 10;
+/// Versions of Fetch that name topics by name, and by id.
+const BY_NAME: VersionRange = VersionRange::new(4..=12);
+const BY_ID: VersionRange = VersionRange::new(13..=18);
+
+/// A partition to be compared.
+#[derive(Clone, Debug)]
+pub(crate) struct Subject {
+    pub topic: Str,
+    /// Topic id at the source; `None` = it has none.
+    pub topic_id: Option<Uuid>,
+    pub partition: i32,
+    /// Leader epoch at the source, if known.
+    pub leader_epoch: LeaderEpoch,
+    pub local: Arc<Partition>,
+    /// Both logs should agree below this offset.
+    pub(crate) agreed: i64,
+}
+
+/// What the comparison of one partition found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Finding {
+    /// The newest batch that both have is the same.
+    Same,
+    /// No batch is in both logs: nothing is proven.
+    NothingInCommon,
+    /// The source's log does not hold the offset of our last batch: its bounds must be compared.
+    OutOfRange,
+    /// The source does not show that offset yet, or says something that cannot be used: ask again.
+    NotYet(String),
+    /// The source refused.
+    Refused(ErrorCode),
+    /// The histories differ.
+    Different(Difference),
+}
+
+/// A question for one batch.
+struct Probe {
+    subject: usize,
+    offset: i64,
+    bytes: usize,
+}
+
+/// What the source has at the offset of a probe.
+enum Probed {
+    Batches {
+        bytes: Bytes,
+        high_watermark: i64,
+        log_start: i64,
+    },
+    Refused(ErrorCode),
+    /// The answer leaves the partition out, and why.
+    LeftOut(String),
+}
+
+/// Compares these partitions, all led by the broker behind `handle`; one finding each.
+pub(crate) async fn compare_all(
+    client: &SourceClient,
+    handle: &Handle,
+    subjects: &[Subject],
+) -> Result<Vec<Finding>, AskError> {
+    compare_batches(client, handle, subjects, Compared::LastOrFirstCommon).await
+}
+
+/// Which of our batches may stand for the log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Compared {
+    /// The last one below the agreed offset: it shows that the logs agree up to there.
+    Last,
+    /// Where the source has nothing left of that, the first that both have: it shows one history.
+    LastOrFirstCommon,
+}
+
+pub(super) async fn compare_batches(
+    client: &SourceClient,
+    handle: &Handle,
+    subjects: &[Subject],
+    compared: Compared,
+) -> Result<Vec<Finding>, AskError> {
+    let asker = Asker {
+        client,
+        handle,
+        subjects,
+    };
+    let mut findings = vec![Finding::NothingInCommon; subjects.len()];
+    let of_subject = |s: &Subject| batch_below(s.local.log(), s.agreed);
+    let tails = on_disk(subjects, move |subjects| {
+        subjects.iter().map(of_subject).collect()
+    });
+    let tails: Vec<Option<BatchHeader>> = tails.await?;
+    let of_tail = |(subject, tail): (usize, &Option<BatchHeader>)| {
+        let header = tail.as_ref()?;
+        Some(Probe {
+            subject,
+            offset: header.last_offset(),
+            bytes: header.size(),
+        })
+    };
+    let probes: Vec<Probe> = tails.iter().enumerate().filter_map(of_tail).collect();
+    let mut second = Vec::new();
+    for chunk in chunks(&probes) {
+        let answers = asker.ask(chunk).await?;
+        let asked: Vec<(usize, i64)> = chunk.iter().map(|p| (p.subject, p.offset)).collect();
+        let ours = on_disk(subjects, move |subjects| {
+            let of_probe = |&(subject, offset): &(usize, i64)| {
+                batch_from(subjects[subject].local.log(), offset)
+            };
+            asked.iter().map(of_probe).collect()
+        });
+        let ours: Vec<Option<(Bytes, BatchHeader)>> = ours.await?;
+        for ((probe, probed), ours) in chunk.iter().zip(answers).zip(ours) {
+            let Some((ours, _)) = ours else { continue };
+            let kept = LocalRecords::of(&subjects[probe.subject].local.log().config());
+            match first_verdict(probe, ours, probed, kept).await {
+                First::Found(finding) => findings[probe.subject] = finding,
+                First::NothingLeft { log_start } => second.push((probe.subject, log_start)),
+            }
+        }
+    }
+    if compared == Compared::LastOrFirstCommon {
+        asker.compare_first_common(second, &mut findings).await?;
+    }
+    Ok(findings)
+}
+
+/// Probes that one Fetch may ask.
+fn chunks(probes: &[Probe]) -> impl Iterator<Item = &[Probe]> {
+    let mut rest = probes;
+    std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let fits = |probe: &&Probe| {
+            bytes += probe.bytes;
+            bytes <= BYTES_MAX
+        };
+        let count = rest.iter().take(PARTITIONS_MAX).take_while(fits).count();
+        let (chunk, later) = rest.split_at(count.max(1).min(rest.len()));
+        rest = later;
+        (!chunk.is_empty()).then_some(chunk)
+    })
+}
+
+/// What comparing our last batch gave.
+enum First {
+    Found(Finding),
+    /// The source has nothing left of it, and its log starts here.
+    NothingLeft {
+        log_start: i64,
+    },
+}
+
+async fn first_verdict(probe: &Probe, ours: Bytes, probed: Probed, kept: LocalRecords) -> First {
+    match probed {
+        Probed::Refused(ErrorCode::OFFSET_OUT_OF_RANGE) => First::Found(Finding::OutOfRange),
+        Probed::Refused(code) => First::Found(Finding::Refused(code)),
+        Probed::LeftOut(text) => First::Found(Finding::NotYet(text)),
+        Probed::Batches {
+            bytes,
+            high_watermark,
+            ..
+        } if bytes.is_empty() => First::Found(no_records(probe, high_watermark)),
+        Probed::Batches {
+            bytes, log_start, ..
+        } => match judge(ours, bytes, kept).await {
+            Ok(Verdict::Same) => First::Found(Finding::Same),
+            Ok(Verdict::Different(d)) => First::Found(Finding::Different(d)),
+            Ok(Verdict::NothingLeft) => First::NothingLeft { log_start },
+            Err(text) => First::Found(Finding::NotYet(text)),
+        },
+    }
+}
+
+/// Only a later batch proves that records are gone. A broker also returns nothing, without an
+/// error, when a read from remote storage times out or exceeds its quota.
+fn no_records(probe: &Probe, high_watermark: i64) -> Finding {
+    let offset = probe.offset;
+    Finding::NotYet(if high_watermark <= offset {
+        format!(
+            "the source shows its log up to {high_watermark} only, ours was copied up to {offset}"
+        )
+    } else {
+        format!(
+            "the source returns no records at offset {offset}, so the logs cannot be compared \
+             yet; its remote storage may be slow"
+        )
+    })
+}
+
+/// Compares the batches of a response with the local log until one gives a verdict. Otherwise
+/// returns the offset at which to continue.
+fn common_verdict(
+    subject: &Subject,
+    mut offset: i64,
+    response: &Bytes,
+) -> Result<ControlFlow<Finding, i64>, String> {
+    let log = subject.local.log();
+    let kept = LocalRecords::of(&log.config());
+    for theirs in tarn_records::batches(response).map_while(Result::ok) {
+        let remote = theirs.header;
+        offset = offset.max(remote.base_offset).max(log.log_start_offset());
+        while offset < remote.next_offset().min(subject.agreed) {
+            let Some((ours, header)) = batch_from(log, offset)? else {
+                return Ok(Break(Finding::NothingInCommon));
+            };
+            if header.base_offset > remote.last_offset() {
+                if kept == LocalRecords::Complete && remote.record_count > 0 {
+                    return Ok(Break(Finding::Different(not_ours(&remote, &header))));
+                }
+                offset = header.base_offset;
+                break;
+            }
+            match compare(&ours, &response.slice_ref(theirs.bytes), kept)? {
+                Verdict::Same => return Ok(Break(Finding::Same)),
+                Verdict::Different(difference) => return Ok(Break(Finding::Different(difference))),
+                Verdict::NothingLeft => {
+                    offset = header.next_offset().clamp(offset + 1, remote.next_offset())
+                }
+            }
+        }
+    }
+    Ok(match offset < subject.agreed {
+        true => Continue(offset),
+        false => Break(Finding::NothingInCommon),
+    })
+}
+
+/// Asks one broker.
+struct Asker<'a> {
+    client: &'a SourceClient,
+    handle: &'a Handle,
+    subjects: &'a [Subject],
+}
+
+impl Asker<'_> {
+    /// Where the source has nothing left of our last batch: the first batch that it has, if we have
+    /// it too.
+    async fn compare_first_common(
+        &self,
+        second: Vec<(usize, i64)>,
+        findings: &mut [Finding],
+    ) -> Result<(), AskError> {
+        let probe = |(subject, log_start): (usize, i64)| Probe {
+            subject,
+            offset: log_start.max(self.subjects[subject].local.log().log_start_offset()),
+            bytes: GUESS_BYTES,
+        };
+        let mut probes: Vec<Probe> = second.into_iter().map(probe).collect();
+        for _ in 0..SEARCH_ROUNDS_MAX {
+            let mut next = Vec::new();
+            for chunk in chunks(&probes) {
+                for (probe, probed) in chunk.iter().zip(self.ask(chunk).await?) {
+                    match self.search(probe, probed).await? {
+                        Break(finding) => findings[probe.subject] = finding,
+                        Continue(offset) => next.push(Probe { offset, ..*probe }),
+                    }
+                }
+            }
+            probes = next;
+        }
+        Ok(())
+    }
+
+    async fn search(
+        &self,
+        probe: &Probe,
+        probed: Probed,
+    ) -> Result<ControlFlow<Finding, i64>, AskError> {
+        let (subject, offset) = (&self.subjects[probe.subject], probe.offset);
+        Ok(Break(match probed {
+            Probed::Refused(ErrorCode::OFFSET_OUT_OF_RANGE) => Finding::OutOfRange,
+            Probed::Refused(code) => Finding::Refused(code),
+            Probed::LeftOut(text) => Finding::NotYet(text),
+            Probed::Batches { bytes, .. } if holds_a_batch(&bytes) => {
+                let subject = std::slice::from_ref(subject);
+                return on_disk(subject, move |it| common_verdict(&it[0], offset, &bytes)).await;
+            }
+            Probed::Batches { high_watermark, .. } => no_records(probe, high_watermark),
+        }))
+    }
+
+    /// What the source has at these probes. What does not come whole among many is asked for alone.
+    async fn ask(&self, probes: &[Probe]) -> Result<Vec<Probed>, AskError> {
+        let mut answers = self.fetch(probes).await?;
+        if probes.len() == 1 {
+            return Ok(answers);
+        }
+        for (probe, answer) in probes.iter().zip(&mut answers) {
+            let is_short = matches!(answer, Probed::Batches { bytes, high_watermark, .. }
+                if *high_watermark > probe.offset && !holds_a_batch(bytes));
+            if is_short || matches!(answer, Probed::LeftOut(_)) {
+                // Larger than ours, or the whole response exceeds its limit or a quota.
+                let alone = self.fetch(std::slice::from_ref(probe)).await?;
+                if let Some(whole) = alone.into_iter().next() {
+                    *answer = whole;
+                }
+                if matches!(answer, Probed::LeftOut(_)) {
+                    break;
+                }
+            }
+        }
+        Ok(answers)
+    }
+
+    async fn fetch(&self, probes: &[Probe]) -> Result<Vec<Probed>, AskError> {
+        let subjects = self.subjects;
+        let all_have_ids = probes
+            .iter()
+            .all(|p| subjects[p.subject].topic_id.is_some());
+        let versions = self.handle.versions();
+        let by_id = all_have_ids && versions.common::<FetchRequest>(BY_ID).is_some();
+        let request = request(subjects, probes, by_id);
+        let wanted = if by_id { BY_ID } else { BY_NAME };
+        let response = self
+            .client
+            .note_broker(self.handle.call_within(&request, wanted).await)?;
+        let code = ErrorCode(response.error_code);
+        if code != ErrorCode::NONE {
+            let text = format!("the source refused Fetch: {}", code.name());
+            return Err(AskError::Source(SourceError::Other(text)));
+        }
+        let parts = parts(&response);
+        let probed = |probe: &Probe| {
+            let subject = &subjects[probe.subject];
+            let (topic, topic_id) = fetch_name(&subject.topic, subject.topic_id, by_id);
+            let key = (topic, topic_id, subject.partition);
+            parts.get(&key).map_or_else(
+                || Probed::LeftOut(why_left_out(response.throttle_time_ms)),
+                |data| Probed::of(data),
+            )
+        };
+        Ok(probes.iter().map(probed).collect())
+    }
+}
+
+impl Probed {
+    fn of(data: &PartitionData) -> Probed {
+        match ErrorCode(data.error_code) {
+            ErrorCode::NONE => Probed::Batches {
+                bytes: data
+                    .records
+                    .as_ref()
+                    .and_then(|r| r.as_bytes())
+                    .cloned()
+                    .unwrap_or_default(),
+                high_watermark: data.high_watermark,
+                log_start: data.log_start_offset.max(0),
+            },
+            code => Probed::Refused(code),
+        }
+    }
+}
+
+fn why_left_out(throttle_ms: i32) -> String {
+    let why = match NoValue::left_out(throttle_ms) {
+        NoValue::LeftOut(why) => why,
+        NoValue::Refused(code) => code.name().to_owned(),
+    };
+    format!("the comparison with the source waits: {why}")
+}
+
+/// The partitions of an answer by topic name (or empty), topic id (or zero), and partition.
+fn parts(response: &FetchResponse) -> HashMap<(Str, Uuid, i32), &PartitionData> {
+    let mut parts = HashMap::new();
+    for topic in &response.responses {
+        for data in &topic.partitions {
+            let key = (topic.topic.clone(), topic.topic_id, data.partition_index);
+            parts.insert(key, data);
+        }
+    }
+    parts
+}
+
+fn holds_a_batch(bytes: &Bytes) -> bool {
+    BatchHeader::parse(bytes).is_ok_and(|h| h.size() <= bytes.len())
+}
+
+fn request(subjects: &[Subject], probes: &[Probe], by_id: bool) -> FetchRequest {
+    let mut topics: Vec<FetchTopic> = Vec::new();
+    let mut bytes = 0i32;
+    for probe in probes {
+        let subject = &subjects[probe.subject];
+        let size = i32::try_from(probe.bytes).unwrap_or(i32::MAX);
+        bytes = bytes.saturating_add(size);
+        let partition = FetchPartition {
+            partition: subject.partition,
+            current_leader_epoch: subject.leader_epoch.0,
+            fetch_offset: probe.offset,
+            last_fetched_epoch: -1,
+            log_start_offset: -1,
+            partition_max_bytes: size,
+            ..Default::default()
+        };
+        let name = fetch_name(&subject.topic, subject.topic_id, by_id);
+        push_partition(&mut topics, name, partition);
+    }
+    FetchRequest {
+        replica_id: -1,
+        max_wait_ms: REMOTE_READ_WAIT_MS,
+        min_bytes: 0,
+        max_bytes: bytes,
+        session_epoch: -1,
+        topics,
+        ..Default::default()
+    }
+}
+
+async fn judge(ours: Bytes, theirs: Bytes, kept: LocalRecords) -> Result<Verdict, String> {
+    if theirs.starts_with(&ours) {
+        return Ok(Verdict::Same);
+    }
+    // What compaction rewrote is decompressed.
+    tokio::task::spawn_blocking(move || compare(&ours, &theirs, kept))
+        .await
+        .map_err(|e| e.to_string())?
+}
+
+/// Reads local logs on the pool for it.
+async fn on_disk<T: Send + 'static>(
+    subjects: &[Subject],
+    read: impl FnOnce(&[Subject]) -> Result<T, String> + Send + 'static,
+) -> Result<T, AskError> {
+    let subjects = subjects.to_vec();
+    let done = tokio::task::spawn_blocking(move || read(&subjects)).await;
+    done.map_err(|e| e.to_string())
+        .flatten()
+        .map_err(|text| AskError::Source(SourceError::Other(text)))
+}
+
+/// The last batch of a log that ends below `offset`.
+fn batch_below(log: &PartitionLog, offset: i64) -> Result<Option<BatchHeader>, String> {
+    let (start, limit) = (log.log_start_offset(), offset.min(log.log_end_offset()));
+    let mut back = 1i64;
+    loop {
+        let from = limit.saturating_sub(back).max(start);
+        let mut found = None;
+        let mut at = from;
+        while at < limit {
+            let Some(bytes) = read(log, at, SCAN_BYTES)? else {
+                break;
+            };
+            let before = at;
+            for batch in tarn_records::batches(&bytes) {
+                let Ok(batch) = batch else { break };
+                at = batch.header.next_offset();
+                if at > limit {
+                    break;
+                }
+                found = Some(batch.header);
+            }
+            if at <= before {
+                break;
+            }
+        }
+        if found.is_some() || from <= start {
+            return Ok(found);
+        }
+        // `limit` stands in a gap or in a batch that reaches beyond it.
+        back = back.saturating_mul(16);
+    }
+}
+
+/// The batch of a log that holds `offset`, or the first one after it.
+pub(crate) fn batch_from(
+    log: &PartitionLog,
+    offset: i64,
+) -> Result<Option<(Bytes, BatchHeader)>, String> {
+    let Some(bytes) = read(log, offset, 1)? else {
+        return Ok(None);
+    };
+    let header = BatchHeader::parse(&bytes).map_err(|e| e.to_string())?;
+    Ok(Some((
+        bytes.slice(..header.size().min(bytes.len())),
+        header,
+    )))
+}
+
+fn read(log: &PartitionLog, offset: i64, bytes: u64) -> Result<Option<Bytes>, String> {
+    let end = log.log_end_offset();
+    let slice = log
+        .read(offset, bytes, end, true)
+        .map_err(|e| e.to_string())?;
+    slice
+        .map(|s| s.read().map_err(|e| e.to_string()))
+        .transpose()
+}

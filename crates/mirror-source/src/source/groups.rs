@@ -1,0 +1,291 @@
+//! The groups of a source and their committed offsets. Every broker lists the groups that it
+//! coordinates and is asked for just those, so one that fails costs only its own groups.
+//!
+//! Nothing here says whether the source can be reached: a slow coordinator is no dead source.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+use tarn_client::{ClientError, Cluster, Handle, MetadataTopics, text_cut};
+use tarn_mirror_model::task::join_all;
+use tarn_types::{NodeId, TopicIdPartition};
+use tarn_wire::messages::list_groups_response::ListedGroup;
+use tarn_wire::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use tarn_wire::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+};
+use tarn_wire::messages::{ListGroupsRequest, OffsetFetchRequest};
+use tarn_wire::{ErrorCode, Str, VersionRange};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::{SourceClient, is_denial, source_error};
+use crate::seam::groups::{GroupOffset, GroupQuery, SourceGroup, SourceGroups};
+
+/// OffsetFetch of several groups, with topics by name.
+const BATCHED: VersionRange = VersionRange::new(8..=9);
+/// OffsetFetch of all topics of one group.
+const SINGLE: VersionRange = VersionRange::new(2..=7);
+/// Groups of one broker whose offsets are on their way at a time.
+const GROUPS_IN_FLIGHT_MAX: usize = 250;
+/// Groups in one OffsetFetch.
+const GROUPS_PER_REQUEST_MAX: usize = 50;
+/// Memory for the answers of one round.
+const ANSWER_BYTES_MAX: usize = 128 << 20;
+/// What a group or an offset takes of that beside its text.
+const ENTRY_BYTES: usize = 128;
+
+/// The answers so far.
+struct Answers {
+    found: SourceGroups,
+    bytes_left: usize,
+}
+
+impl Answers {
+    fn keep(&mut self, id: &Str, group: SourceGroup) {
+        let offsets = match &group {
+            SourceGroup::Offsets(all) => {
+                all.values().map(|it| ENTRY_BYTES + it.metadata.len()).sum()
+            }
+            // While its coordinator moves, two brokers list a group and one of them refuses it.
+            _ if self.found.groups.contains_key(id) => return,
+            _ => 0,
+        };
+        match self
+            .bytes_left
+            .checked_sub(ENTRY_BYTES + id.len() + offsets)
+        {
+            Some(left) => {
+                self.bytes_left = left;
+                self.found.groups.insert(id.detach(), group);
+            }
+            None => self.problem(format!(
+                "the groups of the source take more than {} MiB, so some are left out; narrow \
+                 mirror.groups.include, or spread the topics over several mirrors",
+                ANSWER_BYTES_MAX >> 20
+            )),
+        }
+    }
+
+    fn problem(&mut self, text: String) {
+        self.found.problems.insert(text);
+    }
+
+    /// Notes the groups that are not asked for, and gives the others.
+    fn listed(&mut self, groups: Vec<ListedGroup>, query: &GroupQuery) -> Vec<Str> {
+        let mut wanted = Vec::new();
+        for group in groups {
+            let id = group.group_id;
+            if !(query.selects)(&id) {
+                self.keep(&id, SourceGroup::NotSelected);
+            } else if group.group_type.eq_ignore_ascii_case("share") {
+                let why = "it is a share group, and this broker has no share groups";
+                self.keep(&id, SourceGroup::Skipped(why.to_owned()));
+            } else {
+                wanted.push(id);
+            }
+        }
+        wanted
+    }
+
+    fn fetched(&mut self, group: OffsetFetchResponseGroup, query: &GroupQuery) {
+        let (mut offsets, mut error) = (BTreeMap::new(), ErrorCode(group.error_code));
+        for topic in group.topics {
+            let Some(&topic_id) = query.topics.get(&topic.name) else {
+                continue;
+            };
+            for it in topic.partitions {
+                if it.error_code != 0 {
+                    error = ErrorCode(it.error_code);
+                } else if it.committed_offset >= 0 {
+                    let offset = GroupOffset {
+                        offset: it.committed_offset,
+                        leader_epoch: it.committed_leader_epoch.max(-1),
+                        metadata: it.metadata.as_ref().map(Str::detach).unwrap_or_default(),
+                    };
+                    offsets.insert(TopicIdPartition::new(topic_id, it.partition_index), offset);
+                }
+            }
+        }
+        if !offsets.is_empty() {
+            self.keep(&group.group_id, SourceGroup::Offsets(offsets));
+        }
+        let why = match error {
+            // The second: it was deleted since it was listed.
+            ErrorCode::NONE | ErrorCode::GROUP_ID_NOT_FOUND => return,
+            code if is_denial(code) => return self.keep(&group.group_id, SourceGroup::Denied),
+            code => {
+                let why = format!("the source answers OffsetFetch with {}", code.name());
+                self.problem(why.clone());
+                why
+            }
+        };
+        self.keep(&group.group_id, SourceGroup::Skipped(why));
+    }
+}
+
+/// Asks all brokers side by side, until the deadline.
+pub(super) async fn all(source: &SourceClient, query: GroupQuery) -> SourceGroups {
+    let answers = Mutex::new(Answers {
+        found: SourceGroups::default(),
+        bytes_left: ANSWER_BYTES_MAX,
+    });
+    match source.cluster() {
+        Ok(cluster) => ask_brokers(cluster, &query, &answers).await,
+        Err(error) => answers.lock().problem(error.to_string()),
+    }
+    answers.into_inner().found
+}
+
+async fn ask_brokers(cluster: &Cluster, query: &GroupQuery, answers: &Mutex<Answers>) {
+    let note = |what: &str, outcome: Option<Result<(), ClientError>>| {
+        let why = match outcome {
+            Some(Ok(())) => return,
+            Some(Err(error)) => source_error(&error).to_string(),
+            None => "no answer in time".to_owned(),
+        };
+        let text = format!("{what}: {}", text_cut(&why));
+        answers.lock().problem(text);
+    };
+    // One silent broker must leave time for those that are known already.
+    let share = query.deadline.saturating_duration_since(Instant::now()) / 2;
+    let named = timeout(share, cluster.metadata(&MetadataTopics::None)).await;
+    let named = named.ok().map(|answer| answer.map(drop));
+    note("the source did not name its brokers", named);
+    let note = &note;
+    let ask = |node: NodeId| async move {
+        let asked = timeout_at(query.deadline, ask_broker(cluster, node, query, answers)).await;
+        let what = format!("broker {node} of the source did not tell its groups");
+        note(&what, asked.ok());
+    };
+    let asked: Vec<_> = cluster.view().brokers.into_keys().map(ask).collect();
+    if join_all(asked).await.is_empty() {
+        let text = "no broker of the source is known";
+        answers.lock().problem(text.to_owned());
+    }
+    let probed = timeout_at(query.deadline, find_hidden(cluster, query, answers)).await;
+    note(
+        "the source did not respond for unlisted groups",
+        probed.ok(),
+    );
+}
+
+/// Any broker can be asked, because it checks permissions before it checks the coordinator.
+async fn find_hidden(
+    cluster: &Cluster,
+    query: &GroupQuery,
+    answers: &Mutex<Answers>,
+) -> Result<(), ClientError> {
+    let mut unlisted = query.expected.clone();
+    unlisted.retain(|id| !answers.lock().found.groups.contains_key(id));
+    for ids in unlisted.chunks(GROUPS_IN_FLIGHT_MAX) {
+        let handle = cluster.any().await?;
+        let asked: Vec<_> = ids.iter().map(|id| fetch_one(&handle, id)).collect();
+        for response in join_all(asked).await {
+            for group in response?
+                .iter()
+                .filter(|it| is_denial(ErrorCode(it.error_code)))
+            {
+                answers.lock().keep(&group.group_id, SourceGroup::Denied);
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn ask_broker(
+    cluster: &Cluster,
+    node: NodeId,
+    query: &GroupQuery,
+    answers: &Mutex<Answers>,
+) -> Result<(), ClientError> {
+    let handle = cluster.broker(node).await?;
+    let listed = handle.call(&ListGroupsRequest::default()).await?;
+    if listed.error_code != 0 {
+        let code = ErrorCode(listed.error_code).name();
+        let text = format!("broker {node} of the source answers ListGroups with {code}");
+        answers.lock().problem(text);
+    }
+    let wanted = answers.lock().listed(listed.groups, query);
+    let versions = handle.versions();
+    let is_batched = versions.common::<OffsetFetchRequest>(BATCHED).is_some();
+    for groups in wanted.chunks(GROUPS_IN_FLIGHT_MAX) {
+        let fetched = if is_batched {
+            let batches = groups.chunks(GROUPS_PER_REQUEST_MAX);
+            let asked: Vec<_> = batches.map(|ids| fetch_many(&handle, ids)).collect();
+            join_all(asked).await
+        } else {
+            let asked: Vec<_> = groups.iter().map(|id| fetch_one(&handle, id)).collect();
+            join_all(asked).await
+        };
+        for answer in fetched {
+            for group in answer? {
+                answers.lock().fetched(group, query);
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+    Ok(())
+}
+
+type Fetched = Result<Vec<OffsetFetchResponseGroup>, ClientError>;
+
+async fn fetch_many(handle: &Handle, ids: &[Str]) -> Fetched {
+    let group = |id: &Str| OffsetFetchRequestGroup {
+        group_id: id.clone(),
+        topics: None,
+        ..Default::default()
+    };
+    let request = OffsetFetchRequest {
+        groups: ids.iter().map(group).collect(),
+        ..Default::default()
+    };
+    Ok(handle.call_within(&request, BATCHED).await?.groups)
+}
+
+/// For sources before 3.0; gives the answer in the newer form.
+async fn fetch_one(handle: &Handle, id: &Str) -> Fetched {
+    let request = OffsetFetchRequest {
+        group_id: id.clone(),
+        topics: None,
+        ..Default::default()
+    };
+    let answer = handle.call_within(&request, SINGLE).await?;
+    let partition = |it: OffsetFetchResponsePartition| OffsetFetchResponsePartitions {
+        partition_index: it.partition_index,
+        committed_offset: it.committed_offset,
+        committed_leader_epoch: it.committed_leader_epoch,
+        metadata: it.metadata,
+        error_code: it.error_code,
+        ..Default::default()
+    };
+    let topic = |it: OffsetFetchResponseTopic| OffsetFetchResponseTopics {
+        name: it.name,
+        partitions: it.partitions.into_iter().map(partition).collect(),
+        ..Default::default()
+    };
+    Ok(vec![OffsetFetchResponseGroup {
+        group_id: id.clone(),
+        topics: answer.topics.into_iter().map(topic).collect(),
+        error_code: answer.error_code,
+        ..Default::default()
+    }])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_does_not_fit_is_left_out_and_told() {
+        let mut answers = Answers {
+            found: SourceGroups::default(),
+            bytes_left: 2 * (ENTRY_BYTES + 1),
+        };
+        for id in ["a", "a", "b", "c", "d"] {
+            answers.keep(&Str::from(id), SourceGroup::NotSelected);
+        }
+        let SourceGroups { groups, problems } = answers.found;
+        assert_eq!((groups.len(), problems.len()), (2, 1));
+    }
+}
