@@ -187,3 +187,33 @@ response_from_results!(
     IncrementalAlterConfigsResponse,
     incremental_alter_configs_response
 );
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn decode(mode: UpdateMode, entries: &[(&str, i8, Option<&str>)]) -> ConfigUpdate {
+        let entries = entries.iter();
+        let entries = entries.map(|&(key, op, value)| (key.into(), op, value.map(Str::from)));
+        ConfigUpdate::decode(ConfigResource::topic("t"), mode, entries)
+    }
+
+    #[test]
+    fn a_malformed_entry_fails_the_update_but_the_rest_is_still_authorized() {
+        for operation in [SET, APPEND, SUBTRACT, 4, -1] {
+            let entries = [("a", operation, None), ("b", DELETE, None)];
+            let update = decode(UpdateMode::Incremental, &entries);
+            let error = update.check_well_formed().unwrap_err();
+            assert_eq!(error.code, ErrorCode::INVALID_REQUEST);
+            assert!(error.message.ends_with("config a"), "{error}");
+            assert!(matches!(&update.ops[..], [op] if op.key == "b"));
+        }
+    }
+
+    #[test]
+    fn a_null_value_of_the_legacy_api_is_authorized_as_a_deletion_and_then_rejected() {
+        let update = decode(UpdateMode::Replace, &[("a", SET, None)]);
+        assert_eq!(update.ops[0].change, ConfigChange::Delete);
+        assert!(update.check_well_formed().is_err());
+    }
+}
