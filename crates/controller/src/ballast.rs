@@ -32,7 +32,8 @@ impl Ballast {
         options.write(true).create(true).truncate(false).mode(0o600);
         let file = options.open(&path);
         if let Err(error) = &file {
-            warn!(path = %path.display(), %error, "no space can be kept back for the metadata log");
+            warn!(path = %path.display(), %error, "cannot open the file that reserves disk space \
+                for the metadata log");
         }
         let file = file.ok();
         let len = file.as_ref().and_then(|f| f.metadata().ok());
@@ -47,12 +48,13 @@ impl Ballast {
         };
         let left = self.bytes.saturating_sub(STEP_BYTES);
         if let Err(error) = file.set_len(left) {
-            warn!(path = %self.path.display(), %error, "the space kept back cannot be used");
+            warn!(path = %self.path.display(), %error, "cannot release the disk space reserved for \
+                the metadata log");
             return false;
         }
         warn!(
             left,
-            "the disk is full: the metadata log uses the space kept back for it"
+            "the disk is full; the metadata log is using its reserved space"
         );
         self.bytes = left;
         true
@@ -74,7 +76,7 @@ impl Ballast {
             Err(error) => {
                 debug!(
                     path = %self.path.display(), %error,
-                    "no space is kept back for the metadata log"
+                    "cannot reserve disk space for the metadata log"
                 );
                 // Part of it may have been made.
                 if file.set_len(self.bytes).is_err() {

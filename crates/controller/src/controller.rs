@@ -96,7 +96,7 @@ impl Drop for EndGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.0.halt(&ControllerError::Halted(
-                "a decision panicked, see the log".into(),
+                "the controller thread panicked; see the server log".into(),
             ));
         }
         self.0.subscribers.close();
@@ -164,7 +164,11 @@ impl Controller {
                 event_loop.run(&queue);
             });
         spawned.map_err(|error| {
-            ControllerError::file("start the thread of", &settings.metadata_dir, error)
+            ControllerError::file(
+                "start the controller thread for",
+                &settings.metadata_dir,
+                error,
+            )
         })?;
         Ok(Self::new(settings, shared, commands))
     }

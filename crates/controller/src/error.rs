@@ -76,7 +76,7 @@ pub enum ControllerError {
     #[error("controller is shut down")]
     ShutDown,
     /// Another node leads the quorum, or none does yet.
-    #[error("this node does not lead the metadata quorum (epoch {epoch}, leader {leader})")]
+    #[error("this node is not the active controller (epoch {epoch}, leader {leader})")]
     NotLeader {
         /// Present epoch.
         epoch: i32,
@@ -85,8 +85,8 @@ pub enum ControllerError {
     },
     /// The queue of decisions that wait for a majority of the voters is full.
     #[error(
-        "{waiting} metadata changes wait for a majority of the controllers: look why the others \
-         do not follow"
+        "{waiting} metadata changes are waiting for a majority of the controllers; check that the \
+         other controllers are running and reachable"
     )]
     NoMajority {
         /// How many wait.
@@ -94,15 +94,15 @@ pub enum ControllerError {
     },
     /// The metadata quorum had no leader, or none that got anywhere, for too long.
     #[error(
-        "the metadata quorum did not decide within {waited_ms} ms: the change may have been made \
-         or not"
+        "the metadata quorum did not commit the change within {waited_ms} ms; it may or may not \
+         have been applied"
     )]
     Undecided {
         /// How long the caller waited.
         waited_ms: i64,
     },
     /// The active controller cannot write what this node decided.
-    #[error("the active controller refuses: {reason}")]
+    #[error("the active controller rejected the change: {reason}")]
     Refused {
         /// Kafka's code.
         code: ErrorCode,

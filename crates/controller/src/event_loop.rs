@@ -196,8 +196,8 @@ impl EventLoop {
         let replay_from = base.as_ref().map_or(0, |base| base.end.offset);
         if journal.start_offset() > replay_from {
             let reason = format!(
-                "the log starts at offset {}, but no usable snapshot reaches it: restore the \
-                 .checkpoint file",
+                "the log starts at offset {}, but no valid snapshot covers the earlier offsets; \
+                 restore the .checkpoint file",
                 journal.start_offset()
             );
             return Err(journal.bad(reason));
@@ -276,7 +276,7 @@ impl EventLoop {
     }
 
     fn halt(&self, error: &ControllerError) {
-        error!(%error, "the controller halts");
+        error!(%error, "the controller halted");
         self.shared.halt(error);
     }
 
@@ -430,7 +430,7 @@ impl EventLoop {
         tracing::info!(
             offset = end.offset,
             epoch = end.epoch,
-            "metadata snapshot taken"
+            "wrote a metadata snapshot"
         );
         self.bytes_since_snapshot = 0;
         self.records_since_snapshot = 0;
@@ -449,7 +449,7 @@ impl EventLoop {
         if self.snapshot_at.take_if(|at| *at <= now).is_some()
             && let Err(error) = self.take_snapshot()
         {
-            error!(%error, "no metadata snapshot could be taken");
+            error!(%error, "failed to write a metadata snapshot");
         }
         self.snapshot_at = match self.records_since_snapshot {
             0 => None,
@@ -466,7 +466,7 @@ impl EventLoop {
             // The log holds everything, so a failed snapshot is tried again later; meanwhile
             // nothing of the log is deleted.
             if let Err(error) = self.take_snapshot() {
-                error!(%error, "no metadata snapshot could be taken");
+                error!(%error, "failed to write a metadata snapshot");
             }
             self.bytes_since_snapshot = 0;
             self.records_since_snapshot = 0;
@@ -494,10 +494,10 @@ fn check_configuration(
     }
     let node_id = settings.node_id;
     let reason = match (configured.contains(settings.me()), settings.is_controller) {
-        (false, true) => format!("controller.quorum.voters does not name node {node_id}"),
+        (false, true) => format!("controller.quorum.voters does not include node {node_id}"),
         (true, false) => format!(
-            "controller.quorum.voters names node {node_id}, which is no controller: see \
-             process.roles"
+            "controller.quorum.voters includes node {node_id}, but its process.roles does not \
+             include `controller`"
         ),
         _ => {
             let is_new = journal.end_offset() == 0 && has_no_snapshot;
@@ -505,9 +505,10 @@ fn check_configuration(
             if !(is_new && configured.len() == 1 && names_others) {
                 return Ok(());
             }
-            "it is empty, and controller.quorum.voters names this node alone, while \
-             controller.quorum.bootstrap.servers names others: take controller.quorum.voters out \
-             of the configuration to join them, or the other key to begin a new cluster"
+            "the log is empty and controller.quorum.voters lists only this node, but \
+             controller.quorum.bootstrap.servers lists other nodes; remove \
+             controller.quorum.voters to join them, or remove controller.quorum.bootstrap.servers \
+             to start a new cluster"
                 .to_owned()
         }
     };
@@ -530,9 +531,9 @@ fn former_voters(
         return Ok(Voters::default());
     }
     if former.len() > 1 {
-        let reason = "it does not name the voters yet, and controller.quorum.voters is not set: \
-                      put that key back, and take it out only after kafka-features.sh upgrade \
-                      --feature kraft.version=1";
+        let reason = "the log does not contain the voter set yet and controller.quorum.voters is \
+            not set; restore that config, and remove it only after kafka-features.sh upgrade \
+            --feature kraft.version=1";
         return Err(journal.bad(reason.to_owned()));
     }
     Ok(Voters::Static(former))
@@ -567,7 +568,7 @@ fn start_at_snapshot(journal: &mut Journal, end: LogEnd) -> Result<(), Controlle
     warn!(
         log_end = ?log.end(),
         snapshot_end = ?end,
-        "the metadata log ends before its snapshot does, starting it there"
+        "the metadata log ends before its snapshot; restarting the log at the snapshot's end offset"
     );
     journal.start_at(end)
 }
@@ -586,7 +587,7 @@ fn stored_election(
         Ok(Some(stored)) => Ok(stored),
         Ok(None) if begun => {
             let reason = format!(
-                "the election state is missing although the log has begun: {}",
+                "the election state is missing, but the metadata log is not empty: {}",
                 remedy()
             );
             let path = file.path().to_owned();

@@ -269,7 +269,7 @@ impl Journal {
             }
             if base != self.end_offset() {
                 return Err(self.bad(format!(
-                    "a batch of offset {base} came for offset {}",
+                    "received a batch at offset {base}, expected offset {}",
                     self.end_offset()
                 )));
             }
@@ -341,7 +341,7 @@ impl Journal {
         let reached = self.log.truncate_to(end)?;
         if reached != end {
             return Err(self.bad(format!(
-                "it was to be cut at offset {end}, but the batch there begins at {reached}"
+                "cannot truncate to offset {end}: the batch that contains it starts at {reached}"
             )));
         }
         Ok(())
@@ -391,7 +391,7 @@ impl Journal {
         while from < to {
             let Some(slice) = self.log.read(from, READ_BYTES, to, true)? else {
                 return Err(self.bad(format!(
-                    "nothing can be read at offset {from}, although the log ends at {to}"
+                    "no records at offset {from}, but the log end offset is {to}"
                 )));
             };
             let bytes = slice.read()?;
@@ -406,8 +406,7 @@ impl Journal {
                 }
                 if view.header.base_offset > from {
                     return Err(self.bad(format!(
-                        "offsets {from} to {} are missing: restore the segment that held them from \
-                         a copy",
+                        "offsets {from} to {} are missing; restore their segment from a backup",
                         view.header.base_offset - 1
                     )));
                 }

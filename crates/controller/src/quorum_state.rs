@@ -40,7 +40,9 @@ impl QuorumStateFile {
         match fs::metadata(&self.path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(ControllerError::file("read", &self.path, error)),
-            Ok(metadata) if metadata.len() > SIZE_MAX => return Err(self.bad("it is too large")),
+            Ok(metadata) if metadata.len() > SIZE_MAX => {
+                return Err(self.bad("the file is too large"));
+            }
             Ok(_) => {}
         }
         let text = fs::read(&self.path)
@@ -73,26 +75,27 @@ impl QuorumStateFile {
                 .and_then(Value::as_i64)
                 .and_then(|n| i32::try_from(n).ok())
         };
-        let required =
-            |name: &str| number(name).ok_or_else(|| self.bad(&format!("it has no usable {name}")));
+        let required = |name: &str| {
+            number(name).ok_or_else(|| self.bad(&format!("{name} is missing or invalid")))
+        };
         let version = required("data_version")?;
         if !(0..=1).contains(&version) {
-            return Err(self.bad(&format!("data version {version} is not known")));
+            return Err(self.bad(&format!("unknown data version {version}")));
         }
         let node = |id: i32| NodeId(id).known();
         let epoch = required("leaderEpoch")?;
         if epoch < 0 {
-            return Err(self.bad("its epoch is negative"));
+            return Err(self.bad("the epoch is negative"));
         }
         let directory = match value.get("votedDirectoryId").and_then(Value::as_str) {
             Some(text) => {
                 let id: Uuid = text
                     .parse()
-                    .map_err(|_| self.bad("its votedDirectoryId is no id"))?;
+                    .map_err(|_| self.bad("votedDirectoryId is not a valid id"))?;
                 (!id.is_zero()).then_some(DirectoryId(id.0))
             }
             None if version == 0 => None,
-            None => return Err(self.bad("it has no usable votedDirectoryId")),
+            None => return Err(self.bad("votedDirectoryId is missing or invalid")),
         };
         Ok(Some(Election {
             epoch,
@@ -140,7 +143,7 @@ impl QuorumStateFile {
     /// own vote, and a new epoch is above it.
     pub(crate) fn remedy(epoch: i32, me: NodeId) -> String {
         format!(
-            "restore it from a copy, or, if this node is the only voter, write \
+            "restore the file from a backup or, if this node is the only voter, write \
              {{\"leaderId\":-1,\"leaderEpoch\":{epoch},\"votedId\":-1,\
              \"currentVoters\":[{{\"voterId\":{me}}}],\"data_version\":0}} into it"
         )
@@ -149,7 +152,7 @@ impl QuorumStateFile {
     fn bad(&self, what: &str) -> ControllerError {
         ControllerError::BadFile {
             path: self.path.clone(),
-            reason: format!("the election state cannot be used: {what}"),
+            reason: format!("invalid election state: {what}"),
         }
     }
 }

@@ -40,10 +40,10 @@ pub enum RecoveryError {
     #[error("this node has no cluster metadata")]
     Empty,
     /// Probably a typing error.
-    #[error("--lost names {0}, which is not another node of this cluster")]
+    #[error("--lost lists {0}, which is not another node of this cluster")]
     UnknownNode(NodeId),
     /// An election works, and loses nothing.
-    #[error("a majority of the voters is not lost, so no recovery is needed: start them")]
+    #[error("a majority of the voters remains, so no recovery is needed; start those voters")]
     HasMajority,
 }
 

@@ -68,7 +68,7 @@ pub(crate) fn load_newest(log_dir: &Path) -> Result<Option<Snapshot>, Controller
             Err(error) => {
                 warn!(
                     path = %path.display(), %error,
-                    "metadata snapshot cannot be used, trying an older one"
+                    "invalid metadata snapshot; trying an older one"
                 );
                 first_error.get_or_insert(error);
             }
@@ -270,7 +270,7 @@ fn parse_name(name: &str) -> Option<LogEnd> {
 pub(crate) fn load(end: LogEnd, path: &Path) -> Result<Snapshot, ControllerError> {
     let bad = |reason: String| ControllerError::BadFile {
         path: path.to_owned(),
-        reason: format!("snapshot cannot be used: {reason}"),
+        reason: format!("invalid snapshot: {reason}"),
     };
     let content =
         Bytes::from(fs::read(path).map_err(|error| ControllerError::file("read", path, error))?);
@@ -300,7 +300,7 @@ pub(crate) fn load(end: LogEnd, path: &Path) -> Result<Snapshot, ControllerError
     let whole = controls.first() == Some(&ControlType::SnapshotHeader)
         && controls.last() == Some(&ControlType::SnapshotFooter);
     if !whole || replay.in_transaction() {
-        return Err(bad("it has no header or no footer".to_owned()));
+        return Err(bad("the header or footer is missing".to_owned()));
     }
     Ok(Snapshot {
         end,

@@ -85,7 +85,7 @@ impl SyncedEnd {
                 Err(error) if is_full(&error) => {
                     warn!(
                         path = %this.path.display(), %error,
-                        "the synced end of the metadata log cannot be kept"
+                        "cannot save the synced offset of the metadata log: the disk is full"
                     )
                 }
                 synced => {

@@ -30,8 +30,8 @@ pub(crate) fn refuse_damage(dir: &Path, synced: Synced) -> Result<(), Controller
             return Ok(());
         }
         let reason = format!(
-            "the metadata log is missing, although everything below offset {synced_end} was on \
-             disk: restore its segments from a copy"
+            "the metadata log is missing, but it was synced to disk up to offset {synced_end}; \
+             restore its segments from a backup"
         );
         let path = dir.to_owned();
         return Err(ControllerError::BadFile { path, reason });
@@ -40,9 +40,10 @@ pub(crate) fn refuse_damage(dir: &Path, synced: Synced) -> Result<(), Controller
     let (broken_at, next_offset) = whole_prefix(&bytes, base_offset);
     if next_offset < synced_end {
         let reason = format!(
-            "damaged at byte {broken_at} (after offset {}), although everything below offset \
-             {synced_end} was on disk, so this is no torn write and nothing is cut: restore the \
-             file from a copy, or, to give up what follows, remove the file {} beside it",
+            "corrupt at byte {broken_at} (after offset {}). The log was synced up to offset \
+             {synced_end}, so this is not a torn write and nothing was truncated. Restore the file \
+             from a backup or, to discard the records after that byte, remove the file {} in the \
+             same directory",
             next_offset - 1,
             crate::synced_end::FILE
         );
@@ -55,9 +56,9 @@ pub(crate) fn refuse_damage(dir: &Path, synced: Synced) -> Result<(), Controller
         return Ok(());
     };
     let reason = format!(
-        "damaged at byte {broken_at} (after offset {}), with whole batches from byte {whole_at} \
-         on, so this is no torn write and nothing is cut: restore the file from a copy, or cut it \
-         at byte {broken_at} to give up what follows",
+        "corrupt at byte {broken_at} (after offset {}). Valid batches follow from byte {whole_at}, \
+         so this is not a torn write and nothing was truncated. Restore the file from a backup or, \
+         to discard the later records, truncate it to {broken_at} bytes",
         next_offset - 1
     );
     Err(ControllerError::BadFile { path, reason })

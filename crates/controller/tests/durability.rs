@@ -230,7 +230,7 @@ async fn damage_below_the_synced_end_is_refused_by_name_and_nothing_is_cut() {
         let refused = Controller::start(settings(dir.path())).await;
         let error = refused.expect_err("refused").to_string();
         assert!(
-            error.contains(".log") && error.contains("was on disk"),
+            error.contains(".log") && error.contains("was synced"),
             "{error}"
         );
         assert_eq!(fs::read(&segment).unwrap(), damaged, "nothing was cut");
@@ -514,7 +514,7 @@ async fn damage_before_acknowledged_decisions_is_refused_by_name_and_nothing_is_
             .map(|c| c.image().topics().len());
         let error = error.expect_err(&format!("byte {at}")).to_string();
         assert!(
-            error.contains("damaged at byte") && error.contains(".log"),
+            error.contains("corrupt at byte") && error.contains(".log"),
             "{error}"
         );
         assert_eq!(fs::read(&segment).unwrap(), damaged, "nothing was cut");

@@ -234,7 +234,7 @@ impl ReplicaManager {
             }
             error!(
                 dir = %dir.path().display(), %reason,
-                "the log directory is offline, its partitions cannot be used"
+                "the log directory is offline; its partitions are unavailable"
             );
             for partition in self.hosted.online() {
                 if partition.log().dir().starts_with(dir.path()) {
@@ -312,7 +312,7 @@ impl ReplicaManager {
                     first_error.get_or_insert(ReplicaError::Log(error));
                 }
                 Err(error) => {
-                    error!(%error, "closing a log directory stopped");
+                    error!(%error, "the task that closes a log directory failed");
                 }
             }
         }

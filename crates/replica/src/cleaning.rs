@@ -78,7 +78,7 @@ impl ReplicaManager {
             failed = match pass.await {
                 Ok(failed) => failed,
                 Err(error) => {
-                    error!(%error, "the log cleaner stopped, it begins again");
+                    error!(%error, "the log cleaner failed; restarting it");
                     Failed::new()
                 }
             };
@@ -220,7 +220,7 @@ fn note_failure(failed: &mut Failed, partition: &Partition, error: &LogError) {
         topic = %partition.topic(),
         partition = partition.index(),
         %error,
-        "the log cannot be cleaned, it is tried again in an hour"
+        "failed to clean the log; retrying in an hour"
     );
     failed.insert(
         (partition.topic().clone(), partition.index()),

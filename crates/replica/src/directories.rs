@@ -116,13 +116,16 @@ impl Directories {
                 ([one], _) => Ok(one),
                 ([], Some(gone)) => missing(
                     PathBuf::from(folder),
-                    format!("it may be in log directory {gone}, which is not there: mount it"),
+                    format!(
+                        "the partition may be in log directory {gone}, which is missing; mount it"
+                    ),
                 ),
                 ([], None) => self.least_loaded(),
                 (several, _) => missing(
                     PathBuf::from(folder),
                     format!(
-                        "it is in several log directories ({}): move all but one away",
+                        "the partition exists in several log directories ({}); move all but one \
+                         copy out of them",
                         paths(several)
                     ),
                 ),
@@ -136,8 +139,8 @@ impl Directories {
             return missing(
                 PathBuf::from(folder),
                 format!(
-                    "it is in log directory {assigned}, which is not there: mount it and name it \
-                     in log.dirs, or delete the topic to give up what it held"
+                    "the partition is in log directory {assigned}, which is missing; mount it and \
+                     add it to log.dirs, or delete the topic to discard its data"
                 ),
             );
         };
@@ -145,7 +148,8 @@ impl Directories {
             return Ok(dir);
         }
         let reason = format!(
-            "it should be here, but is in {}: move it back while the broker is down",
+            "the partition belongs at this path, but was found in {}; stop the broker and move it \
+             back",
             paths(&holders)
         );
         missing(dir.path().join(folder), reason)
@@ -161,7 +165,7 @@ impl Directories {
             .or(self.dirs.first())
             .ok_or_else(|| LogError::Missing {
                 path: PathBuf::new(),
-                reason: "log.dirs names no usable directory".to_owned(),
+                reason: "log.dirs has no usable directory".to_owned(),
             })
     }
 }
@@ -268,8 +272,8 @@ fn choose_directory(
         _ => {
             error!(
                 topic = %topic.name, partition = index, right,
-                "the partition lies in several log directories; used is the one that the metadata \
-                 names, if any"
+                "the partition exists in several log directories; only the one assigned in the \
+                 metadata is used"
             );
             None
         }

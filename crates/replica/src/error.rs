@@ -17,10 +17,10 @@ pub enum ReplicaError {
         partition: i32,
     },
     /// No topic has this id.
-    #[error("no topic has the id {0}")]
+    #[error("topic id {0} does not exist")]
     UnknownTopicId(tarn_wire::Uuid),
     /// The partition exists but this broker does not lead it (or has not opened it yet).
-    #[error("this broker does not lead partition {partition} of {topic}, refresh metadata")]
+    #[error("this broker is not the leader of partition {partition} of {topic}; refresh metadata")]
     NotLeader {
         /// Topic name.
         topic: Str,
@@ -28,7 +28,7 @@ pub enum ReplicaError {
         partition: i32,
     },
     /// The caller's leader epoch is older than the partition's.
-    #[error("leader epoch {given} is older than {current}, refresh metadata")]
+    #[error("leader epoch {given} is older than the current epoch {current}; refresh metadata")]
     FencedEpoch {
         /// Epoch of the caller.
         given: LeaderEpoch,
@@ -36,7 +36,7 @@ pub enum ReplicaError {
         current: LeaderEpoch,
     },
     /// The caller's leader epoch is newer than the partition's.
-    #[error("leader epoch {given} is not known here yet, the partition has {current}")]
+    #[error("leader epoch {given} is newer than this broker's current epoch {current}")]
     UnknownEpoch {
         /// Epoch of the caller.
         given: LeaderEpoch,
@@ -46,8 +46,8 @@ pub enum ReplicaError {
     /// The log already holds batches of a higher epoch than the partition leads with; an append
     /// would make epochs go backwards.
     #[error(
-        "the log of {topic}-{partition} holds epoch {latest}, above leader epoch {current}: wait \
-         for the epoch to be raised"
+        "the log of {topic}-{partition} contains epoch {latest}, which is above leader epoch \
+         {current}; retry after the leader epoch is bumped"
     )]
     EpochBehindLog {
         /// Topic name.
@@ -70,7 +70,7 @@ pub enum ReplicaError {
         state: Str,
     },
     /// A mirror append or cut on a partition that is not being mirrored.
-    #[error("partition {partition} of {topic} takes no mirrored records ({state})")]
+    #[error("partition {partition} of {topic} is not accepting mirrored records ({state})")]
     NotMirroring {
         /// Topic name.
         topic: Str,
@@ -104,7 +104,10 @@ pub enum ReplicaError {
     #[error("{0}")]
     Policy(String),
     /// The offset cannot be used.
-    #[error("offset {offset} is out of range, the log holds {log_start} to {high_watermark}")]
+    #[error(
+        "offset {offset} is out of range: the log start offset is {log_start} and the high \
+         watermark is {high_watermark}"
+    )]
     OffsetOutOfRange {
         /// Offset asked for.
         offset: i64,
@@ -114,7 +117,7 @@ pub enum ReplicaError {
         high_watermark: i64,
     },
     /// Fewer in-sync replicas than `min.insync.replicas`.
-    #[error("{in_sync} replicas are in sync, {needed} are needed")]
+    #[error("the ISR has {in_sync} replicas, but {needed} are required (min.insync.replicas)")]
     NotEnoughReplicas {
         /// In-sync replicas.
         in_sync: usize,
@@ -122,7 +125,10 @@ pub enum ReplicaError {
         needed: usize,
     },
     /// The append is in the log, but by now fewer replicas than `min.insync.replicas` are in sync.
-    #[error("the records are stored, but only {in_sync} replicas are in sync, {needed} are needed")]
+    #[error(
+        "the records were appended, but the ISR has only {in_sync} replicas and {needed} are \
+         required (min.insync.replicas)"
+    )]
     NotEnoughReplicasAfterAppend {
         /// In-sync replicas.
         in_sync: usize,
@@ -130,7 +136,9 @@ pub enum ReplicaError {
         needed: usize,
     },
     /// A broker fetches as a replica that it is not, or under an older registration.
-    #[error("broker {broker} has no replica of {topic}-{partition}, or was registered anew")]
+    #[error(
+        "broker {broker} is not a replica of {topic}-{partition}, or its broker epoch is stale"
+    )]
     NotReplica {
         /// Topic name.
         topic: Str,
@@ -140,7 +148,7 @@ pub enum ReplicaError {
         broker: NodeId,
     },
     /// This broker does not follow the partition in that leader epoch any more.
-    #[error("this broker does not follow {topic}-{partition} in leader epoch {epoch} any more")]
+    #[error("this broker is no longer a follower of {topic}-{partition} in leader epoch {epoch}")]
     NotFollower {
         /// Topic name.
         topic: Str,
@@ -150,7 +158,9 @@ pub enum ReplicaError {
         epoch: LeaderEpoch,
     },
     /// A new leader does not know yet up to where the records are visible.
-    #[error("the end of {topic}-{partition} is not known yet, its leader is new")]
+    #[error(
+        "the high watermark of {topic}-{partition} is not known yet after a leader change; retry"
+    )]
     EndUnknown {
         /// Topic name.
         topic: Str,
@@ -161,7 +171,7 @@ pub enum ReplicaError {
     #[error("acks must be -1, 0 or 1, not {0}")]
     InvalidAcks(i16),
     /// Durability was not reached in time; it may still be.
-    #[error("the records did not become durable in time")]
+    #[error("timed out waiting for the records to become durable")]
     Timeout,
     /// The partition's log directory is offline, or its log could not be opened.
     #[error("partition {partition} of {topic} is offline: {reason}")]

@@ -192,15 +192,15 @@ fn answer(proposal: &IsrProposal, answer: Option<Result<(), IsrError>>) -> Answe
     let isr: Vec<i32> = isr.iter().map(|(id, _)| id.0).collect();
     match answer {
         Some(Ok(())) => {
-            info!(%topic_id, partition, ?isr, "the in-sync replicas change");
+            info!(%topic_id, partition, ?isr, "ISR updated");
             Answer::Accepted
         }
         Some(Err(IsrError::Refused(why))) => {
-            debug!(%topic_id, partition, ?isr, %why, "a change of the ISR was refused");
+            debug!(%topic_id, partition, ?isr, %why, "ISR change rejected");
             Answer::Refused
         }
         Some(Err(IsrError::Unknown(why))) => {
-            debug!(%topic_id, partition, ?isr, %why, "a change of the ISR may be lost");
+            debug!(%topic_id, partition, ?isr, %why, "the outcome of an ISR change is unknown");
             Answer::Unknown
         }
         None => Answer::Unknown,

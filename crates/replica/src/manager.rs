@@ -609,7 +609,7 @@ impl ReplicaManager {
                 {
                     warn!(
                         jobs = jobs.len(),
-                        "logs are not deleted yet, their disk does not answer"
+                        "log deletion is delayed because a disk is not responding"
                     );
                     return jobs.detach_all();
                 }
@@ -666,7 +666,7 @@ impl ReplicaManager {
     fn host(&self, done: Option<Result<Vec<Opened>, tokio::task::JoinError>>) {
         let opened = match done {
             Some(Ok(opened)) => opened,
-            Some(Err(error)) => return error!(%error, "opening logs stopped"),
+            Some(Err(error)) => return error!(%error, "the task that opens logs failed"),
             None => return,
         };
         for (job, log) in opened {
@@ -682,7 +682,7 @@ impl ReplicaManager {
                 Err(error) => {
                     error!(
                         topic = %job.topic, partition = job.index, %error,
-                        "the log cannot be opened, the partition is offline"
+                        "failed to open the log; the partition is offline"
                     );
                     let reason = Arc::from(error.to_string());
                     let is_damaged =
@@ -716,16 +716,14 @@ async fn open_dirs(paths: Vec<PathBuf>) -> Result<Vec<Arc<LogDir>>, ReplicaError
         }
         match (dirs.is_empty(), last_error) {
             (true, Some(error)) => Err(ReplicaError::Log(error)),
-            (true, None) => Err(ReplicaError::Policy(
-                "log.dirs names no directory".to_owned(),
-            )),
+            (true, None) => Err(ReplicaError::Policy("log.dirs is empty".to_owned())),
             (false, _) => Ok(dirs),
         }
     });
     match opened.await {
         Ok(result) => result,
         Err(error) => Err(ReplicaError::Policy(format!(
-            "opening the log directories stopped: {error}"
+            "failed to open the log directories: {error}"
         ))),
     }
 }

@@ -205,7 +205,7 @@ impl Partition {
         let log = self.log();
         if !log.config().delete {
             return Err(ReplicaError::Policy(format!(
-                "records of {}-{} cannot be deleted: its cleanup.policy has no delete",
+                "cannot delete records of {}-{}: its cleanup.policy does not include delete",
                 self.topic(),
                 self.index()
             )));

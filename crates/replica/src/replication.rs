@@ -201,14 +201,14 @@ impl Followers {
         }
         match ended.outcome {
             Outcome::Panicked => {
-                error!(
-                    broker = broker.0,
-                    "a fetcher of followed partitions panicked"
-                );
+                error!(broker = broker.0, "a replica fetcher panicked");
             }
             Outcome::Ended(end) => match end.error {
                 None => return,
-                Some(error) if end.answered => warn!(broker = broker.0, "no more answers: {error}"),
+                Some(error) if end.answered => warn!(
+                    broker = broker.0,
+                    "the leader stopped responding to replica fetches: {error}"
+                ),
                 Some(FetcherError::Client(
                     error @ (ClientError::Tls { .. } | ClientError::Login { .. }),
                 )) if self
@@ -216,9 +216,9 @@ impl Followers {
                     .is_none_or(|at| at.elapsed() > REFUSAL_TOLD_EVERY) =>
                 {
                     self.refusal_told_at = Some(Instant::now());
-                    warn!(broker = broker.0, "cannot replicate, trying on: {error}");
+                    warn!(broker = broker.0, "replica fetch failed; retrying: {error}");
                 }
-                Some(error) => debug!(broker = broker.0, "no answer: {error}"),
+                Some(error) => debug!(broker = broker.0, "no response to a replica fetch: {error}"),
             },
         }
         let max = self.policy.config.backoff;

@@ -80,7 +80,7 @@ impl ReplicaManager {
                 let (manager, dir) = (self.clone(), dir.clone());
                 let repaired = tokio::task::spawn_blocking(move || manager.repair(&dir));
                 if let Err(error) = repaired.await {
-                    error!(%error, "rebuilding indexes stopped");
+                    error!(%error, "the task that rebuilds indexes failed");
                 }
             }
             if gave_back.elapsed() >= GIVE_BACK {
@@ -120,7 +120,7 @@ impl ReplicaManager {
         let partitions = self.in_dir(dir);
         let path = dir.path().display().to_string();
         let (total, mut told) = (partitions.len(), Instant::now());
-        debug!(dir = path, partitions = total, "scrub begins");
+        debug!(dir = path, partitions = total, "log scrub started");
         let mut pass = Pass::default();
         for (done, partition) in partitions.into_iter().enumerate() {
             self.scrub_partition(dir, &partition, &mut pass).await;
@@ -131,7 +131,7 @@ impl ReplicaManager {
                     partitions = done + 1,
                     of = total,
                     bytes = pass.bytes,
-                    "scrub goes on"
+                    "log scrub in progress"
                 );
             }
         }
@@ -140,7 +140,7 @@ impl ReplicaManager {
             partitions = total,
             bytes = pass.bytes,
             damaged = pass.damaged,
-            "scrub is through"
+            "log scrub finished"
         );
     }
 
@@ -166,8 +166,10 @@ impl ReplicaManager {
                 tokio::task::spawn_blocking(move || log.scrub(from, STEP_BYTES_MAX.min(rate)));
             let step = match step.await {
                 Ok(Ok(step)) => step,
-                Ok(Err(error)) => return debug!(?partition, %error, "not scrubbed"),
-                Err(error) => return error!(%error, "the scrub stopped"),
+                Ok(Err(error)) => {
+                    return debug!(?partition, %error, "skipped scrubbing the partition");
+                }
+                Err(error) => return error!(%error, "the log scrub task failed"),
             };
             limiter.set_rate(rate as f64);
             let pause = limiter.record(step.bytes, Instant::now());
@@ -188,8 +190,8 @@ impl Pass {
             error!(
                 topic = %partition.topic(), partition = partition.index(), offset = damage.offset,
                 file = %damage.file.display(), position = damage.position, reason = damage.reason,
-                "the scrub found records that are not what was written: the replica is rebuilt if \
-                 another one is in sync; otherwise restore them from another copy"
+                "the log scrub found corrupt records; the replica will be rebuilt if another \
+                 replica is in sync, otherwise restore it from a backup"
             );
         }
         step.next_offset

@@ -264,7 +264,7 @@ impl<'a> Lookup<'a> {
             match def.parse(&text) {
                 Ok(value) => return Some(value),
                 Err(error) => {
-                    warn!(topic = self.topic, %error, "a stored configuration value is ignored")
+                    warn!(topic = self.topic, %error, "ignoring an invalid stored config value")
                 }
             }
         }

@@ -125,12 +125,14 @@ impl ReplicaManager {
         }
         warn!(
             partitions = placed.len(),
-            "the log directory of these partitions is gone, they are copied anew from their leaders"
+            "the log directory of these partitions is missing; replicating them again from their \
+             leaders"
         );
         // They are opened once the metadata says so.
         let noted = tokio::time::timeout(PLACE_WAIT_MAX, writer.place(placed)).await;
         if let Ok(Err(error)) = noted {
-            warn!(%error, "their new log directories could not be noted yet");
+            warn!(%error, "cannot record the new log directories of these partitions in the \
+                metadata yet");
         }
     }
 
@@ -155,13 +157,13 @@ impl ReplicaManager {
                         Ok(to) => {
                             warn!(
                                 from = %stray.path.display(), to = %to.display(),
-                                "a partition that is not in the metadata was set aside"
+                                "set aside a stray partition that is not in the metadata"
                             )
                         }
                         Err(error) => {
                             warn!(
                                 path = %stray.path.display(), %error,
-                                "a partition that is not in the metadata could not be set aside"
+                                "failed to set aside a stray partition that is not in the metadata"
                             )
                         }
                     }
@@ -171,13 +173,13 @@ impl ReplicaManager {
                 {
                     warn!(
                         dir = %dir.path().display(), %error,
-                        "checkpoint lines of partitions that are not in the metadata stay for now"
+                        "failed to remove the checkpoint entries of stray partitions"
                     );
                 }
             }
         };
         if let Err(error) = tokio::task::spawn_blocking(work).await {
-            error!(%error, "looking for unknown partitions stopped");
+            error!(%error, "the task that scans for stray partitions failed");
         }
     }
 }
@@ -214,7 +216,7 @@ pub(crate) fn set_damaged_aside(dir: &LogDir, topic: &str, partition: i32) -> Re
     let to: PathBuf = dir.set_aside(&damaged)?;
     warn!(
         from = %damaged.path.display(), to = %to.display(),
-        "a damaged partition was set aside, it is copied anew from its leader"
+        "set aside a corrupt partition; replicating it again from its leader"
     );
     Ok(())
 }

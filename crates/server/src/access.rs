@@ -163,5 +163,5 @@ pub(crate) fn cluster_operations(rights: &Rights, asked: bool) -> i32 {
 /// The text of a refusal. It has no name in it, so that it costs no more than the request did.
 fn lacks(operation: Operation, resource: Resource<'_>) -> Option<Str> {
     let kind = resource.kind;
-    Some(format!("not allowed: this needs {operation} on the {kind}").into())
+    Some(format!("not authorized: this needs {operation} on the {kind}").into())
 }

@@ -35,7 +35,7 @@ pub(crate) struct Decompression {
 
 /// The server stops, or a job died.
 #[derive(Debug, thiserror::Error)]
-#[error("reading of compressed records was stopped")]
+#[error("decompression of the records was interrupted")]
 pub(crate) struct Stopped;
 
 impl Decompression {

@@ -45,25 +45,25 @@ pub(crate) enum Answer {
 /// Why a request gets no answer; the connection is closed, as Kafka does.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Refusal {
-    #[error("bad request header: {0}")]
+    #[error("invalid request header: {0}")]
     Header(WireError),
     #[error("{key} version {version} is not supported")]
     Unsupported { key: ApiKey, version: i16 },
     #[error(
-        "the lists of {key} version {version} have more than {max} elements (request.max.elements)"
+        "the arrays in {key} version {version} have more than {max} elements (request.max.elements)"
     )]
     Elements {
         key: ApiKey,
         version: i16,
         max: usize,
     },
-    #[error("bad body of {key} version {version}: {error}")]
+    #[error("invalid request body for {key} version {version}: {error}")]
     Body {
         key: ApiKey,
         version: i16,
         error: WireError,
     },
-    #[error("the answer of {key} version {version} could not be encoded: {error}")]
+    #[error("failed to encode the response to {key} version {version}: {error}")]
     Encode {
         key: ApiKey,
         version: i16,

@@ -34,7 +34,7 @@ pub enum StartError {
         reason: String,
     },
     /// Another process holds a log directory.
-    #[error("log directory {} is locked by another process; stop it, or give this one another \
+    #[error("log directory {} is locked by another process; stop that process or change \
         `log.dirs`", path.display())]
     Locked {
         /// The directory.
@@ -49,7 +49,7 @@ pub enum StartError {
         reason: String,
     },
     /// Data that cannot be recovered without losing something.
-    #[error("{what} is damaged: {reason}")]
+    #[error("{what} is corrupt: {reason}")]
     Corrupt {
         /// File or directory.
         what: String,

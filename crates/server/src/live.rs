@@ -82,7 +82,7 @@ impl Live {
 /// Value of an integer key: set for this broker at run time, for all brokers, in the file, or its
 /// default.
 pub(crate) fn number(config: &Config, image: &Image, key: Key<i64>) -> i64 {
-    debug_assert!(key.is_live(), "{} holds until the next start", key.name());
+    debug_assert!(key.is_live(), "{} is not a dynamic config", key.name());
     let set = set_at_run_time(config, image, key.name());
     set.and_then(|text| key.parse(&text))
         .unwrap_or_else(|| config.number(key))
@@ -102,7 +102,7 @@ pub(crate) fn number_of_listener(
 
 /// Text of a key, by the same order.
 pub(crate) fn text(config: &Config, image: &Image, key: Key<&'static str>) -> Option<String> {
-    debug_assert!(key.is_live(), "{} holds until the next start", key.name());
+    debug_assert!(key.is_live(), "{} is not a dynamic config", key.name());
     set_at_run_time(config, image, key.name()).or_else(|| config.text(key).map(str::to_owned))
 }
 

@@ -50,7 +50,7 @@ pub(crate) enum LevelError {
     UnknownTarget(String),
     /// The level has no such name.
     #[error(
-        "{level} is not a level of logger {target}: use TRACE, DEBUG, INFO, WARN, ERROR or FATAL"
+        "invalid level {level} for logger {target}; use TRACE, DEBUG, INFO, WARN, ERROR or FATAL"
     )]
     UnknownLevel {
         /// Target named.
@@ -65,7 +65,7 @@ pub(crate) enum LevelError {
     #[error("the log levels of this process cannot be changed")]
     Fixed,
     /// The filter was not accepted.
-    #[error("the log filter was refused: {0}")]
+    #[error("invalid log filter: {0}")]
     Refused(String),
 }
 

@@ -18,7 +18,7 @@ use crate::storage;
 pub fn plan(config: &Config, lost: &BTreeSet<NodeId>) -> Result<(Recovery, File), StartError> {
     let path = &config.metadata_log_dir;
     let failed = |reason: String| StartError::Component {
-        component: "the recovery",
+        component: "quorum recovery",
         reason,
     };
     if storage::directory_id(path).is_none() {

@@ -131,8 +131,8 @@ impl Server {
         let halted = self.node.replicas.halted();
         tokio::select! {
             () = halted.cancelled() => {
-                "every log directory is offline; look for the first disk error above, repair the \
-                 disk and start again".to_owned()
+                "every log directory is offline; find the first disk error above, repair the disk \
+                 and restart".to_owned()
             }
             error = self.node.controller.wait_halted() => error.to_string(),
             reason = self.node.registration.lost() => reason,
@@ -180,6 +180,6 @@ impl Server {
 /// Waits for a step, not longer than `limit`.
 async fn bounded<T>(step: &str, limit: Duration, work: impl Future<Output = T>) {
     if tokio::time::timeout(limit, work).await.is_err() {
-        tracing::warn!(step, "did not stop in time, going on without it");
+        tracing::warn!(step, "shutdown step timed out; continuing");
     }
 }

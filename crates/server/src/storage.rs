@@ -59,44 +59,47 @@ fn first_voters(config: &Config, first: &FirstVoters) -> Result<Vec<InitialVoter
             let has_bootstrap =
                 !config.bootstrap_controllers.is_empty() && !config.bootstraps_from_itself();
             if config.is_controller && config.voters.is_empty() && has_bootstrap {
-                return Err("needs to know whether the metadata quorum exists: add \
-                            --no-initial-controllers to join it, or --standalone or \
-                            --initial-controllers to begin one"
-                    .to_owned());
+                return Err(
+                    "add --no-initial-controllers to join an existing metadata quorum, or \
+                    --standalone or --initial-controllers to create one"
+                        .to_owned(),
+                );
             }
             return Ok(Vec::new());
         }
         _ if !is_alone => {
             return Err(
-                "cannot begin with other voters than those of controller.quorum.voters: \
-                        write controller.quorum.bootstrap.servers instead of that key"
+                "initial voters cannot be given when controller.quorum.voters lists other nodes; \
+                 use controller.quorum.bootstrap.servers instead"
                     .to_owned(),
             );
         }
         FirstVoters::Joined
             if config.bootstrap_controllers.is_empty() || config.bootstraps_from_itself() =>
         {
-            return Err("does not say where the metadata quorum is: write \
-                        controller.quorum.bootstrap.servers"
-                .to_owned());
+            return Err(
+                "the address of the metadata quorum to join is unknown; set \
+                controller.quorum.bootstrap.servers"
+                    .to_owned(),
+            );
         }
         FirstVoters::Joined if config.voters.is_empty() => return Ok(Vec::new()),
         FirstVoters::Joined => {
             return Err(
-                "names this node as the only voter: take controller.quorum.voters out of \
-                        the configuration to join others"
+                "controller.quorum.voters lists this node as the only voter; remove that config to \
+                 join an existing quorum"
                     .to_owned(),
             );
         }
         _ if !config.is_controller => {
-            return Err("is for a node without `controller` in process.roles: only \
-                        --no-initial-controllers fits it"
+            return Err("a node without `controller` in process.roles accepts only \
+                --no-initial-controllers"
                 .to_owned());
         }
         FirstVoters::Standalone | FirstVoters::Named(_) => {}
     }
     let Some(listener) = listener else {
-        return Err("has no listener of a controller".to_owned());
+        return Err("this node has no controller listener".to_owned());
     };
     let FirstVoters::Named(text) = first else {
         return Ok(vec![InitialVoter {
@@ -109,7 +112,7 @@ fn first_voters(config: &Config, first: &FirstVoters) -> Result<Vec<InitialVoter
     if !voters.iter().any(|voter| voter.id == config.node_id) {
         let id = config.node_id;
         return Err(format!(
-            "cannot begin with voters that do not name node {id}, which has this configuration"
+            "the initial controllers do not include this node (node.id={id})"
         ));
     }
     Ok(voters)
@@ -143,10 +146,10 @@ fn parse_voters(text: &str, listener: &Listener) -> Result<Vec<InitialVoter>, St
             })
         };
         let voter = parse().ok_or_else(|| {
-            format!("cannot begin with `{item}`: write ID@HOST:PORT:DIRECTORY_ID")
+            format!("invalid initial controller `{item}`; use ID@HOST:PORT:DIRECTORY_ID")
         })?;
         if voters.iter().any(|other| other.id == voter.id) {
-            return Err(format!("cannot begin with voter {} twice", voter.id));
+            return Err(format!("duplicate initial controller {}", voter.id));
         }
         voters.push(voter);
     }
@@ -184,8 +187,9 @@ pub fn format_with_users(
 ) -> Result<Vec<FormattedDir>, StartError> {
     let dirs = directories(config);
     if Uuid::from_str(cluster_id).is_err() {
-        let reason =
-            format!("`{cluster_id}` is not a cluster id; take one from `tarn storage random-uuid`");
+        let reason = format!(
+            "`{cluster_id}` is not a cluster id; generate one with `tarn storage random-uuid`"
+        );
         return Err(StartError::Format {
             path: dirs.into_iter().next().unwrap_or_default(),
             reason,
@@ -196,8 +200,7 @@ pub fn format_with_users(
         let meta = read(&path)?;
         if let Some(meta) = &meta {
             if !ignore_formatted {
-                let reason =
-                    "is formatted already; use --ignore-formatted to leave it as it is".to_owned();
+                let reason = "is already formatted; use --ignore-formatted to skip it".to_owned();
                 return Err(StartError::Format { path, reason });
             }
             check_identity(&path, meta, cluster_id, config.node_id)?;
@@ -271,7 +274,7 @@ pub(crate) fn identity(config: &Config) -> Result<Identity, StartError> {
             None if is_empty(path)? => unformatted.push(path.clone()),
             None => {
                 let reason = "has files but no meta.properties; format it with `tarn storage \
-                    format`, or name another directory"
+                    format`, or use a different directory"
                     .to_owned();
                 return Err(StartError::Format {
                     path: path.clone(),
@@ -283,8 +286,8 @@ pub(crate) fn identity(config: &Config) -> Result<Identity, StartError> {
     let cluster_id = match cluster_id {
         Some(id) if unformatted.contains(&config.metadata_log_dir) => {
             let reason = format!(
-                "is empty, although other log directories belong to cluster {id}: it should hold \
-                 the metadata log; mount it, or name the directory that does in metadata.log.dir"
+                "is empty, but should contain the metadata log, because other log directories \
+                 belong to cluster {id}; mount it, or correct metadata.log.dir"
             );
             let path = config.metadata_log_dir.clone();
             return Err(StartError::Format { path, reason });
@@ -292,10 +295,9 @@ pub(crate) fn identity(config: &Config) -> Result<Identity, StartError> {
         Some(id) => id,
         None if config.has_peers() && !config.bootstraps_from_itself() => {
             let reason =
-                "is not formatted, and may belong to a cluster that exists: `tarn storage \
-                format --cluster-id ID --config FILE`; where the file has no \
-                controller.quorum.voters, with --no-initial-controllers to join one, or with \
-                --standalone to begin one"
+                "is not formatted, and this node may belong to an existing cluster; run `tarn \
+                 storage format --cluster-id ID --config FILE`. If controller.quorum.voters is not \
+                 set, add --no-initial-controllers to join a cluster or --standalone to create one"
                     .to_owned();
             let path = config.metadata_log_dir.clone();
             return Err(StartError::Format { path, reason });
@@ -339,8 +341,8 @@ fn give_ids(dirs: &[PathBuf], unformatted: &[PathBuf]) -> Result<(), StartError>
         };
         if let Some((_, other)) = known.iter().find(|(other, _)| *other == id) {
             let reason = format!(
-                "has the directory id {id} of {}, so one is a copy of the other: take one out of \
-                 log.dirs",
+                "has the same directory id {id} as {}, so one is a copy of the other; remove one \
+                 from log.dirs",
                 other.display()
             );
             let path = path.clone();

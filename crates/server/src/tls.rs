@@ -106,7 +106,8 @@ impl TlsListeners {
             if !self.listeners.iter().any(|(own, _)| is_of(own, key)) {
                 let key = tarn_client::text_cut(key);
                 return Err(format!(
-                    "{key} names no TLS listener of this broker in lower case"
+                    "{key} does not match a TLS listener of this broker (the listener name must be \
+                     in lower case)"
                 ));
             }
         }
@@ -135,8 +136,8 @@ impl TlsListeners {
             && let Ok(old) = properties(&self.config, listener, present)
             && !tls.nodes_stay_connected(&old, &new)
         {
-            let text = "nodes with the new keys and nodes with the old ones would refuse each \
-                        other; first let all of them trust both authorities";
+            let text = "nodes with the new certificates and nodes with the old ones would reject \
+                each other; first add both CAs to the truststores of all nodes";
             return Err(text.to_owned());
         }
         Ok(())
@@ -175,8 +176,8 @@ impl TlsListeners {
             }
             if !keys.is_some_and(|keys| handshake.tls.refresh(&keys)) {
                 outcome = Err(cannot_start(format!(
-                    "the ssl keys of listener {}, with those that kafka-configs has set, cannot \
-                     be used (see above); put their files back",
+                    "the SSL configs of listener {}, including those set with kafka-configs, are \
+                     invalid (see above); restore the files that they refer to",
                     listener.name
                 )));
             }
@@ -190,7 +191,8 @@ impl TlsListeners {
         let (name, error) = (&listener.name, resolved.as_ref().err().cloned());
         let told = self.unresolved.lock().insert(name.clone(), error.clone());
         if let Some(error) = error.filter(|error| told.flatten().as_ref() != Some(error)) {
-            tracing::warn!(listener = name, %error, "the listener keeps its former keys");
+            tracing::warn!(listener = name, %error, "cannot reload the SSL configs; the listener \
+                keeps its previous keystore and truststore");
         }
         resolved.ok()
     }
@@ -220,8 +222,8 @@ fn refuse_unheeded(config: &Config) -> Result<(), ConfigError> {
         let reason = if is_listener_key(key) && *key != key.to_lowercase() {
             "would be ignored; write the name of the listener in lower case"
         } else if meets_no_tls && set.value.trim() == "required" {
-            "asks for protection that a listener without TLS does not give; map the listener to \
-             SSL in listener.security.protocol.map, or remove the key"
+            "requires client certificates on a listener without TLS; map the listener to SSL in \
+             listener.security.protocol.map, or remove this config"
         } else {
             continue;
         };
@@ -262,7 +264,7 @@ fn warn_of_client_auth(config: &Config, listener: &Listener) {
     if listener.protocol.has_sasl() && is_asked && !config.is_set(&key) {
         tracing::warn!(
             key,
-            "{CLIENT_AUTH} does not hold for a SASL_SSL listener; set its own key"
+            "{CLIENT_AUTH} does not apply to a SASL_SSL listener; set it with the listener prefix"
         );
     }
 }

@@ -238,7 +238,7 @@ async fn a_removed_folder_takes_one_partition_offline_and_the_topic_can_be_made_
     }
     let error = place.try_start("a").await.unwrap_err().to_string();
     assert!(
-        error.contains("checkpoints and partitions are gone"),
+        error.contains("checkpoints and partitions are missing"),
         "{error}"
     );
 }

@@ -87,23 +87,23 @@ fn first_voters_that_do_not_fit_the_configuration_are_refused() {
         (
             vec![(VOTERS, three)],
             FirstVoters::Standalone,
-            "those of controller.quorum.voters",
+            "controller.quorum.voters lists other nodes",
         ),
         (
             vec![],
             FirstVoters::Joined,
-            "does not say where the metadata quorum is",
+            "metadata quorum to join is unknown",
         ),
         (
             vec![],
             named("2@a:9093:JEXY6aqzQY-32P5TStzaFg"),
-            "do not name node 1",
+            "do not include this node (node.id=1)",
         ),
-        (vec![], named("1@a:9093"), "write ID@HOST:PORT:DIRECTORY_ID"),
+        (vec![], named("1@a:9093"), "use ID@HOST:PORT:DIRECTORY_ID"),
         (
             vec![],
             named("1@a:9093:JEXY6aqzQY-32P5TStzaFg,1@b:9093:MvDxzVmcRsaTz33bUuRU6A"),
-            "voter 1 twice",
+            "duplicate initial controller 1",
         ),
     ] {
         let dir = tempfile::tempdir().unwrap();

@@ -124,7 +124,7 @@ impl Operator {
         wait::until(SETTLE_LIMIT, &format!("node {id} votes"), || {
             let voters = quorum_voters(on_loopback(port)).map_err(|e| format!("{e:#}"))?;
             let said = fs::read_to_string(&log).unwrap_or_default();
-            let joined = id == 1 || said.contains("this node is a voter");
+            let joined = id == 1 || said.contains("this node is now a voter");
             let votes = joined && voters.contains(&id);
             votes.then_some(()).ok_or_else(|| format!("{voters:?}"))
         });

@@ -52,7 +52,7 @@ fn a_node_of_another_cluster_does_not_join() {
     let mut cluster = TarnCluster::start(&[]);
     cluster.node(3).kill();
     let mut other = launch(&cluster.placement(3), OTHER_CLUSTER_ID, &[]);
-    let words = ["belongs to another cluster", OTHER_CLUSTER_ID];
+    let words = ["does not belong to cluster", OTHER_CLUSTER_ID];
     assert_refused(&mut other, &words);
     other.kill();
     cluster.restart(3);
@@ -80,14 +80,14 @@ fn a_second_broker_with_an_id_that_is_in_use_does_not_join() {
     let mut first = broker();
     first.await_ready();
     let mut second = broker();
-    assert_refused(&mut second, &["broker 4 lives already", "node.id=4"]);
+    assert_refused(
+        &mut second,
+        &["broker 4 is already registered", "node.id=4"],
+    );
     let status = second.process().wait(GIVEN_UP_AFTER).unwrap();
     let said = second.process().tail(1);
     assert!(!status.success(), "{said}");
-    assert!(
-        said.contains("give each node a node.id of its own"),
-        "{said}"
-    );
+    assert!(said.contains("give each node a unique node.id"), "{said}");
     first.check_healthy();
     cluster.check_healthy();
     for node in [&mut first, &mut second] {

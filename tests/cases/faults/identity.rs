@@ -140,7 +140,7 @@ fn a_flipped_bit_at_the_end_of_the_metadata_refuses_the_start() {
     assert_eq!(status.code(), Some(2), "{}", tarn.process().tail(5));
     let told = tarn.process().output();
     assert!(
-        told.contains("00000000000000000000.log") && told.contains("was on disk"),
+        told.contains("00000000000000000000.log") && told.contains("was synced"),
         "{}",
         tarn.process().tail(5)
     );

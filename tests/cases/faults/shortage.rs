@@ -174,8 +174,8 @@ fn the_scrub_names_the_place_of_a_flipped_bit() {
                 .ok_or_else(|| tarn.process().tail(5))
         })
     };
-    scrubbed(&mut tarn, "scrub is through");
-    assert!(!tarn.process().output().contains("the scrub found"));
+    scrubbed(&mut tarn, "log scrub finished");
+    assert!(!tarn.process().output().contains("the log scrub found"));
     tarn.stop();
     let file = tarn
         .partition_dir("rot", 1)
@@ -186,7 +186,7 @@ fn the_scrub_names_the_place_of_a_flipped_bit() {
     bytes[4 * batch - 1] ^= 4;
     fs::write(&file, bytes).unwrap();
     tarn.restart();
-    let told = scrubbed(&mut tarn, "the scrub found");
+    let told = scrubbed(&mut tarn, "the log scrub found");
     for part in ["topic=rot", "partition=1", "offset=3"] {
         assert!(told.contains(part), "{told}");
     }

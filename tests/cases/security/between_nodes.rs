@@ -150,7 +150,7 @@ fn a_static_quorum_changes_to_tls_and_sasl_and_refuses_no_client() {
     wait::until(SETTLE_LIMIT, "a node with a wrong password says so", || {
         let log = cluster.node(3).process().output();
         log[told_before..]
-            .contains("cannot replicate")
+            .contains("replica fetch failed")
             .then_some(())
             .ok_or(log)
     });

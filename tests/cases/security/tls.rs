@@ -357,7 +357,7 @@ fn kafka_configs_changes_stores_that_work_and_no_others() {
         ),
         ("1", LOCATION, &renamed, Store::Pem, "ssl.allow.dn.changes"),
         ("1", LOCATION, &moved, Store::Pem, "ssl.allow.san.changes"),
-        ("", LOCATION, &second, Store::Pem, "for one broker"),
+        ("", LOCATION, &second, Store::Pem, "on one broker"),
         ("2", LOCATION, &second, Store::Pem, "this is broker 1"),
         (
             "1",
@@ -371,7 +371,7 @@ fn kafka_configs_changes_stores_that_work_and_no_others() {
             "listener.name.x.ssl.keystore.location",
             &second,
             Store::Pem,
-            "no TLS listener",
+            "does not match a TLS listener",
         ),
     ] {
         let said = alter(
@@ -425,7 +425,7 @@ fn kafka_configs_changes_stores_that_work_and_no_others() {
     drop(second);
     tarn.launch_again();
     assert!(!tarn.process().wait(LIMIT).unwrap().success());
-    await_line(&mut tarn, "put their files back");
+    await_line(&mut tarn, "restore the files that they refer to");
 }
 
 #[test]
@@ -447,7 +447,7 @@ fn brokers_change_their_authority_step_by_step_and_go_on_replicating() {
     let store = second.keystore_file(Store::Pem).display().to_string();
     for (key, value) in [(LOCATION, &store), (TRUSTED, &new)] {
         let said = alter(nodes.node(1), "1", key, value);
-        assert!(said.contains("trust both authorities"), "{key}: {said}");
+        assert!(said.contains("add both CAs"), "{key}: {said}");
     }
     let steps = [(TRUSTED, old + &new), (LOCATION, store), (TRUSTED, new)];
     for (done, (key, value)) in steps.iter().enumerate() {

@@ -256,7 +256,7 @@ fn slow_and_half_open_connections_end_at_their_deadlines() {
     assert!(begun.elapsed() >= Duration::from_secs(1));
     stalled.iter_mut().for_each(await_closed);
     assert!(slow_frame.is_closed(LIMIT).unwrap() && is_served(&mut idle));
-    await_line(&mut tarn, "it took longer than ssl.handshake.timeout.ms");
+    await_line(&mut tarn, "timed out (ssl.handshake.timeout.ms)");
     tarn.check_healthy();
 }
 

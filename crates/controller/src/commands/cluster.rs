@@ -30,7 +30,7 @@ impl Controller {
                 ..BrokerRegistrationResponse::default()
             },
             Err(error) => {
-                tracing::warn!(%error, "broker registration refused");
+                tracing::warn!(%error, "broker registration rejected");
                 BrokerRegistrationResponse {
                     error_code: error.code.0,
                     ..BrokerRegistrationResponse::default()

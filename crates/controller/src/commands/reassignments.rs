@@ -110,7 +110,7 @@ fn reassign(
                 Err(ApiError::new(code, message))
             }
             Some(_) if !seen.insert((name.clone(), index)) => {
-                let message = format!("{name}-{index} is named twice");
+                let message = format!("duplicate partition {name}-{index} in the request");
                 Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
             }
             Some(topic) => {
@@ -170,7 +170,8 @@ fn check_count(
         return Ok(());
     }
     let message = format!(
-        "{}-{index} has {present} replicas, not {}, and the request does not allow to change that",
+        "the reassignment would change the replication factor of {}-{index} from {present} to {}, \
+         which the request does not allow",
         topic.name,
         target.len()
     );

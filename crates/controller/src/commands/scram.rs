@@ -30,7 +30,9 @@ impl Controller {
         let users: Vec<Str> = by_user.keys().cloned().collect();
         let altered = self.submit("alter SCRAM credentials", move |image, _| {
             if by_user.len() > USERS_MAX {
-                let text = format!("one request may change {USERS_MAX} users; send several");
+                let text = format!(
+                    "a request can change at most {USERS_MAX} users; split it into several requests"
+                );
                 return Err(ApiError::new(ErrorCode::POLICY_VIOLATION, text));
             }
             let (mut records, mut results) = (Vec::new(), Vec::new());

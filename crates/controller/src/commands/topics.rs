@@ -240,8 +240,8 @@ impl RequestRoom {
             return Ok(());
         }
         let message = format!(
-            "more than {} new partitions in one request (request.partitions.max): ask for fewer at \
-             a time",
+            "the request creates more than {} partitions (request.partitions.max); split it into \
+             several requests",
             self.max
         );
         Err(ApiError::new(ErrorCode::POLICY_VIOLATION, message))
@@ -274,7 +274,7 @@ fn create_topics(
         if names.get(&topic.name).is_some_and(|times| *times > 1) {
             let error = ApiError::new(
                 ErrorCode::INVALID_REQUEST,
-                format!("topic {} is named twice in one request", topic.name),
+                format!("duplicate topic {} in the request", topic.name),
             );
             results.push(creation_refused(topic.name.clone(), &error));
             continue;
@@ -310,7 +310,8 @@ fn new_topic(topic: &CreatableTopic) -> Result<NewTopic, ApiError> {
     sorted.sort_by_key(|assignment| assignment.partition_index);
     for (index, assignment) in sorted.into_iter().enumerate() {
         if assignment.partition_index != index as i32 {
-            let message = "assignments must name every partition from 0 on exactly once";
+            let message =
+                "replica assignments must list each partition exactly once, consecutively from 0";
             return Err(ApiError::new(
                 ErrorCode::INVALID_REPLICA_ASSIGNMENT,
                 message,
@@ -325,7 +326,7 @@ fn new_topic(topic: &CreatableTopic) -> Result<NewTopic, ApiError> {
             None => {
                 return Err(ApiError::new(
                     ErrorCode::INVALID_CONFIG,
-                    format!("configuration {} has no value", config.name),
+                    format!("null value not supported for config {}", config.name),
                 ));
             }
         }
@@ -409,7 +410,7 @@ fn delete_topics(image: &Image, wanted: &[DeleteTopicState]) -> Planned<Deletabl
             true => Ok(found),
             false => Err(ApiError::new(
                 ErrorCode::INVALID_REQUEST,
-                format!("topic {} is named twice in one request", found.name),
+                format!("duplicate topic {} in the request", found.name),
             )),
         });
         let found = found.and_then(|it| check_deletion(image, &it.name).map(|()| it));
@@ -442,7 +443,7 @@ fn find_topic<'a>(image: &'a Image, wanted: &DeleteTopicState) -> Result<&'a Top
             }),
         _ => Err(ApiError::new(
             ErrorCode::INVALID_REQUEST,
-            "a topic must be named either by name or by id",
+            "specify either the topic name or the topic id",
         )),
     }
 }
@@ -481,7 +482,7 @@ fn create_partitions(
         let outcome = match seen.insert(&topic.name) {
             false => Err(ApiError::new(
                 ErrorCode::INVALID_REQUEST,
-                format!("topic {} is named twice in one request", topic.name),
+                format!("duplicate topic {} in the request", topic.name),
             )),
             true => read_only_refusal(image, &topic.name).and_then(|()| {
                 let manual: Option<Vec<Vec<NodeId>>> = topic.assignments.as_ref().map(|list| {
@@ -529,7 +530,7 @@ fn elect_leaders(image: &Image, request: &ElectLeadersRequest) -> Planned<Replic
         other => {
             return Err(ApiError::new(
                 ErrorCode::INVALID_REQUEST,
-                format!("election type {other} is not known"),
+                format!("unknown election type {other}"),
             ));
         }
     };

@@ -69,7 +69,7 @@ impl Controller {
         match active::ask(&self.settings, leader, address, request).await {
             Ok(response) => Some(response),
             Err(error) => {
-                tracing::warn!(%leader, %error, "the active controller does not answer");
+                tracing::warn!(%leader, %error, "the active controller is not responding");
                 None
             }
         }
@@ -204,9 +204,12 @@ impl Controller {
             (KRAFT_VERSION, KRAFT_VERSION) => return self.await_committed_voters(until).await,
             (KRAFT_VERSION, _) => {}
             (0, _) => {
-                return refuse("kraft.version cannot be lowered: the log names the voters");
+                return refuse(
+                    "kraft.version cannot be downgraded: the voter set is already stored in the \
+                     metadata log",
+                );
             }
-            _ => return refuse("kraft.version can be 0 or 1"),
+            _ => return refuse("kraft.version must be 0 or 1"),
         }
         let change = VoterChange::Name(self.named_voters(&status, until).await?);
         let step = match validate_only {
@@ -262,10 +265,10 @@ impl Controller {
         let asked =
             active::supported_levels(&self.settings, id, address, active::KRAFT_VERSION_FEATURE);
         let answered = tokio::time::timeout_at(until, asked).await;
-        let answered = answered.map_err(|_| "it took too long".to_owned());
+        let answered = answered.map_err(|_| "the request timed out".to_owned());
         let answered = answered.and_then(|answer| answer.map_err(|error| error.to_string()));
         let versions = answered.map_err(|why| {
-            let message = format!("node {id} does not answer where its listeners say: {why}");
+            let message = format!("cannot reach node {id} at the given listeners: {why}");
             ApiError::new(ErrorCode::REQUEST_TIMED_OUT, message)
         })?;
         check_versions(id, versions)?;
@@ -276,7 +279,10 @@ impl Controller {
         match cluster_id {
             Some(id) if *id != self.settings.cluster_id => Err(ApiError::new(
                 ErrorCode::INCONSISTENT_CLUSTER_ID,
-                format!("this is cluster {}, not {id}", self.settings.cluster_id),
+                format!(
+                    "the cluster id is {}, but the request is for cluster {id}",
+                    self.settings.cluster_id
+                ),
             )),
             _ => Ok(()),
         }
@@ -290,8 +296,8 @@ impl Controller {
         };
         if voter.endpoints.len() > LISTENERS_MAX || !voter.endpoints.iter().all(is_sound) {
             let message = format!(
-                "a voter has at most {LISTENERS_MAX} listeners, each with a host, and names of at \
-                 most {NAME_BYTES_MAX} bytes"
+                "a voter can have at most {LISTENERS_MAX} listeners; each needs a host, and names \
+                 are limited to {NAME_BYTES_MAX} bytes"
             );
             return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
         }
@@ -303,7 +309,9 @@ impl Controller {
             .filter(|address| has_it && address.port > 0)
             .ok_or_else(|| {
                 let own = own.unwrap_or_default();
-                let message = format!("node {id} names no listener {own}, which controllers use");
+                let message = format!(
+                    "the listeners of node {id} do not include the controller listener {own}"
+                );
                 ApiError::new(ErrorCode::INVALID_REQUEST, message)
             })
     }
@@ -329,8 +337,8 @@ impl Controller {
             let Ok(answered) = answered else {
                 return Err(ApiError::new(
                     ErrorCode::REQUEST_TIMED_OUT,
-                    "the change of the voter set is not known to be committed: look whether a \
-                     majority of the voters runs",
+                    "the voter change may not have been committed; check that a majority of the \
+                     voters is running",
                 ));
             };
             let lost = Unchanged::Refused(VoterChangeError::NotLeader);
@@ -476,7 +484,7 @@ fn outcome(done: Result<(), ApiError>) -> (i16, Option<Str>) {
         Ok(()) => (ErrorCode::NONE.0, None),
         Err(error) => {
             // Whoever asked tells it, once.
-            tracing::debug!(%error, "a request about the voter set failed");
+            tracing::debug!(%error, "voter change request failed");
             (error.code.0, error.text())
         }
     }
@@ -493,7 +501,7 @@ fn endpoint(listener: &str, host: &str, port: u16) -> Endpoint {
 /// The disk that a request names; without one no voter is meant.
 fn named_directory(id: NodeId, directory: Uuid) -> Result<DirectoryId, ApiError> {
     if !id.is_known() || directory.is_zero() {
-        let message = "a voter has an id and the id of its metadata directory";
+        let message = "the request must give the voter's node id and metadata directory id";
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     }
     Ok(DirectoryId(directory.0))
@@ -504,8 +512,8 @@ fn check_versions(id: NodeId, (min, max): (i16, i16)) -> Result<(), ApiError> {
         return Ok(());
     }
     let message = format!(
-        "node {id} supports kraft.version {min} to {max}, the log names the voters from \
-         {KRAFT_VERSION} on: run a newer version of it"
+        "node {id} supports kraft.version {min} to {max}, but a dynamic quorum requires \
+         {KRAFT_VERSION}; upgrade the node"
     );
     Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
 }

@@ -111,7 +111,7 @@ impl EventLoop {
                 group.waiting.push(waiting);
             }
             Err(error) => {
-                warn!(decision = name, %error, "decision refused");
+                warn!(decision = name, %error, "metadata change rejected");
                 waiting.decision.finish(Err(error));
             }
         }
@@ -185,7 +185,7 @@ impl EventLoop {
             Err(error) if short && self.journal.end_offset() == end_before => {
                 // Nothing was kept: once there is space again (or a descriptor), decisions go on
                 // from what was there before.
-                error!(%error, "metadata could not be written");
+                error!(%error, "failed to write to the metadata log");
                 if let Standing::Leading(leading) = &mut self.standing {
                     leading.image = group.before;
                 }
@@ -228,7 +228,7 @@ impl EventLoop {
         for _ in 0..SHORT_TRIES_MAX {
             match self.with_room(true, |this| this.journal.sync()) {
                 Err(ControllerError::Log(error @ LogError::Shortage { .. })) => {
-                    warn!(%error, "the metadata log waits for its sync");
+                    warn!(%error, "cannot sync the metadata log; retrying");
                     std::thread::sleep(SHORT_PAUSE);
                 }
                 done => return done,

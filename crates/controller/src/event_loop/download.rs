@@ -43,7 +43,7 @@ impl Replication {
         let whole = self.downloaded.take().map(|downloaded| downloaded.path);
         for path in part.into_iter().chain(whole) {
             if let Err(error) = fs::remove_file(&path) {
-                warn!(path = %path.display(), %error, "cannot remove a part of a snapshot");
+                warn!(path = %path.display(), %error, "cannot remove a partial snapshot");
             }
         }
     }
@@ -106,7 +106,7 @@ impl EventLoop {
             |got: &PieceBytes| got.size <= SNAPSHOT_BYTES_MAX && position <= got.size && read > 0;
         let Some(got) = got.filter(fits) else {
             self.replication
-                .complain(leader, "no usable piece of a snapshot");
+                .complain(leader, "an invalid snapshot chunk");
             return self.fail_download(piece.end);
         };
         if let Err(error) = download.file.write_all(&got.bytes) {
@@ -162,7 +162,7 @@ impl EventLoop {
                 Ok(())
             }
             Err(error) => {
-                let what = format!("a snapshot that cannot be read: {error}");
+                let what = format!("an unreadable snapshot: {error}");
                 self.replication.complain(leader, &what);
                 self.fail_download(end)
             }
@@ -181,7 +181,7 @@ impl EventLoop {
         else {
             return Err(self
                 .journal
-                .bad(format!("the snapshot {end:?} is not there")));
+                .bad(format!("snapshot {end:?} has not been downloaded")));
         };
         let place = self.journal.dir().join(snapshot::name(end));
         fs::rename(&path, &place)
@@ -196,7 +196,7 @@ impl EventLoop {
         info!(
             offset = end.offset,
             epoch = end.epoch,
-            "the metadata snapshot of the leader is in place"
+            "installed the leader's metadata snapshot"
         );
         let delta = Delta::between(&self.shared.image(), &image);
         self.standing = Standing::follow(Replay::new(image.clone()), end.offset);
@@ -214,7 +214,7 @@ fn wait_if_short(error: ControllerError) -> Result<(), ControllerError> {
     if !error.is_shortage() {
         return Err(error);
     }
-    warn!(%error, "the leader's metadata snapshot is fetched again later");
+    warn!(%error, "cannot store the leader's metadata snapshot; retrying");
     Ok(())
 }
 

@@ -80,7 +80,7 @@ impl EventLoop {
     }
 
     fn fence(&mut self, id: NodeId) -> Result<(), ControllerError> {
-        warn!(broker = %id, "a broker is gone, fencing it");
+        warn!(broker = %id, "broker session ended; fencing the broker");
         self.decide_here("fence broker", |image, rules| {
             plan_fencing(image, rules, id)
         })

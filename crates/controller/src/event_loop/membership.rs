@@ -138,7 +138,9 @@ impl EventLoop {
 
     fn append_voters(&mut self, voters: &Voters) -> Result<i64, ControllerError> {
         let Voters::Dynamic(named) = voters else {
-            return Err(self.journal.bad("a static voter set is no record".into()));
+            return Err(self
+                .journal
+                .bad("a static voter set cannot be written to the log".into()));
         };
         let epoch = self.core.epoch();
         let batch = voter_records::batch(named, epoch, now_ms())?;
@@ -198,7 +200,7 @@ impl EventLoop {
         }
         let voters = Arc::new(voters.clone());
         if let Voters::Dynamic(named) = &*voters {
-            info!(voters = ?voters.ids(), "voters of the metadata quorum");
+            info!(voters = ?voters.ids(), "metadata quorum voters");
             let leader = self.core.leader();
             let peers = &mut self.replication.peers;
             peers.keep(|id| named.contains_key(&id) || Some(id) == leader);
@@ -243,7 +245,7 @@ impl EventLoop {
                 Ok(done) => info!(%leader, "{done}"),
                 Err(why) if *refusal.lock() == why => {}
                 Err(why) => {
-                    warn!(%leader, why, "the voter set is not changed yet, trying on");
+                    warn!(%leader, why, "cannot update the voter set yet; retrying");
                     *refusal.lock() = why;
                 }
             }

@@ -65,7 +65,7 @@ impl Replication {
 
     pub(super) fn complain(&mut self, from: NodeId, what: &str) {
         if self.complaint != what {
-            warn!(node = %from, what, "a node of the metadata quorum sent what cannot be used");
+            warn!(node = %from, what, "received invalid data from a metadata quorum node");
             self.complaint = what.to_owned();
         }
     }
@@ -360,7 +360,9 @@ impl EventLoop {
         let end_offset =
             self.with_room(true, |this| this.journal.append_fetched(&bytes, now_ms()))?;
         if spans.last().map(|span| span.end_offset) != Some(end_offset) {
-            let reason = format!("it ends at {end_offset} after fetched batches, not at {spans:?}");
+            let reason = format!(
+                "the log ends at offset {end_offset} after appending the fetched batches {spans:?}"
+            );
             return Err(self.journal.bad(reason));
         }
         self.bytes_since_snapshot += bytes.len() as u64;

@@ -85,7 +85,7 @@ impl EventLoop {
             Action::TruncateTo(offset) => {
                 warn!(
                     log_end = self.journal.end_offset(),
-                    offset, "cutting off metadata that was never committed"
+                    offset, "truncating uncommitted metadata"
                 );
                 self.with_room(true, |this| this.journal.truncate(offset))
             }
@@ -139,7 +139,9 @@ impl EventLoop {
         self.journal.replay(unread, &mut following.replay)?;
         if following.replay.in_transaction() {
             warn!("the metadata log ends inside a transaction, aborting it");
-            let reason = Some(Str::from_static("the controller stopped before its end"));
+            let reason = Some(Str::from_static(
+                "the controller stopped before the transaction ended",
+            ));
             let abort = AbortTransactionRecord {
                 reason,
                 ..AbortTransactionRecord::default()

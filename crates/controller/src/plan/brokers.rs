@@ -100,8 +100,8 @@ pub fn check_duplicate(image: &Image, request: &BrokerRegistrationRequest) -> Re
         return Ok(());
     }
     let message = format!(
-        "broker {id} lives already, with other log directories: look for a second node with \
-         node.id={id}, or wait until the one that is gone is fenced"
+        "broker {id} is already registered and active with different log directories; check for a \
+         second node with node.id={id}, or wait until the previous broker is fenced"
     );
     let code = ErrorCode::DUPLICATE_BROKER_REGISTRATION;
     Err(ApiError::new(code, message))
@@ -223,7 +223,7 @@ pub(super) fn check_broker_epoch(
     };
     if known.epoch != epoch {
         let message = format!(
-            "broker {broker} has epoch {}, the request came from epoch {epoch}",
+            "broker {broker} has epoch {}, but the request has epoch {epoch}",
             known.epoch
         );
         return Err(ApiError::new(ErrorCode::STALE_BROKER_EPOCH, message));

@@ -24,7 +24,7 @@ pub fn plan_alter(
     if let Some(twice) = ops.iter().find(|op| !seen.insert(&op.key)) {
         return Err(ApiError::new(
             ErrorCode::INVALID_REQUEST,
-            format!("configuration {} is named twice", twice.key),
+            format!("duplicate config {} in the request", twice.key),
         ));
     }
     check_resource(image, ctx, resource)?;
@@ -91,7 +91,7 @@ fn check_resource(image: &Image, ctx: &Ctx, resource: &ConfigResource) -> Result
             Ok(())
         }
         kind => invalid(format!(
-            "configurations of resource type {} cannot be changed here",
+            "configs of resource type {} cannot be altered with this request",
             kind.0
         )),
     }
@@ -111,8 +111,8 @@ fn definition(
             )),
             Some(def) if !def.dynamic => {
                 let message = format!(
-                    "configuration {key} is read only when the broker starts: set it in the \
-                     configuration file"
+                    "config {key} cannot be updated dynamically; set it in the properties file and \
+                     restart the broker"
                 );
                 Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
             }
@@ -137,11 +137,14 @@ fn check_scope(resource: &ConfigResource, key: &str) -> Result<(), ApiError> {
     let (is_tls, is_of_listener) = (base.starts_with("ssl."), base != key);
     let is_limit = matches!(base, "max.connections" | "max.connection.creation.rate");
     let message = if is_tls && (!is_of_listener || resource.name.is_empty()) {
-        format!("set listener.name.NAME.{base} for one broker: it cannot change for all at once")
+        format!(
+            "{base} can only be updated per listener and per broker; set listener.name.NAME.{base} \
+             on one broker"
+        )
     } else if is_of_listener && !is_tls && !is_limit {
-        format!("configuration {base} cannot be changed for one listener")
+        format!("config {base} cannot be updated per listener")
     } else if key.contains(char::is_uppercase) {
-        format!("write the name of the listener before {base} in lower case")
+        format!("the listener name in the prefix of {base} must be in lower case")
     } else {
         return Ok(());
     };
@@ -203,7 +206,7 @@ fn edit_list(
     if def.is_some_and(|def| def.kind != ConfigType::List) {
         return Err(ApiError::new(
             ErrorCode::INVALID_CONFIG,
-            format!("configuration {key} is not a list: only set and delete are possible"),
+            format!("config {key} is not a list, so it supports only SET and DELETE"),
         ));
     }
     let default = def.and_then(|def| {

@@ -114,7 +114,7 @@ pub fn plan_online_directories(
 ) -> Result<Vec<Record>, ApiError> {
     let known = check_broker_epoch(image, broker, broker_epoch)?;
     if online.is_empty() {
-        let message = format!("broker {broker} has no working log directory");
+        let message = format!("broker {broker} has no online log directory");
         return Err(ApiError::new(ErrorCode::KAFKA_STORAGE_ERROR, message));
     }
     if known.log_dirs == online {

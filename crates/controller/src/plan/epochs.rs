@@ -113,7 +113,7 @@ fn wanted_epoch(image: &Image, bump: &Bump) -> Result<LeaderEpoch, ApiError> {
     }
     if bump.min_leader_epoch >= LEADER_EPOCH_MAX {
         let message = format!(
-            "leader epoch {} of {}-{} cannot be exceeded: at most {LEADER_EPOCH_MAX} is allowed",
+            "cannot bump the leader epoch past {} for {}-{}: the maximum is {LEADER_EPOCH_MAX}",
             bump.min_leader_epoch, topic.name, bump.partition
         );
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));

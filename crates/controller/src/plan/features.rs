@@ -94,7 +94,7 @@ pub fn plan_feature(
         .iter()
         .find(|feature| feature.name == name)
     else {
-        return refuse(format!("feature {name} is not known to this cluster"));
+        return refuse(format!("unknown feature {name}"));
     };
     if level < feature.min || level > feature.max {
         return refuse(format!(
@@ -114,8 +114,8 @@ pub fn plan_feature(
     }
     if level < present && !may_lower {
         return refuse(format!(
-            "feature {name} has level {present}: lowering it to {level} must be asked for as a \
-             downgrade"
+            "feature {name} is at level {present}; lowering it to {level} requires a downgrade \
+             request"
         ));
     }
     if name == MIRROR_VERSION

@@ -60,7 +60,7 @@ pub fn plan_isr_changes(
                 return Ok(());
             }
             if !changed.insert((change.topic_id, change.partition)) {
-                let message = "the partition is named twice in one request";
+                let message = "duplicate partition in the request";
                 return Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message));
             }
             let mut now = PartitionImage::clone(partition);
@@ -97,7 +97,7 @@ fn check<'a>(
     };
     if partition.leader_epoch != change.leader_epoch {
         let what = format!(
-            "the leader epoch is {}, the change was made in {}",
+            "the current leader epoch is {}, but the request has {}",
             partition.leader_epoch, change.leader_epoch
         );
         let code = match change.leader_epoch < partition.leader_epoch {
@@ -107,12 +107,12 @@ fn check<'a>(
         return refuse(code, what);
     }
     if partition.leader != leader {
-        let what = format!("broker {} leads it, not {leader}", partition.leader);
+        let what = format!("the leader is broker {}, not {leader}", partition.leader);
         return refuse(ErrorCode::NOT_LEADER_OR_FOLLOWER, what);
     }
     if partition.partition_epoch != change.partition_epoch {
         let what = format!(
-            "the partition epoch is {}, the change was made on {}",
+            "the current partition epoch is {}, but the request has {}",
             partition.partition_epoch, change.partition_epoch
         );
         return refuse(ErrorCode::INVALID_UPDATE_VERSION, what);
@@ -122,7 +122,10 @@ fn check<'a>(
         && ids.contains(&leader)
         && ids.iter().all(|id| partition.replicas.contains(id));
     if !is_sound {
-        let what = format!("{ids:?} are no in-sync replicas with leader {leader}");
+        let what = format!(
+            "invalid ISR {ids:?}: it must contain leader {leader} and only distinct replicas of \
+             the partition"
+        );
         return refuse(ErrorCode::INVALID_REQUEST, what);
     }
     // Who is in sync already leaves by its fencing, not by this.
@@ -130,7 +133,10 @@ fn check<'a>(
     match joining.find(|(id, epoch)| !partition.isr.contains(id) && !may_join(image, *id, *epoch)) {
         None => Ok((topic, partition)),
         Some((id, epoch)) => {
-            let what = format!("broker {id} of epoch {epoch} is fenced, leaving, or of the past");
+            let what = format!(
+                "broker {id} with epoch {epoch} is fenced, is shutting down, or has a stale broker \
+                 epoch"
+            );
             refuse(ErrorCode::INELIGIBLE_REPLICA, what)
         }
     }

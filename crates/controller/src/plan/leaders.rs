@@ -240,12 +240,13 @@ pub fn plan_election(
             if partition.leader == preferred {
                 return Err(ApiError::new(
                     ErrorCode::ELECTION_NOT_NEEDED,
-                    format!("the preferred replica leads {name} already"),
+                    format!("the preferred replica is already the leader of {name}"),
                 ));
             }
             if !partition.isr.contains(&preferred) || !is_active(image, preferred) {
-                let message =
-                    format!("the preferred leader {preferred} of {name} is not alive and in sync");
+                let message = format!(
+                    "the preferred leader {preferred} of {name} is offline or not in the ISR"
+                );
                 return Err(ApiError::new(
                     ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
                     message,
@@ -257,7 +258,7 @@ pub fn plan_election(
             if partition.leader != NodeId::NONE {
                 return Err(ApiError::new(
                     ErrorCode::ELECTION_NOT_NEEDED,
-                    format!("{name} has a leader"),
+                    format!("{name} already has a leader"),
                 ));
             }
             let live = live_replicas(image, partition);

@@ -27,9 +27,10 @@ pub fn plan_partitions(
     let present = topic.partition_count();
     if total <= present {
         let message = match total == present {
-            true => format!("topic {} has {present} partitions already", topic.name),
+            true => format!("topic {} already has {present} partitions", topic.name),
             false => format!(
-                "topic {} has {present} partitions, the number cannot be lowered to {total}",
+                "topic {} has {present} partitions; the partition count cannot be reduced to \
+                 {total}",
                 topic.name
             ),
         };
@@ -81,7 +82,7 @@ fn check_assignments(
     };
     if assignments.len() != added {
         return refuse(format!(
-            "{added} new partitions need {added} assignments, {} are given",
+            "{added} new partitions need {added} replica assignments, but the request has {}",
             assignments.len()
         ));
     }
@@ -91,7 +92,8 @@ fn check_assignments(
         check_replicas(image, partition, replicas)?;
         if replicas.len() != factor {
             return refuse(format!(
-                "topic {} has {factor} replicas a partition, partition {partition} would have {}",
+                "topic {} has replication factor {factor}, but partition {partition} would have {} \
+                 replicas",
                 topic.name,
                 replicas.len()
             ));
@@ -106,8 +108,8 @@ fn check_assignments(
 pub fn read_only_refusal(image: &Image, topic: &str) -> Result<(), ApiError> {
     if topic == topics::MIRROR_STATE && image.mirrors().next().is_some() {
         let message = format!(
-            "topic {topic} holds the states of mirrors, which are found by its partition count; it \
-             can only grow while there are no mirrors"
+            "cannot add partitions to {topic} while mirrors exist: its partition count determines \
+             where each mirror's state is stored"
         );
         return Err(ApiError::new(ErrorCode::POLICY_VIOLATION, message));
     }

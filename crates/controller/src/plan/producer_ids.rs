@@ -61,7 +61,7 @@ pub fn plan_producer_ids(
     let Some(next) = first.checked_add(i64::from(PRODUCER_ID_BLOCK)) else {
         return Err(ApiError::new(
             ErrorCode::UNKNOWN_SERVER_ERROR,
-            "all producer ids of this cluster are used up",
+            "the cluster has run out of producer ids",
         ));
     };
     let record = ProducerIdsRecord {

@@ -26,7 +26,7 @@ pub(super) fn place(
     let (down, ring) = (ring(image, false), ring(image, true));
     if factor < 1 {
         return refuse(format!(
-            "replication factor must be at least 1, {factor} was asked for"
+            "replication factor must be at least 1, not {factor}"
         ));
     }
     let factor = factor as usize;

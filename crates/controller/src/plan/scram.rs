@@ -39,11 +39,12 @@ pub(crate) fn plan_scram_user(
     let mut seen = Vec::new();
     let mut hash_of = |mechanism: i8| {
         let hash = ScramHash::from_code(mechanism).ok_or_else(|| {
-            let text = "the mechanism is not known; use SCRAM-SHA-256 or SCRAM-SHA-512";
+            let text = "unknown SCRAM mechanism; use SCRAM-SHA-256 or SCRAM-SHA-512";
             ApiError::new(ErrorCode::UNSUPPORTED_SASL_MECHANISM, text)
         })?;
         if is_mixed || seen.contains(&hash) {
-            let text = "one request can either set or delete credentials of a user, each once";
+            let text = "a request cannot both set and delete a user's credentials, or alter the \
+                same credential twice";
             return Err(ApiError::new(ErrorCode::DUPLICATE_RESOURCE, text));
         }
         seen.push(hash);
@@ -53,7 +54,7 @@ pub(crate) fn plan_scram_user(
     for &mechanism in deletions {
         hash_of(mechanism)?;
         if image.scram_users().get(user, mechanism).is_none() {
-            let text = "the user has no credential of this mechanism";
+            let text = "the user has no credential for this mechanism";
             return Err(ApiError::new(ErrorCode::RESOURCE_NOT_FOUND, text));
         }
         records.push(Record::from(RemoveUserScramCredentialRecord {
@@ -66,7 +67,7 @@ pub(crate) fn plan_scram_user(
         let hash = hash_of(new.mechanism)?;
         if !SCRAM_ITERATIONS.contains(&new.iterations) {
             let (min, max) = SCRAM_ITERATIONS.into_inner();
-            let text = format!("a credential needs {min} to {max} iterations");
+            let text = format!("the iteration count must be between {min} and {max}");
             return Err(ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, text));
         }
         check_length("the salt", &new.salt)?;
@@ -81,6 +82,6 @@ fn check_length(what: &str, bytes: &[u8]) -> Result<(), ApiError> {
     if (1..=FIELD_BYTES_MAX).contains(&bytes.len()) {
         return Ok(());
     }
-    let text = format!("{what} must have 1 to {FIELD_BYTES_MAX} bytes");
+    let text = format!("{what} must be 1 to {FIELD_BYTES_MAX} bytes long");
     Err(ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, text))
 }

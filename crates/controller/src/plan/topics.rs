@@ -48,7 +48,7 @@ pub fn plan_topic(image: &Image, ctx: &mut Ctx, topic: &NewTopic) -> Result<Vec<
             None => id,
             Some(other) => {
                 let message = format!(
-                    "topic id {id} is used by topic {}: it cannot be given to {}",
+                    "topic id {id} is already used by topic {} and cannot be assigned to {}",
                     other.name, topic.name
                 );
                 return Err(ApiError::new(ErrorCode::TOPIC_ALREADY_EXISTS, message));
@@ -106,7 +106,8 @@ fn check_name(image: &Image, name: &Str) -> Result<(), ApiError> {
     }
     if let Some(other) = colliding(image, name) {
         let message = format!(
-            "topic {name} collides with topic {other}: their metrics could not be told apart"
+            "topic {name} collides with existing topic {other}: '.' and '_' are the same in metric \
+             names"
         );
         return Err(ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message));
     }
@@ -140,7 +141,7 @@ fn placement(
     };
     if partitions < 1 {
         let message = format!(
-            "topic {} needs at least 1 partition, {partitions} were asked for",
+            "topic {} must have at least 1 partition, not {partitions}",
             topic.name
         );
         return Err(ApiError::new(ErrorCode::INVALID_PARTITIONS, message));
@@ -159,7 +160,8 @@ fn placement(
 pub(super) fn check_partition_limit(partitions: i32) -> Result<(), ApiError> {
     if partitions > TOPIC_PARTITIONS_MAX {
         let message = format!(
-            "a topic of {partitions} partitions, at most {TOPIC_PARTITIONS_MAX} are allowed"
+            "cannot create a topic with {partitions} partitions: the maximum is \
+             {TOPIC_PARTITIONS_MAX}"
         );
         return Err(ApiError::new(ErrorCode::POLICY_VIOLATION, message));
     }
@@ -168,8 +170,8 @@ pub(super) fn check_partition_limit(partitions: i32) -> Result<(), ApiError> {
 
 fn check_manual(image: &Image, topic: &NewTopic) -> Result<Vec<Vec<NodeId>>, ApiError> {
     if topic.partitions != -1 || topic.replication_factor != -1 {
-        let message =
-            "partitions and replication factor must be -1 when replicas are assigned by hand";
+        let message = "the partition count and replication factor must be -1 when a replica \
+            assignment is given";
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     }
     let factor = topic.assignments[0].len();
@@ -178,7 +180,7 @@ fn check_manual(image: &Image, topic: &NewTopic) -> Result<Vec<Vec<NodeId>>, Api
         if replicas.len() != factor {
             return Err(bad_assignment(
                 partition,
-                "has another number of replicas than partition 0",
+                "has a different number of replicas than partition 0",
             ));
         }
     }
@@ -194,12 +196,12 @@ pub(super) fn check_replicas(
         return Err(bad_assignment(partition, "has no replicas"));
     }
     if replicas.iter().collect::<BTreeSet<_>>().len() != replicas.len() {
-        return Err(bad_assignment(partition, "names a broker twice"));
+        return Err(bad_assignment(partition, "lists a broker twice"));
     }
     match replicas.iter().find(|id| image.broker(**id).is_none()) {
         Some(unknown) => Err(bad_assignment(
             partition,
-            &format!("names broker {unknown}, which is not registered"),
+            &format!("lists broker {unknown}, which is not registered"),
         )),
         None => Ok(()),
     }

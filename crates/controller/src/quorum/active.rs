@@ -98,7 +98,7 @@ pub(crate) async fn tell(
             };
             let response = ask(settings, leader, address, &request).await;
             let response = response.map_err(refused)?;
-            let done = "this node is a voter of the metadata quorum now";
+            let done = "this node is now a voter of the metadata quorum";
             (response.error_code, response.error_message, done)
         }
         VoterChange::Remove(id, directory) => {
@@ -111,16 +111,18 @@ pub(crate) async fn tell(
             };
             let response = ask(settings, leader, address, &request).await;
             let response = response.map_err(refused)?;
-            let done = "the voter with this node's id and its former disk is removed";
+            let done = "removed the voter with this node's id and its previous directory id";
             (response.error_code, response.error_message, done)
         }
         VoterChange::Update(id, voter) => {
             let request = update(cluster_id, epoch, id, &voter);
             let response = ask(settings, leader, address, &request).await;
-            let done = "the voter set has this node's present address";
+            let done = "updated this node's address in the voter set";
             (response.map_err(refused)?.error_code, None, done)
         }
-        VoterChange::Name(_) => return Err("only the leader names the voters".to_owned()),
+        VoterChange::Name(_) => {
+            return Err("only the leader can write the initial voter set".to_owned());
+        }
     };
     match ErrorCode(code) {
         ErrorCode::NONE => Ok(done),
@@ -136,9 +138,9 @@ async fn check_gone(
     address: &HostPort,
     voter: (NodeId, DirectoryId),
 ) -> Result<(), String> {
-    const UNKNOWN: &str = "the leader does not say who of the voters runs";
-    const ALIVE: &str = "the voter with this node's id and another disk ran a moment ago: if it \
-                         still runs, give each node an id of its own";
+    const UNKNOWN: &str = "the leader did not report which voters are alive";
+    const ALIVE: &str = "a voter with this node's id and a different directory id was recently \
+        active; if it is still running, give each node a unique node.id";
     let silence = Duration::from_millis(u64::try_from(settings.fetch_timeout_ms).unwrap_or(0));
     let metadata = TopicData {
         topic_name: Str::from_static(topics::CLUSTER_METADATA),

@@ -141,14 +141,14 @@ impl Controller {
             Err(error) => return refused(error, -1),
         };
         // Whoever halts or stops may have written it.
-        let lost = ApiError::new(ErrorCode::NOT_CONTROLLER, "the controller stops");
+        let lost = ApiError::new(ErrorCode::NOT_CONTROLLER, "the controller is shutting down");
         if self.send(Command::Decide(Box::new(append))).is_err() {
             return refused(lost, -1);
         }
         match answer.await {
             Ok(Ok(())) => AppendMetadataResponse::default(),
             Ok(Err(Refusal::EndsAt(end))) => {
-                let message = "the metadata log has gone on";
+                let message = "the metadata log has advanced";
                 refused(
                     ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message),
                     end,

@@ -29,7 +29,7 @@ pub(crate) fn check(bytes: &Bytes, log_end: LogEnd) -> Result<Fetched, String> {
         let header = &view.header;
         if header.base_offset != end.offset || header.next_offset() <= header.base_offset {
             return Err(format!(
-                "a batch of the offsets {} to {} where offset {} was due",
+                "a batch with offsets {} to {}, expected offset {}",
                 header.base_offset,
                 header.last_offset(),
                 end.offset
@@ -37,7 +37,7 @@ pub(crate) fn check(bytes: &Bytes, log_end: LogEnd) -> Result<Fetched, String> {
         }
         if header.leader_epoch < end.epoch {
             return Err(format!(
-                "a batch of epoch {} behind one of epoch {}",
+                "a batch of epoch {} after one of epoch {}",
                 header.leader_epoch, end.epoch
             ));
         }
@@ -58,7 +58,10 @@ pub(crate) fn check(bytes: &Bytes, log_end: LogEnd) -> Result<Fetched, String> {
     }
     let whole = bytes.len() - walk.rest();
     if whole == 0 && !bytes.is_empty() {
-        return Err(format!("{} bytes that are no whole batch", bytes.len()));
+        return Err(format!(
+            "{} bytes that are not a complete batch",
+            bytes.len()
+        ));
     }
     Ok(Fetched {
         bytes: bytes.slice(..whole),
@@ -102,11 +105,14 @@ mod tests {
         let mut flipped = batch(10, 2, 3);
         *flipped.last_mut().unwrap() ^= 1;
         for (bad, why) in [
-            (batch(11, 2, 1), "where offset 10 was due"),
-            (batch(9, 2, 2), "where offset 10 was due"),
-            (batch(10, 1, 1), "a batch of epoch 1 behind one of epoch 2"),
-            ([batch(10, 3, 1), batch(12, 3, 1)].concat(), "was due"),
-            (batch(10, 2, 3)[..40].to_vec(), "no whole batch"),
+            (batch(11, 2, 1), "expected offset 10"),
+            (batch(9, 2, 2), "expected offset 10"),
+            (batch(10, 1, 1), "a batch of epoch 1 after one of epoch 2"),
+            (
+                [batch(10, 3, 1), batch(12, 3, 1)].concat(),
+                "expected offset",
+            ),
+            (batch(10, 2, 3)[..40].to_vec(), "not a complete batch"),
             (flipped, ""),
         ] {
             let error = check(&Bytes::from(bad), END).unwrap_err();

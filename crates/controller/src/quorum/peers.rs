@@ -128,7 +128,7 @@ impl Peers {
     ) -> Result<Peers, ControllerError> {
         let runtime = match tokio::runtime::Handle::try_current() {
             Err(error) if settings.has_peers() => {
-                let reason = format!("a cluster of several nodes needs: {error}");
+                let reason = format!("a multi-node cluster needs an async runtime: {error}");
                 return Err(ControllerError::Halted(reason.into()));
             }
             runtime => runtime.ok(),
@@ -529,7 +529,7 @@ impl Lane {
         if !self.complaint.as_ref().is_some_and(is_fresh) {
             warn!(
                 voter = %self.to, address = %self.address, reason = complaint,
-                "a voter of the metadata quorum does not answer as it should, trying on"
+                "request to a metadata quorum voter failed; retrying"
             );
             self.complaint = Some((complaint, Instant::now()));
             self.complained = true;
@@ -538,7 +538,7 @@ impl Lane {
 
     fn answers_again(&mut self) {
         if std::mem::take(&mut self.complained) {
-            info!(voter = %self.to, address = %self.address, "the voter answers");
+            info!(voter = %self.to, address = %self.address, "the voter is responding again");
         }
     }
 }

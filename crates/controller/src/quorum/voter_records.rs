@@ -82,8 +82,8 @@ pub(crate) fn in_batch(view: &BatchView<'_>) -> Result<Option<Voters>, String> {
                 let level = decoded::<KRaftVersionRecord>(value)?.k_raft_version;
                 if !(KRAFT_VERSIONS.0..=KRAFT_VERSIONS.1).contains(&level) {
                     return Err(format!(
-                        "the cluster has kraft.version {level}, this node knows only up to \
-                         {KRAFT_VERSION}: run a newer version of it"
+                        "the cluster has kraft.version {level}, but this node supports at most \
+                         {KRAFT_VERSION}; upgrade the node"
                     ));
                 }
             }
@@ -100,7 +100,10 @@ fn decoded<M: Message>(value: Bytes) -> Result<M, String> {
 
 fn read(record: VotersRecord) -> Result<Voters, String> {
     if record.voters.is_empty() || record.voters.len() > VOTERS_MAX {
-        return Err(format!("a set of {} voters", record.voters.len()));
+        return Err(format!(
+            "invalid voter set with {} voters",
+            record.voters.len()
+        ));
     }
     let endpoint = |endpoint: form::Endpoint| Endpoint {
         listener: endpoint.name.to_string(),
@@ -121,7 +124,7 @@ fn read(record: VotersRecord) -> Result<Voters, String> {
     };
     let voters: BTreeMap<NodeId, Voter> = record.voters.into_iter().map(voter).collect();
     match voters.keys().find(|id| !id.is_known()) {
-        Some(id) => Err(format!("a voter with the id {id}")),
+        Some(id) => Err(format!("invalid voter id {id}")),
         None => Ok(Voters::Dynamic(voters)),
     }
 }

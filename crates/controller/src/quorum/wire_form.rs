@@ -144,18 +144,22 @@ fn is_about_epochs(code: i16) -> bool {
 fn refused(settings: &Settings, code: i16) -> String {
     match ErrorCode(code) {
         ErrorCode::INCONSISTENT_CLUSTER_ID => format!(
-            "it belongs to another cluster than {}: check controller.quorum.voters of both, and \
-             format the directories of all nodes with one cluster id",
+            "the node does not belong to cluster {}; check controller.quorum.voters on both nodes, \
+             and format all nodes with the same cluster id",
             settings.cluster_id
         ),
-        ErrorCode::INVALID_VOTER_KEY => "another node answers at its address: check ids and \
-                                         addresses in controller.quorum.voters"
+        ErrorCode::INVALID_VOTER_KEY => "a different node is listening at this address; check the \
+            ids and addresses in controller.quorum.voters"
             .to_owned(),
-        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "it has no other nodes yet and takes none in \
-            (kafka-features.sh upgrade --feature kraft.version=1), or this node's principal is \
-            not among its super.users"
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "the node is a single-node cluster that does \
+            not accept other nodes yet (run kafka-features.sh upgrade --feature kraft.version=1), \
+            or this node's principal is not in its super.users"
             .to_owned(),
-        code => format!("it refused: {} ({})", code.name(), code.message()),
+        code => format!(
+            "the request was rejected: {} ({})",
+            code.name(),
+            code.message()
+        ),
     }
 }
 
@@ -168,7 +172,7 @@ fn checked(settings: &Settings, code: i16) -> Answered<()> {
 
 fn answered<'a, T>(settings: &Settings, code: i16, list: &'a [T]) -> Answered<&'a T> {
     checked(settings, code)?;
-    only(list).map_err(|_| format!("it answered for {} partitions, asked for 1", list.len()))
+    only(list).map_err(|_| format!("the response has {} partitions, expected 1", list.len()))
 }
 
 /// Where the leader is, for answers that name it.
@@ -778,13 +782,13 @@ pub(super) fn piece_reply(
     let p = answered(settings, ErrorCode::NONE.0, &topic.partitions)?;
     checked(settings, p.error_code)?;
     let (Ok(size), Ok(position)) = (u64::try_from(p.size), u64::try_from(p.position)) else {
-        return Err("a snapshot of a negative size".to_owned());
+        return Err("the response has a negative snapshot size or position".to_owned());
     };
     let right = p.snapshot_id.end_offset == asked.end.offset
         && p.snapshot_id.epoch == asked.end.epoch
         && position == asked.position;
     if !right {
-        return Err("another piece of a snapshot than asked for".to_owned());
+        return Err("the response has a different snapshot chunk than requested".to_owned());
     }
     let bytes = p.unaligned_records.as_bytes().cloned().unwrap_or_default();
     Ok(PieceBytes { size, bytes })

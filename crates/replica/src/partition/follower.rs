@@ -146,12 +146,13 @@ impl Partition {
                 if to < self.log.high_watermark() {
                     warn!(
                         partition = ?self, to, high_watermark = self.log.high_watermark(),
-                        "the leader does not have what was visible: the log is cut below its high \
-                         watermark"
+                        "truncating below the high watermark because the leader lacks committed \
+                         records"
                     );
                 }
                 let end_now = self.log.truncate_to(to)?;
-                info!(partition = ?self, from = end, to = end_now, "cut to the leader's log");
+                info!(partition = ?self, from = end, to = end_now, "truncated the log to match the \
+                    leader");
                 Ok(end_now)
             })
         })
@@ -167,7 +168,8 @@ impl Partition {
             self.as_follower(epoch, || {
                 info!(
                     partition = ?self, log_end = self.log.log_end_offset(), offset,
-                    "the leader's log begins behind the end of ours, which starts over there"
+                    "the leader's log start offset is above the local log end offset; truncating \
+                     the whole log and restarting at that offset"
                 );
                 self.log.truncate_fully_and_start_at(offset)
             })

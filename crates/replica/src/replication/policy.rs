@@ -93,7 +93,10 @@ impl FollowerPolicy {
     fn block(&self, partition: &Partition, why: &dyn std::fmt::Display) {
         let failures = partition.block(self.config.backoff);
         if failures >= TOLD_FROM && failures.is_power_of_two() {
-            warn!(?partition, failures, "the leader cannot be followed: {why}");
+            warn!(
+                ?partition,
+                failures, "cannot replicate the partition from its leader: {why}"
+            );
         } else {
             debug!(?partition, "{why}");
         }
@@ -165,7 +168,7 @@ impl FetchPolicy for FollowerPolicy {
     }
 
     fn failed(&self, error: &FetcherError) {
-        debug!("a fetcher of followed partitions ended: {error}");
+        debug!("a replica fetcher stopped: {error}");
     }
 
     fn next_request(
@@ -193,7 +196,7 @@ impl FetchPolicy for FollowerPolicy {
         }
         if !self.is_settled(partition) && !partition.claims_nothing() {
             // The sync failed, which has been told.
-            self.block(partition, &"its log is not on disk");
+            self.block(partition, &"the local log is not synced to disk");
             let until = partition.blocked_until().unwrap_or(now);
             return NextRequest::NotBefore(until);
         }
@@ -239,7 +242,12 @@ impl FetchPolicy for FollowerPolicy {
         };
         let bounds = match bounds {
             Ok(bounds) => bounds,
-            Err(why) => return self.block(partition, &format!("no log bounds: {why:?}")),
+            Err(why) => {
+                return self.block(
+                    partition,
+                    &format!("cannot get the leader's log start and end offsets: {why:?}"),
+                );
+            }
         };
         let end = partition.log().log_end_offset();
         let done = if end < bounds.start {
@@ -252,7 +260,10 @@ impl FetchPolicy for FollowerPolicy {
             partition.cut_to_leader(epoch, leader).map(|_| ())
         } else {
             // It was out of range a moment ago; the next Fetch finds out.
-            return self.block(partition, &"out of range, and then not");
+            return self.block(
+                partition,
+                &"the fetch offset was reported out of range, but is now within the leader's log",
+            );
         };
         if let Err(error) = done {
             self.block(partition, &error);
@@ -358,7 +369,7 @@ impl FetchPolicy for FollowerPolicy {
         debug!(
             partitions = partitions.len(),
             ?reason,
-            "a leader holds its responses back"
+            "the leader is delaying or throttling fetch responses"
         );
     }
 }

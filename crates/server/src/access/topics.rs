@@ -173,8 +173,8 @@ pub(crate) fn create(
     })
 }
 
-const CHOSEN_ID_NEEDS: &str = "not allowed: choosing the id of a topic needs ALTER_CONFIGS on \
-    the TOPIC, ALTER on a CLUSTER_MIRROR, and an id that is free";
+const CHOSEN_ID_NEEDS: &str = "not authorized: creating a topic with a given id requires \
+    ALTER_CONFIGS on the TOPIC, ALTER on a CLUSTER_MIRROR, and an unused id";
 
 fn chosen_id(topic: &CreatableTopic) -> Option<Uuid> {
     Some(topic.mirror_info.as_ref()?.topic_id).filter(|id| !id.is_zero())

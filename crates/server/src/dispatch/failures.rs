@@ -42,7 +42,7 @@ pub(crate) fn report(key: ApiKey, version: i16, error: &WireError) {
     if let Some(unreported) = due {
         tracing::error!(
             api = %key, version, %error, unreported,
-            "an answer could not be encoded, the client got an error instead"
+            "failed to encode a response; sent the client an error instead"
         );
     }
 }

@@ -67,7 +67,7 @@ pub(crate) async fn consumer_group_heartbeat(
     ConsumerGroupHeartbeatResponse {
         error_code: ErrorCode::UNSUPPORTED_VERSION.0,
         error_message: Some(Str::from_static(
-            "this broker has no consumer group protocol, set group.protocol=classic",
+            "this broker does not support the consumer group protocol; set group.protocol=classic",
         )),
         ..ConsumerGroupHeartbeatResponse::default()
     }

@@ -84,7 +84,7 @@ pub(crate) async fn describe(
         }
     }
     if let Err(code) = call.reserve(bytes) {
-        let text = "the answer would be too long (response.max.bytes): use a narrower filter";
+        let text = "the response would exceed response.max.bytes; use a narrower filter";
         return request.refusal(code, Some(Str::from_static(text)));
     }
     DescribeAclsResponse {

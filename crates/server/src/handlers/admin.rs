@@ -53,7 +53,7 @@ pub(crate) async fn delete_topics(
                 topic_id: topic.topic_id,
                 error_code: error.0,
                 error_message: Some(Str::from_static(
-                    "topics are not deleted here (delete.topic.enable=false)",
+                    "topic deletion is disabled (delete.topic.enable=false)",
                 )),
                 ..DeletableTopicResult::default()
             })
@@ -144,7 +144,7 @@ pub(crate) async fn unregister_broker(
         return UnregisterBrokerResponse {
             error_code: ErrorCode::INVALID_REQUEST.0,
             error_message: Some(Str::from_static(
-                "this broker is alive; stop it before it is unregistered",
+                "this broker is running; stop it before unregistering it",
             )),
             ..UnregisterBrokerResponse::default()
         };

@@ -23,7 +23,7 @@ fn check_broker(node: &Node, name: &str) -> Result<(), Refused> {
         return Ok(());
     }
     let text = format!(
-        "this is broker {}; ask broker `{name}` for its own loggers",
+        "this is broker {}; send requests for the loggers of broker `{name}` to that broker",
         node.id()
     );
     Err((ErrorCode::INVALID_REQUEST, text))

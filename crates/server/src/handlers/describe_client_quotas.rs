@@ -79,7 +79,7 @@ fn check_components(components: &[ComponentData]) -> Result<(), (ErrorCode, Stri
             return invalid("an entity type must not be empty".to_owned());
         }
         if !QUOTA_ENTITIES.contains(&entity) {
-            let text = format!("entity type {entity} is not known");
+            let text = format!("unknown entity type {entity}");
             return Err((ErrorCode::UNSUPPORTED_VERSION, text));
         }
         match (component.match_type, &component.match_) {
@@ -87,13 +87,15 @@ fn check_components(components: &[ComponentData]) -> Result<(), (ErrorCode, Stri
                 return invalid(format!("an exact match of {entity} needs a value"));
             }
             (MATCH_DEFAULT | MATCH_ANY, Some(_)) => {
-                return invalid(format!("only an exact match of {entity} has a value"));
+                return invalid(format!(
+                    "a match value for {entity} is only allowed with an exact match"
+                ));
             }
             (MATCH_EXACT | MATCH_DEFAULT | MATCH_ANY, _) => {}
-            (other, _) => return invalid(format!("match type {other} is not known")),
+            (other, _) => return invalid(format!("unknown match type {other}")),
         }
         if seen.insert(entity, ()).is_some() {
-            return invalid(format!("entity type {entity} stands twice in the filter"));
+            return invalid(format!("duplicate entity type {entity} in the filter"));
         }
     }
     if seen.contains_key("ip") && seen.len() > 1 {

@@ -98,8 +98,8 @@ fn other_kind_of_node(asked: i8) -> DescribeClusterResponse {
     } else {
         ErrorCode::UNSUPPORTED_ENDPOINT_TYPE
     };
-    let text = "this listener serves the other kind of node; connect to one that fits \
-        --bootstrap-server or --bootstrap-controller";
+    let text = "this listener does not serve the requested endpoint type; use --bootstrap-server \
+        with a broker listener, or --bootstrap-controller with a controller listener";
     DescribeClusterResponse {
         error_code: error.0,
         error_message: Some(Str::from_static(text)),

@@ -111,8 +111,8 @@ fn asked(resource: &DescribeConfigsResource) -> Option<&[Str]> {
 }
 
 /// Why a resource is left out of an answer.
-const TOO_LONG: &str = "the answer would be too long or there is no memory for it now \
-    (response.max.bytes, queued.max.response.bytes); ask for fewer resources at a time";
+const TOO_LONG: &str = "the response would exceed response.max.bytes, or queued.max.response.bytes \
+    is exhausted; request fewer resources at a time";
 
 /// About how long the entries of a resource are in an answer.
 fn described_bytes(configs: &[DescribeConfigsResourceResult]) -> usize {
@@ -258,7 +258,7 @@ fn topic(
     if tarn_metadata::check_topic_name(name).is_err() {
         return Err((
             ErrorCode::INVALID_TOPIC_EXCEPTION,
-            format!("`{name}` is not a topic name"),
+            format!("`{name}` is not a valid topic name"),
         ));
     }
     if image.topic(name).is_none() {
@@ -354,8 +354,8 @@ fn broker(
     }
     if name.parse().ok().map(NodeId) != Some(node.id()) {
         let text = format!(
-            "this is broker {}; ask broker {name} for its own configuration, or use the empty name \
-             for all",
+            "this is broker {}; send the request to broker {name}, or use an empty name for the \
+             cluster-wide defaults",
             node.id()
         );
         return Err((ErrorCode::INVALID_REQUEST, text));
@@ -453,7 +453,7 @@ fn mirror(
 ) -> Described {
     let name = &resource.resource_name;
     let Some(mirroring) = &node.mirror else {
-        let text = "mirroring is switched off here (mirror.enable)".to_owned();
+        let text = "mirroring is disabled on this broker (mirror.enable)".to_owned();
         return Err((ErrorCode::UNSUPPORTED_VERSION, text));
     };
     let with_defaults = request.include_mirror_defaults;

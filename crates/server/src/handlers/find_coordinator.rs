@@ -73,7 +73,7 @@ async fn refusal(node: &Node, key_type: i8) -> Option<Refused> {
         // The text says why.
         TRANSACTION_KEY => Some((
             ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-            Str::from_static("transactions are not coordinated by this broker yet"),
+            Str::from_static("this broker does not support transactions yet"),
         )),
         _ => Some(refused(ErrorCode::INVALID_REQUEST)),
     }

@@ -63,7 +63,7 @@ async fn next_id(node: &Node) -> Result<i64, ErrorCode> {
         .next_producer_ids(node.id(), node.registration.epoch())
         .await;
     let (start, len) = allocated.map_err(|error| {
-        tracing::warn!(%error, "no producer ids");
+        tracing::warn!(%error, "failed to allocate producer ids");
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
     })?;
     *block = IdBlock {

@@ -209,7 +209,7 @@ fn append_all(
         // The client asked for no answer; closing is the only way to tell it that something was
         // refused.
         return if failed {
-            Err(Refusal::Close("a produce request with acks=0 was refused"))
+            Err(Refusal::Close("a produce request with acks=0 failed"))
         } else {
             Ok(Answer::Nothing)
         };
@@ -227,7 +227,7 @@ fn append_all(
         let response = response(&node, &call, topics, outcomes);
         call.encode(&response)
             .map(Some)
-            .map_err(|_| "not even an error could be encoded for a produce request")
+            .map_err(|_| "failed to encode the error response to a produce request")
     })))
 }
 
@@ -343,7 +343,7 @@ fn append_in_order(
     let appended = if !refused.is_empty()
         && let Some(code) = header(frame).and_then(|batch| refused.take(partition, &batch))
     {
-        let text = "the batch before this one was refused: send both again";
+        let text = "the previous batch was rejected; resend both batches";
         Err((code, text.to_owned(), None))
     } else {
         try_append(node, call, asked, part, frame)
@@ -392,7 +392,8 @@ fn try_append(
         .range
         .and_then(|range| frame.get_mut(range))
         .ok_or_else(|| {
-            let text = "a produce request needs exactly one record batch a partition".to_owned();
+            let text =
+                "a produce request must have exactly one record batch per partition".to_owned();
             (ErrorCode::INVALID_RECORD, text, None)
         })?;
     check(call, asked.transactional, &partition, batches)
@@ -436,7 +437,7 @@ fn check(
     if topics::is_internal(partition.topic()) {
         return Err((
             ErrorCode::INVALID_TOPIC_EXCEPTION,
-            format!("{} is the broker's own topic", partition.topic()),
+            format!("cannot produce to internal topic {}", partition.topic()),
         ));
     }
     let Ok(header) = BatchHeader::parse(batches) else {
@@ -493,7 +494,9 @@ async fn wait(deadline: tokio::time::Instant, version: i16, outcomes: &mut [Outc
             Ok(Err(error)) => (error.code(), error.to_string()),
             Err(_) => (
                 ErrorCode::REQUEST_TIMED_OUT,
-                "the records are stored but were not acknowledged in time".to_owned(),
+                "the records were appended, but the request timed out before they were \
+                 acknowledged"
+                    .to_owned(),
             ),
         };
         let moved = error.0 == ErrorCode::NOT_LEADER_OR_FOLLOWER && version >= LEADER_HINT_FROM;

@@ -41,7 +41,9 @@ pub(crate) async fn authenticate(
 ) -> SaslAuthenticateResponse {
     SaslAuthenticateResponse {
         error_code: ErrorCode::ILLEGAL_SASL_STATE.0,
-        error_message: Some(Str::from_static("no login is under way on this connection")),
+        error_message: Some(Str::from_static(
+            "no SASL authentication is in progress on this connection",
+        )),
         ..SaslAuthenticateResponse::default()
     }
 }
@@ -90,7 +92,7 @@ fn describe(users: &ScramUsers, user: &Str, times: usize) -> DescribeUserScramCr
         ),
         _ => (
             ErrorCode::DUPLICATE_RESOURCE,
-            Some("the user stands twice in the request"),
+            Some("duplicate user in the request"),
         ),
     };
     DescribeUserScramCredentialsResult {

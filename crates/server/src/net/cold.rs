@@ -96,7 +96,7 @@ pub(super) async fn copy(range: FileRange) -> io::Result<Bytes> {
 pub(super) fn shortened() -> io::Error {
     io::Error::new(
         io::ErrorKind::UnexpectedEof,
-        "the segment became shorter while it was sent",
+        "the segment was truncated while it was being sent",
     )
 }
 

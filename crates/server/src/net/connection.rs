@@ -129,7 +129,7 @@ pub(crate) async fn serve(
         Ok(())
     });
     let reason = tokio::select! {
-        () = stop.cancelled() => "the server stops".to_owned(),
+        () = stop.cancelled() => "the server is shutting down".to_owned(),
         reason = both_sides(reading, writing) => reason,
     };
     tracing::debug!(%peer, listener = %settings.listener.name, reason, "connection closed");
@@ -151,7 +151,7 @@ async fn both_sides(
     let written = if end.by_peer {
         match tokio::time::timeout(HANGUP_GRACE, writing).await {
             Ok(written) => written,
-            Err(_) => return "closed by the peer, with answers outstanding".to_owned(),
+            Err(_) => return "closed by the peer with responses outstanding".to_owned(),
         }
     } else {
         writing.await
@@ -271,7 +271,7 @@ impl<'a> Answers<'a> {
             _unread: unread,
         };
         let sent = self.sender.send(outstanding).await;
-        sent.map_err(|_| io::Error::other("the answers could not be written"))
+        sent.map_err(|_| io::Error::other("failed to write responses"))
     }
 }
 
@@ -316,7 +316,7 @@ async fn read_requests(
         let read = tokio::select! {
             biased;
             read = reader.next(read_half, &share) => read,
-            () = &mut stopping => return "the server stops".to_owned().into(),
+            () = &mut stopping => return "the server is shutting down".to_owned().into(),
         };
         let frame = match read {
             Ok(frame) => frame,
@@ -334,7 +334,7 @@ async fn read_requests(
             handled = dispatch::handle(node, context, frame.bytes) => handled,
             () = answers.transport.hung_up(), if waits => {
                 return End {
-                    reason: "closed by the peer while its request waited".to_owned(),
+                    reason: "closed by the peer while a request was waiting".to_owned(),
                     by_peer: true,
                 };
             }
@@ -361,7 +361,7 @@ fn refused(context: &ConnectionContext, refusal: &Refusal) -> End {
     if let Some(suppressed) = refusal.log_limit().pass() {
         tracing::warn!(
             peer = %context.peer, listener = %context.listener.name, reason = %refusal, suppressed,
-            "request refused, connection closed"
+            "request rejected; connection closed"
         );
     }
     refusal.to_string().into()
@@ -377,7 +377,7 @@ fn read_ended(context: &ConnectionContext, end: &ReadEnd) -> End {
             tracing::warn!(peer = %context.peer, %end, suppressed, "connection closed");
         }
     } else if !matches!(end, ReadEnd::Closed) {
-        tracing::debug!(peer = %context.peer, %end, "frame refused");
+        tracing::debug!(peer = %context.peer, %end, "frame rejected");
     }
     End {
         reason: end.to_string(),

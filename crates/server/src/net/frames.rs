@@ -62,8 +62,8 @@ pub(crate) enum ReadEnd {
     #[error("a frame took too long to arrive (socket.frame.timeout.ms)")]
     Slow,
     #[error(
-        "no memory for the request came free within socket.frame.timeout.ms \
-         (queued.max.request.bytes and the shares of it)"
+        "no request memory became available within socket.frame.timeout.ms \
+         (queued.max.request.bytes or a share of it is exhausted)"
     )]
     NoBudget,
     #[error("{0}")]

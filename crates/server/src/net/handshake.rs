@@ -39,7 +39,7 @@ impl HandshakeThreads {
             .on_thread_start(|| {
                 // Linux changes the calling thread only.
                 if let Err(error) = rustix::process::nice(NICENESS) {
-                    tracing::debug!(%error, "a handshake thread keeps its priority");
+                    tracing::debug!(%error, "cannot lower the priority of a TLS handshake thread");
                 }
             })
             .build()?;
@@ -80,7 +80,7 @@ impl Handshake {
         static FAILURES: LogLimit = LogLimit::new();
         let due = Instant::now() + self.time_max;
         if timeout_at(due, incoming.speaks()).await != Ok(true) {
-            tracing::debug!(%peer, %listener, "no TLS handshake began");
+            tracing::debug!(%peer, %listener, "the client did not start a TLS handshake");
             return None;
         }
         let (tls, has_login) = (self.tls.clone(), protocol.has_sasl());
@@ -100,7 +100,7 @@ impl Handshake {
             }
             Ok(Ok(Err(cause))) => cause,
             Ok(Err(error)) => error.to_string(),
-            Err(_) => "it took longer than ssl.handshake.timeout.ms".to_owned(),
+            Err(_) => "timed out (ssl.handshake.timeout.ms)".to_owned(),
         };
         self.failures.add(1);
         if let Some(suppressed) = FAILURES.pass() {

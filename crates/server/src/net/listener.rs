@@ -245,7 +245,7 @@ pub(crate) async fn accept_loop(
             },
             Err(error) if tarn_log::is_shortage(&error) => {
                 if short.is_multiple_of(SHORT_ACCEPTS_TOLD) {
-                    tracing::warn!(%error, "no connection can be accepted at the moment");
+                    tracing::warn!(%error, "cannot accept connections; retrying");
                 }
                 short += 1;
                 tokio::time::sleep(ACCEPT_BACKOFF).await;

@@ -74,7 +74,7 @@ impl Out<'_> {
             Ok(ready) => ready,
             Err(_) => Err(io::Error::new(
                 io::ErrorKind::TimedOut,
-                "the peer takes no bytes",
+                "the peer is not reading responses",
             )),
         }
     }

@@ -49,8 +49,8 @@ pub(super) fn refuse_lost_metadata(
         let found = dir.scan().map_err(|error| unusable(dir.path(), &error))?;
         if let Some(partition) = found.first() {
             let reason = format!(
-                "the metadata log is missing, but {} and other partitions are there: bring it \
-                 back, or point metadata.log.dir to it",
+                "the metadata log is missing, but {} and other partitions exist; restore it, or \
+                 point metadata.log.dir to it",
                 partition.path.display()
             );
             let what = log.display().to_string();
@@ -75,7 +75,10 @@ pub(super) fn missing(config: &Config, image: &Image, dirs: &[Arc<LogDir>]) -> M
         let at = at.map_or_else(String::new, |path| format!(" (last seen at {path})"));
         let held = match partitions.is_empty() {
             true => String::new(),
-            false => format!(", which holds {} and perhaps more", partitions.join(", ")),
+            false => format!(
+                ", which contains {} and possibly more",
+                partitions.join(", ")
+            ),
         };
         format!("{id}{at}{held}")
     };
@@ -92,9 +95,9 @@ impl Missing {
             return Ok(());
         };
         let reason = format!(
-            "is empty, while log directory {} is missing: mount it, or name it in log.dirs; if it \
-             is lost for good, format the empty one with `tarn storage format --ignore-formatted`, \
-             and what the lost one held stays offline until its topics are deleted",
+            "is empty, and log directory {} is missing; mount it or add it to log.dirs. If it is \
+             permanently lost, format the empty directory with `tarn storage format \
+             --ignore-formatted`; the lost partitions stay offline until their topics are deleted",
             self.texts.join("; ")
         );
         let path = path.clone();
@@ -105,8 +108,8 @@ impl Missing {
     pub(super) fn log(&self) {
         for text in &self.texts {
             tracing::error!(
-                "log directory {text} is missing: its partitions are offline until it is mounted \
-                 and named in log.dirs"
+                "log directory {text} is missing; its partitions are offline until it is mounted \
+                 and listed in log.dirs"
             );
         }
     }
@@ -133,9 +136,9 @@ pub(super) fn refuse_emptied(
             .find(|(missing, partitions)| *missing == id && !partitions.is_empty());
         if let Some((_, partitions)) = lost {
             let reason = format!(
-                "its checkpoints and partitions are gone, although it holds {} and perhaps more: \
-                 bring them back, or, to begin again without them, write the two lines `0` and `0` \
-                 into recovery-point-offset-checkpoint in it",
+                "its checkpoints and partitions are missing, but the metadata assigns it {} and \
+                 possibly more; restore them or, to start without them, write the two lines `0` \
+                 and `0` to recovery-point-offset-checkpoint in this directory",
                 partitions.join(", ")
             );
             let path = dir.path().to_owned();
@@ -168,7 +171,7 @@ pub(super) async fn record(
     }
     tracing::info!(
         partitions = located.len(),
-        "noting their log directories in the metadata"
+        "recording the log directories of partitions in the metadata"
     );
     let found: Vec<InDirectory> = located
         .iter()
@@ -205,7 +208,7 @@ pub(super) fn remember(config: &Config, dirs: &[Arc<LogDir>]) {
     if let Err(error) = file.and_then(|mut file| file.write_all(text.as_bytes())) {
         tracing::warn!(
             path = %path.display(), %error,
-            "where the log directories are could not be noted"
+            "failed to save the log directory paths"
         );
     }
 }
@@ -239,7 +242,7 @@ pub(super) async fn follow(node: Arc<Node>, stop: CancellationToken) {
                 Ok::<_, ApiError>((plan_online_directories(image, id, epoch, &ids)?, ()))
             });
         if let Err(error) = reported.await {
-            tracing::warn!(%error, "the controller does not know which log directories work");
+            tracing::warn!(%error, "failed to report the online log directories to the controller");
         }
     }
 }

@@ -112,7 +112,7 @@ pub(super) async fn register(
             });
         }
         if !std::mem::replace(&mut told, true) {
-            tracing::warn!(%error, "the broker is not registered yet, trying on");
+            tracing::warn!(%error, "broker registration failed; retrying");
         }
         tokio::time::sleep(RETRY_EVERY).await;
     }
@@ -179,7 +179,7 @@ pub(super) async fn begin_to_serve(node: &Arc<Node>) -> Result<(), StartError> {
         }
         if Instant::now() >= tell_at && !std::mem::replace(&mut told, true) {
             let error = ErrorCode(answer.error_code).name();
-            tracing::warn!(error, "the controller does not let this broker serve yet");
+            tracing::warn!(error, "waiting for the controller to unfence this broker");
         }
         tokio::time::sleep(RETRY_EVERY).await;
     }
@@ -187,7 +187,7 @@ pub(super) async fn begin_to_serve(node: &Arc<Node>) -> Result<(), StartError> {
 
 /// Why this process cannot be the broker any more.
 fn replaced(id: impl Display) -> String {
-    format!("another process is broker {id}: give each node a node.id of its own")
+    format!("another process is registered as broker {id}; give each node a unique node.id")
 }
 
 /// Tells the active controller again and again that this broker is alive.
@@ -229,14 +229,11 @@ async fn register_again(node: &Node) {
     };
     match node.controller.register(request.clone()).await {
         Ok(epoch) => {
-            tracing::info!(
-                epoch,
-                "the broker was unregistered, and has registered again"
-            );
+            tracing::info!(epoch, "the broker was unregistered and has re-registered");
             node.registration.epoch.store(epoch, Ordering::Release);
             node.replicas.set_broker_epoch(epoch);
         }
-        Err(error) => tracing::warn!(%error, "the broker cannot register again"),
+        Err(error) => tracing::warn!(%error, "the broker failed to re-register"),
     }
 }
 
@@ -268,6 +265,9 @@ pub(super) async fn hand_over(node: &Arc<Node>) {
         .await
         .is_err()
     {
-        tracing::warn!("not all partitions have found another leader, stopping without");
+        tracing::warn!(
+            "controlled shutdown timed out before all partitions had a new leader; shutting down \
+             anyway"
+        );
     }
 }

@@ -33,7 +33,7 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
     let limit = tarn_log::raise_descriptor_limit();
     let shares = settings::shares(&config);
     tarn_log::set_open_files_max(shares.log_files);
-    tracing::info!(limit, ?shares, "open files");
+    tracing::info!(limit, ?shares, "open file limit");
     let (bound, sockets) = bind_all(&config).await?;
     let metrics_socket = bind_metrics(&config).await?;
     let between_nodes = {
@@ -257,8 +257,8 @@ async fn wait_for_metadata(controller: &Controller) {
         let leader = status.and_then(|status| status.leader);
         tracing::warn!(
             leader = ?leader,
-            "waiting for the metadata quorum: a majority of its voters has to run and to be \
-             reachable (controller.quorum.voters, or controller.quorum.bootstrap.servers)"
+            "waiting for the metadata quorum: a majority of its voters must be running and \
+             reachable (controller.quorum.voters or controller.quorum.bootstrap.servers)"
         );
     }
 }
@@ -353,7 +353,8 @@ fn split_dirs(config: &Config, dirs: Vec<Arc<LogDir>>) -> Result<(Dirs, Dirs), S
     if !dirs.iter().any(|dir| dir.path() == config.metadata_log_dir) {
         return Err(StartError::LogDir {
             path: config.metadata_log_dir.clone(),
-            reason: "it holds the metadata log and cannot be opened, see above".to_owned(),
+            reason: "it contains the metadata log and cannot be opened; see the error above"
+                .to_owned(),
         });
     }
     let (partitions, metadata): (Vec<_>, Vec<_>) = dirs
@@ -416,7 +417,7 @@ async fn add_new_dirs(
         let path = config.log_dirs[0].clone();
         return Err(StartError::LogDir {
             path,
-            reason: "no log directory can be opened, see above".to_owned(),
+            reason: "no log directory can be opened; see the errors above".to_owned(),
         });
     }
     Ok(())
@@ -442,7 +443,8 @@ async fn open_dirs(paths: Vec<PathBuf>) -> Result<Vec<Arc<LogDir>>, StartError> 
                 Ok(dir) => dirs.push(dir),
                 Err(LogError::Locked { .. }) => return Err(StartError::Locked { path }),
                 Err(error) => {
-                    tracing::error!(dir = %path.display(), %error, "log directory left out");
+                    tracing::error!(dir = %path.display(), %error, "failed to open the log \
+                        directory; skipping it");
                     first_failure.get_or_insert(StartError::LogDir {
                         path,
                         reason: error.to_string(),

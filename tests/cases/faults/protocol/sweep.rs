@@ -546,7 +546,7 @@ fn every_announced_version_answers_on_every_error_path() {
         account.asked,
         told.join("\n")
     );
-    assert!(!log.contains("could not be encoded"), "the log tells of it");
+    assert!(!log.contains("failed to encode"), "the log tells of it");
     for (key, code) in [
         (1, 3),
         (1, 74),

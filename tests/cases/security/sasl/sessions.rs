@@ -26,7 +26,7 @@ use crate::wan_link::is_pipelined;
 const REAUTH: &str = "connections.max.reauth.ms";
 /// Of the sessions that must not end. A broker may be late by half of it in reading a request.
 const LIFETIME: Duration = Duration::from_secs(12);
-const SESSION_ENDED: &str = "the session has ended";
+const SESSION_ENDED: &str = "the SASL session expired";
 const FETCH: i16 = 1;
 const HANDSHAKE: i16 = 17;
 
@@ -73,7 +73,7 @@ fn a_session_ends_unless_the_same_user_logs_in_again_in_the_same_way() {
     let (mut client, began) = (connect(port), Instant::now());
     assert_eq!([alice(&mut client), alice(&mut client)], [3_600_000; 2]);
     assert!(began.elapsed() >= Duration::from_secs(1) && is_served(&mut client));
-    assert_refused(port, "cannot change its user", |client| {
+    assert_refused(port, "the principal cannot change", |client| {
         alice(client);
         sasl::plain(client, "bob", "bobs")
     });

@@ -88,8 +88,9 @@ impl LoginExchange<'_, '_, '_> {
         };
         let reason = tokio::select! {
             outcome = steps => return outcome,
-            () = tokio::time::sleep(sasl.timeout) => "no login within sasl.server.login.timeout.ms",
-            () = stopping => "the server stops",
+            () = tokio::time::sleep(sasl.timeout) => "authentication did not complete within \
+                sasl.server.login.timeout.ms",
+            () = stopping => "the server is shutting down",
         };
         Err(reason.to_owned().into())
     }
@@ -98,7 +99,7 @@ impl LoginExchange<'_, '_, '_> {
         // What was answered before still leaves.
         self.put(Answer::Nothing).await?;
         if !is_of(ApiKey::SASL_HANDSHAKE, &frame) || frame.len() > GREETING_BYTES_MAX {
-            return Err(self.failed("the session has ended without a new login"));
+            return Err(self.failed("the SASL session expired without re-authentication"));
         }
         tokio::time::sleep_until(session.logged_in_at + LOGIN_INTERVAL_MIN).await;
         self.log_in(session.sasl, std::slice::from_ref(session.mechanism), frame)
@@ -153,8 +154,8 @@ impl LoginExchange<'_, '_, '_> {
             };
             self.answer(call, response).await?;
             if let Some(Identity { principal, .. }) = step.identity {
-                let peer = self.context.peer;
-                tracing::debug!(%peer, principal = principal.as_str(), lifetime_ms, "logged in");
+                let (peer, principal) = (self.context.peer, principal.as_str());
+                tracing::debug!(%peer, principal, lifetime_ms, "authenticated");
                 return Ok(lifetime_ms.map(|ms| LoginSession {
                     sasl,
                     mechanism,
@@ -192,7 +193,8 @@ impl LoginExchange<'_, '_, '_> {
             .encode(&response)
             .map_err(|refusal| self.failed(refusal))?;
         self.put(Answer::Ready(frame)).await?;
-        let chosen = chosen.ok_or_else(|| self.failed("the client's mechanism is not offered"))?;
+        let chosen =
+            chosen.ok_or_else(|| self.failed("the client's SASL mechanism is not enabled"))?;
         Ok((chosen, call.version == 0))
     }
 
@@ -203,7 +205,9 @@ impl LoginExchange<'_, '_, '_> {
             .authenticated
             .get_or_init(|| identity.principal.clone());
         if *caller != identity.principal {
-            return Err(Rejection::new("a connection cannot change its user"));
+            return Err(Rejection::new(
+                "the principal cannot change during re-authentication",
+            ));
         }
         Ok(())
     }
@@ -274,7 +278,7 @@ impl LoginExchange<'_, '_, '_> {
         // The errors of the codec quote numbers of the frame, which may be a password.
         Call::of_login(self.context, frame).ok_or_else(|| {
             self.failed(format!(
-                "the client sent no {}; check its security.protocol",
+                "expected a {} request; check the client's security.protocol",
                 R::NAME
             ))
         })
