@@ -34,7 +34,7 @@ pub fn need(
     if rights.check(operation, resource) {
         return Ok(());
     }
-    let text = format!("not allowed: this needs {operation} on {resource}");
+    let text = format!("not authorized: this operation needs {operation} on {resource}");
     let code = match resource.kind {
         AclResourceType::ClusterMirror => return Err(MirrorError::NotAllowed(text)),
         AclResourceType::Topic => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
@@ -95,8 +95,9 @@ pub fn need_patterns<'a>(
         Some(prefix) => Err(MirrorError::Other {
             code: ErrorCode::TOPIC_AUTHORIZATION_FAILED,
             text: format!(
-                "not allowed: a stored pattern needs ALTER_CONFIGS on every topic that it can \
-                 match, here on all that begin like {prefix} (write a dot as [.])"
+                "not authorized: a stored pattern needs ALTER_CONFIGS on every topic that it can \
+                 match, in this case every name that starts like {prefix} (write a literal dot as \
+                 [.])"
             ),
         }),
     }

@@ -157,7 +157,7 @@ impl KeptCuts {
         for dir in &self.dirs {
             let found = match works(dir) {
                 true => file::ids_and_sizes(dir.path()).map_err(|e| e.to_string()),
-                false => Err("the log directory is offline or does not answer".to_owned()),
+                false => Err("the log directory is offline or not responding".to_owned()),
             };
             let found = found.map_err(|e| problems.push(format!("{}: {e}", dir.path().display())));
             for (id, bytes) in found.unwrap_or_default() {
@@ -258,7 +258,8 @@ fn works(dir: &LogDirState) -> bool {
 }
 
 fn free_bytes(dir: &Path) -> Result<u64, String> {
-    let disk = rustix::fs::statvfs(dir).map_err(|e| format!("free space is not known: {e}"))?;
+    let disk = rustix::fs::statvfs(dir)
+        .map_err(|e| format!("cannot determine the free disk space: {e}"))?;
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
@@ -270,18 +271,22 @@ fn room(
     free_bytes: u64,
 ) -> Result<(), String> {
     let (lack, remedy) = if used.count >= CUTS_MAX {
-        (format!("this broker keeps {CUTS_MAX} cuts already"), "")
+        (
+            format!("this broker already has {CUTS_MAX} saved truncations"),
+            "",
+        )
     } else if used.bytes.saturating_add(bytes) > bytes_max {
-        let lack = format!("kept cuts would take more than {bytes_max} bytes on this broker");
+        let lack = format!("saved truncated records would exceed {bytes_max} bytes on this broker");
         (lack, "raise mirror.cut.max.bytes, ")
     } else if bytes.saturating_add(FREE_BYTES_MIN) > free_bytes {
-        ("the disk is too full".to_owned(), "free some space, ")
+        ("the disk is too full".to_owned(), "free disk space, ")
     } else {
         return Ok(());
     };
     Err(format!(
-        "no room for {bytes} bytes, {lack}: {remedy}delete older cuts (--cut delete), or set \
-         mirror.cut.max.bytes=0 to cut without keeping"
+        "no room for {bytes} bytes, {lack}: {remedy}delete older saved truncations (tarn mirror \
+         truncated delete, or --cut delete), or set mirror.cut.max.bytes=0 to truncate without \
+         saving"
     ))
 }
 
@@ -297,7 +302,7 @@ mod tests {
         for (refused, words) in [
             (
                 room(used(CUTS_MAX), 40, CutBytesMax(100), free),
-                "cuts already",
+                "saved truncations",
             ),
             (
                 room(used(1), 40, CutBytesMax(99), free),

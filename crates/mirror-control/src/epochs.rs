@@ -134,8 +134,7 @@ impl EpochBumper {
     ) -> Result<LeaderEpoch, String> {
         if min_epoch >= LEADER_EPOCH_MAX {
             return Err(format!(
-                "leader epoch {min_epoch} is too high to be exceeded, at most {LEADER_EPOCH_MAX} \
-                 is possible"
+                "cannot bump the leader epoch above {min_epoch}: the maximum is {LEADER_EPOCH_MAX}"
             ));
         }
         let deadline = tokio::time::Instant::now() + Duration::from_millis(WAIT_MS_MAX);
@@ -161,7 +160,7 @@ impl EpochBumper {
             let next_image = tokio::time::timeout_at(deadline, progress.changed());
             if !matches!(next_image.await, Ok(Ok(()))) {
                 return Err(format!(
-                    "the leader epoch did not rise above {min_epoch} in {WAIT_MS_MAX} ms"
+                    "the leader epoch was not bumped above {min_epoch} within {WAIT_MS_MAX} ms"
                 ));
             }
         }
@@ -176,7 +175,7 @@ impl EpochBumper {
             if wanted.is_empty() {
                 continue;
             }
-            debug!(partitions = wanted.len(), "raising leader epochs");
+            debug!(partitions = wanted.len(), "bumping leader epochs");
             let (asked, to_record) = (wanted.clone(), failovers.clone());
             let decide = move |image: &Image| {
                 let mut records = bump_epochs(image, &asked);
@@ -193,7 +192,7 @@ impl EpochBumper {
                 .await;
             task.report(decided.as_ref().err());
             if let Err(error) = decided {
-                warn!(%error, "leader epochs could not be raised, trying again");
+                warn!(%error, "cannot bump leader epochs; retrying");
                 for (key, failover) in failovers {
                     self.failovers.lock().entry(key).or_insert(failover);
                 }

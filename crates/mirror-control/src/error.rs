@@ -36,7 +36,7 @@ pub enum MirrorError {
     #[error("{0}")]
     TopicNotInMirror(String),
     /// The topic exists and is in no mirror.
-    #[error("Topic '{0}' is in no mirror")]
+    #[error("Topic '{0}' is not in any mirror")]
     TopicInNoMirror(String),
     /// Resume of a topic that is not paused.
     #[error("Topic '{0}' is not paused")]
@@ -71,7 +71,7 @@ pub enum MirrorError {
     #[error("Topic '{0}' does not exist at the source")]
     NotAtSource(String),
     /// The source cannot say now whether it has the topic.
-    #[error("the source cannot say now whether it has topic '{topic}', try again: {reason}")]
+    #[error("cannot determine whether the source has topic '{topic}'; retry: {reason}")]
     SourceUndecided {
         /// The topic.
         topic: String,
@@ -79,7 +79,7 @@ pub enum MirrorError {
         reason: String,
     },
     /// The id of no topic.
-    #[error("no topic has the id {0}")]
+    #[error("no topic has id {0}")]
     UnknownTopicId(String),
     /// A name no topic may have, or one that clashes.
     #[error("{0}")]
@@ -105,12 +105,13 @@ pub enum MirrorError {
     #[error("the mirror coordinator is loading; retry")]
     CoordinatorLoading,
     /// Another broker coordinates this key.
-    #[error("this broker does not coordinate that mirror partition")]
+    #[error("this broker is not the coordinator for that mirror partition")]
     NotCoordinator,
     /// Only brokers may ask this, and the caller is not known to be one.
     #[error(
-        "{0} is accepted from brokers of this cluster only: with CLUSTER_ACTION, or without an \
-         authorizer on the listener of inter.broker.listener.name or from this host"
+        "{0} is accepted only from brokers of this cluster: it requires CLUSTER_ACTION or, \
+         without an authorizer, a connection from this host or on the inter.broker.listener.name \
+         listener"
     )]
     BrokersOnly(&'static str),
     /// The caller lacks a right on the mirror.
@@ -118,7 +119,7 @@ pub enum MirrorError {
     NotAllowed(String),
     /// A write that leaves a fence out.
     #[error(
-        "a mirror state is written under a leader epoch, a state epoch and a change offset; the \
+        "a mirror state write requires a leader epoch, a state epoch and a change offset; the \
          {fence} is missing"
     )]
     Unfenced {
@@ -126,7 +127,7 @@ pub enum MirrorError {
         fence: &'static str,
     },
     /// The writer claims an epoch or a change offset that this coordinator has not heard of.
-    #[error("{what} {given} is not known here, the newest is {known}")]
+    #[error("{what} {given} is unknown to this coordinator; the latest is {known}")]
     UnknownFence {
         /// Which number.
         what: &'static str,
@@ -152,7 +153,7 @@ pub enum MirrorError {
         known: i64,
     },
     /// Compare-and-set lost.
-    #[error("state epoch {given} expected, {known} on record")]
+    #[error("the write expected state epoch {given}, but the stored epoch is {known}")]
     FencedStateEpoch {
         /// Expected by the writer.
         given: i32,
@@ -328,8 +329,8 @@ pub fn unavailable(reason: impl ToString) -> MirrorError {
 /// Text of a mirror whose source answers with another cluster id than the stored one.
 pub fn wrong_cluster_text(stored: &str, found: &str) -> String {
     format!(
-        "the source is another cluster: its id is {found}, this mirror belongs to {stored}; \
-         correct bootstrap.servers and add the topics again"
+        "the source is a different cluster: its id is {found}, but this mirror was created for \
+         {stored}; correct bootstrap.servers and add the topics again"
     )
 }
 

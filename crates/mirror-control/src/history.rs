@@ -228,8 +228,8 @@ impl Queue {
         }
         let tell = |(mirror, count): (Str, u64)| {
             let text = format!(
-                "{count} earlier events are only in the log of this broker: the history could not \
-                 be written in time"
+                "{count} earlier events are only in this broker's log: the history could not be \
+                 written in time"
             );
             Event::of_mirror(&mirror, EventKind::Dropped, text)
         };

@@ -417,8 +417,8 @@ impl FetchEvents for LifeCycle {
     fn skipped(&self, partition: &MirrorPartition, offsets: std::ops::Range<i64>) {
         let (count, first, last) = (offsets.end - offsets.start, offsets.start, offsets.end - 1);
         let text = format!(
-            "{count} offsets skipped, {first} to {last}: the source dropped them before they were \
-             copied"
+            "{count} offsets skipped, {first} to {last}: the source deleted them before they were \
+             mirrored"
         );
         let event = history::Event::of_partition(partition, EventKind::Skip, text);
         self.history.record(event);

@@ -40,7 +40,7 @@ pub(crate) fn validate_mirror_name(name: &str) -> Result<(), MirrorError> {
         .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'))
     {
         return refuse(format!(
-            "Mirror name '{name}' may hold only letters, digits, '.', '_' and '-'"
+            "Mirror name '{name}' may contain only letters, digits, '.', '_' and '-'"
         ));
     }
     if name.ends_with(".removed") || name.ends_with(".paused") {

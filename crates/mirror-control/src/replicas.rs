@@ -27,7 +27,7 @@ pub async fn hold(partition: &Arc<Partition>, end: i64) -> Result<(), String> {
     }
     match tokio::time::timeout(REPLICAS_WAIT_MAX, committed).await {
         Ok(result) => result.map_err(|e| e.to_string()),
-        Err(_) => Err("the other replicas do not have everything yet".to_owned()),
+        Err(_) => Err("the other replicas have not caught up yet".to_owned()),
     }
 }
 
@@ -45,13 +45,13 @@ pub async fn cut(
     let any_may_lead = value.is_some_and(|value| value.as_str() == "true");
     let (who, asked) = match epochs_may_repeat || any_may_lead {
         true => ("all replicas", Replicas::All),
-        false => ("the replicas in sync", Replicas::InSync),
+        false => ("the in-sync replicas", Replicas::InSync),
     };
     let end = partition.log().log_end_offset();
     match tokio::time::timeout(REPLICAS_WAIT_MAX, partition.replicas_within(end, asked)).await {
         Ok(result) => result.map_err(|e| e.to_string()),
         Err(_) => Err(format!(
-            "waits until {who} have cut their logs to offset {end} too"
+            "waiting for {who} to truncate their logs to offset {end}"
         )),
     }
 }

@@ -99,7 +99,8 @@ pub(crate) async fn finish(
     tarn_log::invariant!(
         "M-9",
         open == 0 && log.durable_end() >= end,
-        "{open} transactions are open and {} of {end} offsets on disk at the end of a failover",
+        "at the end of a failover, {open} transactions are open and {} of {end} offsets are on \
+         disk",
         log.durable_end()
     );
     Ok(())
@@ -136,8 +137,8 @@ pub(crate) async fn cut_unusable_tail(partition: &Arc<Partition>) -> Result<(), 
         ?partition,
         from = after,
         to = before,
-        "offsets cut: their leader epochs or offsets leave no room for records of a partition that \
-         was failed over"
+        "truncated records whose leader epochs or offsets are too high for the partition to \
+         accept writes after the failover"
     );
     Ok(())
 }
@@ -167,7 +168,7 @@ fn abort_open_transactions(
             .append_in(epoch, &mut batch, AppendOrigin::MirrorStop, now_ms)
             .map_err(|e| {
                 format!(
-                    "the open transaction of producer {} cannot be ended: {e}",
+                    "cannot end the open transaction of producer {}: {e}",
                     open.producer_id
                 )
             })?;

@@ -310,7 +310,7 @@ impl StateStore {
             if let Err(error) = self.runtime.write(partition, decide).await {
                 tracing::debug!(
                     partition, %error,
-                    "tombstones of mirror states are written at the next pass"
+                    "cannot write mirror state tombstones; retrying at the next pass"
                 );
             }
         }
@@ -349,7 +349,7 @@ fn leader(image: &Image, partition: i32) -> Result<NodeId, MirrorError> {
     let leader = partition.and_then(|partition| partition.leader.known());
     leader.ok_or_else(|| MirrorError::Other {
         code: ErrorCode::COORDINATOR_NOT_AVAILABLE,
-        text: "no broker coordinates the state at the moment".to_owned(),
+        text: "the mirror state currently has no coordinator".to_owned(),
     })
 }
 

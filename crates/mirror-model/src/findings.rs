@@ -96,7 +96,7 @@ impl Finding {
 
     /// An included topic has not joined the mirror.
     pub fn unjoined(topic: &str, reason: &str) -> Finding {
-        let text = format!("Topic {topic} is included but has not been copied: {reason}");
+        let text = format!("Topic {topic} is included but has not been mirrored: {reason}");
         Finding::blocker(FindingKind::Join, text).about(topic)
     }
 

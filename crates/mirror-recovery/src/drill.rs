@@ -346,7 +346,7 @@ async fn snapshot(
         attempts.find(|taken| !matches!(taken, Err(LogError::Superseded)))
     });
     let changed =
-        || format!("the log does not reach offset {end}, or was cut meanwhile: try again");
+        || format!("the log does not reach offset {end}, or was truncated in the meantime; retry");
     let info = taken
         .await
         .ok_or_else(changed)?
@@ -366,7 +366,7 @@ async fn discard(broker: &Broker, which: impl Fn(&str, SystemTime) -> bool + Sen
         let dirs = replicas.log_dirs().iter();
         for dir in dirs.filter(|dir| dir.state().offline_reason().is_none()) {
             if let Err(error) = dir.discard_snapshots(&which) {
-                warn!(dir = %dir.path().display(), %error, "snapshots of a drill stay for now");
+                warn!(dir = %dir.path().display(), %error, "cannot delete drill snapshots yet");
             }
         }
     })

@@ -142,8 +142,9 @@ impl Recovery {
             MIRROR_SOURCE_ENDS => self.losses.merge_source_ends(request.records).await?,
             MIRROR_HISTORY => self.history.append(request.records).await?,
             _ => {
-                let text =
-                    format!("only {MIRROR_HISTORY} and {MIRROR_SOURCE_ENDS} are written this way");
+                let text = format!(
+                    "this request can write only to {MIRROR_HISTORY} and {MIRROR_SOURCE_ENDS}"
+                );
                 return Err(MirrorError::InvalidRequest(text));
             }
         }

@@ -85,7 +85,7 @@ impl Promotions {
 fn unanswered(error: SourceError) -> MirrorError {
     MirrorError::Other {
         code: ErrorCode::NETWORK_EXCEPTION,
-        text: format!("the source gives no answer: {error}"),
+        text: format!("the source is not responding: {error}"),
     }
 }
 
@@ -166,7 +166,8 @@ impl Promotions {
         let mut answer = PromoteMirrorTopicsResponse::default();
         match request.action {
             BEGIN if run.topics.is_empty() || !LEASE_MS.contains(&request.lease_ms) => {
-                let text = "a promotion needs topics, and a lease between 1 s and 1 h";
+                let text =
+                    "a promotion requires at least one topic and a lease between 1 s and 1 h";
                 return Err(MirrorError::InvalidRequest(text.into()));
             }
             BEGIN => {
@@ -227,7 +228,7 @@ impl Promotions {
     }
 
     fn running_source(&self, mirror: &str) -> Result<Arc<dyn Source>, SourceError> {
-        let unknown = || SourceError::Other("this broker does not know the mirror yet".into());
+        let unknown = || SourceError::Other("this broker has not loaded the mirror yet".into());
         self.refresher.source(mirror).ok_or_else(unknown)
     }
 
@@ -277,7 +278,10 @@ impl Promotions {
             let _ = self.lift_released(&run.mirror).await;
         }
         let why = run.topics.difference(&fenced.topics).next().map(|topic| {
-            format!("{topic} has no ACL at the source, and a first one could lock its readers out")
+            format!(
+                "{topic} has no ACL at the source, and adding the first one could lock out its \
+                 consumers"
+            )
         });
         Ok((fenced.topics.into_iter().collect(), why.map(Str::from)))
     }

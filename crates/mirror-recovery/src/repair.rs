@@ -218,7 +218,7 @@ impl Repairs {
                 notices.push(Notice {
                     kind: Str::from_static("compaction"),
                     item: topic[0].topic().clone(),
-                    text: "the copy is not compacted, because the mirror predates \
+                    text: "the mirror topic is not compacted, because the mirror predates \
                         tarn.format.version 3. Finalize the upgrade and set \
                         mirror.local.compaction to true, or to false to keep the full history"
                         .into(),
@@ -236,7 +236,7 @@ impl Repairs {
             kind: Str::from_static(KIND),
             item: format!("{}-{}", partition.topic(), partition.index()).into(),
             text: format!(
-                "compaction removed records that this copy may need, so it may lack keys or \
+                "compaction removed records that this replica may need, so it may lack keys or \
                  serve deleted or aborted values until it is repaired: {}",
                 status.map_or("starting", |it| &it.text)
             ),

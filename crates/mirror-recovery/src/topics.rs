@@ -57,7 +57,11 @@ pub(crate) async fn in_time<T>(
     topic: &str,
     work: impl Future<Output = Result<T, MirrorError>>,
 ) -> Result<T, MirrorError> {
-    let late = |_| unavailable(format!("{topic} did not answer in {WAIT_MAX:?}; try again"));
+    let late = |_| {
+        unavailable(format!(
+            "{topic} did not respond within {WAIT_MAX:?}; retry"
+        ))
+    };
     tokio::time::timeout(WAIT_MAX, work).await.map_err(late)?
 }
 
@@ -100,8 +104,7 @@ impl RecordTopics {
         let leader = image
             .topic(topic)
             .and_then(|it| it.partition(PARTITION)?.leader.known());
-        leader
-            .ok_or_else(|| unavailable(format!("no broker leads {topic} at the moment; try again")))
+        leader.ok_or_else(|| unavailable(format!("{topic} currently has no leader; retry")))
     }
 
     /// Writes keys and values durably: with `local` if this broker leads the topic, otherwise by a

@@ -89,8 +89,8 @@ impl Verifier {
         let is_valid = (1..=ALL_PPM).contains(&scope.sample_ppm) && scope.timeout_ms >= 0;
         if !is_valid || partitions > PASS_PARTITIONS_MAX {
             return Err(MirrorError::InvalidRequest(format!(
-                "a pass takes a sample of 1 to {ALL_PPM} millionths, a timeout from 0 on, and at \
-                 most {PASS_PARTITIONS_MAX} partitions"
+                "a verification requires a sample of 1 to {ALL_PPM} parts per million, a \
+                 non-negative timeout, and at most {PASS_PARTITIONS_MAX} partitions"
             )));
         }
         let mut passes = self.passes.lock();
@@ -98,7 +98,10 @@ impl Verifier {
         if passes.len() >= PASSES_MAX {
             return Err(MirrorError::Other {
                 code: ErrorCode::THROTTLING_QUOTA_EXCEEDED,
-                text: format!("the broker runs {PASSES_MAX} comparisons; wait until one has ended"),
+                text: format!(
+                    "the broker is already running {PASSES_MAX} verifications; wait for one to \
+                     finish"
+                ),
             });
         }
         let mirror = scope.mirror_name.detach();
@@ -135,7 +138,7 @@ impl Verifier {
         }
         let ended = || MirrorError::Other {
             code: ErrorCode::FETCH_SESSION_ID_NOT_FOUND,
-            text: "the broker has ended the comparison; begin it again".into(),
+            text: "the broker has ended the verification; start it again".into(),
         };
         let mut refused = Vec::new();
         let steps =

@@ -118,7 +118,7 @@ impl ChainWalk {
         };
         if epoch > asked {
             return Err(format!(
-                "the source answered epoch {epoch} when asked for epoch {asked} or lower"
+                "the source returned epoch {epoch} for a request for epoch {asked} or lower"
             ));
         }
         if !epoch.is_known() || end_offset < 0 {

@@ -59,10 +59,10 @@ impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "the source holds another history: its records at {} are not the ones copied at {}; \
-             nothing was cut. It was restored from a copy, or the topic was made anew there: \
-             compare both, then remove the topic from the mirror, and to copy the source's, delete \
-             it here and add it again",
+            "the source has a different history: its records at {} do not match the mirrored ones \
+             at {}; nothing was truncated. The source was restored from a backup, or its topic \
+             was recreated. Compare both logs, then fail over the topic (--remove); to mirror the \
+             source's version, delete the destination topic and add it again",
             self.theirs, self.ours
         )
     }

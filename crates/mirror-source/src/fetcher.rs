@@ -160,7 +160,10 @@ impl DataPlane for FetchPlane {
         match self.mirror(&assignment.partition.mirror) {
             Some(mirror) => mirror.add(assignment),
             None => {
-                tracing::warn!(partition = %assignment.partition, "its mirror is not configured")
+                tracing::warn!(
+                    partition = %assignment.partition,
+                    "the partition's mirror is not configured"
+                )
             }
         }
     }
@@ -199,7 +202,7 @@ impl DataPlane for FetchPlane {
             let source = mirror
                 .ok_or_else(|| FetchFailure {
                     kind: FailureKind::Connectivity,
-                    text: "this broker does not know the mirror yet".into(),
+                    text: "this broker has not loaded the mirror yet".into(),
                 })?
                 .source();
             prepare::preview(&source, &self.replicas, request).await

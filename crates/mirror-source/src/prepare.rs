@@ -174,7 +174,7 @@ impl Preparation<'_> {
         if let Some(offset) = self.request.pending_truncation {
             return cut(
                 offset,
-                "an earlier attempt found that the source lacks them".to_owned(),
+                "an earlier attempt found that the source does not have these offsets".to_owned(),
             );
         }
         if self.local.log().log_start_offset() >= self.local.log().log_end_offset() {
@@ -231,7 +231,7 @@ impl Preparation<'_> {
             )),
             Finding::NotYet(text) => Err(Stop::Retry(text)),
             Finding::Refused(code) => Err(Stop::Retry(format!(
-                "the source refused to show a batch: {}",
+                "the source rejected the fetch of a batch: {}",
                 code.name()
             ))),
             Finding::NothingInCommon => self.nothing_in_common(agreed),
@@ -241,7 +241,7 @@ impl Preparation<'_> {
                     return self.nothing_in_common(agreed);
                 }
                 Err(Stop::Retry(format!(
-                    "the source's log changes while it is compared: it does not hold the offsets \
+                    "the source log changed during the comparison: it does not have the offsets \
                      below {agreed}"
                 )))
             }
@@ -252,17 +252,21 @@ impl Preparation<'_> {
     /// nothing may be cut.
     fn nothing_in_common(&self, agreed: i64) -> Result<(), Stop> {
         let name = &self.request.assignment.partition;
-        info!(partition = %name, agreed, "the source has no batch of ours left: nothing could be \
-            compared");
+        info!(
+            partition = %name,
+            agreed,
+            "the source no longer has any of the mirrored batches; the logs could not be compared"
+        );
         let end = self.local.log().log_end_offset();
         let is_cut = agreed < end && !self.request.allow_full_truncation;
         if is_cut && self.request.assignment.source_topic_id.is_none() {
             return Err(Stop::Fail(
                 FailureKind::Permanent,
                 format!(
-                    "{}-{}: offsets {agreed} to {} would be cut, but the source has neither a \
-                     batch of ours left nor topic ids, so it is not proven to be the same topic; \
-                     remove it, delete it here, and add it again",
+                    "{}-{}: offsets {agreed} to {} would be truncated, but the source has no \
+                     topic ids and none of the mirrored batches, so it may be a different topic; \
+                     fail over the topic (--remove), delete it on the destination, and add it \
+                     again",
                     name.topic,
                     name.partition,
                     end - 1
@@ -280,8 +284,9 @@ impl Preparation<'_> {
             (Some(ours), Some(theirs)) if ours != theirs => Err(Stop::Fail(
                 FailureKind::Permanent,
                 format!(
-                    "topic {} was created anew at the source: mirrored was id {ours}, now it has \
-                     {theirs}; remove it, delete it here, and add it again",
+                    "topic {} was recreated at the source: its id was {ours} and is now {theirs}; \
+                     fail over the topic (--remove), delete it on the destination, and add it \
+                     again",
                     name.topic
                 ),
             )),

@@ -197,7 +197,7 @@ pub trait Source: Send + Sync + 'static {
         _topics: Vec<(Str, Option<Uuid>)>,
         _wait: std::time::Duration,
     ) -> BoxFuture<'_, Result<LogEndsByPartition, SourceError>> {
-        Box::pin(async { Err(SourceError::Unsupported("it tells no log ends".into())) })
+        Box::pin(async { Err(SourceError::Unsupported("log end offset queries".into())) })
     }
     /// Configurations of the named topics, one answer per name.
     fn topic_configs(

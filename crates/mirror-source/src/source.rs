@@ -58,9 +58,7 @@ const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Why nothing comes: a quota of the source.
 pub fn throttled(throttle_ms: i32) -> String {
-    format!(
-        "the source throttles this mirror: a quota there holds answers back for {throttle_ms} ms"
-    )
+    format!("the source is throttling this mirror: a quota delays responses by {throttle_ms} ms")
 }
 
 /// Why a source's answer holds no value for a partition that it was asked about.
@@ -89,7 +87,7 @@ impl NoValue {
         NoValue::LeftOut(if throttle_ms > 0 {
             throttled(throttle_ms)
         } else {
-            "the source's answer leaves the partition out".to_owned()
+            "the source's response omits the partition".to_owned()
         })
     }
 
@@ -98,9 +96,9 @@ impl NoValue {
         match self {
             NoValue::Refused(code) => {
                 let code = code.name();
-                format!("the source refused {what} of {partition}: {code}")
+                format!("the source rejected {what} for {partition}: {code}")
             }
-            NoValue::LeftOut(why) => format!("{what} of {partition} waits: {why}"),
+            NoValue::LeftOut(why) => format!("{what} for {partition} is pending: {why}"),
         }
     }
 }
@@ -269,7 +267,8 @@ impl SourceClient {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
     #[error(
-        "the source answered as cluster {found}, which is not the one this mirror was made for"
+        "the source has cluster id {found}, which is not the cluster that this mirror was created \
+         for"
     )]
     /// The source has another cluster id than the stored one.
     WrongCluster {

@@ -237,7 +237,8 @@ impl MirrorService {
         if tokio::time::timeout(limit, in_force).await.is_err() {
             warn!(
                 offset,
-                "the partitions do not follow the metadata; mirroring goes on without them"
+                "timed out waiting for the replicas to apply the metadata; mirroring continues \
+                 without waiting"
             );
         }
     }
@@ -262,7 +263,7 @@ impl MirrorService {
             .decide_records(durable::EXCLUDE_DELETED, decide)
             .await
         {
-            warn!(%error, "a deleted mirror topic could not be put on the exclude list");
+            warn!(%error, "cannot add a deleted mirror topic to the exclude list");
         }
     }
 

@@ -471,7 +471,7 @@ fn an_unfinished_repair_is_reported_survives_a_crash_and_does_not_block_a_failov
     await_download(&tarn);
     let verified = tarn.mirrors(&["--verify", "--mirror", "m", "--timeout", "200ms", "--json"]);
     assert!(
-        verified.code == 1 && verified.stdout.contains("awaits repair"),
+        verified.code == 1 && verified.stdout.contains("is waiting for repair"),
         "{verified:?}"
     );
 

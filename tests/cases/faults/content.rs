@@ -60,7 +60,7 @@ fn a_source_restored_from_a_copy_of_its_disks_is_not_spliced_to_what_is_here() {
     let rows = tarn.describe("m");
     let text = rows[0]["errorMessage"].as_str().unwrap_or_default();
     assert!(
-        text.contains("t-0") && text.contains("another history"),
+        text.contains("t-0") && text.contains("a different history"),
         "{text}"
     );
     verify_finds("t-0 differs at offset 20:");

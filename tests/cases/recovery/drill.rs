@@ -171,7 +171,7 @@ fn a_drill_runs_a_command_and_deletes_only_its_own_topics() {
     assert_eq!(listed()[0]["topic"], copy);
     here.call("delete_topic", json!({"topic": copy}));
     let own = here.create_topic(&copy, 1, json!({}));
-    refused(&[], "exists already");
+    refused(&[], "already exists");
     assert!(drill(&["delete"]).stdout.contains("0 topic(s)"));
     assert_eq!(here.topic_id(&copy), own);
 

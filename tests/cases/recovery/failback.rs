@@ -232,7 +232,11 @@ fn the_way_back_from_a_deleted_mirror_needs_consent_and_keeps_the_common_prefix(
     write(a.port(), ("t", 1), &named("lost", 2..5));
     a.create_mirror("back", &b.bootstrap(), &[]);
     let preview = || a.mirrors(&words("--add --mirror back --topic t --dry-run --json"));
-    assert!(preview().stderr.contains("give it 2 there first"));
+    assert!(
+        preview()
+            .stderr
+            .contains("increase the source topic to 2 partitions first")
+    );
     b.cluster().call("create_partitions", grow);
     write(b.port(), ("t", 1), &named("new", 0..9));
     let (refused, ranges) = (preview(), json!([[20, 2], [0, 3]]));

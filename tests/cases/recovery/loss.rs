@@ -360,7 +360,7 @@ fn the_table_of_many_partitions_is_whole_and_outlives_its_mirror() {
     source.process().freeze(true);
     let preview = run("--remove --topic t --dry-run").stderr;
     assert!(
-        preview.contains("did not answer") && preview.contains("at least 100"),
+        preview.contains("did not respond") && preview.contains("at least 100"),
         "{preview}"
     );
     assert_eq!(run("--remove --topic t --wait").code, 0);

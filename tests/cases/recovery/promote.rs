@@ -62,7 +62,7 @@ fn a_fence_is_not_copied_and_ends_with_its_lease(
     tarn.kill();
     tarn.restart();
     scene.assert_as_before(topics);
-    second.ends_with(1, "its lease ran out");
+    second.ends_with(1, "its lease expired");
     scene.assert_as_before(topics);
 }
 

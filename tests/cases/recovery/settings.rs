@@ -103,7 +103,7 @@ fn altered_patterns_hold_at_once(source: &Kafka) {
     };
     alter(&tarn, "mirror.topics.include=orders(?!-tmp).*");
     states_become(json!([["orders", "MIRRORING"], ["orders-eu", "MIRRORING"]]));
-    await_notice(&tarn, "join", "orders-eu-dlq", "has the id");
+    await_notice(&tarn, "join", "orders-eu-dlq", "has id");
     alter(&tarn, "mirror.topics.exclude=.*-eu");
     states_become(json!([["orders", "MIRRORING"], ["orders-eu", "STOPPED"]]));
 }
@@ -121,7 +121,7 @@ fn an_unknown_config_spoils_no_other(source: &Kafka) {
         &tarn,
         "configs",
         "configured",
-        &format!("{UNKNOWN}: not known"),
+        &format!("{UNKNOWN}: unknown"),
     );
     await_notice(
         &tarn,
@@ -195,7 +195,7 @@ fn quotas_follow_on_request(source: &Kafka) {
     let tarn = Tarn::start();
     tarn.create_mirror("m", &source.bootstrap(), &[(REFRESH, "300")]);
     tarn.add_topics("m", "configured");
-    await_notice(&tarn, "configs", "configured", "not known");
+    await_notice(&tarn, "configs", "configured", "unknown to this broker");
     assert!(
         quotas(tarn.port(), &all).is_empty(),
         "nobody asked for them"
@@ -209,7 +209,7 @@ fn quotas_follow_on_request(source: &Kafka) {
     };
     alter(&tarn, &format!("{QUOTAS}=true"));
     copies_are(4);
-    await_notice(&tarn, "unused", "quotas", "enforces no quota");
+    await_notice(&tarn, "unused", "quotas", "does not enforce");
     for (match_type, name) in [(0, Some("alice".into())), (1, None), (2, None)] {
         let user = ComponentData::default()
             .with_entity_type("user".into())

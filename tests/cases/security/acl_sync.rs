@@ -110,7 +110,11 @@ fn acls_follow_the_source_until_a_topic_fails_over() {
     let all = [("mirror.acl.sync.enable", "true")];
     mirror("all", &source, "orders", &all);
     await_acls(&tarn, &["both", "local", "moved", "orders", "readers"]);
-    await_told(&tarn, "all", ["kafka-cluster", "name its resource type"]);
+    await_told(
+        &tarn,
+        "all",
+        ["kafka-cluster", "add a rule for its resource type"],
+    );
 
     // The right to describe a mirror is no right to read ACLs.
     allow(tarn.port(), CLUSTER_MIRROR, "all");

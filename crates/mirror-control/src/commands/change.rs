@@ -168,7 +168,7 @@ fn change_one(
     members::check_unchanged(member, request.state_validation_offset)?;
     if !id.is_zero() && id != member.topic_id && id != member.source_topic_id {
         return Err(MirrorError::InconsistentTopicId(format!(
-            "Topic '{topic}' has the id {}, not {id}",
+            "Topic '{topic}' has id {}, not {id}",
             member.topic_id
         )));
     }

@@ -90,7 +90,8 @@ pub fn create_mirror(image: &Image, request: &CreateMirror) -> Result<Vec<Record
     if let Some(found) = &request.found_cluster_id {
         if *found == request.own_cluster_id {
             return Err(MirrorError::InvalidRequest(format!(
-                "The source of mirror '{}' is this very cluster ({found})",
+                "The source of mirror '{}' is the destination cluster itself ({found}); check \
+                 bootstrap.servers",
                 request.name
             )));
         }
@@ -99,7 +100,7 @@ pub fn create_mirror(image: &Image, request: &CreateMirror) -> Result<Vec<Record
             .filter(|given| given != found)
         {
             return Err(MirrorError::InvalidConfig(format!(
-                "{SOURCE_CLUSTER_ID} is {given}, but the cluster at {} has the id {found}",
+                "{SOURCE_CLUSTER_ID} is {given}, but the cluster at {} has id {found}",
                 definition.get(BOOTSTRAP_SERVERS).unwrap_or_default()
             )));
         }
@@ -211,7 +212,7 @@ fn check_immutable(
 ) -> Result<(), MirrorError> {
     if key == BOOTSTRAP_SERVERS && value.is_none() {
         return Err(MirrorError::InvalidConfig(format!(
-            "{BOOTSTRAP_SERVERS} cannot be deleted, delete the mirror instead"
+            "{BOOTSTRAP_SERVERS} cannot be deleted; delete the mirror instead"
         )));
     }
     if key == SOURCE_CLUSTER_ID
@@ -219,8 +220,8 @@ fn check_immutable(
         && value != Some(known.as_str())
     {
         return Err(MirrorError::InvalidConfig(format!(
-            "{SOURCE_CLUSTER_ID} is {known} and cannot be changed, make a new mirror for another \
-             cluster"
+            "{SOURCE_CLUSTER_ID} is {known} and cannot be changed; create a new mirror for a \
+             different cluster"
         )));
     }
     Ok(())
@@ -278,7 +279,7 @@ pub fn delete_mirror(
         }
         if !member.stopped && image.topic_by_id(&member.topic_id).is_some() {
             return Err(MirrorError::InvalidStates(format!(
-                "Topic '{topic}' of mirror '{mirror}' is still being stopped, try again in a moment"
+                "Topic '{topic}' of mirror '{mirror}' is still stopping; retry shortly"
             )));
         }
         members::check_unchanged(member, state_validation_offset)?;

@@ -53,7 +53,7 @@ impl<'a> DrillTarget<'a> {
         })?;
         let is_taken = image.topic(&name).is_some() || image.membership(&name).is_some();
         if is_taken || topics::is_internal(&name) {
-            let text = format!("Topic '{name}' exists already: choose another prefix");
+            let text = format!("Topic '{name}' already exists: choose another prefix");
             return Err(MirrorError::TopicExists(text));
         }
         // A hash, so that no caller can lay a snapshot ready for the id of another topic.
@@ -77,7 +77,7 @@ pub fn marker_epoch(partition: &DrillPartition) -> Result<LeaderEpoch, MirrorErr
             Ok(LeaderEpoch(last.0 + 1))
         }
         last => Err(MirrorError::InvalidRequest(format!(
-            "no leader epoch can follow {last}"
+            "leader epoch {last} is out of range"
         ))),
     }
 }
@@ -121,7 +121,7 @@ pub fn create(
             let placed = snapshots
                 .get(&index)
                 .and_then(|it| place(image, partition, it));
-            let text = || format!("{topic}-{index} has no snapshot on a live replica: try again");
+            let text = || format!("{topic}-{index} has no snapshot on a live replica; retry");
             let placed = placed.ok_or_else(|| MirrorError::InvalidStates(text()))?;
             records.push(placed.to_record(id, index).into());
         }

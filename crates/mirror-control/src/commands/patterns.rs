@@ -56,7 +56,7 @@ impl<'a> PatternChange<'a> {
             .find(|p| request.stored_exclude.contains(p))
         {
             return Err(MirrorError::InvalidRequest(format!(
-                "'{both}' is to be included and excluded by one request"
+                "'{both}' is both included and excluded in the same request"
             )));
         }
         let would_stop = |topic: &Str, member: &Membership| {
@@ -67,8 +67,8 @@ impl<'a> PatternChange<'a> {
             .find(|(topic, member)| would_stop(topic, member))
         {
             return Err(MirrorError::InvalidRequest(format!(
-                "Topic '{topic}' is being mirrored and would be excluded by {}; a start stops \
-                 nothing: stop the topic first",
+                "Topic '{topic}' is being mirrored and would be excluded by {}; starting topics \
+                 never stops others, so stop (fail over) the topic first",
                 culprit(topic, &strings(&request.stored_exclude))
             )));
         }
@@ -126,7 +126,7 @@ impl<'a> PatternChange<'a> {
             list.clear();
         }
         Some(MirrorError::InvalidRequest(format!(
-            "Topic '{topic}' is excluded by {} in {TOPICS_EXCLUDE} of mirror '{}'; take it out of \
+            "Topic '{topic}' is excluded by {} in {TOPICS_EXCLUDE} of mirror '{}'; remove it from \
              that list to mirror the topic",
             culprit(topic, &list),
             self.request.mirror

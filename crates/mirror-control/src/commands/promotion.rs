@@ -155,8 +155,8 @@ impl PromoteTopics {
     pub fn running(&self, image: &Image) -> Result<Promotion, MirrorError> {
         let text = match Promotion::of(image, &self.mirror) {
             Some(promotion) if promotion.id == self.id => return Ok(promotion),
-            Some(_) => "another --promote of this mirror has taken over",
-            None => "the promotion is over: its lease ran out, or another command ended it",
+            Some(_) => "another promote command for this mirror has taken over",
+            None => "the promotion has ended: its lease expired, or another command ended it",
         };
         Err(MirrorError::InvalidStates(text.into()))
     }
@@ -196,8 +196,8 @@ impl PromoteTopics {
             && other.topics_digest != topics_digest
         {
             return Err(MirrorError::InvalidStates(format!(
-                "another --promote of this mirror is running with different topics; retry when it \
-                 has ended (if it was killed, its lease expires within {} s)",
+                "another promote command for this mirror is running with different topics; retry \
+                 when it has ended (if it was killed, its lease expires within {} s)",
                 other.lease_ms.div_ceil(1_000)
             )));
         }

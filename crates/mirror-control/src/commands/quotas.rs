@@ -50,7 +50,7 @@ pub(crate) fn plan(image: &Image, mirror: &str, wanted: &BTreeMap<QuotaKey, f64>
         ) {
             (Some(_), true) => {}
             (Some(other), false) if *other != *mirror => {
-                skip(&format!("mirror {other} has copied another value"));
+                skip(&format!("mirror {other} has copied a different value"));
             }
             _ => plan.changes.push(change(mirror, quota, Some(*value))),
         }
@@ -70,18 +70,18 @@ fn check((entity, key): &QuotaKey, value: f64) -> Result<(), &'static str> {
     let keys = match types[..] {
         ["user" | "client-id"] | ["client-id", "user"] => CLIENT_KEYS,
         ["ip"] => &["connection_creation_rate"],
-        _ => return Err("this broker does not know the type of its entity"),
+        _ => return Err("this broker does not support its entity type"),
     };
     if !keys.contains(&key.as_str()) {
-        Err("this broker does not know its key")
+        Err("this broker does not support its quota key")
     } else if entity
         .iter()
         .flat_map(|(_, name)| name)
         .any(|it| it.len() > NAME_LEN_MAX)
     {
-        Err("a name in it is longer than 1024 bytes")
+        Err("an entity name is longer than 1024 bytes")
     } else if !value.is_finite() || value < 0.0 {
-        Err("its value is no number of 0 or more")
+        Err("its value is not a non-negative number")
     } else {
         Ok(())
     }

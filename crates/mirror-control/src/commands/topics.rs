@@ -217,7 +217,7 @@ fn check_member(
         }
         if !member.stopped && !member.is_wanted() {
             return Err(MirrorError::InvalidStates(format!(
-                "Topic '{name}' is still being stopped in mirror '{}'",
+                "Topic '{name}' is still stopping in mirror '{}'",
                 member.mirror
             )));
         }
@@ -232,8 +232,8 @@ fn check_member(
 
 fn mismatch(name: &str, local: Uuid, other: Uuid, whose: &str) -> MirrorError {
     MirrorError::InconsistentTopicId(format!(
-        "Topic '{name}' has the id {local} here and {other} {whose}: they are different topics; \
-         delete the local one to mirror the other"
+        "Topic '{name}' has id {local} on the destination and {other} {whose}, so they are \
+         different topics; delete the destination topic to mirror the other one"
     ))
 }
 
@@ -272,8 +272,8 @@ fn join(
         Some(id) => return Err(mismatch(name, local.id, id, "at the source")),
         None if member.is_none() && topic.has_local_data && !stored.may_adopt_topics() => {
             return Err(MirrorError::TopicExists(format!(
-                "Topic '{name}' exists here with data this mirror did not write, and the source \
-                 has no topic ids to tell whether it is the same; set \
+                "Topic '{name}' exists on the destination with data that this mirror did not \
+                 write, and the source has no topic ids to show whether it is the same topic; set \
                  mirror.allow.adopting.topics=true to let mirroring replace it"
             )));
         }
@@ -282,8 +282,8 @@ fn join(
     let (here, there) = (local.partition_count(), source.partitions);
     if here > there {
         return Err(MirrorError::InvalidRequest(format!(
-            "Topic '{name}' has {here} partitions here and only {there} at the source; give it \
-             {here} there first"
+            "Topic '{name}' has {here} partitions on the destination but only {there} at the \
+             source; increase the source topic to {here} partitions first"
         )));
     }
     if here < there {
@@ -322,14 +322,14 @@ fn create(
         && topic.topic_id != id
     {
         return Err(MirrorError::InconsistentTopicId(format!(
-            "Topic '{name}' has the id {id} at the source, not {}",
+            "Topic '{name}' has id {id} at the source, not {}",
             topic.topic_id
         )));
     }
     let id = source.topic_id.unwrap_or(topic.fresh_id);
     if let Some(other) = image.topic_by_id(&id) {
         return Err(MirrorError::TopicExists(format!(
-            "The id {id} of topic '{name}' belongs to topic '{}' here",
+            "The id {id} of topic '{name}' belongs to topic '{}' on the destination",
             other.name
         )));
     }

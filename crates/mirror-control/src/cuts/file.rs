@@ -79,7 +79,9 @@ pub(super) fn head(cut: &ListedCut) -> Result<Vec<u8>, String> {
         ..Default::default()
     };
     let body = encode_body(&description, 0).map_err(|e| e.to_string())?;
-    let body = body.to_bytes().ok_or("a description holds no file")?;
+    let body = body
+        .to_bytes()
+        .ok_or("the header cannot contain file ranges")?;
     let (length, crc) = (body.len() as u32, crc32c(&body));
     Ok([&MAGIC[..], &length.to_be_bytes(), &crc.to_be_bytes(), &body].concat())
 }
@@ -92,7 +94,7 @@ pub(super) fn write(
     tail: &Tail<'_>,
 ) -> Result<(), String> {
     let unfinished = dir.join(format!("{}{UNFINISHED_SUFFIX}", cut.cut_id));
-    let text = |e: io::Error| format!("its file cannot be written: {e}");
+    let text = |e: io::Error| format!("cannot write the file: {e}");
     let fill = || {
         let file = tarn_log::private::create_file(&unfinished).map_err(text)?;
         let (mut out, mut unsynced) = (BufWriter::new(&file), 0);
@@ -139,18 +141,20 @@ impl CutFile {
         let length = u32::from_be_bytes(take(&mut input)?);
         let crc = u32::from_be_bytes(take(&mut input)?);
         if magic != MAGIC || length > DESCRIPTION_BYTES_MAX {
-            return Err(damaged("it is no kept cut of this release"));
+            return Err(damaged(
+                "it is not a truncated records file that this release can read",
+            ));
         }
         let mut body = vec![0; length as usize];
         input.read_exact(&mut body)?;
         if crc32c(&body) != crc {
-            return Err(damaged("its description is damaged"));
+            return Err(damaged("its header is corrupt"));
         }
         let described = decode_exact::<ListMirrorCutsResponse>(body.into(), 0).map_err(damaged)?;
         let cut = described.cuts.into_iter().next().unwrap_or_default();
         let head_bytes = (MAGIC.len() + 2 * size_of::<u32>()) as i64 + i64::from(length);
         if input.get_ref().metadata()?.len() as i64 - head_bytes != cut.size_bytes {
-            return Err(damaged("its length is not that of its description"));
+            return Err(damaged("its size does not match its header"));
         }
         Ok(CutFile { cut, input })
     }
@@ -159,7 +163,7 @@ impl CutFile {
     /// their checksums, so that one damaged batch does not cost it the others.
     pub(super) fn page(mut self, from: i64) -> io::Result<ReadMirrorCutResponse> {
         let (mut at, end, mut batches) = (from, self.cut.size_bytes, Vec::new());
-        let no_batch = |at| damaged(format!("no batch begins at position {at}"));
+        let no_batch = |at| damaged(format!("no batch starts at position {at}"));
         if !(0..end).contains(&from) {
             return Err(no_batch(from));
         }

@@ -48,7 +48,7 @@ impl Truncations {
             .await?;
         if let Some(intent) = intent {
             let unstored =
-                |e| CutError::NotNow(format!("the intent to cut could not be stored: {e}"));
+                |e| CutError::NotNow(format!("cannot store the pending truncation: {e}"));
             intent(job.planned.offset).await.map_err(unstored)?;
         }
         job.on_disk(move |job| job.run(kept.as_ref())).await
@@ -80,7 +80,7 @@ impl CutJob {
         let first = self.planned.offset.max(self.local.log().log_start_offset());
         let last = self.end - 1;
         CutError::NotNow(format!(
-            "offsets {first} to {last} must be kept before they are cut: {why}"
+            "offsets {first} to {last} must be saved before they are truncated: {why}"
         ))
     }
 
@@ -139,7 +139,7 @@ impl CutJob {
     fn run(&self, kept: Option<&ListedCut>) -> Result<i64, CutError> {
         let (cuts, log) = (&self.owner.kept, self.local.log());
         let turn = cuts.turn(self.name.key());
-        let turn = turn.ok_or_else(|| self.not_now("an earlier attempt has not ended yet"))?;
+        let turn = turn.ok_or_else(|| self.not_now("an earlier attempt is still running"))?;
         let new_file = kept.map_or(Ok(None), |cut| self.keep(cut));
         let new_file = new_file.map_err(|why| self.not_now(&why))?;
         // In this order: a failover either is seen here, or sees the truncation and lets it end.
@@ -154,7 +154,7 @@ impl CutJob {
             let made = self.local.mirror_truncate_to(self.planned.offset);
             made.map_err(|e| CutError::Failed(e.to_string()))
         } else {
-            Err(self.not_now("the partition changed meanwhile"))
+            Err(self.not_now("the partition changed in the meantime"))
         };
         // Records that stay in the log are no cut. A broker that leads no more keeps its copy: the
         // next leader makes the cut, and may have less.
@@ -166,16 +166,16 @@ impl CutJob {
         let new_end = made?;
         let kept = match kept {
             Some(cut) => format!(
-                "{} records kept as cut {} on broker {}",
+                "{} records saved as {} on broker {}",
                 cut.record_count,
                 cut.cut_id,
                 self.owner.broker.id()
             ),
-            None if self.bytes_max.0 == 0 => "not kept (mirror.cut.max.bytes=0)".to_owned(),
+            None if self.bytes_max.0 == 0 => "not saved (mirror.cut.max.bytes=0)".to_owned(),
             None => "markers only".to_owned(),
         };
         let (first, last, reason) = (new_end.max(start), self.end - 1, &self.planned.reason);
-        let text = format!("offsets {first} to {last} were cut, {kept}: {reason}");
+        let text = format!("truncated offsets {first} to {last} ({kept}): {reason}");
         let event = Event::of_partition(&self.name, EventKind::Cut, text);
         self.owner.history.record(event);
         Ok(new_end)

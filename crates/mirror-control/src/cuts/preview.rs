@@ -65,7 +65,7 @@ pub(super) async fn preview_all(
 ) -> Result<PreviewMirrorCutsResponse, MirrorError> {
     let (mirror, check_only) = (request.mirror_name, request.check_only);
     if request.partitions.len() > PREVIEWS_MAX {
-        let text = format!("name at most {PREVIEWS_MAX} partitions in one request");
+        let text = format!("a request can contain at most {PREVIEWS_MAX} partitions");
         return Err(MirrorError::InvalidRequest(text));
     }
     let image = truncations.broker.image();
@@ -209,7 +209,7 @@ async fn request(
     let began = Instant::now();
     let record = loop {
         let stored = truncations.store.read(vec![key.clone()]).await.pop();
-        match stored.ok_or("the store did not answer")? {
+        match stored.ok_or("the mirror state store did not respond")? {
             Ok(entry) => break entry.unwrap_or_default().record,
             Err(error) if began.elapsed() > STORE_WAIT_MAX => return Err(error.to_string()),
             Err(_) => tokio::time::sleep(STORE_RETRY).await,

@@ -21,7 +21,7 @@ const CUTS_PER_REQUEST_MAX: usize = 5_000;
 fn storage_error(error: impl std::fmt::Display) -> MirrorError {
     MirrorError::Other {
         code: ErrorCode::KAFKA_STORAGE_ERROR,
-        text: format!("the file of a cut cannot be used: {error}"),
+        text: format!("cannot access the file of a saved truncation: {error}"),
     }
 }
 
@@ -66,7 +66,10 @@ fn list(
         match CutFile::open(&path) {
             Ok(file) => response.cuts.push(file.cut),
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-            Err(e) => problems.push(format!("{}: {e}; move the file away", path.display())),
+            Err(e) => problems.push(format!(
+                "{}: {e}; move the file out of its directory",
+                path.display()
+            )),
         }
     }
     response.cuts.retain(|cut| {
@@ -76,7 +79,11 @@ fn list(
     });
     // Paths need what DescribeLogDirs needs.
     if !problems.is_empty() && !rights.may(Describe, Resource::CLUSTER) {
-        problems = vec!["some cuts cannot be read; DESCRIBE on the cluster shows which".into()];
+        problems = vec![
+            "some saved truncations cannot be read; showing which ones requires DESCRIBE on the \
+             cluster"
+                .into(),
+        ];
     }
     response.problems = problems.into_iter().map(Into::into).collect();
     response.next_cursor = files.next().unwrap_or_default().0.into();
@@ -91,7 +98,11 @@ impl Truncations {
         request: m::ReadMirrorCutRequest,
     ) -> Result<m::ReadMirrorCutResponse, MirrorError> {
         on_disk(self, caller, move |cuts, rights| {
-            let unknown = || MirrorError::InvalidRequest("this broker keeps no such cut".into());
+            let unknown = || {
+                MirrorError::InvalidRequest(
+                    "this broker has no saved truncation with that id".into(),
+                )
+            };
             let path = cuts.find(&request.cut_id).ok_or_else(unknown)?;
             let file = CutFile::open(&path).map_err(storage_error)?;
             if !rights.check(Describe, Resource::mirror(&file.cut.mirror_name)) {
@@ -110,7 +121,8 @@ impl Truncations {
         mut request: m::DeleteMirrorCutsRequest,
     ) -> Result<m::DeleteMirrorCutsResponse, MirrorError> {
         if request.cut_ids.len() > CUTS_PER_REQUEST_MAX {
-            let text = format!("name at most {CUTS_PER_REQUEST_MAX} cuts in one request");
+            let text =
+                format!("a request can contain at most {CUTS_PER_REQUEST_MAX} truncation ids");
             return Err(MirrorError::InvalidRequest(text));
         }
         request.cut_ids.sort();
@@ -132,7 +144,7 @@ impl Truncations {
             }
             for (path, cut) in &paths {
                 cuts.remove(path).map_err(storage_error)?;
-                let text = format!("deletion of the kept cut {} {by}", cut.cut_id);
+                let text = format!("deletion of saved truncation {} {by}", cut.cut_id);
                 let (mirror, topic) = (&cut.mirror_name, &cut.topic_name);
                 history.record(Event::of_topic(mirror, topic, EventKind::Command, text));
             }

@@ -97,7 +97,7 @@ impl<'a> Tail<'a> {
         let Range { start: mut at, end } = self.offsets;
         while at < end {
             if self.given_up.is_cancelled() {
-                return Err("it was given up".to_owned());
+                return Err("the operation was cancelled".to_owned());
             }
             let slice = self.log.read(at, READ_BYTES, end, true);
             let Some(slice) = slice.map_err(|e| e.to_string())? else {
@@ -111,7 +111,7 @@ impl<'a> Tail<'a> {
             if at <= before {
                 return Err(format!(
                     "the batch at offset {before} cannot be read; set mirror.cut.max.bytes=0 to \
-                     cut without keeping"
+                     truncate without saving"
                 ));
             }
         }

@@ -57,7 +57,10 @@ impl Describer {
                 let answer = peers.exchange(node, &request, PEER_VERSION);
                 let answer = match tokio::time::timeout(ANSWER_WAIT_MAX, answer).await {
                     Ok(answer) => answer.map(parts).map_err(|e| e.to_string()),
-                    Err(_) => Err(format!("no answer in {} s", ANSWER_WAIT_MAX.as_secs())),
+                    Err(_) => Err(format!(
+                        "no response within {} s",
+                        ANSWER_WAIT_MAX.as_secs()
+                    )),
                 };
                 (node, answer)
             });
@@ -201,25 +204,25 @@ impl Elsewhere {
         index: i32,
     ) -> Result<DescribedPartition, String> {
         if leader.known().is_none() {
-            return Err("no broker leads the partition".to_owned());
+            return Err("the partition has no leader".to_owned());
         }
         let silent = |reason: &str| {
             format!(
-                "broker {leader}, which leads the partition, does not answer ({reason}); the state \
-                 is the last stored one"
+                "broker {leader}, the partition's leader, is not responding ({reason}); showing \
+                 the last stored state"
             )
         };
         let parts = match self.brokers.get_mut(&leader) {
             Some(Ok(parts)) => parts,
             Some(Err(reason)) => return Err(silent(reason)),
-            None => return Err(silent("it became the leader just now")),
+            None => return Err(silent("it has only just become the leader")),
         };
         let rows = parts.get_mut(mirror).and_then(|p| p.topics.get_mut(topic));
         let row = rows.and_then(|rows| {
             let at = rows.iter().position(|row| row.partition == index)?;
             Some(rows.swap_remove(at))
         });
-        row.ok_or_else(|| silent("it does not know that it leads it yet"))
+        row.ok_or_else(|| silent("it has not learned yet that it is the leader"))
     }
 
     /// Topics that do not exist here yet: the coordinator of the mirror knows why.

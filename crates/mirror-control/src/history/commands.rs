@@ -71,7 +71,7 @@ impl<'a> Command<'a> {
             }
             Ok(topics) => {
                 let refused = topics.iter().filter(|topic| topic.error.is_some()).count();
-                let rest = format!(": {} topics, {refused} refused", topics.len());
+                let rest = format!(": {} topics, {refused} rejected", topics.len());
                 self.record((mirror, ""), verb, &rest);
             }
         }

@@ -62,14 +62,14 @@ fn cause(from: MirrorState, stored: &PartitionRecord) -> String {
     match (from, stored.state) {
         (_, Failed) if stored.retry_attempt < 0 => format!("not retried: {error}"),
         (_, Failed) => format!("attempt {}: {error}", stored.retry_attempt),
-        (_, Stopping) => "removed from the mirror, fetching has ended".into(),
-        (_, Stopped) => "failed over, takes writes".into(),
+        (_, Stopping) => "removed from the mirror; fetching has stopped".into(),
+        (_, Stopped) => "failed over; the partition is writable".into(),
         (_, Pausing | Paused) => "paused".into(),
-        (_, UleRecovery) => "the source's log diverged from ours".into(),
-        (Failed, _) => "tried again".into(),
+        (_, UleRecovery) => "the log diverged from the source".into(),
+        (Failed, _) => "retrying".into(),
         (Pausing | Paused, _) => "resumed".into(),
-        (_, Preparing) => "joined the mirror".into(),
-        _ => "the local log is a prefix of the source's".into(),
+        (_, Preparing) => "added to the mirror".into(),
+        _ => "the destination log is a prefix of the source log".into(),
     }
 }
 

@@ -34,8 +34,8 @@ struct PanicReport<'a> {
 impl Drop for PanicReport<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let text = "its work panicked, which is a defect of this broker (its log says where); \
-                it is tried again";
+            let text = "the partition's task panicked and will be retried; this is a bug (see the \
+                broker log)";
             self.life.finish(self.key, self.generation, |state, at| {
                 state.again(text.to_owned(), at);
             });
@@ -228,9 +228,9 @@ impl LifeCycle {
         let progress = self.data.progress(partition);
         let (change_offset, stored) = match self.partitions.lock().get(&key) {
             Some(state) => (state.change_offset, state.stored.clone()),
-            None => return Err("this broker does not lead the partition any more".into()),
+            None => return Err("this broker is no longer the partition's leader".into()),
         };
-        let stored = stored.ok_or("the stored state is not known")?;
+        let stored = stored.ok_or("the stored state is unknown")?;
         let last_mirror_epoch = stored.record.last_mirror_epoch;
         let request = StopRequest {
             mirror: partition.mirror.clone(),
@@ -265,8 +265,9 @@ impl LifeCycle {
         let semaphore = self.preparations_of(&partition.mirror);
         if semaphore.available_permits() == 0 {
             self.with_partition(partition, |state, at| {
-                let text =
-                    format!("waits for its turn to be prepared, {PREPARATIONS_MAX} at a time");
+                let text = format!(
+                    "queued for preparation ({PREPARATIONS_MAX} partitions are prepared at a time)"
+                );
                 state.delayed(text, at.ms);
             });
         }
@@ -304,7 +305,7 @@ impl LifeCycle {
             PrepareOutcome::Ready { truncated_to } => {
                 debug!(
                     partition = %state.partition, ?truncated_to,
-                    "the local log is a prefix of the source's"
+                    "the destination log is a prefix of the source log"
                 );
                 state.on(Event::Prepared, at);
             }
@@ -401,8 +402,8 @@ impl LifeCycle {
             let state = partitions
                 .get(&key)
                 .filter(|c| c.job.as_ref().is_some_and(|j| j.generation == generation));
-            let state = state.ok_or("this preparation was given up")?;
-            let stored = state.stored.as_ref().ok_or("the state is not known")?;
+            let state = state.ok_or("the preparation was cancelled")?;
+            let stored = state.stored.as_ref().ok_or("the state is unknown")?;
             let record = PartitionRecord {
                 truncate_to: Some(offset),
                 ..state.now.clone()
@@ -410,7 +411,7 @@ impl LifeCycle {
             state.write_of(record, stored.state_epoch)
         };
         let answer = self.store.write(vec![write]).await.pop();
-        let entry = match answer.ok_or("the store did not answer")? {
+        let entry = match answer.ok_or("the mirror state store did not respond")? {
             Ok(entry) => entry,
             Err(error) => {
                 // Perhaps it was stored and only the answer was lost: what is there is read again.
@@ -426,7 +427,7 @@ impl LifeCycle {
         let state = partitions
             .get_mut(&key)
             .filter(|c| c.job.as_ref().is_some_and(|j| j.generation == generation));
-        let state = state.ok_or("this preparation was given up")?;
+        let state = state.ok_or("the preparation was cancelled")?;
         state.now = entry.record.clone();
         state.stored = Some(entry);
         Ok(())

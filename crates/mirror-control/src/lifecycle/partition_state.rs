@@ -417,7 +417,7 @@ impl PartitionState {
         self.store_failures = self.store_failures.saturating_add(1);
         self.due_ms = at.ms + backoff;
         self.delayed(
-            format!("the state cannot be stored or read: {error}"),
+            format!("cannot read or write the mirror state: {error}"),
             at.ms,
         );
     }

@@ -285,7 +285,7 @@ impl LifeCycle {
                 if let Err(error) = &answer {
                     debug!(
                         partition = %state.partition, %error,
-                        "a mirror state was not stored yet"
+                        "cannot store a mirror state yet"
                     );
                 }
                 if let (Some(before), Ok(entry)) = (&state.stored, &answer) {
@@ -329,7 +329,7 @@ impl LifeCycle {
                 .decide_records(durable::MARK_STOPPED, decide)
                 .await
             {
-                debug!(%error, "stopped topics are marked at the next scan");
+                debug!(%error, "cannot mark topics as stopped; retrying at the next scan");
             }
         };
         self.broker.tasks.spawn(mark);

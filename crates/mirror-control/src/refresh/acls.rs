@@ -26,8 +26,8 @@ use crate::durable;
 /// ACLs that one decision adds or removes; the longest of them fit one batch of the metadata log.
 const CHANGES_PER_DECISION_MAX: usize = 500;
 
-const NEEDS_OWN_RULE: &str = "not copied: it is about the cluster or its mirrors; name its \
-                              resource type in a rule of mirror.acl.include to copy it";
+const NEEDS_OWN_RULE: &str = "not copied: it applies to the cluster or its mirrors; to copy it, \
+    add a rule for its resource type to mirror.acl.include";
 
 impl Refresher {
     /// Makes ACLs follow the source, if the mirror asks for it; notes each one that is skipped.
@@ -47,7 +47,7 @@ impl Refresher {
             return Ok(());
         };
         if !self.broker.settings.has_authorizer {
-            let text = "none is copied, because this broker has no authorizer.class.name";
+            let text = "no ACLs are copied, because this broker has no authorizer.class.name";
             return Err(SourceError::Other(text.into()));
         }
         if !follows_source(&self.broker.image(), mirror)? {
@@ -130,8 +130,8 @@ fn follows_source(image: &Image, mirror: &str) -> Result<bool, SourceError> {
     };
     match (any(DesiredState::Mirroring), any(DesiredState::Stopped)) {
         (true, true) => Err(SourceError::Other(
-            "they stay as they are, because topics of this mirror have failed over; they follow \
-             the source again when those are deleted or mirrored again"
+            "ACLs are left unchanged, because topics of this mirror have failed over; the sync \
+             resumes when those topics are deleted or mirrored again"
                 .into(),
         )),
         (is_copying, _) => Ok(is_copying),

@@ -34,7 +34,7 @@ pub async fn within<T>(
     match tokio::time::timeout(Duration::from_millis(ms), question).await {
         Ok(answer) => answer,
         Err(_) => Err(SourceError::Unreachable(format!(
-            "no answer within {} s",
+            "no response within {} s",
             ms.div_ceil(1_000)
         ))),
     }
@@ -82,7 +82,7 @@ pub(crate) fn usable_configs(
             continue;
         }
         let Some(def) = topic_keys::find(key) else {
-            let text = format!("{key}: not known to this broker");
+            let text = format!("{key}: unknown to this broker");
             usable.skipped.push(text);
             continue;
         };
@@ -166,7 +166,7 @@ fn looping(mirrors: &[SourceMirror]) -> BTreeMap<Str, String> {
 fn loop_text(topic: &str, foreign_mirror: &str) -> String {
     format!(
         "Detected mirror loop: the source mirrors topic '{topic}' from this cluster with its \
-         mirror '{foreign_mirror}'; remove it there first"
+         mirror '{foreign_mirror}'; fail it over (--remove) there first"
     )
 }
 

@@ -60,13 +60,16 @@ impl Refresher {
         let with_text = |(topic, state): (Str, Fence)| {
             let remedy = match state {
                 Fence::Kept => {
-                    format!("to lift the fence, run --promote --lift-fence --topic {topic}")
+                    format!(
+                        "to lift the fence, run tarn mirror unfence, or --promote --lift-fence \
+                         --topic {topic}"
+                    )
                 }
                 _ => "the brokers are trying to lift the fence".to_owned(),
             };
             (
                 topic,
-                format!("the source denies writes since a promote; {remedy}"),
+                format!("a promotion has fenced writes at the source; {remedy}"),
             )
         };
         self.stored_fences(mirror)

@@ -62,9 +62,9 @@ pub(super) async fn find(
             let flow = flow.join(" -> ");
             for topic in path.topic_names {
                 let text = format!(
-                    "Detected mirror loop: no cluster would take writes to topic '{topic}'; \
-                     remove it from the mirror of the one that shall, then add it here again. The \
-                     clusters: {} -> {own_id}",
+                    "Detected mirror loop: no cluster would accept writes to topic '{topic}'; \
+                     fail it over (--remove) on the cluster that should, then add it to this \
+                     mirror again. The loop: {} -> {own_id}",
                     text_cut(&flow)
                 );
                 found.insert(topic, text);
@@ -106,7 +106,8 @@ impl Refresher {
         let mut visited = request.visited_cluster_ids;
         if request.topic_names.len() > TRACED_TOPICS_MAX || visited.len() > PATH_CLUSTERS_MAX {
             return Err(MirrorError::InvalidRequest(format!(
-                "name at most {TRACED_TOPICS_MAX} topics and {PATH_CLUSTERS_MAX} clusters"
+                "a request can contain at most {TRACED_TOPICS_MAX} topics and {PATH_CLUSTERS_MAX} \
+                 clusters"
             )));
         }
         visited.push(self.broker.settings.cluster_id.clone());

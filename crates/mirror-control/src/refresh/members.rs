@@ -32,11 +32,12 @@ impl Refresher {
             };
             match self.decide(durable::GROW_TOPIC, mirror, decide).await {
                 Ok(_) => {
-                    let text = format!("the source topic has {partitions} partitions now");
+                    let text = format!("the source topic now has {partitions} partitions");
                     self.record(mirror, topic, &text);
                 }
                 Err(error) => {
-                    let text = format!("cannot grow to {partitions} partitions: {error}");
+                    let text =
+                        format!("cannot increase the partition count to {partitions}: {error}");
                     found.note(ProblemKind::Topic, topic, &text);
                 }
             }
@@ -49,12 +50,16 @@ impl Refresher {
                 Ok(Decision::without_topics(records.collect()))
             };
             if let Err(error) = self.decide(durable::STORE_TOPIC_IDS, mirror, decide).await {
-                warn!(%mirror, %error, "the source's topic ids are stored at the next refresh");
+                warn!(
+                    %mirror,
+                    %error,
+                    "cannot store the source's topic ids; retrying at the next refresh"
+                );
             }
         }
         if !plan.stop.is_empty() {
             for topic in &plan.stop {
-                let text = "deleted at the source, failing over by policy";
+                let text = "deleted at the source; failing over by policy";
                 let event = Event::of_topic(mirror, topic, EventKind::Refresh, text);
                 self.history.record(event.warning());
             }
@@ -72,7 +77,12 @@ impl Refresher {
         let decide = move |image: &Image, _: &mut dyn Planner| change_topics(image, &request);
         let decided = self.decide(name, mirror, decide).await;
         if let Err(error) = decided {
-            warn!(%mirror, decision = name, %error, "topics are failed over at the next refresh");
+            warn!(
+                %mirror,
+                decision = name,
+                %error,
+                "cannot fail over topics; retrying at the next refresh"
+            );
         }
     }
 

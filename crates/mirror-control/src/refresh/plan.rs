@@ -131,8 +131,8 @@ pub(crate) fn plan(
                 };
                 if plan.is_missing(name, absences, rule) {
                     let text = format!(
-                        "The source topic was re-created: it has only {} partition(s) now; remove \
-                         '{name}' from the mirror, delete it here and add it again",
+                        "The source topic was re-created: it now has only {} partition(s); fail \
+                         over '{name}' (--remove), delete it on the destination, and add it again",
                         topic.partitions.len()
                     );
                     plan.fail.push((member.topic_id, text));
@@ -164,8 +164,9 @@ fn present(image: &Image, member: &Membership, topic: &SourceTopic, plan: &mut R
             plan.fail.push((
                 member.topic_id,
                 format!(
-                    "The source topic was re-created: its id is {id} now and was {} when it was \
-                     added; remove '{}' from the mirror, delete it here and add it again",
+                    "The source topic was re-created: its id is now {id} and was {} when it was \
+                     added; fail over '{}' (--remove), delete it on the destination, and add it \
+                     again",
                     member.source_topic_id, member.topic
                 ),
             ));
@@ -190,7 +191,8 @@ fn present(image: &Image, member: &Membership, topic: &SourceTopic, plan: &mut R
     let replicas = local.partitions.iter().map(|it| it.replicas.len()).min();
     if let Some(replicas) = replicas.filter(|it| *it < topic.replication_factor) {
         let text = format!(
-            "the copy is less durable than the source: replication factor {replicas} instead of {}",
+            "the mirror topic is less durable than the source: replication factor {replicas} \
+             instead of {}",
             topic.replication_factor
         );
         plan.less_durable.push((member.topic.clone(), text));

@@ -116,11 +116,7 @@ impl Problems {
         self.0.retain(|key, problem| {
             let over = is_over(key);
             if over {
-                events.push(event(
-                    mirror,
-                    key,
-                    &format!("over; it was: {}", problem.text),
-                ));
+                events.push(event(mirror, key, &format!("resolved: {}", problem.text)));
             }
             !over
         });
@@ -143,7 +139,7 @@ impl Problems {
         }
         if lines > LOG_LINES_MAX {
             let more = lines - LOG_LINES_MAX;
-            let text = format!("{more} further problems: describe shows them");
+            let text = format!("{more} more problems; see tarn mirror status, or --describe");
             events.push(Event::of_mirror(mirror, EventKind::Refresh, text).warning());
         }
         events

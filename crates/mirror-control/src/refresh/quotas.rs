@@ -40,7 +40,8 @@ impl Refresher {
             _ => return Ok(()),
         };
         if !wanted.is_empty() {
-            let text = "they are stored and shown; this release of Tarn enforces no quota";
+            let text = "quotas are copied and can be described, but this release of Tarn does not \
+                enforce them";
             found.unused.insert(Str::from("quotas"), text.into());
         }
         let plan = blocking(move || quotas::plan(&image, &name, &wanted)).await;

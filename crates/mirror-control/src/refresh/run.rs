@@ -362,7 +362,7 @@ impl Refresher {
     ) -> Result<(), SourceError> {
         let Some(found) = found else { return Ok(()) };
         if *found == *self.broker.settings.cluster_id {
-            let text = format!("the source is this very cluster ({found})");
+            let text = format!("the source is the destination cluster itself ({found})");
             self.life.fail_mirror(mirror, &text);
             return Err(SourceError::Other(text));
         }
@@ -430,7 +430,7 @@ impl Refresher {
         let mut status = running.status.lock();
         let Some(error) = error else {
             if status.error.take().is_some() {
-                self.record(mirror, "", "the source can be refreshed again");
+                self.record(mirror, "", "the refresh from the source succeeded again");
             }
             return;
         };

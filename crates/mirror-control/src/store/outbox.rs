@@ -64,7 +64,12 @@ impl Outbox {
         });
         let mut all = Vec::with_capacity(answers.len());
         for answered in answers {
-            let given_up = || Err(super::remote::unavailable(node, "the request was given up"));
+            let given_up = || {
+                Err(super::remote::unavailable(
+                    node,
+                    "the request was cancelled",
+                ))
+            };
             all.push(answered.await.unwrap_or_else(|_| given_up()));
         }
         all

@@ -59,7 +59,7 @@ fn name_of(image: &Image, topic_id: &Uuid) -> Str {
 pub(super) fn unavailable(node: NodeId, reason: &str) -> MirrorError {
     MirrorError::Other {
         code: ErrorCode::COORDINATOR_NOT_AVAILABLE,
-        text: format!("broker {node}, which coordinates the state, does not answer: {reason}"),
+        text: format!("broker {node}, the mirror state coordinator, is not responding: {reason}"),
     }
 }
 
@@ -108,7 +108,7 @@ pub(super) async fn read(
     node: NodeId,
     keys: Vec<StateKey>,
 ) -> Answers<Option<Entry>> {
-    let missing = || unavailable(node, "the answer lacks a partition");
+    let missing = || unavailable(node, "the response is missing a partition");
     let mut answers: Answers<_> = keys.iter().map(|_| Err(missing())).collect();
     // A broker that does not answer once is not asked again for the rest.
     let mut failed = None;
@@ -168,7 +168,7 @@ fn entry(node: NodeId, p: &ReadMirrorPartitionResult) -> Result<Option<Entry>, M
         // not know what is stored.
         return match state {
             MirrorState::Unknown => Ok(None),
-            _ => Err(unavailable(node, "the answer lacks the state epoch")),
+            _ => Err(unavailable(node, "the response is missing the state epoch")),
         };
     }
     let record = PartitionRecord {
@@ -197,7 +197,7 @@ pub(super) async fn write(
     node: NodeId,
     writes: Vec<Write>,
 ) -> Answers<Entry> {
-    let missing = || unavailable(node, "the answer lacks a partition");
+    let missing = || unavailable(node, "the response is missing a partition");
     let mut answers: Answers<_> = writes.iter().map(|_| Err(missing())).collect();
     let mut failed = None;
     for (mirror, topics) in requests(writes, |write| &write.key) {

@@ -67,11 +67,7 @@ impl fmt::Display for Totals {
                 )
             }
         }?;
-        write!(
-            f,
-            "; {} batches with {} bytes are equal",
-            self.batches, self.bytes
-        )?;
+        write!(f, "; {} batches ({} bytes) match", self.batches, self.bytes)?;
         if self.compacted_batches > 0 {
             write!(
                 f,
@@ -80,10 +76,10 @@ impl fmt::Display for Totals {
             )?;
         }
         let left_out = [
-            (self.unchecked_records, "records of compacted batches"),
+            (self.unchecked_records, "records in compacted batches"),
             (self.deleted_offsets, "offsets that one side has deleted"),
-            (self.unsampled_offsets, "offsets outside of the sample"),
-            (self.uncopied_offsets, "offsets that are not copied"),
+            (self.unsampled_offsets, "offsets outside the sample"),
+            (self.uncopied_offsets, "offsets that were not mirrored"),
         ];
         let mut before = "; not compared:";
         for (count, what) in left_out.into_iter().filter(|it| it.0 > 0) {

@@ -53,7 +53,7 @@ pub(super) async fn run(
         });
     }
     if hidden > 0 {
-        let text = format!("{hidden} group(s) are left out: you lack READ on their drill groups");
+        let text = format!("{hidden} group(s) are omitted: you lack READ on their drill groups");
         response.warnings.push(text.into());
     }
     let stateful = names

@@ -20,7 +20,7 @@ use tarn_wire::{ErrorCode, Outcome, Request, Str, Uuid};
 const WRITE_BYTES_MAX: usize = 1 << 20;
 /// What an offset takes of that beside its texts.
 const OFFSET_BYTES: usize = 64;
-const NO_COORDINATOR: &str = "some groups have no coordinator here at the moment";
+const NO_COORDINATOR: &str = "some groups currently have no coordinator on the destination";
 
 /// The group coordinator of this broker.
 pub trait LocalGroups: Send + Sync + 'static {
@@ -67,7 +67,7 @@ pub(super) async fn ask<R: Request<Response: Outcome>>(
     request: &R,
 ) -> Result<R::Response, String> {
     let answer = broker.call(node, request).await;
-    answer.map_err(|why| format!("broker {node} did not answer {}: {why}", R::KEY.name()))
+    answer.map_err(|why| format!("broker {node} did not respond to {}: {why}", R::KEY.name()))
 }
 
 pub(super) struct Coordinators<'a> {
@@ -191,7 +191,7 @@ impl Coordinators<'_> {
                     .problems
                     .insert(match ErrorCode(refused.error_code) {
                         ErrorCode::NON_EMPTY_GROUP | ErrorCode::INVALID_UPDATE_VERSION => {
-                            "groups or topics changed here during the sync".to_owned()
+                            "groups or topics changed on the destination during the sync".to_owned()
                         }
                         code => format!("broker {node} did not store offsets: {}", code.name()),
                     });

@@ -220,7 +220,9 @@ impl Failovers {
                     continue;
                 };
                 if failover.source_deadline.elapsed() > RETRY_LIMIT {
-                    round.record(format!("the final sync of groups was given up: {problem}"));
+                    round.record(format!(
+                        "the final group offset sync was abandoned: {problem}"
+                    ));
                     continue;
                 }
                 let mut stopping = self.stopping.lock();
@@ -259,13 +261,13 @@ async fn ask_source(
                 .await
         }
         false => Arc::new(SourceGroups {
-            problems: ["no time is left to ask the source".to_owned()].into(),
+            problems: ["no time is left to query the source".to_owned()].into(),
             ..Default::default()
         }),
     };
     if let Some(problem) = source.problems.first() {
         round.record(format!(
-            "the final sync of groups uses the last known offsets: {problem}"
+            "the final group offset sync uses the last known offsets: {problem}"
         ));
     }
     if source.groups.is_empty() {

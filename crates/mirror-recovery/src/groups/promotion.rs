@@ -110,7 +110,7 @@ fn finding(sides: &BothSides, bounds: &Bounds, rights: &Rights, id: &str) -> Opt
         ),
         _ if pairs.values().any(|it| it.source.is_none()) => (
             false,
-            "it keeps offsets on the destination that the source does not have",
+            "it has offsets on the destination that the source does not have",
         ),
         _ => return None,
     };

@@ -50,7 +50,7 @@ pub(super) async fn in_turn<T>(
     let done = tokio::time::timeout(REQUEST_LIMIT, work).await;
     done.map_err(|_| MirrorError::Other {
         code: ErrorCode::REQUEST_TIMED_OUT,
-        text: format!("the group offsets took more than {REQUEST_LIMIT:?}; try again"),
+        text: format!("the group offset request timed out after {REQUEST_LIMIT:?}; retry"),
     })
 }
 

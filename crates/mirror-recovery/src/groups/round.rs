@@ -218,7 +218,7 @@ impl<'a> Round<'a> {
         let why = match source.map(|source| (source.reachability(), source)) {
             None => "the mirror is starting".to_owned(),
             Some((Reachability::Unreachable { reason, .. }, _)) if self.watches_source() => {
-                format!("the source cannot be reached: {reason}")
+                format!("the source is unreachable: {reason}")
             }
             Some((_, source)) => {
                 let selection = selection.clone();
@@ -315,7 +315,7 @@ fn regular_writes(sides: &BothSides, bounds: &Bounds, summary: &mut Summary) -> 
     });
     summary.offsets_held_back = held_back;
     if waits {
-        let text = "some offsets wait for partitions that are not MIRRORING";
+        let text = "some offsets are waiting for partitions that are not MIRRORING";
         summary.problems.insert(text.to_owned());
     }
     groups

@@ -90,7 +90,8 @@ impl Told {
         if let Some((_, why)) = new.first() {
             let count = new.len();
             round.record(format!(
-                "groups newly skipped: {count}, the first because {why}; see --describe --groups"
+                "groups newly skipped: {count}, the first because {why}; see tarn mirror status \
+                 --groups, or --describe --groups"
             ));
         }
         self.skipped = summary.skipped;

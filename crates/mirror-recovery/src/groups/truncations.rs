@@ -54,7 +54,11 @@ impl GroupSync {
             groups.and_then(|it| it.truncations.push(&self.broker, partition.key(), was_cut));
         let Some(mut released) = pushed else { return };
         if timeout(QUIET_WAIT_MAX, &mut released).await.is_err() && was_cut {
-            delayed("waits until the group coordinators have lowered offsets to the cut".into());
+            delayed(
+                "waiting for the group coordinators to rewind committed offsets to the truncation \
+                 offset"
+                    .into(),
+            );
             let _ = timeout(RETRY_LIMIT - QUIET_WAIT_MAX, released).await;
         }
     }
@@ -103,8 +107,9 @@ impl Truncations {
             }
             if !in_doubt.is_empty() {
                 round.record(format!(
-                    "{} partition(s) went on before all group coordinators had answered: a group \
-                     that had read into a cut (--cut list) may skip records; reset its offsets",
+                    "{} partition(s) continued before all group coordinators had responded: a \
+                     group that had consumed truncated records (tarn mirror truncated list, or \
+                     --cut list) may skip records; reset its offsets",
                     in_doubt.len()
                 ));
             }
@@ -159,7 +164,7 @@ async fn truncate(round: &Round<'_>, batch: &Batch, in_doubt: &mut Vec<TopicIdPa
     if written.offsets > 0 {
         let count = written.offsets;
         round.record(format!(
-            "group offsets brought within prepared logs: {count}"
+            "group offsets adjusted to the prepared logs: {count}"
         ));
     }
     here.problems.is_empty() && written.problems.is_empty()

@@ -154,7 +154,7 @@ impl HistoryLog {
         )?;
         if request.kinds.len() > KINDS_MAX {
             return Err(MirrorError::InvalidRequest(format!(
-                "name at most {KINDS_MAX} kinds"
+                "a request can contain at most {KINDS_MAX} event kinds"
             )));
         }
         if self.broker.image().topic(MIRROR_HISTORY).is_none() {

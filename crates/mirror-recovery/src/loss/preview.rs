@@ -74,12 +74,12 @@ impl Losses {
         if let Err(error) = fresh {
             answer
                 .notes
-                .push(format!("The source did not answer: {error}").into());
+                .push(format!("The source did not respond: {error}").into());
         }
-        if let Err(error) = loaded.unwrap_or_else(|_| Err(unavailable("no answer in time"))) {
+        if let Err(error) = loaded.unwrap_or_else(|_| Err(unavailable("the request timed out"))) {
             answer
                 .notes
-                .push(format!("Stored source ends cannot be read now: {error}").into());
+                .push(format!("Cannot read the stored source end offsets: {error}").into());
         }
         answer
     }

@@ -95,7 +95,10 @@ impl Losses {
 
 fn log_failure(outcome: Result<(), MirrorError>) {
     if let Err(error) = outcome {
-        debug!(%error, "source ends and failovers are looked at again in the next round");
+        debug!(
+            %error,
+            "cannot process source end offsets and failovers; retrying in the next round"
+        );
     }
 }
 
@@ -194,7 +197,7 @@ async fn report(
         let (kind, lead) = match reported {
             SETTLED => (
                 EventKind::Loss,
-                "the source answered after the failover: it has",
+                "the source responded after the failover: it has",
             ),
             _ => (
                 EventKind::Failover,
@@ -231,7 +234,7 @@ fn summary(rows: &Rows) -> String {
         }
     }
     let all = rows.len();
-    format!("{lost} offsets that are not here (partitions: {all}, not known: {unknown})")
+    format!("{lost} offsets that were not mirrored (partitions: {all}, unknown: {unknown})")
 }
 
 /// The partitions of a mirror whose ends have to be asked for.

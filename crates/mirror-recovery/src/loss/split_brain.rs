@@ -40,7 +40,7 @@ fn growth(baseline: &Known, now: &Known) -> i64 {
 fn text(offsets: i64) -> String {
     format!(
         "split brain: the source has accepted at least {offsets} more offsets since the failover, \
-         and they are not copied; stop its producers or move them to this cluster"
+         and they are not mirrored; stop its producers or point them at this cluster"
     )
 }
 

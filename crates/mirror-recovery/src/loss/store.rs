@@ -68,7 +68,7 @@ pub(super) async fn read(
         node => topics::in_time(MIRROR_SOURCE_ENDS, losses.broker.call(node, &request)).await?,
     };
     if answer.values.len() != partitions.len() {
-        return Err(unavailable("the answer leaves partitions out"));
+        return Err(unavailable("the response is missing partitions"));
     }
     Ok(answer
         .values
@@ -82,7 +82,7 @@ async fn read_here(
     request: ReadMirrorSourceEndsRequest,
 ) -> Result<ReadMirrorSourceEndsResponse, MirrorError> {
     if request.keys.len() > PARTITIONS_PER_REQUEST_MAX {
-        let text = format!("ask for at most {PARTITIONS_PER_REQUEST_MAX} partitions at a time");
+        let text = format!("a request can contain at most {PARTITIONS_PER_REQUEST_MAX} partitions");
         return Err(MirrorError::InvalidRequest(text));
     }
     let look = move |ends: &SourceEnds, _| {
@@ -127,7 +127,7 @@ impl Losses {
                 let (Some(_), Some(new)) = (decode::<MirrorSourceEndKey>(&key), decode(&value))
                 else {
                     return Err(MirrorError::InvalidRequest(
-                        "a source end cannot be read".into(),
+                        "cannot decode a source end offset".into(),
                     ));
                 };
                 let mut known: Known = ends.0.get(&key).and_then(decode).unwrap_or_default();

@@ -96,7 +96,10 @@ impl Watch {
             .await
             .is_ok()
         {
-            promotions.note_promotion(mirror, "aborted: the tool did not renew its lease".into());
+            promotions.note_promotion(
+                mirror,
+                "aborted: the promote command did not renew its lease".into(),
+            );
         }
     }
 

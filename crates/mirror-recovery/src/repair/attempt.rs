@@ -121,7 +121,7 @@ impl<'a> Attempt<'a> {
         if keeps_history && blocking(move || compared.has_same_table()).await? {
             self.set_integrity(integrity).await?;
             self.report(format!(
-                "the table equals that of {from}; the log is unchanged"
+                "the latest value of every key matches {from}; the log is unchanged"
             ));
             return Ok(());
         }

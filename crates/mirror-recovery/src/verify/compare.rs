@@ -196,7 +196,10 @@ impl Comparison {
         }
         let may_be_rewritten = may_be_compacted(a, b) || may_be_compacted(b, a);
         if self.compaction == Compaction::Off || !may_be_rewritten {
-            return differs("bytes", "the batches differ, and each fits its checksum");
+            return differs(
+                "bytes",
+                "the batches differ, although both checksums are valid",
+            );
         }
         self.compacted([Some(*theirs), Some(*ours)])
     }
@@ -214,7 +217,7 @@ impl Comparison {
         // No checksum covers the base offset.
         let is_misplaced = other.is_some_and(|it| it.header.base_offset <= last);
         if is_misplaced || last < next {
-            let text = "the batches begin at different offsets";
+            let text = "the batches start at different offsets";
             return Err(Stop::differs(first.max(next), "offsets", None, text));
         }
         // Only a Tarn has a reset, and its cleaner keeps it.
@@ -262,7 +265,7 @@ impl Comparison {
 pub(super) fn check_crc(side: Option<Side>, batch: &BatchView<'_>) -> Result<(), Stop> {
     let (offset, text) = (
         batch.header.base_offset,
-        "the batch does not fit its checksum",
+        "the batch does not match its checksum",
     );
     batch
         .check_crc()

@@ -174,7 +174,7 @@ impl Rounds {
             (findings.summary, findings.counts.different_partitions) = (None, 0);
             return IDLE_PAUSE;
         }
-        let first = || "the first round is under way".into();
+        let first = || "the first round is in progress".into();
         self.findings.lock().summary.get_or_insert_with(first);
         let scope = VerifyMirrorRequest {
             mirror_name: self.mirror.clone(),

@@ -86,7 +86,7 @@ pub(super) async fn find(
             let copied = copied?;
             match records.get(&(copied.topic_id, *partition)) {
                 Some(record) => bound(copied, record),
-                None => Err(NoCopy::NotYet("its stored state is not known".into())),
+                None => Err(NoCopy::NotYet("its stored state is unknown".into())),
             }
         });
     bounded.collect()
@@ -106,10 +106,11 @@ fn led_here(
         .replicas
         .partition_by_id(&member.topic_id, *index);
     let partition = partition.ok().filter(|it| it.is_leader());
-    let partition = partition.ok_or_else(|| elsewhere("its leader here has changed"))?;
+    let partition =
+        partition.ok_or_else(|| elsewhere("its leader on the destination has changed"))?;
     if verifier.broker.replicas.needs_repair(&partition) {
         return Err(NoCopy::NotYet(
-            "it awaits repair; see --describe --notices".into(),
+            "it is waiting for repair; see tarn mirror status, or --describe --notices".into(),
         ));
     }
     Ok(Copied {
@@ -125,10 +126,12 @@ fn bound(mut copied: Copied, record: &PartitionRecord) -> Result<Copied, NoCopy>
     use MirrorState::{Preparing, Stopped, Stopping, UleRecovery, Unknown};
     match (record.state, record.last_mirror_offset) {
         (state @ (Unknown | Preparing | UleRecovery | Stopping), _) => {
-            return Err(NoCopy::NotYet(format!("it is {state}; see --describe")));
+            return Err(NoCopy::NotYet(format!(
+                "it is {state}; see tarn mirror status, or --describe"
+            )));
         }
         (Stopped, None) => {
-            let text = "it was failed over before it had been prepared, so nothing is a copy";
+            let text = "it was failed over before it was prepared, so it has no mirrored records";
             return Err(NoCopy::Never(ErrorCode::OFFSET_NOT_AVAILABLE, text.into()));
         }
         (state, Some(offset)) if state == Stopped || record.needs_preparation() => {

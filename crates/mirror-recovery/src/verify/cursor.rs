@@ -274,7 +274,7 @@ impl Cursor {
         match outcome {
             Err(stop) => self.doubt(stop),
             Ok(()) if self.offset() > offset => self.finish_if_due(),
-            Ok(()) => self.suspend(format!("the source serves nothing at offset {offset}")),
+            Ok(()) => self.suspend(format!("the source returns no records at offset {offset}")),
         }
     }
 
@@ -350,7 +350,7 @@ impl Cursor {
             }
             Stop::Differs(found) => {
                 self.suspend(format!(
-                    "each attempt finds other bytes at offset {}",
+                    "each attempt returns different bytes at offset {}",
                     found.offset
                 ));
                 self.unconfirmed = Some(found);
@@ -410,7 +410,9 @@ fn local_file(
 ) -> Result<Option<FileRange>, Fault> {
     let read = log.read(offsets.start, u64::MAX, i64::MAX, true);
     if log.log_end_offset() < offsets.end {
-        return Err(Fault::Unreadable("the log here was cut meanwhile".into()));
+        return Err(Fault::Unreadable(
+            "the destination log was truncated in the meantime".into(),
+        ));
     }
     match read {
         Ok(slice) => Ok(slice.map(|slice| FileRange {

@@ -81,7 +81,7 @@ impl Fetched {
             match connection.next_fetch_event(limits).await.map_err(text)? {
                 FetchEvent::Header(header) if header.error_code != 0 => {
                     let code = ErrorCode(header.error_code).name();
-                    return Err(format!("the source refused Fetch: {code}"));
+                    return Err(format!("the source rejected Fetch: {code}"));
                 }
                 FetchEvent::Header(header) => {
                     self.throttle_ms = header.throttle_time_ms.clamp(0, THROTTLE_MS_MAX);
@@ -90,7 +90,7 @@ impl Fetched {
                     let end = self.buffer.len() + start.records_len.unwrap_or(0) as usize;
                     let answer = self.answers.get_mut(&(start.topic, start.partition_index));
                     let Some(answer) = answer.filter(|_| end <= BATCH_BYTES_MAX) else {
-                        return Err("the source sends more than it was asked for".into());
+                        return Err("the source sent more data than was requested".into());
                     };
                     answer.code = Some(ErrorCode(start.error_code));
                     answer.high_watermark = start.high_watermark;

@@ -131,7 +131,7 @@ impl DroppedKeys {
         let Some(lost) = waiting.filter(is_lost).min_by_key(|it| it.offset) else {
             return Ok(());
         };
-        let text = "a record that no later one of its key replaces is missing";
+        let text = "the latest record for a key is missing";
         let stop = Stop::differs(lost.offset, "missing", Some(lost.holder.other()), text);
         Err(stop.showing(lost.holder, &lost.header))
     }

@@ -195,7 +195,7 @@ fn compare_to_the_ends(
             && torn.crc == whole.crc
             && torn.length != whole.length
         {
-            let fault = Fault::Damaged("the length of the batch is wrong".into());
+            let fault = Fault::Damaged("the batch length is invalid".into());
             return Err(Stop::of_fault(whole.base_offset, side, fault));
         }
         let rest = read_rest(side, log, comparison, extent);
@@ -233,7 +233,7 @@ fn read_rest(
             break;
         };
         if batch.header.base_offset < offset {
-            let fault = Fault::Damaged("the batch before it has higher offsets".into());
+            let fault = Fault::Damaged("the previous batch has higher offsets".into());
             let stop = Stop::of_fault(batch.header.base_offset, side, fault);
             return Err(stop.showing(side, batch.bytes));
         }

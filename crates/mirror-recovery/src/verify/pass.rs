@@ -211,7 +211,7 @@ impl Work {
                         .known();
                 }
                 TopicAnswer::Present(_) => {
-                    let reason = "the source's topic of this name has another id";
+                    let reason = "the source topic with this name has a different id";
                     cursor.fail(ErrorCode::INCONSISTENT_TOPIC_ID, reason);
                 }
                 TopicAnswer::Absent => cursor.suspend("the source does not have the topic"),

@@ -47,22 +47,22 @@ pub(super) fn on_error(code: ErrorCode) -> OnError {
             OnError::Fail(FetchFailure {
                 kind: FailureKind::Limited,
                 text: format!(
-                    "the source does not let this mirror read the topic ({}): grant READ and \
-                     DESCRIBE",
+                    "the mirror is not authorized to read the topic at the source ({}): grant \
+                     READ and DESCRIBE",
                     code.name()
                 ),
             })
         }
         ErrorCode::CORRUPT_MESSAGE => OnError::Fail(FetchFailure {
             kind: FailureKind::Limited,
-            text: "the source found its own log of this partition corrupt (CORRUPT_MESSAGE)"
+            text: "the source reports that its log for this partition is corrupt (CORRUPT_MESSAGE)"
                 .to_string(),
         }),
         ErrorCode::UNSUPPORTED_COMPRESSION_TYPE | ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT => {
             OnError::Fail(FetchFailure {
                 kind: FailureKind::Permanent,
                 text: format!(
-                    "the source cannot give this partition in a form that can be kept ({})",
+                    "the source cannot serve this partition in a supported format ({})",
                     code.name()
                 ),
             })
@@ -100,7 +100,7 @@ pub(super) fn out_of_range(
     let (source_start, source_end) = (source.start, source.end);
     if source_start > source_end {
         return OutOfRange::Again(format!(
-            "the source says that its log begins at {source_start} and ends at {source_end}"
+            "the source reports log start offset {source_start} and log end offset {source_end}"
         ));
     }
     if local_end < source_start {
@@ -111,19 +111,20 @@ pub(super) fn out_of_range(
     }
     if local_end > source_end {
         return OutOfRange::Diverged(format!(
-            "the source's log ends at {source_end}, ours at {local_end}: records were lost there, \
-             or the topic is another one"
+            "the source log ends at {source_end}, but the destination log ends at {local_end}: \
+             the source lost records, or it is a different topic"
         ));
     }
     if last_epoch.is_known() {
         return OutOfRange::Diverged(format!(
-            "the source does not know leader epoch {last_epoch} of our last record at offset {}",
+            "the source does not know leader epoch {last_epoch} of the last mirrored record, at \
+             offset {}",
             local_end - 1
         ));
     }
     OutOfRange::Again(format!(
-        "the source says that its log ends at {source_end} and that our end {local_end} is out of \
-         its range"
+        "the source reports log end offset {source_end}, but rejects the destination's end offset \
+         {local_end} as out of range"
     ))
 }
 

@@ -68,8 +68,8 @@ impl Turn {
 impl Drop for Turn {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let text = "the comparison with the source panicked, which is a defect of this broker \
-                        (its log says where)";
+            let text =
+                "the comparison with the source panicked; this is a bug (see the broker log)";
             self.partition.back_off(text, now_ms());
         }
         self.partition.end_check(!self.settled);
@@ -180,8 +180,8 @@ impl Check<'_> {
                 }
                 Ok((epoch, end)) => {
                     let text = format!(
-                        "the source's log differs from ours: our leader epoch {} ends at offset \
-                         {local_end}, there {} ends at {end}",
+                        "the log diverged from the source: leader epoch {} ends at offset \
+                         {local_end} on the destination, but epoch {} ends at {end} at the source",
                         question.epoch, epoch
                     );
                     self.mirror.diverged(&turn.partition, text);
@@ -218,15 +218,15 @@ impl Check<'_> {
                 }
                 (Ok(_), Ok(end)) if end < local_end => {
                     let text = format!(
-                        "the source's log ends at {end}, ours at {local_end}: records were lost \
-                         there, or the topic is another one"
+                        "the source log ends at {end}, but the destination log ends at \
+                         {local_end}: the source lost records, or it is a different topic"
                     );
                     self.mirror.diverged(partition, text);
                 }
                 (Ok(start), Ok(end)) => {
                     let text = format!(
-                        "the source says that its log holds the offsets {start} to {end}, and does \
-                         not show the last of ours below {local_end}"
+                        "the source reports offsets {start} to {end}, but does not return the \
+                         last mirrored batch below offset {local_end}"
                     );
                     partition.back_off(&text, now_ms());
                 }
@@ -267,7 +267,9 @@ pub(super) fn no_value(
 /// The source has kept no batch that we have: the copy goes on where ours ends, and nothing proves
 /// that it is the same history.
 fn nothing_in_common(turn: Turn) {
-    info!(partition = %turn.partition.name(), "the source has no batch of ours left: nothing could \
-        be compared");
+    info!(
+        partition = %turn.partition.name(),
+        "the source no longer has any of the mirrored batches; the logs could not be compared"
+    );
     turn.settle();
 }

@@ -37,7 +37,11 @@ pub(super) async fn keep_fresh(mirror: Arc<MirrorPlane>) {
             let mirror = mirror.clone();
             let ask = async move {
                 if let Err(e) = log_ends(&mirror, node, &partitions).await {
-                    debug!(mirror = %mirror.name(), node = node.0, "log ends are not known: {e}");
+                    debug!(
+                        mirror = %mirror.name(),
+                        node = node.0,
+                        "cannot get the source's log end offsets: {e}"
+                    );
                 }
             };
             asking.entry(node).or_insert_with(|| tasks.spawn(ask));
@@ -89,7 +93,7 @@ async fn log_ends(
                         .as_mut()
                         .is_some_and(|it| it.is_stale(ends, sent))
                 }) {
-                    mirror.return_to_leader(partition, "the replica lags");
+                    mirror.return_to_leader(partition, "the replica is lagging");
                 }
             }
         }

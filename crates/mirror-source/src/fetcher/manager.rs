@@ -46,8 +46,8 @@ pub(super) async fn keep(mirror: Arc<MirrorPlane>) {
     let cancel = mirror.cancel.clone();
     let begin = move || {
         if !std::mem::take(&mut is_first) {
-            let text = "placing partitions on fetchers panicked, which is a defect of this broker \
-                        (its log says where); it is started again";
+            let text = "the fetcher manager panicked and is restarting; this is a bug (see the \
+                broker log)";
             for partition in mirror.partitions() {
                 partition.tracker.lock().set_error(text, now_ms());
             }
@@ -180,7 +180,7 @@ impl MirrorFetcherManager {
             partition.with(|s| s.set_leader(None));
             partition.clear_error();
         }
-        info!(mirror = %self.mirror.name(), "connections to the source are made anew");
+        info!(mirror = %self.mirror.name(), "reconnecting to the source");
     }
 
     /// Opens partitions that this broker had not opened before; true when some are left.
@@ -222,8 +222,8 @@ impl MirrorFetcherManager {
     /// are.
     fn fetcher_panicked(&mut self, key: FetcherKey) {
         let text = format!(
-            "the task that fetches from broker {} of the source panicked, which is a defect of \
-             this broker (its log says where); it is started again",
+            "the fetcher for source broker {} panicked and is restarting; this is a bug (see the \
+             broker log)",
             key.broker
         );
         self.fetchers.pause(key.broker, first_pause(&self.mirror));
@@ -329,7 +329,7 @@ impl MirrorFetcherManager {
     ) {
         let name = partition.name();
         let text = match topics.get(&name.topic) {
-            None => format!("the source did not answer for topic {}", name.topic),
+            None => format!("the source returned no metadata for topic {}", name.topic),
             Some(Err(text)) => {
                 self.mirror.refresh_wanted(&name.topic);
                 text.clone()
@@ -338,7 +338,8 @@ impl MirrorFetcherManager {
                 (Some(ours), Some(theirs)) if ours != theirs => {
                     self.mirror.refresh_wanted(&name.topic);
                     format!(
-                        "topic {} has id {theirs} at the source now, mirrored was {ours}",
+                        "topic {} now has id {theirs} at the source, but the mirrored topic had \
+                         id {ours}",
                         name.topic
                     )
                 }

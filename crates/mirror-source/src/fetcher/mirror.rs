@@ -397,8 +397,11 @@ impl MirrorPlane {
         let verdict = (found.clone(), Instant::now() + WRONG_CLUSTER_BELIEVED);
         let before = self.wrong_cluster.lock().replace(verdict);
         if before.is_none_or(|(known, _)| known != *found) {
-            warn!(mirror = %self.name, found = %found, "the source is another cluster now, \
-                fetching stops");
+            warn!(
+                mirror = %self.name,
+                found = %found,
+                "the source cluster id has changed; fetching is stopped"
+            );
         }
         self.events.wrong_cluster(&self.name, found);
     }
@@ -455,7 +458,7 @@ impl MirrorPlane {
         partition.clear_error();
         if progress.log_start > progress.high_watermark {
             let text = format!(
-                "the source says that its log begins at {} and ends at {}",
+                "the source reports log start offset {} and log end offset {}",
                 progress.log_start, progress.high_watermark
             );
             partition.tracker.lock().set_error(&text, now_ms);
@@ -500,7 +503,8 @@ impl MirrorPlane {
             EpochRule::Raise(wanted) => wanted,
             EpochRule::Overflow => {
                 let text = format!(
-                    "leader epoch {source_epoch} of the source leaves no higher local epochs"
+                    "the source's leader epoch {source_epoch} is too high: the destination's \
+                     epoch cannot be bumped above it"
                 );
                 self.failed(
                     partition,
@@ -535,7 +539,7 @@ impl MirrorPlane {
                         .is_some_and(|e| e > partition.local.leader_epoch());
                     if waits {
                         partition.tracker.lock().set_error(
-                            &format!("the local leader epoch could not be raised: {e}"),
+                            &format!("cannot bump the destination's leader epoch: {e}"),
                             now_ms(),
                         );
                     }
@@ -564,8 +568,8 @@ impl MirrorPlane {
         };
         if let Err(wait) = allowed {
             let text = format!(
-                "{text}; compared {times} times without finding what to cut: the source's answers \
-                 contradict each other"
+                "{text}; compared the logs {times} times without finding a truncation offset: the \
+                 source's responses are inconsistent"
             );
             partition.stall(wait, &text, now_ms());
             return;
@@ -595,15 +599,15 @@ impl MirrorPlane {
         let Some((first, last)) = progress.beyond else {
             let size = progress.cut_batch_bytes;
             let text = format!(
-                "the source sent {bytes} bytes of records that begin with a batch of {size}, and \
-                 nothing could be appended"
+                "the source sent {bytes} bytes of records that start with a batch of {size} \
+                 bytes; nothing could be appended"
             );
             self.stalled(partition, &text);
             return;
         };
         let text = format!(
-            "the source sent a batch at offsets {first} to {last}, beyond the end {} that it \
-             claims; it was not stored",
+            "the source sent a batch at offsets {first} to {last}, beyond the end offset {} that \
+             it reports; the batch was not stored",
             progress.high_watermark
         );
         if self.stalled(partition, &text) >= BEYOND_TIMES_MAX {
@@ -642,10 +646,9 @@ impl MirrorPlane {
     pub(super) fn append_failed(&self, partition: &Arc<PartitionFetchState>, error: AppendError) {
         let error = match error {
             AppendError::OldFormat => {
-                let text = "the source holds message sets of format v0 or v1, which have no leader \
-                            epochs and are not mirrored: \
-                            convert the topic there (message.format.version) and let the old \
-                            records expire";
+                let text = "the source has records in message format v0 or v1, which has no \
+                    leader epochs and cannot be mirrored: convert the source topic \
+                    (message.format.version) and let the old records expire";
                 return self.failed(
                     partition,
                     FetchFailure {
@@ -663,7 +666,7 @@ impl MirrorPlane {
                 | LogError::EpochBackwards { .. }
                 | LogError::EpochBeyondClaim { .. },
             ) => {
-                let text = format!("the source sent records that cannot be kept: {error}");
+                let text = format!("the source sent records that cannot be stored: {error}");
                 self.failed(
                     partition,
                     FetchFailure {
@@ -676,7 +679,7 @@ impl MirrorPlane {
             | ReplicaError::Log(
                 LogError::Io { .. } | LogError::Offline { .. } | LogError::Damaged { .. },
             ) => {
-                let text = format!("the local log failed: {error}");
+                let text = format!("error in the destination log: {error}");
                 self.failed(
                     partition,
                     FetchFailure {
@@ -728,8 +731,12 @@ impl MirrorPlane {
             partition.tracker.lock().progress.skipped_offsets += skipped;
             self.events.skipped(partition.name(), from..offset);
         } else {
-            info!(mirror = %self.name, partition = %partition.name(), start = offset, "the copy \
-                begins at the source's log start");
+            info!(
+                mirror = %self.name,
+                partition = %partition.name(),
+                start = offset,
+                "mirroring starts at the source's log start offset"
+            );
         }
     }
 }

@@ -245,7 +245,7 @@ async fn a_divergence_is_reported_once_and_suspends_the_partition() {
     mirror.diverged(&partition, "it differs".into());
     assert_eq!(events.divergences.lock().len(), 1, "not again at once");
     let error = partition.tracker.lock().progress.error.clone();
-    assert!(error.is_some_and(|e| e.contains("contradict each other")));
+    assert!(error.is_some_and(|e| e.contains("are inconsistent")));
 }
 
 #[tokio::test]

@@ -372,7 +372,7 @@ impl FetchPolicy for MirrorPolicy {
         _: Requested,
     ) -> AfterError {
         let text = format!(
-            "the source answered {} for {}: {}",
+            "the source returned {} for {}: {}",
             code.name(),
             partition.name(),
             code.message()
@@ -402,8 +402,8 @@ impl FetchPolicy for MirrorPolicy {
         _: Requested,
     ) {
         let text = format!(
-            "the source's log differs from ours: its epoch {} ends at offset {}, ours goes on to \
-             {}",
+            "the log diverged from the source: epoch {} ends at offset {} at the source, but the \
+             destination log ends at {}",
             diverging.epoch,
             diverging.end_offset,
             partition.local.log().log_end_offset()
@@ -482,7 +482,7 @@ impl FetchPolicy for MirrorPolicy {
         let text = match reason {
             HeldBackReason::Throttled(throttle_ms) => throttled(throttle_ms),
             HeldBackReason::Empty(times) => {
-                format!("the source answers at once and brings nothing ({times} times in a row)")
+                format!("the source responds immediately without records ({times} times in a row)")
             }
         };
         let now = now_ms();

@@ -33,8 +33,8 @@ impl Threads {
         let runtime = self.runtime.get_or_init(|| match start(spares) {
             Ok(runtime) => Some(runtime),
             Err(error) => {
-                warn!(%error, "mirrors fetch on the threads that serve clients: theirs could not \
-                               be started");
+                warn!(%error, "cannot start the mirror fetcher threads; fetching on the threads \
+                    that serve clients instead");
                 None
             }
         });
@@ -60,7 +60,7 @@ fn start(spares: &SpareWorkers) -> std::io::Result<Runtime> {
     spares.prepare(&mut builder, || {
         // Without a process id the kernel takes the calling thread.
         if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
-            debug!(%error, "a mirror thread keeps its priority");
+            debug!(%error, "cannot lower the priority of a mirror thread");
         }
     });
     let runtime = builder.thread_name(NAME).enable_all().build()?;

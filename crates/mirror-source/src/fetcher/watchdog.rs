@@ -46,7 +46,7 @@ impl MirrorPlane {
         };
         if now_ms - heard_ms >= usual_ms + STALL_MS {
             let text = match partition.with(|s| s.fetch_from()) {
-                Some(node) => format!("no response from broker {node} of the source"),
+                Some(node) => format!("no response from source broker {node}"),
                 None => "no response from the source to a metadata request".to_owned(),
             };
             return Some((text.into(), heard_ms));
@@ -87,7 +87,10 @@ impl Watchdog {
         } else if read_committed && self.stable_end == self.local_end {
             Some("waiting for an open transaction at the source (read_committed)")
         } else {
-            Some("waiting for the next batch: it is incomplete, or other partitions go first")
+            Some(
+                "waiting for the next batch: it is incomplete, or other partitions are served \
+                 first",
+            )
         }
     }
 }

@@ -118,9 +118,9 @@ pub(crate) fn decide(local: &LocalLog, lookup: &Lookup, evidence: &Evidence) -> 
     if local.reason == PrepareReason::Divergence && !matches!(evidence.matched, ChainMatch::UpTo(_))
     {
         return Decision::Refuse(format!(
-            "the source's log differs from ours, but it cannot tell from which offset on (no \
-             leader epochs); offsets {start} to {} stay as they are: compare both logs, then \
-             remove and add the topic",
+            "the log diverged from the source, but the source cannot report at which offset (no \
+             leader epochs); offsets {start} to {} are unchanged: compare both logs, then fail \
+             over the topic (--remove) and add it again",
             end - 1
         ));
     }
@@ -131,7 +131,8 @@ pub(crate) fn decide(local: &LocalLog, lookup: &Lookup, evidence: &Evidence) -> 
         *lookup == Lookup::NoRecord && bound < end && !evidence.only_markers_behind;
     if local.reason == PrepareReason::Start && own_records_go && !local.consent {
         return Decision::Refuse(needs_consent(&format!(
-            "offsets {bound} to {} were written here after mirroring stopped and would be lost",
+            "offsets {bound} to {} were written to this cluster after mirroring stopped and would \
+             be lost",
             end - 1
         )));
     }
@@ -151,7 +152,7 @@ pub(crate) fn decide(local: &LocalLog, lookup: &Lookup, evidence: &Evidence) -> 
         return Decision::DiscardAll { reason };
     }
     Decision::Refuse(needs_consent(&format!(
-        "the whole local log, offsets {start} to {}, would be lost: {reason}",
+        "the whole destination log, offsets {start} to {}, would be lost: {reason}",
         end - 1
     )))
 }
@@ -176,7 +177,8 @@ pub(crate) fn by_content(local: &LocalLog, lookup: &Lookup, common: CommonPrefix
         return Decision::TruncateTo { offset, reason };
     }
     Decision::Refuse(needs_consent(&format!(
-        "the source does not have offsets {offset} to {}, which would be cut (and kept, see --cut)",
+        "the source does not have offsets {offset} to {}, which would be truncated (and saved; \
+         see tarn mirror truncated, or --cut)",
         end - 1
     )))
 }
@@ -188,8 +190,8 @@ fn decide_unknown(local: &LocalLog, evidence: &Evidence, shared: i64) -> Decisio
     if is_prefix && evidence.tail_is_same == Some(true) {
         return Decision::NoTruncation;
     }
-    let what = "the local log was not written by this mirror and is not known to be a part of the \
-                source's";
+    let what = "the destination log was not written by this mirror and is not known to be a \
+        prefix of the source log";
     if local.consent {
         return Decision::DiscardAll {
             reason: what.to_string(),
@@ -206,20 +208,26 @@ fn cut_reason(local: &LocalLog, lookup: &Lookup, differing: Range<i64>) -> Strin
     let (end, bound) = (local.chain.end(), differing.end);
     if !differing.is_empty() {
         let from = differing.start;
-        return format!("the source's log differs from offset {from} on (ours ended at {end})");
+        return format!(
+            "the log diverged from the source at offset {from} (the destination log ended at \
+             {end})"
+        );
     }
     match lookup {
         Lookup::Epoch(epoch) => format!(
-            "the source mirrored from here up to leader epoch {epoch}, which ends at offset {bound}"
+            "the source mirrored from this cluster up to leader epoch {epoch}, which ends at \
+             offset {bound}"
         ),
-        _ => format!("mirroring stopped at offset {bound}; what follows was written here"),
+        _ => format!(
+            "mirroring stopped at offset {bound}; later records were written to this cluster"
+        ),
     }
 }
 
 fn needs_consent(what: &str) -> String {
     format!(
-        "{what}; set mirror.allow.full.truncation=true on the mirror to accept that, or keep the \
-         topic out of it"
+        "{what}; set mirror.allow.full.truncation=true on the mirror to accept this, or leave the \
+         topic out of the mirror"
     )
 }
 

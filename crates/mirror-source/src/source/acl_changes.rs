@@ -76,7 +76,9 @@ pub(super) async fn delete(client: &SourceClient, acls: Vec<Acl>) -> Result<(), 
 fn check(is_complete: bool, mut codes: impl Iterator<Item = i16>) -> Result<(), SourceError> {
     match codes.find(|code| *code != 0).map(ErrorCode) {
         None if is_complete => Ok(()),
-        None => Err(SourceError::Other("the answer leaves ACLs out".into())),
+        None => Err(SourceError::Other(
+            "the response is missing ACL results".into(),
+        )),
         Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
             let text = "the mirror's principal needs ALTER on the cluster to change ACLs";
             Err(SourceError::Denied(text.into()))

@@ -44,7 +44,7 @@ fn checked(response: &DescribeAclsResponse) -> Result<SourceAcls, SourceError> {
     }
     let count: usize = response.resources.iter().map(|r| r.acls.len()).sum();
     if count > ACLS_MAX {
-        let text = format!("the source has {count} ACLs, more than the {ACLS_MAX} that are copied");
+        let text = format!("the source has {count} ACLs; at most {ACLS_MAX} can be copied");
         return Err(SourceError::Other(text));
     }
     let mut acls = SourceAcls::default();

@@ -213,7 +213,8 @@ fn no_records(probe: &Probe, high_watermark: i64) -> Finding {
     let offset = probe.offset;
     Finding::NotYet(if high_watermark <= offset {
         format!(
-            "the source shows its log up to {high_watermark} only, ours was copied up to {offset}"
+            "the source's high watermark is only {high_watermark}, but the log was mirrored up to \
+             {offset}"
         )
     } else {
         format!(
@@ -352,7 +353,7 @@ impl Asker<'_> {
             .note_broker(self.handle.call_within(&request, wanted).await)?;
         let code = ErrorCode(response.error_code);
         if code != ErrorCode::NONE {
-            let text = format!("the source refused Fetch: {}", code.name());
+            let text = format!("the source rejected Fetch: {}", code.name());
             return Err(AskError::Source(SourceError::Other(text)));
         }
         let parts = parts(&response);
@@ -392,7 +393,7 @@ fn why_left_out(throttle_ms: i32) -> String {
         NoValue::LeftOut(why) => why,
         NoValue::Refused(code) => code.name().to_owned(),
     };
-    format!("the comparison with the source waits: {why}")
+    format!("the comparison with the source is waiting: {why}")
 }
 
 /// The partitions of an answer by topic name (or empty), topic id (or zero), and partition.

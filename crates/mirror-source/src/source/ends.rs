@@ -52,7 +52,10 @@ pub(super) async fn stable(
         for key in partitions.iter().map(|it| (name.clone(), it.partition)) {
             let Some((&last_stable_offset, &high_watermark)) = stable.get(&key).zip(high.get(&key))
             else {
-                return refuse(&format!("no leader tells the end of partition {}", key.1));
+                return refuse(&format!(
+                    "no leader returned the end offset of partition {}",
+                    key.1
+                ));
             };
             let (topic, partition) = key;
             ends.push(StableEnd {
@@ -73,7 +76,7 @@ async fn with_isolation(
     isolation_level: i8,
 ) -> Result<LogEndsByPartition, SourceError> {
     let until = Instant::now() + wait;
-    let late = |_| SourceError::Unreachable(format!("no answer in {} ms", wait.as_millis()));
+    let late = |_| SourceError::Unreachable(format!("no response within {} ms", wait.as_millis()));
     let mut asked = JoinSet::new();
     for (leader, partitions) in timeout_at(until, leaders(client, topics))
         .await

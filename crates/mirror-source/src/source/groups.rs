@@ -60,7 +60,7 @@ impl Answers {
                 self.found.groups.insert(id.detach(), group);
             }
             None => self.problem(format!(
-                "the groups of the source take more than {} MiB, so some are left out; narrow \
+                "the source's groups take more than {} MiB, so some are omitted; narrow \
                  mirror.groups.include, or spread the topics over several mirrors",
                 ANSWER_BYTES_MAX >> 20
             )),
@@ -115,7 +115,7 @@ impl Answers {
             ErrorCode::NONE | ErrorCode::GROUP_ID_NOT_FOUND => return,
             code if is_denial(code) => return self.keep(&group.group_id, SourceGroup::Denied),
             code => {
-                let why = format!("the source answers OffsetFetch with {}", code.name());
+                let why = format!("the source returned {} for OffsetFetch", code.name());
                 self.problem(why.clone());
                 why
             }
@@ -142,7 +142,7 @@ async fn ask_brokers(cluster: &Cluster, query: &GroupQuery, answers: &Mutex<Answ
         let why = match outcome {
             Some(Ok(())) => return,
             Some(Err(error)) => source_error(&error).to_string(),
-            None => "no answer in time".to_owned(),
+            None => "the request timed out".to_owned(),
         };
         let text = format!("{what}: {}", text_cut(&why));
         answers.lock().problem(text);
@@ -151,16 +151,16 @@ async fn ask_brokers(cluster: &Cluster, query: &GroupQuery, answers: &Mutex<Answ
     let share = query.deadline.saturating_duration_since(Instant::now()) / 2;
     let named = timeout(share, cluster.metadata(&MetadataTopics::None)).await;
     let named = named.ok().map(|answer| answer.map(drop));
-    note("the source did not name its brokers", named);
+    note("the source did not list its brokers", named);
     let note = &note;
     let ask = |node: NodeId| async move {
         let asked = timeout_at(query.deadline, ask_broker(cluster, node, query, answers)).await;
-        let what = format!("broker {node} of the source did not tell its groups");
+        let what = format!("source broker {node} did not list its groups");
         note(&what, asked.ok());
     };
     let asked: Vec<_> = cluster.view().brokers.into_keys().map(ask).collect();
     if join_all(asked).await.is_empty() {
-        let text = "no broker of the source is known";
+        let text = "no source broker is known";
         answers.lock().problem(text.to_owned());
     }
     let probed = timeout_at(query.deadline, find_hidden(cluster, query, answers)).await;
@@ -203,7 +203,7 @@ async fn ask_broker(
     let listed = handle.call(&ListGroupsRequest::default()).await?;
     if listed.error_code != 0 {
         let code = ErrorCode(listed.error_code).name();
-        let text = format!("broker {node} of the source answers ListGroups with {code}");
+        let text = format!("source broker {node} returned {code} for ListGroups");
         answers.lock().problem(text);
     }
     let wanted = answers.lock().listed(listed.groups, query);

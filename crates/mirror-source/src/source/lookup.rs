@@ -234,7 +234,7 @@ pub(crate) async fn last_mirror_epoch(
 
 /// Whoever asked for several of us went away before the answer came.
 fn given_up() -> LookupOutcome {
-    LookupOutcome::Found(Lookup::Unknown("the look-up was given up".to_string()))
+    LookupOutcome::Found(Lookup::Unknown("the lookup was cancelled".to_string()))
 }
 
 /// One question to each broker for all of these; as many outcomes in the same order.
@@ -269,7 +269,7 @@ async fn look_up(
     }
     if let Some(e) = brokers.away {
         return all(Lookup::Unknown(format!(
-            "a broker of the source that may know the last mirror epoch is away: {e}"
+            "a source broker that may know the last mirror epoch is unreachable: {e}"
         )));
     }
     let mut answers = Vec::new();
@@ -348,13 +348,13 @@ fn judge(
     let key = TopicIdPartition::new(*topic_id, partition);
     let still = |mirror: &str, state: &str| {
         LookupOutcome::Loop(format!(
-            "the source still mirrors {topic}-{partition} from here{mirror}{state}: stop it there \
-             first"
+            "the source is still mirroring {topic}-{partition} from this cluster{mirror}{state}: \
+             stop (fail over) the topic there first"
         ))
     };
     let cannot_say = || {
         LookupOutcome::Found(Lookup::Unknown(format!(
-            "the source has a mirror from here but does not tell the last mirror epoch of \
+            "the source has a mirror of this cluster but did not return the last mirror epoch of \
              {topic}-{partition} (its coordinator may be loading)"
         )))
     };
@@ -416,7 +416,7 @@ impl Brokers {
                 answered => return answered,
             }
         }
-        Err(last.unwrap_or_else(|| SourceError::Unreachable("no broker was asked".into())))
+        Err(last.unwrap_or_else(|| SourceError::Unreachable("no broker was queried".into())))
     }
 }
 
@@ -452,7 +452,7 @@ async fn capable_brokers(client: &SourceClient) -> Result<Option<Brokers>, Sourc
         return Ok(Some(Brokers { handles, away }));
     }
     Err(away.unwrap_or_else(|| {
-        SourceError::Unreachable("the source names no broker to ask for its mirrors".into())
+        SourceError::Unreachable("the source lists no broker to query for its mirrors".into())
     }))
 }
 
@@ -606,7 +606,7 @@ async fn ask<M: Message>(
 
 fn unreadable(api: &str, detail: &str) -> SourceError {
     SourceError::Other(format!(
-        "the source's answer to {api} fits no known form: {detail}"
+        "the source's response to {api} has an unknown format: {detail}"
     ))
 }
 
@@ -616,7 +616,7 @@ fn check(code: i16, message: Option<&str>) -> Result<(), SourceError> {
         // The feature is announced but switched off.
         ErrorCode::UNSUPPORTED_VERSION => Ok(()),
         code => Err(SourceError::Other(format!(
-            "the source refused: {}",
+            "the source rejected the request: {}",
             message.map_or_else(|| code.message(), text_cut)
         ))),
     }

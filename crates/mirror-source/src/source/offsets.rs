@@ -75,8 +75,8 @@ impl<'a> LeaderOf<'a> {
             .topics
             .iter()
             .find(|t| t.name.as_ref() == Some(topic));
-        let found =
-            found.ok_or_else(|| other(format!("the source did not answer for topic {topic}")))?;
+        let found = found
+            .ok_or_else(|| other(format!("the source returned no metadata for topic {topic}")))?;
         let found = source_topic(found).map_err(other)?;
         let of_partition = found.partitions.iter().find(|p| p.partition == partition);
         let leader_epoch = of_partition

@@ -22,11 +22,12 @@ fn read(response: DescribeClientQuotasResponse) -> Result<BTreeMap<QuotaKey, f64
     let entries = match (ErrorCode(response.error_code), response.entries) {
         (ErrorCode::NONE, Some(entries)) => entries,
         (ErrorCode::CLUSTER_AUTHORIZATION_FAILED, _) => {
-            let text = "the mirror's principal needs DESCRIBE_CONFIGS on the cluster for quotas";
+            let text =
+                "the mirror's principal needs DESCRIBE_CONFIGS on the cluster to read quotas";
             return Err(SourceError::Denied(text.into()));
         }
         (code, _) => {
-            let text = format!("DescribeClientQuotas gave no list: {}", code.name());
+            let text = format!("DescribeClientQuotas returned no entries: {}", code.name());
             return Err(SourceError::Other(text));
         }
     };
@@ -34,7 +35,7 @@ fn read(response: DescribeClientQuotasResponse) -> Result<BTreeMap<QuotaKey, f64
         .iter()
         .map(|it| it.values.len() * it.entity.len().max(1));
     if sizes.sum::<usize>() > QUOTAS_MAX {
-        let text = format!("the source has more than the {QUOTAS_MAX} quotas that are copied");
+        let text = format!("the source has too many quotas; at most {QUOTAS_MAX} can be copied");
         return Err(SourceError::Other(text));
     }
     let mut quotas = BTreeMap::new();

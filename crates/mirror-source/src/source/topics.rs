@@ -70,7 +70,7 @@ pub(super) async fn cluster(client: &SourceClient) -> Result<SourceCluster, Sour
     let cluster_id = response.cluster_id.as_ref().filter(|id| !id.is_empty());
     if cluster_id.is_some_and(|id| id.len() > CLUSTER_ID_BYTES_MAX) {
         return Err(SourceError::Other(format!(
-            "the cluster id of the source is longer than {CLUSTER_ID_BYTES_MAX} bytes"
+            "the source's cluster id is longer than {CLUSTER_ID_BYTES_MAX} bytes"
         )));
     }
     Ok(SourceCluster {
@@ -126,8 +126,7 @@ pub(super) async fn named(
     if missing {
         confirm_absences(client, &mut answers).await?;
     }
-    let unanswered =
-        || TopicAnswer::Unknown("the source did not answer for this topic".to_string());
+    let unanswered = || TopicAnswer::Unknown("the source's response omits this topic".to_string());
     Ok(names
         .iter()
         .map(|name| answers.remove(name).unwrap_or_else(unanswered))
@@ -172,7 +171,7 @@ pub(crate) fn source_topic(topic: &MetadataResponseTopic) -> Result<SourceTopic,
         .name
         .as_ref()
         .map(|name| Str::from(text_cut(name)))
-        .ok_or("the source named no topic")?;
+        .ok_or("the source returned a topic without a name")?;
     let code = ErrorCode(topic.error_code);
     if ![ErrorCode::NONE, ErrorCode::LEADER_NOT_AVAILABLE].contains(&code) {
         let what = if is_denial(code) {
@@ -182,10 +181,11 @@ pub(crate) fn source_topic(topic: &MetadataResponseTopic) -> Result<SourceTopic,
         };
         return Err(format!("{what}{} for topic {name}", code.name()));
     }
-    check_topic_name(&name).map_err(|e| format!("topic name of the source refused: {e}"))?;
+    check_topic_name(&name)
+        .map_err(|e| format!("the source returned an invalid topic name: {e}"))?;
     if topic.partitions.is_empty() || topic.partitions.len() > PARTITIONS_MAX {
         return Err(format!(
-            "the source names {} partitions of topic {name}",
+            "the source reports {} partitions for topic {name}",
             topic.partitions.len()
         ));
     }
@@ -205,7 +205,7 @@ pub(crate) fn source_topic(topic: &MetadataResponseTopic) -> Result<SourceTopic,
         .all(|(p, index)| p.partition == index);
     if !contiguous {
         return Err(format!(
-            "the source names partitions of topic {name} with gaps"
+            "the source reports non-consecutive partition numbers for topic {name}"
         ));
     }
     let replicas = topic.partitions.iter().map(|p| p.replica_nodes.len());
@@ -243,7 +243,7 @@ pub(super) async fn configs(
             found.insert(result.resource_name.detach(), entries_of(result));
         }
     }
-    let unanswered = || Err("the source did not answer for this topic".to_string());
+    let unanswered = || Err("the source's response omits this topic".to_string());
     let answer = |name: Str| SourceTopicConfigs {
         entries: found.remove(&name).unwrap_or_else(unanswered),
         name,

@@ -82,7 +82,9 @@ impl MirrorService {
             _ => reply::refusal(
                 key,
                 revision,
-                &MirrorError::InvalidRequest("this request is not served here".into()),
+                &MirrorError::InvalidRequest(
+                    "this request is not supported by the mirror service".into(),
+                ),
             ),
         }
     }

@@ -426,7 +426,7 @@ impl MirrorService {
             if request.topics.is_empty() {
                 return Err(error);
             }
-            tracing::warn!(%error, "the topics are failed over, but no pattern is stored");
+            tracing::warn!(%error, "failing over the topics without storing the patterns");
             request.stored_patterns.clear();
         }
         let with_refused = |results| [results, refused].concat();

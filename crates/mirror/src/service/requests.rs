@@ -273,7 +273,7 @@ pub(super) fn parse(
         }
     }
     Err(MirrorError::InvalidRequest(format!(
-        "this body is not a {} request in any known form",
+        "the body is not a {} request in any known format",
         key.name()
     )))
 }

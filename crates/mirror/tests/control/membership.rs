@@ -68,7 +68,10 @@ async fn create_checks_the_source_first_and_stores_its_cluster_id() {
     );
 
     world.plane.0.lock().cluster_id = Some(Str::from(CLUSTER));
-    assert!(refused(&world.create("self", &[bootstrap]).await).contains("this very cluster"));
+    assert!(
+        refused(&world.create("self", &[bootstrap]).await)
+            .contains("the destination cluster itself")
+    );
     world.stop().await;
 }
 

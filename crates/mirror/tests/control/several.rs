@@ -230,7 +230,7 @@ async fn a_leader_that_does_not_answer_is_shown_with_the_last_stored_state() {
     assert!(started.elapsed() < Duration::from_secs(5));
     assert_eq!((shown.leader, shown.state.as_str()), (leader, "MIRRORING"));
     let note = shown.error_message.expect("a note").to_string();
-    assert!(note.contains("does not answer"), "{note}");
+    assert!(note.contains("is not responding"), "{note}");
     cluster.links.silence(leader, false);
     let image = cluster.image();
     let states = image.topic(topics::MIRROR_STATE).expect("exists");

@@ -60,7 +60,7 @@ async fn a_batch_beyond_the_claimed_end_is_not_stored() {
         });
         let failed = world.until_state("t", "FAILED").await;
         let text = failed.error_message.unwrap_or_default().to_string();
-        assert!(text.contains("that it claims"), "{text}");
+        assert!(text.contains("that it reports"), "{text}");
         assert_eq!(world.end("t"), 10, "nothing is stored");
         world.stop().await;
     }
@@ -94,7 +94,7 @@ async fn a_log_start_beyond_the_log_end_is_not_followed() {
     let source = Fake::start(16).await;
     let world = mirrored(&source).await;
     source.lie(|_, _, data| data.log_start_offset = data.high_watermark + 1);
-    world.until_told("t", &["begins at 11"]).await;
+    world.until_told("t", &["log start offset 11"]).await;
     source.with("t", |p| p.batches.push(batch(10, 4, 10, "first")));
     world.until_caught_up("t").await;
     assert_eq!(world.partition("t").log().log_start_offset(), 0);
@@ -152,7 +152,7 @@ async fn an_offset_that_is_refused_although_it_is_in_range_is_asked_for_ever_mor
             data.records = Some(Records::EMPTY);
         }
     });
-    world.until_told("t", &["contradict"]).await;
+    world.until_told("t", &["inconsistent"]).await;
     let asked = requests(&source, ApiKey::OFFSET_FOR_LEADER_EPOCH).await;
     assert!(asked < 10, "{asked} preparations in {WATCHED:?}");
     source.state.lock().lie = None;
@@ -203,7 +203,7 @@ async fn a_source_that_answers_at_once_with_nothing_is_not_asked_all_the_time() 
     let source = Fake::start(16).await;
     let world = mirrored(&source).await;
     source.state.lock().hasty = true;
-    world.until_told("t", &["brings nothing"]).await;
+    world.until_told("t", &["without records"]).await;
     let asked = requests(&source, ApiKey::FETCH).await;
     assert!(asked < 60, "{asked} Fetch in {WATCHED:?}");
     source.with("t", |p| p.batches.push(batch(10, 4, 10, "first")));
@@ -267,7 +267,7 @@ async fn a_throttled_comparison_is_told_as_such_and_ends_with_the_throttle() {
                 source.hang_up();
             }
             let shown = world
-                .until_told("t", &["throttles this mirror", "70 ms"])
+                .until_told("t", &["is throttling this mirror", "70 ms"])
                 .await;
             assert_ne!(shown.state, "FAILED");
             source.state.lock().throttle_ms = 0;
@@ -305,7 +305,7 @@ async fn a_partition_that_an_answer_leaves_out_is_no_missing_topic() {
             .until_shown("t", "what is left out", |p| {
                 let text = p.error_message.as_deref().unwrap_or_default();
                 assert!(!text.contains("UNKNOWN_TOPIC"), "{text}");
-                text.contains("the source's answer leaves the partition out")
+                text.contains("the source's response omits the partition")
             })
             .await;
         assert_ne!(shown.state, "FAILED");

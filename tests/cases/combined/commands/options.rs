@@ -122,7 +122,7 @@ fn recover_retries_only_failed_topics() {
     tarn.await_state("m", "FAILED", LIMIT, |it| it["topic"] == "failed");
     point_at(&source);
     await_output(&tarn, "--describe", |text| {
-        !text.contains("another cluster")
+        !text.contains("different cluster")
     });
     assert_eq!(run(&tarn, "--recover --dry-run", 0, &[]), "failed\n");
     run(

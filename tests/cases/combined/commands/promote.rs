@@ -247,7 +247,7 @@ fn a_promote_of_other_topics_leaves_a_running_promote_alone() {
         &tarn,
         "--topic b",
         1,
-        &["another --promote of this mirror is running"],
+        &["another promote command for this mirror is running"],
     );
     source.process().freeze(false);
     assert!(first.wait(LIMIT).unwrap().success(), "{}", first.output());

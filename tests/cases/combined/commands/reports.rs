@@ -17,7 +17,7 @@ fn partitions_and_topics_that_only_the_source_has_are_reported() {
         &["t"],
         &[NO_REFRESH, ("mirror.topics.include", "clash")],
     );
-    let unjoined = "Topic clash is included but has not been copied";
+    let unjoined = "Topic clash is included but has not been mirrored";
     run(&tarn, PROMOTE, 1, &[unjoined, "--force"]);
     run(&tarn, "--verify --topic t", 0, &[]);
     // A paused topic does not grow with its source.

@@ -79,7 +79,7 @@ fn a_silent_leader_is_named_before_any_request_times_out() {
     ]);
     scene.await_copy();
     leader.set(|it| it.response.clear());
-    await_reason(&scene.tarn, "t-0: no response from broker 1");
+    await_reason(&scene.tarn, "t-0: no response from source broker 1");
 }
 
 #[test]

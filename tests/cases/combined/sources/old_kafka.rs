@@ -81,7 +81,7 @@ fn a_backlog_above_the_quota_window_is_copied(source: &Kafka, tarn: &Tarn) {
         .cluster()
         .produce_many("large", 1, 4_000, 1_000, json!({}));
     tarn.add_topics("m", "large");
-    await_reason(tarn, "the source throttles this mirror");
+    await_reason(tarn, "the source is throttling this mirror");
     tarn.await_caught_up(&source.cluster(), "large", 1, LIMIT);
     assert_same_bytes(source, tarn, "large", 0);
 }

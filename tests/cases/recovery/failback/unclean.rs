@@ -102,7 +102,7 @@ fn elections_at(version: &str) {
     await_copies(&third, &here, &["before"], 1..3);
     wait::until(SETTLE_LIMIT, "the strict topic waits", || {
         let told = here.mirrors(&words("--describe --mirror m --json")).stdout;
-        told.contains("all replicas have cut their logs to offset 90")
+        told.contains("all replicas to truncate their logs to offset 90")
             .then_some(())
             .ok_or(told)
     });

@@ -112,7 +112,7 @@ impl Refresher {
             .filter(|it| it.is_added && !at_source.contains(&it.acl))
         {
             let text = format!(
-                "{}: the failback removes it, as the source lacks it",
+                "{}: removed by the failback, because the source does not have it",
                 change.acl
             );
             self.history
