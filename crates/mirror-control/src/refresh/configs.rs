@@ -78,7 +78,8 @@ fn changes_of(
     let (name, entries) = (&topic.name, topic.entries.as_ref());
     for (key, _) in entries.iter().flat_map(|entries| &entries.own) {
         if let Some(reason) = exclusion(key).filter(|_| found.unused.len() < EXCLUDED_KEYS_MAX) {
-            let text = || format!("set at the source (on {name}, for one) and not here: {reason}");
+            let text =
+                || format!("set at the source (for example on {name}) but not synced: {reason}");
             found
                 .unused
                 .entry(text_cut(key).into())
@@ -91,7 +92,7 @@ fn changes_of(
         found.note(ProblemKind::Configs, name, &text);
     } else if !usable.skipped.is_empty() {
         let text = format!(
-            "not set here: {}; to accept that, add the keys to mirror.topic.properties.exclude",
+            "not synced: {}; to accept this, add these configs to mirror.topic.properties.exclude",
             usable.skipped.join("; ")
         );
         found.note(ProblemKind::Configs, name, &text);
