@@ -6,7 +6,7 @@ use std::time::Duration;
 use tarn_client::HostPort;
 use tarn_raft::Voters;
 use tarn_security::ClientSecurity;
-use tarn_types::NodeId;
+use tarn_types::{NodeId, defaults};
 use tarn_wire::{Str, Uuid};
 
 use crate::Rules;
@@ -56,8 +56,8 @@ pub struct Rebalance {
 impl Default for Rebalance {
     fn default() -> Self {
         Self {
-            enabled: true,
-            interval: Duration::from_secs(300),
+            enabled: defaults::AUTO_LEADER_REBALANCE_ENABLE,
+            interval: Duration::from_secs(defaults::LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS),
             percentage: 10,
         }
     }
@@ -135,10 +135,10 @@ impl Settings {
             }],
             bootstrap: Vec::new(),
             auto_join: false,
-            election_timeout_ms: 1_000,
-            fetch_timeout_ms: 2_000,
+            election_timeout_ms: defaults::CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS,
+            fetch_timeout_ms: defaults::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS,
             decision_timeout_ms: 20_000,
-            broker_session_timeout: Duration::from_secs(9),
+            broker_session_timeout: Duration::from_millis(defaults::BROKER_SESSION_TIMEOUT_MS),
             rebalance: Rebalance::default(),
             cluster_id: cluster_id.into(),
             metadata_dir: metadata_dir.into(),
@@ -148,7 +148,7 @@ impl Settings {
             listener: Str::default(),
             security: ClientSecurity::default(),
             segment_bytes: 64 << 20,
-            snapshot_after_bytes: 20 << 20,
+            snapshot_after_bytes: defaults::METADATA_LOG_MAX_RECORD_BYTES_BETWEEN_SNAPSHOTS,
             snapshot_after_records: 200_000,
             snapshot_after: None,
             bootstrap_features: vec![(

@@ -1,12 +1,12 @@
 //! Settings of the group coordinator.
 
 use tarn_coordinator::InternalTopic;
-use tarn_types::topics;
+use tarn_types::{defaults, topics};
 use tarn_wire::Str;
 
 use crate::classic::Limits;
 
-/// Settings; the defaults are Kafka's.
+/// Settings; the defaults are those of a single broker.
 #[derive(Clone, Debug)]
 pub struct GroupConfig {
     /// `offsets.topic.num.partitions`, used at creation only.
@@ -51,21 +51,21 @@ pub(crate) const OFFSET_METADATA_BYTES_MAX: usize = i16::MAX as usize;
 impl Default for GroupConfig {
     fn default() -> Self {
         GroupConfig {
-            offsets_topic_partitions: 50,
+            offsets_topic_partitions: defaults::OFFSETS_TOPIC_NUM_PARTITIONS,
             offsets_topic_replication_factor: 1,
-            offsets_topic_segment_bytes: 104_857_600,
-            commit_timeout_ms: 5_000,
-            offsets_retention_ms: 7 * 86_400_000,
-            offsets_retention_check_ms: 600_000,
-            offset_metadata_bytes_max: 4096,
-            session_timeout_ms_min: 6_000,
-            session_timeout_ms_max: 1_800_000,
-            initial_rebalance_delay_ms: 3_000,
-            members_max: i32::MAX as usize,
-            id_bytes_max: 8 << 10,
-            protocols_max: 128,
-            group_bytes_max: 16 << 20,
-            rebalance_timeout_ms_max: 86_400_000,
+            offsets_topic_segment_bytes: defaults::OFFSETS_TOPIC_SEGMENT_BYTES,
+            commit_timeout_ms: defaults::OFFSETS_COMMIT_TIMEOUT_MS,
+            offsets_retention_ms: defaults::OFFSETS_RETENTION_MINUTES * 60_000,
+            offsets_retention_check_ms: defaults::OFFSETS_RETENTION_CHECK_INTERVAL_MS,
+            offset_metadata_bytes_max: defaults::OFFSET_METADATA_MAX_BYTES,
+            session_timeout_ms_min: defaults::GROUP_MIN_SESSION_TIMEOUT_MS,
+            session_timeout_ms_max: defaults::GROUP_MAX_SESSION_TIMEOUT_MS,
+            initial_rebalance_delay_ms: defaults::GROUP_INITIAL_REBALANCE_DELAY_MS,
+            members_max: defaults::GROUP_MAX_SIZE,
+            id_bytes_max: defaults::GROUP_MAX_ID_BYTES,
+            protocols_max: defaults::GROUP_MAX_PROTOCOLS,
+            group_bytes_max: defaults::GROUP_MAX_BYTES,
+            rebalance_timeout_ms_max: defaults::GROUP_MAX_REBALANCE_TIMEOUT_MS,
         }
     }
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use tarn_records::Compressor;
+use tarn_types::defaults;
 
-use crate::roll::ROLL_INTERVAL_MS_DEFAULT;
 use crate::state::LogDirState;
 
 /// `message.timestamp.type`.
@@ -73,26 +73,26 @@ pub struct LogConfig {
 impl Default for LogConfig {
     fn default() -> Self {
         LogConfig {
-            segment_bytes: 1 << 30,
-            segment_ms: 7 * 24 * 3_600_000,
-            roll_interval_ms: ROLL_INTERVAL_MS_DEFAULT,
-            segment_index_bytes: 10 << 20,
-            index_interval_bytes: 4096,
-            retention_ms: 7 * 24 * 3_600_000,
-            retention_bytes: -1,
+            segment_bytes: defaults::SEGMENT_BYTES,
+            segment_ms: defaults::SEGMENT_MS,
+            roll_interval_ms: defaults::LOG_ROLL_MIN_INTERVAL_MS,
+            segment_index_bytes: defaults::SEGMENT_INDEX_BYTES,
+            index_interval_bytes: defaults::INDEX_INTERVAL_BYTES,
+            retention_ms: defaults::RETENTION_MS,
+            retention_bytes: defaults::RETENTION_BYTES,
             delete: true,
             compact: false,
-            delete_retention_ms: 86_400_000,
-            min_compaction_lag_ms: 0,
-            max_compaction_lag_ms: i64::MAX,
-            min_cleanable_dirty_ppm: 500_000,
+            delete_retention_ms: defaults::DELETE_RETENTION_MS,
+            min_compaction_lag_ms: defaults::MIN_COMPACTION_LAG_MS,
+            max_compaction_lag_ms: defaults::MAX_COMPACTION_LAG_MS,
+            min_cleanable_dirty_ppm: (defaults::MIN_CLEANABLE_DIRTY_RATIO * 1e6) as u32,
             compression: None,
-            max_message_bytes: 1_048_588,
+            max_message_bytes: defaults::MAX_MESSAGE_BYTES,
             timestamp_type: TimestampType::CreateTime,
-            timestamp_before_max_ms: i64::MAX,
-            timestamp_after_max_ms: 3_600_000,
-            producer_id_expiration_ms: 86_400_000,
-            producer_ids_max: 10_000,
+            timestamp_before_max_ms: defaults::MESSAGE_TIMESTAMP_BEFORE_MAX_MS,
+            timestamp_after_max_ms: defaults::MESSAGE_TIMESTAMP_AFTER_MAX_MS,
+            producer_id_expiration_ms: defaults::PRODUCER_ID_EXPIRATION_MS,
+            producer_ids_max: defaults::PRODUCER_IDS_PER_PARTITION_MAX,
         }
     }
 }

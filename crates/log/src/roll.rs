@@ -4,10 +4,8 @@
 
 use tarn_types::TimeMs;
 
-/// Early segments a log may make at once …
+/// Early segments a log may make at once.
 pub(crate) const BURST: u32 = 10;
-/// … and how long it takes until one more may be made, unless configured otherwise.
-pub(crate) const ROLL_INTERVAL_MS_DEFAULT: i64 = 1_000;
 
 /// The early segments a log may still make.
 #[derive(Debug, Clone, Copy)]

@@ -26,7 +26,8 @@ pub(crate) const SLOW_AFTER: Duration = Duration::from_millis(75);
 /// New work on a directory is refused when a call has not come back for so long.
 pub(crate) const REFUSED_AFTER: Duration = Duration::from_secs(2);
 /// Default of the time after which a stalled directory is offline.
-pub const OFFLINE_AFTER: Duration = Duration::from_secs(30);
+pub const OFFLINE_AFTER: Duration =
+    Duration::from_millis(tarn_types::defaults::LOG_DIR_STALL_TIMEOUT_MS);
 /// A sync may take this many times as long as any other call: it writes what many appends left
 /// behind.
 const SYNC_PATIENCE: u32 = 4;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tarn_client::RateLimiter;
 use tarn_log::{CleanOptions, Integrity, LogError};
 use tarn_metadata::DesiredState;
-use tarn_types::now_ms;
+use tarn_types::{defaults, now_ms};
 use tokio::time::MissedTickBehavior;
 use tracing::{error, info, warn};
 
@@ -39,10 +39,10 @@ pub struct CleanerConfig {
 impl Default for CleanerConfig {
     fn default() -> Self {
         CleanerConfig {
-            enabled: true,
-            backoff_ms: 15_000,
-            map_bytes: 128 << 20,
-            bytes_per_second: f64::MAX,
+            enabled: defaults::LOG_CLEANER_ENABLE,
+            backoff_ms: defaults::LOG_CLEANER_BACKOFF_MS,
+            map_bytes: defaults::LOG_CLEANER_DEDUPE_BUFFER_SIZE,
+            bytes_per_second: defaults::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND,
         }
     }
 }

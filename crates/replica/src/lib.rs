@@ -67,7 +67,6 @@ pub use offsets::{
 };
 pub use partition::{Assignment, FollowerStatus, Partition, Replicas};
 pub use replication::{FollowerPolicy, ReplicationConfig};
-pub use scrub::{SCRUB_BYTES_PER_SECOND_DEFAULT, SCRUB_INTERVAL_MS_DEFAULT};
 pub use tarn_log::AppendOrigin;
 pub use throttle::ThrottledReplicas;
 pub use topic_config::{BrokerValues, COMPACTS_BY_DEFAULT, TopicConfig};

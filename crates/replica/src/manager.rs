@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tarn_log::{LogDir, LogError, OFFLINE_AFTER, PartitionLog, Responsiveness, SyncPolicy, Syncer};
 use tarn_metadata::{Change, Delta, Image, Membership, PartitionImage, ResourceType, TopicImage};
-use tarn_types::{NodeId, now_ms};
+use tarn_types::{NodeId, defaults, now_ms};
 use tarn_wire::{Str, Uuid};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
@@ -41,9 +41,6 @@ const JOB_CHECK_EVERY: Duration = Duration::from_millis(500);
 /// Syncs under way at the same time. They wait for the disk, not for a core, and syncs of several
 /// files share one commit of a journal.
 const SYNC_THREADS: usize = 8;
-
-/// The default of `replica.lag.time.max.ms`.
-const REPLICA_LAG_MAX: Duration = Duration::from_secs(30);
 
 /// Settings of the manager.
 #[derive(Clone, Debug)]
@@ -94,12 +91,12 @@ impl ReplicaConfig {
             sync_threads: SYNC_THREADS,
             sync_policy: SyncPolicy::default(),
             broker_values: BrokerValues::new(),
-            retention_check_ms: 300_000,
-            checkpoint_ms: 60_000,
+            retention_check_ms: defaults::LOG_RETENTION_CHECK_INTERVAL_MS,
+            checkpoint_ms: defaults::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS,
             stall_offline_after: OFFLINE_AFTER,
             cleaner: CleanerConfig::default(),
-            replica_lag_max: REPLICA_LAG_MAX,
-            recovery_wait: Duration::from_secs(9),
+            replica_lag_max: Duration::from_millis(defaults::REPLICA_LAG_TIME_MAX_MS),
+            recovery_wait: Duration::from_millis(defaults::BROKER_SESSION_TIMEOUT_MS),
             selects_by_rack: false,
         }
     }

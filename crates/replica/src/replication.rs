@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tarn_client::{ClientError, ConnectionOptions};
 use tarn_fetch::{Ended, FetcherKey, FetcherManager, Outcome, Placement, RESPONSE_BYTES_DEFAULT};
-use tarn_types::NodeId;
+use tarn_types::{NodeId, defaults};
 use tarn_wire::Str;
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
@@ -59,12 +59,12 @@ impl Default for ReplicationConfig {
         ReplicationConfig {
             listener: Str::from_static("PLAINTEXT"),
             connection: ConnectionOptions::default(),
-            fetchers: 1,
-            partition_bytes_max: 1 << 20,
+            fetchers: defaults::NUM_REPLICA_FETCHERS,
+            partition_bytes_max: defaults::REPLICA_FETCH_MAX_BYTES,
             response_bytes_max: RESPONSE_BYTES_DEFAULT,
-            wait_ms_max: 500,
-            min_bytes: 1,
-            backoff: Duration::from_secs(1),
+            wait_ms_max: defaults::REPLICA_FETCH_WAIT_MAX_MS,
+            min_bytes: defaults::REPLICA_FETCH_MIN_BYTES,
+            backoff: Duration::from_millis(defaults::REPLICA_FETCH_BACKOFF_MS),
         }
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tarn_client::RateLimiter;
 use tarn_log::{LogDir, LogError, Responsiveness, ScrubStep};
+use tarn_types::defaults;
 use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
@@ -20,12 +21,8 @@ use crate::topic_config;
 
 /// Broker key: bytes read a second from each directory; 0 = no scrub.
 const RATE: &str = "log.scrub.bytes.per.second";
-/// What holds while nobody sets it.
-pub const SCRUB_BYTES_PER_SECOND_DEFAULT: i64 = 4 << 20;
 /// Broker key: time from the beginning of one pass over a directory to that of the next.
 const INTERVAL: &str = "log.scrub.interval.ms";
-/// What holds while nobody sets it.
-pub const SCRUB_INTERVAL_MS_DEFAULT: i64 = 7 * 86_400_000;
 /// The first scrub begins this long after the start.
 const FIRST_AFTER: Duration = Duration::from_secs(600);
 /// Bytes read at once.
@@ -65,7 +62,7 @@ impl ReplicaManager {
         topic_config::broker_number(&self.image(), node, broker, key, default).max(0) as u64
     }
     fn scrub_interval(&self) -> Duration {
-        Duration::from_millis(self.scrub_number(INTERVAL, SCRUB_INTERVAL_MS_DEFAULT))
+        Duration::from_millis(self.scrub_number(INTERVAL, defaults::LOG_SCRUB_INTERVAL_MS))
     }
 
     /// Rebuilds indexes that a reader found wrong, and gives back the reservations of idle logs.
@@ -153,7 +150,7 @@ impl ReplicaManager {
         let mut next = Some(partition.log().log_start_offset());
         let mut limiter = RateLimiter::empty(1.0, Duration::ZERO, Instant::now());
         while let Some(from) = next {
-            let rate = self.scrub_number(RATE, SCRUB_BYTES_PER_SECOND_DEFAULT);
+            let rate = self.scrub_number(RATE, defaults::LOG_SCRUB_BYTES_PER_SECOND);
             if rate == 0 || dir.state().responsiveness() != Responsiveness::Quick {
                 tokio::time::sleep(CHECK_EVERY).await;
                 continue;

@@ -52,56 +52,38 @@ impl TopicConfig {
             .is_some_and(|text| text == "LogAppendTime");
         let throttled = |key| ThrottledReplicas::parse(&lookup.list(key), node_id);
         TopicConfig {
-            min_in_sync_replicas: lookup.number("min.insync.replicas", 1) as i32,
+            min_in_sync_replicas: lookup.number("min.insync.replicas") as i32,
             leader_throttled: throttled("leader.replication.throttled.replicas"),
             follower_throttled: throttled("follower.replication.throttled.replicas"),
             log: LogConfig {
-                segment_bytes: lookup.number("segment.bytes", i64::from(defaults.segment_bytes))
-                    as u32,
-                segment_ms: lookup.number("segment.ms", defaults.segment_ms),
+                segment_bytes: lookup.number("segment.bytes") as u32,
+                segment_ms: lookup.number("segment.ms"),
                 roll_interval_ms: lookup
                     .broker_value("log.roll.min.interval.ms")
                     .and_then(|text| text.parse().ok())
                     .unwrap_or(defaults.roll_interval_ms),
-                segment_index_bytes: lookup.number(
-                    "segment.index.bytes",
-                    i64::from(defaults.segment_index_bytes),
-                ) as u32,
-                index_interval_bytes: lookup.number(
-                    "index.interval.bytes",
-                    i64::from(defaults.index_interval_bytes),
-                ) as u32,
-                retention_ms: lookup.number("retention.ms", defaults.retention_ms),
-                retention_bytes: lookup.number("retention.bytes", defaults.retention_bytes),
+                segment_index_bytes: lookup.number("segment.index.bytes") as u32,
+                index_interval_bytes: lookup.number("index.interval.bytes") as u32,
+                retention_ms: lookup.number("retention.ms"),
+                retention_bytes: lookup.number("retention.bytes"),
                 delete: policies.iter().any(|policy| policy == "delete"),
                 compact: policies.iter().any(|policy| policy == "compact"),
                 compression: compressor(&lookup),
-                delete_retention_ms: lookup
-                    .number("delete.retention.ms", defaults.delete_retention_ms),
-                min_compaction_lag_ms: lookup
-                    .number("min.compaction.lag.ms", defaults.min_compaction_lag_ms),
-                max_compaction_lag_ms: lookup
-                    .number("max.compaction.lag.ms", defaults.max_compaction_lag_ms),
+                delete_retention_ms: lookup.number("delete.retention.ms"),
+                min_compaction_lag_ms: lookup.number("min.compaction.lag.ms"),
+                max_compaction_lag_ms: lookup.number("max.compaction.lag.ms"),
                 min_cleanable_dirty_ppm: match lookup.value("min.cleanable.dirty.ratio") {
                     Some(ConfigValue::Double(ratio)) => (ratio * 1e6) as u32,
                     _ => defaults.min_cleanable_dirty_ppm,
                 },
-                max_message_bytes: lookup
-                    .number("max.message.bytes", i64::from(defaults.max_message_bytes))
-                    as u32,
+                max_message_bytes: lookup.number("max.message.bytes") as u32,
                 timestamp_type: if log_append_time {
                     TimestampType::LogAppendTime
                 } else {
                     TimestampType::CreateTime
                 },
-                timestamp_before_max_ms: lookup.number(
-                    "message.timestamp.before.max.ms",
-                    defaults.timestamp_before_max_ms,
-                ),
-                timestamp_after_max_ms: lookup.number(
-                    "message.timestamp.after.max.ms",
-                    defaults.timestamp_after_max_ms,
-                ),
+                timestamp_before_max_ms: lookup.number("message.timestamp.before.max.ms"),
+                timestamp_after_max_ms: lookup.number("message.timestamp.after.max.ms"),
                 producer_id_expiration_ms: lookup
                     .broker_value("producer.id.expiration.ms")
                     .and_then(|text| text.parse().ok())
@@ -271,10 +253,11 @@ impl<'a> Lookup<'a> {
         None
     }
 
-    fn number(&self, key: &str, default: i64) -> i64 {
-        self.value(key)
-            .and_then(|value| value.as_i64())
-            .unwrap_or(default)
+    /// An integer topic config; the table has a default for each.
+    fn number(&self, key: &str) -> i64 {
+        let number = self.value(key).and_then(|value| value.as_i64());
+        debug_assert!(number.is_some(), "{key} is not an integer topic config");
+        number.unwrap_or_default()
     }
 
     fn text(&self, key: &str) -> Option<String> {

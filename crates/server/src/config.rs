@@ -7,9 +7,9 @@
 mod authorizer;
 mod between_nodes;
 pub(crate) mod keys;
-mod limits_page;
 mod listeners;
 mod metrics;
+mod page;
 mod references;
 mod rules;
 mod sasl;
@@ -30,9 +30,9 @@ use tarn_types::NodeId;
 use keys::Key;
 
 pub(crate) use between_nodes::BetweenNodes;
-pub use limits_page::limits_page;
 pub(crate) use listeners::{Listener, Voter};
 pub(crate) use metrics::METRICS_LISTENER_NAME;
+pub use page::configuration_page;
 pub(crate) use sasl::{EnabledMechanism, ListenerSasl};
 
 /// Why a configuration cannot be used. The text names file, line, key and the allowed range.
@@ -305,7 +305,7 @@ fn check_values(set: &BTreeMap<String, SetValue>) -> Result<Vec<ConfigWarning>, 
         .filter(|(name, _)| !Providers::is_declaration(name))
     {
         let Some(key) = keys::find(name) else {
-            let message = format!("unknown key `{}`, ignored", shown_key(name));
+            let message = format!("ignoring unknown config `{}`", shown_key(name));
             warnings.push(ConfigWarning {
                 location: set.location.clone(),
                 message,
@@ -317,7 +317,7 @@ fn check_values(set: &BTreeMap<String, SetValue>) -> Result<Vec<ConfigWarning>, 
         if let Some(message) = security::problem(name, &set.value).or_else(invalid) {
             problems.push((&set.location, message));
         }
-        if !key.effect {
+        if key.def.ignored {
             inert.push(name);
         }
     }
@@ -331,7 +331,10 @@ fn check_values(set: &BTreeMap<String, SetValue>) -> Result<Vec<ConfigWarning>, 
     if let Some(first) = inert.first() {
         warnings.push(ConfigWarning {
             location: set[*first].location.clone(),
-            message: format!("keys without effect here: {}", inert.join(", ")),
+            message: format!(
+                "ignoring configs that have no effect in Tarn: {}",
+                inert.join(", ")
+            ),
             is_note: true,
         });
     }

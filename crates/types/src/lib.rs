@@ -1,11 +1,12 @@
 //! Types that several crates share: partitions by name and by id, leader epochs, node ids, time,
-//! boxed futures, counters, the table of internal topics.
+//! boxed futures, counters, the table of internal topics, config defaults.
 //!
 //! A type belongs here when at least two crates pass it to each other and none of them owns its
 //! meaning. No I/O but the time of day ([`now_ms`]). Not here: what goes over the wire
 //! (`tarn_wire`), what a record batch holds (`tarn_records`).
 
 mod counters;
+pub mod defaults;
 pub mod driven;
 mod epoch;
 mod future;

@@ -2,8 +2,8 @@
 //!
 //! Owns no product code. Each task is a module; this file only picks one.
 
+mod config_doc;
 mod import_schemas;
-mod limits_doc;
 mod mirror_protocol_doc;
 mod protocol_doc;
 mod tidy;
@@ -14,8 +14,8 @@ use anyhow::{Result, bail};
 
 const USAGE: &str = "\
 usage: cargo run -p xtask -- TASK
+  config-doc                                 write docs/configuration.md
   import-schemas --jar FILE [--jar FILE …]   read Kafka's schemas into crates/wire/schema/kafka
-  limits-doc                                 write docs/limits.md
   protocol-doc                               write docs/protocol.md, and the blocks
                                              of docs/mirror-protocol.md
   tidy                                       check the rules of the repository (also a test)";
@@ -25,7 +25,7 @@ fn main() -> Result<()> {
     let words: Vec<&str> = args.iter().map(String::as_str).collect();
     match words.as_slice() {
         ["import-schemas", ..] => import_schemas::run(&args[1..]),
-        ["limits-doc"] => limits_doc::run(),
+        ["config-doc"] => config_doc::run(),
         ["protocol-doc"] => protocol_doc::run().and_then(|()| mirror_protocol_doc::run()),
         ["tidy"] => tidy::run(),
         _ => bail!(USAGE),

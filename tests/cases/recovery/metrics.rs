@@ -190,17 +190,13 @@ fn a_node_answers_while_it_waits_for_its_quorum_and_so_does_a_controller() {
 #[test]
 fn keys_that_would_leave_the_listener_open_end_the_start() {
     for (key, set, said) in [
-        (
-            "metrics.listener",
-            "localhost:9404",
-            "write http://HOST:PORT",
-        ),
+        ("metrics.listener", "localhost:9404", "use http://HOST:PORT"),
         ("metrics.basic.auth.username", "u", "set both"),
         ("metrics.basic.auth.password", "", "set both"),
         (
             "listener.name.metrics.ssl.client.auth",
             "required",
-            "write https://",
+            "use https://",
         ),
     ] {
         let mut tarn = launch(&placements(1)[0], &listening("http").1.set(key, set));

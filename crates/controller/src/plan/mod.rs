@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use tarn_metadata::config::ConfigDef;
 use tarn_metadata::{ConfigResource, Delta, Image, Record, ResourceType};
-use tarn_types::TimeMs;
+use tarn_types::{TimeMs, defaults};
 use tarn_wire::{Str, Uuid};
 
 use crate::ApiError;
@@ -120,9 +120,9 @@ pub struct Rules {
 impl Default for Rules {
     fn default() -> Self {
         Self {
-            num_partitions: 1,
-            default_replication_factor: 1,
-            request_partitions_max: 10_000,
+            num_partitions: defaults::NUM_PARTITIONS,
+            default_replication_factor: defaults::DEFAULT_REPLICATION_FACTOR,
+            request_partitions_max: defaults::REQUEST_PARTITIONS_MAX,
             broker_configs: &[],
             broker_values: Arc::default(),
             alter_hooks: Vec::new(),

@@ -133,6 +133,8 @@ pub struct ConfigDef {
     pub dynamic: bool,
     /// True if the value is never shown (passwords).
     pub sensitive: bool,
+    /// True if the config is accepted and has no effect; `doc` then gives the reason.
+    pub ignored: bool,
     /// Kafka's importance level.
     pub importance: Importance,
     /// Broker keys that give the default of this (topic) key, the strongest first.
@@ -156,6 +158,7 @@ impl ConfigDef {
             validator: Validator::Any,
             dynamic: true,
             sensitive: matches!(kind, ConfigType::Password),
+            ignored: false,
             importance: Importance::Medium,
             synonyms: &[],
             doc,
@@ -186,6 +189,12 @@ impl ConfigDef {
         self
     }
 
+    /// Marks a config that is accepted and has no effect.
+    pub const fn ignored(mut self) -> Self {
+        self.ignored = true;
+        self
+    }
+
     /// Marks a value that is never shown.
     pub const fn sensitive(mut self) -> Self {
         self.sensitive = true;
@@ -199,6 +208,14 @@ impl ConfigDef {
             .check(&value)
             .map_err(|reason| self.invalid(raw, reason))?;
         Ok(value)
+    }
+
+    /// The documentation that DescribeConfigs returns.
+    pub fn description(&self) -> String {
+        match self.ignored {
+            true => format!("Has no effect. {}", self.doc),
+            false => self.doc.to_owned(),
+        }
     }
 
     /// The allowed values in words, for error texts and documentation; empty when the type says
@@ -257,7 +274,7 @@ fn parse_integer(raw: &str, range: RangeInclusive<i64>) -> Result<ConfigValue, S
     match raw.parse::<i64>() {
         Ok(number) if range.contains(&number) => Ok(ConfigValue::Integer(number)),
         _ => Err(format!(
-            "must be a whole number between {} and {}",
+            "must be an integer between {} and {}",
             range.start(),
             range.end()
         )),

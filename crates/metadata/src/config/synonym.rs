@@ -13,6 +13,17 @@ pub enum Unit {
     Hours,
 }
 
+impl Unit {
+    /// Milliseconds per unit; `None` if values need no conversion.
+    pub const fn millis(self) -> Option<i64> {
+        match self {
+            Unit::Same => None,
+            Unit::Minutes => Some(60_000),
+            Unit::Hours => Some(3_600_000),
+        }
+    }
+}
+
 /// A broker key that gives a topic key its default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokerSynonym {
@@ -50,10 +61,8 @@ impl BrokerSynonym {
     /// The broker key's value in the unit of the topic key. Negative values (no limit) and text
     /// pass unchanged; an overflow saturates.
     pub fn to_topic_value(&self, broker_value: &str) -> String {
-        let factor = match self.unit {
-            Unit::Same => return broker_value.to_owned(),
-            Unit::Minutes => 60_000,
-            Unit::Hours => 3_600_000,
+        let Some(factor) = self.unit.millis() else {
+            return broker_value.to_owned();
         };
         match broker_value.trim().parse::<i64>() {
             Ok(number) if number >= 0 => number.saturating_mul(factor).to_string(),

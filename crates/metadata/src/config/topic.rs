@@ -4,7 +4,13 @@
 //! the replica crate's. `mirror.name` is not here: it is virtual, shown read-only to who asks for
 //! it and refused everywhere else ([`MIRROR_NAME`]).
 
-use super::{BrokerSynonym, ConfigDef, ConfigType, Importance, Validator};
+use tarn_types::defaults::text;
+
+use super::ConfigType::{self, Boolean, Double, Int, List, Long, String};
+use super::Validator::{
+    self, Any, AtLeast, Between, ExactOrBetween, Fraction, ListOf, OneOf, ThrottledReplicas,
+};
+use super::{BrokerSynonym, ConfigDef};
 
 /// The virtual key that shows a topic's mirror.
 pub const MIRROR_NAME: &str = "mirror.name";
@@ -14,6 +20,13 @@ pub const MIRROR_NAME_REFUSAL: &str = "The 'mirror.name' configuration can only 
     through dedicated mirror management APIs.";
 
 const MAX_TEXT: &str = "9223372036854775807";
+
+// Why configs are ignored.
+const FLUSHING: &str = "log.ack.durability decides when logs are synced.";
+const LZ4_LEVELS: &str = "Tarn compresses lz4 at one level.";
+const SEGMENT_FILES: &str = "Segment preallocation, roll jitter and delete delay are not tunable.";
+/// Why the configs of tiered storage are ignored.
+pub const TIERED_STORAGE: &str = "Tarn has no tiered storage.";
 
 const fn key(
     name: &'static str,
@@ -33,310 +46,106 @@ const fn same(name: &'static str) -> BrokerSynonym {
 }
 
 /// The table, in alphabetical order of the names.
+#[rustfmt::skip]
 pub const TOPIC_CONFIGS: &[ConfigDef] = &[
-    key(
-        "cleanup.policy",
-        ConfigType::List,
-        "delete",
-        Validator::ListOf(&["compact", "delete"], true),
+    key("cleanup.policy", List, "delete", ListOf(&["compact", "delete"], true),
         &[same("log.cleanup.policy")],
-        "What happens to old segments: delete, compact, both, or nothing (empty).",
-    ),
-    key(
-        "compression.gzip.level",
-        ConfigType::Int,
-        "-1",
-        Validator::ExactOrBetween(-1, 1, 9),
+        "How old records are removed: delete applies retention, compact keeps the latest record of \
+         each key. An empty list keeps everything."),
+    key("compression.gzip.level", Int, "-1", ExactOrBetween(-1, 1, 9),
         &[same("compression.gzip.level")],
-        "Level used when this broker compresses with gzip.",
-    ),
-    key(
-        "compression.lz4.level",
-        ConfigType::Int,
-        "9",
-        Validator::Between(1, 17),
-        &[same("compression.lz4.level")],
-        "Level used when this broker compresses with lz4.",
-    ),
-    key(
-        "compression.type",
-        ConfigType::String,
-        "producer",
-        Validator::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
+        "Level that the broker uses when compression.type is gzip; -1 selects the codec's \
+         default."),
+    key("compression.lz4.level", Int, "9", Between(1, 17), &[same("compression.lz4.level")],
+        LZ4_LEVELS).ignored(),
+    key("compression.type", String, "producer",
+        OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
         &[same("compression.type")],
-        "Codec batches are stored with; producer keeps what the producer chose.",
-    ),
-    key(
-        "compression.zstd.level",
-        ConfigType::Int,
-        "3",
-        Validator::Between(-131_072, 22),
+        "Codec in which produced batches are stored; producer keeps the producer's codec. Mirrored \
+         batches are never recompressed."),
+    key("compression.zstd.level", Int, "3", Between(-131_072, 22),
         &[same("compression.zstd.level")],
-        "Level used when this broker compresses with zstd.",
-    ),
-    key(
-        "delete.retention.ms",
-        ConfigType::Long,
-        "86400000",
-        Validator::AtLeast(0),
+        "Level that the broker uses when compression.type is zstd."),
+    key("delete.retention.ms", Long, text::DELETE_RETENTION_MS, AtLeast(0),
         &[same("log.cleaner.delete.retention.ms")],
-        "How long a compacted topic keeps tombstones after their segment was cleaned.",
-    ),
-    key(
-        "file.delete.delay.ms",
-        ConfigType::Long,
-        "60000",
-        Validator::AtLeast(0),
-        &[same("log.segment.delete.delay.ms")],
-        "Accepted for compatibility; has no effect.",
-    ),
-    key(
-        "flush.messages",
-        ConfigType::Long,
-        MAX_TEXT,
-        Validator::AtLeast(1),
-        &[same("log.flush.interval.messages")],
-        "Accepted for compatibility; has no effect. See log.ack.durability.",
-    ),
-    key(
-        "flush.ms",
-        ConfigType::Long,
-        MAX_TEXT,
-        Validator::AtLeast(0),
-        &[
-            same("log.flush.interval.ms"),
-            same("log.flush.scheduler.interval.ms"),
-        ],
-        "Accepted for compatibility; has no effect. See log.ack.durability.",
-    ),
-    key(
-        "follower.replication.throttled.replicas",
-        ConfigType::List,
-        "",
-        Validator::ThrottledReplicas,
-        &[],
-        "Follower replicas whose fetching is throttled.",
-    ),
-    key(
-        "index.interval.bytes",
-        ConfigType::Int,
-        "4096",
-        Validator::AtLeast(0),
+        "How long a compacted topic keeps a tombstone after the cleaner first sees it."),
+    key("file.delete.delay.ms", Long, "60000", AtLeast(0), &[same("log.segment.delete.delay.ms")],
+        SEGMENT_FILES).ignored(),
+    key("flush.messages", Long, MAX_TEXT, AtLeast(1), &[same("log.flush.interval.messages")],
+        FLUSHING).ignored(),
+    key("flush.ms", Long, MAX_TEXT, AtLeast(0),
+        &[same("log.flush.interval.ms"), same("log.flush.scheduler.interval.ms")],
+        FLUSHING).ignored(),
+    key("follower.replication.throttled.replicas", List, "", ThrottledReplicas, &[],
+        "Replicas to which follower.replication.throttled.rate applies."),
+    key("index.interval.bytes", Int, text::INDEX_INTERVAL_BYTES, AtLeast(0),
         &[same("log.index.interval.bytes")],
-        "Bytes of log between two entries of the offset index.",
-    ),
-    key(
-        "leader.replication.throttled.replicas",
-        ConfigType::List,
-        "",
-        Validator::ThrottledReplicas,
-        &[],
-        "Leader replicas whose serving of followers is throttled.",
-    ),
-    key(
-        "local.retention.bytes",
-        ConfigType::Long,
-        "-2",
-        Validator::AtLeast(-2),
-        &[same("log.local.retention.bytes")],
-        "Local size limit of a tiered topic; -2 takes retention.bytes.",
-    ),
-    key(
-        "local.retention.ms",
-        ConfigType::Long,
-        "-2",
-        Validator::AtLeast(-2),
-        &[same("log.local.retention.ms")],
-        "Local time limit of a tiered topic; -2 takes retention.ms.",
-    ),
-    key(
-        "max.compaction.lag.ms",
-        ConfigType::Long,
-        MAX_TEXT,
-        Validator::AtLeast(1),
+        "Number of log bytes between two entries of the offset index."),
+    key("leader.replication.throttled.replicas", List, "", ThrottledReplicas, &[],
+        "Replicas to which leader.replication.throttled.rate applies."),
+    key("local.retention.bytes", Long, "-2", AtLeast(-2), &[same("log.local.retention.bytes")],
+        TIERED_STORAGE).ignored(),
+    key("local.retention.ms", Long, "-2", AtLeast(-2), &[same("log.local.retention.ms")],
+        TIERED_STORAGE).ignored(),
+    key("max.compaction.lag.ms", Long, text::MAX_COMPACTION_LAG_MS, AtLeast(1),
         &[same("log.cleaner.max.compaction.lag.ms")],
-        "Longest time a record may stay out of compaction.",
-    ),
-    key(
-        "max.message.bytes",
-        ConfigType::Int,
-        "1048588",
-        Validator::AtLeast(0),
-        &[same("message.max.bytes")],
-        "Largest batch a producer may append; copied batches are not limited by it.",
-    ),
-    key(
-        "message.timestamp.after.max.ms",
-        ConfigType::Long,
-        "3600000",
-        Validator::AtLeast(0),
+        "Age at which an uncompacted record makes the log due for compaction, whatever its dirty \
+         ratio."),
+    key("max.message.bytes", Int, text::MAX_MESSAGE_BYTES, AtLeast(0), &[same("message.max.bytes")],
+        "Maximum size of a produced record batch. Does not apply to mirrored batches."),
+    key("message.timestamp.after.max.ms", Long, text::MESSAGE_TIMESTAMP_AFTER_MAX_MS, AtLeast(0),
         &[same("log.message.timestamp.after.max.ms")],
-        "How far a producer's timestamp may lie in the future.",
-    ),
-    key(
-        "message.timestamp.before.max.ms",
-        ConfigType::Long,
-        MAX_TEXT,
-        Validator::AtLeast(0),
+        "Maximum time by which a produced timestamp may be ahead of the broker's clock."),
+    key("message.timestamp.before.max.ms", Long, text::MESSAGE_TIMESTAMP_BEFORE_MAX_MS, AtLeast(0),
         &[same("log.message.timestamp.before.max.ms")],
-        "How far a producer's timestamp may lie in the past.",
-    ),
-    key(
-        "message.timestamp.type",
-        ConfigType::String,
-        "CreateTime",
-        Validator::OneOf(&["CreateTime", "LogAppendTime"]),
+        "Maximum time by which a produced timestamp may be behind the broker's clock."),
+    key("message.timestamp.type", String, "CreateTime", OneOf(&["CreateTime", "LogAppendTime"]),
         &[same("log.message.timestamp.type")],
-        "Whose clock stamps records: the producer's or the broker's.",
-    ),
-    key(
-        "min.cleanable.dirty.ratio",
-        ConfigType::Double,
-        "0.5",
-        Validator::Fraction(0.0, 1.0),
+        "Whether produced records keep the producer's timestamp or get the broker's append time."),
+    key("min.cleanable.dirty.ratio", Double, text::MIN_CLEANABLE_DIRTY_RATIO, Fraction(0.0, 1.0),
         &[same("log.cleaner.min.cleanable.ratio")],
-        "Share of uncleaned log that makes a compacted log due for cleaning.",
-    ),
-    key(
-        "min.compaction.lag.ms",
-        ConfigType::Long,
-        "0",
-        Validator::AtLeast(0),
+        "Fraction of a log that must be uncompacted before the cleaner selects it."),
+    key("min.compaction.lag.ms", Long, text::MIN_COMPACTION_LAG_MS, AtLeast(0),
         &[same("log.cleaner.min.compaction.lag.ms")],
-        "Shortest time a record stays out of compaction.",
-    ),
-    key(
-        "min.insync.replicas",
-        ConfigType::Int,
-        "1",
-        Validator::AtLeast(1),
-        &[same("min.insync.replicas")],
-        "In-sync replicas an acks=all append needs.",
-    ),
-    ConfigDef::new(
-        "mirror.local.retention",
-        ConfigType::Boolean,
-        Some("false"),
-        "Lets local retention delete from the topic while it is a mirror; otherwise its beginning \
-         follows the source alone.",
-    ),
-    ConfigDef::new(
-        "mirror.replication.throttled.replicas",
-        ConfigType::List,
-        Some(""),
-        "Mirror partitions whose copying is throttled.",
-    )
-    .valid(Validator::ThrottledReplicas),
-    ConfigDef::new(
-        "mirror.support.unclean.leader.election",
-        ConfigType::Boolean,
-        Some("false"),
-        "Preparation of a mirror waits for all replicas, so that an unclean election at the source \
-         cannot leave one behind.",
-    )
-    .importance(Importance::Low),
-    ConfigDef::new(
-        "mirror.topic.throttled.rate",
-        ConfigType::Long,
-        Some("9223372036854775807"),
-        "Most bytes per second that each broker fetches for this topic while it is a mirror.",
-    )
-    .valid(Validator::AtLeast(1)),
-    key(
-        "preallocate",
-        ConfigType::Boolean,
-        "false",
-        Validator::Any,
-        &[same("log.preallocate")],
-        "Accepted for compatibility; has no effect.",
-    ),
-    key(
-        "remote.log.copy.disable",
-        ConfigType::Boolean,
-        "false",
-        Validator::Any,
-        &[],
-        "Makes a tiered topic's remote part read-only.",
-    ),
-    key(
-        "remote.log.delete.on.disable",
-        ConfigType::Boolean,
-        "false",
-        Validator::Any,
-        &[],
-        "Deletes remote data when tiering of the topic is switched off.",
-    ),
-    key(
-        "remote.storage.enable",
-        ConfigType::Boolean,
-        "false",
-        Validator::Any,
-        &[],
-        "Tiered storage for this topic.",
-    ),
-    key(
-        "retention.bytes",
-        ConfigType::Long,
-        "-1",
-        Validator::Any,
-        &[same("log.retention.bytes")],
-        "Largest size of a partition before old segments go; -1 = no limit.",
-    ),
-    key(
-        "retention.ms",
-        ConfigType::Long,
-        "604800000",
-        Validator::AtLeast(-1),
-        &[
-            same("log.retention.ms"),
-            BrokerSynonym::minutes("log.retention.minutes"),
-            BrokerSynonym::hours("log.retention.hours"),
-        ],
-        "How long records are kept; -1 = for ever.",
-    ),
-    key(
-        "segment.bytes",
-        ConfigType::Int,
-        "1073741824",
-        Validator::AtLeast(1_048_576),
-        &[same("log.segment.bytes")],
-        "Size at which a segment is closed.",
-    ),
-    key(
-        "segment.index.bytes",
-        ConfigType::Int,
-        "10485760",
-        Validator::AtLeast(4),
+        "Minimum age of a record before compaction may remove it."),
+    key("min.insync.replicas", Int, "1", AtLeast(1), &[same("min.insync.replicas")],
+        "Minimum number of in-sync replicas for a write with acks=all."),
+    key("mirror.local.retention", Boolean, "false", Any, &[],
+        "Whether retention.ms and retention.bytes apply while the topic is mirrored. If not set, \
+         the mirror config of this name applies."),
+    key("mirror.replication.throttled.replicas", List, "", ThrottledReplicas, &[],
+        "Replicas to which the broker config mirror.replication.throttled.rate applies."),
+    key("mirror.support.unclean.leader.election", Boolean, "false", Any, &[],
+        "Whether mirroring starts only after all replicas, not just the ISR, have truncated their \
+         logs. Keeps an unclean election on the destination from bringing truncated records \
+         back."),
+    key("mirror.topic.throttled.rate", Long, MAX_TEXT, AtLeast(1), &[],
+        "Maximum bytes per second that each broker fetches from the source for this topic."),
+    key("preallocate", Boolean, "false", Any, &[same("log.preallocate")], SEGMENT_FILES).ignored(),
+    key("remote.log.copy.disable", Boolean, "false", Any, &[], TIERED_STORAGE).ignored(),
+    key("remote.log.delete.on.disable", Boolean, "false", Any, &[], TIERED_STORAGE).ignored(),
+    key("remote.storage.enable", Boolean, "false", Any, &[], TIERED_STORAGE).ignored(),
+    key("retention.bytes", Long, text::RETENTION_BYTES, Any, &[same("log.retention.bytes")],
+        "Partition size above which the oldest segments are deleted; -1 disables the limit."),
+    key("retention.ms", Long, text::RETENTION_MS, AtLeast(-1), &[same("log.retention.ms"),
+        BrokerSynonym::minutes("log.retention.minutes"),
+        BrokerSynonym::hours("log.retention.hours")],
+        "Age after which segments are deleted; -1 disables the limit."),
+    key("segment.bytes", Int, text::SEGMENT_BYTES, AtLeast(1_048_576), &[same("log.segment.bytes")],
+        "Size at which the log rolls to a new segment."),
+    key("segment.index.bytes", Int, text::SEGMENT_INDEX_BYTES, AtLeast(4),
         &[same("log.index.size.max.bytes")],
-        "Size at which a segment's offset index is full.",
-    ),
-    key(
-        "segment.jitter.ms",
-        ConfigType::Long,
-        "0",
-        Validator::AtLeast(0),
-        &[
-            same("log.roll.jitter.ms"),
-            BrokerSynonym::hours("log.roll.jitter.hours"),
-        ],
-        "Accepted for compatibility; has no effect.",
-    ),
-    key(
-        "segment.ms",
-        ConfigType::Long,
-        "604800000",
-        Validator::AtLeast(1),
+        "Maximum size of a segment's index; a full index rolls the segment."),
+    key("segment.jitter.ms", Long, "0", AtLeast(0),
+        &[same("log.roll.jitter.ms"), BrokerSynonym::hours("log.roll.jitter.hours")],
+        SEGMENT_FILES).ignored(),
+    key("segment.ms", Long, text::SEGMENT_MS, AtLeast(1),
         &[same("log.roll.ms"), BrokerSynonym::hours("log.roll.hours")],
-        "Age at which a segment is closed even if it is not full.",
-    ),
-    key(
-        "unclean.leader.election.enable",
-        ConfigType::Boolean,
-        "false",
-        Validator::Any,
+        "Age at which the log rolls to a new segment even if the active one is not full."),
+    key("unclean.leader.election.enable", Boolean, "false", Any,
         &[same("unclean.leader.election.enable")],
-        "Allows a replica that may miss records to lead when no other is left.",
-    ),
+        "Whether a replica that may lack committed records can become leader when no other is \
+         available."),
 ];
 
 /// Finds a topic key.

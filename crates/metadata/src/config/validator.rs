@@ -71,10 +71,10 @@ impl Validator {
             Self::Fraction(min, max) => format!("must be between {min} and {max}"),
             Self::OneOf(words) => format!("must be one of {}", words.join(", ")),
             Self::ListOf(words, true) => {
-                format!("must be a list of {}, each at most once", words.join(", "))
+                format!("must be a list of {} without duplicates", words.join(", "))
             }
             Self::ListOf(words, false) => format!(
-                "must be a list, not empty, of {}, each at most once",
+                "must be a non-empty list of {} without duplicates",
                 words.join(", ")
             ),
             Self::NonEmpty => "must not be empty".to_owned(),

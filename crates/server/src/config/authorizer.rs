@@ -23,13 +23,13 @@ pub(super) fn build(set: &BTreeMap<String, SetValue>) -> Result<Option<Authorize
         name.is_some_and(|name| name != *key && [CLASS, USERS, OPEN].contains(&name))
     };
     if let Some(key) = set.keys().find(is_of_listener) {
-        let reason = "rights are the same on all listeners; set the key without the prefix";
+        let reason = "authorization applies to all listeners; remove the listener prefix";
         return Err(invalid(set, key, reason));
     }
     let text = |key| text_of(set, key).unwrap_or_default().trim();
     let open = value_of(set, OPEN).and_then(|value| value.as_bool()) == Some(true);
     let not_given = |key| {
-        let reason = "asks for protection that this broker does not give without";
+        let reason = "cannot be enforced without";
         Err(invalid(set, key, format!("{reason} {CLASS}={STANDARD}")))
     };
     match text(CLASS) {
@@ -43,7 +43,7 @@ pub(super) fn build(set: &BTreeMap<String, SetValue>) -> Result<Option<Authorize
         _ => Err(invalid(
             set,
             CLASS,
-            format!("this broker runs no classes; it has the rules of {STANDARD}"),
+            format!("Tarn loads no Java classes; use {STANDARD}"),
         )),
     }
 }

@@ -65,12 +65,15 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
     let is_chosen = |key: &Key<_>| config.is_set(key.name()) && config.text(*key) != Some("");
     let mut chosen = choices.into_iter().filter(is_chosen);
     let (key, message) = match (chosen.next(), chosen.next()) {
-        (Some(name), Some(protocol)) => (protocol, format!("set either it or {}", name.name())),
+        (Some(name), Some(protocol)) => (
+            protocol,
+            format!("set either this config or {}", name.name()),
+        ),
         (Some(key), None) if config.is_broker && config.listener_named_by(key).is_none() => {
             let name = config.text(key).unwrap_or_default();
             (
                 key,
-                format!("no listener of this broker is called {name}; add it to `listeners`"),
+                format!("this broker has no listener named {name}; add it to `listeners`"),
             )
         }
         (Some(key), None) if config.is_broker && key.name() == choices[1].name() => {
@@ -155,13 +158,16 @@ mod tests {
         assert_eq!(chosen.unwrap(), ("SASL_PLAINTEXT".into(), true, false));
         for (lines, words) in [
             (sasl, "sasl.mechanism.inter.broker.protocol"),
-            ("security.inter.broker.protocol=SSL", "is called SSL"),
+            (
+                "security.inter.broker.protocol=SSL",
+                "no listener named SSL",
+            ),
             (
                 "security.inter.broker.protocol=SSL|listeners=SSL://:1,C://:3|\
                  listener.security.protocol.map=SSL:SASL_PLAINTEXT,C:PLAINTEXT,D:PLAINTEXT",
                 "is mapped to",
             ),
-            ("inter.broker.listener.name=C", "is called C"),
+            ("inter.broker.listener.name=C", "no listener named C"),
             (
                 &format!("{sasl}|inter.broker.listener.name=PLAINTEXT"),
                 "either",

@@ -7,6 +7,7 @@
 
 mod effective;
 mod inert;
+mod inherited;
 mod own;
 #[cfg(test)]
 mod readers;
@@ -19,127 +20,117 @@ pub(crate) mod updates;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
+use tarn_metadata::config::topic::TOPIC_CONFIGS;
 use tarn_metadata::config::{ConfigDef, ConfigType, Validator};
 
 pub(crate) use typed::*;
 
-/// One broker key.
+/// One broker config.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BrokerKey {
-    /// Name, type, default, range, whether it can be changed at run time, meaning.
     pub(crate) def: ConfigDef,
-    /// False: known and checked, without effect; the meaning then names the feature it belongs to.
-    pub(crate) effect: bool,
-    /// True: Kafka shows it only when it is set.
+    /// DescribeConfigs lists it only when it is set, as Kafka does.
     pub(crate) internal: bool,
+    /// An ignored security config: any value but the default fails startup.
+    pub(crate) unenforced: bool,
 }
 
 impl BrokerKey {
-    /// Whether a change at run time is taken, and then in force at once: never for a key without
-    /// effect.
-    pub(crate) fn is_dynamic(&self) -> bool {
-        self.def.dynamic && self.effect
-    }
-
-    /// The same key, which Kafka shows only when it is set.
-    const fn shown_when_set(self) -> BrokerKey {
+    const fn new(def: ConfigDef) -> BrokerKey {
         BrokerKey {
-            internal: true,
-            ..self
+            def,
+            internal: false,
+            unenforced: false,
         }
     }
 
-    /// The definition as the rules of the controller see it.
+    /// Whether a change at run time takes effect at once.
+    pub(crate) fn is_dynamic(&self) -> bool {
+        self.def.dynamic && !self.def.ignored
+    }
+
+    const fn ignored(mut self) -> BrokerKey {
+        self.def.ignored = true;
+        self
+    }
+
+    const fn shown_when_set(mut self) -> BrokerKey {
+        self.internal = true;
+        self
+    }
+
+    /// The definition as the controller's rules see it.
     fn alterable(&self) -> ConfigDef {
         ConfigDef {
             dynamic: !self.is_read_only(),
             ..self.def
         }
     }
-
-    /// The meaning as users read it.
-    pub(crate) fn doc(&self) -> String {
-        if self.effect {
-            self.def.doc.to_owned()
-        } else {
-            format!(
-                "Accepted for compatibility, without effect here ({}).",
-                self.def.doc
-            )
-        }
-    }
 }
 
-type Text = Option<&'static str>;
+type Text = &'static str;
 
 const fn dynamic(
-    name: &'static str,
+    name: Text,
     kind: ConfigType,
-    default: Text,
+    default: Option<Text>,
     valid: Validator,
-    doc: &'static str,
+    doc: Text,
 ) -> BrokerKey {
-    BrokerKey {
-        def: ConfigDef::new(name, kind, default, doc).valid(valid),
-        effect: true,
-        internal: false,
-    }
+    BrokerKey::new(ConfigDef::new(name, kind, default, doc).valid(valid))
 }
 
 const fn read_only(
-    name: &'static str,
+    name: Text,
     kind: ConfigType,
-    default: Text,
+    default: Option<Text>,
     valid: Validator,
-    doc: &'static str,
+    doc: Text,
 ) -> BrokerKey {
-    BrokerKey {
-        def: ConfigDef::new(name, kind, default, doc)
-            .valid(valid)
-            .read_only(),
-        effect: true,
-        internal: false,
-    }
+    BrokerKey::new(dynamic(name, kind, default, valid, doc).def.read_only())
 }
 
 const fn inert(
-    name: &'static str,
+    name: Text,
     kind: ConfigType,
-    default: Text,
+    default: Option<Text>,
     valid: Validator,
-    feature: &'static str,
+    reason: Text,
 ) -> BrokerKey {
-    BrokerKey {
-        def: ConfigDef::new(name, kind, default, feature)
-            .valid(valid)
-            .read_only(),
-        effect: false,
-        internal: false,
-    }
+    read_only(name, kind, default, valid, reason).ignored()
 }
 
 const fn inert_dynamic(
-    name: &'static str,
+    name: Text,
     kind: ConfigType,
-    default: Text,
+    default: Option<Text>,
     valid: Validator,
-    feature: &'static str,
+    reason: Text,
 ) -> BrokerKey {
-    BrokerKey {
-        def: ConfigDef::new(name, kind, default, feature).valid(valid),
-        effect: false,
-        internal: false,
-    }
+    dynamic(name, kind, default, valid, reason).ignored()
 }
 
 const fn inert_internal(
-    name: &'static str,
+    name: Text,
     kind: ConfigType,
-    default: Text,
+    default: Option<Text>,
     valid: Validator,
-    feature: &'static str,
+    reason: Text,
 ) -> BrokerKey {
-    inert(name, kind, default, valid, feature).shown_when_set()
+    inert(name, kind, default, valid, reason).shown_when_set()
+}
+
+const fn unenforced(
+    name: Text,
+    kind: ConfigType,
+    default: Option<Text>,
+    valid: Validator,
+    reason: Text,
+) -> BrokerKey {
+    BrokerKey {
+        unenforced: true,
+        ..inert(name, kind, default, valid, reason)
+    }
 }
 
 static BY_NAME: LazyLock<HashMap<&'static str, &'static BrokerKey>> =
@@ -153,25 +144,28 @@ pub(crate) fn definitions() -> &'static [ConfigDef] {
     &DEFINITIONS
 }
 
-/// Broker keys that stand in for each other, the strongest first (`log.retention.ms` before its
-/// minutes and hours).
-pub(crate) fn weaker_spellings(name: &str) -> &'static [&'static str] {
-    match name {
-        "log.retention.ms" => &["log.retention.minutes", "log.retention.hours"],
-        "log.roll.ms" => &["log.roll.hours"],
-        "log.roll.jitter.ms" => &["log.roll.jitter.hours"],
-        "log.flush.interval.ms" => &["log.flush.scheduler.interval.ms"],
-        _ => &[],
-    }
+/// The broker configs that apply if `name` is not set, in order of precedence: minutes and hours
+/// for `log.retention.ms`.
+pub(crate) fn weaker_spellings(name: &str) -> impl Iterator<Item = &'static str> {
+    let mut all = TOPIC_CONFIGS
+        .iter()
+        .filter_map(|def| def.synonyms.split_first());
+    let found = all.find(|(first, _)| first.name == name);
+    found
+        .into_iter()
+        .flat_map(|(_, weaker)| weaker)
+        .map(|synonym| synonym.name)
 }
 
-/// All keys: Kafka's with effect, ours, Kafka's without effect.
+/// All broker configs.
 pub(crate) fn all() -> impl Iterator<Item = &'static BrokerKey> {
     effective::KEYS
         .iter()
         .chain(sasl::KEYS)
         .chain(tls::KEYS)
         .chain(own::KEYS)
+        .chain(inherited::OF_TOPICS.iter())
+        .chain(inherited::OF_MIRRORS.iter())
         .chain(inert::KEYS)
 }
 
@@ -213,8 +207,23 @@ mod tests {
     }
 
     #[test]
+    fn only_the_last_synonym_has_a_default_and_only_the_first_is_dynamic() {
+        let row = |name| {
+            let key = find(name).unwrap();
+            (key.def.kind, key.def.default, key.is_dynamic())
+        };
+        assert_eq!(row("log.retention.ms"), (ConfigType::Long, None, true));
+        assert_eq!(row("log.retention.minutes"), (ConfigType::Int, None, false));
+        assert_eq!(
+            row("log.retention.hours"),
+            (ConfigType::Int, Some("168"), false)
+        );
+    }
+
+    #[test]
     fn kafkas_keys_are_all_there() {
-        assert_eq!(all().count() - own::KEYS.len(), 363);
+        let own = own::KEYS.len() + inherited::OF_MIRRORS.len();
+        assert_eq!(all().count() - own, 363);
         for name in [
             "log.retention.ms",
             "ssl.keystore.password",

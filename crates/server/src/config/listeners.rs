@@ -71,7 +71,7 @@ pub(super) fn parse_listeners(text: &str) -> Result<Vec<Listener>, String> {
 }
 
 fn parse_listener(item: &str) -> Result<Listener, String> {
-    let form = || format!("`{item}` is not a listener; write NAME://HOST:PORT");
+    let form = || format!("`{item}` is not a valid listener; use NAME://HOST:PORT");
     let (name, address) = item.split_once("://").ok_or_else(form)?;
     if name.is_empty() {
         return Err(form());
@@ -103,11 +103,11 @@ pub(super) fn parse_protocol_map(text: &str) -> Result<BTreeMap<String, Security
     for item in list(text) {
         let (name, protocol) = item
             .split_once(':')
-            .ok_or_else(|| format!("`{item}` is not a pair NAME:PROTOCOL"))?;
+            .ok_or_else(|| format!("`{item}` is not a NAME:PROTOCOL pair"))?;
         let Some(protocol) = SecurityProtocol::parse(protocol) else {
             return Err(format!(
-                "`{protocol}` is not a security protocol; allowed are PLAINTEXT, SSL, \
-                 SASL_PLAINTEXT, SASL_SSL"
+                "`{protocol}` is not a security protocol; use PLAINTEXT, SSL, SASL_PLAINTEXT or \
+                 SASL_SSL"
             ));
         };
         map.insert(name.trim().to_ascii_uppercase(), protocol);
@@ -119,7 +119,7 @@ pub(super) fn parse_protocol_map(text: &str) -> Result<BTreeMap<String, Security
 pub(super) fn parse_voters(text: &str) -> Result<Vec<Voter>, String> {
     let mut out: Vec<Voter> = Vec::new();
     for item in list(text) {
-        let form = || format!("`{item}` is not a voter; write ID@HOST:PORT");
+        let form = || format!("`{item}` is not a valid voter; use ID@HOST:PORT");
         let (id, address) = item.split_once('@').ok_or_else(form)?;
         let id = id.trim().parse().ok().map(NodeId);
         let id = id.filter(|id| id.is_known()).ok_or_else(form)?;
@@ -127,7 +127,7 @@ pub(super) fn parse_voters(text: &str) -> Result<Vec<Voter>, String> {
             .filter(|(host, _)| !host.is_empty())
             .ok_or_else(form)?;
         if out.iter().any(|v| v.id == id) {
-            return Err(format!("voter {id} is named twice"));
+            return Err(format!("voter {id} is listed twice"));
         }
         out.push(Voter { id, host, port });
     }

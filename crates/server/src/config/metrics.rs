@@ -18,20 +18,20 @@ pub(super) fn listener(config: &Config) -> Result<Option<Listener>, ConfigError>
         return Ok(None);
     };
     let Some(listener) = parse(url) else {
-        return refused(key.name(), "write http://HOST:PORT or https://HOST:PORT");
+        return refused(key.name(), "use http://HOST:PORT or https://HOST:PORT");
     };
     let mut others = config.listeners.iter().chain(&config.controller_listeners);
     if others.any(|other| other.name == listener.name) {
         return refused(
             "listeners",
-            "METRICS is the name of metrics.listener; choose another",
+            "the name METRICS is reserved for metrics.listener; rename the listener",
         );
     }
     let prefix = listener.key("ssl.");
     if !listener.protocol.has_tls() && config.set.keys().any(|key| key.starts_with(&prefix)) {
         return refused(
             key.name(),
-            "has ssl keys of its own; write https://, or remove them",
+            "has ssl configs but no TLS; use https:// or remove those configs",
         );
     }
     // Half a login, or a reference that resolves to nothing, must not leave the listener open.

@@ -53,7 +53,7 @@ pub(super) fn build(set: Set) -> Result<Config, ConfigError> {
         return Err(invalid(
             &set,
             "log.dirs",
-            "at least one directory is needed",
+            "must name at least one directory",
         ));
     };
     let metadata_log_dir =
@@ -142,7 +142,7 @@ fn node_id(set: &Set) -> Result<NodeId, ConfigError> {
         (None, None) => Err(invalid(
             set,
             "node.id",
-            "is not set; give this node a number that no other node of the cluster has",
+            "is not set; give this node an id that is unique in the cluster",
         )),
     }
 }
@@ -165,7 +165,7 @@ fn roles(set: &Set) -> Result<Roles, ConfigError> {
         return Err(invalid(
             set,
             "process.roles",
-            "is not set; write process.roles=broker,controller",
+            "is not set; for a single node, set process.roles=broker,controller",
         ));
     }
     Ok(roles)
@@ -183,7 +183,7 @@ fn split_listeners(set: &Set, roles: Roles) -> Result<(Vec<Listener>, Vec<Listen
         return Err(invalid(
             set,
             "controller.listener.names",
-            "is not set; name the listener of the controller, for example CONTROLLER",
+            "is not set; name the controller listener, for example CONTROLLER",
         ));
     }
     let (controller, broker): (Vec<_>, Vec<_>) = all
@@ -203,20 +203,20 @@ fn check_listener_roles(
 ) -> Result<(), ConfigError> {
     let message = match (roles.broker, broker.first(), controller.first()) {
         (true, Some(_), Some(listener)) if !roles.controller => format!(
-            "{} is a listener of a controller, but process.roles=broker; leave it out, and keep \
-             its name in controller.listener.names",
+            "{} is a controller listener, but process.roles=broker; remove it from listeners and \
+             keep its name in controller.listener.names",
             listener.name
         ),
         (true, Some(_), _) => return Ok(()),
-        (true, None, _) => "no listener is left for clients; name one that is not in \
+        (true, None, _) => "has no broker listener; add one that is not in \
                             controller.listener.names"
             .to_owned(),
         (false, Some(listener), _) => format!(
-            "{} is a listener of a broker, but process.roles=controller; add it to \
-             controller.listener.names or leave it out",
+            "{} is a broker listener, but process.roles=controller; add it to \
+             controller.listener.names or remove it",
             listener.name
         ),
-        (false, None, None) => "name a listener that is in controller.listener.names".to_owned(),
+        (false, None, None) => "must include one of controller.listener.names".to_owned(),
         (false, None, Some(_)) => return Ok(()),
     };
     Err(invalid(set, "listeners", message))
@@ -240,7 +240,7 @@ fn advertised(set: &Set, listeners: &[Listener]) -> Result<Vec<Listener>, Config
             return Err(invalid(
                 set,
                 KEY,
-                format!("nothing is advertised for listener {}", listener.name),
+                format!("has no address for listener {}; add one", listener.name),
             ));
         }
     }
@@ -249,14 +249,14 @@ fn advertised(set: &Set, listeners: &[Listener]) -> Result<Vec<Listener>, Config
             return Err(invalid(
                 set,
                 KEY,
-                format!("{} is not one of `listeners`", a.name),
+                format!("{} is not defined in `listeners`", a.name),
             ));
         }
         if set.contains_key(KEY) && a.host == "0.0.0.0" {
             return Err(invalid(
                 set,
                 KEY,
-                "0.0.0.0 cannot be reached by clients; write a host name or an address",
+                "clients cannot connect to 0.0.0.0; use a host name or a routable address",
             ));
         }
         if is_every_interface(&a.host) {
@@ -278,7 +278,7 @@ fn bootstrap_controllers(set: &Set) -> Result<Vec<(String, u16)>, ConfigError> {
             invalid(
                 set,
                 KEY,
-                format!("`{item}` is not an address; write HOST:PORT"),
+                format!("`{item}` is not a valid address; use HOST:PORT"),
             )
         })
     };
@@ -332,16 +332,14 @@ fn voters(
     let is_voter = voters.iter().any(|voter| voter.id == node_id);
     let message = match roles.controller {
         true if voters.is_empty() || is_voter => return Ok(voters),
-        true => format!("does not name this node ({node_id})"),
+        true => format!("does not include this controller ({node_id})"),
         false if voters.is_empty() && has_bootstrap => return Ok(voters),
-        false if voters.is_empty() => {
-            "is not set; name the controllers that this broker belongs to, as ID@HOST:PORT, or \
-             some of their addresses in controller.quorum.bootstrap.servers"
-                .to_owned()
-        }
+        false if voters.is_empty() => "is not set; list the controllers as ID@HOST:PORT, or set \
+             controller.quorum.bootstrap.servers"
+            .to_owned(),
         false if is_voter => format!(
-            "names this node ({node_id}), which is no controller: process.roles=broker; give it \
-             a node.id of its own"
+            "includes this node ({node_id}), but process.roles=broker; give the broker a node.id \
+             that no controller has"
         ),
         false => return Ok(voters),
     };
@@ -368,8 +366,7 @@ fn check_quorum(
         let is_own = |l: &Listener| l.port == 0 || l.port == voter.port;
         if voter.id == node_id && !controller_listeners.iter().any(is_own) {
             let message = format!(
-                "names port {} for this node ({node_id}), but none of its controller listeners \
-                 has it",
+                "has port {} for this node ({node_id}), but no controller listener uses that port",
                 voter.port
             );
             return Err(invalid(set, KEY, message));

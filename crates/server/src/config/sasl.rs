@@ -69,7 +69,7 @@ impl Config {
                 let listener = &listener.name;
                 tracing::warn!(
                     listener,
-                    "tokens need no signature: everybody can be anybody"
+                    "unsigned tokens are accepted: any client can impersonate any principal"
                 );
             }
             let lifetime_ms = number(&own, keys::CONNECTIONS_MAX_REAUTH_MS);
@@ -103,7 +103,7 @@ impl Config {
                 _ if !is_of_login => continue,
                 Some(Err(reason)) => reason,
                 _ if prefix.contains(char::is_uppercase) => {
-                    "write the listener and the mechanism in small letters".to_owned()
+                    "the listener name and mechanism in the prefix must be lowercase".to_owned()
                 }
                 _ => continue,
             };
@@ -136,8 +136,8 @@ impl Config {
             }
             return Ok(());
         }
-        let reason = "this listener asks for no login; map it to SASL_SSL or SASL_PLAINTEXT in \
-                      listener.security.protocol.map, or remove the key";
+        let reason = "this listener does not use SASL; map it to SASL_SSL or SASL_PLAINTEXT in \
+                      listener.security.protocol.map, or remove the config";
         Err(InvalidKey::new(KEY, reason))
     }
 
@@ -150,8 +150,8 @@ impl Config {
             .map(|set| Mechanism::parse(set.value.trim()));
         let is_for_voters = self.has_peers() && self.controller_listeners.contains(listener);
         if is_for_voters && matches!(mechanism, Some(Ok(Mechanism::Scram(_)))) {
-            let reason = "controllers cannot use SCRAM among each other, because they know its \
-                          users only after an election; use PLAIN, OAUTHBEARER or certificates";
+            let reason = "SCRAM cannot be used between controllers, because its credentials are \
+                          available only after an election; use PLAIN, OAUTHBEARER or mTLS";
             return Err(InvalidKey::new(KEY, reason));
         }
         Ok(())

@@ -16,68 +16,6 @@ fn load(extra: &str) -> Result<(Config, Vec<ConfigWarning>), ConfigError> {
     Config::load(Some(&path), &[])
 }
 
-/// A mirror without the key and a broker without it do the same; a mirror key without a default of
-/// its own takes the broker's.
-#[test]
-fn the_brokers_defaults_of_mirror_keys_are_those_of_the_mirror_keys() {
-    // A mirror shows the prototype's default of it, and the broker leaves it to the system.
-    let differs = "mirror.socket.receive.buffer.bytes";
-    let mut compared = 0;
-    for def in tarn_mirror::config::KEYS {
-        let Some(default) = def.default.filter(|_| def.name != differs) else {
-            continue;
-        };
-        if let Some(key) = keys::find(def.name).filter(|_| def.name.starts_with("mirror.")) {
-            assert_eq!(key.def.default, Some(default), "{}", def.name);
-            compared += 1;
-        }
-    }
-    assert!(compared > 10, "{compared}");
-}
-
-/// The table of topic keys is in force; the broker key of the same meaning shows the same default.
-#[test]
-fn the_brokers_defaults_of_topic_keys_are_those_of_the_topic_keys() {
-    let mut compared = 0;
-    for def in tarn_metadata::config::topic::TOPIC_CONFIGS {
-        let shown = def.synonyms.iter().find_map(|synonym| {
-            let default = keys::find(synonym.name)?.def.default?;
-            Some(synonym.to_topic_value(default))
-        });
-        if let Some(shown) = shown {
-            assert_eq!(Some(shown.as_str()), def.default, "{}", def.name);
-            compared += 1;
-        }
-    }
-    assert!(compared > 20, "{compared}");
-}
-
-/// The replicas read these by name where somebody has set them, and use constants of their own
-/// where nobody has.
-#[test]
-fn the_defaults_of_keys_that_the_replicas_read_are_the_constants_in_force() {
-    let log = tarn_log::LogConfig::default();
-    for (key, in_force) in [
-        ("log.roll.min.interval.ms", log.roll_interval_ms),
-        ("producer.id.expiration.ms", log.producer_id_expiration_ms),
-        (
-            "producer.ids.per.partition.max",
-            log.producer_ids_max as i64,
-        ),
-        (
-            "log.scrub.bytes.per.second",
-            tarn_replica::SCRUB_BYTES_PER_SECOND_DEFAULT,
-        ),
-        (
-            "log.scrub.interval.ms",
-            tarn_replica::SCRUB_INTERVAL_MS_DEFAULT,
-        ),
-    ] {
-        let shown = keys::find(key).and_then(|key| key.def.default);
-        assert_eq!(shown, Some(in_force.to_string().as_str()), "{key}");
-    }
-}
-
 #[test]
 fn kafkas_usual_file_is_read() {
     let (config, warnings) = load("").unwrap();
@@ -245,7 +183,7 @@ fn a_security_key_that_is_not_obeyed_ends_the_start() {
     for line in ["super.users=User:a", "allow.everyone.if.no.acl.found=false"] {
         let error = load(&format!("{line}\n")).unwrap_err().to_string();
         assert!(
-            error.contains("server.properties:7") && error.contains("does not give"),
+            error.contains("server.properties:7") && error.contains("cannot be enforced"),
             "{error}"
         );
     }
@@ -314,7 +252,7 @@ fn keys_without_effect_are_read_nowhere() {
     };
     all.retain(|(path, _)| !others(path));
     assert!(all.len() > 20);
-    for key in keys::all().filter(|key| !key.effect) {
+    for key in keys::all().filter(|key| key.def.ignored) {
         let literal = format!("\"{}\"", key.def.name);
         for (path, text) in &all {
             assert!(
@@ -352,13 +290,13 @@ fn roles_listeners_and_voters_fit_together() {
             "controller",
             one,
             "2@b:9093,3@c:9093",
-            "does not name this node (1)",
+            "does not include this controller (1)",
         ),
         (
             "controller",
             one,
             "1@a:9093,1@b:9093",
-            "voter 1 is named twice",
+            "voter 1 is listed twice",
         ),
         (
             "controller",
@@ -370,31 +308,21 @@ fn roles_listeners_and_voters_fit_together() {
             "controller",
             one,
             "1@a:9094,2@b:9093",
-            "none of its controller listeners has it",
+            "no controller listener uses that port",
         ),
-        (
-            "controller",
-            both,
-            three,
-            "PLAINTEXT is a listener of a broker",
-        ),
-        (
-            "broker",
-            both,
-            three,
-            "CONTROLLER is a listener of a controller",
-        ),
+        ("controller", both, three, "PLAINTEXT is a broker listener"),
+        ("broker", both, three, "CONTROLLER is a controller listener"),
         (
             "broker",
             "PLAINTEXT://127.0.0.1:9092",
             three,
-            "names this node (1), which is no controller",
+            "includes this node (1), but process.roles=broker",
         ),
         (
             "broker",
             "PLAINTEXT://127.0.0.1:9092",
             "",
-            "name the controllers that this broker belongs to",
+            "list the controllers as ID@HOST:PORT",
         ),
     ] {
         let error = quorum(role, listeners, voters).unwrap_err().to_string();

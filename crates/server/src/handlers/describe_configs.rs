@@ -154,7 +154,6 @@ fn is_asked(resource: &DescribeConfigsResource, name: &str) -> bool {
 /// One entry from its layers, the strongest first; the last one is the default.
 fn entry(
     def: &ConfigDef,
-    doc: String,
     layers: Vec<Layer>,
     read_only: bool,
     request: &DescribeConfigsRequest,
@@ -184,7 +183,9 @@ fn entry(
         is_sensitive: def.sensitive,
         synonyms,
         config_type: def.kind.code(),
-        documentation: request.include_documentation.then(|| Str::from(doc)),
+        documentation: request
+            .include_documentation
+            .then(|| Str::from(def.description())),
         ..DescribeConfigsResourceResult::default()
     }
 }
@@ -210,7 +211,7 @@ fn unserved(
                 value: Some(Str::from_static(key.default)),
                 source: Source::Default,
             };
-            let mut entry = entry(&def, def.doc.to_owned(), vec![layer], true, request);
+            let mut entry = entry(&def, vec![layer], true, request);
             if key.synonym.is_none() {
                 entry.synonyms.clear();
             }
@@ -301,7 +302,7 @@ fn topic(
                 value: def.default.map(Str::from),
                 source: Source::Default,
             });
-            entry(def, def.doc.to_owned(), layers, false, request)
+            entry(def, layers, false, request)
         })
         .collect();
     configs.extend(mirror_name(image, name, resource, request));
@@ -339,7 +340,7 @@ fn mirror_name(
         value: Some(value),
         source,
     }];
-    Some(entry(&DEF, DEF.doc.to_owned(), layers, true, request))
+    Some(entry(&DEF, layers, true, request))
 }
 
 fn broker(
@@ -392,7 +393,7 @@ fn broker(
             .position(|layer| layer.name.as_str() == def.name)
             .unwrap_or(0);
         layers[..=own].rotate_right(1);
-        entry(def, key.doc(), layers, key.is_read_only(), request)
+        entry(def, layers, key.is_read_only(), request)
     });
     let of_listeners = listener_keys(node, image).into_iter().filter_map(|name| {
         let key = keys::find(name).filter(|_| is_asked(resource, name))?;
@@ -400,7 +401,7 @@ fn broker(
         layers.extend(broker_layers(node, image, key.def.name));
         Some(DescribeConfigsResourceResult {
             name: Str::from(name),
-            ..entry(&key.def, key.doc(), layers, key.is_read_only(), request)
+            ..entry(&key.def, layers, key.is_read_only(), request)
         })
     });
     Ok(described.chain(of_listeners).collect())
@@ -439,7 +440,7 @@ fn cluster_wide(
         }];
         Some(DescribeConfigsResourceResult {
             name: name.clone(),
-            ..entry(&key.def, key.doc(), layers, false, request)
+            ..entry(&key.def, layers, false, request)
         })
     })
     .collect()
@@ -483,13 +484,7 @@ fn mirror(
             sensitive: false,
             ..*row.definition
         };
-        let mut entry = entry(
-            &shown,
-            row.definition.doc.to_owned(),
-            vec![layer],
-            false,
-            request,
-        );
+        let mut entry = entry(&shown, vec![layer], false, request);
         entry.name = key;
         entry.is_sensitive = row.sensitive;
         entry

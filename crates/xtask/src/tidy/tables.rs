@@ -8,12 +8,6 @@ use crate::{mirror_protocol_doc, protocol_doc};
 
 /// The table of routes.
 const ROUTES: &str = "crates/server/src/dispatch/routes.rs";
-/// Where keys with bounds are defined.
-const KEYS: &[&str] = &[
-    "crates/server/src/config/keys/",
-    "crates/metadata/src/config/",
-    "crates/mirror-model/src/config/",
-];
 /// The golden bytes of the mirror protocol.
 const GOLDEN: &str = "crates/wire/src/tests/golden.rs";
 
@@ -60,42 +54,42 @@ pub(super) fn check_mirror_protocol(repository: &Repository, violations: &mut Vi
     }
 }
 
-/// Compares the rows of docs/limits.md with the definitions of the keys: name, default and text.
-/// That no bound is missing is a test of tarn-server, where the tables are.
+/// Compares each row of docs/limits.md that ends in `<!-- FILE CONSTANT -->` with that constant.
 pub(super) fn check_limits(repository: &Repository, violations: &mut Violations) {
     let Some(page) = repository.file("docs/limits.md") else {
         return;
     };
-    let is_table = |name: &str| KEYS.iter().any(|folder| name.starts_with(folder));
-    let tables = repository
-        .files
-        .iter()
-        .filter(|f| f.is_rust() && is_table(&f.name));
-    let tables: String = tables.map(|file| file.text.as_str()).collect();
-    let tables = pattern(r"\\\n\s*").replace_all(&tables, "").into_owned();
-    let row = pattern(r"^\| `([\w.]+)` \| (.*?) \| \w* ?\| (.*) \|$");
+    let row = pattern(r"^\|[^|]*\| ([\d,]+) ?(\w*) \|.*<!-- (\S+) (\w+) --> \|$");
     for found in page.text.lines().filter_map(|line| row.captures(line)) {
-        let (name, default, text) = (&found[1], &found[2], &found[3]);
-        let defined = tables.match_indices(&format!("\"{name}\"")).any(|(at, _)| {
-            let definition = &tables[at..];
-            let Some(end) = definition.find(&format!("\"{text}\"")) else {
-                return false;
-            };
-            let is_one = !definition[..end].contains(';') && definition[..end].lines().count() <= 6;
-            // A default is a text in quotes, or a constant of that text.
-            let is_default =
-                |word: &str| tables.contains(&format!("const {word}: &str = \"{default}\";"));
-            let mut words = definition[..end].split([' ', ',', '(', ')', '&']);
-            is_one
-                && (default.is_empty()
-                    || definition[..end].contains(&format!("\"{default}\""))
-                    || words.any(|word| !word.is_empty() && is_default(word)))
-        });
-        if !defined {
-            let text = format!("{name} is defined differently: cargo run -p xtask -- limits-doc");
+        let (path, name) = (format!("/{}", &found[3]), &found[4]);
+        let unit = match &found[2] {
+            "KiB" => " << 10",
+            "MiB" => " << 20",
+            _ => "",
+        };
+        let documented = evaluate(&(found[1].replace(',', "") + unit));
+        let constant = pattern(&format!(
+            r"const {name}: \w+ = (?:Duration::from_secs\()?([^;)]+)"
+        ));
+        let files = repository.files.iter().filter(|f| f.name.ends_with(&path));
+        let mut values = files.filter_map(|file| evaluate(&constant.captures(&file.text)?[1]));
+        if !values.any(|value| Some(value) == documented) {
+            let text = format!(
+                "no constant {name} in {} has the documented value",
+                &found[3]
+            );
             violations.add(&page.name, text);
         }
     }
+}
+
+/// The value of an integer, a product of integers, or a left shift.
+fn evaluate(expression: &str) -> Option<u64> {
+    if let Some((value, bits)) = expression.split_once("<<") {
+        return Some(evaluate(value)? << evaluate(bits)?);
+    }
+    let number = |text: &str| text.trim().replace('_', "").parse::<u64>().ok();
+    expression.split('*').map(number).product()
 }
 
 fn words(of: &str, text: &str) -> BTreeSet<String> {
@@ -123,17 +117,18 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_with_another_default_is_found() {
-        let page = "| `a.max` | 5 | yes | Most of it. |\n| `b.max` | 6 |  | Most of that. |\n";
-        let keys = "key(\"a.max\", Int, Some(\"5\"), \"Most of \\\n    it.\"),\nkey(\"b.max\", \
-            Int, Some(\"7\"), \"Most of that.\"),\n";
-        let files = [
-            ("docs/limits.md", page),
-            ("crates/server/src/config/keys/own.rs", keys),
-        ];
+    fn a_limit_that_differs_from_its_constant_is_found() {
+        let page = "| a | 2 KiB | x <!-- l.rs A --> |\n| b | 1,000 | x <!-- l.rs B --> |\n\
+            | c | 5 s | x <!-- l.rs C --> |\n| d | 1 | x <!-- l.rs D --> |\n";
+        let code = "const A: usize = 2 * 1024;\nconst B: u32 = 1_001;\n\
+            const C: Duration = Duration::from_secs(5);\n";
+        let files = [("docs/limits.md", page), ("crates/a/src/l.rs", code)];
         assert_eq!(
             violations_of(check_limits, &files),
-            ["docs/limits.md: b.max is defined differently: cargo run -p xtask -- limits-doc"]
+            [
+                "docs/limits.md: no constant B in l.rs has the documented value",
+                "docs/limits.md: no constant D in l.rs has the documented value",
+            ]
         );
     }
 

@@ -7,7 +7,6 @@ const COLUMNS_MAX: usize = 100;
 
 /// Written by programs, or notes that a program takes over as they are.
 const GENERATED: &[&str] = &[
-    "docs/limits.md",
     "docs/protocol.md",
     "docs/performance.md",
     "bench/results/",
@@ -118,7 +117,7 @@ mod tests {
         for (name, text) in [
             ("docs/a.md", format!("| {long} |\n")),
             ("docs/a.md", format!("```\n{long}\n```\n")),
-            ("docs/limits.md", format!("{long}\n")),
+            ("docs/protocol.md", format!("{long}\n")),
             (
                 "crates/a/src/a.rs",
                 format!("use a::{};\n", "a".repeat(120)),

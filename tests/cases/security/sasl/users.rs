@@ -151,11 +151,11 @@ fn a_login_that_cannot_be_given_ends_the_start_with_a_sentence() {
         (settings().set(super::VALIDATOR, ""), "Unsigned tokens"),
         (
             settings().with("listener.name.controller.", [(mechanisms, "PLAIN")]),
-            "asks for no login",
+            "does not use SASL",
         ),
         (
             settings().with("listener.name.LOGIN.", issuer),
-            "small letters",
+            "must be lowercase",
         ),
         (
             settings().with("listener.name.login.oauth.", issuer),

@@ -6,6 +6,7 @@ use std::io::Read;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use tarn_types::defaults;
 use ureq::http::request::Builder;
 use ureq::http::{Request, Response, Uri};
 
@@ -68,8 +69,14 @@ impl Endpoint {
         Ok(Some(Endpoint {
             key,
             url: url.to_owned(),
-            first_backoff: backoff("sasl.login.retry.backoff.ms", 100),
-            retry_for: backoff("sasl.login.retry.backoff.max.ms", 2000),
+            first_backoff: backoff(
+                "sasl.login.retry.backoff.ms",
+                defaults::SASL_LOGIN_RETRY_BACKOFF_MS,
+            ),
+            retry_for: backoff(
+                "sasl.login.retry.backoff.max.ms",
+                defaults::SASL_LOGIN_RETRY_BACKOFF_MAX_MS,
+            ),
             client: HttpClient {
                 tls: options.clone(),
                 connect_timeout: timeout("sasl.login.connect.timeout.ms")?,

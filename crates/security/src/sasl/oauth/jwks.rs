@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
+use tarn_types::defaults;
 
 use super::endpoint::Endpoint;
 use super::jwk::PublicKey;
@@ -70,9 +71,18 @@ impl Jwks {
         Ok(Jwks {
             endpoint: Arc::new(endpoint),
             cache: Cache::new(),
-            refresh_after: duration("refresh.ms", 3_600_000)?,
-            first_pause: duration("retry.backoff.ms", 100)?,
-            pause: duration("retry.backoff.max.ms", 10_000)?,
+            refresh_after: duration(
+                "refresh.ms",
+                defaults::SASL_OAUTHBEARER_JWKS_ENDPOINT_REFRESH_MS,
+            )?,
+            first_pause: duration(
+                "retry.backoff.ms",
+                defaults::SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MS,
+            )?,
+            pause: duration(
+                "retry.backoff.max.ms",
+                defaults::SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MAX_MS,
+            )?,
         })
     }
 

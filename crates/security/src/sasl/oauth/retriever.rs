@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
-use tarn_types::now_ms;
+use tarn_types::{defaults, now_ms};
 
 use super::endpoint::Endpoint;
 use super::jwt::{self, Jwt};
@@ -96,7 +96,7 @@ impl Retriever {
             // Whoever writes the file decides when there is a new token.
             renew_factor: match source {
                 Source::File(_) => 0.0,
-                _ => factor.unwrap_or(0.8),
+                _ => factor.unwrap_or(defaults::SASL_LOGIN_REFRESH_WINDOW_FACTOR),
             },
             source: Arc::new(source),
             extensions: extensions(options)?,

@@ -1,6 +1,8 @@
 //! Whether a listener takes a token: the signature first, then times, issuer and audience. Not
 //! here: the provider's keys (`jwks.rs`).
 
+use tarn_types::defaults;
+
 use super::endpoint::Endpoint;
 use super::jwks::Jwks;
 use super::jwt::Jwt;
@@ -47,7 +49,8 @@ impl Validator {
             subject_claim: text("sasl.oauthbearer.sub.claim.name").unwrap_or("sub".to_owned()),
             scope_claim: String::new(),
             required_scopes: String::new(),
-            clock_skew_ms: skew_seconds.unwrap_or(30) * 1000,
+            clock_skew_ms: skew_seconds.unwrap_or(defaults::SASL_OAUTHBEARER_CLOCK_SKEW_SECONDS)
+                * 1000,
         };
         if keys::class(properties, SERVER_HANDLER, &[SIGNED, UNSECURED])? == Some(UNSECURED) {
             return validator.unsecured(options);

@@ -1,238 +1,198 @@
-//! Broker keys of Kafka 4.3 that have an effect here. One row a key: name, type, default, range,
-//! update mode, meaning.
+//! Broker configs of Kafka 4.3 that have an effect, except those in `inherited`, `sasl` and `tls`.
+//! Each row has the update mode, name, type, default, valid values and description.
 
 use super::{BrokerKey, dynamic, read_only};
 use tarn_metadata::config::ConfigType::{Boolean, Double, Int, List, Long, Short, String};
-use tarn_metadata::config::Validator::{
-    Any, AtLeast, Between, ExactOrBetween, Fraction, ListOf, OneOf,
-};
+use tarn_metadata::config::Validator::{Any, AtLeast, ListOf, OneOf};
+use tarn_types::defaults::text;
 
 #[rustfmt::skip]
 pub(super) const KEYS: &[BrokerKey] = &[
-    read_only("advertised.listeners", List, None, Any, "Addresses that clients are told to use, \
-        one for each listener name; default: the listeners themselves."),
+    read_only("advertised.listeners", List, None, Any,
+        "Address that clients and other nodes use for each listener. If not set, the addresses in \
+         listeners."),
     read_only("authorizer.class.name", String, Some(""), Any,
-        "org.apache.kafka.metadata.authorizer.StandardAuthorizer switches ACLs on."),
+        "Set to org.apache.kafka.metadata.authorizer.StandardAuthorizer to enforce ACLs. Any other \
+         class fails startup."),
     read_only("auto.create.topics.enable", Boolean, Some("true"), Any,
-        "Whether Metadata for an unknown topic may create it."),
-    read_only("auto.leader.rebalance.enable", Boolean, Some("true"), Any,
-        "Whether the controller gives leaderships back to the preferred leaders."),
+        "Whether a Metadata request can create a topic that does not exist."),
+    read_only("auto.leader.rebalance.enable", Boolean, Some(text::AUTO_LEADER_REBALANCE_ENABLE),
+        Any,
+        "Whether the controller periodically moves leadership back to the preferred replicas."),
     read_only("broker.heartbeat.interval.ms", Int, Some("2000"), AtLeast(1),
-        "How often a broker tells the active controller that it is alive."),
-    read_only("broker.id", Int, Some("-1"), Any, "Old spelling of node.id; -1 means not set."),
-    read_only("broker.rack", String, None, Any, "Rack of this broker, reported to clients."),
-    read_only("broker.session.timeout.ms", Int, Some("9000"), AtLeast(1),
-        "How long the active controller hears nothing of a broker before it gives the partitions \
-         led there to others. A broker whose process has ended is noticed at once."),
-    dynamic("compression.gzip.level", Int, Some("-1"), ExactOrBetween(-1, 1, 9),
-        "Default of the topic key compression.gzip.level."),
-    dynamic("compression.type", String, Some("producer"), OneOf(&[
-        "uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
-            "Default of the topic key compression.type: codec in which batches are stored; \
-             `producer` keeps what the producer chose."),
-    dynamic("compression.zstd.level", Int, Some("3"), Between(-131072, 22),
-        "Default of the topic key compression.zstd.level."),
+        "Interval between a broker's heartbeats to the active controller."),
+    read_only("broker.id", Int, Some("-1"), Any, "Older name of node.id; -1 means not set."),
+    read_only("broker.rack", String, None, Any, "Rack of this broker, as reported to clients."),
+    read_only("broker.session.timeout.ms", Int, Some(text::BROKER_SESSION_TIMEOUT_MS), AtLeast(1),
+        "Time without a heartbeat after which the controller fences a broker and elects new \
+         leaders. A broker whose process has exited is detected at once."),
     read_only("config.providers", List, Some(""), Any,
-        "Further names for the providers file, directory and env, each with its \
+        "Additional names for the file, directory and env config providers. Each needs a \
          config.providers.NAME.class."),
     read_only("connections.max.idle.ms", Long, Some("600000"), Any,
-        "A connection without a request for this long is closed."),
-    read_only("controller.listener.names", List, None, Any, "Names of the listeners that the \
-        metadata quorum uses."),
+        "Time without a request after which a connection is closed."),
+    read_only("controller.listener.names", List, None, Any,
+        "Names of the listeners that the metadata quorum uses."),
     read_only("controller.quorum.auto.join.enable", Boolean, Some("false"), Any,
-        "A controller that is no voter becomes one by itself once it has the metadata. Where a \
-         voter with its node.id and another disk is left, that one is removed first."),
+        "Whether a controller adds itself to the voters once it has caught up. It first removes a \
+         voter with its node.id and a different directory id."),
     read_only("controller.quorum.bootstrap.servers", List, Some(""), Any,
-        "Addresses of controllers, as HOST:PORT, where a node asks for the metadata quorum; the \
-         metadata log names the voters then."),
-    read_only("controller.quorum.election.timeout.ms", Int, Some(
-        "1000"), AtLeast(0), "How long a candidate waits for votes."),
-    read_only("controller.quorum.fetch.timeout.ms", Int, Some(
-        "2000"), AtLeast(0), "How long a voter waits for the leader before it asks for an \
-            election."),
+        "HOST:PORT addresses of controllers through which a node finds the quorum. The voters are \
+         then read from the metadata log."),
+    read_only("controller.quorum.election.timeout.ms", Int,
+        Some(text::CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS), AtLeast(0),
+        "How long a candidate waits for votes."),
+    read_only("controller.quorum.fetch.timeout.ms", Int,
+        Some(text::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS), AtLeast(0),
+        "Time without a response from the leader after which a voter starts an election."),
     read_only("controller.quorum.voters", List, Some(""), Any,
-        "The voters of the metadata quorum as ID@HOST:PORT, until the metadata log names them \
-         (kraft.version=1)."),
-    read_only("default.replication.factor", Int, Some("1"), Any,
+        "Voters of the metadata quorum as ID@HOST:PORT. Used until kraft.version is 1, when the \
+         metadata log holds them."),
+    read_only("default.replication.factor", Int, Some(text::DEFAULT_REPLICATION_FACTOR), Any,
         "Replication factor of topics that are created without one."),
-    read_only("delete.topic.enable", Boolean, Some("true"), Any,
-        "Whether DeleteTopics is allowed."),
+    read_only("delete.topic.enable", Boolean, Some("true"), Any, "Whether topics can be deleted."),
     dynamic("fetch.max.bytes", Int, Some("57671680"), AtLeast(1024),
-        "Upper limit of the record bytes in one Fetch answer, whatever the client asks for."),
-    dynamic("follower.replication.throttled.rate", Long, Some(
-        "9223372036854775807"), AtLeast(1), "Bytes per second at which this broker fetches \
-            for all its replicas together that follower.replication.throttled.replicas names, \
-            while they are behind (KIP-73).").shown_when_set(),
-    read_only("group.initial.rebalance.delay.ms", Int, Some("3000"), Any,
-        "How long an empty group waits for more members before its first rebalance."),
-    read_only("group.max.session.timeout.ms", Int, Some("1800000"), Any,
-        "Longest session timeout that a group member may ask for; a longer one is refused with \
+        "Maximum record bytes in a Fetch response, whatever the client requests."),
+    dynamic("follower.replication.throttled.rate", Long, Some("9223372036854775807"), AtLeast(1),
+        "Maximum bytes per second that this broker fetches for all lagging replicas listed in \
+         follower.replication.throttled.replicas.").shown_when_set(),
+    read_only("group.initial.rebalance.delay.ms", Int, Some(text::GROUP_INITIAL_REBALANCE_DELAY_MS),
+        Any, "How long an empty group waits for more members before its first rebalance."),
+    read_only("group.max.session.timeout.ms", Int, Some(text::GROUP_MAX_SESSION_TIMEOUT_MS), Any,
+        "Maximum session timeout of a group member; a longer one is rejected with \
          INVALID_SESSION_TIMEOUT."),
-    read_only("group.max.size", Int, Some("2147483647"), AtLeast(1),
-        "Most members that one group may have; more are refused with GROUP_MAX_SIZE_REACHED."),
-    read_only("group.min.session.timeout.ms", Int, Some("6000"), Any,
-        "Shortest session timeout that a group member may ask for."),
+    read_only("group.max.size", Int, Some(text::GROUP_MAX_SIZE), AtLeast(1),
+        "Maximum number of members in a group; more are rejected with GROUP_MAX_SIZE_REACHED."),
+    read_only("group.min.session.timeout.ms", Int, Some(text::GROUP_MIN_SESSION_TIMEOUT_MS), Any,
+        "Minimum session timeout of a group member."),
     read_only("inter.broker.listener.name", String, None, Any,
-        "Listener that brokers use among themselves."),
-    read_only("leader.imbalance.check.interval.seconds", Long, Some("300"), AtLeast(1),
-        "How often the controller looks for brokers that do not lead what they should."),
-    dynamic("leader.replication.throttled.rate", Long, Some(
-        "9223372036854775807"), AtLeast(1), "Bytes per second that this broker sends to \
-            followers that are behind for all partitions together that \
-            leader.replication.throttled.replicas names (KIP-73).").shown_when_set(),
-    read_only("listener.security.protocol.map", String, Some(
-        "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"), Any,
-            "Security protocol of each listener name."),
+        "Listener for traffic between brokers."),
+    read_only("leader.imbalance.check.interval.seconds", Long,
+        Some(text::LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS), AtLeast(1),
+        "Interval at which the controller checks for partitions that their preferred replica does \
+         not lead."),
+    dynamic("leader.replication.throttled.rate", Long, Some("9223372036854775807"), AtLeast(1),
+        "Maximum bytes per second that this broker sends to lagging followers for all replicas \
+         listed in leader.replication.throttled.replicas.").shown_when_set(),
+    read_only("listener.security.protocol.map", String,
+        Some("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"), Any,
+        "Security protocol of each listener, as NAME:PROTOCOL pairs."),
     read_only("listeners", List, Some("PLAINTEXT://:9092"), Any,
         "Addresses to listen on, as NAME://HOST:PORT."),
-    read_only("log.cleaner.backoff.ms", Long, Some("15000"), AtLeast(0),
-        "Pause between two scans for compacted logs to clean."),
-    read_only("log.cleaner.dedupe.buffer.size", Long, Some("134217728"), Any,
-        "Memory for the keys of the log that is being cleaned; what does not fit is left for the \
-         next run. Only what the log needs is taken. A value below 1 MiB counts as 1 MiB."),
-    dynamic("log.cleaner.delete.retention.ms", Long, Some("86400000"), AtLeast(0),
-        "Default of the topic key delete.retention.ms."),
-    read_only("log.cleaner.enable", Boolean, Some("true"), Any,
-        "Whether compacted logs are cleaned, those of the broker's own topics too."),
-    read_only("log.cleaner.io.max.bytes.per.second", Double, Some(
-        "1.7976931348623157E308"), Any, "How much the cleaner reads and writes a second."),
-    dynamic("log.cleaner.max.compaction.lag.ms", Long, Some("9223372036854775807"), AtLeast(1),
-        "Default of the topic key max.compaction.lag.ms."),
-    dynamic("log.cleaner.min.cleanable.ratio", Double, Some("0.5"), Fraction(0.0, 1.0),
-        "Default of the topic key min.cleanable.dirty.ratio."),
-    dynamic("log.cleaner.min.compaction.lag.ms", Long, Some("0"), AtLeast(0),
-        "Default of the topic key min.compaction.lag.ms."),
-    dynamic("log.cleanup.policy", List, Some("delete"), ListOf(&[
-        "compact", "delete"], false), "Default of the topic key cleanup.policy."),
+    read_only("log.cleaner.backoff.ms", Long, Some(text::LOG_CLEANER_BACKOFF_MS), AtLeast(0),
+        "Interval at which the cleaner looks for logs to compact."),
+    read_only("log.cleaner.dedupe.buffer.size", Long, Some(text::LOG_CLEANER_DEDUPE_BUFFER_SIZE),
+        Any,
+        "Maximum memory for the cleaner's key map, allocated as needed. Keys that do not fit wait \
+         for the next run. Values below 1 MiB count as 1 MiB."),
+    read_only("log.cleaner.enable", Boolean, Some(text::LOG_CLEANER_ENABLE), Any,
+        "Whether logs are compacted, including those of internal topics."),
+    read_only("log.cleaner.io.max.bytes.per.second", Double,
+        Some(text::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND), Any,
+        "Maximum bytes per second that the cleaner reads and writes in total."),
     read_only("log.dir", List, Some("/tmp/kafka-logs"), Any,
-        "Log directory when log.dirs is not set."),
+        "Log directory if log.dirs is not set."),
     read_only("log.dirs", List, None, Any, "Directories that hold the partition logs."),
-    read_only("log.flush.offset.checkpoint.interval.ms", Int, Some(
-        "60000"), AtLeast(0), "How often recovery points and the other checkpoints are written, at \
-            most once a second; a start after a crash checks what was written since."),
-    dynamic("log.index.interval.bytes", Int, Some("4096"), AtLeast(0),
-        "Default of the topic key index.interval.bytes."),
-    dynamic("log.index.size.max.bytes", Int, Some("10485760"), AtLeast(4),
-        "Default of the topic key segment.index.bytes."),
-    dynamic("log.message.timestamp.after.max.ms", Long, Some(
-        "3600000"), AtLeast(0), "Default of the topic key message.timestamp.after.max.ms."),
-    dynamic("log.message.timestamp.before.max.ms", Long, Some(
-        "9223372036854775807"), AtLeast(0), "Default of the topic key \
-            message.timestamp.before.max.ms."),
-    dynamic("log.message.timestamp.type", String, Some("CreateTime"), OneOf(&[
-        "CreateTime", "LogAppendTime"]), "Default of the topic key message.timestamp.type."),
-    dynamic("log.retention.bytes", Long, Some("-1"), Any, "Default of the topic key \
-        retention.bytes; -1 keeps everything."),
-    read_only("log.retention.check.interval.ms", Long, Some("300000"), AtLeast(1),
-        "How often retention looks for segments to remove."),
-    read_only("log.retention.hours", Int, Some("168"), Any, "Default of retention.ms in hours, \
-        when neither log.retention.ms nor log.retention.minutes is set."),
-    read_only("log.retention.minutes", Int, None, Any, "Default of retention.ms in minutes, when \
-        log.retention.ms is not set."),
-    dynamic("log.retention.ms", Long, None, Any, "Default of the topic key retention.ms; -1 keeps \
-        everything."),
-    read_only("log.roll.hours", Int, Some("168"), AtLeast(1),
-        "Default of segment.ms in hours, when log.roll.ms is not set."),
-    dynamic("log.roll.ms", Long, None, Any, "Default of the topic key segment.ms."),
-    dynamic("log.segment.bytes", Int, Some("1073741824"), AtLeast(1048576),
-        "Default of the topic key segment.bytes."),
+    read_only("log.flush.offset.checkpoint.interval.ms", Int,
+        Some(text::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS), AtLeast(0),
+        "Interval at which recovery points and other checkpoints are written, at least 1 s. \
+         Recovery after a crash validates the data written since."),
+    read_only("log.retention.check.interval.ms", Long, Some(text::LOG_RETENTION_CHECK_INTERVAL_MS),
+        AtLeast(1), "Interval at which retention looks for segments to delete."),
     dynamic("max.connection.creation.rate", Int, Some("2147483647"), AtLeast(0),
-        "Most new connections a second, those of listeners only for nodes left out; more wait to \
-         be accepted. Behind listener.name.NAME. it bounds that listener."),
+        "Maximum number of new connections per second, not counting listeners that only nodes use; \
+         more wait to be accepted. Can also be set per listener."),
     dynamic("max.connections", Int, Some("2147483647"), AtLeast(0),
-        "Most connections that this broker keeps open, lowered to what the descriptors leave room \
-         for; more are closed at once. Behind listener.name.NAME. it bounds that listener."),
+        "Maximum number of open connections, lowered to fit the open-file limit; more are closed. \
+         Can also be set per listener."),
     dynamic("max.connections.per.ip", Int, Some("4096"), AtLeast(0),
-        "Most connections from one address (an IPv6 network of /64 counts as one); more are closed \
-         at once. Kafka has no such limit by default."),
-    dynamic("max.connections.per.ip.overrides", String, Some(
-        ""), Any, "Exceptions of max.connections.per.ip as HOST:NUMBER."),
-    read_only("max.incremental.fetch.session.cache.slots", Int, Some(
-        "1000"), AtLeast(0), "Most incremental fetch sessions kept at a time; one idle for two \
-            minutes gives way, else a client is served without a session."),
+        "Maximum number of connections from one IPv4 address or IPv6 /64 network; more are \
+         closed."),
+    dynamic("max.connections.per.ip.overrides", String, Some(""), Any,
+        "Exceptions to max.connections.per.ip, as IP:COUNT pairs. Host names are not resolved."),
+    read_only("max.incremental.fetch.session.cache.slots", Int, Some("1000"), AtLeast(0),
+        "Maximum number of incremental fetch sessions. A session idle for two minutes can be \
+         evicted; otherwise a new client fetches without a session."),
     read_only("max.request.partition.size.limit", Int, Some("2000"), AtLeast(1),
-        "Most partitions that one DescribeTopicPartitions answer names; a cursor says where to go \
-         on."),
-    dynamic("message.max.bytes", Int, Some("1048588"), AtLeast(0),
-        "Default of the topic key max.message.bytes: the largest batch that a producer may send."),
-    read_only("metadata.log.dir", String, None, Any, "Directory of the metadata log; default: the \
-        first of log.dirs."),
-    read_only("metadata.log.max.record.bytes.between.snapshots", Long, Some(
-        "20971520"), AtLeast(1), "Bytes of metadata records after which a snapshot is made."),
-    read_only("metadata.log.max.snapshot.interval.ms", Long, Some(
-        "3600000"), AtLeast(0), "Maximum time until a new metadata record is in a snapshot; 0 \
-            disables the limit."),
-    dynamic("min.insync.replicas", Int, Some("1"), AtLeast(1),
-        "Default of the topic key min.insync.replicas."),
-    read_only("node.id", Int, None, AtLeast(0), "Id of this node, unique in the cluster."),
-    read_only("num.partitions", Int, Some("1"), AtLeast(1), "Partition count of topics that are \
-        created without one."),
-    read_only("num.recovery.threads.per.data.dir", Int, Some(
-        "2"), AtLeast(1), "Threads that open and recover logs, for each log directory; not set: \
-            8 in total."),
-    read_only("num.replica.fetchers", Int, Some("1"), AtLeast(1),
-        "Connections on which a follower fetches from one leader."),
-    read_only("offset.metadata.max.bytes", Int, Some("4096"), Any,
-        "Longest metadata text of a committed offset, 32767 at most; a longer one is refused with \
+        "Maximum number of partitions in one page of a DescribeTopicPartitions response."),
+    read_only("metadata.log.dir", String, None, Any,
+        "Directory of the metadata log. If not set, the first log directory."),
+    read_only("metadata.log.max.record.bytes.between.snapshots", Long,
+        Some(text::METADATA_LOG_MAX_RECORD_BYTES_BETWEEN_SNAPSHOTS), AtLeast(1),
+        "Bytes of new metadata records that trigger a snapshot."),
+    read_only("metadata.log.max.snapshot.interval.ms", Long, Some("3600000"), AtLeast(0),
+        "Maximum time until a new metadata record is in a snapshot; 0 disables the limit."),
+    read_only("node.id", Int, None, AtLeast(0),
+        "Id of this node, unique in the cluster. Required."),
+    read_only("num.partitions", Int, Some(text::NUM_PARTITIONS), AtLeast(1),
+        "Partition count of topics that are created without one."),
+    read_only("num.recovery.threads.per.data.dir", Int, Some("2"), AtLeast(1),
+        "Number of threads per log directory that open and recover logs. If not set, 8 in total."),
+    read_only("num.replica.fetchers", Int, Some(text::NUM_REPLICA_FETCHERS), AtLeast(1),
+        "Number of connections over which a follower fetches from each leader."),
+    read_only("offset.metadata.max.bytes", Int, Some(text::OFFSET_METADATA_MAX_BYTES), Any,
+        "Maximum size of the metadata of a committed offset, at most 32767; more is rejected with \
          OFFSET_METADATA_TOO_LARGE."),
-    read_only("offsets.commit.timeout.ms", Int, Some("5000"), AtLeast(1),
-        "How long an offset commit waits for its replicas."),
-    read_only("offsets.retention.check.interval.ms", Long, Some(
-        "600000"), AtLeast(1), "How often expired group offsets are looked for."),
-    read_only("offsets.retention.minutes", Int, Some("10080"), AtLeast(1),
-        "How long offsets of an empty group are kept."),
-    read_only("offsets.topic.num.partitions", Int, Some("50"), AtLeast(1),
-        "Partition count of __consumer_offsets, used when it is created."),
-    read_only("offsets.topic.replication.factor", Short, Some(
-        "3"), AtLeast(1), "Replication factor of __consumer_offsets; not set: the smaller of 3 and \
-            the live brokers."),
-    read_only("offsets.topic.segment.bytes", Int, Some("104857600"), AtLeast(1),
-        "Segment size of __consumer_offsets."),
-    read_only("process.roles", List, None, ListOf(&["broker",
-        "controller"], false), "Roles of this process: broker, controller, or both."),
-    dynamic("producer.id.expiration.ms", Int, Some("86400000"), AtLeast(1),
-        "How long the last sequence of an idle producer is remembered."),
+    read_only("offsets.commit.timeout.ms", Int, Some(text::OFFSETS_COMMIT_TIMEOUT_MS), AtLeast(1),
+        "How long an offset commit waits to be replicated."),
+    read_only("offsets.retention.check.interval.ms", Long,
+        Some(text::OFFSETS_RETENTION_CHECK_INTERVAL_MS), AtLeast(1),
+        "Interval at which expired group offsets are removed."),
+    read_only("offsets.retention.minutes", Int, Some(text::OFFSETS_RETENTION_MINUTES), AtLeast(1),
+        "How long the offsets of an empty group are kept."),
+    read_only("offsets.topic.num.partitions", Int, Some(text::OFFSETS_TOPIC_NUM_PARTITIONS),
+        AtLeast(1), "Partition count with which __consumer_offsets is created."),
+    read_only("offsets.topic.replication.factor", Short, Some("3"), AtLeast(1),
+        "Replication factor with which __consumer_offsets is created. If not set, the default is \
+         lowered to the number of live brokers."),
+    read_only("offsets.topic.segment.bytes", Int, Some(text::OFFSETS_TOPIC_SEGMENT_BYTES),
+        AtLeast(1), "Segment size with which __consumer_offsets is created."),
+    read_only("process.roles", List, None, ListOf(&["broker", "controller"], false),
+        "Roles of this node: broker, controller or both. Required."),
+    dynamic("producer.id.expiration.ms", Int, Some(text::PRODUCER_ID_EXPIRATION_MS), AtLeast(1),
+        "How long a partition keeps the sequence numbers of an idle producer."),
     read_only("queued.max.request.bytes", Long, Some("-1"), Any,
-        "Budget for request bytes in memory over all connections, counted as they arrive; what \
-         does not fit is not read, and its connection is closed after socket.frame.timeout.ms; -1: \
-         a quarter of the host or cgroup memory."),
-    read_only("replica.fetch.backoff.ms", Int, Some("1000"), AtLeast(0),
-        "Pause of a follower before it connects to its leader again, or asks again for a \
-         partition that gave an error."),
-    read_only("replica.fetch.max.bytes", Int, Some("1048576"), AtLeast(0),
-        "Record bytes that a follower asks for in one partition; a larger batch comes whole."),
-    read_only("replica.fetch.min.bytes", Int, Some("1"), AtLeast(0),
-        "Record bytes that a Fetch of a follower waits for."),
-    read_only("replica.fetch.response.max.bytes", Int, Some("10485760"), AtLeast(0),
-        "Record bytes that a follower asks for in one answer."),
-    read_only("replica.fetch.wait.max.ms", Int, Some("500"), AtLeast(0),
-        "Longest wait of a Fetch of a follower for new records."),
-    read_only("replica.lag.time.max.ms", Long, Some("30000"), AtLeast(1),
-        "How long a follower may be behind its leader before it leaves the in-sync replicas."),
+        "Memory for requests across all connections; -1 means a quarter of the host or cgroup \
+         memory. A request that does not fit is not read, and its connection is closed after \
+         socket.frame.timeout.ms."),
+    read_only("replica.fetch.backoff.ms", Int, Some(text::REPLICA_FETCH_BACKOFF_MS), AtLeast(0),
+        "Maximum backoff before a follower reconnects to its leader or retries a partition after \
+         an error."),
+    read_only("replica.fetch.max.bytes", Int, Some(text::REPLICA_FETCH_MAX_BYTES), AtLeast(0),
+        "Maximum record bytes per partition in a follower's fetch. A larger batch is still \
+         returned whole."),
+    read_only("replica.fetch.min.bytes", Int, Some(text::REPLICA_FETCH_MIN_BYTES), AtLeast(0),
+        "Minimum record bytes that a follower's fetch waits for."),
+    read_only("replica.fetch.response.max.bytes", Int, Some(text::FETCH_RESPONSE_MAX_BYTES),
+        AtLeast(0),
+        "Maximum record bytes in a follower's fetch response. If not set, responses start at the \
+         default and grow up to 55 MiB when round trips limit throughput."),
+    read_only("replica.fetch.wait.max.ms", Int, Some(text::REPLICA_FETCH_WAIT_MAX_MS), AtLeast(0),
+        "Maximum time that a follower's fetch waits for new records; longer while the partitions \
+         are idle."),
+    read_only("replica.lag.time.max.ms", Long, Some(text::REPLICA_LAG_TIME_MAX_MS), AtLeast(1),
+        "How long a follower may lag before it is removed from the ISR."),
     read_only("replica.selector.class", String, None, Any,
-        "Kafka's RackAwareReplicaSelector sends consumers to an in-sync replica in their rack \
-         (KIP-392); any other value leaves them with the leader."),
-    read_only("request.timeout.ms", Int, Some("30000"), Any,
+        "Kafka's RackAwareReplicaSelector directs consumers to an in-sync replica in their rack \
+         (KIP-392). With any other value they fetch from the leader."),
+    read_only("request.timeout.ms", Int, Some(text::REQUEST_TIMEOUT_MS), Any,
         "Maximum wait for a response from another broker, at least 100 ms. Requests for mirror \
          state wait at most 5 s."),
     read_only("sasl.mechanism.controller.protocol", String, Some("GSSAPI"), Any,
-        "SASL mechanism with which this node logs in to controllers."),
+        "SASL mechanism with which this node authenticates to controllers."),
     read_only("sasl.mechanism.inter.broker.protocol", String, Some("GSSAPI"), Any,
-        "SASL mechanism with which this broker logs in to other brokers."),
-    read_only("security.inter.broker.protocol", String, Some(
-        "PLAINTEXT"), OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT",
-            "SASL_SSL"]), "Security protocol between brokers when inter.broker.listener.name is \
-                not set."),
+        "SASL mechanism with which this broker authenticates to other brokers."),
+    read_only("security.inter.broker.protocol", String, Some("PLAINTEXT"),
+        OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]),
+        "Security protocol between brokers if inter.broker.listener.name is not set."),
     read_only("socket.listen.backlog.size", Int, Some("50"), AtLeast(1),
-        "Connections that may wait to be accepted."),
+        "Maximum number of connections waiting to be accepted on a listener."),
     read_only("socket.receive.buffer.bytes", Int, Some("102400"), Any,
-        "Receive buffer of a connection; -1 leaves it to the system."),
+        "Socket receive buffer size. If not set or -1, the operating system tunes it."),
     read_only("socket.request.max.bytes", Int, Some("104857600"), AtLeast(1),
-        "Longest request that is read; a longer one closes its connection."),
+        "Maximum request size; a larger request closes its connection."),
     read_only("socket.send.buffer.bytes", Int, Some("102400"), Any,
-        "Send buffer of a connection; -1 leaves it to the system."),
-    dynamic("unclean.leader.election.enable", Boolean, Some("false"), Any,
-        "Default of the topic key unclean.leader.election.enable."),
+        "Socket send buffer size. If not set or -1, the operating system tunes it."),
     read_only("unstable.api.versions.enable", Boolean, Some("false"), Any,
-        "Whether API versions that are not final are offered."),
+        "Whether ApiVersions advertises unstable versions. Only InitProducerId has one."),
 ];

@@ -11,7 +11,7 @@ fn code(path: impl AsRef<Path>) -> String {
     let skipped = [
         "config/keys",
         "config/keys.rs",
-        "limits_page.rs",
+        "config/page.rs",
         "tests",
         "tests.rs",
     ];
@@ -61,7 +61,7 @@ fn every_effective_config_is_read() {
             || suffix.is_some_and(|suffix| names(&security, suffix))
     };
     let effective = super::all()
-        .filter(|key| key.effect)
+        .filter(|key| !key.def.ignored)
         .map(|key| key.def.name);
     let unread: Vec<&str> = effective.filter(|name| !is_read(name)).collect();
     assert!(unread.is_empty(), "no code reads {unread:?}");

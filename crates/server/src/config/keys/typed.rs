@@ -43,7 +43,7 @@ const fn row(name: &str) -> &'static BrokerKey {
         let mut at = 0;
         while at < tables[table].len() {
             let key = &tables[table][at];
-            if key.effect && is_same(key.def.name, name) {
+            if !key.def.ignored && is_same(key.def.name, name) {
                 return key;
             }
             at += 1;

@@ -16,7 +16,7 @@ pub(crate) struct UnservedKey {
 
 /// One line for all of them.
 pub(crate) const DOCUMENTATION: &str =
-    "Shown as Kafka shows it; the protocol it belongs to is not served by this broker.";
+    "Has no effect. Tarn does not support this protocol and reports Kafka's default.";
 
 const fn key(
     name: &'static str,

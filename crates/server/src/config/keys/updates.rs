@@ -35,12 +35,11 @@ pub(crate) enum Update {
 impl BrokerKey {
     pub(crate) fn update(&self) -> Update {
         let name = self.def.name;
-        let is_security = name.starts_with("sasl.kerberos.") || name == "principal.builder.class";
         if self.is_dynamic() {
             Update::Live
         } else if AT_RESTART.contains(&name) {
             Update::AtRestart
-        } else if FILE_ONLY.contains(&name) || (self.def.dynamic && !is_security) {
+        } else if FILE_ONLY.contains(&name) || self.def.dynamic {
             Update::Ignored
         } else {
             Update::Rejected

@@ -1,6 +1,5 @@
-//! `limits-doc`: writes docs/limits.md. The page is made where the tables of keys are, in
-//! `tarn-server`; this only runs it, so that the other tasks do not have to be built with the whole
-//! server.
+//! `config-doc`: writes docs/configuration.md. The generator is in `tarn-server`, with the config
+//! tables; it runs as an example so that the other tasks do not have to build the server.
 
 use std::fs;
 use std::process::Command;
@@ -11,14 +10,17 @@ use anyhow::{Result, ensure};
 pub(crate) fn run() -> Result<()> {
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
     let made = Command::new(cargo)
-        .args(["run", "-q", "-p", "tarn-server", "--example", "limits-doc"])
+        .args(["run", "-q", "-p", "tarn-server", "--example", "config-doc"])
         .current_dir(super::repository())
         .output()?;
     let problem = String::from_utf8_lossy(&made.stderr);
     ensure!(
         made.status.success(),
-        "the page could not be made: {problem}"
+        "the page could not be generated: {problem}"
     );
-    fs::write(super::repository().join("docs/limits.md"), made.stdout)?;
+    fs::write(
+        super::repository().join("docs/configuration.md"),
+        made.stdout,
+    )?;
     Ok(())
 }
