@@ -1,5 +1,5 @@
 //! Three nodes change from plain text to TLS and SASL between them, restart by restart, as
-//! docs/security.md, tells it. Clients and a mirror go on meanwhile.
+//! docs/security.md describes it. Clients and a mirror go on meanwhile.
 
 use std::fs;
 use std::net::TcpStream;
