@@ -1,4 +1,4 @@
-//! Cuts of mirrored logs: what goes is on disk beside the log before it goes (docs/recovery.md §8).
+//! Cuts of mirrored logs: what goes is on disk beside the log before it goes (docs/failback.md).
 //!
 //! Owns the limits. Only an operator deletes a kept cut; one that finds no room is not made. The
 //! files are the truth, memory holds only their sum. Not here: where a log is cut (`prepare`), the

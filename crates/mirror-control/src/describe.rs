@@ -1,4 +1,4 @@
-//! What describe and list show (docs/mirroring.md §2, docs/mirror-protocol.md §4.4, §4.5): here the
+//! What describe and list show (docs/mirroring.md, docs/mirror-protocol.md §4.4, §4.5): here the
 //! partitions that this broker leads, in [`elsewhere`] those that others lead.
 //!
 //! Never asks the source: shows the last known values, with their age. Not here: the answer in the

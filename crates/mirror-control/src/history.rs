@@ -1,4 +1,4 @@
-//! The history of mirrors (docs/recovery.md §4): what an event is, its log line, and the bounded
+//! The history of mirrors (docs/monitoring.md): what an event is, its log line, and the bounded
 //! queue in which it waits. Who records an event never waits.
 //!
 //! The events of commands and states are built in [`commands`] and `transitions`. The recovery

@@ -1,4 +1,4 @@
-//! Which partition of `__mirror_state` keeps a key (docs/mirroring.md §1.3), and the rules for
+//! Which partition of `__mirror_state` keeps a key (docs/mirror-internals.md), and the rules for
 //! mirror names. Pure.
 
 use tarn_coordinator::partition_for_key;

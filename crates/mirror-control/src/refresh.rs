@@ -1,4 +1,4 @@
-//! The refresh of each mirror from its source (docs/mirroring.md §5.1): cluster id, growth,
+//! The refresh of each mirror from its source (docs/mirroring.md): cluster id, growth,
 //! deletion, re-creation, wanted topics, patterns, topic configs, ACLs, epochs.
 //!
 //! Every mirror has its own task, so a dead source stalls no other mirror; the task ends with its

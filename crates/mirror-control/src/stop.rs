@@ -1,6 +1,6 @@
-//! The stop sequence of one partition (docs/mirroring.md §2.3, steps 3 to 6): epoch, ABORT markers,
-//! producer reset, sync. The steps before (end of fetching, sync point) and after (STOPPED) belong
-//! to the life cycle.
+//! The stop sequence of one partition (docs/mirror-internals.md, steps 3 to 6): epoch, ABORT
+//! markers, producer reset, sync. The steps before (end of fetching, sync point) and after
+//! (STOPPED) belong to the life cycle.
 //!
 //! Needs nothing from the source. Every step first checks whether it has been done, so the sequence
 //! can be run again after a crash or a leader change at any point.

@@ -1,4 +1,4 @@
-//! Configuration of mirrors: the one table of keys of resource type 64 (docs/mirroring.md §7),
+//! Configuration of mirrors: the one table of keys of resource type 64 (docs/configuration.md),
 //! their three spellings, and the typed view the rest of the crate uses. The broker-wide keys are
 //! in [`broker`], the patterns in [`patterns`] and [`compiled`].
 //!
@@ -104,7 +104,7 @@ pub fn validate_all<'a>(
     }
 }
 
-/// What to do when a topic is gone at the source (docs/mirroring.md §5.1).
+/// What to do when a topic is gone at the source (docs/mirroring.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeletionPolicy {
     /// FAILED, data kept, read-only (default).

@@ -46,7 +46,7 @@ pub enum PrepareReason {
     Divergence,
 }
 
-/// Kinds of failure (docs/mirroring.md §6).
+/// Kinds of failure (docs/mirroring.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureKind {
     /// Retried without limit: connectivity.

@@ -1,8 +1,8 @@
 //! What may follow what, and what to do next: the life cycle of a mirror partition as data and as
-//! one pure function (docs/mirroring.md §1.1, §6). Knows no clock, no store, no source: [`step`]
-//! takes the record, the desired state and an event, and gives the next record and the action the
-//! shell has to run. The shell repeats [`Event::Reconcile`] for ever, so nothing depends on an
-//! event having been seen.
+//! one pure function (docs/mirror-internals.md, docs/mirroring.md). Knows no clock, no store, no
+//! source: [`step`] takes the record, the desired state and an event, and gives the next record and
+//! the action the shell has to run. The shell repeats [`Event::Reconcile`] for ever, so nothing
+//! depends on an event having been seen.
 
 use tarn_metadata::DesiredState;
 
@@ -225,7 +225,7 @@ pub struct Step {
     pub action: Action,
 }
 
-/// Limits of automatic retries (docs/mirroring.md §6).
+/// Limits of automatic retries (docs/mirroring.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetryPolicy {
     /// `mirror.failed.retry.initial.backoff.ms`.

@@ -1,4 +1,4 @@
-//! What a failover loses (docs/recovery.md §3): what this broker knows in memory of the partitions
+//! What a failover loses (docs/failover.md): what this broker knows in memory of the partitions
 //! that it leads. A failover only leaves a note here and waits for nothing; no decision reads it.
 //!
 //! Not here: the rules ([`known`]), the topic that keeps it ([`store`]), the task that keeps it

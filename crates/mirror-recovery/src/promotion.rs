@@ -1,4 +1,4 @@
-//! The broker's part of a planned switch (docs/recovery.md §6): it tells where the logs of the
+//! The broker's part of a planned switch (docs/failover.md): it tells where the logs of the
 //! source end, sets and lifts fences there, and has the decisions made.
 //!
 //! Not here: the decisions (`commands/promotion.rs`), and the phases, which the tool runs.

@@ -1,5 +1,5 @@
 //! Proof that a copy is exact: compares logs with their source, batch by batch
-//! (docs/recovery.md §5).
+//! (docs/verification.md).
 //!
 //! Here: the request, and the passes that callers drive with it. A pass only reads, takes no lock
 //! of a log, and shares no connection with mirroring, so no failover waits for it. `compare` and

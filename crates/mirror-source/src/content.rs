@@ -1,5 +1,5 @@
-//! Whether what two logs hold at the same offsets is of one history (docs/mirroring.md §5.2). Pure:
-//! bytes in, verdict out.
+//! Whether what two logs hold at the same offsets is of one history (docs/mirror-internals.md).
+//! Pure: bytes in, verdict out.
 //!
 //! Leader epochs, offsets, topic ids and cluster ids are numbers that a restored or re-made source
 //! repeats; its records are not. A cleaner on either side may drop records, and some sources encode

@@ -261,7 +261,7 @@ pub struct PartitionAssignment {
 }
 
 /// How a log that is about to be prepared came to be: decides whether a full discard is allowed
-/// (docs/mirroring.md §2.4).
+/// (docs/mirror-internals.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogOrigin {
     /// The last mirror offset recorded when this mirror stopped the partition (log end before our

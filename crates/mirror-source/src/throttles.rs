@@ -1,4 +1,4 @@
-//! Reads the rates and the order of catch-up (docs/recovery.md §11) from the keys of the broker, of
+//! Reads the rates and the order of catch-up (docs/mirroring.md) from the keys of the broker, of
 //! mirrors and of topics. Pure. The fetchers apply them.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The decisions of a planned switch (docs/recovery.md §6). Pure.
+//! The decisions of a planned switch (docs/failover.md). Pure.
 //!
 //! A hidden key of the mirror names the one promotion that may commit. Commit and abort both remove
 //! it, so only one of them can happen, whichever answers get lost. One more hidden key for each

@@ -1,4 +1,4 @@
-//! Adding topics to a mirror: the table of docs/mirroring.md §2.2.
+//! Adding topics to a mirror: the table of docs/mirroring.md#selecting-topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! The step of a refresh that makes ACLs follow the source (docs/security.md §7). What changes is
-//! decided in [`plan`].
+//! The step of a refresh that makes ACLs follow the source (docs/mirror-security.md). What changes
+//! is decided in [`plan`].
 
 mod failback;
 mod final_sync;

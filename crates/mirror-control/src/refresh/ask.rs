@@ -20,7 +20,7 @@ use super::loops;
 use crate::broker::Broker;
 use crate::commands::{TopicAtSource, retention};
 
-/// How long create and add wait for a source before they give up (docs/mirroring.md §2).
+/// How long create and add wait for a source before they give up (docs/mirroring.md).
 pub const PREFLIGHT_MS_MAX: u64 = 15_000;
 
 /// Most names in one request to the source, so that its answer stays small.

@@ -1,4 +1,4 @@
-//! Loops of mirrors of any length (docs/recovery.md §9).
+//! Loops of mirrors of any length (docs/failback.md).
 //!
 //! A cluster asks its source where it has a topic from, the source asks its own, and so on. Nothing
 //! is remembered: right after a failover a remembered path would refuse the way back. A cluster

@@ -1,5 +1,5 @@
-//! `mirror.acl.include`: which ACLs of the source are copied (docs/security.md §7). Not here: how
-//! they are copied (`refresh/acls.rs`).
+//! `mirror.acl.include`: which ACLs of the source are copied (docs/mirror-security.md). Not here:
+//! how they are copied (`refresh/acls.rs`).
 
 use std::fmt::Display;
 

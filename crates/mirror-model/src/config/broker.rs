@@ -1,4 +1,4 @@
-//! What this broker is and how it mirrors: the broker-wide settings (docs/mirroring.md §7.1),
+//! What this broker is and how it mirrors: the broker-wide settings (docs/configuration.md),
 //! filled by the server, which owns their keys.
 
 use std::collections::BTreeMap;

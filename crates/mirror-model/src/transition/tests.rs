@@ -18,9 +18,9 @@ fn record(state: MirrorState) -> PartitionRecord {
     }
 }
 
-/// The table of docs/mirroring.md, parsed from the document itself.
+/// The table of docs/mirror-internals.md, parsed from the document itself.
 fn documented() -> Vec<(MirrorState, Vec<MirrorState>)> {
-    let text = include_str!("../../../../docs/mirroring.md");
+    let text = include_str!("../../../../docs/mirror-internals.md");
     let begin = text
         .find("<!-- transitions -->")
         .expect("marker in the document");

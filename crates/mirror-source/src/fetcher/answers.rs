@@ -1,4 +1,4 @@
-//! What an answer of the source means for one partition (docs/mirroring.md §4.2, §4.3). Pure
+//! What an answer of the source means for one partition (docs/mirror-internals.md). Pure
 //! tables.
 
 use std::ops::Range;
@@ -25,7 +25,7 @@ pub(super) enum OnError {
     Fail(FetchFailure),
 }
 
-/// The table of docs/mirroring.md §4.2.
+/// The table of docs/mirror-internals.md#fetching.
 pub(super) fn on_error(code: ErrorCode) -> OnError {
     match code {
         ErrorCode::NOT_LEADER_OR_FOLLOWER
@@ -91,7 +91,8 @@ pub(super) enum OutOfRange {
     Again(String),
 }
 
-/// The decision of docs/mirroring.md §4.3. `last_epoch` is the epoch of our last record, if any.
+/// The decision of docs/mirror-internals.md#fetching. `last_epoch` is the epoch of our last record,
+/// if any.
 pub(super) fn out_of_range(
     local_end: i64,
     last_epoch: LeaderEpoch,
@@ -129,7 +130,7 @@ pub(super) fn out_of_range(
 }
 
 /// How far the local leader epoch shall stay above the source's, so that a leader change there
-/// costs no pause (docs/mirroring.md §4.4).
+/// costs no pause (docs/mirror-internals.md).
 const EPOCH_DISTANCE: i32 = 3;
 
 /// The leader epochs of a partition, which are numbers of two clusters.

@@ -1,4 +1,4 @@
-//! How far one partition is behind its source, in records, bytes and time (docs/recovery.md §2).
+//! How far one partition is behind its source, in records, bytes and time (docs/monitoring.md).
 //! Pure.
 //!
 //! The lag in time is the age of the oldest record that is missing. Our own clock tells when the

@@ -1,4 +1,4 @@
-//! How much of a local log must go before it can be mirrored on top of (docs/mirroring.md §2.4).
+//! How much of a local log must go before it can be mirrored on top of (docs/mirror-internals.md).
 //! Pure: what is known goes in, the decision comes out.
 //!
 //! Rules, in order of weight: an absence never cuts; what this mirror wrote may be cut to what the

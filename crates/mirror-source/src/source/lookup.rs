@@ -1,4 +1,4 @@
-//! Data plane: what the source remembers of mirroring from us (docs/mirroring.md §2.4), over the
+//! Data plane: what the source remembers of mirroring from us (docs/mirror-internals.md), over the
 //! mirror RPCs 98 and 99 of the source.
 //!
 //! Asks in the July form, which an April server reads too, and decodes the answer strictly as July,
