@@ -210,7 +210,7 @@ fn steady(output: &str) -> Vec<String> {
             r"\d{4}-\d\d-\d\dT[\d:.]+Z",
             r"\b\d{13}\b",
             r"\d+ +\d+ +NO_DIFFERENCE",
-            r"did not answer: .*",
+            r"did not respond: .*",
             r"\b[0-9a-f]{16}\b",
             r#""(leaderEpoch|producerId)":\d+"#,
             r"\b\d[\d.m]* ?(ms|s|batch|batches|bytes|[kKM]i?B(/s)?)\b",
