@@ -10,7 +10,7 @@ mod error;
 mod read_replica;
 mod upstream;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ use tarn_replica::Partition;
 use tarn_types::TopicIdPartition;
 use tarn_wire::Str;
 use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tracing::{debug, warn};
 
 use self::attempt::Attempt;
@@ -35,7 +35,9 @@ use self::attempt::Attempt;
 /// The kind of the notices, and the label of their count in `tarn_mirror_problems`.
 pub const KIND: &str = "repair";
 
-const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest and the longest time between two checks of the compacted logs.
+const SCAN_INTERVAL: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+const SCAN_INTERVAL_PER_LOG: Duration = Duration::from_millis(2);
 /// First and longest pause while a precondition is not met.
 const WAIT: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
 /// First and longest pause after a download that was wasted.
@@ -88,30 +90,44 @@ impl Repairs {
         repairs
     }
 
-    /// Keeps one task for each replica that needs repair.
+    /// Keeps one task for each replica that needs repair. Only compacted logs can, and only new
+    /// metadata changes which logs those are.
     async fn scan(self: Arc<Self>, task: Task) {
-        let (replicas, mut tasks) = (&self.broker.replicas, JoinSet::new());
+        let (replicas, mut repairs) = (&self.broker.replicas, JoinSet::<()>::new());
+        let (mut metadata, mut compacted) = (replicas.progress(), BTreeSet::new());
+        metadata.mark_changed();
         self.running.lock().clear();
         loop {
-            task.idle(tokio::time::sleep(SCAN_INTERVAL)).await;
-            while let Some(ended) = tasks.try_join_next() {
-                if let Err(Ok(panic)) =
-                    ended.map_err(|it: tokio::task::JoinError| it.try_into_panic())
-                {
+            let interval = SCAN_INTERVAL_PER_LOG * compacted.len() as u32;
+            task.idle(tokio::time::sleep(
+                interval.clamp(SCAN_INTERVAL.0, SCAN_INTERVAL.1),
+            ))
+            .await;
+            while let Some(ended) = repairs.try_join_next() {
+                if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
                     std::panic::resume_unwind(panic);
                 }
             }
-            let is_hosted = |key: &TopicIdPartition| {
-                replicas
-                    .partition_by_id(&key.topic_id, key.partition)
-                    .is_ok()
+            let has_changed = match compacted.is_empty() && repairs.is_empty() {
+                true => task.idle(metadata.changed()).await.is_ok(),
+                false => metadata.has_changed().unwrap_or(false),
             };
-            self.checked.lock().retain(|key, _| is_hosted(key));
-            for partition in replicas.partitions() {
-                let key = key(&partition);
-                if self.is_due(&partition) && !self.running.lock().contains_key(&key) {
+            if has_changed {
+                metadata.mark_unchanged();
+                let hosted = replicas.partitions().into_iter();
+                compacted = hosted
+                    .filter(|it| it.log().config().compact)
+                    .map(|it| key(&it))
+                    .collect();
+                self.checked.lock().retain(|key, _| compacted.contains(key));
+            }
+            for &key in &compacted {
+                let partition = replicas.partition_by_id(&key.topic_id, key.partition);
+                if partition.is_ok_and(|it| self.is_due(&it))
+                    && !self.running.lock().contains_key(&key)
+                {
                     self.show(key, &"starting");
-                    tasks.spawn(self.clone().repair(key));
+                    repairs.spawn(self.clone().repair(key));
                 }
             }
         }

@@ -99,7 +99,7 @@ impl RecordTopics {
         in_time(topic, async { created.await.map_err(unavailable) }).await
     }
 
-    pub fn leader(&self, topic: &str) -> Result<NodeId, MirrorError> {
+    pub(crate) fn leader(&self, topic: &str) -> Result<NodeId, MirrorError> {
         let image = self.broker.image();
         let leader = image
             .topic(topic)

@@ -33,10 +33,13 @@ use crate::topics::encode;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The pause grows with the partitions led here, so a broker stores at most 2,000 ends a second.
 const PAUSE_PER_PARTITION: Duration = Duration::from_micros(500);
+/// While nothing changes, a round only refreshes the age of the ends, and the pause grows further.
+const IDLE_PAUSE_PER_PARTITION: Duration = Duration::from_millis(4);
+const IDLE_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How often a source is asked for ends that no Fetch tells.
 const ASK_EVERY: Duration = Duration::from_secs(5);
-/// An end is asked for when it is this old.
-const STALE_MS: i64 = 4_000;
+/// An end is requested when it is older than this many pauses between rounds.
+const STALE_PAUSES: u32 = 4;
 /// How long the source, and then the coordinators of groups, may take.
 const ANSWER_WAIT: Duration = Duration::from_secs(4);
 /// How long after a failover an unreachable source is still asked for its ends.
@@ -52,24 +55,55 @@ const ROWS_PER_EVENT_MAX: usize = 500;
 /// How long a broker that shuts down goes on writing.
 const LAST_WRITES_WAIT: Duration = Duration::from_millis(500);
 
+/// What must change for an idle broker to have news: its metadata, or the counters and the
+/// reachability of a mirror. Reading it does not visit any partition.
+#[derive(PartialEq)]
+struct Activity(i64, Vec<(u64, u64, bool)>);
+
+impl Activity {
+    fn of(losses: &Losses) -> Activity {
+        let (image, describer) = (losses.broker.image(), &losses.describer);
+        let mirrors = image.mirrors().map(|(mirror, _)| {
+            let counters = describer.data.counters(mirror).unwrap_or_default();
+            let reachability = describer
+                .refresher
+                .source(mirror)
+                .map(|it| it.reachability());
+            let is_reachable = reachability == Some(Reachability::Reachable);
+            (counters.bytes.get(), counters.errors.get(), is_reachable)
+        });
+        Activity(image.offset(), mirrors.collect())
+    }
+
+    /// Resolves when it has changed, or after `limit`.
+    async fn changed(&self, losses: &Losses, limit: Duration) {
+        let began = Instant::now();
+        while began.elapsed() < limit && *self == Activity::of(losses) {
+            sleep(PAUSE_MIN).await;
+        }
+    }
+}
+
 /// Runs until it is dropped.
 pub(crate) async fn run(losses: Arc<Losses>, task: Task) {
-    let (mut asked, mut swept, mut pause) = (Instant::now(), Instant::now(), PAUSE_MIN);
+    let (mut asked, mut swept) = (Instant::now(), Instant::now());
     // One task for each mirror, so that a silent source holds up no other.
     let mut asking: BTreeMap<Str, JoinSet<()>> = BTreeMap::new();
+    sleep(PAUSE_MIN).await;
     loop {
-        task.idle(sleep(pause)).await;
+        let activity = Activity::of(&losses);
         let led = led(&losses, &losses.broker.image(), |_| true);
-        pause = PAUSE_MIN.max(PAUSE_PER_PARTITION * led.len() as u32);
-        log_failure(load(&losses, &led).await);
-        write_news(&losses, &led).await;
+        let pause = PAUSE_MIN.max(PAUSE_PER_PARTITION * led.len() as u32);
+        let loaded = load(&losses, &led).await;
+        let written = write_news(&losses, &led).await;
+        let mut result = loaded.and(written);
         forget_others(&losses, &led);
         asking.retain(|_, task| task.try_join_next().is_none());
         if asked.elapsed() >= ASK_EVERY {
             asked = Instant::now();
             for of_mirror in led.chunk_by(|a, b| a.partition.mirror == b.partition.mirror) {
                 let mirror = &of_mirror[0].partition.mirror;
-                let due = due(&losses, mirror, of_mirror);
+                let due = due(&losses, mirror, of_mirror, pause * STALE_PAUSES);
                 if !due.is_empty() && !asking.contains_key(mirror) {
                     let task = asking.entry(mirror.clone()).or_default();
                     task.spawn(renew(losses.clone(), due));
@@ -78,7 +112,20 @@ pub(crate) async fn run(losses: Arc<Losses>, task: Task) {
         }
         if swept.elapsed() >= SWEEP_EVERY {
             swept = Instant::now();
-            log_failure(store::sweep(&losses).await);
+            result = result.and(store::sweep(&losses).await);
+        }
+        task.report(result.as_ref().err());
+        // Only the ends of fetched partitions arrive without a request.
+        let is_settled = result.is_ok()
+            && asking.is_empty()
+            && led
+                .iter()
+                .all(|it| it.member.desired == DesiredState::Mirroring);
+        let idle_max = IDLE_PAUSE_MAX.min(IDLE_PAUSE_PER_PARTITION * led.len() as u32);
+        task.idle(sleep(pause)).await;
+        if is_settled {
+            task.idle(activity.changed(&losses, idle_max.saturating_sub(pause)))
+                .await;
         }
     }
 }
@@ -90,15 +137,6 @@ impl Losses {
         let writes = async { tokio::join!(self.history.flush(), write_news(self, &led)) };
         let _ = tokio::time::timeout(LAST_WRITES_WAIT, writes).await;
         self.runtime.shutdown().await;
-    }
-}
-
-fn log_failure(outcome: Result<(), MirrorError>) {
-    if let Err(error) = outcome {
-        debug!(
-            %error,
-            "cannot process source end offsets and failovers; retrying in the next round"
-        );
     }
 }
 
@@ -126,7 +164,7 @@ impl Tracked {
     }
 }
 
-async fn write_news(losses: &Losses, led: &[Led]) {
+async fn write_news(losses: &Losses, led: &[Led]) -> Result<(), MirrorError> {
     for it in led.iter().filter(|it| !it.member.stopped) {
         take_progress(losses, &it.partition);
     }
@@ -137,14 +175,13 @@ async fn write_news(losses: &Losses, led: &[Led]) {
         member.is_none_or(|it| it.stopped || it.desired != DesiredState::Stopped)
             || now_ms.saturating_sub(known.failed_over_at_ms) >= STOPPING_WAIT_MS
     });
+    let mut reported = Ok(());
     for of_mirror in failovers.chunk_by(|a, b| a.0.mirror == b.0.mirror) {
-        log_failure(report(losses, of_mirror, REPORTED).await);
+        reported = reported.and(report(losses, of_mirror, REPORTED).await);
     }
     let changed = select(losses, |tracked| tracked.is_unstored(now_ms));
     for chunk in changed.chunks(PARTITIONS_PER_REQUEST_MAX) {
-        if let Err(error) = store::write(losses, chunk).await {
-            return log_failure(Err(error));
-        }
+        store::write(losses, chunk).await?;
         let mut partitions = losses.partitions.lock();
         for (partition, known) in chunk {
             // One that was never read stays unread: the topic may know more.
@@ -156,6 +193,7 @@ async fn write_news(losses: &Losses, led: &[Led]) {
             }
         }
     }
+    reported
 }
 
 fn forget_others(losses: &Losses, led: &[Led]) {
@@ -238,7 +276,7 @@ fn summary(rows: &Rows) -> String {
 }
 
 /// The partitions of a mirror whose ends have to be asked for.
-fn due(losses: &Losses, mirror: &str, led: &[Led]) -> Vec<Led> {
+fn due(losses: &Losses, mirror: &str, led: &[Led], stale: Duration) -> Vec<Led> {
     let now_ms = losses.broker.now_ms();
     // While anything is mirrored, the refresh finds out when the source is back.
     let reachability = losses
@@ -257,7 +295,10 @@ fn due(losses: &Losses, mirror: &str, led: &[Led]) -> Vec<Led> {
                     && (is_reachable
                         || now_ms.saturating_sub(known.failed_over_at_ms) < RETURN_WAIT_MS)
             }
-            _ => is_reachable && now_ms.saturating_sub(known.source_end_at_ms) >= STALE_MS,
+            _ => {
+                is_reachable
+                    && now_ms.saturating_sub(known.source_end_at_ms) >= stale.as_millis() as i64
+            }
         }
     };
     led.iter().filter(is_due).cloned().collect()
@@ -289,7 +330,9 @@ async fn renew(losses: Arc<Losses>, due: Vec<Led>) {
         losses.learn(&partition, &news);
     }
     split_brain::observe(&losses, &later);
-    log_failure(report(&losses, &answered, SETTLED).await);
+    if let Err(error) = report(&losses, &answered, SETTLED).await {
+        debug!(%error, "cannot record the loss of a failover; retrying in the next round");
+    }
 }
 
 /// Asks the source of one mirror where these partitions end. Asks nothing when `wait` is zero.
