@@ -10,6 +10,7 @@ use tarn_mirror_control::refresh::problems::ProblemKind;
 use tarn_mirror_control::replicas::led_by;
 use tarn_mirror_model::counters::{FetchCounters, RefreshCounters};
 use tarn_mirror_model::state::MirrorState;
+use tarn_mirror_model::task::TaskState;
 use tarn_mirror_recovery::groups::GroupSyncStats;
 use tarn_mirror_source::seam::{FetchProgress, Reachability};
 use tarn_types::TopicIdPartition;
@@ -102,6 +103,8 @@ pub struct MirroringMetrics {
     pub kept_cuts: u64,
     /// Their size.
     pub kept_cut_bytes: u64,
+    /// The number of background tasks by name and state.
+    pub tasks: BTreeMap<(&'static str, TaskState), usize>,
 }
 
 impl MirrorService {
@@ -111,13 +114,17 @@ impl MirrorService {
         let mirrors = image
             .mirrors()
             .map(|(name, _)| self.metrics_of(&image, name));
-        let cuts = self.truncations.usage();
+        let (cuts, mut tasks) = (self.truncations.usage(), BTreeMap::new());
+        for task in self.broker.tasks.running() {
+            *tasks.entry((task.name(), task.state())).or_default() += 1;
+        }
         MirroringMetrics {
             mirrors: mirrors.collect(),
             epoch_bumps: self.bumper.bumps.get(),
             dropped_events: self.history.dropped(),
             kept_cuts: cuts.count,
             kept_cut_bytes: cuts.bytes,
+            tasks,
         }
     }
 

@@ -141,6 +141,12 @@ const BROKER: &[Metric<MirroringMetrics>] = &[
         "Size of the saved truncated records on this broker."),
 ];
 
+#[rustfmt::skip]
+const TASKS: &[Metric<usize>] = &[
+    gauge("tarn_mirror_tasks", |count| (*count).into(),
+        "Background tasks of mirroring in each state: active, idle or failing."),
+];
+
 /// An unknown lag is not left out: a sum over brokers would then take it for 0.
 fn or_nan(known: Option<impl Into<Value>>) -> Value {
     known.map_or(Value::Number(f64::NAN), Into::into)
@@ -180,5 +186,10 @@ pub(super) fn collect(scrape: &mut Scrape, service: &MirrorService, topics_max: 
         VERIFY,
         verified.map(|(name, v)| (labels([("mirror", &name)]), v)),
     );
+    let tasks = all
+        .tasks
+        .iter()
+        .map(|((task, state), count)| (labels([("task", task), ("state", state.name())]), count));
+    scrape.add(TASKS, tasks);
     scrape.add_one(BROKER, &all);
 }
