@@ -49,7 +49,6 @@ pub use policy::{
     Requested,
 };
 pub use session::{FetchSession, PartitionRequest, PartitionRequests, Plan};
-pub use sizing::RESPONSE_BYTES_DEFAULT;
 pub use stalls::{Patience, StallCounter};
 pub use throttle::Throttle;
 pub use topics::{fetch_name, push_partition};

@@ -33,8 +33,8 @@ pub struct FetchOptions {
     pub min_bytes: i32,
     /// Most bytes for each partition, unless few partitions lag.
     pub partition_bytes_max: i32,
-    /// Most bytes of a response, where the engine does not choose.
-    pub response_bytes_max: i32,
+    /// Maximum bytes of a response. With `None`, responses grow when round trips limit throughput.
+    pub response_bytes_max: Option<i32>,
     /// Nothing beyond the last stable offset.
     pub read_committed: bool,
     /// Each Fetch acknowledges what the last response brought, and somebody waits for that: it goes

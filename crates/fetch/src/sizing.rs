@@ -7,11 +7,10 @@
 
 use std::time::Duration;
 
+use tarn_types::defaults::FETCH_RESPONSE_MAX_BYTES;
+
 use crate::FetchOptions;
 
-/// The default of `mirror.fetch.response.max.bytes` and of `replica.fetch.response.max.bytes`: only
-/// then the size is ours to choose.
-pub const RESPONSE_BYTES_DEFAULT: i32 = 10 * 1024 * 1024;
 /// What a source with default settings puts into one answer at most (its `fetch.max.bytes`).
 pub(crate) const RESPONSE_BYTES_MAX: i32 = 55 * 1024 * 1024;
 /// Responses grow while waiting takes more than one part in this many of the time that receiving
@@ -53,25 +52,25 @@ pub(crate) struct Answer {
 /// Size and wait of the next Fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Sizing {
-    configured: i32,
+    configured: Option<i32>,
     bytes_max: i32,
     quiet_rounds: u32,
     last: Option<Answer>,
 }
 
 impl Sizing {
-    /// Starts at the configured most bytes of a response.
-    pub(crate) fn new(configured: i32) -> Sizing {
+    /// A `configured` size is a cap. Without one, responses start at the default and may grow.
+    pub(crate) fn new(configured: Option<i32>) -> Sizing {
         Sizing {
             configured,
-            bytes_max: configured,
+            bytes_max: configured.unwrap_or(FETCH_RESPONSE_MAX_BYTES),
             quiet_rounds: 0,
             last: None,
         }
     }
 
     /// Takes the setting again; another value starts anew.
-    pub(crate) fn configure(&mut self, configured: i32) {
+    pub(crate) fn configure(&mut self, configured: Option<i32>) {
         if self.configured != configured {
             *self = Sizing::new(configured);
         }
@@ -124,7 +123,7 @@ impl Sizing {
     /// As [`Sizing::heard`], and how large it should be.
     pub(crate) fn answered(&mut self, answer: Answer) {
         self.heard(answer);
-        if self.configured != RESPONSE_BYTES_DEFAULT {
+        if self.configured.is_some() {
             return;
         }
         if Self::is_full(answer) && answer.waited * WAIT_SHARE > answer.receiving {
@@ -141,7 +140,7 @@ mod tests {
 
     fn answer(waited_ms: u64, receiving_ms: u64, bytes: i32) -> Answer {
         Answer {
-            asked_bytes: bytes.max(RESPONSE_BYTES_DEFAULT),
+            asked_bytes: bytes.max(FETCH_RESPONSE_MAX_BYTES),
             waited: Duration::from_millis(waited_ms),
             receiving: Duration::from_millis(receiving_ms),
             bytes: u64::try_from(bytes).expect("a size"),
@@ -150,7 +149,7 @@ mod tests {
 
     #[test]
     fn over_a_wan_link_answers_grow_to_what_the_source_gives() {
-        let mut sizing = Sizing::new(RESPONSE_BYTES_DEFAULT);
+        let mut sizing = Sizing::new(None);
         for _ in 0..5 {
             let bytes = sizing.bytes_max();
             // 50 MB/s and 100 ms.
@@ -161,36 +160,43 @@ mod tests {
 
     #[test]
     fn an_answer_is_full_by_what_it_was_asked_for() {
-        let mut sizing = Sizing::new(RESPONSE_BYTES_DEFAULT);
-        let first = answer(100, 200, RESPONSE_BYTES_DEFAULT);
+        let mut sizing = Sizing::new(None);
+        let first = answer(100, 200, FETCH_RESPONSE_MAX_BYTES);
         sizing.answered(first);
-        assert_eq!(sizing.bytes_max(), 2 * RESPONSE_BYTES_DEFAULT);
+        assert_eq!(sizing.bytes_max(), 2 * FETCH_RESPONSE_MAX_BYTES);
         // Pipelined, before the size grew.
         assert!(Sizing::is_full(first));
         sizing.answered(first);
-        assert_eq!(sizing.bytes_max(), 2 * RESPONSE_BYTES_DEFAULT);
+        assert_eq!(sizing.bytes_max(), 2 * FETCH_RESPONSE_MAX_BYTES);
     }
 
     #[test]
     fn near_the_source_and_with_half_empty_answers_they_stay_as_they_are() {
-        let mut sizing = Sizing::new(RESPONSE_BYTES_DEFAULT);
-        sizing.answered(answer(1, 100, RESPONSE_BYTES_DEFAULT));
+        let mut sizing = Sizing::new(None);
+        sizing.answered(answer(1, 100, FETCH_RESPONSE_MAX_BYTES));
         sizing.answered(answer(900, 1, 5_000));
-        assert_eq!(sizing.bytes_max(), RESPONSE_BYTES_DEFAULT);
+        assert_eq!(sizing.bytes_max(), FETCH_RESPONSE_MAX_BYTES);
     }
 
     #[test]
     fn a_size_that_somebody_chose_is_kept() {
-        let mut sizing = Sizing::new(1_000_000);
-        sizing.answered(answer(100, 10, 1_000_000));
-        assert_eq!(sizing.bytes_max(), 1_000_000);
-        sizing.configure(RESPONSE_BYTES_DEFAULT);
-        assert_eq!(sizing.bytes_max(), RESPONSE_BYTES_DEFAULT);
+        for configured in [1_000_000, FETCH_RESPONSE_MAX_BYTES] {
+            let mut sizing = Sizing::new(Some(configured));
+            let full = answer(100, 10, FETCH_RESPONSE_MAX_BYTES);
+            sizing.answered(full);
+            assert_eq!(sizing.bytes_max(), configured);
+            sizing.configure(None);
+            assert_eq!(sizing.bytes_max(), FETCH_RESPONSE_MAX_BYTES);
+            sizing.answered(full);
+            assert_eq!(sizing.bytes_max(), 2 * FETCH_RESPONSE_MAX_BYTES);
+            sizing.configure(Some(configured));
+            assert_eq!(sizing.bytes_max(), configured);
+        }
     }
 
     #[test]
     fn only_wide_sessions_rest_and_only_after_small_answers() {
-        let mut sizing = Sizing::new(RESPONSE_BYTES_DEFAULT);
+        let mut sizing = Sizing::new(None);
         assert_eq!(sizing.rest(5_000), None, "nothing was answered yet");
         sizing.answered(answer(5, 0, 500));
         assert_eq!(sizing.rest(8), None);
@@ -214,7 +220,7 @@ mod tests {
             quiet_wait_ms_max,
             min_bytes: 1,
             partition_bytes_max: 1,
-            response_bytes_max: 1,
+            response_bytes_max: Some(1),
             read_committed: false,
             acknowledges: false,
         }
@@ -222,7 +228,7 @@ mod tests {
 
     #[test]
     fn only_a_quiet_source_may_hold_back_longer() {
-        let mut sizing = Sizing::new(RESPONSE_BYTES_DEFAULT);
+        let mut sizing = Sizing::new(None);
         for _ in 0..QUIET_ROUNDS {
             assert_eq!(sizing.wait_ms(&options(5_000), 9_999), 1_000);
             sizing.answered(answer(1_000, 0, 0));

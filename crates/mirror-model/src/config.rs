@@ -67,6 +67,14 @@ pub fn definition(key: &str) -> Option<&'static ConfigDef> {
     KEYS.iter().find(|d| d.name == canonical)
 }
 
+/// The definition of `key` if its value in `server.properties` is the default for all mirrors. The
+/// source's id, and the syncs that need their own permission, are set for each mirror.
+pub fn inheritable(key: &str) -> Option<&'static ConfigDef> {
+    let is_own = [SOURCE_CLUSTER_ID, QUOTAS_SYNC].contains(&key) || key.starts_with("mirror.acl.");
+    let def = KEYS.iter().find(|def| def.name == key)?;
+    (key.starts_with("mirror.") && !is_own).then_some(def)
+}
+
 /// The canonical spelling of a key: the one it is stored under. Unknown keys come back as they are.
 pub fn canonical(key: &str) -> &str {
     ALIASES
@@ -163,8 +171,7 @@ impl MirrorConfig {
                 .configs(&resource)
                 .into_iter()
                 .flat_map(|set| set.iter());
-            let of_mirrors = set.filter(|(key, _)| key.starts_with("mirror."));
-            for (key, value) in of_mirrors.filter(|(key, _)| definition(key).is_some()) {
+            for (key, value) in set.filter(|(key, _)| inheritable(key).is_some()) {
                 config.defaults.insert(key.to_string(), value.to_string());
             }
         }
@@ -197,18 +204,21 @@ impl MirrorConfig {
         self.values.remove(canonical(key));
     }
 
-    /// Whether somebody chose a value, for this mirror or for the broker.
-    fn is_chosen(&self, key: &str) -> bool {
-        self.get(key).is_some() || self.defaults.contains_key(canonical(key))
+    /// The value that is set for this mirror or for the broker; `None` if the config is not set.
+    fn explicit(&self, key: &str) -> Option<ConfigValue> {
+        let def = definition(key)?;
+        let parse = |raw: &str| def.parse(raw).ok();
+        let written = self.get(key).and_then(parse);
+        written.or_else(|| self.defaults.get(def.name).and_then(|raw| parse(raw)))
+    }
+
+    fn explicit_int32(&self, key: &str) -> Option<i32> {
+        self.explicit(key)?.as_i64()?.try_into().ok()
     }
 
     fn value(&self, key: &str) -> Option<ConfigValue> {
         let def = definition(key)?;
-        let parse = |raw: &str| def.parse(raw).ok();
-        let written = self.get(key).and_then(parse);
-        written
-            .or_else(|| self.defaults.get(def.name).and_then(|raw| parse(raw)))
-            .or_else(|| def.default.and_then(parse))
+        self.explicit(key).or_else(|| def.parse(def.default?).ok())
     }
 
     fn integer(&self, key: &str) -> Option<i64> {
@@ -358,7 +368,7 @@ impl MirrorConfig {
             None => self.get(INCLUDE).is_some(),
         };
         // Not through the table of keys, which would compile them here.
-        is_on.then(|| split_list(self.get(INCLUDE).unwrap_or("*")))
+        is_on.then(|| self.list(INCLUDE))
     }
 
     /// Whether the source's client quotas are copied. Only the mirror's own key counts, because
@@ -392,25 +402,22 @@ impl MirrorConfig {
                 allowed_addresses: broker.allowed_addresses.clone(),
                 request_timeout_ms: self.int32("request.timeout.ms"),
                 connect_timeout_ms: self.number("socket.connection.setup.timeout.ms"),
-                connect_timeout_ms_max: self.number("socket.connection.setup.timeout.max.ms"),
                 idle_ms_max: self.number("connections.max.idle.ms"),
                 socket_timeout_ms: self.int32("mirror.socket.timeout.ms"),
                 // The table shows the prototype's default; a fixed size is applied only if somebody
                 // asked for one.
-                receive_buffer_bytes: if self.is_chosen("mirror.socket.receive.buffer.bytes") {
-                    self.int32("mirror.socket.receive.buffer.bytes")
-                } else {
-                    -1
-                },
+                receive_buffer_bytes: self
+                    .explicit_int32("mirror.socket.receive.buffer.bytes")
+                    .unwrap_or(-1),
             },
             fetch: FetchSettings {
                 wait_ms_max: self.int32("mirror.fetch.wait.max.ms"),
                 min_bytes: self.int32("mirror.fetch.min.bytes"),
                 partition_bytes_max: self.int32("mirror.fetch.max.bytes"),
-                response_bytes_max: self.int32("mirror.fetch.response.max.bytes"),
+                response_bytes_max: self.explicit_int32("mirror.fetch.response.max.bytes"),
                 backoff_ms: self.number("mirror.fetch.backoff.ms"),
                 isolation,
-                fetchers: broker.fetchers.max(1),
+                fetchers: broker.fetchers,
                 disconnect_fail_after_ms: self
                     .integer("mirror.disconnect.fail.after.ms")
                     .filter(|ms| *ms > 0),

@@ -5,6 +5,7 @@
 //! depends on an event having been seen.
 
 use tarn_metadata::DesiredState;
+use tarn_types::defaults;
 
 use crate::partition::{FailureKind, PrepareReason};
 use crate::state::MirrorState;
@@ -242,10 +243,10 @@ pub struct RetryPolicy {
 impl Default for RetryPolicy {
     fn default() -> Self {
         RetryPolicy {
-            initial_backoff_ms: 1_000,
-            backoff_ms_max: 300_000,
-            attempts_max: 100,
-            step_backoff_ms: 1_000,
+            initial_backoff_ms: defaults::MIRROR_FAILED_RETRY_INITIAL_BACKOFF_MS,
+            backoff_ms_max: defaults::MIRROR_FAILED_RETRY_MAX_BACKOFF_MS,
+            attempts_max: defaults::MIRROR_FAILED_RETRY_MAX_ATTEMPTS,
+            step_backoff_ms: defaults::MIRROR_TRUNCATION_BACKOFF_MS,
         }
     }
 }

@@ -313,11 +313,10 @@ fn cluster_of(settings: &SourceSettings) -> Result<Cluster, String> {
 /// Options of every connection to the source.
 fn connection_options(settings: &SourceSettings) -> ConnectionOptions {
     let connection = &settings.connection;
-    let or = |ms: Option<Duration>, default: u64| ms.unwrap_or(Duration::from_millis(default));
     ConnectionOptions {
         client_id: settings.client_id(""),
-        connect_timeout: or(positive_ms(connection.connect_timeout_ms), 10_000),
-        request_timeout: or(positive_ms(connection.request_timeout_ms.into()), 30_000),
+        connect_timeout: Duration::from_millis(connection.connect_timeout_ms.unsigned_abs()),
+        request_timeout: Duration::from_millis(connection.request_timeout_ms.unsigned_abs().into()),
         receive_buffer_bytes: u32::try_from(connection.receive_buffer_bytes)
             .ok()
             .filter(|&b| b > 0),

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tarn_client::{ClientError, ConnectionOptions};
-use tarn_fetch::{Ended, FetcherKey, FetcherManager, Outcome, Placement, RESPONSE_BYTES_DEFAULT};
+use tarn_fetch::{Ended, FetcherKey, FetcherManager, Outcome, Placement};
 use tarn_types::{NodeId, defaults};
 use tarn_wire::Str;
 use tokio::time::Instant;
@@ -44,8 +44,8 @@ pub struct ReplicationConfig {
     pub fetchers: i32,
     /// `replica.fetch.max.bytes`: for each partition.
     pub partition_bytes_max: i32,
-    /// `replica.fetch.response.max.bytes`.
-    pub response_bytes_max: i32,
+    /// `replica.fetch.response.max.bytes`; `None` if not set, which lets responses grow.
+    pub response_bytes_max: Option<i32>,
     /// `replica.fetch.wait.max.ms`.
     pub wait_ms_max: i32,
     /// `replica.fetch.min.bytes`.
@@ -61,7 +61,7 @@ impl Default for ReplicationConfig {
             connection: ConnectionOptions::default(),
             fetchers: defaults::NUM_REPLICA_FETCHERS,
             partition_bytes_max: defaults::REPLICA_FETCH_MAX_BYTES,
-            response_bytes_max: RESPONSE_BYTES_DEFAULT,
+            response_bytes_max: None,
             wait_ms_max: defaults::REPLICA_FETCH_WAIT_MAX_MS,
             min_bytes: defaults::REPLICA_FETCH_MIN_BYTES,
             backoff: Duration::from_millis(defaults::REPLICA_FETCH_BACKOFF_MS),

@@ -212,6 +212,11 @@ impl Config {
         number.unwrap_or_default()
     }
 
+    /// Value of an integer config if it is set, even to its default.
+    pub(crate) fn explicit(&self, key: Key<i64>) -> Option<i64> {
+        self.is_set(key.name()).then(|| self.number(key))
+    }
+
     /// Value of a boolean key.
     pub(crate) fn flag(&self, key: Key<bool>) -> bool {
         let flag = value_of(&self.set, key.name()).and_then(|value| value.as_bool());
@@ -305,12 +310,15 @@ fn check_values(set: &BTreeMap<String, SetValue>) -> Result<Vec<ConfigWarning>, 
         .filter(|(name, _)| !Providers::is_declaration(name))
     {
         let Some(key) = keys::find(name) else {
-            let message = format!("ignoring unknown config `{}`", shown_key(name));
-            warnings.push(ConfigWarning {
+            let message = match tarn_mirror::config::inheritable(name) {
+                Some(def) => def.parse(&set.value).err().map(|error| error.to_string()),
+                None => Some(format!("ignoring unknown config `{}`", shown_key(name))),
+            };
+            warnings.extend(message.map(|message| ConfigWarning {
                 location: set.location.clone(),
                 message,
                 is_note: false,
-            });
+            }));
             continue;
         };
         let invalid = || Some(key.def.parse(&set.value).err()?.to_string());

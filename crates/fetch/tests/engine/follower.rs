@@ -155,7 +155,7 @@ impl FetchPolicy for Follower {
             quiet_wait_ms_max: self.wait_ms * 2,
             min_bytes: 1,
             partition_bytes_max: 1 << 20,
-            response_bytes_max: 10 << 20,
+            response_bytes_max: None,
             read_committed: false,
             acknowledges: true,
         }

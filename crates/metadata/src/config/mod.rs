@@ -46,17 +46,6 @@ impl ConfigType {
     }
 }
 
-/// How much an operator should care about a key; Kafka's three levels.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Importance {
-    /// Needs a thought before production.
-    High,
-    /// Worth knowing.
-    Medium,
-    /// Leave it alone.
-    Low,
-}
-
 /// A parsed configuration value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ConfigValue {
@@ -135,8 +124,6 @@ pub struct ConfigDef {
     pub sensitive: bool,
     /// True if the config is accepted and has no effect; `doc` then gives the reason.
     pub ignored: bool,
-    /// Kafka's importance level.
-    pub importance: Importance,
     /// Broker keys that give the default of this (topic) key, the strongest first.
     pub synonyms: &'static [BrokerSynonym],
     /// One line, in our own words.
@@ -144,7 +131,7 @@ pub struct ConfigDef {
 }
 
 impl ConfigDef {
-    /// A key with no range, dynamic, not sensitive, of medium importance.
+    /// A key with no range, dynamic, not sensitive.
     pub const fn new(
         name: &'static str,
         kind: ConfigType,
@@ -159,7 +146,6 @@ impl ConfigDef {
             dynamic: true,
             sensitive: matches!(kind, ConfigType::Password),
             ignored: false,
-            importance: Importance::Medium,
             synonyms: &[],
             doc,
         }
@@ -168,12 +154,6 @@ impl ConfigDef {
     /// Sets the allowed range.
     pub const fn valid(mut self, validator: Validator) -> Self {
         self.validator = validator;
-        self
-    }
-
-    /// Sets the importance.
-    pub const fn importance(mut self, importance: Importance) -> Self {
-        self.importance = importance;
         self
     }
 

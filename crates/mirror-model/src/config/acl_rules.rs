@@ -39,7 +39,7 @@ impl AclRules {
     /// Compiles expressions: for threads that may block.
     pub fn new(list: &[String]) -> Result<AclRules, String> {
         if list.len() > RULES_MAX {
-            return Err(format!("may have {RULES_MAX} rules at most"));
+            return Err(format!("must have at most {RULES_MAX} rules"));
         }
         let rule = |text: &String| Rule::new(text).map_err(|why| format!("rule '{text}': {why}"));
         let written = list.iter().filter(|text| !text.trim().is_empty());
@@ -99,7 +99,7 @@ fn one_of<T: Copy + Display>(values: &[T], field: Option<&str>) -> Result<Option
         .position(|name| name.eq_ignore_ascii_case(field))
     {
         Some(at) => Ok(Some(values[at])),
-        None => Err(format!("'{field}' is none of *, {}", names.join(", "))),
+        None => Err(format!("'{field}' is not one of *, {}", names.join(", "))),
     }
 }
 
@@ -110,7 +110,7 @@ mod tests {
     #[test]
     fn a_rule_that_cannot_be_read_is_refused_with_what_is_allowed() {
         let refusal = |rule: &str| AclRules::new(&[rule.to_owned()]).unwrap_err();
-        assert!(refusal("TOPICS").contains("'TOPICS' is none of *, TOPIC, GROUP"));
+        assert!(refusal("TOPICS").contains("'TOPICS' is not one of *, TOPIC, GROUP"));
         assert!(refusal("*;*;read;maybe").contains("DENY, ALLOW"));
         assert!(refusal("topic;a(").contains("unclosed group"));
         assert!(AclRules::new(&vec!["*".to_owned(); RULES_MAX]).is_ok());

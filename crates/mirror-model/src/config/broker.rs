@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_security::{ClientSecurity, RemoteRules};
-use tarn_types::NodeId;
+use tarn_types::{NodeId, defaults};
 use tarn_wire::Str;
 
 use crate::transition::RetryPolicy;
@@ -39,8 +39,8 @@ pub struct BrokerSettings {
     pub state_topic_partitions: i32,
     /// `mirror.state.topic.replication.factor`.
     pub state_topic_replication_factor: Option<i16>,
-    /// `mirror.num.replica.fetchers`.
-    pub fetchers: i32,
+    /// `mirror.num.replica.fetchers`, if it is set.
+    pub fetchers: Option<i32>,
     /// `mirror.metadata.refresh.interval.ms`.
     pub refresh_interval_ms: i64,
     /// The three `mirror.failed.retry.*`.
@@ -62,18 +62,18 @@ impl BrokerSettings {
             cluster_id,
             inter_broker_listener: None,
             inter_broker_security: ClientSecurity::default(),
-            request_timeout: Duration::from_secs(30),
+            request_timeout: Duration::from_millis(defaults::REQUEST_TIMEOUT_MS),
             remote_rules: Arc::default(),
             allowed_addresses: Vec::new(),
             product: Str::from(concat!("tarn ", env!("CARGO_PKG_VERSION"))),
             has_authorizer: true,
             enabled: true,
-            state_topic_partitions: 50,
+            state_topic_partitions: defaults::MIRROR_STATE_TOPIC_NUM_PARTITIONS,
             state_topic_replication_factor: None,
-            fetchers: 2,
-            refresh_interval_ms: 30_000,
+            fetchers: None,
+            refresh_interval_ms: defaults::MIRROR_METADATA_REFRESH_INTERVAL_MS,
             retry: RetryPolicy::default(),
-            callers_max: 1_000,
+            callers_max: defaults::MIRROR_WIRE_DIALECT_CALLERS_MAX,
             show_sensitive: false,
             defaults: BTreeMap::new(),
         }

@@ -4,8 +4,12 @@
 use tarn_metadata::config::ConfigType::{
     Boolean, Class, Double, Int, List, Long, Password, String as Text,
 };
-use tarn_metadata::config::{ConfigDef, ConfigValue, Importance, Validator, topic};
+use tarn_metadata::config::Validator::{
+    Any, AtLeast, Between, ExactOrBetween, Fraction, OneOf, Rule,
+};
+use tarn_metadata::config::{ConfigDef, ConfigType, ConfigValue, Validator, topic};
 use tarn_security::SecurityProtocol;
+use tarn_types::defaults::text;
 
 use super::acl_rules::AclRules;
 use super::patterns::Patterns;
@@ -19,7 +23,7 @@ fn addresses(value: &ConfigValue) -> Result<(), String> {
     };
     if list.is_empty() || list.len() > BOOTSTRAP_ENTRIES_MAX {
         return Err(format!(
-            "must name between 1 and {BOOTSTRAP_ENTRIES_MAX} addresses, each host:port"
+            "must list between 1 and {BOOTSTRAP_ENTRIES_MAX} host:port addresses"
         ));
     }
     for address in list {
@@ -83,12 +87,12 @@ fn short_name(value: &ConfigValue) -> Result<(), String> {
     }
 }
 
-const SHORT_NAME: Validator = Validator::Rule(short_name, "must be at most 1024 bytes");
-const ACL_RULES: Validator = Validator::Rule(acl_rules, "must be a list of rules");
-const ADDRESSES: Validator = Validator::Rule(addresses, "must be a list of host:port");
-const REGEXES: Validator =
-    Validator::Rule(regexes, "must be a list of names or regular expressions");
-const GROUP_REGEXES: Validator = Validator::Rule(
+const SHORT_NAME: Validator = Rule(short_name, "must be at most 1024 bytes");
+const ACL_RULES: Validator = Rule(acl_rules, "must be a list of rules");
+const TOPIC_CONFIG_NAMES: Validator = Rule(topic_configs, "must be a list of topic config names");
+const ADDRESSES: Validator = Rule(addresses, "must be a list of host:port");
+const REGEXES: Validator = Rule(regexes, "must be a list of names or regular expressions");
+const GROUP_REGEXES: Validator = Rule(
     group_regexes,
     "must be a list of names or regular expressions",
 );
@@ -125,588 +129,202 @@ pub const CARRIED: &[&str] = &[
     "retention.ms",
 ];
 
+const JAVA: &str = "Only Java's standard values are accepted; they do not change how TLS works.";
+const STOCK_CLASS: &str = "Only the names of built-in classes are accepted; Tarn loads no classes.";
+const STORE_TYPE: &str = "JKS, PKCS12 or PEM. The format of a file is detected from its content.";
+const TOKEN_RENEWAL: &str = "Only sasl.login.refresh.window.factor times token renewal.";
+
 const fn key(
     name: &'static str,
-    kind: tarn_metadata::config::ConfigType,
+    kind: ConfigType,
     default: Option<&'static str>,
+    valid: Validator,
     doc: &'static str,
 ) -> ConfigDef {
-    ConfigDef::new(name, kind, default, doc)
+    ConfigDef::new(name, kind, default, doc).valid(valid)
 }
 
-/// Every key of a mirror, connection keys first.
+/// Every mirror config, connection configs first.
+#[rustfmt::skip]
 pub static KEYS: &[ConfigDef] = &[
-    key(
-        "bootstrap.servers",
-        List,
-        None,
-        "Addresses of brokers of the source cluster, host:port.",
-    )
-    .valid(ADDRESSES)
-    .importance(Importance::High),
-    key(
-        "mirror.source.cluster.id",
-        Text,
-        None,
-        "Id of the source cluster. Filled at the first contact, then it cannot be changed.",
-    )
-    .importance(Importance::High),
-    key(
-        "client.id",
-        Text,
-        None,
-        "Client id of all connections to the source.",
-    )
-    .valid(SHORT_NAME),
-    key(
-        "client.rack",
-        Text,
-        None,
-        "Rack sent to the source, which may then name a nearby replica to fetch from.",
-    )
-    .valid(SHORT_NAME),
-    key(
-        "request.timeout.ms",
-        Int,
-        Some("30000"),
-        "Longest wait for an answer of the source.",
-    )
-    .valid(Validator::AtLeast(1)),
-    key(
-        "socket.connection.setup.timeout.ms",
-        Long,
-        Some("10000"),
-        "Longest wait for a connection to the source.",
-    )
-    .valid(Validator::AtLeast(1)),
-    key(
-        "socket.connection.setup.timeout.max.ms",
-        Long,
-        Some("30000"),
-        "Longest wait for a connection after repeated failures.",
-    )
-    .valid(Validator::AtLeast(1)),
-    key(
-        "connections.max.idle.ms",
-        Long,
-        Some("600000"),
-        "Idle connections to the source are closed after this time.",
-    )
-    .valid(Validator::AtLeast(-1)),
-    key(
-        "mirror.fetch.wait.max.ms",
-        Int,
-        Some("1000"),
-        "How long the source may hold back a fetch answer; twice that while nothing comes.",
-    )
-    .valid(Validator::AtLeast(0)),
-    key(
-        "mirror.fetch.backoff.ms",
-        Long,
-        Some("1000"),
-        "First pause of a fetcher after an error; it grows.",
-    )
-    .valid(Validator::AtLeast(0)),
-    key(
-        "mirror.fetch.min.bytes",
-        Int,
-        Some("1"),
-        "Bytes the source gathers before it answers a fetch.",
-    )
-    .valid(Validator::AtLeast(0)),
-    key(
-        "mirror.fetch.response.max.bytes",
-        Int,
-        Some("10485760"),
-        "Most bytes of one fetch answer. At its default answers grow up to 55 MiB where a distant \
-         source would leave the line idle.",
-    )
-    .valid(Validator::AtLeast(1)),
-    key(
-        "mirror.fetch.max.bytes",
-        Int,
-        Some("1048576"),
-        "Most bytes of one partition in a fetch answer; the few that are behind share the whole \
-         answer.",
-    )
-    .valid(Validator::AtLeast(1)),
-    key(
-        "mirror.fetch.isolation.level",
-        Text,
-        Some("read_uncommitted"),
-        "read_committed never copies past the source's last stable offset.",
-    )
-    .valid(Validator::OneOf(&["read_uncommitted", "read_committed"])),
-    key(
-        "mirror.socket.timeout.ms",
-        Int,
-        Some("30000"),
-        "How long a fetch may take beyond its own wait.",
-    )
-    .valid(Validator::AtLeast(1)),
-    key(
-        "mirror.socket.receive.buffer.bytes",
-        Int,
-        Some("65536"),
-        "Receive buffer of fetch connections if set; -1 or unset leaves it to the system.",
-    )
-    .valid(Validator::AtLeast(-1)),
-    key(
-        "mirror.topic.properties.exclude",
-        List,
-        Some(EXCLUDED_PROPERTIES),
-        "Topic configs that are not copied (regular expressions), in addition to the default.",
-    )
-    .valid(REGEXES)
-    .importance(Importance::Low),
-    key(
-        "mirror.topic.properties.include",
-        List,
-        Some(""),
-        "Names of topic configs that are copied although they are excluded.",
-    )
-    .valid(Validator::Rule(topic_configs, "must name topic configs"))
-    .importance(Importance::Low),
-    key(
-        "mirror.topics.include",
-        List,
-        Some(""),
-        "Source topics that join by themselves (names or regular expressions).",
-    )
-    .valid(REGEXES)
-    .importance(Importance::Low),
-    key(
-        "mirror.topics.exclude",
-        List,
-        Some("__.*"),
-        "Topics that never join by themselves; wins over include.",
-    )
-    .valid(REGEXES)
-    .importance(Importance::Low),
-    key(
-        "mirror.groups.include",
-        List,
-        Some(".*"),
-        "Consumer groups whose offsets are synchronised.",
-    )
-    .valid(GROUP_REGEXES)
-    .importance(Importance::Low),
-    key(
-        "mirror.groups.exclude",
-        List,
-        Some(""),
-        "Consumer groups whose offsets are not synchronised; wins over include.",
-    )
-    .valid(GROUP_REGEXES)
-    .importance(Importance::Low),
-    key(
-        "mirror.groups.sync.interval.ms",
-        Int,
-        None,
-        "How often group offsets are synchronised; unless set, as often as the refresh runs.",
-    )
-    .valid(Validator::AtLeast(250)),
-    key(
-        "mirror.groups.final.sync.timeout.ms",
-        Int,
-        Some("1000"),
-        "How long a failover waits for the group offsets of a source that is not known to be dead; \
-         0 does not ask it.",
-    )
-    .valid(Validator::Between(0, 60_000)),
-    key(
-        "mirror.acl.include",
-        List,
-        Some("*"),
-        "ACLs that are copied, each rule resourceType;name;operation;permissionType;principal.",
-    )
-    .valid(ACL_RULES)
-    .importance(Importance::Low),
-    key(
-        "mirror.acl.sync.enable",
-        Boolean,
-        Some("false"),
-        "Whether ACLs are copied. When it is not set, they are if mirror.acl.include is.",
-    )
-    .importance(Importance::Low),
-    key(
-        "mirror.quotas.sync.enable",
-        Boolean,
-        Some("false"),
-        "Whether client quotas are copied. They are stored and shown, and not enforced yet.",
-    )
-    .importance(Importance::Low),
-    key(
-        "mirror.source.topic.deletion.policy",
-        Text,
-        Some("fail"),
-        "When a topic is deleted at the source: fail keeps it read-only, stop fails it over.",
-    )
-    .valid(Validator::OneOf(&["fail", "stop"])),
-    key(
-        "mirror.source.topic.deletion.after.ms",
-        Long,
-        Some("30000"),
-        "How long the source must go on lacking a topic before it counts as deleted there; two \
-         refreshes must agree as well.",
-    )
-    .valid(Validator::AtLeast(0)),
-    key(
-        "mirror.allow.adopting.topics",
-        Boolean,
-        Some("false"),
-        "Adding may take over an existing topic whose data this mirror did not write.",
-    ),
-    key(
-        "mirror.allow.full.truncation",
-        Boolean,
-        Some("false"),
-        "Preparation may discard the whole local log of a topic.",
-    ),
-    key(
-        "mirror.cut.max.bytes",
-        Long,
-        Some("10737418240"),
-        "A log is cut only if all kept cuts of its broker fit in this; 0 cuts without keeping.",
-    )
-    .valid(Validator::AtLeast(0)),
-    key(
-        "mirror.local.compaction",
-        Boolean,
-        None,
-        "Whether compacted topics are compacted on the destination; false keeps every copied \
-         record. If unset, only mirrors created with tarn.format.version 3 or later are compacted.",
-    ),
-    key(
-        "mirror.local.retention",
-        Boolean,
-        Some("false"),
-        "Local retention deletes from the topics of this mirror; otherwise their beginning follows \
-         the source alone.",
-    ),
-    key(
-        "mirror.throttled.rate",
-        Long,
-        Some("9223372036854775807"),
-        "Most bytes per second that each broker fetches for this mirror.",
-    )
-    .valid(Validator::AtLeast(1)),
-    key(
-        "mirror.catch.up.order",
-        Text,
-        Some("small_lag_first"),
-        "Which partitions catch up first: small_lag_first, large_lag_first or round_robin.",
-    )
-    .valid(Validator::OneOf(&[
-        "small_lag_first",
-        "large_lag_first",
-        "round_robin",
-    ])),
-    key(
-        "mirror.visible.after",
-        Text,
-        Some("append"),
-        "When readers here see copied records: append, as soon as a batch is whole, or durable, \
-         once it is on disk.",
-    )
-    .valid(Validator::OneOf(&["append", "durable"])),
-    key(
-        "mirror.verify.continuous",
-        Boolean,
-        Some("false"),
-        "Whether each broker compares the partitions that it leads with the source, in rounds.",
-    ),
-    key(
-        "mirror.verify.interval.ms",
-        Long,
-        Some("86400000"),
-        "Pause between two rounds of continuous verification.",
-    )
-    .valid(Validator::AtLeast(100)),
-    key(
-        "mirror.verify.rate",
-        Long,
-        Some("10000000"),
-        "Bytes a second that each broker reads for continuous verification; -1 = no limit.",
-    )
-    .valid(Validator::ExactOrBetween(-1, 1, i64::MAX)),
-    key(
-        "mirror.verify.sample.ratio",
-        Double,
-        Some("1.0"),
-        "Share of the offsets that one round of continuous verification compares.",
-    )
-    .valid(Validator::Fraction(0.000_001, 1.0)),
-    key(
-        "mirror.lme.lookup.timeout.ms",
-        Long,
-        Some("60000"),
-        "How long preparation waits for a source that knows our last mirror epoch but cannot say \
-         it.",
-    )
-    .valid(Validator::AtLeast(0)),
-    key(
-        "mirror.disconnect.fail.after.ms",
-        Long,
-        Some("-1"),
-        "Partitions become FAILED when the source is away for so long; -1 = never.",
-    )
-    .valid(Validator::AtLeast(-1)),
-    key(
-        "mirror.metadata.refresh.interval.ms",
-        Long,
-        None,
-        "Pause between refreshes from the source; unset = the broker's.",
-    )
-    .valid(Validator::AtLeast(100)),
-    key(
-        "security.protocol",
-        Text,
-        Some("PLAINTEXT"),
-        "Protocol towards the source.",
-    )
-    .valid(Validator::Rule(protocol, PROTOCOLS)),
-    key(
-        "security.providers",
-        Text,
-        None,
-        "Kept for compatibility, not used.",
-    )
-    .importance(Importance::Low),
-    key(
-        "sasl.mechanism",
-        Text,
-        Some("PLAIN"),
-        "SASL mechanism towards the source.",
-    ),
-    key(
-        "sasl.jaas.config",
-        Password,
-        None,
-        "SASL login towards the source.",
-    ),
-    key(
-        "sasl.client.callback.handler.class",
-        Class,
-        None,
-        "No class is run: one whose work is built in is accepted, any other is refused.",
-    ),
-    key(
-        "sasl.login.callback.handler.class",
-        Class,
-        None,
-        "No class is run: one whose work is built in is accepted, any other is refused.",
-    ),
-    key(
-        "sasl.login.class",
-        Class,
-        None,
-        "No class is run: one whose work is built in is accepted, any other is refused.",
-    ),
-    key(
-        "sasl.kerberos.service.name",
-        Text,
-        None,
-        "Kerberos service name of the source.",
-    ),
-    key(
-        "sasl.login.connect.timeout.ms",
-        Int,
-        None,
-        "Longest wait for a connection to the token endpoint.",
-    ),
-    key(
-        "sasl.login.read.timeout.ms",
-        Int,
-        None,
-        "Longest wait for the answer of the token endpoint.",
-    ),
-    key(
-        "sasl.login.refresh.window.factor",
-        Double,
-        Some("0.8"),
-        "Part of a token's life after which a new one is fetched.",
-    ),
-    key(
-        "sasl.login.refresh.window.jitter",
-        Double,
-        None,
-        "Kept for compatibility, not used.",
-    ),
-    key(
-        "sasl.login.refresh.min.period.seconds",
-        Int,
-        None,
-        "Kept for compatibility, not used.",
-    ),
-    key(
-        "sasl.login.refresh.buffer.seconds",
-        Int,
-        None,
-        "Kept for compatibility, not used.",
-    ),
-    key(
-        "sasl.login.retry.backoff.ms",
-        Long,
-        None,
-        "Initial backoff between token requests; 100 unless set.",
-    ),
-    key(
-        "sasl.login.retry.backoff.max.ms",
-        Long,
-        None,
-        "How long a failing token request is retried; 2000 unless set.",
-    ),
-    key(
-        "sasl.oauthbearer.token.endpoint.url",
-        Text,
-        None,
-        "Where tokens come from; one of the broker's sasl.oauthbearer.allowed.urls.",
-    ),
-    key(
-        "sasl.oauthbearer.client.credentials.client.id",
-        Text,
-        None,
-        "Who asks for tokens.",
-    ),
-    key(
-        "sasl.oauthbearer.client.credentials.client.secret",
-        Password,
-        None,
-        "The secret of who asks for tokens.",
-    ),
-    key(
-        "sasl.oauthbearer.scope",
-        Text,
-        None,
-        "The scope that tokens are asked for.",
-    ),
-    key(
-        "sasl.oauthbearer.header.urlencode",
-        Boolean,
-        Some("false"),
-        "Whether client id and secret are URL-encoded for the token endpoint.",
-    ),
-    key(
-        "sasl.oauthbearer.jwt.retriever.class",
-        Class,
-        None,
-        "One of Kafka's own classes that fetch tokens; no class is run.",
-    ),
-    key(
-        "ssl.protocol",
-        Text,
-        Some("TLSv1.3"),
-        "TLS protocol towards the source.",
-    ),
-    key(
-        "ssl.provider",
-        Text,
-        None,
-        "Kept for compatibility, not used.",
-    ),
-    key(
-        "ssl.cipher.suites",
-        List,
-        None,
-        "Cipher suites towards the source.",
-    ),
-    key(
-        "ssl.enabled.protocols",
-        List,
-        Some("TLSv1.2,TLSv1.3"),
-        "TLS versions towards the source.",
-    ),
-    key(
-        "ssl.keystore.type",
-        Text,
-        Some("JKS"),
-        "Form of the key store.",
-    ),
-    key(
-        "ssl.keystore.location",
-        Text,
-        None,
-        "Key store for client authentication.",
-    ),
-    key(
-        "ssl.keystore.password",
-        Password,
-        None,
-        "Password of the key store.",
-    ),
-    key(
-        "ssl.keystore.key",
-        Password,
-        None,
-        "Private key for client authentication, PEM.",
-    ),
-    key(
-        "ssl.keystore.certificate.chain",
-        Password,
-        None,
-        "Certificate chain for client authentication, PEM.",
-    ),
-    key(
-        "ssl.key.password",
-        Password,
-        None,
-        "Password of the private key.",
-    ),
-    key(
-        "ssl.truststore.type",
-        Text,
-        Some("JKS"),
-        "Form of the trust store.",
-    ),
-    key(
-        "ssl.truststore.location",
-        Text,
-        None,
-        "Trust store for the source's certificates.",
-    ),
-    key(
-        "ssl.truststore.password",
-        Password,
-        None,
-        "Password of the trust store.",
-    ),
-    key(
-        "ssl.truststore.certificates",
-        Password,
-        None,
-        "Trusted certificates, PEM.",
-    ),
-    key(
-        "ssl.keymanager.algorithm",
-        Text,
-        Some("SunX509"),
-        "Kept for compatibility, not used.",
-    ),
-    key(
-        "ssl.trustmanager.algorithm",
-        Text,
-        Some("PKIX"),
-        "Kept for compatibility, not used.",
-    ),
-    key(
-        "ssl.endpoint.identification.algorithm",
-        Text,
-        Some("https"),
-        "Check of the source's host name; empty switches it off.",
-    ),
-    key(
-        "ssl.secure.random.implementation",
-        Text,
-        None,
-        "Kept for compatibility, not used.",
-    ),
-    key(
-        "ssl.engine.factory.class",
-        Class,
-        None,
-        "No class is run: any but Kafka's default is refused.",
-    ),
+    key("bootstrap.servers", List, None, ADDRESSES,
+        "HOST:PORT addresses of brokers of the source cluster. Required."),
+    key("mirror.source.cluster.id", Text, None, Any,
+        "Id of the source cluster. Recorded at the first connection, and cannot be changed \
+         afterwards.").read_only(),
+    key("client.id", Text, None, SHORT_NAME,
+        "Client id of all connections to the source. If not set, each kind of connection has its \
+         own."),
+    key("client.rack", Text, None, SHORT_NAME,
+        "Rack sent to the source, which can then direct fetches to a nearby follower."),
+    key("request.timeout.ms", Int, Some("30000"), AtLeast(1),
+        "Maximum wait for a response from the source."),
+    key("socket.connection.setup.timeout.ms", Long, Some("10000"), AtLeast(1),
+        "Maximum wait for a connection to the source."),
+    key("socket.connection.setup.timeout.max.ms", Long, Some("30000"), AtLeast(1),
+        "The connection timeout does not grow after failures.").ignored(),
+    key("connections.max.idle.ms", Long, Some("600000"), AtLeast(-1),
+        "Time after which an idle connection to the source is closed."),
+    key("mirror.fetch.wait.max.ms", Int, Some("1000"), AtLeast(0),
+        "Maximum time that a fetch waits at the source for new records; longer while the \
+         partitions are idle."),
+    key("mirror.fetch.backoff.ms", Long, Some("1000"), AtLeast(0),
+        "Initial backoff of a fetcher after an error; it grows with repeated errors."),
+    key("mirror.fetch.min.bytes", Int, Some("1"), AtLeast(0),
+        "Minimum record bytes that a fetch waits for."),
+    key("mirror.fetch.response.max.bytes", Int, Some(text::FETCH_RESPONSE_MAX_BYTES), AtLeast(1),
+        "Maximum record bytes in a fetch response. If not set, responses start at the default and \
+         grow up to 55 MiB when round trips limit throughput."),
+    key("mirror.fetch.max.bytes", Int, Some("1048576"), AtLeast(1),
+        "Maximum record bytes per partition in a fetch response. When only a few partitions lag, \
+         they share the whole response."),
+    key("mirror.fetch.isolation.level", Text, Some("read_uncommitted"),
+        OneOf(&["read_uncommitted", "read_committed"]),
+        "With read_committed, the mirror stops at the source's last stable offset and copies no \
+         open transaction."),
+    key("mirror.socket.timeout.ms", Int, Some("30000"), AtLeast(1),
+        "Time that a fetch may take in addition to its wait at the source."),
+    key("mirror.socket.receive.buffer.bytes", Int, Some("65536"), AtLeast(-1),
+        "Socket receive buffer size of connections to the source. If not set or -1, the operating \
+         system tunes it."),
+    key("mirror.topic.properties.exclude", List, Some(EXCLUDED_PROPERTIES), REGEXES,
+        "Regular expressions for topic configs that are not synced from the source, in addition to \
+         the default list."),
+    key("mirror.topic.properties.include", List, Some(""), TOPIC_CONFIG_NAMES,
+        "Topic configs that are synced even if they are excluded."),
+    key("mirror.topics.include", List, Some(""), REGEXES,
+        "Source topics that are added to the mirror automatically."),
+    key("mirror.topics.exclude", List, Some("__.*"), REGEXES,
+        "Source topics that are never added automatically. Takes precedence over \
+         mirror.topics.include."),
+    key("mirror.groups.include", List, Some(".*"), GROUP_REGEXES,
+        "Consumer groups whose offsets are synced."),
+    key("mirror.groups.exclude", List, Some(""), GROUP_REGEXES,
+        "Consumer groups whose offsets are not synced. Takes precedence over \
+         mirror.groups.include."),
+    key("mirror.groups.sync.interval.ms", Int, None, AtLeast(250),
+        "Interval between syncs of group offsets. If not set, the metadata refresh interval."),
+    key("mirror.groups.final.sync.timeout.ms", Int, Some("1000"), Between(0, 60_000),
+        "How long a failover waits for a last sync of group offsets, unless the source is known to \
+         be down; 0 skips the sync."),
+    key("mirror.acl.include", List, Some("*"), ACL_RULES,
+        "ACLs to sync, as rules of the form resourceType;name;operation;permissionType;principal."),
+    key("mirror.acl.sync.enable", Boolean, Some("false"), Any,
+        "Whether ACLs are synced from the source. If not set, they are synced if \
+         mirror.acl.include is set."),
+    key("mirror.quotas.sync.enable", Boolean, Some("false"), Any,
+        "Whether client quotas are synced from the source. They are stored and can be described, \
+         but are not enforced."),
+    key("mirror.source.topic.deletion.policy", Text, Some("fail"), OneOf(&["fail", "stop"]),
+        "Action when a topic is deleted on the source: fail keeps the copy read-only in state \
+         FAILED, and stop fails it over."),
+    key("mirror.source.topic.deletion.after.ms", Long, Some("30000"), AtLeast(0),
+        "How long a topic must be missing on the source, in at least two refreshes, to count as \
+         deleted."),
+    key("mirror.allow.adopting.topics", Boolean, Some("false"), Any,
+        "Whether an existing topic can be added although this mirror did not write its data."),
+    key("mirror.allow.full.truncation", Boolean, Some("false"), Any,
+        "Whether adding a topic may truncate records that were written on the destination, up to \
+         the whole log."),
+    key("mirror.cut.max.bytes", Long, Some("10737418240"), AtLeast(0),
+        "Maximum total size of the truncated records that a broker saves. A truncation that would \
+         exceed it is not performed; 0 truncates without saving."),
+    key("mirror.local.compaction", Boolean, None, Any,
+        "Whether compacted topics are compacted on the destination; false keeps every mirrored \
+         record. If not set, true for mirrors created with tarn.format.version 3 or later."),
+    key("mirror.local.retention", Boolean, Some("false"), Any,
+        "Whether retention.ms and retention.bytes apply to the mirror's topics. If false, their \
+         log start offset only follows the source's."),
+    key("mirror.throttled.rate", Long, Some("9223372036854775807"), AtLeast(1),
+        "Maximum bytes per second that each broker fetches for this mirror."),
+    key("mirror.catch.up.order", Text, Some("small_lag_first"),
+        OneOf(&["small_lag_first", "large_lag_first", "round_robin"]),
+        "Order in which lagging partitions catch up."),
+    key("mirror.visible.after", Text, Some("append"), OneOf(&["append", "durable"]),
+        "When consumers on the destination see a mirrored batch: once it is appended, or once it \
+         is synced to disk."),
+    key("mirror.verify.continuous", Boolean, Some("false"), Any,
+        "Whether each broker periodically compares the partitions that it leads with the source."),
+    key("mirror.verify.interval.ms", Long, Some("86400000"), AtLeast(100),
+        "Pause between rounds of continuous verification."),
+    key("mirror.verify.rate", Long, Some("10000000"), ExactOrBetween(-1, 1, i64::MAX),
+        "Maximum bytes per second that each broker reads for continuous verification; -1 disables \
+         the limit."),
+    key("mirror.verify.sample.ratio", Double, Some("1.0"), Fraction(0.000_001, 1.0),
+        "Fraction of the offsets that a round of continuous verification compares."),
+    key("mirror.lme.lookup.timeout.ms", Long, Some("60000"), AtLeast(0),
+        "How long a failback waits for a source that tracks the last mirrored epoch but cannot \
+         report it yet."),
+    key("mirror.disconnect.fail.after.ms", Long, Some("-1"), AtLeast(-1),
+        "How long the source may be unreachable before partitions become FAILED; -1 means never."),
+    key("mirror.metadata.refresh.interval.ms", Long, None, AtLeast(100),
+        "Interval at which topics, partitions and configs are refreshed from the source. If not \
+         set, the broker config of this name applies."),
+    key("security.protocol", Text, Some("PLAINTEXT"), Rule(protocol, PROTOCOLS),
+        "Security protocol of connections to the source."),
+    key("security.providers", Text, None, Any, "Tarn loads no Java classes.").ignored(),
+    key("sasl.mechanism", Text, Some("PLAIN"), Any,
+        "SASL mechanism for the source: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or \
+         AWS_MSK_IAM."),
+    key("sasl.jaas.config", Password, None, Any,
+        "SASL credentials for the source, in JAAS syntax."),
+    key("sasl.client.callback.handler.class", Class, None, Any, STOCK_CLASS),
+    key("sasl.login.callback.handler.class", Class, None, Any, STOCK_CLASS),
+    key("sasl.login.class", Class, None, Any, STOCK_CLASS),
+    key("sasl.kerberos.service.name", Text, None, Any,
+        "Tarn has no GSSAPI (Kerberos), and rejects that mechanism.").ignored(),
+    key("sasl.login.connect.timeout.ms", Int, None, Any,
+        "Timeout for connecting to the token endpoint. If not set, 4000."),
+    key("sasl.login.read.timeout.ms", Int, None, Any,
+        "Timeout for the token endpoint's response. If not set, 4000."),
+    key("sasl.login.refresh.window.factor", Double, Some(text::SASL_LOGIN_REFRESH_WINDOW_FACTOR),
+        Any, "Fraction of a token's lifetime after which it is renewed."),
+    key("sasl.login.refresh.window.jitter", Double, None, Any, TOKEN_RENEWAL).ignored(),
+    key("sasl.login.refresh.min.period.seconds", Int, None, Any, TOKEN_RENEWAL).ignored(),
+    key("sasl.login.refresh.buffer.seconds", Int, None, Any, TOKEN_RENEWAL).ignored(),
+    key("sasl.login.retry.backoff.ms", Long, None, Any,
+        "Initial backoff between token requests; it doubles with each retry. If not set, 100."),
+    key("sasl.login.retry.backoff.max.ms", Long, None, Any,
+        "Total time for which a failed token request is retried. If not set, 2000."),
+    key("sasl.oauthbearer.token.endpoint.url", Text, None, Any,
+        "URL from which tokens are requested; must be in the broker's \
+         sasl.oauthbearer.allowed.urls."),
+    key("sasl.oauthbearer.client.credentials.client.id", Text, None, Any,
+        "OAuth client id with which tokens are requested."),
+    key("sasl.oauthbearer.client.credentials.client.secret", Password, None, Any,
+        "OAuth client secret with which tokens are requested."),
+    key("sasl.oauthbearer.scope", Text, None, Any, "Scope to request for tokens."),
+    key("sasl.oauthbearer.header.urlencode", Boolean, Some("false"), Any,
+        "Whether the client id and secret are URL-encoded in token requests."),
+    key("sasl.oauthbearer.jwt.retriever.class", Class, None, Any, STOCK_CLASS),
+    key("ssl.protocol", Text, Some("TLSv1.3"), Any,
+        "Highest TLS version, unless ssl.enabled.protocols is set."),
+    key("ssl.provider", Text, None, Any, JAVA),
+    key("ssl.cipher.suites", List, None, Any,
+        "Cipher suites in order of preference. If not set, all supported ones."),
+    key("ssl.enabled.protocols", List, Some("TLSv1.2,TLSv1.3"), Any,
+        "Enabled TLS versions. Versions before 1.2 are never used."),
+    key("ssl.keystore.type", Text, Some("JKS"), Any, STORE_TYPE),
+    key("ssl.keystore.location", Text, None, Any,
+        "File with the private key and certificate chain for mTLS."),
+    key("ssl.keystore.password", Password, None, Any, "Password of the keystore."),
+    key("ssl.keystore.key", Password, None, Any,
+        "Private key for mTLS in PEM format, instead of a keystore file."),
+    key("ssl.keystore.certificate.chain", Password, None, Any,
+        "Certificate chain for ssl.keystore.key, in PEM format."),
+    key("ssl.key.password", Password, None, Any, "Password of the private key."),
+    key("ssl.truststore.type", Text, Some("JKS"), Any, STORE_TYPE),
+    key("ssl.truststore.location", Text, None, Any,
+        "File with the certificates to trust. Without a truststore, the system's CAs are trusted."),
+    key("ssl.truststore.password", Password, None, Any, "Password of the truststore."),
+    key("ssl.truststore.certificates", Password, None, Any,
+        "Trusted certificates in PEM format, instead of a truststore file."),
+    key("ssl.keymanager.algorithm", Text, Some("SunX509"), Any, JAVA),
+    key("ssl.trustmanager.algorithm", Text, Some("PKIX"), Any, JAVA),
+    key("ssl.endpoint.identification.algorithm", Text, Some("https"), Any,
+        "https verifies the host name in the source's certificate; empty disables the check."),
+    key("ssl.secure.random.implementation", Text, None, Any, JAVA),
+    key("ssl.engine.factory.class", Class, None, Any, STOCK_CLASS),
 ];
 
 /// Other spellings: (alias, canonical). The July `acls` form, and the later revision's names

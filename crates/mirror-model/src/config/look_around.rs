@@ -73,7 +73,7 @@ impl Masked {
                 (
                     format!("{flags}{after}"),
                     format!("(?:{flags}{group}{after})$"),
-                    "behind",
+                    "after",
                 )
             } else {
                 let before = self.consumed(before);

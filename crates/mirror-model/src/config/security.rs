@@ -58,12 +58,12 @@ impl MirrorConfig {
             (
                 protocol.has_tls() && is_emptied("ssl.endpoint.identification.algorithm"),
                 "host name verification is off (ssl.endpoint.identification.algorithm is empty): \
-                 whoever has a certificate of a trusted authority can pose as the source",
+                 any certificate from a trusted CA can impersonate the source",
             ),
             (
                 !protocol.has_tls() && STORES.into_iter().any(is_set),
-                "its ssl stores are not used and nothing is encrypted: set security.protocol to \
-                 SSL or SASL_SSL",
+                "its keystore and truststore are not used and nothing is encrypted: set \
+                 security.protocol to SSL or SASL_SSL",
             ),
             (
                 !protocol.has_sasl() && is_set("sasl.jaas.config"),

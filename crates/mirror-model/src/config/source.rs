@@ -20,8 +20,6 @@ pub struct ConnectionSettings {
     pub request_timeout_ms: i32,
     /// `socket.connection.setup.timeout.ms`.
     pub connect_timeout_ms: i64,
-    /// `socket.connection.setup.timeout.max.ms`.
-    pub connect_timeout_ms_max: i64,
     /// `connections.max.idle.ms`.
     pub idle_ms_max: i64,
     /// `mirror.socket.timeout.ms`: how long a Fetch may take beyond its own wait.
@@ -49,14 +47,15 @@ pub struct FetchSettings {
     pub min_bytes: i32,
     /// `mirror.fetch.max.bytes`: per partition.
     pub partition_bytes_max: i32,
-    /// `mirror.fetch.response.max.bytes`.
-    pub response_bytes_max: i32,
+    /// `mirror.fetch.response.max.bytes`; `None` if not set, which lets responses grow.
+    pub response_bytes_max: Option<i32>,
     /// `mirror.fetch.backoff.ms`: first pause after an error; grows, bounded by the data plane.
     pub backoff_ms: i64,
     /// `mirror.fetch.isolation.level`.
     pub isolation: Isolation,
-    /// `mirror.num.replica.fetchers` of the broker: tasks per source broker, ≥ 1.
-    pub fetchers: i32,
+    /// `mirror.num.replica.fetchers` of the broker: tasks per source broker. `None` if not set,
+    /// which lets the round-trip time decide.
+    pub fetchers: Option<i32>,
     /// `mirror.disconnect.fail.after.ms`; `None` = stay MIRRORING however long the source is away.
     pub disconnect_fail_after_ms: Option<i64>,
 }

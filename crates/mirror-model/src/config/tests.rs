@@ -1,6 +1,5 @@
 //! Keys, spellings, refusals and redaction.
 
-use tarn_fetch::RESPONSE_BYTES_DEFAULT;
 use tarn_types::NodeId;
 
 use super::*;
@@ -30,11 +29,28 @@ fn every_default_is_valid_and_every_alias_leads_to_a_key() {
     }
 }
 
-/// Another default of the key would end the growing of responses over a WAN link.
 #[test]
-fn the_default_of_the_response_bytes_is_the_one_that_may_grow() {
-    let def = definition("mirror.fetch.response.max.bytes").expect("a key");
-    assert_eq!(def.default, Some(&*RESPONSE_BYTES_DEFAULT.to_string()));
+fn a_response_size_equal_to_the_default_is_not_the_same_as_unset() {
+    const KEY: &str = "mirror.fetch.response.max.bytes";
+    let broker = BrokerSettings::new(NodeId(1), Str::from("us"));
+    let size = |config: &MirrorConfig| {
+        let settings = config.source_settings(&Str::from("m"), &broker);
+        settings.fetch.response_bytes_max
+    };
+    let mut config = MirrorConfig::default();
+    assert_eq!(size(&config), None);
+    let shown = describe(&config, Some(&[Str::from(KEY)]), false).remove(0);
+    assert_eq!(
+        (shown.value.as_deref(), shown.is_set),
+        (Some("10485760"), false)
+    );
+
+    assert_eq!(
+        size(&MirrorConfig::new([(KEY, "10485760")])),
+        Some(10 << 20)
+    );
+    config.defaults.insert(KEY.into(), "10485760".into());
+    assert_eq!(size(&config), Some(10 << 20), "set for the broker");
 }
 
 #[test]

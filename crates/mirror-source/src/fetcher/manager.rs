@@ -10,7 +10,7 @@ use tarn_client::MetadataTopics;
 use tarn_fetch::{Ended, FetcherEnd, FetcherKey, FetcherManager, Outcome, Pause, Placement};
 use tarn_mirror_model::partition::FailureKind;
 use tarn_mirror_model::task::Task;
-use tarn_types::{NodeId, now_ms};
+use tarn_types::{NodeId, defaults, now_ms};
 use tarn_wire::Str;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -31,8 +31,6 @@ const DISCONNECT_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Topics in one Metadata.
 const NAMES_CHUNK: usize = 1_000;
 
-/// The default of `mirror.num.replica.fetchers`: only then the number is ours to choose.
-const FETCHERS_DEFAULT: i32 = 2;
 /// Fetchers for each broker of a source that is at least [`FAR`] away. Between two responses a
 /// connection is silent for a round trip, and a sender does not take up at once what its neighbour
 /// leaves free: with two the link was used to 77–80 %, with four to 84–87 %, with eight no better.
@@ -449,13 +447,12 @@ impl MirrorFetcherManager {
     }
 }
 
-/// Fetchers for each source broker when so many are `configured`.
-fn fetchers_per_broker(configured: i32, round_trip: Option<Duration>) -> i32 {
-    let is_far = round_trip.is_some_and(|time| time >= FAR);
-    if configured == FETCHERS_DEFAULT && is_far {
-        FETCHERS_FAR
-    } else {
-        configured
+/// Fetchers for each source broker: the `configured` number, or else one that suits the round trip.
+fn fetchers_per_broker(configured: Option<i32>, round_trip: Option<Duration>) -> i32 {
+    match (configured, round_trip) {
+        (Some(fetchers), _) => fetchers,
+        (None, Some(time)) if time >= FAR => FETCHERS_FAR,
+        (None, _) => defaults::MIRROR_NUM_REPLICA_FETCHERS,
     }
 }
 
@@ -471,18 +468,13 @@ mod tests {
 
     #[test]
     fn only_a_far_source_has_more_fetchers_and_only_where_nobody_chose() {
-        let far = Some(FAR);
-        assert_eq!(
-            fetchers_per_broker(FETCHERS_DEFAULT, None),
-            FETCHERS_DEFAULT
-        );
-        let near = Some(Duration::from_millis(1));
-        assert_eq!(
-            fetchers_per_broker(FETCHERS_DEFAULT, near),
-            FETCHERS_DEFAULT
-        );
-        assert_eq!(fetchers_per_broker(FETCHERS_DEFAULT, far), FETCHERS_FAR);
-        assert_eq!(fetchers_per_broker(1, far), 1);
-        assert_eq!(fetchers_per_broker(8, far), 8);
+        let (near, far) = (Some(Duration::from_millis(1)), Some(FAR));
+        let default = defaults::MIRROR_NUM_REPLICA_FETCHERS;
+        assert_eq!(fetchers_per_broker(None, None), default);
+        assert_eq!(fetchers_per_broker(None, near), default);
+        assert_eq!(fetchers_per_broker(None, far), FETCHERS_FAR);
+        for configured in [1, default, 8] {
+            assert_eq!(fetchers_per_broker(Some(configured), far), configured);
+        }
     }
 }

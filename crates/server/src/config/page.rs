@@ -62,10 +62,11 @@ default, if that is set.
 const MIRRORS: &str = "
 ## Mirror configs
 
-Set these when you create or alter a mirror ([mirroring.md](mirroring.md)). All are dynamic except
-`mirror.source.cluster.id`. A mirror without its own value for a `mirror.*` config uses the broker
-config of the same name, if there is one and it is set. No other config is inherited from the
-broker, including `ssl.*` and `sasl.*`.
+Set these when you create or alter a mirror ([mirroring.md](mirroring.md)). A `mirror.*` config in
+`server.properties` is the default for all mirrors, except `mirror.source.cluster.id`,
+`mirror.acl.*` and `mirror.quotas.sync.enable`. Those listed under [broker configs](#mirroring) can
+also be changed for a running broker. A mirror inherits nothing else, including `ssl.*` and
+`sasl.*`.
 ";
 
 const IGNORED: &str = "
@@ -97,6 +98,12 @@ pub fn configuration_page() -> String {
         true => (def, "yes"),
         false => (def, "no"),
     }));
+    page += "\n### Aliases\n\n| Alias | Mirror config |\n|---|---|\n";
+    page.extend(
+        ALIASES
+            .iter()
+            .map(|(alias, name)| format!("| `{alias}` | `{name}` |\n")),
+    );
     let broker = |unenforced| {
         let keys = keys::all().filter(move |key| key.unenforced == unenforced);
         by_reason(keys.map(|key| &key.def))
@@ -147,15 +154,8 @@ fn row(def: &ConfigDef, dynamic: &str) -> String {
     };
     let range = def.range_text();
     let valid = range.trim_start_matches("must be ");
-    let is_mirror_config = MIRROR_CONFIGS.iter().any(|own| std::ptr::eq(own, def));
-    let aliases = ALIASES
-        .iter()
-        .filter(|(_, name)| is_mirror_config && *name == def.name);
-    let aliases: String = aliases
-        .map(|(alias, _)| format!(" Alias: `{alias}`."))
-        .collect();
     let (name, doc) = (def.name, def.doc);
-    format!("| `{name}` | {kind} | {default} | {valid} | {dynamic} | {doc}{aliases} |\n")
+    format!("| `{name}` | {kind} | {default} | {valid} | {dynamic} | {doc} |\n")
 }
 
 /// The ignored configs, one row for each reason.

@@ -44,6 +44,34 @@ fn an_unknown_key_is_a_warning_with_its_line() {
 }
 
 #[test]
+fn a_config_that_is_set_to_its_default_is_explicit() {
+    let fetchers = |extra| {
+        load(extra)
+            .unwrap()
+            .0
+            .explicit(keys::MIRROR_NUM_REPLICA_FETCHERS)
+    };
+    assert_eq!(fetchers(""), None);
+    assert_eq!(fetchers("mirror.num.replica.fetchers=2\n"), Some(2));
+}
+
+#[test]
+fn a_default_for_all_mirrors_is_not_reported_as_unknown() {
+    let warnings = |extra| load(extra).unwrap().1;
+    assert_eq!(warnings("mirror.cut.max.bytes=5\n"), []);
+    assert!(
+        warnings("mirror.cut.max.bytes=-5\n")[0]
+            .message
+            .contains("at least 0")
+    );
+    assert!(
+        warnings("mirror.quotas.sync.enable=true\n")[0]
+            .message
+            .contains("unknown")
+    );
+}
+
+#[test]
 fn a_bad_value_names_file_line_and_range() {
     let error = load("\nnum.partitions=0\n").unwrap_err().to_string();
     assert!(

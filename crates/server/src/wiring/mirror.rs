@@ -101,7 +101,9 @@ fn broker_settings(config: &Config, cluster_id: &str) -> BrokerSettings {
         keys::MIRROR_TOPIC_REPLICATION_FACTOR,
     );
     settings.state_topic_replication_factor = replicas.map(|n| n as i16);
-    settings.fetchers = config.number(keys::MIRROR_NUM_REPLICA_FETCHERS) as i32;
+    settings.fetchers = config
+        .explicit(keys::MIRROR_NUM_REPLICA_FETCHERS)
+        .map(|fetchers| fetchers as i32);
     settings.refresh_interval_ms = config.number(keys::MIRROR_METADATA_REFRESH_INTERVAL_MS);
     settings.retry = RetryPolicy {
         initial_backoff_ms: config.number(keys::MIRROR_FAILED_RETRY_INITIAL_BACKOFF_MS),
@@ -121,15 +123,9 @@ fn broker_settings(config: &Config, cluster_id: &str) -> BrokerSettings {
 
 /// Mirror keys that stand in the broker's file: defaults of every mirror.
 fn mirror_defaults(config: &Config) -> BTreeMap<String, String> {
-    let named = tarn_mirror::config::KEYS
-        .iter()
-        .filter(|def| def.name.starts_with("mirror."));
-    named
-        .filter_map(|def| {
-            Some((
-                def.name.to_owned(),
-                config.set.get(def.name)?.value.trim().to_owned(),
-            ))
-        })
+    config
+        .static_pairs()
+        .filter(|(name, _)| tarn_mirror::config::inheritable(name).is_some())
+        .map(|(name, value)| (name.to_owned(), value.trim().to_owned()))
         .collect()
 }

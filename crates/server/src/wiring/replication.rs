@@ -38,7 +38,9 @@ fn settings(config: &Config) -> ReplicationConfig {
         },
         fetchers: int(keys::NUM_REPLICA_FETCHERS),
         partition_bytes_max: int(keys::REPLICA_FETCH_MAX_BYTES),
-        response_bytes_max: int(keys::REPLICA_FETCH_RESPONSE_MAX_BYTES),
+        response_bytes_max: config
+            .explicit(keys::REPLICA_FETCH_RESPONSE_MAX_BYTES)
+            .map(|bytes| bytes as i32),
         wait_ms_max: int(keys::REPLICA_FETCH_WAIT_MAX_MS),
         min_bytes: int(keys::REPLICA_FETCH_MIN_BYTES),
         backoff: Duration::from_millis(config.number(keys::REPLICA_FETCH_BACKOFF_MS).max(0) as u64),

@@ -1,8 +1,9 @@
-//! Tests that every effective broker config has code that reads it.
+//! Tests that every effective broker, topic and mirror config has code that reads it.
 
 use std::fs;
 use std::path::Path;
 
+use tarn_metadata::config::ConfigDef;
 use tarn_metadata::config::topic::TOPIC_CONFIGS;
 
 /// The product code below a path of the `crates` directory, without tests and tables of keys.
@@ -31,39 +32,75 @@ fn code(path: impl AsRef<Path>) -> String {
         .to_owned()
 }
 
+fn names(code: &str, name: &str) -> bool {
+    code.contains(&format!("\"{name}\""))
+}
+
+fn mirror_code() -> String {
+    let layers = ["", "-control", "-model", "-recovery", "-source"];
+    layers
+        .map(|layer| code(format!("mirror{layer}/src")))
+        .concat()
+}
+
+fn is_read_by_security(security: &str, name: &str) -> bool {
+    // These names are assembled from a prefix and a suffix.
+    let prefixes = [
+        "sasl.oauthbearer.jwks.endpoint.",
+        "ssl.keystore.",
+        "ssl.truststore.",
+    ];
+    let suffix = prefixes.iter().find_map(|prefix| name.strip_prefix(prefix));
+    let is_security = ["ssl.", "sasl.", "config."]
+        .iter()
+        .any(|p| name.starts_with(p));
+    is_security && (names(security, name) || suffix.is_some_and(|it| names(security, it)))
+}
+
+fn assert_read<'a>(
+    configs: impl IntoIterator<Item = &'a ConfigDef>,
+    is_read: impl Fn(&str) -> bool,
+) {
+    let effective = configs
+        .into_iter()
+        .filter(|def| !def.ignored)
+        .map(|def| def.name);
+    let unread: Vec<&str> = effective.filter(|name| !is_read(name)).collect();
+    assert!(unread.is_empty(), "no code reads {unread:?}");
+}
+
 /// A typed handle counts as a reader, because an unused one is dead code to the compiler. Other
 /// crates count only for the configs that the server passes on to them.
 #[test]
 fn every_effective_config_is_read() {
     let server = code("server/src") + include_str!("typed.rs");
-    let [replica, mirror, security, controller] =
-        ["replica", "mirror", "security", "controller"].map(|name| code(format!("{name}/src")));
-    let names = |code: &str, name: &str| code.contains(&format!("\"{name}\""));
+    let logs = code("replica/src") + &code("controller/src");
+    let (mirror, security) = (mirror_code(), code("security/src"));
     let is_read = |name: &str| {
         let mut topic_keys = TOPIC_CONFIGS.iter();
         let topic_key = topic_keys.find(|def| def.synonyms.iter().any(|s| s.name == name));
-        let in_logs = topic_key.map_or(name, |def| def.name);
-        let is_security = ["ssl.", "sasl.", "config."]
-            .iter()
-            .any(|p| name.starts_with(p));
-        // These names are assembled from a prefix and a suffix.
-        let prefixes = [
-            "sasl.oauthbearer.jwks.endpoint.",
-            "ssl.keystore.",
-            "ssl.truststore.",
-        ];
-        let suffix = prefixes.iter().find_map(|prefix| name.strip_prefix(prefix));
         names(&server, name)
-            || names(&replica, in_logs)
-            || names(&controller, in_logs)
+            || names(&logs, topic_key.map_or(name, |def| def.name))
             || (name.starts_with("mirror.") && names(&mirror, name))
-            || (is_security && names(&security, name))
-            || suffix.is_some_and(|suffix| names(&security, suffix))
+            || is_read_by_security(&security, name)
     };
-    let effective = super::all()
-        .filter(|key| !key.def.ignored)
-        .map(|key| key.def.name);
-    let unread: Vec<&str> = effective.filter(|name| !is_read(name)).collect();
-    assert!(unread.is_empty(), "no code reads {unread:?}");
+    assert_read(super::all().map(|key| &key.def), is_read);
     assert!(!is_read("num.io.threads"));
+}
+
+#[test]
+fn every_effective_topic_config_is_read() {
+    let (logs, mirror) = (code("replica/src") + &code("controller/src"), mirror_code());
+    let is_read =
+        |name: &str| names(&logs, name) || (name.starts_with("mirror.") && names(&mirror, name));
+    assert_read(TOPIC_CONFIGS, is_read);
+    assert!(!is_read("remote.storage.enable"));
+}
+
+#[test]
+fn every_effective_mirror_config_is_read() {
+    let (mirror, security) = (mirror_code() + &code("replica/src"), code("security/src"));
+    let is_read = |name: &str| names(&mirror, name) || is_read_by_security(&security, name);
+    assert_read(tarn_mirror::config::KEYS, is_read);
+    assert!(!is_read("socket.connection.setup.timeout.max.ms"));
 }
