@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use tarn_client::{ClientError, Connection};
+use tarn_client::{ClientError, Connection, RateLimiter};
 use tarn_fetch::{fetch_name, push_partition};
 use tarn_mirror_source::source::{REMOTE_READ_WAIT_MS, source_error};
 use tarn_records::BatchView;
@@ -107,7 +107,7 @@ impl Fetched {
 
 /// Sends the Fetches of one pass.
 pub(super) struct Fetcher {
-    bytes_per_second: Option<i64>,
+    limiter: RateLimiter,
     bytes_max: i32,
     not_before: Instant,
 }
@@ -115,8 +115,12 @@ pub(super) struct Fetcher {
 impl Fetcher {
     /// A rate below 1 is no limit.
     pub(super) fn new(bytes_per_second: i64) -> Fetcher {
+        let rate = match bytes_per_second {
+            ..=0 => f64::INFINITY,
+            rate => rate as f64,
+        };
         Fetcher {
-            bytes_per_second: Some(bytes_per_second).filter(|rate| *rate > 0),
+            limiter: RateLimiter::empty(rate, Duration::ZERO, Instant::now()),
             bytes_max: FETCH_BYTES_MAX,
             not_before: Instant::now(),
         }
@@ -133,7 +137,7 @@ impl Fetcher {
         if wanted.is_empty() {
             return Ok(());
         }
-        let allowed = self.bytes_per_second.unwrap_or(i64::MAX) / FETCHES_PER_SECOND;
+        let allowed = self.limiter.rate() as i64 / FETCHES_PER_SECOND;
         let mut request = FetchRequest {
             replica_id: -1,
             max_wait_ms: REMOTE_READ_WAIT_MS,
@@ -181,8 +185,7 @@ impl Fetcher {
             0 => (self.bytes_max * 2).min(FETCH_BYTES_MAX),
             _ => (request.max_bytes / 8).max(1),
         };
-        let seconds = |rate| into.buffer.len() as f64 / rate as f64;
-        let by_rate = Duration::from_secs_f64(self.bytes_per_second.map_or(0.0, seconds));
+        let by_rate = self.limiter.record(into.buffer.len() as u64, sent);
         self.not_before = sent + by_rate.max(Duration::from_millis(into.throttle_ms as u64));
         Ok(())
     }
