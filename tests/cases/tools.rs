@@ -265,7 +265,7 @@ fn a_kafka_that_knows_no_mirrors_is_told_apart() {
     );
     assert_eq!(output.code, 1);
     assert!(
-        output.stderr.contains("does not know mirrors"),
+        output.stderr.contains("does not support mirrors"),
         "{output:?}"
     );
 }

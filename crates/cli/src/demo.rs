@@ -12,11 +12,15 @@ mod screen;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use tarn_admin::{Admin, Events, MirrorRow, MirrorState, MirrorStatus, PartitionRow};
+use tarn_security::ClientSecurity;
+use tarn_wire::ProtocolRevision;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::CliError;
 use crate::logging::{self, LogFormat};
-use crate::mirrors::{self, PartitionRow, ToolStyle};
+use crate::mirror;
+use crate::render::{self, Layout};
 use cluster::Cluster;
 use sample_producer::SampleProducer;
 
@@ -82,7 +86,7 @@ async fn show(
     let (source, producer, pattern) = match own_source {
         Some(node) => {
             println!(
-                "An embedded source listens on {}, an embedded destination on {}.",
+                "Embedded source: {}. Embedded destination: {}.",
                 node.address(),
                 destination.address()
             );
@@ -93,10 +97,7 @@ async fn show(
             )
         }
         None => {
-            println!(
-                "An embedded destination listens on {}.",
-                destination.address()
-            );
+            println!("Embedded destination: {}.", destination.address());
             (
                 arguments.source.clone().unwrap_or_default(),
                 None,
@@ -120,26 +121,10 @@ async fn show(
 /// Creates the mirror with two commands of the tool: prints each as a person would type it, and
 /// runs it with the tool's code.
 async fn create_mirror(source: &str, destination: &Cluster, pattern: &str) -> Result<(), CliError> {
-    let file = destination.dir().join("source.properties");
-    std::fs::write(&file, format!("bootstrap.servers={source}\n"))
-        .map_err(|e| CliError::failed(format!("cannot write {}: {e}", file.display())))?;
     let bootstrap = destination.address();
-    run_tool(
-        &bootstrap,
-        &[
-            "--create",
-            "--mirror",
-            MIRROR,
-            "--mirror-config",
-            &file.display().to_string(),
-        ],
-    )
-    .await?;
-    run_tool(
-        &bootstrap,
-        &["--add", "--mirror", MIRROR, "--topic", pattern],
-    )
-    .await
+    println!("\n$ export TARN_BOOTSTRAP_SERVER={bootstrap}");
+    run_tool(&bootstrap, &["create", MIRROR, "--source", source]).await?;
+    run_tool(&bootstrap, &["add", MIRROR, "--regex", pattern]).await
 }
 
 /// Prints a command of the mirror tool and runs it.
@@ -154,13 +139,8 @@ async fn run_tool(bootstrap: &str, arguments: &[&str]) -> Result<(), CliError> {
             }
         })
         .collect();
-    println!(
-        "\n$ bin/kafka-mirrors.sh --bootstrap-server {bootstrap} {}",
-        shown.join(" ")
-    );
-    let mut full = vec!["--bootstrap-server".to_owned(), bootstrap.to_owned()];
-    full.extend(arguments.iter().map(|a| (*a).to_owned()));
-    mirrors::run_line(ToolStyle::Mirrors, &full).await
+    println!("$ bin/tarn mirror {}", shown.join(" "));
+    mirror::run_line(&[arguments, &["--bootstrap-server", bootstrap]].concat()).await
 }
 
 /// The mirror that the demo prints, with the producer of its source.
@@ -171,6 +151,26 @@ struct View {
 }
 
 impl View {
+    async fn rows(&self) -> Result<Vec<PartitionRow>, CliError> {
+        let (plain, revision) = (ClientSecurity::default(), ProtocolRevision::April2026);
+        let admin =
+            Admin::connect(&self.mirror_address, &plain, revision, Events::default()).await?;
+        Ok(admin.describe(Some(MIRROR)).await?.rows)
+    }
+
+    /// What `tarn mirror status` prints, without notices.
+    fn status(&self, rows: &[PartitionRow]) -> String {
+        let mirror = MirrorRow {
+            mirror: MIRROR.into(),
+            source_bootstrap: self.source.clone(),
+            ..MirrorRow::default()
+        };
+        render::status(
+            &MirrorStatus::new(mirror, rows, Vec::new()),
+            Layout::Summary,
+        )
+    }
+
     /// Redraws until Ctrl-C or SIGTERM.
     async fn live(mut self) -> Result<(), CliError> {
         let listen = |kind| {
@@ -188,10 +188,10 @@ impl View {
                 _ = terminate.recv() => break,
                 _ = ticks.tick() => {}
             }
-            let rows = mirrors::describe(&self.mirror_address, MIRROR).await?;
+            let rows = self.rows().await?;
             let produced = self.producer.as_ref().map(SampleProducer::produced);
             screen.draw(
-                &rows,
+                &self.status(&rows),
                 produced,
                 &screen::commands_to_try(&self.mirror_address, first_topic(&rows)),
             );
@@ -202,10 +202,7 @@ impl View {
                 eprintln!("{error}");
             }
         }
-        println!(
-            "\nStopped. The embedded brokers and their data are gone with this process; start \
-             again with bin/quickstart.sh."
-        );
+        println!("\nStopped. The embedded brokers and their data have been deleted.");
         Ok(())
     }
 
@@ -220,12 +217,12 @@ impl View {
         }
         let deadline = Instant::now() + ONCE_LIMIT;
         let rows = loop {
-            let rows = mirrors::describe(&self.mirror_address, MIRROR).await?;
+            let rows = self.rows().await?;
             if caught_up(&rows, produced) {
                 break rows;
             }
             if Instant::now() > deadline {
-                eprint!("{}", mirrors::describe_table(ToolStyle::Mirrors, &rows));
+                eprint!("{}", self.status(&rows));
                 return Err(CliError::failed(format!(
                     "the mirror of {} did not reach lag 0 within {} s",
                     self.source,
@@ -234,11 +231,8 @@ impl View {
             }
             tokio::time::sleep(REDRAW).await;
         };
-        println!(
-            "\n$ bin/kafka-mirrors.sh --bootstrap-server {} --describe --mirror {MIRROR}",
-            self.mirror_address
-        );
-        print!("{}", mirrors::describe_table(ToolStyle::Mirrors, &rows));
+        println!("$ bin/tarn mirror status {MIRROR}");
+        print!("{}", self.status(&rows));
         println!("\nWhile bin/quickstart.sh runs without --once, try in another terminal:");
         print!(
             "{}",
@@ -261,7 +255,9 @@ fn first_topic(rows: &[PartitionRow]) -> &str {
 fn caught_up(rows: &[PartitionRow], produced: Option<u64>) -> bool {
     let arrived: i64 = rows.iter().map(|r| r.destination_offset.max(0)).sum();
     !rows.is_empty()
-        && rows.iter().all(|r| r.state == "MIRRORING" && r.lag == 0)
+        && rows
+            .iter()
+            .all(|r| r.state == MirrorState::Mirroring && r.lag == 0)
         && produced.is_none_or(|n| u64::try_from(arrived).is_ok_and(|a| a >= n))
 }
 
@@ -269,12 +265,12 @@ fn caught_up(rows: &[PartitionRow], produced: Option<u64>) -> bool {
 mod tests {
     use super::*;
 
-    fn row(state: &str, destination_offset: i64, lag: i64) -> PartitionRow {
+    fn row(state: MirrorState, destination_offset: i64, lag: i64) -> PartitionRow {
         PartitionRow {
             source_offset: destination_offset + lag,
             destination_offset,
             lag,
-            state: state.into(),
+            state,
             ..PartitionRow::unknown(MIRROR, "t", 0)
         }
     }
@@ -282,16 +278,22 @@ mod tests {
     #[test]
     fn caught_up_needs_state_lag_and_everything_that_was_written() {
         assert!(!caught_up(&[], None));
-        assert!(caught_up(&[row("MIRRORING", 5, 0)], None));
+        assert!(caught_up(&[row(MirrorState::Mirroring, 5, 0)], None));
         assert!(!caught_up(
-            &[row("MIRRORING", 5, 0), row("PREPARING", -1, -1)],
+            &[
+                row(MirrorState::Mirroring, 5, 0),
+                row(MirrorState::Preparing, -1, -1)
+            ],
             None
         ));
-        assert!(!caught_up(&[row("MIRRORING", 5, 1)], None));
+        assert!(!caught_up(&[row(MirrorState::Mirroring, 5, 1)], None));
         // A broker may describe lag 0 before it knows of the last records.
-        assert!(!caught_up(&[row("MIRRORING", 5, 0)], Some(6)));
+        assert!(!caught_up(&[row(MirrorState::Mirroring, 5, 0)], Some(6)));
         assert!(caught_up(
-            &[row("MIRRORING", 5, 0), row("MIRRORING", 1, 0)],
+            &[
+                row(MirrorState::Mirroring, 5, 0),
+                row(MirrorState::Mirroring, 1, 0)
+            ],
             Some(6)
         ));
     }

@@ -1,39 +1,71 @@
-//! Why a command fails, with its exit code. Texts are complete lines for standard error.
-//!
-//! Not here: printing them, and the texts for a cluster's error codes (`mirrors::failure`).
+//! Why a command fails, and its exit code. Messages are complete lines for standard error.
+
+use tarn_admin::{AdminError, ErrorKind};
 
 /// A failed command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CliError {
-    /// The command line is wrong; the text is followed by the usage of the tool.
+    /// The command line of a script is wrong; its usage follows the message.
     #[error("{0}")]
     Usage(String),
-    /// Anything else that ends with exit code 1.
+    /// Any other failure with exit code 1.
     #[error("{0}")]
     Failed(String),
-    /// Some topics of the command failed; each has been named on standard error already.
+    /// Parts of the command failed, and each has been reported on standard error already.
     #[error("")]
     Partly,
-    /// The change was accepted, but not everything reached the target state in time.
-    #[error("{0}")]
-    TimedOut(String),
-    /// The command did its work, and found that two logs differ.
-    #[error("{0}")]
-    Differs(String),
+    /// A mirror workflow failed.
+    #[error("{message}")]
+    Admin {
+        kind: ErrorKind,
+        message: String,
+        /// The class name that the scripts print in front of the message, as Kafka's do.
+        exception: Option<String>,
+    },
 }
 
 impl CliError {
-    /// [`CliError::Failed`] with a text, or with what another error says.
+    /// [`CliError::Failed`] with a message, or with that of another error.
     pub(crate) fn failed(text: impl std::fmt::Display) -> Self {
         CliError::Failed(text.to_string())
     }
 
+    pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        CliError::Admin {
+            kind,
+            message: message.into(),
+            exception: None,
+        }
+    }
+
+    pub(crate) fn kind(&self) -> ErrorKind {
+        match self {
+            CliError::Usage(_) => ErrorKind::Usage,
+            CliError::Failed(_) => ErrorKind::Failed,
+            CliError::Partly => ErrorKind::Incomplete,
+            CliError::Admin { kind, .. } => *kind,
+        }
+    }
+
     /// The exit code of the process.
     pub(crate) fn exit_code(&self) -> u8 {
-        match self {
-            CliError::TimedOut(_) => 2,
-            CliError::Differs(_) => 3,
+        match self.kind() {
+            ErrorKind::NotReached => 2,
+            ErrorKind::Different => 3,
             _ => 1,
+        }
+    }
+}
+
+impl From<AdminError> for CliError {
+    fn from(error: AdminError) -> CliError {
+        CliError::Admin {
+            kind: error.kind(),
+            message: error.to_string(),
+            exception: match error {
+                AdminError::Rejected { exception, .. } => exception,
+                _ => None,
+            },
         }
     }
 }

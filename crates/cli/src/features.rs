@@ -18,7 +18,7 @@ pub(crate) struct FeaturesArguments {
     /// Brokers of the cluster, as HOST:PORT.
     #[arg(long)]
     bootstrap_server: String,
-    /// File with the security settings of a client.
+    /// Client properties (TLS, SASL) for the cluster.
     #[arg(long)]
     command_config: Option<PathBuf>,
     #[command(subcommand)]
@@ -53,7 +53,7 @@ pub(crate) fn main(arguments: &FeaturesArguments) -> ExitCode {
 }
 
 async fn run(arguments: &FeaturesArguments) -> Result<(), CliError> {
-    let cluster = mirrors::client(
+    let cluster = crate::properties::client(
         &arguments.bootstrap_server,
         arguments.command_config.as_deref(),
     )?;

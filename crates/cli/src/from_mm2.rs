@@ -18,7 +18,7 @@ use clap::Parser;
 use self::convert::Mirror;
 use crate::CliError;
 
-/// Convert properties of MirrorMaker 2 into configurations of mirrors.
+/// Convert MirrorMaker 2 configs into mirror configs.
 #[derive(Debug, Parser)]
 #[command(name = "from-mm2")]
 pub(crate) struct FromMm2Arguments {
@@ -32,9 +32,7 @@ pub(crate) struct FromMm2Arguments {
     output: Option<PathBuf>,
 }
 
-/// Runs the command; the first of the `words` is its name.
-pub(crate) fn run(words: &[String]) -> Result<(), CliError> {
-    let arguments = FromMm2Arguments::parse_from(words);
+pub(crate) fn run(arguments: &FromMm2Arguments) -> Result<(), CliError> {
     let mut configs = Vec::new();
     for path in &arguments.files {
         for config in documents::read(path)? {
@@ -69,7 +67,7 @@ pub(crate) fn run(words: &[String]) -> Result<(), CliError> {
 
 fn create_command(mirror: &str, file: &Path) -> String {
     format!(
-        "kafka-mirrors.sh --bootstrap-server TARN --create --mirror {mirror} --mirror-config {}",
+        "tarn mirror create {mirror} --config-file {}",
         file.display()
     )
 }

@@ -1,9 +1,8 @@
-//! The `tarn` program with its subcommands, and the two mirror tools that share it.
+//! The `tarn` program with its subcommands, and the two KIP-1279 scripts that share it.
 //!
-//! It owns the command lines, the texts and tables that are printed, exit codes and signals. It
-//! uses the server crate to run a broker and the client crate to send requests to one. It decides
-//! nothing about mirrors: the broker does. Parsing, checks and formatting are pure functions over
-//! text.
+//! It owns command lines, printed text, exit codes and signals. It uses the server crate to run a
+//! broker. The mirror workflows are in the admin crate, which has two front ends here: `mirror` for
+//! `tarn mirror` and `mirrors` for the scripts. Both print through `render`.
 //!
 //! Invariants: results on standard output, everything else on standard error; exit 0 only when all
 //! that was asked was done.
@@ -13,15 +12,21 @@ mod output;
 
 mod completion;
 mod demo;
+mod drill;
 mod error;
 mod features;
 mod from_mm2;
 mod logging;
+mod mirror;
 mod mirror_acls;
 mod mirrors;
 mod properties;
+mod render;
 mod server;
 mod storage;
+mod terminal;
+mod values;
+mod verify_dirs;
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -40,7 +45,7 @@ const KAFKA_VERSION: &str = "4.3.1";
 /// in the system resolver must not keep the process alive.
 const RUNTIME_SHUTDOWN_LIMIT: Duration = Duration::from_millis(200);
 
-/// What `tarn --version` prints behind the program's name.
+/// What `tarn --version` prints after the program's name.
 const VERSION_TEXT: &str = concat!(env!("CARGO_PKG_VERSION"), " (speaks Kafka 4.3)");
 
 #[derive(Debug, Parser)]
@@ -60,16 +65,17 @@ enum Command {
     Storage(storage::StorageCommand),
     /// Show feature levels, and finalize an upgrade.
     Features(features::FeaturesArguments),
-    /// Create, fill, watch and fail over mirrors (kafka-mirrors.sh).
+    /// Create, monitor, verify and fail over mirrors.
+    Mirror(Box<mirror::MirrorArguments>),
+    /// Manage mirrors with the flags of kafka-mirrors.sh.
     #[command(disable_help_flag = true)]
     Mirrors(ToolArguments),
-    /// The same with the words of kafka-cluster-mirrors.sh.
+    /// Manage mirrors with the flags of kafka-cluster-mirrors.sh.
     #[command(disable_help_flag = true)]
     ClusterMirrors(ToolArguments),
-    /// Add, remove and list the ACLs of mirrors, which kafka-acls.sh cannot name.
+    /// Add, remove and list ACLs on mirrors, which kafka-acls.sh does not support.
     MirrorAcls(mirror_acls::MirrorAclsArguments),
-    /// Show a mirror at work: an embedded source and destination with sample topics and a live
-    /// producer.
+    /// Run a demo: an embedded source and destination, a mirror and a live producer.
     Demo(demo::DemoArguments),
     /// Print the script for shell completion: source <(tarn completion bash).
     Completion(completion::CompletionArguments),
@@ -95,7 +101,15 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
     {
         return mirrors::main(style, CalledAs::Script, text(&arguments[1..]));
     }
-    match Arguments::parse_from(arguments).command {
+    let command = match Arguments::try_parse_from(&arguments) {
+        Ok(parsed) => parsed.command,
+        Err(error) if error.use_stderr() && arguments.get(1).is_some_and(|it| it == "mirror") => {
+            return mirror::reject(&error, arguments.iter().any(|it| it == "--json"));
+        }
+        Err(error) => error.exit(),
+    };
+    match command {
+        Command::Mirror(a) => mirror::main(&a),
         Command::Server(a) => server::main(&a),
         Command::Storage(c) => storage::main(c),
         Command::Features(a) => features::main(&a),

@@ -21,13 +21,13 @@ pub(crate) struct MirrorAclsArguments {
     /// Brokers of the cluster, as HOST:PORT.
     #[arg(long)]
     bootstrap_server: String,
-    /// File with the security keys of a client.
+    /// Client properties (TLS, SASL) for the cluster.
     #[arg(long)]
     command_config: Option<PathBuf>,
     /// Add one ACL for each principal and operation.
     #[arg(long, group = "action", requires_all = ["cluster_mirror", "who", "operation"])]
     add: bool,
-    /// Remove what --add with the same options adds.
+    /// Remove the ACLs that --add creates with the same options.
     #[arg(long, group = "action", requires_all = ["cluster_mirror", "who", "operation"])]
     remove: bool,
     /// List the ACLs of all mirrors, or those that cover --cluster-mirror.
@@ -39,10 +39,10 @@ pub(crate) struct MirrorAclsArguments {
     /// literal or prefixed.
     #[arg(long, default_value = "literal", value_parser = pattern_type)]
     resource_pattern_type: PatternType,
-    /// Who gets the right, such as User:alice.
+    /// The principal to allow, such as User:alice.
     #[arg(long, group = "who")]
     allow_principal: Vec<String>,
-    /// Who is denied it.
+    /// The principal to deny.
     #[arg(long, group = "who")]
     deny_principal: Vec<String>,
     /// The address of --allow-principal.
@@ -92,7 +92,7 @@ pub(crate) fn main(arguments: &MirrorAclsArguments) -> ExitCode {
 }
 
 async fn run(arguments: &MirrorAclsArguments) -> Result<(), CliError> {
-    let cluster = mirrors::client(
+    let cluster = crate::properties::client(
         &arguments.bootstrap_server,
         arguments.command_config.as_deref(),
     )?;

@@ -4,7 +4,8 @@
 
 use std::path::Path;
 
-use tarn_mirror::config::unknown::is_harmless;
+use tarn_client::Cluster;
+use tarn_mirror_model::config::unknown::is_harmless;
 use tarn_security::properties_file::{self, SyntaxError};
 use tarn_security::{ClientSecurity, InvalidKey, LoginRules, Properties, Providers};
 
@@ -59,6 +60,22 @@ pub(crate) fn parse(path: &Path, text: &str) -> Result<Vec<(String, String)>, Cl
         }
     }
     Ok(out)
+}
+
+/// The security settings in the file of `--command-config`.
+pub(crate) fn command_config(path: Option<&Path>) -> Result<ClientSecurity, CliError> {
+    let Some(path) = path else {
+        return Ok(ClientSecurity::default());
+    };
+    security(read(path)?).map_err(|error| CliError::failed(format!("--command-config: {error}")))
+}
+
+/// A client for `--bootstrap-server` and `--command-config`.
+pub(crate) fn client(bootstrap: &str, config: Option<&Path>) -> Result<Cluster, CliError> {
+    Ok(tarn_admin::cluster_client(
+        bootstrap,
+        &command_config(config)?,
+    )?)
 }
 
 /// How the tool secures a connection, by keys that its own user wrote.

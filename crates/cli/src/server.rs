@@ -22,10 +22,10 @@ pub(crate) struct ServerArguments {
     /// Kafka's server.properties.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// A property that wins over the file; may repeat.
+    /// Override a property of the file. Can be repeated.
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = key_value)]
     overrides: Vec<(String, String)>,
-    /// Form of the log lines on standard error.
+    /// The format of log lines on standard error.
     #[arg(long, value_enum, default_value_t)]
     log_format: LogFormat,
 }
@@ -101,7 +101,7 @@ async fn run(config: Config) -> ExitCode {
     let started = tokio::select! {
         started = Server::start(config) => started,
         name = stop.received() => {
-            tracing::info!("{name} before the start was complete: stopping");
+            tracing::info!("{name} before startup completed: stopping");
             return ExitCode::SUCCESS;
         }
     };

@@ -17,13 +17,13 @@ use tarn_server::storage::{self, FirstVoters};
 pub(crate) enum StorageCommand {
     /// Format the log directories of a configuration.
     Format {
-        /// Cluster id, 22 characters (see random-uuid); all nodes of a cluster get the same.
+        /// Cluster id, 22 characters (see random-uuid); use the same on every node.
         #[arg(short = 't', long, value_name = "ID")]
         cluster_id: String,
         /// Kafka's server.properties.
         #[arg(short, long, value_name = "FILE")]
         config: PathBuf,
-        /// Leave directories alone that are formatted already.
+        /// Skip directories that are already formatted.
         #[arg(short = 'g', long)]
         ignore_formatted: bool,
         /// The node is the only voter of its metadata quorum at first; others can join.
@@ -43,7 +43,7 @@ pub(crate) enum StorageCommand {
     },
     /// Make this stopped node the only voter after a majority is permanently lost.
     RecoverQuorum(recover_quorum::Arguments),
-    /// Print a fresh cluster id.
+    /// Print a new cluster ID.
     RandomUuid,
     /// Describe the log directories of a configuration.
     Info {

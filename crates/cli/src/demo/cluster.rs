@@ -19,7 +19,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(5);
 /// Running nodes that are broker and controller each.
 pub(super) struct Cluster {
     nodes: Vec<Server>,
-    dir: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 fn failed(what: &str, e: impl Display) -> CliError {
@@ -76,18 +76,13 @@ impl Cluster {
             let started = started.map_err(|e| failed(name, e))?;
             nodes.push(started.map_err(|e| failed(name, e))?);
         }
-        Ok(Self { nodes, dir })
+        Ok(Self { nodes, _dir: dir })
     }
 
     /// `host:port` of each node, for clients.
     pub(super) fn address(&self) -> String {
         let addresses: Vec<String> = self.nodes.iter().map(|n| n.address().to_string()).collect();
         addresses.join(",")
-    }
-
-    /// The temporary directory, for small files of the demo.
-    pub(super) fn dir(&self) -> &Path {
-        self.dir.path()
     }
 
     /// Ends the nodes and removes their data.

@@ -1,14 +1,12 @@
-//! The output of the demo while it runs: the describe table and commands to try. A terminal is
+//! The output of the demo while it runs: the status and commands to try. A terminal is
 //! cleared for each table; elsewhere tables follow one another.
 //!
 //! Not here: the table itself, which the mirror tools format.
 
 use std::io::{IsTerminal, Write};
 
-use crate::mirrors::{PartitionRow, ToolStyle, describe_table};
+use crate::terminal::CLEAR;
 
-/// Escape sequence: clear the terminal and move the cursor to its upper left corner.
-const CLEAR: &str = "\x1b[2J\x1b[H";
 /// Without a terminal, print one of this many tables.
 const PLAIN_EVERY: u32 = 10;
 
@@ -28,19 +26,19 @@ impl Screen {
 
     /// Prints the table and `commands` to try; `produced` is the number of records that the sample
     /// producer has written.
-    pub(super) fn draw(&mut self, rows: &[PartitionRow], produced: Option<u64>, commands: &str) {
+    pub(super) fn draw(&mut self, status: &str, produced: Option<u64>, commands: &str) {
         let first = self.draws == 0;
         self.draws = self.draws.wrapping_add(1);
         if !self.terminal && !first && !self.draws.is_multiple_of(PLAIN_EVERY) {
             return;
         }
         let mut text = String::from(if self.terminal { CLEAR } else { "\n" });
-        text.push_str(&describe_table(ToolStyle::Mirrors, rows));
+        text.push_str(status);
         if let Some(produced) = produced {
             text.push_str(&format!("\n{produced} records written to the source.\n"));
         }
         if self.terminal || first {
-            text.push_str("\nCtrl-C ends it. Try in another terminal:\n");
+            text.push_str("\nPress Ctrl-C to stop. Try in another terminal:\n");
             text.push_str(commands);
         }
         let mut out = std::io::stdout().lock();
@@ -51,14 +49,14 @@ impl Screen {
 
 /// The commands to try against the destination at `bootstrap`.
 pub(super) fn commands_to_try(bootstrap: &str, topic: &str) -> String {
-    let tool = format!("bin/kafka-mirrors.sh --bootstrap-server {bootstrap}");
+    let tool = format!("bin/tarn mirror -b {bootstrap}");
     format!(
         "  consume     kcat -C -e -b {bootstrap} -t {topic}\n\
          \x20             kafka-console-consumer.sh --bootstrap-server {bootstrap} --topic {topic} \
          --from-beginning\n\
-         \x20 describe    {tool} --describe --mirror demo\n\
-         \x20 pause       {tool} --pause --mirror demo --topic {topic}\n\
-         \x20 fail over   {tool} --remove --mirror demo --all-topics --wait\n"
+         \x20 status      {tool} status demo\n\
+         \x20 pause       {tool} pause demo {topic}\n\
+         \x20 fail over   {tool} failover demo --all\n"
     )
 }
 
@@ -74,6 +72,6 @@ mod tests {
             text.lines()
                 .all(|l| l.starts_with("  ") && l.contains("127.0.0.1:9"))
         );
-        assert!(text.contains("-t orders") && text.contains("--remove --mirror demo --all-topics"));
+        assert!(text.contains("-t orders") && text.contains("failover demo --all"));
     }
 }

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use tarn_mirror::config::patterns::Patterns;
-use tarn_mirror::config::{self, BOOTSTRAP_SERVERS, TOPICS_EXCLUDE, TOPICS_INCLUDE};
+use tarn_mirror_model::config::patterns::Patterns;
+use tarn_mirror_model::config::{self, BOOTSTRAP_SERVERS, TOPICS_EXCLUDE, TOPICS_INCLUDE};
 use tarn_security::properties_file::shown_key;
 
 use super::flows::Flow;
@@ -79,7 +79,7 @@ const REASONS: [(&[&str], &str); 11] = [
     ),
     (
         &["target.", "producer."],
-        "not needed: Tarn is the target, and appends the batches itself",
+        "not needed: Tarn is the destination, and appends the batches itself",
     ),
     (
         &["transforms", "predicates", "filter.class"],
@@ -87,7 +87,7 @@ const REASONS: [(&[&str], &str); 11] = [
     ),
     (
         &["auto.offset.reset"],
-        "no counterpart: a copy begins at the source's log start offset",
+        "no counterpart: a mirror starts at the source's log start offset",
     ),
     (
         &["checkpoints", "offset-syncs", "offset.lag"],
@@ -95,11 +95,11 @@ const REASONS: [(&[&str], &str); 11] = [
     ),
     (
         &["heartbeats", "metric"],
-        "not needed: see --describe --lag and /metrics",
+        "not needed: see tarn mirror status and /metrics",
     ),
     (
         &["exactly.once"],
-        "not needed: a mirror never doubles a record",
+        "not needed: a mirror never duplicates a record",
     ),
     (
         &[
@@ -118,11 +118,11 @@ const REASONS: [(&[&str], &str); 11] = [
     ),
     (
         &["replication.factor"],
-        "no key of a mirror: set default.replication.factor on the brokers",
+        "not a mirror config: set default.replication.factor on the brokers",
     ),
     (
         &["config.providers"],
-        "no key of a mirror: set it on the brokers (docs/security.md)",
+        "not a mirror config: set it on the brokers (docs/security.md)",
     ),
 ];
 
@@ -187,16 +187,16 @@ impl Mirror {
         ]
         .contains(&Some(false))
         {
-            remark("refresh.*.enabled=false: no counterpart: whatever matches the patterns joins");
+            remark("refresh.*.enabled=false: no counterpart: all matching topics are mirrored");
         }
         // Who has switched it off fails over by checkpoints, which a mirror does not have.
         if switch("sync.group.offsets.enabled") != Some(true) {
-            remark("group offsets are copied, in the place of checkpoints");
+            remark("group offsets are copied instead of checkpoints");
         }
         match self.keys.get("mirror.acl.sync.enable").map(|it| it.trim()) {
             Some(off) if off.eq_ignore_ascii_case("false") => {}
             Some(_) => {
-                remark("ACLs of groups and rights to write are copied, too (docs/security.md)")
+                remark("group ACLs and WRITE permissions are copied, too (docs/security.md)")
             }
             None => remark("ACLs are not copied unless you add mirror.acl.sync.enable=true"),
         }
@@ -206,7 +206,7 @@ impl Mirror {
         let list = self
             .keys
             .get(CONFIGS_EXCLUDE)
-            .map(|it| crate::mirrors::comma_list(it));
+            .map(|it| tarn_admin::comma_list(it));
         // `check` reports an invalid list.
         let Some(Ok(excluded)) = list.map(|list| Patterns::new(&list)) else {
             return;
@@ -294,7 +294,7 @@ impl Mirror {
 
     fn exclude_topics(&mut self, patterns: impl IntoIterator<Item = String>) {
         let list = self.keys.entry(TOPICS_EXCLUDE).or_default();
-        let mut entries = crate::mirrors::comma_list(list);
+        let mut entries = tarn_admin::comma_list(list);
         for pattern in patterns {
             if !entries.contains(&pattern) {
                 entries.push(pattern);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::mirrors::comma_list;
+use tarn_admin::comma_list;
 
 pub(super) type Keys = BTreeMap<String, String>;
 
@@ -100,7 +100,7 @@ pub(super) fn of_configs(mut configs: Vec<Keys>) -> Result<Vec<Flow>, String> {
     }
     if found.is_empty() {
         return Err(
-            "No flow is switched on: the files have no SOURCE->TARGET.enabled=true and no \
+            "No flow is enabled: the files have no SOURCE->TARGET.enabled=true and no \
                     MirrorSourceConnector"
                 .into(),
         );

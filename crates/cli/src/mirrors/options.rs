@@ -11,10 +11,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tarn_admin::{Action, Topics, check_pattern, comma_list};
+
 use crate::CliError;
 
 use self::own::OwnOptions;
-use super::patterns::{self, comma_list};
+
 use super::tool_style::ToolStyle;
 
 /// Limit of `--wait` without `--timeout-ms`.
@@ -62,12 +64,20 @@ impl Verb {
         }
     }
 
-    /// Whether the verb works on topics of a mirror.
-    pub(crate) fn takes_topics(self) -> bool {
-        matches!(
-            self,
-            Verb::Add | Verb::Remove | Verb::Pause | Verb::Resume | Verb::Recover
-        )
+    /// What the verb does to topics of a mirror, if it changes them.
+    pub(crate) fn action(self) -> Option<Action> {
+        match self {
+            Verb::Add => Some(Action::Add),
+            Verb::Remove => Some(Action::Failover),
+            Verb::Pause => Some(Action::Pause),
+            Verb::Resume => Some(Action::Resume),
+            Verb::Recover => Some(Action::Recover),
+            _ => None,
+        }
+    }
+
+    fn takes_topics(self) -> bool {
+        self.action().is_some()
     }
 
     /// Whether only Tarn has the verb. These limit their own waits.
@@ -76,15 +86,6 @@ impl Verb {
             self,
             Verb::Verify | Verb::Promote | Verb::Drill | Verb::History | Verb::Cut
         )
-    }
-
-    /// State that `--wait` waits for.
-    pub(crate) fn target_state(self) -> &'static str {
-        match self {
-            Verb::Remove => "STOPPED",
-            Verb::Pause => "PAUSED",
-            _ => "MIRRORING",
-        }
     }
 }
 
@@ -144,6 +145,16 @@ pub(crate) struct Options {
     pub(crate) verbose: bool,
     /// The options that belong to single verbs of Tarn.
     pub(crate) own: OwnOptions,
+}
+
+impl Options {
+    /// All topics unless there are patterns.
+    pub(crate) fn selected(&self) -> Topics {
+        match self.topics.is_empty() {
+            true => Topics::All,
+            false => Topics::Patterns(self.topics.clone()),
+        }
+    }
 }
 
 /// Options that take a value, and whether they may repeat.
@@ -410,7 +421,7 @@ fn build(verb: Verb, given: &Given) -> Result<Options, CliError> {
         .collect();
     let exclude: Vec<String> = given.all("exclude").flat_map(comma_list).collect();
     for pattern in topics.iter().chain(&exclude) {
-        patterns::compile(pattern).map_err(CliError::failed)?;
+        check_pattern(pattern)?;
     }
     Ok(Options {
         verb,

@@ -4,6 +4,7 @@
 //! Not here: parsing, which is the same for both: each accepts the verbs of the other.
 
 use super::options::Verb;
+use tarn_admin::MirrorState;
 use tarn_wire::ProtocolRevision;
 
 /// Which of the two tools runs.
@@ -118,16 +119,12 @@ impl ToolStyle {
         }
     }
 
-    /// This tool's name of a state; `state` may come from a broker of either revision.
-    pub(crate) fn state(self, state: &str) -> &str {
-        match (self, state) {
-            (ToolStyle::Mirrors, "LOG_TRUNCATION" | "LOG_ALIGNMENT") => "PREPARING",
-            (ToolStyle::Mirrors, "EPOCH_FENCING" | "ULE_RECOVERY") => "MIRRORING",
-            (ToolStyle::ClusterMirrors, "PREPARING" | "LOG_ALIGNMENT" | "ULE_RECOVERY") => {
-                "LOG_TRUNCATION"
-            }
-            _ => state,
-        }
+    /// This tool's name of a state.
+    pub(crate) fn state(self, state: MirrorState) -> &'static str {
+        state.name_for(match self {
+            ToolStyle::Mirrors => ProtocolRevision::April2026,
+            ToolStyle::ClusterMirrors => ProtocolRevision::July2026,
+        })
     }
 
     /// Width of the LAG column.

@@ -1,251 +1,191 @@
-//! Runs a checked command: connects to the destination, sends the requests of the verb, and prints
-//! the results to standard output and the problems to standard error.
-//!
-//! Not here: the form of the requests (`destination`), tables and JSON (`report`), and the texts of
-//! the two tools (`tool_style`).
+//! Runs a checked command line: calls the admin crate, and prints results to standard output and
+//! problems to standard error.
 
 use std::collections::BTreeSet;
 
-use tarn_mirror::findings::FindingKind;
-use tarn_mirror::promotion::{FENCE_NOTICE, manual_lift_command};
+use serde_json::json;
+use tarn_admin::{
+    Action, Admin, AdminError, ConfigChange, Description, MirrorState, PhaseReport, TopicChange,
+    TopicResult,
+};
 use tarn_types::now_ms;
-use tarn_wire::Str;
-use tarn_wire::messages as m;
 
-use super::destination::{Description, Destination, Implementation};
 use super::options::{Options, Verb};
-use super::report::MirrorRow;
-use super::selection::{self, Selection};
 use super::tool_style::ToolStyle;
-use super::topic_results::{TopicResult, topic_results};
-use super::wait::{EarlierFailures, wait};
-use super::{failure, findings, history, loss, prototype, report};
-use crate::{CliError, properties};
-
-/// Operation of IncrementalAlterConfigs: set the value.
-pub(super) const SET: i8 = 0;
-/// Operation of IncrementalAlterConfigs: reset the key to its default.
-const DELETE: i8 = 1;
-/// Operation of IncrementalAlterConfigs: remove elements of a list.
-const SUBTRACT: i8 = 3;
-/// Mirror key with the patterns whose matches at the source join the mirror at every refresh.
-const INCLUDE_KEY: &str = "mirror.topics.include";
+use super::{lag, recovery, report, verify};
+use crate::render::{self, Layout};
+use crate::{CliError, properties, terminal};
 
 /// Runs one checked command.
 pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliError> {
-    let security = super::security(options.command_config.as_deref())?;
+    let security = properties::command_config(options.command_config.as_deref())?;
     // Read before any request is sent, so that an invalid file changes nothing.
     let config = options
         .mirror_config
         .as_deref()
-        .map(properties::mirror_config)
-        .transpose()?
-        .unwrap_or_default();
+        .map(properties::mirror_config);
+    let mut config = config.transpose()?.unwrap_or_default();
+    let json = options.json;
+    let events = terminal::events(move |phase| print_phase(&phase, json));
     let revision = style.revision(options.verb);
-    let destination = Destination::connect(&options.bootstrap, &security, revision).await?;
+    let admin = &Admin::connect(&options.bootstrap, &security, revision, events).await?;
     let mirror = options.mirror.as_deref().unwrap_or_default();
+    if let Some(action) = options.verb.action() {
+        return change_topics(style, options, admin, action).await;
+    }
     match options.verb {
-        Verb::Verify => super::verify::run(options, &destination, mirror).await?,
         Verb::Create => {
-            let mut config = config;
             config.retain(|(key, _)| options.add_config.iter().all(|it| it.0 != *key));
             config.extend(options.add_config.iter().cloned());
-            let config = prototype::complete_config(&destination, mirror, config).await?;
-            destination
-                .create(mirror, &config, options.allow_unreachable)
+            admin
+                .create_mirror(mirror, config, options.allow_unreachable)
                 .await?;
             println!("Created mirror {mirror}");
         }
-        Verb::Promote => super::promote::run(options, &destination, mirror).await?,
-        Verb::Drill => super::drill::run(options, &destination, mirror).await?,
         Verb::Alter => {
-            destination.alter(mirror, changes(config, options)).await?;
+            let set = config.into_iter().chain(options.add_config.iter().cloned());
+            let set = set.map(|(key, value)| ConfigChange::Set(key, value));
+            let unset = options
+                .delete_config
+                .iter()
+                .cloned()
+                .map(ConfigChange::Unset);
+            admin
+                .alter_config(mirror, set.chain(unset).collect(), false)
+                .await?;
             println!("Altered mirror {mirror}");
         }
-        Verb::History => history::run(options, &destination, mirror).await?,
-        Verb::Delete => delete(&destination, mirror).await?,
-        Verb::Cut => super::cuts::run(options, &destination).await?,
-        Verb::List => list(style, options, &destination).await?,
-        Verb::Describe if options.own.has("groups") => {
-            let mirrors = listed(options, &destination).await?;
-            super::groups::describe(options, &destination, mirrors).await?
+        Verb::Delete => {
+            admin.delete_mirror(mirror).await?;
+            println!("Deleted mirror {mirror}");
         }
-        Verb::Describe if options.config => show_config(options, &destination).await?,
-        Verb::Describe => describe(style, options, &destination).await?,
-        Verb::Add | Verb::Remove | Verb::Pause | Verb::Resume | Verb::Recover => {
-            change_topics(style, options, &destination, mirror).await?
-        }
+        Verb::Verify => verify::run(options, admin, mirror).await?,
+        Verb::Promote => recovery::promote(options, admin, mirror).await?,
+        Verb::Drill => recovery::drill(options, admin, mirror).await?,
+        Verb::History => recovery::history(options, admin, mirror).await?,
+        Verb::Cut => recovery::truncated(options, admin).await?,
+        Verb::List => match admin.list(options.mirror.as_deref()).await? {
+            rows if json => println!("{}", json!(rows)),
+            rows => print!("{}", report::list_table(style, &rows)),
+        },
+        _ if options.own.has("groups") => describe_groups(options, admin).await?,
+        _ if options.config => describe_config(options, admin).await?,
+        _ => describe(style, options, admin).await?,
     }
     Ok(())
 }
 
-/// Fences stay at the source, where they keep old producers out. No mirror can lift them later.
-async fn delete(destination: &Destination, mirror: &str) -> Result<(), CliError> {
-    let description = destination.describe(Some(mirror)).await;
-    destination.delete(mirror).await?;
-    println!("Deleted mirror {mirror}");
-    let cluster_id = destination.cluster.view().cluster_id.unwrap_or_default();
-    let notices = description.into_iter().flat_map(|it| it.notices);
-    for topic in notices
-        .filter(|it| it.kind == FENCE_NOTICE)
-        .map(|it| it.item)
-    {
-        let command = manual_lift_command(&cluster_id, mirror, &topic);
-        eprintln!(
-            "Warning: topic {topic} is still fenced at the source. To lift the fence: {command}"
+fn print_phase(phase: &PhaseReport, json: bool) {
+    match json {
+        true => println!("{}", json!(phase)),
+        false => println!("{}", render::phase(phase)),
+    }
+    eprint!("{}", render::late_ranges(phase));
+}
+
+async fn describe(style: ToolStyle, options: &Options, admin: &Admin) -> Result<(), CliError> {
+    let Description {
+        mut rows,
+        notices,
+        unreachable_brokers,
+    } = admin
+        .describe_topics(options.mirror.as_deref(), &options.selected())
+        .await?;
+    let all_notices = options.own.has("notices");
+    let problems = [
+        report::stalled_lines(&rows, now_ms()),
+        report::notice_lines(if all_notices { &[] } else { &notices }, &rows),
+    ];
+    if options.failed {
+        rows.retain(|r| r.state == MirrorState::Failed);
+    }
+    let text = match (options.json, options.failed) {
+        (json, _) if all_notices => report::notices_report(&notices, json),
+        (true, _) if options.own.has("lag") => lag::lag_json(&rows),
+        (false, _) if options.own.has("lag") => lag::lag_table(&rows),
+        (true, _) => report::describe_json(style, &rows, &notices),
+        (false, true) => report::failed_table(&rows, admin.retry_attempts_max().await),
+        (false, false) => report::describe_table(style, &rows),
+    };
+    print!("{text}");
+    for line in problems.iter().flatten().chain(&unreachable_brokers) {
+        eprintln!("{line}");
+    }
+    unreachable_brokers
+        .is_empty()
+        .then_some(())
+        .ok_or(CliError::Partly)
+}
+
+async fn describe_groups(options: &Options, admin: &Admin) -> Result<(), CliError> {
+    let mirrors = admin
+        .groups(options.mirror.as_deref(), &options.selected())
+        .await?;
+    if options.json {
+        println!("{:#}", json!(mirrors));
+    } else {
+        print!("{}", render::groups(&mirrors, Layout::Script));
+        eprint!(
+            "{}",
+            String::from_iter(mirrors.iter().map(render::group_notes))
         );
     }
     Ok(())
 }
 
-/// What alter changes: keys of `--mirror-config` and `--add-config` are set, keys of
-/// `--delete-config` reset.
-fn changes(config: Vec<(String, String)>, options: &Options) -> Vec<(String, i8, Option<String>)> {
-    let set = config
-        .into_iter()
-        .chain(options.add_config.iter().cloned())
-        .map(|(key, value)| (key, SET, Some(value)));
-    set.chain(
-        options
-            .delete_config
-            .iter()
-            .map(|key| (key.clone(), DELETE, None)),
-    )
-    .collect()
-}
-
-/// The mirror of `--mirror`, which must exist, or all mirrors.
-async fn listed(options: &Options, destination: &Destination) -> Result<Vec<MirrorRow>, CliError> {
-    let mut rows = destination.list().await?;
-    if let Some(mirror) = &options.mirror {
-        rows.retain(|r| r.mirror == *mirror);
-        if rows.is_empty() {
-            return Err(CliError::failed(failure::unknown_mirror(mirror)));
-        }
-    }
-    Ok(rows)
-}
-
-async fn list(
-    style: ToolStyle,
-    options: &Options,
-    destination: &Destination,
-) -> Result<(), CliError> {
-    let rows = listed(options, destination).await?;
-    let text = if options.json {
-        report::list_json(&rows)
-    } else {
-        report::list_table(style, &rows)
-    };
-    print!("{text}");
-    Ok(())
-}
-
-async fn describe(
-    style: ToolStyle,
-    options: &Options,
-    destination: &Destination,
-) -> Result<(), CliError> {
-    let Description {
-        mut rows,
-        mut notices,
-        unreachable_brokers,
-    } = destination.describe(options.mirror.as_deref()).await?;
-    if options.mirror.is_some() && rows.is_empty() {
-        // The prototype describes a mirror that does not exist as one without partitions.
-        listed(options, destination).await?;
-    }
-    let unjoined = notices
-        .iter()
-        .filter(|it| it.kind == report::JOIN)
-        .map(|it| &it.item);
-    let known: BTreeSet<String> = rows
-        .iter()
-        .map(|it| &it.topic)
-        .chain(unjoined)
-        .cloned()
-        .collect();
-    let topics = selection::choose(&options.topics, known.iter().map(String::as_str))?;
-    rows.retain(|it| topics.contains(&it.topic));
-    notices.retain(|it| topics.contains(&it.item) || !known.contains(&it.item));
-    let unreachable = [
-        report::unreachable_lines(&rows, now_ms()),
-        report::stalled_lines(&rows),
-    ]
-    .concat();
-    let all_notices = options.own.has("notices");
-    let problems = report::notice_lines(if all_notices { &[] } else { &notices }, &rows);
-    if options.failed {
-        rows.retain(|r| r.state == "FAILED");
-    }
-    let text = match (options.json, options.failed) {
-        (json, _) if all_notices => report::notices_report(&notices, json),
-        (true, _) if options.own.has("lag") => super::lag::lag_json(&rows),
-        (false, _) if options.own.has("lag") => super::lag::lag_table(&rows),
-        (true, _) => report::describe_json(style, &rows, &notices),
-        (false, true) => report::failed_table(&rows, destination.retry_attempts_max().await),
-        (false, false) => report::describe_table(style, &rows),
-    };
-    print!("{text}");
-    for line in unreachable
-        .iter()
-        .chain(&problems)
-        .chain(&unreachable_brokers)
-    {
-        eprintln!("{line}");
-    }
-    if unreachable_brokers.is_empty() {
-        Ok(())
-    } else {
-        Err(CliError::Partly)
-    }
-}
-
-/// The configuration of one mirror, or of all.
-async fn show_config(options: &Options, destination: &Destination) -> Result<(), CliError> {
+async fn describe_config(options: &Options, admin: &Admin) -> Result<(), CliError> {
     let mut rows = Vec::new();
-    for mirror in listed(options, destination).await? {
-        rows.extend(destination.config_rows(&mirror.mirror).await?);
+    for mirror in admin.list(options.mirror.as_deref()).await? {
+        rows.extend(admin.config_rows(&mirror.mirror).await?);
     }
-    let text = if options.json {
-        report::config_json(&rows)
-    } else {
-        report::config_table(&rows)
-    };
-    print!("{text}");
+    match options.json {
+        true => println!("{}", json!(rows)),
+        false => print!("{}", report::config_table(&rows)),
+    }
     Ok(())
 }
 
-/// Add, remove, pause, resume, recover.
+/// Add, remove, pause, resume, recover. One request resolves the patterns and changes the topics.
 async fn change_topics(
     style: ToolStyle,
     options: &Options,
-    destination: &Destination,
-    mirror: &str,
+    admin: &Admin,
+    action: Action,
 ) -> Result<(), CliError> {
-    // `--start` of July 2026 stores its patterns in the same request: a request that is refused
-    // stores none.
-    let store_patterns = style == ToolStyle::ClusterMirrors && options.verb == Verb::Add;
-    let is_failover = options.verb == Verb::Remove;
+    let mirror = options.mirror.as_deref().unwrap_or_default();
+    // `--start` of July 2026 stores its patterns in the same request: a rejected one stores none.
+    let store_patterns = style == ToolStyle::ClusterMirrors && action == Action::Add;
+    let change = &TopicChange {
+        exclude: options.exclude.clone(),
+        replication_factor: options.replication_factor,
+        store_patterns,
+        dry_run: options.dry_run,
+        ..TopicChange::new(mirror, action, options.selected())
+    };
+    let (topics, is_failover) = (&change.topics, action == Action::Failover);
     // A typo must not hold up the failover of other topics, and stored patterns may match later.
     if !is_failover && !store_patterns && options.topics.len() > 1 {
-        check_patterns(options, destination, mirror).await?;
+        admin.check_patterns(change).await?;
     }
-    let is_tarn = destination.implementation == Implementation::Tarn;
-    let tells_loss = options.json || (is_tarn && !options.own.has("no-table"));
-    let known = match is_failover && tells_loss && !options.dry_run {
-        true => loss::quick_findings(options, destination, mirror).await,
+    let reports_loss = options.json || (admin.is_tarn() && !options.own.has("no-table"));
+    let known = match is_failover && reports_loss && !options.dry_run {
+        true => admin.quick_findings(mirror, topics).await,
         false => BTreeSet::new(),
     };
-    let earlier = EarlierFailures::read(options, destination, mirror).await;
-    let results = send(options, destination, mirror, store_patterns).await?;
+    let earlier = match options.wait {
+        Some(_) => admin.earlier_failures(change).await,
+        None => None,
+    };
+    let results = admin.change_topics(change).await?;
     if results.is_empty() {
-        return print_no_topics(options, mirror, store_patterns);
+        return print_no_topics(options, change);
     }
-    let mut selection = Selection::new(&options.topics, results.iter().map(|it| it.topic.as_str()));
-    selection.print_warnings();
+    let mut selection = topics.select(results.iter().map(|it| it.topic.as_str()));
+    selection.warn(admin.events());
     if is_failover && (!options.dry_run || !selection.unmatched.is_empty()) {
-        let stored = remove_stored_patterns(destination, mirror, options).await;
+        let stored = admin
+            .remove_stored_patterns(mirror, topics, options.dry_run)
+            .await;
         selection.unmatched.retain(|it| !stored.contains(it));
     }
     let unmatched = selection
@@ -255,125 +195,86 @@ async fn change_topics(
     unmatched.iter().for_each(|error| eprintln!("{error}"));
     let (done, all_done) = print_errors(options, results);
     if options.dry_run {
-        match options.verb {
-            Verb::Remove if tells_loss => {
-                loss::preview(options, destination, mirror, &done).await?
-            }
-            Verb::Add if tells_loss => {
-                super::cuts::preview::print(options, destination, &done).await?
-            }
-            _ => done.iter().for_each(|topic| println!("{topic}")),
-        }
+        preview(options, admin, change, &done, reports_loss).await?;
     } else if !done.is_empty() {
         println!("{}", style.done(options.verb, mirror, &done));
         let waited = match options.wait {
-            Some(limit) => wait(destination, options, mirror, &done, limit, earlier.as_ref()).await,
+            Some(limit) => admin.wait(change, &done, limit, earlier.as_ref()).await,
             None => Ok(()),
         };
-        if is_failover && tells_loss {
-            loss::after_failover(options, destination, mirror, &done, known).await;
-        } else if is_tarn && options.verb == Verb::Add {
-            let found = loss::quick_findings(options, destination, mirror).await;
-            eprint!(
-                "{}",
-                findings::warnings(found.iter().filter(|it| it.kind == FindingKind::Retention))
-            );
+        if is_failover && reports_loss {
+            let loss = admin.loss_after_failover(change, &done, known, options.wait.is_some());
+            print_final_loss(mirror, &loss.await);
+        } else if admin.is_tarn() && action == Action::Add {
+            admin.warn_of_unknown_retention(mirror, topics).await;
         }
         waited?;
     }
-    (all_done && (store_patterns || unmatched.is_none()))
-        .then_some(())
-        .ok_or(CliError::Partly)
+    let is_complete = all_done && (store_patterns || unmatched.is_none());
+    is_complete.then_some(()).ok_or(CliError::Partly)
 }
 
-async fn send(
-    options: &Options,
-    destination: &Destination,
-    mirror: &str,
-    store_patterns: bool,
-) -> Result<Vec<TopicResult>, CliError> {
-    match destination.implementation {
-        _ if options.verb == Verb::Recover => recover(options, destination, mirror).await,
-        Implementation::Tarn => {
-            change_topics_of_tarn(options, destination, mirror, store_patterns).await
-        }
-        Implementation::Prototype(revision) => {
-            prototype::change_topics(options, destination, revision, mirror, store_patterns).await
-        }
+/// It goes to standard error, because scripts read the lines of standard output.
+fn print_final_loss(mirror: &str, loss: &tarn_admin::Loss) {
+    eprint!("{}", render::loss(loss, Layout::Script));
+    if loss.is_partial {
+        eprintln!("The final table of this failover will be in --history --mirror {mirror}");
     }
 }
 
-/// Rejects the command if one of its patterns matches nothing.
-async fn check_patterns(
+/// `--dry-run` for the topics that it matched.
+async fn preview(
     options: &Options,
-    destination: &Destination,
-    mirror: &str,
+    admin: &Admin,
+    change: &TopicChange,
+    topics: &[String],
+    reports_loss: bool,
 ) -> Result<(), CliError> {
-    let names: Vec<String> = if options.verb == Verb::Add {
-        let dry_run = Options {
-            dry_run: true,
-            exclude: Vec::new(),
-            ..options.clone()
-        };
-        let results = send(&dry_run, destination, mirror, false).await?;
-        results.into_iter().map(|it| it.topic).collect()
-    } else {
-        let rows = destination.describe(Some(mirror)).await?.rows;
-        rows.into_iter().map(|it| it.topic).collect()
-    };
-    // Without any name the request itself fails, with a more precise error.
-    if names.is_empty() {
-        return Ok(());
+    let names = Layout::Script.lines("", topics);
+    match change.action {
+        Action::Failover if reports_loss => {
+            let loss = admin.preview_loss(change, topics).await;
+            if options.json {
+                println!("{:#}", json!(loss));
+            } else {
+                print!("{names}");
+                eprint!("{}", render::loss(&loss, Layout::Script));
+            }
+            if loss.is_partial {
+                return Err(CliError::Partly);
+            }
+        }
+        Action::Add if reports_loss => {
+            let preview = admin.preview_truncation(&change.mirror, topics).await?;
+            if options.json {
+                println!("{:#}", json!({"topics": topics, "partitions": preview}));
+            } else if preview.partitions.is_empty() {
+                print!("{names}");
+            } else {
+                print!(
+                    "{names}\n{}",
+                    render::truncation_preview(&preview, Layout::Script)
+                );
+            }
+            preview.outcome()?;
+        }
+        _ => print!("{names}"),
     }
-    Selection::new(&options.topics, names.iter().map(String::as_str)).check()
+    Ok(())
 }
 
-/// Resumes the topics that have a FAILED partition and should be mirrored, which retries them.
-async fn recover(
-    options: &Options,
-    destination: &Destination,
-    mirror: &str,
-) -> Result<Vec<TopicResult>, CliError> {
-    listed(options, destination).await?;
-    let rows = destination.describe(Some(mirror)).await?.rows;
-    let selection = Selection::new(&options.topics, rows.iter().map(|it| it.topic.as_str()));
-    selection.check()?;
-    let failed = rows.into_iter().filter(|row| {
-        let is_mirrored = row
-            .desired_state
-            .as_deref()
-            .is_none_or(|it| it == options.verb.target_state());
-        row.is_failed() && is_mirrored && selection.topics.contains(&row.topic)
-    });
-    let mut topics: Vec<String> = failed.map(|row| row.topic).collect();
-    topics.dedup();
-    if options.dry_run || topics.is_empty() {
-        return Ok(topics
-            .into_iter()
-            .map(|topic| TopicResult { topic, error: None })
-            .collect());
-    }
-    prototype::change_named(
-        Verb::Resume,
-        destination,
-        destination.revision(),
-        mirror,
-        &topics,
-    )
-    .await
-}
-
-fn print_no_topics(options: &Options, mirror: &str, store_patterns: bool) -> Result<(), CliError> {
-    if options.verb == Verb::Recover {
+fn print_no_topics(options: &Options, change: &TopicChange) -> Result<(), CliError> {
+    let mirror = &change.mirror;
+    if change.action == Action::Recover {
         println!("No failed partitions found");
-    } else if store_patterns && !options.dry_run {
+    } else if change.store_patterns && !change.dry_run {
         println!(
             "No matching topics found yet. Patterns saved to mirror {mirror} for auto-discovery."
         );
     } else if options.all_topics {
-        return Err(selection::no_match(".*"));
+        return Err(AdminError::NoMatch(vec![".*".into()]).into());
     } else {
-        return Err(selection::no_match(&options.topics.join(",")));
+        return Err(AdminError::NoMatch(options.topics.clone()).into());
     }
     Ok(())
 }
@@ -395,122 +296,4 @@ fn print_errors(options: &Options, mut results: Vec<TopicResult>) -> (Vec<String
     }
     let all_done = done.len() == total;
     (done, all_done)
-}
-
-/// The requests of April 2026 with the tagged fields of Tarn: the broker resolves the patterns.
-async fn change_topics_of_tarn(
-    options: &Options,
-    destination: &Destination,
-    mirror: &str,
-    store_patterns: bool,
-) -> Result<Vec<TopicResult>, CliError> {
-    let patterns: Vec<Str> = options
-        .topics
-        .iter()
-        .map(|p| Str::from(p.as_str()))
-        .collect();
-    let (mirror_name, validate_only, all_topics) =
-        (Str::from(mirror), options.dry_run, options.all_topics);
-    let revision = destination.revision();
-    macro_rules! results {
-        ($request:expr) => {{
-            let answer = destination.call(&$request).await?;
-            topic_results!(revision, mirror, answer)
-        }};
-    }
-    match options.verb {
-        Verb::Add => results!(m::AddTopicsToMirrorRequest {
-            mirror_name,
-            patterns,
-            exclude_patterns: options
-                .exclude
-                .iter()
-                .map(|p| Str::from(p.as_str()))
-                .collect(),
-            replication_factor: options.replication_factor.unwrap_or(-1),
-            validate_only,
-            store_patterns,
-            ..Default::default()
-        }),
-        Verb::Remove => results!(m::RemoveTopicsFromMirrorRequest {
-            mirror_name,
-            patterns,
-            all_topics,
-            validate_only,
-            ..Default::default()
-        }),
-        Verb::Pause => results!(m::PauseMirrorTopicsRequest {
-            mirror_name,
-            patterns,
-            all_topics,
-            validate_only,
-            ..Default::default()
-        }),
-        _ => results!(m::ResumeMirrorTopicsRequest {
-            mirror_name,
-            patterns,
-            all_topics,
-            validate_only,
-            ..Default::default()
-        }),
-    }
-}
-
-/// Removes the patterns of the command from those stored with the mirror, or its topics would join
-/// again at the next refresh. The topics are removed already, so an error is only printed.
-/// Returns the patterns that were stored; a dry run does only that.
-pub(super) async fn remove_stored_patterns(
-    destination: &Destination,
-    mirror: &str,
-    options: &Options,
-) -> Vec<String> {
-    let config = match destination.mirror_config(mirror).await {
-        Ok(config) => config,
-        Err(e) => {
-            eprintln!(
-                "Could not read {INCLUDE_KEY} of mirror {mirror}, so its patterns were not \
-                 removed: {e}"
-            );
-            return Vec::new();
-        }
-    };
-    let Some((_, include)) = config.iter().find(|(key, _)| key == INCLUDE_KEY) else {
-        return Vec::new();
-    };
-    let included = super::patterns::comma_list(include);
-    let removed: Vec<String> = options
-        .topics
-        .iter()
-        .filter(|p| included.contains(p))
-        .cloned()
-        .collect();
-    if removed.is_empty() || options.dry_run {
-        return removed;
-    }
-    // A stop needs only the rights that stored the pattern. An alter needs more, and is for
-    // clusters that do not take this request of July 2026.
-    if destination.implementation == Implementation::Tarn {
-        let stop = m::StopMirrorTopicsRequest {
-            mirror_name: mirror.into(),
-            patterns: removed.iter().map(Str::from).collect(),
-            ..Default::default()
-        };
-        if destination
-            .call(&stop)
-            .await
-            .is_ok_and(|it| it.error_code == 0)
-        {
-            return removed;
-        }
-    }
-    if let Err(e) = destination
-        .alter(
-            mirror,
-            vec![(INCLUDE_KEY.into(), SUBTRACT, Some(removed.join(",")))],
-        )
-        .await
-    {
-        eprintln!("Could not remove the pattern from {INCLUDE_KEY} of mirror {mirror}: {e}");
-    }
-    removed
 }

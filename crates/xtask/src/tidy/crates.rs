@@ -22,7 +22,7 @@ const LAYERS: &[&[&str]] = &[
     &["mirror-control"],
     &["mirror-recovery"],
     &["mirror"],
-    &["server"],
+    &["admin", "server"],
     &["cli"],
 ];
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::Verb;
 use crate::CliError;
+use crate::values::{self, Syntax};
 
 /// What follows an option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -156,8 +157,17 @@ impl OwnOptions {
         let Some(text) = self.value(name) else {
             return Ok(None);
         };
-        let refusal = format!("Cannot parse argument '{text}' of option {name}: give {expected}");
+        let refusal =
+            format!("Cannot parse argument '{text}' of option {name}: expected {expected}");
         parse(text).map(Some).ok_or(CliError::Failed(refusal))
+    }
+
+    pub(crate) fn value_as<T>(
+        &self,
+        name: &str,
+        syntax: &Syntax<T>,
+    ) -> Result<Option<T>, CliError> {
+        self.parsed(name, syntax.expected, syntax.parse)
     }
 
     pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, CliError> {
@@ -165,25 +175,6 @@ impl OwnOptions {
     }
 
     pub(crate) fn duration(&self, name: &str) -> Result<Option<Duration>, CliError> {
-        self.parsed(
-            name,
-            "a duration such as 500ms, 30s, 5m, 2h or 7d",
-            duration,
-        )
+        self.value_as(name, &values::DURATION)
     }
-}
-
-/// An age such as `2h`, or a time, as epoch ms.
-pub(crate) fn time_ms(text: &str, now_ms: i64) -> Option<i64> {
-    match text.parse::<jiff::Timestamp>() {
-        Ok(time) => Some(time.as_millisecond()),
-        Err(_) => Some(now_ms - i64::try_from(duration(text)?.as_millis()).ok()?),
-    }
-}
-
-/// `500ms`, `1h30m`, `7d`, or the form of ISO 8601. A day has 24 hours.
-pub(crate) fn duration(text: &str) -> Option<Duration> {
-    let span: jiff::Span = text.parse().ok()?;
-    let signed = span.to_duration(jiff::SpanRelativeTo::days_are_24_hours());
-    signed.ok()?.try_into().ok()
 }

@@ -1,9 +1,10 @@
 //! The tables against the samples of KIP-1279 and its prototype, and the lines about problems.
 
 use super::*;
+use tarn_admin::TarnFields;
 use tarn_types::NodeId;
 
-fn row(topic: &str, partition: i32, offsets: (i64, i64, i64), state: &str) -> PartitionRow {
+fn row(topic: &str, partition: i32, offsets: (i64, i64, i64), state: MirrorState) -> PartitionRow {
     PartitionRow {
         mirror: "my-mirror".into(),
         topic: topic.into(),
@@ -11,13 +12,13 @@ fn row(topic: &str, partition: i32, offsets: (i64, i64, i64), state: &str) -> Pa
         source_offset: offsets.0,
         destination_offset: offsets.1,
         lag: offsets.2,
-        state: state.into(),
+        state,
         last_mirror_epoch: -1,
         retry_attempt: 0,
         error_message: None,
         lag_ms: -1,
         leader: NodeId(1),
-        desired_state: Some("MIRRORING".into()),
+        desired_state: Some(MirrorState::Mirroring),
         last_fetch_age_ms: -1,
         tarn: TarnFields::default(),
     }
@@ -26,9 +27,9 @@ fn row(topic: &str, partition: i32, offsets: (i64, i64, i64), state: &str) -> Pa
 #[test]
 fn describe_prints_the_table_of_april_2026_with_its_trailing_blanks() {
     let rows = [
-        row("bar", 0, (2324, 2324, 0), "MIRRORING"),
-        row("foo", 0, (69, 66, 3), "MIRRORING"),
-        row("foo", 1, (-1, -1, -1), "PREPARING"),
+        row("bar", 0, (2324, 2324, 0), MirrorState::Mirroring),
+        row("foo", 0, (69, 66, 3), MirrorState::Mirroring),
+        row("foo", 1, (-1, -1, -1), MirrorState::Preparing),
     ];
     let want = include_str!("expected/describe.txt");
     assert_eq!(describe_table(ToolStyle::Mirrors, &rows), want);
@@ -38,7 +39,7 @@ fn describe_prints_the_table_of_april_2026_with_its_trailing_blanks() {
 fn cluster_mirrors_has_a_wider_lag_column_and_its_own_state_names() {
     let table = describe_table(
         ToolStyle::ClusterMirrors,
-        &[row("foo", 1, (-1, -1, -1), "PREPARING")],
+        &[row("foo", 1, (-1, -1, -1), MirrorState::Preparing)],
     );
     assert_eq!(
         table.lines().nth(1),
@@ -61,7 +62,10 @@ fn nothing_to_describe_says_so() {
 #[test]
 fn long_names_keep_their_right_end() {
     let long = "x".repeat(40) + "end";
-    let table = describe_table(ToolStyle::Mirrors, &[row(&long, 0, (1, 1, 0), "MIRRORING")]);
+    let table = describe_table(
+        ToolStyle::Mirrors,
+        &[row(&long, 0, (1, 1, 0), MirrorState::Mirroring)],
+    );
     let column = table.lines().nth(1).and_then(|l| l.get(31..71)).unwrap();
     assert_eq!(column, format!("...{}end", "x".repeat(34)));
 }
@@ -89,7 +93,7 @@ fn list_is_the_specifications_table() {
 
 #[test]
 fn json_has_the_fields_in_order_and_survives_percent_signs() {
-    let mut one = row("t", 0, (69, 66, 3), "MIRRORING");
+    let mut one = row("t", 0, (69, 66, 3), MirrorState::Mirroring);
     one.error_message = Some("100% of %s".into());
     let json = describe_json(ToolStyle::Mirrors, &[one], &[]);
     assert!(json.starts_with(concat!(
@@ -103,25 +107,32 @@ fn json_has_the_fields_in_order_and_survives_percent_signs() {
 
 #[test]
 fn failed_table_is_the_specifications() {
-    let mut first = row("foo", 1, (-1, -1, -1), "FAILED");
+    let mut first = row("foo", 1, (-1, -1, -1), MirrorState::Failed);
     (first.retry_attempt, first.error_message) = (3, Some("boom".into()));
-    let mut second = row("gone", 0, (-1, -1, -1), "FAILED");
+    let mut second = row("gone", 0, (-1, -1, -1), MirrorState::Failed);
     (second.retry_attempt, second.error_message) =
         (-1, Some("The source topic is deleted.".into()));
     let want = include_str!("expected/failed.txt");
     assert_eq!(
-        failed_table(&[first, second, row("ok", 0, (1, 1, 0), "MIRRORING")], 100),
+        failed_table(
+            &[
+                first,
+                second,
+                row("ok", 0, (1, 1, 0), MirrorState::Mirroring)
+            ],
+            100
+        ),
         want
     );
     assert_eq!(
-        failed_table(&[row("ok", 0, (1, 1, 0), "MIRRORING")], 100),
+        failed_table(&[row("ok", 0, (1, 1, 0), MirrorState::Mirroring)], 100),
         "No failed partitions found\n"
     );
 }
 
 #[test]
 fn a_long_error_is_cut_to_eighty_characters() {
-    let mut one = row("foo", 1, (-1, -1, -1), "FAILED");
+    let mut one = row("foo", 1, (-1, -1, -1), MirrorState::Failed);
     one.error_message = Some("e".repeat(81));
     let table = failed_table(&[one], 10);
     assert!(table.ends_with(&format!(" {}...\n", "e".repeat(77))));
@@ -129,7 +140,7 @@ fn a_long_error_is_cut_to_eighty_characters() {
 
 #[test]
 fn an_unreachable_source_is_told_once_a_mirror_with_the_last_good_answer() {
-    let mut old = row("a", 0, (5, 5, 0), "MIRRORING");
+    let mut old = row("a", 0, (5, 5, 0), MirrorState::Mirroring);
     (old.error_message, old.last_fetch_age_ms) = (
         Some("source unreachable: cannot connect to 127.0.0.1:1".into()),
         9_000,
@@ -137,8 +148,8 @@ fn an_unreachable_source_is_told_once_a_mirror_with_the_last_good_answer() {
     let mut young = old.clone();
     (young.partition, young.last_fetch_age_ms) = (1, 4_000);
     let mut failed = old.clone();
-    (failed.state, failed.mirror) = ("FAILED".into(), "other".into());
-    let lines = unreachable_lines(&[old, young, failed], 1_700_000_004_000);
+    (failed.state, failed.mirror) = (MirrorState::Failed, "other".into());
+    let lines = stalled_lines(&[old, young, failed], 1_700_000_004_000);
     assert_eq!(
         lines,
         [
@@ -162,35 +173,24 @@ fn times_are_right_around_leap_days() {
     );
 }
 
-#[test]
-fn rows_are_sorted_by_partition_number_not_by_text() {
-    let mut rows = [
-        row("t", 10, (0, 0, 0), "MIRRORING"),
-        row("t", 9, (0, 0, 0), "MIRRORING"),
-        row("a", 11, (0, 0, 0), "MIRRORING"),
-    ];
-    sort(&mut rows);
-    assert_eq!(rows.map(|r| r.partition), [11, 9, 10]);
-}
-
 /// A notice is in the JSON with the time since when it holds; a problem also has one line on
 /// standard error.
 #[test]
 fn notices_are_fields_of_the_json_and_lines_on_standard_error() {
-    let notice = |kind: &str, item: &str, text: &str| NoticeRow {
+    let notice = |kind, item: &str, text: &str| NoticeRow {
         mirror: "my-mirror".into(),
-        kind: kind.into(),
+        kind,
         item: item.into(),
         text: text.into(),
-        since_ms: 1_700_000_000_000,
+        since_ms: Some(1_700_000_000_000),
     };
     let notices = [
-        notice("configs", "foo", "denied"),
-        notice("refresh", "discovery", "no answer"),
-        notice("carried", "foo", "retention.ms=-1"),
-        notice("join", "bar", "belongs to another mirror"),
+        notice(NoticeKind::Other("configs".into()), "foo", "denied"),
+        notice(NoticeKind::Refresh, "discovery", "no answer"),
+        notice(NoticeKind::Carried, "foo", "retention.ms=-1"),
+        notice(NoticeKind::Join, "bar", "belongs to another mirror"),
     ];
-    let mut rows = [row("foo", 0, (9, 9, 0), "MIRRORING")];
+    let mut rows = [row("foo", 0, (9, 9, 0), MirrorState::Mirroring)];
     rows[0].tarn.skipped_offsets = 50;
     let json = describe_json(ToolStyle::Mirrors, &rows, &notices);
     let json: Value = serde_json::from_str(&json).unwrap();
@@ -207,7 +207,7 @@ fn notices_are_fields_of_the_json_and_lines_on_standard_error() {
         lines[0],
         "Mirror my-mirror: configs of foo since 2023-11-14T22:13:20Z: denied"
     );
-    assert!(lines[3].contains("50 offsets were gone"));
+    assert!(lines[3].contains("50 offsets were deleted at the source"));
     let many = vec![notices[0].clone(); 100];
     assert_eq!(notice_lines(&many, &[]).len(), 21);
 }
@@ -243,7 +243,7 @@ fn a_configuration_is_a_table_or_json() {
             ["m", "z.nothing", "default", "-"],
         ]
     );
-    let json: Value = serde_json::from_str(&config_json(&rows)).unwrap();
+    let json = json!(rows);
     assert_eq!(json[1]["value"], "s:1");
     assert_eq!(
         (&json[2]["value"], &json[2]["sensitive"]),

@@ -1,0 +1,87 @@
+//! A request to change topics of a mirror.
+
+use std::fmt;
+
+use tarn_mirror_model::state::MirrorState;
+
+use crate::topics::Topics;
+
+/// What to do with topics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    /// Start mirroring them.
+    Add,
+    /// Stop mirroring them and make them writable.
+    Failover,
+    /// Suspend mirroring.
+    Pause,
+    /// Continue mirroring.
+    Resume,
+    /// Retry those with a FAILED partition.
+    Recover,
+}
+
+impl Action {
+    /// The state that the partitions reach.
+    pub fn target_state(self) -> MirrorState {
+        match self {
+            Action::Failover => MirrorState::Stopped,
+            Action::Pause => MirrorState::Paused,
+            Action::Add | Action::Resume | Action::Recover => MirrorState::Mirroring,
+        }
+    }
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Action::Add => "add",
+            Action::Failover => "fail over",
+            Action::Pause => "pause",
+            Action::Resume => "resume",
+            Action::Recover => "recover",
+        })
+    }
+}
+
+/// An [`Action`] on topics of one mirror.
+#[derive(Debug, Clone)]
+pub struct TopicChange {
+    /// The mirror.
+    pub mirror: String,
+    /// The action.
+    pub action: Action,
+    /// Topics of the source for an add, and of the mirror otherwise.
+    pub topics: Topics,
+    /// Patterns of topics that an add skips.
+    pub exclude: Vec<String>,
+    /// For the topics that an add creates.
+    pub replication_factor: Option<i16>,
+    /// Whether an add also stores its patterns, so that future topics join.
+    pub store_patterns: bool,
+    /// Only report what would be done.
+    pub dry_run: bool,
+}
+
+impl TopicChange {
+    /// A change without further options.
+    pub fn new(mirror: &str, action: Action, topics: Topics) -> TopicChange {
+        TopicChange {
+            mirror: mirror.into(),
+            action,
+            topics,
+            exclude: Vec::new(),
+            replication_factor: None,
+            store_patterns: false,
+            dry_run: false,
+        }
+    }
+
+    /// The topics as a list of patterns, which for all topics is not empty.
+    pub(crate) fn patterns(&self) -> Vec<String> {
+        match self.topics {
+            Topics::All => vec![".*".into()],
+            _ => self.topics.patterns(),
+        }
+    }
+}

@@ -1,0 +1,710 @@
+//! The client of a destination cluster. It detects which revision of the mirror protocol the
+//! cluster supports, and sends single requests in that revision.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tarn_client::{Cluster, ClusterOptions, ConnectionOptions, Handle, HostPort, MetadataTopics};
+use tarn_security::ClientSecurity;
+use tarn_types::NodeId;
+use tarn_wire::messages as m;
+use tarn_wire::{Message, Outcome, ProtocolRevision, Request, Str, decode_exact, encode_body};
+
+use crate::describe::{
+    ConfigRow, Description, MirrorRow, NoticeKind, NoticeRow, PartitionRow, TarnFields, known_time,
+    parse_state,
+};
+use crate::error::AdminError;
+use crate::error_codes;
+use crate::events::Events;
+use crate::topics::{Selection, Topics};
+
+/// Config resource type of mirrors.
+const MIRROR_RESOURCE: i8 = 64;
+/// Config resource type of brokers.
+const BROKER_RESOURCE: i8 = 4;
+/// How long the response to one request may take.
+const RESPONSE_LIMIT: Duration = Duration::from_secs(60);
+/// How long it may take to connect to one broker.
+const CONNECT_LIMIT: Duration = Duration::from_secs(15);
+/// Limit of retries to print when the broker does not say; the tool of July 2026 prints the same.
+const RETRY_ATTEMPTS_MAX_DEFAULT: i64 = 10;
+
+/// Which software the brokers of the cluster run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Implementation {
+    /// Tarn: bodies of April 2026 with tagged fields of its own, and those of July 2026.
+    Tarn,
+    /// The prototype of one revision.
+    Prototype(ProtocolRevision),
+}
+
+/// A client of one destination cluster.
+pub struct Admin {
+    pub(crate) events: Events,
+    pub(crate) cluster: Cluster,
+    pub(crate) implementation: Implementation,
+    /// The revision of requests to a Tarn, which accepts both.
+    tarn_revision: ProtocolRevision,
+}
+
+/// A change to one config of a mirror.
+#[derive(Clone, PartialEq, Eq)]
+pub enum ConfigChange {
+    /// Sets a config to a value.
+    Set(String, String),
+    /// Resets a config to its default.
+    Unset(String),
+    /// Removes comma-separated elements from a list.
+    Subtract(String, String),
+}
+
+/// A plain client of any Kafka cluster. An empty host in `bootstrap` means localhost.
+pub fn cluster_client(bootstrap: &str, security: &ClientSecurity) -> Result<Cluster, AdminError> {
+    Ok(cluster(addresses(bootstrap)?, security))
+}
+
+/// Addresses of `--bootstrap-server`; an empty host is this machine.
+fn addresses(text: &str) -> Result<Vec<HostPort>, AdminError> {
+    let with_host = |part: &str| {
+        if part.starts_with(':') {
+            format!("localhost{part}")
+        } else {
+            part.to_owned()
+        }
+    };
+    let full: Vec<String> = text.split(',').map(|part| with_host(part.trim())).collect();
+    HostPort::parse_list(&full.join(","))
+        .map_err(|e| AdminError::InvalidArgument(format!("Invalid --bootstrap-server: {e}")))
+}
+
+/// A client of the cluster at `addresses`.
+pub(crate) fn cluster(addresses: Vec<HostPort>, security: &ClientSecurity) -> Cluster {
+    let connection = ConnectionOptions {
+        client_id: Str::from("tarn-mirrors"),
+        security: security.clone(),
+        connect_timeout: CONNECT_LIMIT,
+        request_timeout: RESPONSE_LIMIT,
+        ..ConnectionOptions::default()
+    };
+    Cluster::new(ClusterOptions {
+        connection,
+        ..ClusterOptions::new(addresses)
+    })
+}
+
+/// Sends a request and gives the body of the response, which may be in either revision.
+async fn call_raw<R: Request>(handle: &Handle, request: &R) -> Result<Bytes, AdminError> {
+    let version = R::VERSIONS.max;
+    let unsendable = || AdminError::failed(format!("cannot encode {}", R::NAME));
+    let body = encode_body(request, version)
+        .map_err(|_| unsendable())?
+        .to_bytes()
+        .ok_or_else(unsendable)?;
+    handle
+        .call_raw(R::KEY, version, version >= R::FLEXIBLE_FROM, body)
+        .await
+        .map_err(AdminError::from)
+}
+
+/// Decodes a response; bytes that are left over are an error.
+fn decode<M: Message>(body: Bytes) -> Result<M, AdminError> {
+    decode_exact::<M>(body, M::VERSIONS.max).map_err(|e| {
+        AdminError::failed(format!(
+            "Cannot decode the {} from the cluster: {e}",
+            M::NAME
+        ))
+    })
+}
+
+/// Sends a request and decodes the response, which must be in the same revision.
+async fn call_on<R: Request>(handle: &Handle, request: &R) -> Result<R::Response, AdminError> {
+    decode(call_raw(handle, request).await?)
+}
+
+/// Sends a request that only Tarn supports. A top-level error code is an error.
+pub(crate) async fn call_own_on<R>(handle: &Handle, request: &R) -> Result<R::Response, AdminError>
+where
+    R: Request<Response: Outcome>,
+{
+    if handle.versions().range(R::KEY).is_none() {
+        return Err(AdminError::Unsupported(R::KEY.name()));
+    }
+    error_codes::accepted(call_on(handle, request).await?)
+}
+
+/// One key in a response to DescribeConfigs.
+type Config = m::describe_configs_response::DescribeConfigsResourceResult;
+
+/// Whether DescribeConfigs of a mirror also gives the keys that have their default. Only a Tarn
+/// knows this field.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MirrorDefaults {
+    Include,
+    Omit,
+}
+
+impl Admin {
+    /// Connects and finds out the implementation: sends the list request of July 2026, which every
+    /// implementation answers, each in its own form. `tarn_revision` is the revision of requests to
+    /// a Tarn, which accepts both.
+    pub async fn connect(
+        bootstrap: &str,
+        security: &ClientSecurity,
+        tarn_revision: ProtocolRevision,
+        events: Events,
+    ) -> Result<Self, AdminError> {
+        let addresses = addresses(bootstrap)?;
+        let probe = cluster(addresses.clone(), security)
+            .any()
+            .await
+            .map_err(|source| AdminError::Unreachable {
+                bootstrap: bootstrap.into(),
+                source: source.into(),
+            })?;
+        if !probe.versions().has_prototype_mirror_apis() {
+            return Err(AdminError::Precondition(format!(
+                "The cluster at {bootstrap} does not support mirrors. --bootstrap-server must name \
+                 the destination, not the source"
+            )));
+        }
+        let body = call_raw(&probe, &m::ListClusterMirrorsRequest::default()).await?;
+        let implementation = match decode_exact::<m::ListClusterMirrorsResponse>(body.clone(), 0) {
+            Ok(answer) if !answer.product.is_empty() => Implementation::Tarn,
+            // An empty list has the same bytes in both revisions.
+            Ok(answer) if answer.mirrors.is_empty() => {
+                let find_coordinator = probe.versions().range(m::FindCoordinatorRequest::KEY);
+                Implementation::Prototype(revision_of(find_coordinator.map(|range| range.max)))
+            }
+            Ok(_) => Implementation::Prototype(ProtocolRevision::July2026),
+            Err(_) => match decode::<m::ListMirrorsResponse>(body)?.product.is_empty() {
+                true => Implementation::Prototype(ProtocolRevision::April2026),
+                false => Implementation::Tarn,
+            },
+        };
+        // The probe has proven July 2026 on its connection, so it is not used again.
+        Ok(Self {
+            events,
+            cluster: cluster(addresses, security),
+            implementation,
+            tarn_revision,
+        })
+    }
+
+    /// Whether the brokers are Tarn, rather than the KIP-1279 prototype.
+    pub fn is_tarn(&self) -> bool {
+        self.implementation == Implementation::Tarn
+    }
+
+    /// The callback that receives this client's events.
+    pub fn events(&self) -> &Events {
+        &self.events
+    }
+
+    /// The revision of error codes and bodies.
+    pub(crate) fn revision(&self) -> ProtocolRevision {
+        match self.implementation {
+            Implementation::Tarn => self.tarn_revision,
+            Implementation::Prototype(revision) => revision,
+        }
+    }
+
+    /// A connection to any broker, on which the revision is proven.
+    async fn any(&self) -> Result<Handle, AdminError> {
+        let handle = self.cluster.any().await?;
+        self.prove(&handle).await?;
+        Ok(handle)
+    }
+
+    /// Sends the list request, whose bytes differ between the revisions. From then on the broker
+    /// reads the requests of the connection in this revision, also those whose bytes do not differ.
+    async fn prove(&self, handle: &Handle) -> Result<(), AdminError> {
+        match self.revision() {
+            ProtocolRevision::April2026 => {
+                call_raw(handle, &m::ListMirrorsRequest::default()).await?
+            }
+            ProtocolRevision::July2026 | ProtocolRevision::Later => {
+                call_raw(handle, &m::ListClusterMirrorsRequest::default()).await?
+            }
+        };
+        Ok(())
+    }
+
+    /// An error code other than 0 as an error.
+    fn check(&self, code: i16, text: Option<&Str>) -> Result<(), AdminError> {
+        if code == 0 {
+            Ok(())
+        } else {
+            Err(error_codes::rejection(self.revision(), code, text))
+        }
+    }
+
+    /// As [`Admin::check`] for a request about one mirror, which may not exist.
+    fn check_mirror(&self, mirror: &str, code: i16, text: Option<&Str>) -> Result<(), AdminError> {
+        if error_codes::is_unknown_mirror_code(self.revision(), code) {
+            return Err(AdminError::UnknownMirror(mirror.into()));
+        }
+        self.check(code, text)
+    }
+
+    /// Sends a request to any broker and decodes the response.
+    pub(crate) async fn call<R: Request>(&self, request: &R) -> Result<R::Response, AdminError> {
+        self.any()
+            .await?
+            .call(request)
+            .await
+            .map_err(AdminError::from)
+    }
+
+    /// The brokers that are alive now.
+    pub(crate) async fn brokers(&self) -> Result<Vec<NodeId>, AdminError> {
+        self.cluster.metadata(&MetadataTopics::None).await?;
+        Ok(self.cluster.view().brokers.into_keys().collect())
+    }
+
+    /// Sends a request that only Tarn has to any broker. A refusal of all of it is an error.
+    pub(crate) async fn call_own<R>(&self, request: &R) -> Result<R::Response, AdminError>
+    where
+        R: Request<Response: Outcome>,
+    {
+        let handle = self.cluster.any().await?;
+        call_own_on(&handle, request).await
+    }
+
+    /// As [`Admin::call_own`], to this broker.
+    pub(crate) async fn call_own_at<R>(
+        &self,
+        broker: NodeId,
+        request: &R,
+    ) -> Result<R::Response, AdminError>
+    where
+        R: Request<Response: Outcome>,
+    {
+        let handle = self.cluster.broker(broker).await;
+        let handle = handle.map_err(|e| AdminError::BrokerUnreachable(broker, e.into()))?;
+        call_own_on(&handle, request).await
+    }
+
+    /// Selects among the topics of records that outlive their topic. An entry that matches only a
+    /// topic without such records is not a typo.
+    pub(crate) async fn select_recorded(
+        &self,
+        topics: &Topics,
+        recorded: Vec<&str>,
+    ) -> Result<Selection, AdminError> {
+        let mut selection = topics.select(recorded);
+        if !selection.unmatched.is_empty() {
+            let existing = self.cluster.metadata(&MetadataTopics::All).await?.topics;
+            let names = existing.iter().filter_map(|it| it.name.as_deref());
+            let unmatched = topics.select(names).unmatched;
+            selection.unmatched.retain(|it| unmatched.contains(it));
+        }
+        Ok(selection)
+    }
+
+    /// The partitions of the selected topics. Selecting nothing is an error.
+    pub(crate) async fn partitions_of(
+        &self,
+        mirror: &str,
+        topics: &Topics,
+    ) -> Result<Vec<PartitionRow>, AdminError> {
+        let mut rows = self.describe(Some(mirror)).await?.rows;
+        let topics = topics.choose(rows.iter().map(|row| row.topic.as_str()), &self.events)?;
+        if topics.is_empty() {
+            return Err(AdminError::Precondition(format!(
+                "Mirror {mirror} has no topics"
+            )));
+        }
+        rows.retain(|row| topics.contains(&row.topic));
+        Ok(rows)
+    }
+
+    /// CreateMirror. Only a Tarn knows `allow_unreachable`.
+    pub(crate) async fn create(
+        &self,
+        mirror: &str,
+        config: &[(String, String)],
+        allow_unreachable: bool,
+    ) -> Result<(), AdminError> {
+        let config = config
+            .iter()
+            .map(|(name, value)| m::create_mirror_request::MirrorConfig {
+                name: name.as_str().into(),
+                value: Some(value.as_str().into()),
+                ..Default::default()
+            });
+        let request = m::CreateMirrorRequest {
+            mirror_name: mirror.into(),
+            config: config.collect(),
+            allow_unreachable: allow_unreachable && self.is_tarn(),
+            ..Default::default()
+        };
+        let answer = self.call(&request).await?;
+        self.check(answer.error_code, answer.error_message.as_ref())
+    }
+
+    /// DeleteMirror.
+    pub(crate) async fn delete(&self, mirror: &str) -> Result<(), AdminError> {
+        // The two requests have the same fields and two types.
+        macro_rules! outcome {
+            ($request:ident) => {{
+                let request = m::$request {
+                    mirror_name: mirror.into(),
+                    ..Default::default()
+                };
+                let answer = self.call(&request).await?;
+                (answer.error_code, answer.error_message)
+            }};
+        }
+        let (code, text) = match self.revision() {
+            ProtocolRevision::April2026 => outcome!(DeleteMirrorRequest),
+            ProtocolRevision::July2026 | ProtocolRevision::Later => {
+                outcome!(DeleteClusterMirrorRequest)
+            }
+        };
+        self.check_mirror(mirror, code, text.as_ref())
+    }
+
+    /// Alters the configs of a mirror. With `dry_run`, the broker only validates the changes.
+    pub async fn alter_config(
+        &self,
+        mirror: &str,
+        changes: Vec<ConfigChange>,
+        dry_run: bool,
+    ) -> Result<(), AdminError> {
+        use m::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+        let configs = changes.into_iter().map(|change| {
+            let (name, config_operation, value) = match change {
+                ConfigChange::Set(name, value) => (name, 0, Some(value)),
+                ConfigChange::Unset(name) => (name, 1, None),
+                ConfigChange::Subtract(name, value) => (name, 3, Some(value)),
+            };
+            AlterableConfig {
+                name: name.into(),
+                config_operation,
+                value: value.map(Str::from),
+                ..Default::default()
+            }
+        });
+        let resource = AlterConfigsResource {
+            resource_type: MIRROR_RESOURCE,
+            resource_name: mirror.into(),
+            configs: configs.collect(),
+            ..Default::default()
+        };
+        let request = m::IncrementalAlterConfigsRequest {
+            resources: vec![resource],
+            validate_only: dry_run,
+            ..Default::default()
+        };
+        for result in self.call(&request).await?.responses {
+            self.check_mirror(mirror, result.error_code, result.error_message.as_ref())?;
+        }
+        Ok(())
+    }
+
+    /// The keys that are set for the mirror, without values that the cluster does not disclose.
+    pub(crate) async fn mirror_config(
+        &self,
+        mirror: &str,
+    ) -> Result<Vec<(String, String)>, AdminError> {
+        let configs = self
+            .configs(MIRROR_RESOURCE, mirror, None, MirrorDefaults::Omit)
+            .await?;
+        let pair = |c: Config| Some((c.name.to_string(), c.value?.to_string()));
+        Ok(configs.into_iter().filter_map(pair).collect())
+    }
+
+    /// The whole configuration of a mirror, defaults and secret keys included where the cluster
+    /// names them; sorted by key.
+    pub async fn config_rows(&self, mirror: &str) -> Result<Vec<ConfigRow>, AdminError> {
+        /// `config_source` of a default.
+        const DEFAULT: i8 = 5;
+        let configs = self
+            .configs(MIRROR_RESOURCE, mirror, None, MirrorDefaults::Include)
+            .await?;
+        let row = |c: Config| ConfigRow {
+            mirror: mirror.to_owned(),
+            key: c.name.to_string(),
+            value: c.value.map(|v| v.to_string()),
+            is_set: c.config_source != DEFAULT,
+            is_secret: c.is_sensitive,
+        };
+        let mut rows: Vec<ConfigRow> = configs.into_iter().map(row).collect();
+        rows.sort_by(|a, b| a.key.cmp(&b.key));
+        Ok(rows)
+    }
+
+    /// DescribeConfigs of one resource; `keys`: only these, `None` for all.
+    async fn configs(
+        &self,
+        resource_type: i8,
+        name: &str,
+        keys: Option<Vec<Str>>,
+        defaults: MirrorDefaults,
+    ) -> Result<Vec<Config>, AdminError> {
+        let resource = m::describe_configs_request::DescribeConfigsResource {
+            resource_type,
+            resource_name: name.into(),
+            configuration_keys: keys,
+            ..Default::default()
+        };
+        let request = m::DescribeConfigsRequest {
+            resources: vec![resource],
+            include_mirror_defaults: defaults == MirrorDefaults::Include,
+            ..Default::default()
+        };
+        let mut configs = Vec::new();
+        for result in self.call(&request).await?.results {
+            self.check(result.error_code, result.error_message.as_ref())?;
+            configs.extend(result.configs);
+        }
+        Ok(configs)
+    }
+
+    /// `mirror.failed.retry.max.attempts` of the first broker.
+    pub async fn retry_attempts_max(&self) -> i64 {
+        const KEY: &str = "mirror.failed.retry.max.attempts";
+        let Some(broker) = self.cluster.view().brokers.keys().next().copied() else {
+            return RETRY_ATTEMPTS_MAX_DEFAULT;
+        };
+        let keys = Some(vec![KEY.into()]);
+        let found = self
+            .configs(
+                BROKER_RESOURCE,
+                &broker.to_string(),
+                keys,
+                MirrorDefaults::Omit,
+            )
+            .await;
+        found
+            .ok()
+            .and_then(|list| {
+                let config = list.into_iter().find(|c| c.name.as_str() == KEY)?;
+                config.value?.as_str().parse().ok()
+            })
+            .unwrap_or(RETRY_ATTEMPTS_MAX_DEFAULT)
+    }
+
+    /// The named mirror, which must exist, or all mirrors sorted by name.
+    pub async fn list(&self, mirror: Option<&str>) -> Result<Vec<MirrorRow>, AdminError> {
+        let handle = self.cluster.any().await?;
+        // The two responses have the same fields and two types.
+        macro_rules! rows {
+            ($request:ident) => {{
+                let answer = call_on(&handle, &m::$request::default()).await?;
+                self.check(answer.error_code, answer.error_message.as_ref())?;
+                let rows = answer.mirrors.into_iter().map(|listed| MirrorRow {
+                    mirror: listed.mirror_name.to_string(),
+                    topics: listed.topic_count,
+                    source_cluster_id: listed.source_cluster_id.to_string(),
+                    source_bootstrap: listed.source_bootstrap.to_string(),
+                });
+                rows.collect()
+            }};
+        }
+        let mut rows: Vec<MirrorRow> = match self.revision() {
+            ProtocolRevision::April2026 => rows!(ListMirrorsRequest),
+            ProtocolRevision::July2026 | ProtocolRevision::Later => {
+                rows!(ListClusterMirrorsRequest)
+            }
+        };
+        rows.sort_by(|a, b| a.mirror.cmp(&b.mirror));
+        if let Some(mirror) = mirror {
+            rows.retain(|row| row.mirror == mirror);
+            if rows.is_empty() {
+                return Err(AdminError::UnknownMirror(mirror.into()));
+            }
+        }
+        Ok(rows)
+    }
+
+    /// DescribeMirrors at every broker, for one mirror or for all.
+    pub async fn describe(&self, mirror: Option<&str>) -> Result<Description, AdminError> {
+        self.cluster.metadata(&MetadataTopics::None).await?;
+        let (mut rows, mut notices) = (BTreeMap::new(), Vec::new());
+        let mut unreachable_brokers = Vec::new();
+        for (id, node) in self.cluster.view().brokers {
+            let handle = match self.cluster.broker(id).await {
+                Ok(handle) => handle,
+                Err(e) => {
+                    unreachable_brokers.push(format!(
+                        "Broker {id} at {} did not respond: {e}",
+                        node.address
+                    ));
+                    continue;
+                }
+            };
+            self.prove(&handle).await?;
+            let names: Vec<Str> = mirror.into_iter().map(Str::from).collect();
+            let answered = match self.revision() {
+                ProtocolRevision::April2026 => {
+                    let request = m::DescribeMirrorsRequest {
+                        mirror_names: names,
+                        ..Default::default()
+                    };
+                    self.april_rows(call_on(&handle, &request).await?, mirror, &mut notices)?
+                }
+                ProtocolRevision::July2026 | ProtocolRevision::Later => {
+                    let request = m::DescribeClusterMirrorsRequest {
+                        mirror_names: names,
+                        ..Default::default()
+                    };
+                    self.july_rows(call_on(&handle, &request).await?, mirror)?
+                }
+            };
+            merge(&mut rows, answered);
+        }
+        // Each Tarn broker tells what all of them know.
+        let mut seen = BTreeSet::new();
+        notices.retain(|n: &NoticeRow| {
+            seen.insert((n.mirror.clone(), n.kind.clone(), n.item.clone()))
+        });
+        Ok(Description {
+            rows: rows.into_values().collect(),
+            notices,
+            unreachable_brokers,
+        })
+    }
+
+    /// The rows in a response of April 2026, and its notices, which only a Tarn sends. `requested`
+    /// is the name in the request; an error about the mirror names it.
+    fn april_rows(
+        &self,
+        answer: m::DescribeMirrorsResponse,
+        requested: Option<&str>,
+        notices: &mut Vec<NoticeRow>,
+    ) -> Result<Vec<PartitionRow>, AdminError> {
+        self.check(answer.error_code, answer.error_message.as_ref())?;
+        let mut rows = Vec::new();
+        for mirror in answer.mirrors {
+            self.check_mirror(
+                requested.unwrap_or(&mirror.mirror_name),
+                mirror.error_code,
+                None,
+            )?;
+            notices.extend(mirror.notices.iter().map(|n| NoticeRow {
+                mirror: mirror.mirror_name.to_string(),
+                kind: NoticeKind::parse(&n.kind),
+                item: n.item.to_string(),
+                text: n.text.to_string(),
+                since_ms: known_time(n.since_ms),
+            }));
+            for topic in mirror.topics {
+                rows.extend(topic.partitions.into_iter().map(|p| PartitionRow {
+                    mirror: mirror.mirror_name.to_string(),
+                    topic: topic.topic_name.to_string(),
+                    partition: p.partition_index,
+                    source_offset: p.source_offset,
+                    destination_offset: p.destination_offset,
+                    lag: p.lag,
+                    state: parse_state(&p.state),
+                    last_mirror_epoch: p.last_mirror_epoch,
+                    retry_attempt: p.retry_attempt,
+                    error_message: p.error_message.as_ref().map(|t| t.to_string()),
+                    lag_ms: p.lag_ms,
+                    leader: NodeId(p.leader),
+                    desired_state:
+                        (!p.desired_state.is_empty()).then(|| parse_state(&p.desired_state)),
+                    last_fetch_age_ms: p.last_fetch_age_ms,
+                    tarn: TarnFields::of(&p),
+                }));
+            }
+        }
+        Ok(rows)
+    }
+
+    /// The rows in a response of July 2026, see [`Admin::april_rows`].
+    fn july_rows(
+        &self,
+        answer: m::DescribeClusterMirrorsResponse,
+        requested: Option<&str>,
+    ) -> Result<Vec<PartitionRow>, AdminError> {
+        self.check(answer.error_code, answer.error_message.as_ref())?;
+        let mut rows = Vec::new();
+        for mirror in answer.mirrors {
+            self.check_mirror(
+                requested.unwrap_or(&mirror.mirror_name),
+                mirror.error_code,
+                None,
+            )?;
+            for topic in mirror.topics {
+                rows.extend(topic.partitions.into_iter().map(|p| PartitionRow {
+                    source_offset: p.source_offset,
+                    destination_offset: p.destination_offset,
+                    lag: p.lag,
+                    state: parse_state(&p.state_value),
+                    retry_attempt: p.retry_attempt,
+                    error_message: p.error_message.map(|t| t.to_string()),
+                    ..PartitionRow::unknown(
+                        &mirror.mirror_name,
+                        &topic.topic_name,
+                        p.partition_index,
+                    )
+                }));
+            }
+        }
+        Ok(rows)
+    }
+}
+
+/// The revision of the prototype that announces this highest version of FindCoordinator: that of
+/// April 2026 has one version more, for its own coordinators.
+fn revision_of(find_coordinator_max: Option<i16>) -> ProtocolRevision {
+    const APRIL_2026_MAX: i16 = 7;
+    match find_coordinator_max {
+        Some(max) if max >= APRIL_2026_MAX => ProtocolRevision::April2026,
+        _ => ProtocolRevision::July2026,
+    }
+}
+
+/// Mirror, topic and partition.
+type RowKey = (String, String, i32);
+
+/// Adds the rows of one more broker. Several brokers may describe a partition; the one that gives
+/// offsets leads it, so its row stays.
+fn merge(rows: &mut BTreeMap<RowKey, PartitionRow>, more: Vec<PartitionRow>) {
+    for row in more {
+        let key = (row.mirror.clone(), row.topic.clone(), row.partition);
+        let known = rows.get(&key);
+        if known.is_none_or(|known| known.destination_offset < 0 && known.source_offset < 0) {
+            rows.insert(key, row);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_are_sorted_by_partition_number_not_by_text() {
+        let mut rows = BTreeMap::new();
+        let row = |(topic, partition)| PartitionRow::unknown("m", topic, partition);
+        merge(&mut rows, [("t", 10), ("t", 9), ("a", 11)].map(row).into());
+        assert_eq!(
+            Vec::from_iter(rows.values().map(|it| it.partition)),
+            [11, 9, 10]
+        );
+    }
+
+    /// An empty list has the same bytes in both revisions.
+    #[test]
+    fn an_empty_list_is_told_apart_by_find_coordinator() {
+        assert_eq!(revision_of(Some(7)), ProtocolRevision::April2026);
+        assert_eq!(revision_of(Some(6)), ProtocolRevision::July2026);
+        assert_eq!(revision_of(None), ProtocolRevision::July2026);
+    }
+
+    #[test]
+    fn an_empty_host_is_this_machine() {
+        let list: Vec<String> = addresses(":9094, b:1")
+            .unwrap()
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        assert_eq!(list, ["localhost:9094", "b:1"]);
+        assert!(addresses("nonsense").is_err());
+    }
+}

@@ -1,0 +1,279 @@
+//! What brokers describe about mirrors, independent of the protocol revision.
+
+use std::fmt;
+
+use serde::Serialize;
+use tarn_mirror_model::promotion::FENCE_NOTICE;
+use tarn_mirror_model::state::MirrorState;
+use tarn_types::NodeId;
+use tarn_wire::ProtocolRevision;
+use tarn_wire::messages::describe_mirrors_response::DescribedMirrorPartition;
+
+use crate::format::{as_text, known};
+
+/// The partitions of mirrors, merged from all brokers.
+pub struct Description {
+    /// One row for each partition, sorted by mirror, topic and partition.
+    pub rows: Vec<PartitionRow>,
+    /// What the brokers report beyond partition states.
+    pub notices: Vec<NoticeRow>,
+    /// One line for each broker that did not respond.
+    pub unreachable_brokers: Vec<String>,
+}
+
+/// A partition of a mirror. A number is -1 if it is unknown.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PartitionRow {
+    /// The mirror.
+    pub mirror: String,
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// The source's high watermark.
+    pub source_offset: i64,
+    /// The destination's high watermark.
+    pub destination_offset: i64,
+    /// The last known lag in offsets.
+    pub lag: i64,
+    /// The actual state.
+    pub state: MirrorState,
+    /// The last leader epoch that was mirrored.
+    pub last_mirror_epoch: i32,
+    /// The retries of a FAILED partition; -1 if its error is not retried.
+    pub retry_attempt: i16,
+    /// Why the partition has failed or is stalled.
+    pub error_message: Option<String>,
+    /// The age of the oldest record that is not mirrored yet.
+    pub lag_ms: i64,
+    /// The leader on the destination.
+    pub leader: NodeId,
+    /// The state that an operator last asked for. The prototype does not report it.
+    pub desired_state: Option<MirrorState>,
+    /// The time since the last successful fetch.
+    pub last_fetch_age_ms: i64,
+    /// Fields that the prototype does not have.
+    pub tarn: TarnFields,
+}
+
+/// The fields of a partition that only Tarn reports.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TarnFields {
+    /// An estimate of the lag in bytes.
+    pub lag_bytes: Option<i64>,
+    /// Since when the lag is unknown, in epoch ms.
+    pub lag_unknown_since_ms: Option<i64>,
+    /// The rate that applies.
+    pub throttle: Option<Throttle>,
+    /// Since when the partition has its error, in epoch ms.
+    pub error_since_ms: Option<i64>,
+    /// Offsets that the source deleted before they were mirrored.
+    pub skipped_offsets: i64,
+    /// Offsets that were truncated because the log diverged from the source.
+    pub truncated_offsets: i64,
+}
+
+/// A rate limit on mirroring.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Throttle {
+    /// Where it is configured.
+    pub scope: String,
+    /// The rate.
+    pub bytes_per_second: i64,
+    /// Whether it currently delays fetches.
+    pub holds_back: bool,
+}
+
+impl TarnFields {
+    pub(crate) fn of(p: &DescribedMirrorPartition) -> TarnFields {
+        TarnFields {
+            lag_bytes: known(p.lag_bytes),
+            lag_unknown_since_ms: known_time(p.lag_unknown_since_ms),
+            throttle: known(p.throttle_rate).map(|bytes_per_second| Throttle {
+                scope: p.throttle_scope.to_string(),
+                bytes_per_second,
+                holds_back: p.throttled,
+            }),
+            error_since_ms: known_time(p.error_since_ms),
+            skipped_offsets: p.skipped_offsets,
+            truncated_offsets: p.truncated_offsets,
+        }
+    }
+}
+
+pub(crate) fn known_time(ms: i64) -> Option<i64> {
+    (ms > 0).then_some(ms)
+}
+
+/// The state with this name in any protocol revision.
+pub(crate) fn parse_state(name: &str) -> MirrorState {
+    let mut states = MirrorState::ALL.into_iter();
+    let found = states.find(|state| {
+        let revisions = [ProtocolRevision::July2026, ProtocolRevision::Later];
+        state.name() == name || revisions.iter().any(|it| state.name_for(*it) == name)
+    });
+    found.unwrap_or(MirrorState::Unknown)
+}
+
+impl PartitionRow {
+    /// A partition of which only the name is known.
+    pub fn unknown(mirror: &str, topic: &str, partition: i32) -> Self {
+        Self {
+            mirror: mirror.into(),
+            topic: topic.into(),
+            partition,
+            source_offset: -1,
+            destination_offset: -1,
+            lag: -1,
+            state: MirrorState::Unknown,
+            last_mirror_epoch: -1,
+            retry_attempt: -1,
+            error_message: None,
+            lag_ms: -1,
+            leader: NodeId::NONE,
+            desired_state: None,
+            last_fetch_age_ms: -1,
+            tarn: TarnFields::default(),
+        }
+    }
+
+    pub(crate) fn is_failed(&self) -> bool {
+        self.state == MirrorState::Failed
+    }
+
+    /// Whether the topic has failed over, or is doing so.
+    pub(crate) fn is_removed(&self) -> bool {
+        self.desired_state == Some(MirrorState::Stopped)
+    }
+}
+
+/// The subject of a notice.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NoticeKind {
+    /// A step of the metadata refresh fails, which concerns every topic.
+    Refresh,
+    /// Continuous verification: the last round of a broker, or a partition that differs.
+    Verify,
+    /// Broker configs of the source were set on the topic.
+    Carried,
+    /// A config of the source has no effect on the destination, by design.
+    Unused,
+    /// The topic is less durable than at the source.
+    Durability,
+    /// An included topic cannot join the mirror.
+    Join,
+    /// A promote has left the topic fenced at the source.
+    Fence,
+    /// Any other problem, including those of later releases.
+    Other(String),
+}
+
+impl NoticeKind {
+    pub(crate) fn parse(name: &str) -> NoticeKind {
+        use NoticeKind::*;
+        let mut kinds = [Refresh, Verify, Carried, Unused, Durability, Join, Fence].into_iter();
+        kinds
+            .find(|it| it.name() == name)
+            .unwrap_or_else(|| Other(name.into()))
+    }
+
+    fn name(&self) -> &str {
+        match self {
+            NoticeKind::Refresh => "refresh",
+            NoticeKind::Verify => "verify",
+            NoticeKind::Carried => "carried",
+            NoticeKind::Unused => "unused",
+            NoticeKind::Durability => "durability",
+            NoticeKind::Join => "join",
+            NoticeKind::Fence => FENCE_NOTICE,
+            NoticeKind::Other(name) => name,
+        }
+    }
+
+    /// Whether it describes normal operation, and is shown only on request.
+    pub fn is_routine(&self) -> bool {
+        matches!(self, NoticeKind::Carried | NoticeKind::Unused)
+    }
+}
+
+impl fmt::Display for NoticeKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// Something that a broker reports about a mirror beyond the states of its partitions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct NoticeRow {
+    /// The mirror.
+    #[serde(skip)]
+    pub mirror: String,
+    /// The subject.
+    #[serde(serialize_with = "as_text")]
+    pub kind: NoticeKind,
+    /// The topic, partition, broker or refresh step.
+    pub item: String,
+    /// The broker's message.
+    pub text: String,
+    /// Since when it applies, in epoch ms.
+    pub since_ms: Option<i64>,
+}
+
+impl fmt::Display for NoticeRow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {}", self.kind, self.item)?;
+        if let Some(ms) = self.since_ms {
+            write!(f, " since {}", crate::format::utc(ms))?;
+        }
+        write!(f, ": {}", self.text.replace(char::is_control, " "))
+    }
+}
+
+/// A mirror in the list of mirrors.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MirrorRow {
+    /// The name.
+    pub mirror: String,
+    /// The number of topics.
+    pub topics: i32,
+    /// Empty if the source has never responded.
+    pub source_cluster_id: String,
+    /// The source's `bootstrap.servers`.
+    pub source_bootstrap: String,
+}
+
+/// One config of a mirror.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct ConfigRow {
+    /// The mirror.
+    pub mirror: String,
+    /// The name of the config.
+    pub key: String,
+    /// `None` if there is no value, or if it is a secret.
+    pub value: Option<String>,
+    /// Whether the value is set for this mirror, rather than a default.
+    #[serde(rename = "set")]
+    pub is_set: bool,
+    /// Whether the cluster hides the value.
+    #[serde(rename = "sensitive")]
+    pub is_secret: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn states_are_read_by_their_names_in_every_revision() {
+        assert_eq!(
+            MirrorState::ALL.map(|it| parse_state(it.name())),
+            MirrorState::ALL
+        );
+        for name in ["LOG_TRUNCATION", "LOG_ALIGNMENT"] {
+            assert_eq!(parse_state(name), MirrorState::Preparing);
+        }
+    }
+}

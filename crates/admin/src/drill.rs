@@ -1,0 +1,295 @@
+//! Drills: a failover test on snapshots while mirroring continues. `drill/snapshots.rs` creates the
+//! topics, and `drill/groups.rs` their consumer groups.
+
+mod groups;
+mod snapshots;
+
+use std::collections::BTreeSet;
+use std::process::ExitStatus;
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+use tarn_mirror_model::drill;
+use tarn_wire::messages::DrillMirrorTopicsRequest;
+use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
+use tarn_wire::messages::drill_mirror_topics_response::DrillGroup;
+use tarn_wire::{Str, Uuid};
+
+use crate::client::Admin;
+use crate::error::AdminError;
+use crate::error_codes::accepted;
+use crate::events::{Cancellation, Event};
+use crate::phases::Phase;
+use crate::retry::retry_for;
+use crate::topics::Topics;
+
+/// The prefix of a drill's topics and groups, unless the operator chooses another.
+pub const DEFAULT_DRILL_PREFIX: &str = "drill.";
+/// How long a step is retried that may meet a new leader or a loading coordinator.
+const STEP_LIMIT: Duration = Duration::from_secs(60);
+
+/// The actions of DrillMirrorTopics.
+#[derive(Clone, Copy)]
+#[repr(i8)]
+enum Step {
+    CloseSegments = drill::CLOSE_SEGMENTS,
+    ChooseEnds = drill::CHOOSE_ENDS,
+    Snapshot = drill::SNAPSHOT,
+    Create = drill::CREATE,
+    Discard = drill::DISCARD,
+    List = drill::LIST,
+    Delete = drill::DELETE,
+    Inspect = drill::INSPECT,
+}
+
+/// A topic of an existing drill.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DrillTopic {
+    /// The prefix of its drill.
+    pub prefix: String,
+    /// The name, with the prefix.
+    pub topic: String,
+    /// The number of partitions.
+    pub partitions: i32,
+    /// When the drill was created, in epoch ms.
+    pub created_ms: i64,
+}
+
+/// The drill of one mirror under one prefix, which may not exist yet.
+pub struct Drill<'a> {
+    admin: &'a Admin,
+    mirror: &'a str,
+    prefix: &'a str,
+    /// Zero: whichever drill has the prefix.
+    id: Uuid,
+    time_ms: i64,
+    began: Instant,
+}
+
+impl Admin {
+    /// The drill under `prefix`. With an empty prefix, [`Drill::list`] lists all drills.
+    pub fn drill<'a>(&'a self, mirror: &'a str, prefix: &'a str) -> Drill<'a> {
+        Drill {
+            admin: self,
+            mirror,
+            prefix,
+            id: Uuid::ZERO,
+            time_ms: tarn_types::now_ms(),
+            began: Instant::now(),
+        }
+    }
+}
+
+fn by_name(topics: &BTreeSet<Str>) -> Vec<DrillPartition> {
+    let named = topics.iter().map(|topic| DrillPartition {
+        topic_name: topic.clone(),
+        ..Default::default()
+    });
+    named.collect()
+}
+
+impl Drill<'_> {
+    fn request(&self, step: Step, partitions: Vec<DrillPartition>) -> DrillMirrorTopicsRequest {
+        DrillMirrorTopicsRequest {
+            mirror_name: self.mirror.into(),
+            action: step as i8,
+            drill_id: self.id,
+            prefix: self.prefix.into(),
+            time_ms: self.time_ms,
+            partitions,
+            ..Default::default()
+        }
+    }
+
+    fn report(&self, phase: Phase) {
+        self.admin
+            .events
+            .send(Event::Phase(phase.report(self.began.elapsed())));
+    }
+
+    /// The prefix of its topics and groups.
+    pub fn prefix(&self) -> &str {
+        self.prefix
+    }
+
+    /// Its existing topics.
+    pub async fn list(&self) -> Result<Vec<DrillTopic>, AdminError> {
+        let response = self
+            .admin
+            .call_own(&self.request(Step::List, Vec::new()))
+            .await?;
+        let topics = response.topics.into_iter().map(|it| DrillTopic {
+            prefix: it.prefix.into(),
+            topic: it.topic_name.into(),
+            partitions: it.partitions,
+            created_ms: it.time_ms,
+        });
+        Ok(topics.collect())
+    }
+
+    /// Checks that the prefix is free, and resolves the topics to snapshot. Changes nothing.
+    pub async fn plan(&self, topics: &Topics) -> Result<BTreeSet<String>, AdminError> {
+        let reject = |text| Err(AdminError::Precondition(text));
+        if !self.list().await?.is_empty() {
+            return reject(format!(
+                "A drill with the prefix {} exists. Delete it, or choose another --prefix",
+                self.prefix
+            ));
+        }
+        let mut rows = self.admin.partitions_of(self.mirror, topics).await?;
+        let removed = Vec::from_iter(rows.extract_if(.., |row| row.is_removed()));
+        if rows.is_empty() {
+            return reject("These topics have failed over already".into());
+        }
+        match removed
+            .iter()
+            .find(|row| topics.entries().contains(&row.topic))
+        {
+            Some(row) => reject(format!("Topic {} has failed over already", row.topic)),
+            None => Ok(rows.into_iter().map(|row| row.topic).collect()),
+        }
+    }
+
+    /// Creates the drill, and rolls it back after an error or a cancellation. With `force`, groups
+    /// whose offsets cannot be copied are skipped.
+    pub async fn create(
+        &mut self,
+        topics: &BTreeSet<String>,
+        force: bool,
+        cancellation: &Cancellation,
+    ) -> Result<(), AdminError> {
+        self.id = Uuid::random();
+        let topics = topics.iter().map(Str::from).collect();
+        let created = cancellation
+            .unless_aborted(self.build(&topics, force))
+            .await;
+        if created.is_err()
+            && let Err(reason) = cancellation.unless_abandoned(self.undo(&topics)).await
+        {
+            let text = format!("A part of the drill may be left. List and delete it: {reason}");
+            self.admin.events.warn(text);
+        }
+        created
+    }
+
+    /// Reports the end of the test that the caller ran against the drill, and fails if that did.
+    pub fn report_test(&self, status: ExitStatus) -> Result<(), AdminError> {
+        self.report(Phase::Run {
+            exit_code: status.code(),
+            status,
+        });
+        let failed = || AdminError::Failed(format!("The command of the drill failed, {status}"));
+        status.success().then_some(()).ok_or_else(failed)
+    }
+
+    /// The groups to copy, and warnings.
+    async fn inspect(
+        &self,
+        topics: &BTreeSet<Str>,
+    ) -> Result<(Vec<DrillGroup>, Vec<Str>), AdminError> {
+        let request = self.request(Step::Inspect, by_name(topics));
+        let ask = || async {
+            match accepted(self.admin.cluster.call_any(&request).await?) {
+                Err(error) if error.is_retriable() => Err(error),
+                response => Ok(response),
+            }
+        };
+        match retry_for(STEP_LIMIT, ask).await? {
+            Ok(response) => Ok((response.groups, response.warnings)),
+            Err(error) if error.is_unknown_action() => {
+                let read = || groups::visible(self.admin, topics);
+                let warning = "A broker runs an earlier release: drill topics get no ACLs, and \
+                               only groups that you may describe are copied";
+                Ok((retry_for(STEP_LIMIT, read).await?, vec![warning.into()]))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn build(&self, topics: &BTreeSet<Str>, force: bool) -> Result<(), AdminError> {
+        let (admin, prefix) = (self.admin, self.prefix);
+        // Before the snapshots, so that no offset is past their ends.
+        let (found, warnings) = self.inspect(topics).await?;
+        warnings
+            .iter()
+            .for_each(|it| admin.events.warn(it.as_str()));
+        self.make_topics(topics).await?;
+        let names: Vec<String> = topics.iter().map(|it| format!("{prefix}{it}")).collect();
+        self.report(Phase::Topics {
+            topics: names,
+            prefix: prefix.into(),
+        });
+        let (progress, mut copied) = (self.admin.events.progress("groups"), 0);
+        for (done, group) in (0..).zip(&found) {
+            progress.of(found.len() as u64).set(done);
+            let copy = || groups::copy(admin, prefix, group);
+            match retry_for(STEP_LIMIT, copy).await? {
+                None => copied += 1,
+                Some(rejected) if force => admin.events.warn(rejected.to_string()),
+                Some(rejected) => {
+                    let text =
+                        format!("No drill was created. {rejected}. --force leaves the group out");
+                    return Err(AdminError::Precondition(text));
+                }
+            }
+        }
+        drop(progress);
+        self.report(Phase::GroupsCopied {
+            groups: copied,
+            refused: found.len() - copied,
+            prefix: prefix.into(),
+        });
+        Ok(())
+    }
+
+    /// Deletes the drill's topics, and its groups that have no members.
+    pub async fn delete(&self) -> Result<(), AdminError> {
+        let topics = self
+            .list()
+            .await?
+            .into_iter()
+            .map(|it| it.topic.into())
+            .collect();
+        // Before the topics: their offsets tell which groups are the drill's.
+        let groups = groups::delete(self.admin, self.prefix, &topics).await;
+        let groups = groups.unwrap_or_else(|why| {
+            self.admin.events.warn(format!(
+                "The groups of the drill stay, without offsets, until they expire: {why}"
+            ));
+            0
+        });
+        let topics = self.delete_topics(topics.len()).await?;
+        self.report(Phase::Delete {
+            topics,
+            groups,
+            prefix: self.prefix.into(),
+        });
+        Ok(())
+    }
+
+    /// Deletes the topics in portions, `count` at most; gives how many.
+    async fn delete_topics(&self, count: usize) -> Result<usize, AdminError> {
+        let (progress, mut deleted) = (self.admin.events.progress("topics deleted"), 0);
+        while deleted < count {
+            progress.of(count as u64).set(deleted as u64);
+            let request = self.request(Step::Delete, Vec::new());
+            match self.admin.call_own(&request).await?.topics.len() {
+                0 => break,
+                more => deleted += more,
+            }
+        }
+        Ok(deleted)
+    }
+
+    /// Takes back what this run has made. Its groups lose their offsets with the topics.
+    async fn undo(&self, topics: &BTreeSet<Str>) -> Result<(), AdminError> {
+        self.delete_topics(topics.len()).await?;
+        let request = self.request(Step::Discard, by_name(topics));
+        for broker in self.admin.brokers().await? {
+            // A broker that does not answer removes its snapshots by their age.
+            let _ = self.admin.call_own_at(broker, &request).await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,209 @@
+//! The groups of a drill: group `G` with offsets on a mirror topic gets a twin `<prefix>G` with the
+//! same offsets on the drill topic. Members of `G` itself would stop the sync of its offsets.
+//! Not here: that sync; this uses Kafka's own requests, with the permissions of the caller.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use tarn_types::NodeId;
+use tarn_wire::messages::drill_mirror_topics_response::{DrillGroup, DrillOffset};
+use tarn_wire::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use tarn_wire::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use tarn_wire::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use tarn_wire::{ErrorCode, Request, Str, VersionRange, messages as m};
+
+use crate::client::Admin;
+use crate::error::AdminError;
+
+/// Groups in one OffsetFetch.
+const GROUPS_PER_REQUEST_MAX: usize = 100;
+
+/// The offsets of a group, and its coordinator.
+type Group = (NodeId, OffsetFetchResponseGroup);
+
+fn check(group: &str, code: i16) -> Result<(), AdminError> {
+    match ErrorCode(code) {
+        ErrorCode::NONE => Ok(()),
+        code => Err(AdminError::Failed(format!(
+            "Offsets of group {group}: {}",
+            code.name()
+        ))),
+    }
+}
+
+/// OffsetFetch or OffsetCommit, in a version that names topics.
+async fn by_name<R: Request>(
+    admin: &Admin,
+    broker: NodeId,
+    request: &R,
+) -> Result<R::Response, AdminError> {
+    let handle = admin.cluster.broker(broker).await?;
+    handle
+        .call_within(request, VersionRange::new(8..=9))
+        .await
+        .map_err(AdminError::from)
+}
+
+/// The groups that begin with `prefix` and have an offset on one of `topics`.
+async fn reading(
+    admin: &Admin,
+    prefix: &str,
+    topics: &BTreeSet<Str>,
+) -> Result<Vec<Group>, AdminError> {
+    let mut found = Vec::new();
+    for broker in admin.brokers().await? {
+        let list = m::ListGroupsRequest::default();
+        let mut listed = admin.cluster.call_broker(broker, &list).await?;
+        check("*", listed.error_code)?;
+        listed.groups.retain(|it| it.group_id.starts_with(prefix));
+        for part in listed.groups.chunks(GROUPS_PER_REQUEST_MAX) {
+            let groups = part.iter().map(|it| OffsetFetchRequestGroup {
+                group_id: it.group_id.clone(),
+                topics: None,
+                ..Default::default()
+            });
+            let request = m::OffsetFetchRequest {
+                groups: groups.collect(),
+                ..Default::default()
+            };
+            for group in by_name(admin, broker, &request).await?.groups {
+                // Who may describe the cluster is told of groups that are not theirs.
+                if ErrorCode(group.error_code) != ErrorCode::GROUP_AUTHORIZATION_FAILED {
+                    check(&group.group_id, group.error_code)?;
+                }
+                if group.topics.iter().any(|it| topics.contains(&it.name)) {
+                    found.push((broker, group));
+                }
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// The offsets on `topics` of the groups that the caller may describe.
+pub(super) async fn visible(
+    admin: &Admin,
+    topics: &BTreeSet<Str>,
+) -> Result<Vec<DrillGroup>, AdminError> {
+    let mut groups = Vec::new();
+    for (_, group) in reading(admin, "", topics).await? {
+        let mut offsets = Vec::new();
+        for topic in group.topics.iter().filter(|it| topics.contains(&it.name)) {
+            for it in &topic.partitions {
+                check(&group.group_id, it.error_code)?;
+                offsets.push(DrillOffset {
+                    topic_name: topic.name.clone(),
+                    partition_index: it.partition_index,
+                    offset: it.committed_offset,
+                    leader_epoch: it.committed_leader_epoch,
+                    metadata: it.metadata.clone().unwrap_or_default(),
+                    ..Default::default()
+                });
+            }
+        }
+        groups.push(DrillGroup {
+            group_id: group.group_id,
+            offsets,
+            ..Default::default()
+        });
+    }
+    Ok(groups)
+}
+
+/// A drill group whose offsets the cluster rejects.
+pub(super) struct Rejected {
+    group: Str,
+    code: ErrorCode,
+}
+
+impl fmt::Display for Rejected {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let reason = match self.code {
+            ErrorCode::UNKNOWN_MEMBER_ID => {
+                "it has members. Stop them and let their sessions expire, or use another --prefix"
+            }
+            code => code.name(),
+        };
+        write!(
+            f,
+            "Group {:?} did not get its offsets: {reason}",
+            self.group.as_str()
+        )
+    }
+}
+
+/// Commits the offsets of `group` for its twin. An error is worth a retry.
+pub(super) async fn copy(
+    admin: &Admin,
+    prefix: &str,
+    group: &DrillGroup,
+) -> Result<Option<Rejected>, AdminError> {
+    let twin = Str::from(format!("{prefix}{}", group.group_id));
+    let mut request = m::OffsetCommitRequest {
+        group_id: twin.clone(),
+        ..Default::default()
+    };
+    for offsets in group.offsets.chunk_by(|a, b| a.topic_name == b.topic_name) {
+        let partitions = offsets.iter().map(|it| OffsetCommitRequestPartition {
+            partition_index: it.partition_index,
+            committed_offset: it.offset,
+            committed_leader_epoch: it.leader_epoch,
+            committed_metadata: Some(it.metadata.clone()),
+            ..Default::default()
+        });
+        request.topics.push(OffsetCommitRequestTopic {
+            name: format!("{prefix}{}", offsets[0].topic_name).into(),
+            partitions: partitions.collect(),
+            ..Default::default()
+        });
+    }
+    let find = m::FindCoordinatorRequest {
+        coordinator_keys: vec![twin.clone()],
+        ..Default::default()
+    };
+    let found = admin.cluster.call_any(&find).await?;
+    let code = match found.coordinators.first() {
+        None => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        Some(it) if it.error_code != 0 => ErrorCode(it.error_code),
+        Some(it) => {
+            let answer = by_name(admin, NodeId(it.node_id), &request).await?;
+            let results = answer.topics.iter().flat_map(|it| &it.partitions);
+            let mut codes = results.map(|it| ErrorCode(it.error_code));
+            codes
+                .find(|code| !code.is_none())
+                .unwrap_or(ErrorCode::NONE)
+        }
+    };
+    if code.is_none() || code.is_retriable() {
+        return check(&twin, code.0).map(|()| None);
+    }
+    Ok(Some(Rejected { group: twin, code }))
+}
+
+/// Deletes the groups under `prefix` that have offsets on drill `topics` and on nothing else; gives
+/// how many. One with members stays, and loses its offsets with the topics.
+pub(super) async fn delete(
+    admin: &Admin,
+    prefix: &str,
+    topics: &BTreeSet<Str>,
+) -> Result<usize, AdminError> {
+    let mut by_broker: BTreeMap<NodeId, m::DeleteGroupsRequest> = BTreeMap::new();
+    for (broker, group) in reading(admin, prefix, topics).await? {
+        if group.topics.iter().all(|it| topics.contains(&it.name)) {
+            by_broker
+                .entry(broker)
+                .or_default()
+                .groups_names
+                .push(group.group_id);
+        }
+    }
+    let mut deleted = 0;
+    for (broker, request) in by_broker {
+        let answer = admin.cluster.call_broker(broker, &request).await;
+        let results = answer?.results;
+        deleted += results.iter().filter(|it| it.error_code == 0).count();
+    }
+    Ok(deleted)
+}

@@ -1,0 +1,203 @@
+//! The steps that make drill topics: replicas close their segments, leaders choose the ends,
+//! replicas take snapshots, the controller creates the topics. Not here: undoing them (`drill.rs`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tarn_client::MetadataTopics;
+use tarn_mirror_model::drill::PARTITIONS_PER_DECISION;
+use tarn_types::NodeId;
+use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
+use tarn_wire::messages::drill_mirror_topics_response::DrillPartitionResult;
+use tarn_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use tarn_wire::{Str, messages as m};
+use tokio::task::JoinSet;
+
+use super::{Drill, STEP_LIMIT, Step};
+use crate::client::call_own_on;
+use crate::error::AdminError;
+use crate::events::Progress;
+use crate::phases::Phase;
+use crate::retry::retry_for;
+
+/// Partitions in one request to a replica.
+const PARTITIONS_PER_REQUEST_MAX: usize = 500;
+/// The timestamp of ListOffsets that asks for the high watermark.
+const LATEST: i64 = -1;
+
+/// Where the snapshots end, by drill topic and partition.
+type Ends = BTreeMap<(Str, i32), i64>;
+
+impl Drill<'_> {
+    /// Ends when every drill partition serves all of its snapshot.
+    pub(super) async fn make_topics(&self, topics: &BTreeSet<Str>) -> Result<(), AdminError> {
+        let mut partitions = self.locate(topics).await?;
+        self.at_replicas(Step::CloseSegments, &partitions).await?;
+        partitions.iter_mut().for_each(|it| it.replicas.truncate(1));
+        let chosen = self.at_replicas(Step::ChooseEnds, &partitions).await?;
+        let chosen = chosen.into_iter().map(|it| DrillPartition {
+            topic_name: it.topic_name,
+            partition_index: it.partition_index,
+            end_offset: it.end_offset,
+            last_epoch: it.last_epoch,
+            replicas: it.replicas,
+            ..Default::default()
+        });
+        partitions = chosen.collect();
+        partitions.sort_by(|a, b| a.topic_name.cmp(&b.topic_name));
+        let ends = self.take_snapshots(&partitions).await?;
+        let mut by_topic = partitions
+            .chunk_by(|a, b| a.topic_name == b.topic_name)
+            .peekable();
+        let mut part = Vec::new();
+        while let Some(topic) = by_topic.next() {
+            part.extend_from_slice(topic);
+            if part.len() >= PARTITIONS_PER_DECISION || by_topic.peek().is_none() {
+                let request = self.request(Step::Create, std::mem::take(&mut part));
+                self.admin.call_own(&request).await?;
+            }
+        }
+        let progress = self.admin.events.progress("partitions served");
+        retry_for(STEP_LIMIT, || self.check_served(ends.clone(), &progress)).await
+    }
+
+    async fn take_snapshots(&self, partitions: &[DrillPartition]) -> Result<Ends, AdminError> {
+        let (mut ends, mut linked, mut copied, mut aborted) = (Ends::new(), 0, 0, 0);
+        for taken in self.at_replicas(Step::Snapshot, partitions).await? {
+            let (topic, index) = (taken.topic_name, taken.partition_index);
+            linked += taken.linked_bytes;
+            copied += taken.copied_bytes;
+            match ends.insert(
+                (format!("{}{topic}", self.prefix).into(), index),
+                taken.end_offset,
+            ) {
+                None => aborted += taken.aborted_transactions,
+                Some(end) if end == taken.end_offset => {}
+                Some(_) => {
+                    let text =
+                        format!("The replicas of {topic}-{index} differ in open transactions");
+                    return Err(AdminError::Failed(text));
+                }
+            }
+        }
+        self.report(Phase::Snapshot {
+            partitions: ends.len(),
+            linked_bytes: linked,
+            copied_bytes: copied,
+            aborted_transactions: aborted,
+        });
+        Ok(ends)
+    }
+
+    /// The partitions of topics with their in-sync replicas, the leader first.
+    async fn locate(&self, topics: &BTreeSet<Str>) -> Result<Vec<DrillPartition>, AdminError> {
+        let names = MetadataTopics::Names(topics.iter().cloned().collect());
+        let metadata = self.admin.cluster.metadata(&names).await;
+        let mut partitions = Vec::new();
+        for topic in metadata?.topics {
+            let name = topic.name.unwrap_or_default();
+            if topic.error_code != 0 || topic.partitions.iter().any(|it| it.leader_id < 0) {
+                let text =
+                    format!("Topic {name} does not exist, has no leader, or is not authorized");
+                return Err(AdminError::Failed(text));
+            }
+            for mut partition in topic.partitions {
+                partition
+                    .isr_nodes
+                    .sort_by_key(|id| *id != partition.leader_id);
+                partitions.push(DrillPartition {
+                    topic_name: name.clone(),
+                    partition_index: partition.partition_index,
+                    replicas: partition.isr_nodes,
+                    ..Default::default()
+                });
+            }
+        }
+        Ok(partitions)
+    }
+
+    /// Has every replica of each partition run `step`.
+    async fn at_replicas(
+        &self,
+        step: Step,
+        partitions: &[DrillPartition],
+    ) -> Result<Vec<DrillPartitionResult>, AdminError> {
+        let mut by_broker: BTreeMap<i32, Vec<DrillPartition>> = BTreeMap::new();
+        for partition in partitions {
+            for broker in &partition.replicas {
+                by_broker
+                    .entry(*broker)
+                    .or_default()
+                    .push(partition.clone());
+            }
+        }
+        let total: usize = by_broker.values().map(Vec::len).sum();
+        let (progress, mut results) = (self.admin.events.progress("replicas"), Vec::new());
+        while !by_broker.is_empty() {
+            progress.of(total as u64).set(results.len() as u64);
+            let mut asked = JoinSet::new();
+            for (&broker, left) in &by_broker {
+                let part = left.iter().take(PARTITIONS_PER_REQUEST_MAX).cloned();
+                let request = self.request(step, part.collect());
+                let handle = self.admin.cluster.broker(NodeId(broker)).await?;
+                asked.spawn(async move { (broker, call_own_on(&handle, &request).await) });
+            }
+            for (broker, answer) in asked.join_all().await {
+                let (done, left) = (answer?.partitions, by_broker.entry(broker).or_default());
+                if !(1..=left.len()).contains(&done.len()) {
+                    return Err(AdminError::Failed(format!(
+                        "Broker {broker} omitted partitions"
+                    )));
+                }
+                left.drain(..done.len());
+                results.extend(done);
+            }
+            by_broker.retain(|_, left| !left.is_empty());
+        }
+        Ok(results)
+    }
+
+    async fn check_served(&self, mut ends: Ends, progress: &Progress) -> Result<(), AdminError> {
+        let (total, topics) = (ends.len(), ends.keys().map(|it| it.0.clone()).collect());
+        let mut by_leader: BTreeMap<i32, Vec<ListOffsetsTopic>> = BTreeMap::new();
+        for it in self.locate(&topics).await? {
+            let partition = ListOffsetsPartition {
+                partition_index: it.partition_index,
+                timestamp: LATEST,
+                ..Default::default()
+            };
+            let topic = ListOffsetsTopic {
+                name: it.topic_name,
+                partitions: vec![partition],
+                ..Default::default()
+            };
+            let leader = it.replicas.first().copied().unwrap_or(NodeId::NONE.0);
+            by_leader.entry(leader).or_default().push(topic);
+        }
+        for (leader, topics) in by_leader {
+            let request = m::ListOffsetsRequest {
+                replica_id: NodeId::NONE.0,
+                topics,
+                ..Default::default()
+            };
+            let answer = self
+                .admin
+                .cluster
+                .call_broker(NodeId(leader), &request)
+                .await;
+            for topic in answer?.topics {
+                for it in topic.partitions.iter().filter(|it| it.error_code == 0) {
+                    let key = (topic.name.clone(), it.partition_index);
+                    if ends.get(&key).is_some_and(|end| it.offset >= *end) {
+                        ends.remove(&key);
+                    }
+                }
+            }
+        }
+        progress.of(total as u64).set((total - ends.len()) as u64);
+        ends.pop_first().map_or(Ok(()), |((topic, index), end)| {
+            Err(AdminError::Failed(format!(
+                "{topic}-{index} is not served up to offset {end}"
+            )))
+        })
+    }
+}

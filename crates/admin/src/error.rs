@@ -1,0 +1,151 @@
+//! Why a workflow fails. Every message is complete and can be shown to an operator as it is.
+
+use serde::Serialize;
+use tarn_client::ClientError;
+use tarn_types::NodeId;
+use tarn_wire::ErrorCode;
+
+/// A failed workflow, or a failed step of one.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum AdminError {
+    /// The bootstrap servers cannot be reached.
+    #[error("Cannot reach the cluster at {bootstrap}: {source}")]
+    Unreachable {
+        /// The addresses, as given.
+        bootstrap: String,
+        /// The connection error.
+        source: Box<ClientError>,
+    },
+    /// One broker cannot be reached.
+    #[error("Broker {0} did not respond: {1}")]
+    BrokerUnreachable(NodeId, Box<ClientError>),
+    /// A request got no usable response.
+    #[error("{0}")]
+    Client(Box<ClientError>),
+    /// The cluster does not have this API.
+    #[error("This command needs a Tarn broker that supports {0}")]
+    Unsupported(&'static str),
+    /// A broker responded with an error code.
+    #[error("{message}")]
+    Rejected {
+        /// From 134 on, its meaning depends on the protocol revision.
+        code: ErrorCode,
+        /// The broker's message, or the meaning of the code.
+        message: String,
+        /// The exception that Kafka's tools print in front of the message, if any.
+        exception: Option<String>,
+    },
+    /// The mirror does not exist.
+    #[error("Mirror '{0}' not found")]
+    UnknownMirror(String),
+    /// These topic names do not exist.
+    #[error("Topic(s) not found: {}", .0.join(", "))]
+    UnknownTopics(Vec<String>),
+    /// These patterns match no topic.
+    #[error("No topics matching pattern '{}' found", .0.join(","))]
+    NoMatch(Vec<String>),
+    /// An argument is invalid.
+    #[error("{0}")]
+    InvalidArgument(String),
+    /// The state of the cluster does not allow the workflow.
+    #[error("{0}")]
+    Precondition(String),
+    /// A condition that is not met yet. The step may succeed when it is retried.
+    #[error("{0}")]
+    Retriable(String),
+    /// A timeout, a failed partition or an abort kept the topics from reaching the new state.
+    #[error("{0}")]
+    NotReached(String),
+    /// The source and the destination differ.
+    #[error("{0}")]
+    Differs(String),
+    /// Part of the work was done. One line for each part that was not.
+    #[error("{}", .0.join("\n"))]
+    Incomplete(Vec<String>),
+    /// The caller cancelled the workflow.
+    #[error("interrupted")]
+    Interrupted,
+    /// Any other failure, such as a malformed response.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// The class of an [`AdminError`], from which a front end derives an exit code or a status.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum ErrorKind {
+    /// An argument is invalid.
+    Usage,
+    /// The operator did not confirm the change. Only a front end reports this.
+    NotConfirmed,
+    /// The mirror or a topic does not exist.
+    NotFound,
+    /// A retry may succeed.
+    Unavailable,
+    /// The cluster or its state does not allow it.
+    Rejected,
+    /// Only a part was done.
+    Incomplete,
+    /// The new state was not reached.
+    NotReached,
+    /// The source and the destination differ.
+    Different,
+    /// Anything else.
+    Failed,
+}
+
+impl AdminError {
+    /// The class of the error.
+    pub fn kind(&self) -> ErrorKind {
+        use AdminError::*;
+        match self {
+            Unreachable { .. } | BrokerUnreachable(..) | Client(_) | Retriable(_) => {
+                ErrorKind::Unavailable
+            }
+            Rejected { code, .. } if code.is_retriable() => ErrorKind::Unavailable,
+            Rejected { .. } | Precondition(_) | Unsupported(_) => ErrorKind::Rejected,
+            UnknownMirror(_) | UnknownTopics(_) | NoMatch(_) => ErrorKind::NotFound,
+            InvalidArgument(_) => ErrorKind::Usage,
+            NotReached(_) => ErrorKind::NotReached,
+            Differs(_) => ErrorKind::Different,
+            Incomplete(_) => ErrorKind::Incomplete,
+            Interrupted | Failed(_) => ErrorKind::Failed,
+        }
+    }
+
+    /// `Ok` if there are no `problems`.
+    pub(crate) fn unless_empty(problems: Vec<String>) -> Result<(), AdminError> {
+        match problems.is_empty() {
+            true => Ok(()),
+            false => Err(AdminError::Incomplete(problems)),
+        }
+    }
+
+    pub(crate) fn is_retriable(&self) -> bool {
+        self.kind() == ErrorKind::Unavailable
+    }
+
+    /// For steps that are retried whatever their error is.
+    pub(crate) fn into_retriable(self) -> AdminError {
+        AdminError::Retriable(self.to_string())
+    }
+
+    pub(crate) fn failed(cause: impl std::fmt::Display) -> AdminError {
+        AdminError::Failed(cause.to_string())
+    }
+
+    /// Whether a broker of an earlier release rejected a promote or drill action that it does not
+    /// know. There is no error code for that.
+    pub(crate) fn is_unknown_action(&self) -> bool {
+        let AdminError::Rejected { message, .. } = self else {
+            return false;
+        };
+        !self.is_retriable() && message.contains("unknown action")
+    }
+}
+
+impl From<ClientError> for AdminError {
+    fn from(error: ClientError) -> AdminError {
+        AdminError::Client(Box::new(error))
+    }
+}

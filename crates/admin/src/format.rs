@@ -1,0 +1,43 @@
+//! Times and durations as they appear in messages and tables.
+
+/// Epoch milliseconds as `YYYY-MM-DDTHH:MM:SSZ`. A time outside the calendar stays a number.
+pub fn utc(ms: i64) -> String {
+    jiff::Timestamp::from_second(ms.div_euclid(1000))
+        .map_or_else(|_| format!("{ms} ms"), |t| t.to_string())
+}
+
+/// Milliseconds as one word, or `-` for a negative number, which means unknown.
+pub fn span(ms: i64) -> String {
+    let seconds = ms / 1000;
+    match ms {
+        ..0 => "-".into(),
+        0..1000 => format!("{ms}ms"),
+        1000..60_000 => format!("{seconds}.{}s", ms % 1000 / 100),
+        60_000..3_600_000 => format!("{}m{:02}s", seconds / 60, seconds % 60),
+        _ => format!("{}h{:02}m", seconds / 3600, seconds % 3600 / 60),
+    }
+}
+
+/// The protocol encodes an unknown number as -1.
+pub(crate) fn known(number: impl Into<i64>) -> Option<i64> {
+    Some(number.into()).filter(|number| *number >= 0)
+}
+
+/// Serializes a value as its text.
+pub(crate) fn as_text<S: serde::Serializer>(
+    value: &impl std::fmt::Display,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_span_is_one_word() {
+        let words = [-1, 999, 1250, 61_000, 7_260_000].map(span);
+        assert_eq!(words, ["-", "999ms", "1.2s", "1m01s", "2h01m"]);
+    }
+}

@@ -1,0 +1,65 @@
+//! The mirror workflows of an operator, as a library: status, topic changes, loss reports, verify,
+//! promote, drills, history and truncated records.
+//!
+//! [`Admin`] is a client of one destination cluster. Its methods return serializable reports and
+//! send progress to an [`Events`] callback; those that must clean up take a [`Cancellation`]. The
+//! crate prints nothing, handles no signals and keeps no state: the brokers do.
+
+mod action;
+mod change;
+mod client;
+mod describe;
+mod drill;
+mod error;
+mod error_codes;
+mod events;
+mod findings;
+mod format;
+mod groups;
+mod history;
+mod lag;
+mod loss;
+mod mirrors;
+mod patterns;
+mod phases;
+mod plan;
+mod promote;
+mod prototype;
+mod retry;
+mod status;
+mod topic_results;
+mod topics;
+mod truncated;
+mod verify;
+mod verify_report;
+mod wait;
+
+pub use action::{Action, TopicChange};
+pub use client::{Admin, ConfigChange, cluster_client};
+pub use describe::{
+    ConfigRow, Description, MirrorRow, NoticeKind, NoticeRow, PartitionRow, TarnFields, Throttle,
+};
+pub use drill::{DEFAULT_DRILL_PREFIX, Drill, DrillTopic};
+pub use error::{AdminError, ErrorKind};
+pub use events::{Cancellation, Event, Events, Progress, ProgressUpdate};
+pub use findings::finding_lines;
+pub use format::{span, utc};
+pub use groups::{GroupOffset, GroupOffsets, MirrorGroups};
+pub use history::{EVENT_KINDS, History, HistoryEvent, HistoryQuery, RecordedLoss};
+pub use lag::Lag;
+pub use loss::{Loss, LossState, PartitionLoss};
+pub use mirrors::DeletePlan;
+pub use patterns::{check_pattern, comma_list};
+pub use phases::{LateRange, Phase, PhaseReport};
+pub use plan::{ChangePlan, ChangeReport, TopicFailure};
+pub use promote::{PromoteOptions, PromotePlan};
+pub use status::{MirrorStatus, PartitionStatus, Problem, StateCounts, Status, TopicStatus};
+pub use tarn_mirror_model::state::MirrorState;
+pub use topic_results::TopicResult;
+pub use topics::{Selection, Topics};
+pub use truncated::{
+    ExportReport, ExportTarget, PlannedTruncation, Truncation, TruncationPreview, Truncations,
+};
+pub use verify::{VerifyOptions, VerifyStart};
+pub use verify_report::{Verdict, VerifyReport};
+pub use wait::EarlierFailures;

@@ -1,0 +1,146 @@
+//! What a failover would lose, or has lost. Every broker is asked for the partitions that it leads.
+
+mod report;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tarn_mirror_model::findings::{Finding, FindingKind};
+use tarn_wire::Str;
+use tarn_wire::messages::DescribeMirrorLossRequest;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
+
+pub use self::report::{Loss, LossState, PartitionLoss};
+use crate::action::TopicChange;
+use crate::client::{Admin, call_own_on};
+use crate::findings::{self, finding_lines};
+use crate::topics::Topics;
+
+/// How long a preview lets the brokers wait for the source.
+const SOURCE_WAIT_MS: i32 = 2_000;
+/// How long a preview waits for the brokers.
+const PREVIEW_WAIT: Duration = Duration::from_secs(10);
+/// How much longer the table may make a failover command.
+const AFTER_FAILOVER_WAIT: Duration = Duration::from_millis(500);
+/// The same for a command that has waited for the failover anyway.
+const AFTER_WAITING_WAIT: Duration = Duration::from_secs(2);
+/// How long a failover waits for the findings that it would erase.
+const QUICK_WAIT: Duration = Duration::from_millis(300);
+/// Pauses between questions while partitions are still fetched. Few: they cost the brokers time.
+const PAUSES_MS: [u64; 4] = [10, 30, 60, 120];
+
+fn request(mirror: &str, topics: &[String], source_wait_ms: i32) -> DescribeMirrorLossRequest {
+    DescribeMirrorLossRequest {
+        mirror_name: mirror.into(),
+        topics: topics.iter().map(Str::from).collect(),
+        source_wait_ms,
+        ..Default::default()
+    }
+}
+
+/// Adds to `loss` what the brokers say `until` then; gives why some say nothing.
+async fn gather(
+    admin: &Admin,
+    request: &DescribeMirrorLossRequest,
+    until: Instant,
+    loss: &mut Loss,
+) -> Vec<String> {
+    let Ok(Ok(brokers)) = timeout_at(until, admin.brokers()).await else {
+        return vec!["Could not get the list of brokers from the cluster".into()];
+    };
+    let mut asked = JoinSet::new();
+    for broker in brokers {
+        let (cluster, request) = (admin.cluster.clone(), request.clone());
+        let answer = async move {
+            let handle = cluster.broker(broker).await?;
+            call_own_on(&handle, &request).await
+        };
+        asked.spawn(async move { (broker, timeout_at(until, answer).await) });
+    }
+    let mut problems = Vec::new();
+    for (broker, answer) in asked.join_all().await {
+        match answer {
+            Ok(Ok(answer)) => loss.add(answer),
+            Ok(Err(error)) => {
+                problems.push(format!("Broker {broker} did not report the loss: {error}"))
+            }
+            Err(_) => problems.push(format!("Broker {broker} did not respond in time")),
+        }
+    }
+    problems
+}
+
+impl Admin {
+    /// The findings that one broker has at hand about `topics`. Never fails.
+    pub async fn quick_findings(&self, mirror: &str, topics: &Topics) -> BTreeSet<Finding> {
+        let mut request = request(mirror, &[], 0);
+        request.findings_only = true;
+        match tokio::time::timeout(QUICK_WAIT, self.call_own(&request)).await {
+            Ok(Ok(response)) => findings::selected(response.findings, topics),
+            _ => BTreeSet::new(),
+        }
+    }
+
+    /// Warns of topics whose retention at the source is unknown. Call it after an add.
+    pub async fn warn_of_unknown_retention(&self, mirror: &str, topics: &Topics) {
+        let found = self.quick_findings(mirror, topics).await;
+        for line in finding_lines(found.iter().filter(|it| it.kind == FindingKind::Retention)) {
+            self.events.warn(line);
+        }
+    }
+
+    /// The current report for these topics, with a generous wait for the source.
+    pub(crate) async fn current_loss(&self, mirror: &str, topics: &[String]) -> Loss {
+        let request = request(mirror, topics, PREVIEW_WAIT.as_millis() as i32);
+        let (until, mut loss) = (Instant::now() + 2 * PREVIEW_WAIT, Loss::default());
+        let problems = gather(self, &request, until, &mut loss).await;
+        loss.notes.extend(problems);
+        loss
+    }
+
+    /// What a failover of `topics`, which `change` has matched, would lose now. Never fails.
+    pub async fn preview_loss(&self, change: &TopicChange, topics: &[String]) -> Loss {
+        let mut loss = Loss::default();
+        if !topics.is_empty() {
+            let request = request(&change.mirror, topics, SOURCE_WAIT_MS);
+            let problems = gather(self, &request, Instant::now() + PREVIEW_WAIT, &mut loss).await;
+            let is_whole = loss.has_all_leaders() && (problems.is_empty() || !loss.is_empty());
+            loss.is_partial = !is_whole;
+            loss.notes.extend(problems);
+        }
+        loss.findings = findings::selected(loss.findings, &change.topics);
+        loss
+    }
+
+    /// What the failover of `topics` has lost. Never asks the source, and never fails. `known` are
+    /// the [`Admin::quick_findings`] from before the failover, which erases them.
+    pub async fn loss_after_failover(
+        &self,
+        change: &TopicChange,
+        topics: &[String],
+        known: BTreeSet<Finding>,
+        has_waited: bool,
+    ) -> Loss {
+        let wait = match has_waited {
+            true => AFTER_WAITING_WAIT,
+            false => AFTER_FAILOVER_WAIT,
+        };
+        let (request, until) = (request(&change.mirror, topics, 0), Instant::now() + wait);
+        let mut loss = Loss::default();
+        let mut problems = gather(self, &request, until, &mut loss).await;
+        for pause in PAUSES_MS.map(Duration::from_millis) {
+            if loss.has_failed_over() || !problems.is_empty() || Instant::now() + 2 * pause >= until
+            {
+                break;
+            }
+            sleep(pause).await;
+            problems = gather(self, &request, until, &mut loss).await;
+        }
+        let is_final = loss.has_failed_over() && (problems.is_empty() || !loss.is_empty());
+        loss.is_partial = !is_final;
+        loss.notes.extend(problems);
+        loss.findings = findings::selected(loss.findings.into_iter().chain(known), &change.topics);
+        loss
+    }
+}

@@ -1,0 +1,285 @@
+//! The loss report, which is the same before a failover, after it and in the history.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::Serialize;
+use tarn_mirror_model::findings::{Finding, MISSING_STATE};
+use tarn_mirror_model::state::MirrorState;
+use tarn_wire::Str;
+use tarn_wire::messages::DescribeMirrorLossResponse;
+use tarn_wire::messages::describe_mirror_loss_response::MirrorLossPartition;
+
+use crate::describe::parse_state;
+use crate::format::{known, span, utc};
+
+/// Maximum number of partitions of a topic for which empty rows are made.
+const PARTITIONS_MAX: i32 = 100_000;
+
+/// The state of a partition in a loss report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LossState {
+    /// The partition exists on the destination.
+    Present(MirrorState),
+    /// Only the source has the partition.
+    Missing,
+}
+
+impl fmt::Display for LossState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            LossState::Present(state) => state.fmt(f),
+            LossState::Missing => f.write_str(MISSING_STATE),
+        }
+    }
+}
+
+impl Serialize for LossState {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+/// The loss of one partition. `None` means unknown, never 0. Times are epoch ms.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PartitionLoss {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// `None` if no leader has responded.
+    pub state: Option<LossState>,
+    /// The source's high watermark in its last response.
+    pub source_end: Option<i64>,
+    /// When that request was sent.
+    pub source_end_at_ms: Option<i64>,
+    /// The first offset that is lost.
+    pub local_end: Option<i64>,
+    /// The number of lost offsets; a lower bound unless `exact`.
+    pub lost: Option<i64>,
+    /// Whether the source has responded after the failover.
+    pub exact: bool,
+    /// The time span in which the lost records were written.
+    pub lost_ms: Option<i64>,
+    /// The time from the source's last response to the failover, or to now.
+    pub blind_ms: Option<i64>,
+    /// Transactions that the failover aborts.
+    pub open_transactions: Option<i64>,
+    /// The number of groups that have consumed lost records.
+    pub groups_ahead: Option<i64>,
+    /// Some of these groups.
+    pub groups: Vec<String>,
+    /// When the partition failed over.
+    pub failed_over_at_ms: Option<i64>,
+}
+
+fn distance(range: std::ops::Range<i64>) -> Option<i64> {
+    Some((known(range.end)? - known(range.start)?).max(0))
+}
+
+impl PartitionLoss {
+    fn new(topic: &str, row: MirrorLossPartition, now_ms: i64) -> PartitionLoss {
+        let lost = distance(row.local_end..row.source_end);
+        let failed_over_at_ms = known(row.failed_over_at_ms);
+        // Rounded up to the next second: both times are those of requests, and a Fetch may wait
+        // that long for its records.
+        let lost_ms = distance(row.complete_until_ms..row.source_end_at_ms).map(|ms| match lost {
+            Some(1..) => (ms - ms % 1000).saturating_add(1000),
+            _ => ms,
+        });
+        PartitionLoss {
+            topic: topic.into(),
+            partition: row.partition_index,
+            state: match row.state.as_str() {
+                "" => None,
+                MISSING_STATE => Some(LossState::Missing),
+                name => Some(LossState::Present(parse_state(name))),
+            },
+            source_end: known(row.source_end),
+            source_end_at_ms: known(row.source_end_at_ms),
+            local_end: known(row.local_end),
+            lost,
+            exact: lost.is_some() && (0..row.source_end_at_ms).contains(&row.failed_over_at_ms),
+            lost_ms,
+            blind_ms: distance(row.source_end_at_ms..failed_over_at_ms.unwrap_or(now_ms)),
+            open_transactions: known(row.open_transactions),
+            groups_ahead: known(row.group_count),
+            groups: row.groups.into_iter().map(String::from).collect(),
+            failed_over_at_ms,
+        }
+    }
+}
+
+/// The responses of several brokers as one report.
+#[derive(Debug, Default)]
+pub struct Loss {
+    rows: BTreeMap<(Str, i32), PartitionLoss>,
+    /// Why something is unknown.
+    pub notes: BTreeSet<String>,
+    /// What else would be missing or different after the failover.
+    pub findings: BTreeSet<Finding>,
+    /// A leader has not responded, or a failover has not completed yet.
+    pub is_partial: bool,
+}
+
+impl Loss {
+    /// Adds one response. A partition that is in no response keeps an empty row.
+    pub(crate) fn add(&mut self, response: DescribeMirrorLossResponse) {
+        self.notes.extend(response.notes.iter().map(Str::to_string));
+        self.findings
+            .extend(response.findings.into_iter().map(Finding::from));
+        for topic in response.topics {
+            let name = topic.name;
+            if topic.partition_count == 0 && topic.partitions.is_empty() {
+                self.notes.insert(format!(
+                    "Topic {name} does not exist on the destination: nothing was copied"
+                ));
+            }
+            for partition in 0..topic.partition_count.min(PARTITIONS_MAX) {
+                let empty = || PartitionLoss {
+                    topic: name.to_string(),
+                    partition,
+                    ..Default::default()
+                };
+                self.rows
+                    .entry((name.clone(), partition))
+                    .or_insert_with(empty);
+            }
+            for row in topic.partitions {
+                let row = PartitionLoss::new(&name, row, response.now_ms);
+                self.rows.insert((name.clone(), row.partition), row);
+            }
+        }
+    }
+
+    /// Whether the response has a partition that is in the report already.
+    pub(crate) fn overlaps(&self, response: &DescribeMirrorLossResponse) -> bool {
+        response.topics.iter().any(|topic| {
+            let mut indexes = topic.partitions.iter().map(|it| it.partition_index);
+            indexes.any(|index| self.rows.contains_key(&(topic.name.clone(), index)))
+        })
+    }
+
+    /// Sorted by topic and partition.
+    pub fn partitions(&self) -> impl Iterator<Item = &PartitionLoss> {
+        self.rows.values()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    pub(super) fn has_all_leaders(&self) -> bool {
+        self.partitions().all(|row| row.state.is_some())
+    }
+
+    pub(super) fn has_failed_over(&self) -> bool {
+        self.partitions().all(|row| row.failed_over_at_ms.is_some())
+    }
+
+    fn known_rows(&self) -> impl Iterator<Item = &PartitionLoss> {
+        self.partitions().filter(|row| row.lost.is_some())
+    }
+
+    fn lost(&self) -> Option<i64> {
+        self.partitions()
+            .filter_map(|row| row.lost)
+            .reduce(i64::saturating_add)
+    }
+
+    fn unknown(&self) -> usize {
+        self.rows.len() - self.known_rows().count()
+    }
+
+    /// The totals, one sentence a line.
+    pub fn summary(&self) -> Vec<String> {
+        let (all, mut lines) = (self.rows.len(), Vec::new());
+        let oldest_ms = self
+            .known_rows()
+            .map(|row| row.source_end_at_ms.unwrap_or(-1))
+            .min();
+        if let Some((lost, as_of)) = self.lost().zip(oldest_ms.map(utc)) {
+            let behind = self.known_rows().filter(|row| row.lost > Some(0)).count();
+            let loss = format!("{lost} records in {behind} of {all} partitions, as of {as_of}.");
+            let blind = span(
+                self.known_rows()
+                    .filter_map(|row| row.blind_ms)
+                    .max()
+                    .unwrap_or(-1),
+            );
+            if self.partitions().all(|row| row.exact) {
+                lines.push(format!("Only at the source: {loss}"));
+            } else {
+                let (verb, until) = match self.has_failed_over() {
+                    true => ("The failover lost", "the failover"),
+                    false => ("A failover now loses", "now"),
+                };
+                lines.push(format!("{verb} at least {loss}"));
+                lines.push(format!(
+                    "Records that the source acknowledged after that ({blind} until {until}) are \
+                     not counted."
+                ));
+            }
+        }
+        if let unknown @ 1.. = self.unknown() {
+            lines.push(format!(
+                "The loss of {unknown} of {all} partitions is not known."
+            ));
+        }
+        if !self.has_all_leaders() {
+            lines.push("Where STATE is -, no leader of the partition has responded.".into());
+        }
+        lines
+    }
+}
+
+impl Serialize for Loss {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        use serde::ser::SerializeStruct;
+        #[derive(Serialize)]
+        struct Warning<'a> {
+            kind: &'a str,
+            topic: Option<&'a str>,
+            text: &'a str,
+        }
+        let warnings = self.findings.iter().map(|it| Warning {
+            kind: it.kind.name(),
+            topic: it.topic.as_deref(),
+            text: &it.text,
+        });
+        let mut report = serializer.serialize_struct("Loss", 5)?;
+        report.serialize_field("lostAtLeast", &self.lost())?;
+        report.serialize_field("unknownPartitions", &self.unknown())?;
+        report.serialize_field("partitions", &Vec::from_iter(self.partitions()))?;
+        report.serialize_field("notes", &self.notes)?;
+        report.serialize_field("warnings", &Vec::from_iter(warnings))?;
+        report.end()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_wire::messages::describe_mirror_loss_response::MirrorLossTopic;
+
+    use super::*;
+
+    #[test]
+    fn a_partition_without_a_leader_is_unknown_and_not_zero() {
+        let topic = MirrorLossTopic {
+            name: "t".into(),
+            partition_count: 2,
+            ..Default::default()
+        };
+        let mut loss = Loss::default();
+        loss.add(DescribeMirrorLossResponse {
+            topics: vec![topic],
+            ..Default::default()
+        });
+        assert!(serde_json::json!(loss)["lostAtLeast"].is_null() && !loss.has_all_leaders());
+        assert_eq!(
+            loss.summary()[0],
+            "The loss of 2 of 2 partitions is not known."
+        );
+    }
+}

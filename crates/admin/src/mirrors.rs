@@ -1,0 +1,109 @@
+//! Creates and deletes mirrors, and lists the fences that a promote has left.
+
+use serde::Serialize;
+use tarn_mirror_model::config;
+use tarn_mirror_model::promotion::manual_lift_command;
+use tarn_mirror_model::state::MirrorState;
+
+use crate::client::Admin;
+use crate::describe::{Description, NoticeKind};
+use crate::error::AdminError;
+use crate::prototype;
+use crate::topics::Topics;
+
+/// What deleting a mirror leaves in place.
+#[derive(Debug, Serialize)]
+pub struct DeletePlan {
+    /// The topics that have failed over. They stay as ordinary topics.
+    pub topics: Vec<String>,
+    /// The topics that stay fenced at the source.
+    pub fenced: Vec<String>,
+}
+
+fn fenced(description: &Description) -> Vec<String> {
+    let fences = description
+        .notices
+        .iter()
+        .filter(|it| it.kind == NoticeKind::Fence);
+    fences.map(|it| it.item.clone()).collect()
+}
+
+impl Admin {
+    /// Creates a mirror. Its source must respond, unless `allow_unreachable` is set.
+    pub async fn create_mirror(
+        &self,
+        mirror: &str,
+        config: Vec<(String, String)>,
+        allow_unreachable: bool,
+    ) -> Result<(), AdminError> {
+        let config = prototype::complete_config(self, mirror, config).await?;
+        self.create(mirror, &config, allow_unreachable).await
+    }
+
+    /// Checks that the name is free and each config is valid, without contacting the source.
+    pub async fn check_create(
+        &self,
+        mirror: &str,
+        config: &[(String, String)],
+    ) -> Result<(), AdminError> {
+        let configs = config
+            .iter()
+            .map(|(key, value)| (key.as_str(), value.as_str()));
+        config::validate_all(configs).map_err(|e| AdminError::InvalidArgument(e.to_string()))?;
+        if self.list(None).await?.iter().any(|it| it.mirror == mirror) {
+            return Err(AdminError::Precondition(format!(
+                "Mirror '{mirror}' already exists"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Checks that all topics of the mirror have failed over.
+    pub async fn plan_delete(&self, mirror: &str) -> Result<DeletePlan, AdminError> {
+        let description = self.describe(Some(mirror)).await?;
+        let rows = &description.rows;
+        if let Some(row) = rows
+            .iter()
+            .find(|it| it.state != MirrorState::Stopped && !it.is_removed())
+        {
+            return Err(AdminError::Precondition(format!(
+                "Cannot delete mirror {mirror}: topic {} is {}. Fail over or promote all its \
+                 topics first",
+                row.topic, row.state
+            )));
+        }
+        let mut topics = Vec::from_iter(rows.iter().map(|it| it.topic.clone()));
+        topics.dedup();
+        let fenced = fenced(&description);
+        Ok(DeletePlan { topics, fenced })
+    }
+
+    /// Deletes a mirror. Its fences stay at the source to keep old producers out, and no mirror can
+    /// lift them later, so each gets a warning with the command that does.
+    pub async fn delete_mirror(&self, mirror: &str) -> Result<(), AdminError> {
+        let description = self.describe(Some(mirror)).await;
+        self.delete(mirror).await?;
+        let cluster_id = self.cluster.view().cluster_id.unwrap_or_default();
+        for topic in description.iter().flat_map(fenced) {
+            let command = manual_lift_command(&cluster_id, mirror, &topic);
+            self.events.warn(format!(
+                "topic {topic} is still fenced at the source. To lift the fence: {command}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Those of `topics` that a promote has left fenced at the source.
+    pub async fn fenced_topics(
+        &self,
+        mirror: &str,
+        topics: &Topics,
+    ) -> Result<Vec<String>, AdminError> {
+        let description = self.describe(Some(mirror)).await?;
+        let mut fenced = fenced(&description);
+        let known = description.rows.iter().map(|it| &it.topic).chain(&fenced);
+        let chosen = topics.choose(known.map(String::as_str), &self.events)?;
+        fenced.retain(|it| chosen.contains(it));
+        Ok(fenced)
+    }
+}

@@ -1,0 +1,384 @@
+//! The planned switchover.
+//!
+//! Whatever ends the phases before the commit point (`promote/approach.rs`), an abort is sent next,
+//! and its response says on which side of that point the cluster is. From there the workflow either
+//! leaves everything as before, or only goes forward. The brokers keep all state.
+
+mod approach;
+mod quiet;
+mod readiness;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tarn_client::{Cluster, MetadataTopics};
+use tarn_mirror_model::findings::Finding;
+use tarn_mirror_model::promotion;
+use tarn_mirror_model::state::MirrorState;
+use tarn_wire::{Request, Str, Uuid, messages as m};
+
+use self::quiet::Ends;
+use crate::client::Admin;
+use crate::describe::PartitionRow;
+use crate::error::AdminError;
+use crate::error_codes::accepted;
+use crate::events::{Cancellation, Event};
+use crate::format::span;
+use crate::phases::{LateRange, Phase, still_fenced};
+use crate::retry::retry_for;
+use crate::topics::Topics;
+use crate::verify;
+
+/// How long the abort, and each phase after the commit point, is retried.
+const STEP_LIMIT: Duration = Duration::from_secs(120);
+const NO_RESPONSE: &str = "the cluster has not responded yet";
+
+/// The actions of PromoteMirrorTopics.
+#[derive(Clone, Copy)]
+#[repr(i8)]
+enum Step {
+    Begin = promotion::BEGIN,
+    Renew = promotion::RENEW,
+    Fence = promotion::FENCE,
+    Commit = promotion::COMMIT,
+    Abort = promotion::ABORT,
+    Lift = promotion::LIFT,
+    Check = promotion::CHECK,
+    FinalSync = promotion::FINAL_SYNC,
+}
+
+/// How to promote.
+#[derive(Debug, Clone)]
+pub struct PromoteOptions {
+    /// The promotion is aborted unless it commits within this time.
+    pub deadline: Duration,
+    /// How long the source must receive no writes.
+    pub quiet_period: Duration,
+    /// How long a fence outlives a caller that has died.
+    pub lease: Duration,
+    /// Whether to deny writes at the source with an ACL.
+    pub fence: bool,
+    /// Continue although groups, ACLs or configs cannot be synced.
+    pub force: bool,
+}
+
+impl Default for PromoteOptions {
+    fn default() -> PromoteOptions {
+        PromoteOptions {
+            deadline: Duration::from_secs(300),
+            quiet_period: Duration::from_secs(5),
+            lease: Duration::from_secs(30),
+            fence: true,
+            force: false,
+        }
+    }
+}
+
+/// A promotion whose topics are resolved.
+#[derive(Debug)]
+pub struct PromotePlan {
+    /// The topics to promote.
+    pub topics: BTreeSet<String>,
+    /// All of them have left the mirror already, so only the final checks remain.
+    pub is_committed: bool,
+    mirror: String,
+    /// Also selects findings about topics that have not joined the mirror.
+    requested: Topics,
+    options: PromoteOptions,
+}
+
+/// One run of a promotion.
+struct Promotion<'a> {
+    admin: &'a Admin,
+    plan: &'a PromotePlan,
+    /// Separate connections for the lease and the abort, which must not queue after a slow request.
+    control: Cluster,
+    id: Uuid,
+    began: Instant,
+    /// What the current phase is waiting for.
+    waits_for: Mutex<String>,
+    /// The findings that have been reported.
+    reported: Mutex<BTreeSet<Finding>>,
+}
+
+impl Admin {
+    fn check_can_promote(&self) -> Result<(), AdminError> {
+        let unsupported = AdminError::Unsupported(m::PromoteMirrorTopicsRequest::KEY.name());
+        self.is_tarn().then_some(()).ok_or(unsupported)
+    }
+
+    /// Resolves the topics of a promotion. Changes nothing.
+    pub async fn plan_promote(
+        &self,
+        mirror: &str,
+        topics: &Topics,
+        options: PromoteOptions,
+    ) -> Result<PromotePlan, AdminError> {
+        self.check_can_promote()?;
+        if options.deadline <= options.quiet_period {
+            return Err(AdminError::InvalidArgument(format!(
+                "The time limit ({:?}) must be longer than --quiet-period ({:?})",
+                options.deadline, options.quiet_period
+            )));
+        }
+        let mut rows = self.partitions_of(mirror, topics).await?;
+        let is_committed = rows.iter().all(PartitionRow::is_removed);
+        rows.retain(|row| is_committed || !row.is_removed());
+        Ok(PromotePlan {
+            topics: rows.into_iter().map(|row| row.topic).collect(),
+            is_committed,
+            mirror: mirror.into(),
+            requested: topics.clone(),
+            options,
+        })
+    }
+
+    /// Runs the switchover. [`AdminError::NotReached`] means that everything is as before.
+    pub async fn promote(
+        &self,
+        plan: &PromotePlan,
+        cancellation: &Cancellation,
+    ) -> Result<(), AdminError> {
+        let promotion = Promotion::new(self, plan);
+        // So that it knows the other brokers when the bootstrap broker dies.
+        let connect = async { Ok(promotion.control.metadata(&MetadataTopics::None).await?) };
+        cancellation.unless_aborted(connect).await?;
+        if !plan.is_committed {
+            promotion.commit_or_abort(cancellation).await?;
+        }
+        promotion.report(Phase::Commit {
+            topics: plan.topics.clone(),
+            earlier: plan.is_committed,
+        });
+        promotion.go_forward(cancellation).await
+    }
+
+    /// Lifts the fences that promotions have left on `topics` at the source.
+    pub async fn unfence(&self, mirror: &str, topics: &Topics) -> Result<(), AdminError> {
+        self.check_can_promote()?;
+        let names = match topics {
+            Topics::All => BTreeSet::new(),
+            Topics::Names(names) => names.iter().cloned().collect(),
+            Topics::Patterns(_) => {
+                let rows = self.partitions_of(mirror, topics).await?;
+                rows.into_iter().map(|row| row.topic).collect()
+            }
+        };
+        // A request without topics lifts every fence.
+        if names.is_empty() && *topics != Topics::All {
+            return Ok(());
+        }
+        let plan = PromotePlan {
+            topics: names,
+            is_committed: true,
+            mirror: mirror.into(),
+            requested: topics.clone(),
+            options: PromoteOptions::default(),
+        };
+        let promotion = Promotion::new(self, &plan);
+        if let Some(reason) = promotion
+            .send(&promotion.control, Step::Lift)
+            .await?
+            .fence_message
+        {
+            return Err(AdminError::Failed(still_fenced(&reason)));
+        }
+        promotion.report(Phase::Lift {});
+        Ok(())
+    }
+}
+
+impl<'a> Promotion<'a> {
+    fn new(admin: &'a Admin, plan: &'a PromotePlan) -> Promotion<'a> {
+        Promotion {
+            admin,
+            plan,
+            control: Cluster::new(admin.cluster.options().clone()),
+            id: Uuid::random(),
+            began: Instant::now(),
+            waits_for: Mutex::new(NO_RESPONSE.into()),
+            reported: Mutex::default(),
+        }
+    }
+
+    fn report(&self, phase: Phase) {
+        self.admin
+            .events
+            .send(Event::Phase(phase.report(self.began.elapsed())));
+    }
+
+    fn topic_names(&self) -> Vec<Str> {
+        self.plan.topics.iter().map(Str::from).collect()
+    }
+
+    async fn send(
+        &self,
+        cluster: &Cluster,
+        step: Step,
+    ) -> Result<m::PromoteMirrorTopicsResponse, AdminError> {
+        accepted(cluster.call_any(&self.request(step)).await?)
+    }
+
+    fn request(&self, step: Step) -> m::PromoteMirrorTopicsRequest {
+        m::PromoteMirrorTopicsRequest {
+            mirror_name: self.plan.mirror.as_str().into(),
+            action: step as i8,
+            promotion_id: self.id,
+            topics: self.topic_names(),
+            lease_ms: self
+                .plan
+                .options
+                .lease
+                .as_millis()
+                .try_into()
+                .unwrap_or(i32::MAX),
+            ..Default::default()
+        }
+    }
+
+    async fn source_ends(&self) -> Result<Ends, AdminError> {
+        let request = m::ListSourceEndsRequest {
+            mirror_name: self.plan.mirror.as_str().into(),
+            topics: self.topic_names(),
+            ..Default::default()
+        };
+        let response = accepted(self.admin.cluster.call_any(&request).await?)?;
+        Ok(Ends::new(&response.partitions))
+    }
+
+    async fn rows(&self) -> Result<Vec<PartitionRow>, AdminError> {
+        let mut rows = self.admin.describe(Some(&self.plan.mirror)).await?.rows;
+        rows.retain(|row| self.plan.topics.contains(&row.topic));
+        Ok(rows)
+    }
+
+    /// `Ok`: the topics are removed.
+    async fn commit_or_abort(&self, cancellation: &Cancellation) -> Result<(), AdminError> {
+        let deadline = self.plan.options.deadline;
+        let error = tokio::select! {
+            biased;
+            () = cancellation.aborted() => {
+                AdminError::NotReached("Not promoted: interrupted".into())
+            }
+            () = tokio::time::sleep(deadline) => {
+                let (span, reason) = (span(deadline.as_millis() as i64), self.waits_for.lock());
+                AdminError::NotReached(format!("Not promoted within {span}: {reason}"))
+            }
+            done = self.approach() => match done {
+                Ok(()) => return Ok(()),
+                Err(reason) => AdminError::Precondition(format!("Not promoted: {reason}")),
+            },
+        };
+        let abort = retry_for(STEP_LIMIT, || async {
+            match self.send(&self.control, Step::Abort).await {
+                Err(error) if error.is_retriable() => Err(error),
+                response => Ok(response),
+            }
+        });
+        let response = cancellation.unless_abandoned(abort).await.map_err(|reason| {
+            AdminError::Failed(format!(
+                "The cluster did not confirm the abort: {reason}. Either all topics are promoted \
+                 or none is; check the mirror's status. If none is, the brokers lift the fences \
+                 when the lease expires."
+            ))
+        })??;
+        if response.committed {
+            return Ok(());
+        }
+        let fenced = response.fence_message.is_some();
+        self.report(Phase::Abort {
+            fenced,
+            problem: response.fence_message.map(String::from),
+        });
+        Err(if fenced {
+            AdminError::failed(error)
+        } else {
+            error
+        })
+    }
+
+    async fn go_forward(&self, cancellation: &Cancellation) -> Result<(), AdminError> {
+        let too_late = async {
+            cancellation.aborted().await;
+            self.admin.events.warn(
+                "The switchover is committed and continues. Interrupt again to stop waiting.",
+            );
+            std::future::pending().await
+        };
+        let finished = tokio::select! {
+            finished = cancellation.unless_abandoned(self.finish()) => finished,
+            never = too_late => never,
+        };
+        finished.map_err(|error| match error {
+            AdminError::Differs(_) => error,
+            _ => AdminError::Failed(format!(
+                "The switchover is committed, but not verified: {error}. Run the command again."
+            )),
+        })
+    }
+
+    /// The phases after the commit point.
+    async fn finish(&self) -> Result<(), AdminError> {
+        // Gives producers that are still running the time to show up.
+        let watched = tokio::time::sleep(self.plan.options.quiet_period);
+        let progress = self.admin.events.progress("partitions STOPPED");
+        let partitions = retry_for(STEP_LIMIT, || async {
+            let rows = self.rows().await?;
+            let left = Vec::from_iter(rows.iter().filter(|row| row.state != MirrorState::Stopped));
+            progress
+                .of(rows.len() as u64)
+                .set((rows.len() - left.len()) as u64);
+            left.first().map_or(Ok(rows.len()), |it| {
+                Err(AdminError::Retriable(format!(
+                    "{}-{} is {}",
+                    it.topic, it.partition, it.state
+                )))
+            })
+        })
+        .await?;
+        drop(progress);
+        self.report(Phase::Writable { partitions });
+        let PromotePlan {
+            mirror, requested, ..
+        } = self.plan;
+        self.admin
+            .remove_stored_patterns(mirror, requested, false)
+            .await;
+        watched.await;
+        retry_for(STEP_LIMIT, || self.check_tails()).await
+    }
+
+    async fn check_tails(&self) -> Result<(), AdminError> {
+        let topics = Vec::from_iter(self.plan.topics.iter().cloned());
+        let tails = verify::tails(self.admin, &self.plan.mirror, &topics).await?;
+        tails.outcome()?;
+        let copied = tails.partitions.iter();
+        let copied: BTreeMap<_, _> = copied
+            .map(|it| ((it.topic.to_string(), it.partition_index), it.end_offset))
+            .collect();
+        let mut late = Vec::new();
+        for (key, (end, _)) in self.source_ends().await?.0 {
+            // The destination has nothing of a partition that was created since.
+            let first = copied.get(&key).copied().unwrap_or(0);
+            if end > first {
+                let (topic, partition) = key;
+                late.push(LateRange {
+                    topic,
+                    partition,
+                    first,
+                    last: end - 1,
+                });
+            }
+        }
+        let is_equal = late.is_empty();
+        self.report(Phase::Verify { tails, late });
+        is_equal.then_some(()).ok_or_else(|| {
+            AdminError::Differs(
+                "These offsets are only at the source. Stop their producers, and produce the \
+                 records to the destination again."
+                    .into(),
+            )
+        })
+    }
+}

@@ -1,0 +1,196 @@
+//! The phases of a promotion up to the commit point. They have no time limit of their own, and may
+//! be dropped at any await: `promote.rs` applies the deadline and aborts.
+
+use std::time::{Duration, Instant};
+
+use tarn_wire::messages as m;
+
+use super::quiet::{Ends, Quiet};
+use super::{Promotion, Step};
+use crate::error::AdminError;
+use crate::error_codes::accepted;
+use crate::events::Progress;
+use crate::phases::Phase;
+use crate::retry::POLL;
+
+/// Producers are fenced only when the mirror is at most so far behind, so that they wait briefly.
+const FENCE_LAG_MAX: Duration = Duration::from_secs(5);
+/// So many renewals are sent in the time of one lease.
+const RENEWALS_PER_LEASE: u32 = 5;
+
+impl Promotion<'_> {
+    /// Ends with the commit, or with the reason why there may be none.
+    pub(super) async fn approach(&self) -> Result<(), AdminError> {
+        self.until(async |_| self.send(&self.control, Step::Begin).await)
+            .await?;
+        self.report(Phase::Begin {
+            topics: self.plan.topics.clone(),
+            mirror: self.plan.mirror.clone(),
+        });
+        tokio::select! {
+            done = self.phases_to_commit() => done,
+            refusal = self.renew() => Err(refusal),
+        }
+    }
+
+    async fn renew(&self) -> AdminError {
+        loop {
+            tokio::time::sleep(self.plan.options.lease / RENEWALS_PER_LEASE).await;
+            if let Err(error) = self.send(&self.control, Step::Renew).await
+                && !error.is_retriable()
+            {
+                return error;
+            }
+        }
+    }
+
+    async fn phases_to_commit(&self) -> Result<(), AdminError> {
+        // Whatever can be checked is checked before producers are fenced.
+        self.require(async || self.findings(Step::Check).await)
+            .await?;
+        self.catch_up().await?;
+        self.require(async || self.tail_findings().await).await?;
+        self.fence().await?;
+        let mut quiet = Quiet::default();
+        loop {
+            self.until(async |progress| self.check_quiet(&mut quiet, progress).await)
+                .await?;
+            let quiet_ms = self.plan.options.quiet_period.as_millis() as i64;
+            self.report(Phase::Quiet { quiet_ms });
+            let synced = self
+                .unless_forced(async || self.sync_groups().await)
+                .await?;
+            self.require(async || self.findings(Step::FinalSync).await)
+                .await?;
+            self.report(Phase::GroupsSynced {
+                groups: synced.groups,
+                skipped: synced.skipped_groups,
+            });
+            // A commit is never sent again by itself: what it rests on is old by then.
+            let commit = async {
+                self.check_quiet(&mut quiet, &self.admin.events.progress("partitions"))
+                    .await?;
+                self.send(&self.admin.cluster, Step::Commit).await
+            };
+            match commit.await {
+                Ok(_) => return Ok(()),
+                Err(error) if error.is_retriable() => *self.waits_for.lock() = error.to_string(),
+                Err(error) => return Err(error),
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Runs `step` until it succeeds or fails with an error that is not retriable.
+    pub(super) async fn until<T>(
+        &self,
+        mut step: impl AsyncFnMut(&Progress) -> Result<T, AdminError>,
+    ) -> Result<T, AdminError> {
+        let progress = self.admin.events.progress("partitions");
+        loop {
+            match step(&progress).await {
+                Ok(done) => {
+                    *self.waits_for.lock() = super::NO_RESPONSE.into();
+                    return Ok(done);
+                }
+                Err(error) if error.is_retriable() => {
+                    progress.detail(error.to_string());
+                    *self.waits_for.lock() = error.to_string();
+                }
+                Err(error) => return Err(error),
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    async fn catch_up(&self) -> Result<(), AdminError> {
+        loop {
+            let ends = self.until(async |_| self.source_ends().await).await?;
+            let (known, mut behind) = (Instant::now(), Duration::ZERO);
+            let reached = async |progress: &Progress| {
+                behind = known.elapsed();
+                // Older ends may be out of reach: the source can lose records, or get partitions.
+                match behind > FENCE_LAG_MAX {
+                    true => Ok(()),
+                    false => self.check_here(&ends, i64::ge, progress).await,
+                }
+            };
+            self.until(reached).await?;
+            if behind <= FENCE_LAG_MAX {
+                self.report(Phase::CatchUp {
+                    partitions: ends.0.len(),
+                    lag_max: FENCE_LAG_MAX,
+                });
+                return Ok(());
+            }
+        }
+    }
+
+    async fn fence(&self) -> Result<(), AdminError> {
+        let (fenced, why) = if !self.plan.options.fence {
+            (0, Some("--no-fence".into()))
+        } else {
+            let response = self
+                .until(async |_| self.send(&self.admin.cluster, Step::Fence).await)
+                .await?;
+            (response.topics.len(), response.fence_message)
+        };
+        self.report(Phase::Fence {
+            fenced,
+            topics: self.plan.topics.len(),
+            problem: why.map(String::from),
+        });
+        Ok(())
+    }
+
+    async fn check_quiet(&self, quiet: &mut Quiet, progress: &Progress) -> Result<(), AdminError> {
+        // The source is asked last, so that its response is the freshest when a commit follows.
+        let here = self.check_here(&quiet.ends, i64::eq, progress).await;
+        if here.as_ref().is_err_and(|it| !it.is_retriable()) {
+            return here;
+        }
+        let asked = Instant::now();
+        let ends = self.source_ends().await?;
+        let observed = quiet.observe(ends, asked..Instant::now(), self.plan.options.quiet_period);
+        observed.and(here)
+    }
+
+    async fn check_here(
+        &self,
+        ends: &Ends,
+        fits: fn(&i64, &i64) -> bool,
+        progress: &Progress,
+    ) -> Result<(), AdminError> {
+        let rows = self.rows().await.map_err(AdminError::into_retriable)?;
+        if let Some(row) = rows.iter().find(|row| row.is_removed()) {
+            return Err(AdminError::Precondition(format!(
+                "another command has failed {} over",
+                row.topic
+            )));
+        }
+        let lacking = ends.lacking(&rows, fits);
+        progress
+            .of(rows.len() as u64)
+            .set(rows.len().saturating_sub(lacking.len()) as u64);
+        lacking
+            .into_iter()
+            .next()
+            .map_or(Ok(()), |why| Err(AdminError::Retriable(why)))
+    }
+
+    async fn sync_groups(&self) -> Result<m::SyncMirrorGroupsResponse, AdminError> {
+        let request = m::SyncMirrorGroupsRequest {
+            mirror_name: self.plan.mirror.as_str().into(),
+            topics: self.topic_names(),
+            ..Default::default()
+        };
+        let unsynced = |why: &str| AdminError::Retriable(format!("groups are not synced: {why}"));
+        let response = self.admin.cluster.call_any(&request).await;
+        let response = response.map_err(AdminError::from).and_then(accepted);
+        let response = response.map_err(|error| unsynced(&error.to_string()))?;
+        match response.problems.first() {
+            Some(problem) => Err(unsynced(problem)),
+            None => Ok(response),
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! The checks of a promotion that `force` overrides.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use tarn_mirror_model::findings::{Finding, FindingKind};
+use tarn_types::NodeId;
+
+use super::{Promotion, Step};
+use crate::error::AdminError;
+use crate::error_codes::accepted;
+use crate::findings::{self, finding_lines};
+use crate::verify;
+
+/// How long `--force` retries a check or sync that fails.
+const FORCED_RETRY: Duration = Duration::from_secs(5);
+
+type Findings = BTreeSet<Finding>;
+
+/// What a promote does about a set of findings.
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict<'a> {
+    Proceed,
+    /// The brokers resolve this by themselves.
+    Wait(&'a Finding),
+    Reject(Vec<&'a Finding>),
+}
+
+fn judge(findings: &Findings, force: bool) -> Verdict<'_> {
+    let blockers: Vec<_> = findings.iter().filter(|it| it.blocking && !force).collect();
+    match blockers.first() {
+        None => Verdict::Proceed,
+        Some(first) if blockers.iter().all(|it| it.kind == FindingKind::Repair) => {
+            Verdict::Wait(first)
+        }
+        Some(_) => Verdict::Reject(blockers),
+    }
+}
+
+impl Promotion<'_> {
+    /// Repeats `check` until the promote may proceed, and reports its warnings.
+    pub(super) async fn require(
+        &self,
+        check: impl AsyncFn() -> Result<Findings, AdminError>,
+    ) -> Result<(), AdminError> {
+        let step = async || {
+            let found = check().await?;
+            match judge(&found, self.plan.options.force) {
+                Verdict::Proceed => Ok(found),
+                Verdict::Wait(finding) => Err(AdminError::Retriable(finding.text.clone())),
+                Verdict::Reject(blockers) => Err(AdminError::Precondition(format!(
+                    "the destination would differ from the source.\n  {}\nResolve this, or \
+                     promote anyway with --force.",
+                    finding_lines(blockers).join("\n  ")
+                ))),
+            }
+        };
+        self.warn(self.unless_forced(step).await?);
+        Ok(())
+    }
+
+    /// Retries `step`. With `--force`, a step that keeps failing is skipped with a warning.
+    pub(super) async fn unless_forced<T: Default>(
+        &self,
+        step: impl AsyncFn() -> Result<T, AdminError>,
+    ) -> Result<T, AdminError> {
+        let (began, force) = (Instant::now(), self.plan.options.force);
+        self.until(async |_| match step().await {
+            Err(error) if error.is_retriable() && force && began.elapsed() >= FORCED_RETRY => {
+                self.warn([Finding::warning(FindingKind::Other, error.to_string())].into());
+                Ok(T::default())
+            }
+            result => result,
+        })
+        .await
+    }
+
+    fn warn(&self, found: Findings) {
+        let mut reported = self.reported.lock();
+        for line in finding_lines(found.difference(&reported)) {
+            self.admin.events.warn(line);
+        }
+        reported.extend(found);
+    }
+
+    /// Has the mirror's coordinator run the check or the final sync.
+    pub(super) async fn findings(&self, step: Step) -> Result<Findings, AdminError> {
+        let cluster = &self.admin.cluster;
+        let mut response = self.send(cluster, step).await;
+        if let Some(node) = response
+            .as_ref()
+            .ok()
+            .and_then(|it| NodeId(it.coordinator_id).known())
+        {
+            let brokers = self.admin.brokers().await;
+            brokers.map_err(AdminError::into_retriable)?;
+            response = accepted(cluster.call_broker(node, &self.request(step)).await?);
+        }
+        match response {
+            Ok(moved) if moved.coordinator_id >= 0 => Err(AdminError::Retriable(
+                "the mirror's coordinator is moving".into(),
+            )),
+            Err(error) if error.is_unknown_action() => {
+                let text = "A broker runs an earlier release: ACLs and configs get no final sync, \
+                            and skipped groups do not stop the promote";
+                Ok([Finding::warning(FindingKind::Other, text)].into())
+            }
+            response => Ok(findings::selected(response?.findings, &self.plan.requested)),
+        }
+    }
+
+    pub(super) async fn tail_findings(&self) -> Result<Findings, AdminError> {
+        let topics = Vec::from_iter(self.plan.topics.iter().cloned());
+        let verified = verify::tails(self.admin, &self.plan.mirror, &topics).await;
+        match verified.and_then(|it| it.outcome()) {
+            Ok(()) => Ok(Findings::new()),
+            Err(AdminError::Differs(text)) => {
+                Ok([Finding::blocker(FindingKind::Verify, text)].into())
+            }
+            Err(error) => Err(error.into_retriable()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repair_is_awaited_other_blockers_reject_and_force_overrides_both() {
+        let [repair, group] =
+            [FindingKind::Repair, FindingKind::Group].map(|it| Finding::blocker(it, ""));
+        let mut found = Findings::from([Finding::warning(FindingKind::Access, "")]);
+        assert_eq!(judge(&found, false), Verdict::Proceed);
+        found.insert(repair.clone());
+        assert_eq!(judge(&found, false), Verdict::Wait(&repair));
+        found.insert(group.clone());
+        assert_eq!(judge(&found, false), Verdict::Reject(vec![&repair, &group]));
+        assert_eq!(judge(&found, true), Verdict::Proceed);
+    }
+}

@@ -1,0 +1,214 @@
+//! The records that brokers saved before they truncated a log. The protocol calls one such set a
+//! cut. It stays on the broker that made it, so all brokers are asked.
+
+mod export;
+mod preview;
+mod produce;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+use tarn_types::NodeId;
+use tarn_wire::messages::list_mirror_cuts_response::ListedCut;
+use tarn_wire::{Str, Uuid, messages as m};
+
+pub use self::export::{ExportReport, ExportTarget};
+pub use self::preview::{PlannedTruncation, TruncationPreview};
+use crate::client::Admin;
+use crate::error::AdminError;
+use crate::format::as_text;
+use crate::topics::Topics;
+
+/// IDs in one delete request.
+const DELETED_AT_ONCE: usize = 1_000;
+
+/// The saved records of one truncation of one partition.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Truncation {
+    /// Derived from the content, so that copies on several brokers share it.
+    pub id: String,
+    /// The mirror that truncated the log.
+    pub mirror: String,
+    /// The topic.
+    pub topic: String,
+    /// The topic ID.
+    #[serde(serialize_with = "as_text")]
+    pub topic_id: Uuid,
+    /// The partition.
+    pub partition: i32,
+    /// The first truncated offset.
+    pub first_offset: i64,
+    /// The log end offset before the truncation.
+    pub end_offset: i64,
+    /// The number of records.
+    pub records: i64,
+    /// Records of aborted transactions.
+    pub aborted_records: i64,
+    /// Records of transactions that were still open.
+    pub open_records: i64,
+    /// Control records.
+    pub markers: i64,
+    /// The size of the batches.
+    pub bytes: i64,
+    /// The brokers that have a copy.
+    pub brokers: Vec<i32>,
+    /// When the log was truncated, in epoch ms.
+    pub time_ms: i64,
+    /// Why it was truncated.
+    pub reason: String,
+}
+
+impl From<ListedCut> for Truncation {
+    fn from(cut: ListedCut) -> Truncation {
+        Truncation {
+            id: cut.cut_id.into(),
+            mirror: cut.mirror_name.into(),
+            topic: cut.topic_name.into(),
+            topic_id: cut.topic_id,
+            partition: cut.partition_index,
+            first_offset: cut.first_offset,
+            end_offset: cut.end_offset,
+            records: cut.record_count,
+            aborted_records: cut.aborted_count,
+            open_records: cut.open_count,
+            markers: cut.marker_count,
+            bytes: cut.size_bytes,
+            brokers: Vec::new(),
+            time_ms: cut.cut_at_ms,
+            reason: cut.reason.into(),
+        }
+    }
+}
+
+/// A list of truncations.
+#[derive(Debug, Serialize)]
+pub struct Truncations {
+    /// Sorted by topic, partition and time.
+    pub truncations: Vec<Truncation>,
+    /// What could not be listed, exported or deleted.
+    #[serde(skip)]
+    problems: Vec<String>,
+}
+
+impl Truncations {
+    /// Fails if a part of the listing, or of a later export or delete, has failed.
+    pub fn outcome(&self) -> Result<(), AdminError> {
+        AdminError::unless_empty(self.problems.clone())
+    }
+}
+
+impl Admin {
+    /// The truncations of one mirror or of all, limited to `ids` unless that is empty.
+    pub async fn truncations(
+        &self,
+        mirror: Option<&str>,
+        topics: &Topics,
+        ids: &[String],
+    ) -> Result<Truncations, AdminError> {
+        let mut problems = Vec::new();
+        let mut truncations = gather(self, mirror, &mut problems).await?;
+        let names = truncations.iter().map(|it| it.topic.as_str()).collect();
+        let selection = self.select_recorded(topics, names).await?;
+        // Saved records outlive their mirror and topic, so only a complete list proves a typo.
+        if problems.is_empty() {
+            if mirror.is_some() && truncations.is_empty() {
+                self.list(mirror).await?;
+            }
+            selection.check()?;
+        }
+        selection.warn(&self.events);
+        truncations.retain(|it| selection.topics.contains(&it.topic));
+        if !ids.is_empty() {
+            let mut ids = BTreeSet::from_iter(ids);
+            truncations.retain(|it| ids.remove(&it.id));
+            problems.extend(ids.iter().map(|id| format!("Truncation '{id}' not found")));
+        }
+        Ok(Truncations {
+            truncations,
+            problems,
+        })
+    }
+
+    /// Deletes the saved records from every broker that has them, and returns the deleted IDs.
+    pub async fn delete_truncated(&self, list: &mut Truncations) -> BTreeSet<String> {
+        let mut by_broker: BTreeMap<i32, Vec<Str>> = BTreeMap::new();
+        for it in &list.truncations {
+            for broker in &it.brokers {
+                by_broker
+                    .entry(*broker)
+                    .or_default()
+                    .push(it.id.as_str().into());
+            }
+        }
+        let mut deleted = BTreeSet::new();
+        for (broker, ids) in by_broker {
+            for ids in ids.chunks(DELETED_AT_ONCE) {
+                let request = m::DeleteMirrorCutsRequest {
+                    cut_ids: ids.to_vec(),
+                    ..Default::default()
+                };
+                match self.call_own_at(NodeId(broker), &request).await {
+                    Ok(response) => {
+                        deleted.extend(response.deleted_ids.into_iter().map(String::from))
+                    }
+                    Err(e) => list.problems.push(format!(
+                        "Failed to delete truncated records on broker {broker}: {e}"
+                    )),
+                }
+            }
+        }
+        deleted
+    }
+}
+
+/// The truncations of all brokers, by partition and then by time.
+async fn gather(
+    admin: &Admin,
+    mirror: Option<&str>,
+    problems: &mut Vec<String>,
+) -> Result<Vec<Truncation>, AdminError> {
+    let missing = |broker, reason: &str| {
+        format!("Truncated records of broker {broker} are missing: {reason}")
+    };
+    let alive = admin.brokers().await?;
+    let (mut by_id, mut registered) = (BTreeMap::new(), BTreeSet::new());
+    for &broker in &alive {
+        let mut request = m::ListMirrorCutsRequest {
+            mirror_name: mirror.unwrap_or_default().into(),
+            ..Default::default()
+        };
+        loop {
+            let page = match admin.call_own_at(broker, &request).await {
+                Ok(page) => page,
+                Err(error) => {
+                    problems.push(missing(broker, &error.to_string()));
+                    break;
+                }
+            };
+            problems.extend(
+                page.problems
+                    .iter()
+                    .map(|it| format!("Broker {broker}: {it}")),
+            );
+            registered.extend(page.broker_ids.into_iter().map(NodeId));
+            for cut in page.cuts {
+                let entry = by_id.entry(cut.cut_id.clone());
+                entry
+                    .or_insert_with(|| Truncation::from(cut))
+                    .brokers
+                    .push(broker.0);
+            }
+            if page.next_cursor <= request.cursor {
+                break;
+            }
+            request.cursor = page.next_cursor;
+        }
+    }
+    for broker in registered.iter().filter(|it| !alive.contains(it)) {
+        problems.push(missing(*broker, "it is unreachable"));
+    }
+    let mut all = Vec::from_iter(by_id.into_values());
+    all.sort_by_cached_key(|it| (it.topic.clone(), it.partition, it.time_ms));
+    Ok(all)
+}

@@ -1,0 +1,270 @@
+//! Reads saved records page by page, and writes them as JSON lines or produces them to a topic.
+
+use std::collections::HashSet;
+use std::io::Write;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use serde::Serialize;
+use serde_json::{Value, json};
+use tarn_client::Cluster;
+use tarn_records::{
+    BatchHeader, BatchView, ControlType, DECOMPRESSED_BYTES_MAX_DEFAULT, Record, RecordsError,
+    parse_control_record,
+};
+use tarn_types::NodeId;
+use tarn_wire::messages as m;
+
+use super::produce::Producer;
+use super::{Truncation, Truncations};
+use crate::client::Admin;
+use crate::error::AdminError;
+
+/// The transaction status of a batch, in the order of its numbers in ReadMirrorCut.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Status {
+    Plain,
+    Committed,
+    Aborted,
+    Open,
+    Marker,
+    Unknown,
+}
+
+impl Status {
+    fn of(batch: &m::read_mirror_cut_response::CutBatch) -> Status {
+        use Status::*;
+        let known = [Plain, Committed, Aborted, Open, Marker];
+        known.get(batch.status as usize).copied().unwrap_or(Unknown)
+    }
+}
+
+/// Where exported records go.
+pub enum ExportTarget<'a> {
+    /// One JSON object for each record, including aborted ones and markers.
+    JsonLines(&'a mut (dyn Write + Send)),
+    /// The plain and committed records are produced, at least once.
+    Topic {
+        /// An existing topic.
+        topic: &'a str,
+        /// Its cluster; `None` for the destination.
+        cluster: Option<Cluster>,
+    },
+}
+
+/// The result of an export.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ExportReport {
+    /// Records that were written or produced.
+    pub exported: usize,
+    /// Records of aborted or open transactions that were not produced.
+    pub left_out: usize,
+}
+
+enum Sink<'a> {
+    Lines(&'a mut (dyn Write + Send)),
+    Producer(Box<Producer>),
+}
+
+struct Export<'a, 'b> {
+    sink: Sink<'a>,
+    problems: &'b mut Vec<String>,
+    /// The exported batches of a partition with several truncations. Two successive leaders may
+    /// each have saved the same batch.
+    seen: Option<HashSet<(i64, i32, u32, Status)>>,
+    report: ExportReport,
+}
+
+impl Admin {
+    /// Exports the listed records. What cannot be read is skipped: see [`Truncations::outcome`].
+    pub async fn export_truncated(
+        &self,
+        list: &mut Truncations,
+        target: ExportTarget<'_>,
+    ) -> Result<ExportReport, AdminError> {
+        let sink = match target {
+            ExportTarget::JsonLines(out) => Sink::Lines(out),
+            ExportTarget::Topic { topic, cluster } => {
+                let cluster = cluster.unwrap_or_else(|| self.cluster.clone());
+                Sink::Producer(Producer::open(cluster, topic.into()).await?.into())
+            }
+        };
+        let mut export = Export {
+            sink,
+            problems: &mut list.problems,
+            seen: None,
+            report: ExportReport::default(),
+        };
+        let progress = self.events.progress("bytes");
+        let total: i64 = list.truncations.iter().map(|it| it.bytes).sum();
+        let mut done = 0;
+        let same_partition =
+            |a: &Truncation, b: &Truncation| (a.topic_id, a.partition) == (b.topic_id, b.partition);
+        for of_partition in Vec::from_iter(list.truncations.chunk_by(same_partition)) {
+            export.seen = (of_partition.len() > 1).then(HashSet::new);
+            for saved in of_partition {
+                let show = |position: i64| progress.of(total as u64).set((done + position) as u64);
+                export.truncation(self, saved, show).await?;
+                done += saved.bytes;
+            }
+        }
+        if let Sink::Producer(producer) = &export.sink {
+            export.report.exported = producer.produced;
+        }
+        Ok(export.report)
+    }
+}
+
+impl Export<'_, '_> {
+    /// A read error is recorded as a problem and the export continues. A write error ends it.
+    async fn truncation(
+        &mut self,
+        admin: &Admin,
+        saved: &Truncation,
+        show: impl Fn(i64),
+    ) -> Result<(), AdminError> {
+        let mut request = m::ReadMirrorCutRequest {
+            cut_id: saved.id.as_str().into(),
+            ..Default::default()
+        };
+        let (id, mut brokers) = (&saved.id, saved.brokers.as_slice());
+        while let [broker, others @ ..] = brokers {
+            show(request.position);
+            let page = match admin.call_own_at(NodeId(*broker), &request).await {
+                Ok(page) if !others.is_empty() && !page.batches.iter().all(is_intact) => {
+                    brokers = others;
+                    continue;
+                }
+                Ok(page) => page,
+                Err(e) => {
+                    let last = others
+                        .is_empty()
+                        .then(|| format!("Truncation {id} is incomplete: {e}"));
+                    self.problems.extend(last);
+                    brokers = others;
+                    continue;
+                }
+            };
+            for batch in &page.batches {
+                let status = Status::of(batch);
+                match decode(&batch.batch) {
+                    Ok((header, records)) => self.batch(saved, &header, status, records).await?,
+                    Err(e) => self
+                        .problems
+                        .push(format!("Truncation {id} has a corrupt batch: {e}")),
+                }
+            }
+            if page.next_position <= request.position {
+                break;
+            }
+            request.position = page.next_position;
+        }
+        match &mut self.sink {
+            Sink::Producer(producer) => producer.flush(saved).await,
+            Sink::Lines(_) => Ok(()),
+        }
+    }
+
+    async fn batch(
+        &mut self,
+        saved: &Truncation,
+        header: &BatchHeader,
+        status: Status,
+        mut records: Vec<Record>,
+    ) -> Result<(), AdminError> {
+        let identity = (header.base_offset, header.leader_epoch, header.crc, status);
+        if self.seen.as_mut().is_some_and(|it| !it.insert(identity)) {
+            return Ok(());
+        }
+        // A log can start inside a batch; what lies before its start was deleted.
+        records.retain(|record| record.offset >= saved.first_offset);
+        match (&mut self.sink, status) {
+            (Sink::Producer(producer), Status::Plain | Status::Committed) => {
+                for record in records {
+                    producer.send(saved, header, record).await?;
+                }
+            }
+            (Sink::Producer(_), Status::Marker) => {}
+            (Sink::Producer(_), _) => self.report.left_out += records.len(),
+            (Sink::Lines(out), _) => {
+                self.report.exported += records.len();
+                let mut lines = records.iter().map(|it| line(saved, header, status, it));
+                lines
+                    .try_for_each(|line| writeln!(out, "{line}"))
+                    .and_then(|()| out.flush())
+                    .map_err(|e| AdminError::failed(format!("The export is incomplete: {e}")))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_intact(kept: &m::read_mirror_cut_response::CutBatch) -> bool {
+    BatchView::first(&kept.batch).is_ok_and(|batch| batch.check_crc().is_ok())
+}
+
+fn decode(batch: &[u8]) -> Result<(BatchHeader, Vec<Record>), RecordsError> {
+    let batch = BatchView::first(batch)?;
+    batch.check_crc()?;
+    let records: Result<_, _> = batch.records(DECOMPRESSED_BYTES_MAX_DEFAULT)?.collect();
+    Ok((batch.header, records?))
+}
+
+fn line(saved: &Truncation, header: &BatchHeader, status: Status, record: &Record) -> Value {
+    let mut line = json!({
+        "cut": saved.id.as_str(),
+        "topic": saved.topic.as_str(),
+        "partition": saved.partition,
+        "offset": record.offset,
+        "timestamp": record.timestamp,
+        "leaderEpoch": header.leader_epoch,
+        "producerId": header.has_producer_id().then_some(header.producer_id),
+        "status": status,
+    });
+    if header.is_control() {
+        line["marker"] = json!(match parse_control_record(record).map(|it| it.kind) {
+            Ok(ControlType::Commit) => "commit",
+            Ok(ControlType::Abort) => "abort",
+            Ok(ControlType::MirrorPidReset) => "producer-reset",
+            _ => "other",
+        });
+        return line;
+    }
+    put(&mut line, "key", record.key.as_ref());
+    put(&mut line, "value", record.value.as_ref());
+    let headers = record.headers.iter().map(|header| {
+        let mut pair = json!({});
+        put(&mut pair, "key", Some(&header.key));
+        put(&mut pair, "value", header.value.as_ref());
+        pair
+    });
+    line["headers"] = headers.collect();
+    line
+}
+
+/// Text and null go under `name`, other bytes under `nameBase64`.
+fn put(object: &mut Value, name: &str, bytes: Option<&Bytes>) {
+    match bytes
+        .map(|it| std::str::from_utf8(it).map_err(|_| it))
+        .transpose()
+    {
+        Ok(text) => object[name] = json!(text),
+        Err(bytes) => object[format!("{name}Base64")] = json!(BASE64_STANDARD.encode(bytes)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn null_empty_and_binary_are_told_apart() {
+        let mut object = json!({});
+        put(&mut object, "a", None);
+        put(&mut object, "b", Some(&Bytes::new()));
+        put(&mut object, "c", Some(&Bytes::from_static(&[0xff])));
+        assert_eq!(object, json!({"a": null, "b": "", "cBase64": "/w=="}));
+    }
+}

@@ -1,0 +1,170 @@
+//! Produces exported records in order, one batch at a time, with acks=all. A batch whose response
+//! is lost is sent again, so each record carries its origin in a header.
+
+use std::collections::BTreeMap;
+
+use std::time::{Duration, Instant};
+
+use tarn_client::{Cluster, MetadataTopics};
+use tarn_records::{BatchBuilder, BatchHeader, Header, Record};
+use tarn_types::NodeId;
+use tarn_wire::messages::ProduceRequest;
+use tarn_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use tarn_wire::{ErrorCode, Records, Str, VersionRange};
+
+use super::Truncation;
+use crate::error::AdminError;
+
+/// The header with `TOPIC:PARTITION:OFFSET:LEADER-EPOCH` of the truncated record.
+const ORIGIN_HEADER: &str = "tarn.cut.origin";
+/// A batch of several records ends before it is larger than about this.
+const BATCH_BYTES: usize = 256 << 10;
+/// How long one batch of an export is tried.
+const DELIVERY_TIME_MAX: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const PRODUCE_TIMEOUT_MS: i32 = 15_000;
+/// The versions of Produce that have record batches and name topics by name.
+const BY_NAME: VersionRange = VersionRange::new(3..=12);
+
+pub(super) struct Producer {
+    cluster: Cluster,
+    topic: Str,
+    leaders: BTreeMap<i32, NodeId>,
+    /// As they were at first, so that the records of one partition stay together.
+    partitions: i32,
+    batch: BatchBuilder,
+    /// Records that were acknowledged.
+    pub(super) produced: usize,
+}
+
+impl Producer {
+    /// The topic must exist.
+    pub(super) async fn open(cluster: Cluster, topic: Str) -> Result<Producer, AdminError> {
+        let rejected = |e| AdminError::Failed(format!("Cannot produce to topic {topic}: {e}"));
+        let leaders = leaders(&cluster, &topic).await.map_err(rejected)?;
+        Ok(Producer {
+            cluster,
+            topic,
+            partitions: leaders.len() as i32,
+            leaders,
+            batch: BatchBuilder::new(),
+            produced: 0,
+        })
+    }
+
+    /// [`Producer::flush`] must follow the last record of a truncation.
+    pub(super) async fn send(
+        &mut self,
+        saved: &Truncation,
+        header: &BatchHeader,
+        mut record: Record,
+    ) -> Result<(), AdminError> {
+        let (topic, partition) = (&saved.topic, saved.partition);
+        let origin = format!(
+            "{topic}:{partition}:{}:{}",
+            record.offset, header.leader_epoch
+        );
+        record.headers.push(Header {
+            key: ORIGIN_HEADER.into(),
+            value: Some(origin.into()),
+        });
+        let values = record.headers.iter().map(|it| &it.value);
+        let parts = values.chain([&record.key, &record.value]).flatten();
+        if self.batch.size() + parts.map(|it| it.len()).sum::<usize>() > BATCH_BYTES {
+            self.flush(saved).await?;
+        }
+        if self.batch.is_empty() {
+            // A large record may fit its topic only when it is compressed.
+            let compression = header.compression().map_err(AdminError::failed)?;
+            self.batch = BatchBuilder::new().compression(compression);
+        }
+        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        self.batch
+            .add(record.timestamp, key, value, &record.headers);
+        Ok(())
+    }
+
+    pub(super) async fn flush(&mut self, saved: &Truncation) -> Result<(), AdminError> {
+        if self.batch.is_empty() {
+            return Ok(());
+        }
+        let batch = std::mem::replace(&mut self.batch, BatchBuilder::new());
+        let index = saved.partition % self.partitions;
+        let data = PartitionProduceData {
+            index,
+            records: Some(Records::Bytes(
+                batch.build().map_err(AdminError::failed)?.into(),
+            )),
+            ..Default::default()
+        };
+        let request = ProduceRequest {
+            acks: -1,
+            timeout_ms: PRODUCE_TIMEOUT_MS,
+            topic_data: vec![TopicProduceData {
+                name: self.topic.clone(),
+                partition_data: vec![data],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let deadline = Instant::now() + DELIVERY_TIME_MAX;
+        while let Err(why) = self.attempt(index, &request).await {
+            if !why.is_retriable() || Instant::now() >= deadline {
+                return Err(AdminError::failed(format!(
+                    "Cannot produce truncation {} to {}-{index} after {} record(s) in all: {why}",
+                    saved.id, self.topic, self.produced
+                )));
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+            if let Ok(fresh) = leaders(&self.cluster, &self.topic).await {
+                self.leaders = fresh;
+            }
+        }
+        self.produced += batch.len();
+        Ok(())
+    }
+
+    async fn attempt(&self, index: i32, request: &ProduceRequest) -> Result<(), AdminError> {
+        let leader = self.leaders.get(&index).copied().unwrap_or(NodeId::NONE);
+        let response = self
+            .cluster
+            .broker(leader)
+            .await?
+            .call_within(request, BY_NAME)
+            .await?;
+        let mut results = response
+            .responses
+            .iter()
+            .flat_map(|it| &it.partition_responses);
+        let omitted = || AdminError::Retriable("the response omits the partition".into());
+        let result = results.next().ok_or_else(omitted)?;
+        match ErrorCode(result.error_code) {
+            ErrorCode::NONE => Ok(()),
+            code => Err(AdminError::Rejected {
+                code,
+                message: result
+                    .error_message
+                    .as_deref()
+                    .unwrap_or(code.message())
+                    .into(),
+                exception: None,
+            }),
+        }
+    }
+}
+
+/// The leader of each partition; never empty.
+async fn leaders(cluster: &Cluster, topic: &Str) -> Result<BTreeMap<i32, NodeId>, AdminError> {
+    let response = cluster
+        .metadata(&MetadataTopics::Names(vec![topic.clone()]))
+        .await?;
+    let omitted = || AdminError::failed("the metadata response omits it");
+    let found = response.topics.first().ok_or_else(omitted)?;
+    if found.partitions.is_empty() {
+        return Err(AdminError::failed(ErrorCode(found.error_code).message()));
+    }
+    let partitions = found.partitions.iter();
+    Ok(partitions
+        .map(|it| (it.partition_index, NodeId(it.leader_id)))
+        .collect())
+}

@@ -1,0 +1,81 @@
+//! `tarn mirror`: the subcommands for operators. `arguments` defines them, `console` prints and
+//! asks, and the other modules call the admin crate.
+
+mod arguments;
+mod changes;
+mod console;
+mod manage;
+mod recovery;
+mod session;
+
+use std::process::ExitCode;
+
+use clap::Parser;
+use tarn_admin::{Action, ErrorKind};
+
+use self::arguments::Command;
+pub(crate) use self::arguments::MirrorArguments;
+use self::console::Console;
+use self::session::Session;
+use crate::error::CliError;
+use crate::render::Layout;
+use crate::{from_mm2, logging, verify_dirs};
+
+pub(crate) fn main(arguments: &MirrorArguments) -> ExitCode {
+    if arguments.common.verbose {
+        logging::start(logging::LogFormat::Text, "debug");
+    }
+    let console = Console::of(&arguments.common);
+    console.finish(crate::block_on(run(arguments, &console)).and_then(|outcome| outcome))
+}
+
+/// Reports invalid arguments. clap's own exit code 2 would read as "state not reached".
+pub(crate) fn reject(error: &clap::Error, json: bool) -> ExitCode {
+    if !json {
+        // There is nowhere left to report a failure.
+        let _ = error.print();
+        return ExitCode::FAILURE;
+    }
+    let text = error.to_string();
+    let message = text.trim_start_matches("error: ").trim_end();
+    Console::new(json, Layout::Full).finish(Err(CliError::new(ErrorKind::Usage, message)))
+}
+
+/// Runs the `words` after `tarn mirror` on the current runtime.
+pub(crate) async fn run_line(words: &[&str]) -> Result<(), CliError> {
+    let arguments = MirrorArguments::try_parse_from([&["mirror"], words].concat());
+    let arguments = arguments.map_err(CliError::failed)?;
+    run(&arguments, &Console::of(&arguments.common)).await
+}
+
+async fn run(arguments: &MirrorArguments, console: &Console) -> Result<(), CliError> {
+    let connect = || Session::connect(&arguments.common, console);
+    match &arguments.command {
+        Command::Create(it) => connect().await?.create(it).await,
+        Command::Config(it) => connect().await?.config(it).await,
+        Command::List => connect().await?.list().await,
+        Command::Status(it) => connect().await?.status(it).await,
+        Command::Delete(it) => connect().await?.delete(it).await,
+        Command::Add(it) => connect().await?.add(it).await,
+        Command::Pause(it) => connect().await?.pause_or_resume(it, Action::Pause).await,
+        Command::Resume(it) => connect().await?.pause_or_resume(it, Action::Resume).await,
+        Command::Failover(it) => connect().await?.failover(it).await,
+        Command::Promote(it) => connect().await?.promote(it).await,
+        Command::Unfence(it) => connect().await?.unfence(it).await,
+        Command::Verify(it) => connect().await?.verify(it).await,
+        Command::Drill(it) => connect().await?.drill(it).await,
+        Command::History(it) => connect().await?.history(it).await,
+        Command::Truncated(it) => connect().await?.truncated(it).await,
+        Command::VerifyDirs(it) => {
+            let (roots, topics) = ([&*it.first, &*it.second], it.topics.resolve()?);
+            let comparison = verify_dirs::run(roots, &topics, it.from, it.compacted)?;
+            console.report(comparison.json(), &comparison.text(console.layout));
+            Ok(comparison.report.outcome()?)
+        }
+        Command::FromMm2(_) if console.json => {
+            let message = "from-mm2 writes properties files and does not support --json";
+            Err(CliError::new(ErrorKind::Usage, message))
+        }
+        Command::FromMm2(it) => from_mm2::run(it),
+    }
+}

@@ -1,0 +1,626 @@
+//! The command line of `tarn mirror`. Its doc comments are the help text.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::builder::NonEmptyStringValueParser as NonEmpty;
+use clap::{ArgGroup, Args, Parser, Subcommand};
+use tarn_admin::{
+    DEFAULT_DRILL_PREFIX, EVENT_KINDS, ErrorKind, Topics, VerifyStart, check_pattern,
+};
+
+use crate::error::CliError;
+use crate::from_mm2::FromMm2Arguments;
+use crate::values::{DURATION, OFFSET, RATE, SHARE, TIME, VERIFY_START};
+
+#[derive(Debug, Parser)]
+#[command(after_help = "Examples:
+  export TARN_BOOTSTRAP_SERVER=dr:9094
+  tarn mirror create prod --source kafka:9092
+  tarn mirror add prod orders payments
+  tarn mirror status prod
+  tarn mirror failover prod --all
+
+Exit codes:
+  0 success, 1 failure, 2 the new state was not reached, 3 the clusters differ")]
+pub(crate) struct MirrorArguments {
+    #[command(subcommand)]
+    pub(super) command: Command,
+    #[command(flatten)]
+    pub(super) common: Common,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Common options")]
+pub(super) struct Common {
+    /// The destination cluster [env: TARN_BOOTSTRAP_SERVER]
+    #[arg(short, long, global = true, value_name = "HOST:PORT")]
+    pub(super) bootstrap_server: Option<String>,
+    /// Client properties (TLS, SASL) for the destination [env: TARN_COMMAND_CONFIG]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(super) command_config: Option<PathBuf>,
+    /// Print one JSON object on stdout, also after an error.
+    #[arg(long, global = true)]
+    pub(super) json: bool,
+    /// Print every row instead of a summary.
+    #[arg(long, global = true)]
+    pub(super) full: bool,
+    /// How long to wait, such as 30s or 5m [default: 60s, unless the command says otherwise]
+    #[arg(long, global = true, value_name = "DURATION", value_parser = positive_duration)]
+    pub(super) timeout: Option<Duration>,
+    /// Log requests and connections to stderr.
+    #[arg(long, global = true)]
+    pub(super) verbose: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Create a mirror of a source cluster.
+    #[command(after_help = "Examples:
+  tarn mirror create prod --source kafka:9092
+  tarn mirror create prod --config-file prod.properties
+  tarn mirror create prod --source kafka:9092 --set mirror.topics.include='orders-.*'")]
+    Create(Create),
+    /// Show or alter the configs of a mirror.
+    #[command(after_help = "Examples:
+  tarn mirror config prod
+  tarn mirror config prod --set mirror.throttled.rate=50000000
+  tarn mirror config prod --unset mirror.throttled.rate")]
+    Config(Config),
+    /// Start mirroring topics of the source.
+    ///
+    /// In a failback, the topics already exist on the destination. If records would be truncated,
+    /// the command shows them and asks for confirmation.
+    #[command(after_help = "Examples:
+  tarn mirror add prod orders payments
+  tarn mirror add prod --regex 'orders-.*' --exclude '.*-tmp'
+  tarn mirror add back --all --dry-run")]
+    Add(Add),
+    /// List mirrors.
+    #[command(after_help = "Examples:
+  tarn mirror list
+  tarn mirror list --json")]
+    List,
+    /// Show the health and lag of mirrors.
+    #[command(after_help = "Examples:
+  tarn mirror status
+  tarn mirror status prod --watch
+  tarn mirror status prod orders --full
+  tarn mirror status prod --groups")]
+    Status(Status),
+    /// Pause mirroring. The topics stay read-only.
+    #[command(after_help = "Examples:
+  tarn mirror pause prod orders
+  tarn mirror pause prod --all")]
+    Pause(Reversible),
+    /// Resume paused topics, and retry FAILED partitions.
+    #[command(after_help = "Examples:
+  tarn mirror resume prod orders
+  tarn mirror resume prod --all")]
+    Resume(Reversible),
+    /// Compare the destination with the source, batch by batch.
+    ///
+    /// Exits with 3 if they differ. --timeout is how long a partition without progress is retried
+    /// (30s by default).
+    #[command(after_help = "Examples:
+  tarn mirror verify prod
+  tarn mirror verify prod orders --from 2h --sample 10% --rate 50MB")]
+    Verify(Verify),
+    /// Compare two log directories of stopped brokers, without a cluster.
+    #[command(after_help = "Examples:
+  tarn mirror verify-dirs /mnt/kafka-logs /var/lib/tarn/data orders")]
+    VerifyDirs(VerifyDirs),
+    /// Test a failover on writable snapshots while mirroring continues.
+    #[command(after_help = "Examples:
+  tarn mirror drill create prod orders
+  tarn mirror drill delete prod")]
+    #[command(subcommand)]
+    Drill(Drill),
+    /// Stop mirroring and make topics writable, even if the source is down.
+    ///
+    /// Records that have not been mirrored are lost. The command shows how many and asks for
+    /// confirmation. If the source is up, use promote, which loses none.
+    #[command(after_help = "Examples:
+  tarn mirror failover prod --all --dry-run
+  tarn mirror failover prod orders payments
+  tarn mirror failover prod --all --yes --json")]
+    Failover(Failover),
+    /// Planned switchover: fail over without losing records.
+    ///
+    /// Fences producers at the source, waits for a lag of 0, syncs consumer groups, fails over and
+    /// verifies. Before the commit, Ctrl-C or --timeout (5m by default) aborts it, and mirroring
+    /// continues.
+    #[command(after_help = "Examples:
+  tarn mirror promote prod payments
+  tarn mirror promote prod --all --timeout 10m --yes")]
+    Promote(Promote),
+    /// Remove the fences that promote has left at the source.
+    #[command(after_help = "Examples:
+  tarn mirror unfence prod payments
+  tarn mirror unfence prod --all --dry-run")]
+    Unfence(Unfence),
+    /// Show the events of a mirror, and what its failovers lost.
+    #[command(after_help = "Examples:
+  tarn mirror history prod --since 2h
+  tarn mirror history prod orders --kind failover,loss")]
+    History(History),
+    /// List, export or delete the records that were saved when a log was truncated.
+    #[command(after_help = "Examples:
+  tarn mirror truncated list
+  tarn mirror truncated export back payments > lost.jsonl")]
+    #[command(subcommand)]
+    Truncated(Truncated),
+    /// Delete a mirror whose topics have all failed over. The topics stay.
+    #[command(after_help = "Examples:
+  tarn mirror delete prod")]
+    Delete(Delete),
+    #[command(after_help = "Examples:
+  tarn mirror from-mm2 mm2.properties --output mirrors/")]
+    FromMm2(FromMm2Arguments),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct TopicList {
+    /// Topic names.
+    #[arg(value_name = "TOPIC", value_parser = NonEmpty::new())]
+    topics: Vec<String>,
+    /// Read each TOPIC as a regular expression that must match the whole name.
+    #[arg(short, long, requires = "topics")]
+    regex: bool,
+}
+
+impl TopicList {
+    /// All topics if none is given.
+    pub(super) fn resolve(&self) -> Result<Topics, CliError> {
+        if self.topics.is_empty() {
+            return Ok(Topics::All);
+        }
+        if self.regex {
+            self.topics.iter().try_for_each(|it| check_pattern(it))?;
+            return Ok(Topics::Patterns(self.topics.clone()));
+        }
+        let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+        if let Some(name) = self.topics.iter().find(|it| !it.chars().all(is_legal)) {
+            let message = format!(
+                "'{name}' is not a topic name. Separate topics with spaces, or add --regex for a \
+                 regular expression"
+            );
+            return Err(CliError::new(ErrorKind::Usage, message));
+        }
+        Ok(Topics::Names(self.topics.clone()))
+    }
+}
+
+// The topics of a change are never all by default.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("which").args(["topics", "all"]).required(true))]
+pub(super) struct Target {
+    /// The name of the mirror.
+    #[arg(value_parser = NonEmpty::new())]
+    pub(super) mirror: String,
+    #[command(flatten)]
+    pub(super) topics: TopicList,
+    /// Select every topic.
+    #[arg(long, conflicts_with_all = ["topics", "regex"])]
+    pub(super) all: bool,
+}
+
+impl Target {
+    pub(super) fn topics(&self) -> Result<Topics, CliError> {
+        self.topics.resolve()
+    }
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Confirm {
+    /// Print what would be done and change nothing.
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    pub(super) yes: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Configs {
+    /// A properties file with mirror configs. Use it for passwords.
+    #[arg(long, value_name = "FILE")]
+    pub(super) config_file: Option<PathBuf>,
+    /// Set a config, overriding the file. Can be repeated.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    pub(super) set: Vec<(String, String)>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Create {
+    /// The name of the mirror.
+    #[arg(value_parser = NonEmpty::new())]
+    pub(super) mirror: String,
+    /// The bootstrap servers of the source cluster.
+    #[arg(long, value_name = "HOST:PORT", required_unless_present_any = ["config_file", "set"])]
+    pub(super) source: Option<String>,
+    #[command(flatten)]
+    pub(super) configs: Configs,
+    /// Create the mirror although the source is unreachable.
+    #[arg(long)]
+    pub(super) allow_unreachable: bool,
+    /// Print what would be done and change nothing.
+    #[arg(long)]
+    pub(super) dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Config {
+    /// The name of the mirror.
+    #[arg(value_parser = NonEmpty::new())]
+    pub(super) mirror: String,
+    #[command(flatten)]
+    pub(super) configs: Configs,
+    /// Reset a config to its default. Can be repeated.
+    #[arg(long, value_name = "KEY")]
+    pub(super) unset: Vec<String>,
+    /// Print what would be done and change nothing.
+    #[arg(long)]
+    pub(super) dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Add {
+    #[command(flatten)]
+    pub(super) target: Target,
+    /// Skip topics that match this regular expression. Can be repeated.
+    #[arg(long, value_name = "REGEX")]
+    pub(super) exclude: Vec<String>,
+    /// The replication factor of the topics that are created.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    pub(super) replication_factor: Option<i16>,
+    /// Return without waiting for the partitions to reach their new state.
+    #[arg(long)]
+    pub(super) no_wait: bool,
+    #[command(flatten)]
+    pub(super) confirm: Confirm,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Status {
+    /// The name of the mirror [default: all mirrors]
+    #[arg(value_parser = NonEmpty::new())]
+    pub(super) mirror: Option<String>,
+    #[command(flatten)]
+    pub(super) topics: TopicList,
+    /// Show consumer group offsets on both clusters instead.
+    #[arg(long)]
+    pub(super) groups: bool,
+    /// Refresh until interrupted.
+    #[arg(short, long)]
+    pub(super) watch: bool,
+    /// The time between two refreshes.
+    #[arg(
+        long,
+        requires = "watch",
+        value_name = "DURATION",
+        default_value = "2s"
+    )]
+    #[arg(value_parser = positive_duration)]
+    pub(super) interval: Duration,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Reversible {
+    #[command(flatten)]
+    pub(super) target: Target,
+    /// Return without waiting for the partitions to reach their new state.
+    #[arg(long)]
+    pub(super) no_wait: bool,
+    /// Print what would be done and change nothing.
+    #[arg(long)]
+    pub(super) dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Failover {
+    #[command(flatten)]
+    pub(super) target: Target,
+    /// Return without waiting for the partitions to reach their new state.
+    #[arg(long)]
+    pub(super) no_wait: bool,
+    #[command(flatten)]
+    pub(super) confirm: Confirm,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Promote {
+    #[command(flatten)]
+    pub(super) target: Target,
+    /// How long the source must receive no writes [default: 5s]
+    #[arg(long, value_name = "DURATION", value_parser = DURATION.parser())]
+    pub(super) quiet_period: Option<Duration>,
+    /// Change no ACL at the source. Stop the producers yourself.
+    #[arg(long)]
+    pub(super) no_fence: bool,
+    /// How long a fence outlives a killed command [default: 30s]
+    #[arg(long, value_name = "DURATION", value_parser = positive_duration)]
+    pub(super) lease: Option<Duration>,
+    /// Continue although groups, ACLs or configs cannot be synced.
+    #[arg(long)]
+    pub(super) force: bool,
+    #[command(flatten)]
+    pub(super) confirm: Confirm,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Unfence {
+    #[command(flatten)]
+    pub(super) target: Target,
+    /// Print what would be done and change nothing.
+    #[arg(long)]
+    pub(super) dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Delete {
+    /// The name of the mirror.
+    #[arg(value_parser = NonEmpty::new())]
+    pub(super) mirror: String,
+    #[command(flatten)]
+    pub(super) confirm: Confirm,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Verify {
+    /// The name of the mirror.
+    #[arg(value_parser = NonEmpty::new())]
+    pub(super) mirror: String,
+    #[command(flatten)]
+    pub(super) topics: TopicList,
+    /// Start at an offset, at -N for the last N offsets, at an age such as 2h, or at a time.
+    #[arg(long, value_name = "START", allow_negative_numbers = true)]
+    #[arg(value_parser = VERIFY_START.parser())]
+    pub(super) from: Option<VerifyStart>,
+    /// Compare only this share, such as 1%.
+    #[arg(long, value_name = "PERCENT", value_parser = SHARE.parser())]
+    pub(super) sample: Option<i32>,
+    /// Bytes per second that each broker reads from the source, or unlimited [default: 100MB]
+    #[arg(long, value_name = "BYTES", value_parser = RATE.parser())]
+    pub(super) rate: Option<i64>,
+    /// Allow for compaction, whatever cleanup.policy says.
+    #[arg(long)]
+    pub(super) compacted: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct VerifyDirs {
+    /// One entry of log.dirs of a Tarn or Kafka broker.
+    pub(super) first: PathBuf,
+    /// The directory to compare it with.
+    pub(super) second: PathBuf,
+    #[command(flatten)]
+    pub(super) topics: TopicList,
+    /// Start at this offset.
+    #[arg(long, value_name = "OFFSET", default_value = "0", value_parser = OFFSET.parser())]
+    pub(super) from: i64,
+    /// Allow for compaction, whatever cleanup.policy says.
+    #[arg(long)]
+    pub(super) compacted: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Drill {
+    /// Create writable snapshots of topics, and copies of their groups, under a prefix.
+    ///
+    /// There is no time limit unless --timeout is given.
+    #[command(after_help = "Examples:
+  tarn mirror drill create prod orders
+  tarn mirror drill create prod --run ./smoke-test.sh")]
+    Create(DrillCreate),
+    /// List the topics of all drills.
+    #[command(after_help = "Examples:
+  tarn mirror drill list prod")]
+    List {
+        /// The name of the mirror.
+        mirror: String,
+    },
+    /// Delete the topics and groups of a drill.
+    #[command(after_help = "Examples:
+  tarn mirror drill delete prod --prefix drill.")]
+    Delete(DrillDelete),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct DrillCreate {
+    /// The name of the mirror.
+    #[arg(value_parser = NonEmpty::new())]
+    pub(super) mirror: String,
+    #[command(flatten)]
+    pub(super) topics: TopicList,
+    /// The prefix of the drill's topics and groups.
+    #[arg(long, default_value = DEFAULT_DRILL_PREFIX, value_parser = NonEmpty::new())]
+    pub(super) prefix: String,
+    /// Run this shell command with TARN_DRILL_PREFIX and TARN_DRILL_BOOTSTRAP_SERVER set, and then
+    /// delete the drill.
+    #[arg(long, value_name = "COMMAND", value_parser = NonEmpty::new())]
+    pub(super) run: Option<String>,
+    /// Skip groups whose offsets cannot be copied.
+    #[arg(long)]
+    pub(super) force: bool,
+    /// Print what would be done and change nothing.
+    #[arg(long)]
+    pub(super) dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct DrillDelete {
+    /// The name of the mirror.
+    #[arg(value_parser = NonEmpty::new())]
+    pub(super) mirror: String,
+    /// The prefix of the drill's topics and groups.
+    #[arg(long, default_value = DEFAULT_DRILL_PREFIX, value_parser = NonEmpty::new())]
+    pub(super) prefix: String,
+    #[command(flatten)]
+    pub(super) confirm: Confirm,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct History {
+    /// The name of the mirror.
+    #[arg(value_parser = NonEmpty::new())]
+    pub(super) mirror: String,
+    #[command(flatten)]
+    pub(super) topics: TopicList,
+    /// Show only these kinds of events. A truncation has the kind cut.
+    #[arg(long, value_delimiter = ',', value_parser = EVENT_KINDS)]
+    pub(super) kind: Vec<String>,
+    /// The earliest time: an age such as 2h, or a time such as 2026-12-24T18:00:00Z.
+    #[arg(long, value_name = "TIME", value_parser = TIME.parser())]
+    pub(super) since: Option<i64>,
+    /// The latest time.
+    #[arg(long, value_name = "TIME", value_parser = TIME.parser())]
+    pub(super) until: Option<i64>,
+    /// Show the newest N events [default: 20, or 1000 with --full or --json]
+    #[arg(long, value_name = "N")]
+    pub(super) limit: Option<usize>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Truncated {
+    /// List truncations and the number of their saved records.
+    #[command(after_help = "Examples:
+  tarn mirror truncated list
+  tarn mirror truncated list back payments")]
+    List(Saved),
+    /// Write saved records as JSON lines, or produce them to a topic.
+    ///
+    /// There is no time limit unless --timeout is given.
+    #[command(after_help = "Examples:
+  tarn mirror truncated export back payments > lost.jsonl
+  tarn mirror truncated export back payments --to-topic payments-recovered")]
+    Export(Export),
+    /// Permanently delete saved records.
+    #[command(after_help = "Examples:
+  tarn mirror truncated delete back --id 45b0183671d5ef61
+  tarn mirror truncated delete back --all")]
+    Delete(TruncatedDelete),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Saved {
+    /// The name of the mirror, which may have been deleted [default: all mirrors]
+    #[arg(value_parser = NonEmpty::new())]
+    pub(super) mirror: Option<String>,
+    #[command(flatten)]
+    pub(super) topics: TopicList,
+    /// Only the truncations with these IDs.
+    #[arg(long, value_delimiter = ',', value_parser = NonEmpty::new())]
+    pub(super) id: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Export {
+    #[command(flatten)]
+    pub(super) saved: Saved,
+    /// Write to this new file instead of stdout.
+    #[arg(short, long, value_name = "FILE", conflicts_with = "to_topic")]
+    pub(super) output: Option<PathBuf>,
+    /// Produce the records, except aborted and open transactions, to this existing topic.
+    #[arg(long, value_name = "TOPIC")]
+    pub(super) to_topic: Option<String>,
+    /// Produce to this cluster instead of the destination.
+    #[arg(long, value_name = "HOST:PORT", requires = "to_topic")]
+    pub(super) to_bootstrap_server: Option<String>,
+    /// Client properties for that cluster.
+    #[arg(long, value_name = "FILE", requires = "to_bootstrap_server")]
+    pub(super) to_command_config: Option<PathBuf>,
+    /// Print what would be done and change nothing.
+    #[arg(long)]
+    pub(super) dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("which").args(["topics", "id", "all"])
+    .required(true).multiple(true))]
+pub(super) struct TruncatedDelete {
+    #[command(flatten)]
+    pub(super) saved: Saved,
+    /// Select every truncation.
+    #[arg(long, conflicts_with_all = ["topics", "id"])]
+    all: bool,
+    #[command(flatten)]
+    pub(super) confirm: Confirm,
+}
+
+fn key_value(text: &str) -> Result<(String, String), &'static str> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    Ok((key.trim().into(), value.into()))
+}
+
+fn positive_duration(text: &str) -> Result<Duration, String> {
+    match DURATION.parser()(text)? {
+        Duration::ZERO => Err("expected a duration above 0".into()),
+        duration => Ok(duration),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    fn parse(line: &str) -> Result<MirrorArguments, clap::Error> {
+        MirrorArguments::try_parse_from(["mirror"].into_iter().chain(line.split(' ')))
+    }
+
+    #[test]
+    fn every_subcommand_has_examples_and_they_parse() {
+        let root = MirrorArguments::command();
+        let mut commands = vec![&root];
+        while let Some(command) = commands.pop() {
+            commands.extend(command.get_subcommands());
+            let help = command
+                .get_after_help()
+                .expect(command.get_name())
+                .to_string();
+            for example in help
+                .lines()
+                .filter_map(|it| it.strip_prefix("  tarn mirror "))
+            {
+                let line = example.split(" > ").next().unwrap();
+                parse(line).unwrap_or_else(|error| panic!("{line}: {error}"));
+            }
+        }
+    }
+
+    #[test]
+    fn a_change_never_defaults_to_all_topics_and_values_need_units() {
+        for line in [
+            "failover m",
+            "failover m ",
+            "failover m --regex",
+            "failover m t --all",
+            "promote m",
+            "truncated delete m",
+            "list --timeout 30",
+            "list --timeout 0s",
+            "status --interval 1s",
+        ] {
+            assert!(parse(line).is_err(), "{line}");
+        }
+    }
+
+    #[test]
+    fn topics_are_names_unless_regex_is_given() {
+        let topics = |line| match parse(line).unwrap().command {
+            Command::Pause(it) => it.target.topics(),
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(topics("pause m a.b"), Ok(Topics::Names(vec!["a.b".into()])));
+        assert_eq!(
+            topics("pause m -r a.*"),
+            Ok(Topics::Patterns(vec!["a.*".into()]))
+        );
+        assert_eq!(topics("pause m --all"), Ok(Topics::All));
+        for line in ["pause m a.*", "pause m a,b", "pause m -r a("] {
+            assert_eq!(topics(line).unwrap_err().kind(), ErrorKind::Usage, "{line}");
+        }
+    }
+}

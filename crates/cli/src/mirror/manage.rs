@@ -1,0 +1,199 @@
+//! `tarn mirror create`, `config`, `list`, `status` and `delete`.
+
+use std::io::{self, IsTerminal, Write};
+
+use serde_json::json;
+use tarn_admin::{AdminError, ConfigChange, ErrorKind, Topics, utc};
+
+use super::arguments::{Config, Configs, Create, Delete, Status};
+use super::console::Console;
+use super::session::Session;
+use crate::error::CliError;
+use crate::render::{self, Layout, or_dash, table};
+use crate::{properties, terminal};
+
+/// The configs of the file, overridden by those of the command line.
+fn read(configs: &Configs, source: Option<&str>) -> Result<Vec<(String, String)>, CliError> {
+    let file = configs
+        .config_file
+        .as_deref()
+        .map(properties::mirror_config);
+    let mut all = file.transpose()?.unwrap_or_default();
+    let source = source.map(|it| ("bootstrap.servers".to_owned(), it.to_owned()));
+    for (key, value) in configs.set.iter().cloned().chain(source) {
+        all.retain(|it| it.0 != key);
+        all.push((key, value));
+    }
+    Ok(all)
+}
+
+/// Only the names: values may be secrets.
+fn names(configs: &[(String, String)]) -> Vec<String> {
+    configs.iter().map(|it| it.0.clone()).collect()
+}
+
+impl Session<'_> {
+    pub(super) async fn create(&self, it: &Create) -> Result<(), CliError> {
+        let (mirror, configs) = (&it.mirror, read(&it.configs, it.source.as_deref())?);
+        let set = names(&configs);
+        self.begin_change(mirror, it.dry_run);
+        if it.dry_run {
+            self.step(self.admin.check_create(mirror, &configs)).await?;
+            let plan = format!("Create mirror {mirror} with {}\n", set.join(", "));
+            self.console.dry_run(json!({"set": set}), &plan);
+            return Ok(());
+        }
+        self.step(
+            self.admin
+                .create_mirror(mirror, configs, it.allow_unreachable),
+        )
+        .await?;
+        self.console
+            .report(json!({"set": set}), &format!("Created mirror {mirror}\n"));
+        Ok(())
+    }
+
+    pub(super) async fn config(&self, it: &Config) -> Result<(), CliError> {
+        let (mirror, configs) = (&it.mirror, read(&it.configs, None)?);
+        if configs.is_empty() && it.unset.is_empty() && it.configs.config_file.is_none() {
+            return self.show_config(mirror).await;
+        }
+        self.begin_change(mirror, it.dry_run);
+        let set = names(&configs);
+        let changes = configs
+            .into_iter()
+            .map(|(key, value)| ConfigChange::Set(key, value));
+        let changes = changes.chain(it.unset.iter().cloned().map(ConfigChange::Unset));
+        self.step(
+            self.admin
+                .alter_config(mirror, changes.collect(), it.dry_run),
+        )
+        .await?;
+        let fields = json!({"set": set, "unset": it.unset});
+        let keys = [set, it.unset.clone()].concat().join(", ");
+        match it.dry_run {
+            true => self
+                .console
+                .dry_run(fields, &format!("Alter mirror {mirror}: {keys}\n")),
+            false => self
+                .console
+                .report(fields, &format!("Altered mirror {mirror}: {keys}\n")),
+        }
+        Ok(())
+    }
+
+    async fn show_config(&self, mirror: &str) -> Result<(), CliError> {
+        self.step(self.admin.list(Some(mirror))).await?;
+        let mut configs = self.step(self.admin.config_rows(mirror)).await?;
+        configs.retain(|it| it.is_set || self.console.layout == Layout::Full);
+        configs.sort_by_key(|it| !it.is_set);
+        let rows = configs.iter().map(|it| {
+            let absent = if it.is_secret { "(hidden)" } else { "-" };
+            let from = if it.is_set { "mirror" } else { "default" };
+            [&it.key, from, it.value.as_deref().unwrap_or(absent)].map(String::from)
+        });
+        let text = table(["CONFIG", "FROM", "VALUE"], rows);
+        self.console.report(json!({"configs": configs}), &text);
+        Ok(())
+    }
+
+    pub(super) async fn list(&self) -> Result<(), CliError> {
+        let mirrors = self.step(self.admin.list(None)).await?;
+        let rows = mirrors.iter().map(|it| {
+            let (source, id) = (
+                or_dash(&it.source_bootstrap),
+                or_dash(&it.source_cluster_id),
+            );
+            [
+                it.mirror.clone(),
+                it.topics.to_string(),
+                source.into(),
+                id.into(),
+            ]
+        });
+        let text = match mirrors.is_empty() {
+            true => "No mirrors found\n".into(),
+            false => table(["MIRROR", "TOPICS", "SOURCE", "SOURCE-CLUSTER-ID"], rows),
+        };
+        self.console.report(json!({"mirrors": mirrors}), &text);
+        Ok(())
+    }
+
+    pub(super) async fn status(&self, it: &Status) -> Result<(), CliError> {
+        let topics = it.topics.resolve()?;
+        if it.watch {
+            return self.watch(it, &topics).await;
+        }
+        let (fields, text, outcome) = self.read_status(it, &topics).await?;
+        self.console.report(fields, &text);
+        outcome
+    }
+
+    /// The status as JSON and as text, and whether it is complete.
+    async fn read_status(&self, it: &Status, topics: &Topics) -> Result<Snapshot, CliError> {
+        let (mirror, Console { layout, .. }) = (it.mirror.as_deref(), self.console);
+        if it.groups {
+            let mirrors = self.step(self.admin.groups(mirror, topics)).await?;
+            let notes = String::from_iter(mirrors.iter().map(render::group_notes));
+            let text = render::groups(&mirrors, *layout) + &notes;
+            return Ok((json!({"mirrors": mirrors}), text, Ok(())));
+        }
+        let status = self.step(self.admin.status(mirror, topics)).await?;
+        let texts = Vec::from_iter(status.mirrors.iter().map(|it| render::status(it, *layout)));
+        let text = if texts.is_empty() {
+            "No mirrors found\n".into()
+        } else {
+            texts.join("\n")
+        };
+        let outcome = match status.unreachable_brokers.is_empty() {
+            true => Ok(()),
+            false => Err(AdminError::Incomplete(status.unreachable_brokers.clone()).into()),
+        };
+        Ok((json!(status), text, outcome))
+    }
+
+    /// Refreshes until a signal ends the process or the output is closed. It outlasts an outage.
+    async fn watch(&self, it: &Status, topics: &Topics) -> Result<(), CliError> {
+        loop {
+            let (mut fields, mut text, outcome) = match self.read_status(it, topics).await {
+                Err(error) if error.kind() == ErrorKind::Unavailable => {
+                    (json!({}), String::new(), Err(error))
+                }
+                read => read?,
+            };
+            if let Err(error) = outcome {
+                fields["error"] = json!({"kind": error.kind(), "message": error.to_string()});
+                text += &format!("Error: {error}\n");
+            }
+            let (mut out, now) = (io::stdout(), utc(tarn_types::now_ms()));
+            let written = match (self.console.json, out.is_terminal()) {
+                (true, _) => writeln!(out, "{fields}"),
+                (false, true) => write!(out, "{}{now}\n{text}", terminal::CLEAR),
+                (false, false) => writeln!(out, "{now}\n{text}"),
+            };
+            match written {
+                Ok(()) => tokio::time::sleep(it.interval).await,
+                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
+                Err(error) => return Err(CliError::failed(error)),
+            }
+        }
+    }
+
+    pub(super) async fn delete(&self, it: &Delete) -> Result<(), CliError> {
+        let (mirror, console) = (&it.mirror, self.console);
+        self.begin_change(mirror, it.confirm.dry_run);
+        let plan = self.step(self.admin.plan_delete(mirror)).await?;
+        let mut text = format!("Delete mirror {mirror} and its configs, including credentials.\n");
+        text += &console.topics("Keep", "and their records", &plan.topics);
+        if !plan.fenced.is_empty() {
+            text += &console.topics("Leave", "fenced at the source", &plan.fenced);
+        }
+        if console.approve(&it.confirm, &plan, &text)? {
+            self.step(self.admin.delete_mirror(mirror)).await?;
+            console.report(&plan, &format!("Deleted mirror {mirror}\n"));
+        }
+        Ok(())
+    }
+}
+
+type Snapshot = (serde_json::Value, String, Result<(), CliError>);

@@ -1,0 +1,181 @@
+//! `--promote`, `--drill`, `--history` and `--cut`: reads their options and prints their results.
+
+use std::io::{self, BufWriter};
+use std::path::Path;
+
+use serde_json::json;
+use tarn_admin::{
+    Admin, DEFAULT_DRILL_PREFIX, EVENT_KINDS, ExportTarget, HistoryQuery, PromoteOptions,
+    Truncations, comma_list,
+};
+
+use super::options::Options;
+use crate::drill::{self, DrillTest};
+use crate::render::{self, Layout};
+use crate::terminal::Interrupts;
+use crate::{CliError, properties, values};
+
+/// How many events are shown without `--limit`.
+const HISTORY_LIMIT_DEFAULT: usize = 1_000;
+
+pub(super) async fn promote(
+    options: &Options,
+    admin: &Admin,
+    mirror: &str,
+) -> Result<(), CliError> {
+    let (own, topics, default) = (&options.own, options.selected(), PromoteOptions::default());
+    if own.has("lift-fence") {
+        return Ok(admin.unfence(mirror, &topics).await?);
+    }
+    let options = PromoteOptions {
+        deadline: own.duration("deadline")?.unwrap_or(default.deadline),
+        quiet_period: own
+            .duration("quiet-period")?
+            .unwrap_or(default.quiet_period),
+        lease: own.duration("lease")?.unwrap_or(default.lease),
+        fence: !own.has("no-fence"),
+        force: own.has("force"),
+    };
+    let plan = admin.plan_promote(mirror, &topics, options).await?;
+    Ok(admin
+        .promote(&plan, &Interrupts::listen()?.cancellation)
+        .await?)
+}
+
+pub(super) async fn drill(options: &Options, admin: &Admin, mirror: &str) -> Result<(), CliError> {
+    let own = &options.own;
+    let (word, prefix) = (own.value("drill"), own.value("prefix"));
+    if word != Some("create") && (own.has("run") || !options.topics.is_empty()) {
+        return Err(CliError::failed(
+            "--run and --topic are only valid with --drill create",
+        ));
+    }
+    if word != Some("create") && own.has("force") {
+        return Err(CliError::failed(
+            "--force is only valid with --drill create",
+        ));
+    }
+    if prefix == Some("") {
+        return Err(CliError::failed("--prefix must not be empty"));
+    }
+    let mut drill = admin.drill(mirror, prefix.unwrap_or(DEFAULT_DRILL_PREFIX));
+    match word {
+        Some("list") => match admin.drill(mirror, prefix.unwrap_or("")).list().await? {
+            topics if options.json => println!("{:#}", json!(topics)),
+            topics => print!("{}", render::drills(&topics, Layout::Script)),
+        },
+        Some("delete") => drill.delete().await?,
+        _ => {
+            let topics = drill.plan(&options.selected()).await?;
+            let test = own.value("run").map(|command| DrillTest {
+                command,
+                bootstrap: &options.bootstrap,
+                json: options.json,
+            });
+            let cancellation = &Interrupts::listen()?.cancellation;
+            drill::create(&mut drill, &topics, own.has("force"), test, cancellation).await?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn history(
+    options: &Options,
+    admin: &Admin,
+    mirror: &str,
+) -> Result<(), CliError> {
+    let own = &options.own;
+    let kinds = own.parsed(
+        "kind",
+        &format!("some of {}", EVENT_KINDS.join(",")),
+        |text| {
+            let kinds = comma_list(text);
+            kinds
+                .iter()
+                .all(|it| EVENT_KINDS.contains(&it.as_str()))
+                .then_some(kinds)
+        },
+    )?;
+    let query = HistoryQuery {
+        topics: options.selected(),
+        kinds: kinds.unwrap_or_default(),
+        since_ms: own.value_as("since", &values::TIME)?,
+        until_ms: own.value_as("until", &values::TIME)?,
+        limit: own.number("limit")?.unwrap_or(HISTORY_LIMIT_DEFAULT),
+    };
+    let history = admin.history(mirror, &query).await?;
+    match options.json {
+        true => println!("{:#}", json!(history.events)),
+        false => print!("{}", render::history(&history, Layout::Script)),
+    }
+    eprint!("{}", render::history_notes(&history));
+    Ok(())
+}
+
+pub(super) async fn truncated(options: &Options, admin: &Admin) -> Result<(), CliError> {
+    let action = options.own.value("cut").unwrap_or_default();
+    check_cut(options, action)?;
+    let ids = options.own.value("id").map(comma_list).unwrap_or_default();
+    let mut list = admin
+        .truncations(options.mirror.as_deref(), &options.selected(), &ids)
+        .await?;
+    match action {
+        "export" => export(options, admin, &mut list).await.inspect_err(|_| {
+            list.outcome()
+                .unwrap_or_else(|problems| eprintln!("{problems}"));
+        })?,
+        "delete" => match admin.delete_truncated(&mut list).await {
+            deleted if options.json => println!("{:#}", json!({"deleted": deleted})),
+            deleted => println!("Deleted {} cut(s)", deleted.len()),
+        },
+        _ if options.json => println!("{:#}", json!(list.truncations)),
+        _ if list.truncations.is_empty() => println!("No cuts found"),
+        _ => print!("{}", render::truncations(&list.truncations, Layout::Script)),
+    }
+    Ok(list.outcome()?)
+}
+
+fn check_cut(options: &Options, action: &str) -> Result<(), CliError> {
+    let has = |name| options.own.has(name);
+    let is_chosen = has("id") || options.all_topics || !options.topics.is_empty();
+    Err(CliError::failed(if action == "delete" && !is_chosen {
+        "--cut delete needs --id, --topic or --all-topics"
+    } else if action != "export" && has("to-topic") {
+        "--to-topic is only valid with --cut export"
+    } else if has("to-bootstrap-server") && !has("to-topic") {
+        "--to-bootstrap-server is only valid with --to-topic"
+    } else if has("to-command-config") && !has("to-bootstrap-server") {
+        "--to-command-config is only valid with --to-bootstrap-server"
+    } else {
+        return Ok(());
+    }))
+}
+
+async fn export(options: &Options, admin: &Admin, list: &mut Truncations) -> Result<(), CliError> {
+    let Some(topic) = options.own.value("to-topic") else {
+        let mut out = BufWriter::new(io::stdout());
+        admin
+            .export_truncated(list, ExportTarget::JsonLines(&mut out))
+            .await?;
+        return Ok(());
+    };
+    let config = options.own.value("to-command-config").map(Path::new);
+    let cluster = options
+        .own
+        .value("to-bootstrap-server")
+        .map(|it| properties::client(it, config));
+    let target = ExportTarget::Topic {
+        topic,
+        cluster: cluster.transpose()?,
+    };
+    let report = admin.export_truncated(list, target).await?;
+    let (produced, left_out) = (report.exported, report.left_out);
+    match options.json {
+        true => println!("{:#}", json!({"produced": produced, "leftOut": left_out})),
+        false => println!(
+            "Produced {produced} record(s) to {topic}; left out {left_out} of aborted or open \
+             transactions"
+        ),
+    }
+    Ok(())
+}

@@ -1,0 +1,14 @@
+//! The admin reports as text, for both mirror front ends. Kafka's fixed-width tables are in
+//! `mirrors::report`.
+
+mod history;
+mod recovery;
+mod status;
+mod table;
+
+pub(crate) use history::{history, history_notes};
+pub(crate) use recovery::{
+    drills, late_ranges, loss, phase, truncation_preview, truncations, verify, verify_summary,
+};
+pub(crate) use status::{group_notes, groups, lag_records, status};
+pub(crate) use table::{Layout, number, or_dash, table};

@@ -1,0 +1,198 @@
+//! The reports of failover, promote, verify, drills and truncated records as text.
+
+use tarn_admin::{
+    DrillTopic, Loss, PartitionLoss, Phase, PhaseReport, PlannedTruncation, Truncation,
+    TruncationPreview, Verdict, VerifyReport, finding_lines, span, utc,
+};
+use tarn_wire::messages::verify_mirror_response::VerifiedPartition;
+
+use super::table::{Layout, number, table};
+
+pub(crate) fn loss(loss: &Loss, layout: Layout) -> String {
+    let heads = [
+        "TOPIC",
+        "PARTITION",
+        "STATE",
+        "SOURCE-END",
+        "LOCAL-END",
+        "LOST",
+        "LOST-TIME",
+        "BLIND",
+        "OPEN-TXNS",
+        "GROUPS-AHEAD",
+    ];
+    let urgency = |it: &&PartitionLoss| (it.lost.is_none(), it.lost, it.open_transactions);
+    let rows = match loss.partitions().next() {
+        None => String::new(),
+        Some(_) => layout.table(heads, loss.partitions(), urgency, |it| loss_cells(it)),
+    };
+    let totals = layout.lines("", loss.summary()) + &layout.lines("", &loss.notes);
+    let warnings = layout.lines("Warning: ", finding_lines(&loss.findings));
+    match layout {
+        Layout::Script => rows + &totals + &warnings,
+        _ => format!("{totals}{warnings}\n{rows}"),
+    }
+}
+
+fn loss_cells(it: &PartitionLoss) -> [String; 10] {
+    let at_least = if it.lost.is_none() || it.exact {
+        ""
+    } else {
+        ">="
+    };
+    let mut groups = number(it.groups_ahead);
+    if !it.groups.is_empty() {
+        groups += &format!(": {}", it.groups.join(", "));
+    }
+    [
+        it.topic.clone(),
+        it.partition.to_string(),
+        it.state.map_or("-".into(), |state| state.to_string()),
+        number(it.source_end),
+        number(it.local_end),
+        format!("{at_least}{}", number(it.lost)),
+        span(it.lost_ms.unwrap_or(-1)),
+        span(it.blind_ms.unwrap_or(-1)),
+        number(it.open_transactions),
+        groups,
+    ]
+}
+
+/// One line, without its line break.
+pub(crate) fn phase(report: &PhaseReport) -> String {
+    let name = format!("{}:", report.phase);
+    format!("{name:<10}{} ({})", report.text, span(report.elapsed_ms))
+}
+
+/// The offsets that were written at the source after a promote, if the phase found any.
+pub(crate) fn late_ranges(report: &PhaseReport) -> String {
+    match &report.figures {
+        Phase::Verify { late, .. } if !late.is_empty() => {
+            let rows = late.iter().map(|it| {
+                [
+                    it.topic.clone(),
+                    it.partition.to_string(),
+                    number(it.first),
+                    number(it.last),
+                ]
+            });
+            table(["TOPIC", "PARTITION", "FIRST", "LAST"], rows)
+        }
+        _ => String::new(),
+    }
+}
+
+pub(crate) fn verify(report: &VerifyReport, layout: Layout) -> String {
+    let heads = [
+        "TOPIC",
+        "PARTITION",
+        "FROM",
+        "TO",
+        "SOURCE-END",
+        "BATCHES",
+        "BYTES",
+        "RESULT",
+    ];
+    let verdict = |it: &&VerifiedPartition| Verdict::of(std::slice::from_ref(it));
+    let rows = layout.table(heads, &report.partitions, verdict, |it| {
+        [
+            it.topic.to_string(),
+            number(i64::from(it.partition_index)),
+            number(it.start_offset),
+            number(it.next_offset),
+            number(it.source_end_offset),
+            number(it.batches),
+            number(it.bytes),
+            verdict(it).to_string(),
+        ]
+    });
+    verify_summary(report, &rows, layout)
+}
+
+/// The totals of a verification, together with its `details`.
+pub(crate) fn verify_summary(report: &VerifyReport, details: &str, layout: Layout) -> String {
+    let totals = format!(
+        "Compared in {}: {}\n",
+        span(report.elapsed_ms),
+        report.totals()
+    );
+    match layout {
+        Layout::Script => format!("{details}{totals}"),
+        _ => format!("{totals}\n{details}"),
+    }
+}
+
+pub(crate) fn drills(topics: &[DrillTopic], layout: Layout) -> String {
+    let heads = ["PREFIX", "TOPIC", "PARTITIONS", "CREATED"];
+    layout.table(
+        heads,
+        topics,
+        |_| (),
+        |it| {
+            [
+                it.prefix.clone(),
+                it.topic.clone(),
+                it.partitions.to_string(),
+                utc(it.created_ms),
+            ]
+        },
+    )
+}
+
+pub(crate) fn truncations(list: &[Truncation], layout: Layout) -> String {
+    let heads = [
+        "ID",
+        "MIRROR",
+        "TOPIC",
+        "PARTITION",
+        "OFFSETS",
+        "RECORDS",
+        "ABORTED",
+        "OPEN",
+        "MARKERS",
+        "BYTES",
+        "BROKERS",
+        "TIME",
+    ];
+    layout.table(
+        heads,
+        list,
+        |it| it.records,
+        |it| {
+            [
+                it.id.clone(),
+                it.mirror.clone(),
+                it.topic.clone(),
+                it.partition.to_string(),
+                format!("{}-{}", it.first_offset, it.end_offset - 1),
+                it.records.to_string(),
+                it.aborted_records.to_string(),
+                it.open_records.to_string(),
+                it.markers.to_string(),
+                it.bytes.to_string(),
+                Vec::from_iter(it.brokers.iter().map(i32::to_string)).join(","),
+                utc(it.time_ms),
+            ]
+        },
+    )
+}
+
+pub(crate) fn truncation_preview(preview: &TruncationPreview, layout: Layout) -> String {
+    let [to, records, markers, bytes] = match layout {
+        Layout::Script => ["CUT-TO", "CUT-RECORDS", "CUT-MARKERS", "CUT-BYTES"],
+        _ => ["TRUNCATE-TO", "RECORDS", "MARKERS", "BYTES"],
+    };
+    let heads = ["TOPIC", "PARTITION", "LOG-END", to, records, markers, bytes];
+    let urgency = |it: &&PlannedTruncation| (it.records.is_none(), it.records);
+    layout.table(heads, &preview.partitions, urgency, |it| {
+        [
+            it.topic.clone(),
+            it.partition.to_string(),
+            number(it.end_offset),
+            number(it.first_offset),
+            number(it.records),
+            number(it.markers),
+            number(it.bytes),
+        ]
+    })
+}

@@ -1,0 +1,256 @@
+//! The status of a mirror and the offsets of its consumer groups as text.
+
+use tarn_admin::{
+    GroupOffset, GroupOffsets, Lag, MirrorGroups, MirrorState, MirrorStatus, StateCounts,
+    TopicStatus, span,
+};
+
+use super::table::{Layout, number, or_dash, table};
+
+/// A lag that is unknown is never shown as a plain number.
+pub(crate) fn lag_records(lag: &Lag) -> String {
+    match (lag.records, lag.records_at_least) {
+        (None, at_least @ 1..) => format!(">={at_least}"),
+        (records, _) => number(records),
+    }
+}
+
+fn lag_time(lag: &Lag) -> String {
+    span(lag.ms.unwrap_or(-1))
+}
+
+/// Such as `3 MIRRORING, 1 FAILED`.
+fn states(counts: &StateCounts) -> String {
+    let each = counts
+        .0
+        .iter()
+        .map(|(state, count)| format!("{count} {state}"));
+    Vec::from_iter(each).join(", ")
+}
+
+fn total_lag(mirror: &MirrorStatus) -> String {
+    let lag = &mirror.lag;
+    let mut text = match (lag.records, lag.records_at_least) {
+        _ if mirror.states.0.keys().all(|it| *it == MirrorState::Stopped) => "-".into(),
+        (Some(records), _) => format!("{records} records, {}", lag_time(lag)),
+        (None, 0) => "unknown".into(),
+        (None, records) => format!("unknown, at least {records} records"),
+    };
+    if let count @ 1.. = lag.throttled_partitions {
+        text += &format!(" ({count} partition(s) throttled)");
+    }
+    text
+}
+
+pub(crate) fn status(mirror: &MirrorStatus, layout: Layout) -> String {
+    let health = match mirror.problems.len() {
+        0 if mirror.topics.is_empty() => "no topics".into(),
+        0 if mirror.states.0.keys().all(|it| *it == MirrorState::Stopped) => "failed over".into(),
+        0 => "healthy".into(),
+        count => format!("{count} problem(s)"),
+    };
+    let mut text = format!(
+        "Mirror {}: {health}\nSource:     {}\nTopics:     {}\nPartitions: {}\nLag:        {}\n",
+        mirror.mirror,
+        or_dash(&mirror.source_bootstrap),
+        mirror.topics.len(),
+        or_dash(&states(&mirror.states)),
+        total_lag(mirror),
+    );
+    let notices = mirror
+        .notices
+        .iter()
+        .filter(|it| layout == Layout::Full || !it.kind.is_routine());
+    for (title, lines) in [
+        ("Problems", layout.lines("  ", &mirror.problems)),
+        ("Notices", layout.lines("  ", notices)),
+    ] {
+        if !lines.is_empty() {
+            text += &format!("\n{title}:\n{lines}");
+        }
+    }
+    match layout {
+        _ if mirror.topics.is_empty() => text,
+        Layout::Full => format!("{text}\n{}", partitions(mirror)),
+        _ => format!("{text}\n{}", topics(mirror, layout)),
+    }
+}
+
+fn topics(mirror: &MirrorStatus, layout: Layout) -> String {
+    let urgency = |it: &&TopicStatus| {
+        let has = |state| it.states.0.contains_key(&state);
+        let mut states = it.states.0.keys();
+        let is_unsettled =
+            states.any(|it| !matches!(it, MirrorState::Mirroring | MirrorState::Stopped));
+        (
+            has(MirrorState::Failed),
+            is_unsettled,
+            it.lag.records_at_least,
+        )
+    };
+    let heads = ["TOPIC", "PARTITIONS", "STATE", "LAG", "LAG-TIME"];
+    layout.table(heads, &mirror.topics, urgency, |it| {
+        let state = match Vec::from_iter(it.states.0.keys())[..] {
+            [only] => only.to_string(),
+            _ => states(&it.states),
+        };
+        let count = it.partitions.len().to_string();
+        [
+            it.topic.clone(),
+            count,
+            state,
+            lag_records(&it.lag),
+            lag_time(&it.lag),
+        ]
+    })
+}
+
+fn partitions(mirror: &MirrorStatus) -> String {
+    let heads = [
+        "TOPIC",
+        "PARTITION",
+        "STATE",
+        "SOURCE-OFFSET",
+        "DESTINATION-OFFSET",
+        "LAG",
+        "LAG-TIME",
+    ];
+    let rows = mirror.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|it| {
+            [
+                topic.topic.clone(),
+                it.partition.to_string(),
+                it.state.to_string(),
+                number(it.source_offset),
+                number(it.destination_offset),
+                lag_records(&it.lag),
+                lag_time(&it.lag),
+            ]
+        })
+    });
+    table(heads, rows)
+}
+
+pub(crate) fn groups(mirrors: &[MirrorGroups], layout: Layout) -> String {
+    let offset = match layout {
+        Layout::Script => "OFFSET-HERE",
+        _ => "DESTINATION-OFFSET",
+    };
+    let heads = [
+        "MIRROR",
+        "GROUP",
+        "TOPIC",
+        "PARTITION",
+        "SOURCE-OFFSET",
+        offset,
+        "HELD-BACK-BY",
+        "SKIPPED-BECAUSE",
+    ];
+    let unknown = [GroupOffset {
+        topic: "-".into(),
+        partition: -1,
+        ..Default::default()
+    }];
+    let mut rows: Vec<(&str, &GroupOffsets, &GroupOffset, Option<&String>)> = Vec::new();
+    for mirror in mirrors {
+        for group in &mirror.groups {
+            let offsets = if group.offsets.is_empty() {
+                &unknown[..]
+            } else {
+                &group.offsets
+            };
+            rows.extend(offsets.iter().map(|it| {
+                let skipped = group
+                    .skipped_because
+                    .as_ref()
+                    .or(it.skipped_because.as_ref());
+                (mirror.mirror.as_str(), group, it, skipped)
+            }));
+        }
+    }
+    let skipped = rows.iter().filter(|row| row.3.is_some()).count();
+    let count: usize = mirrors.iter().map(|it| it.groups.len()).sum();
+    let totals = format!(
+        "{count} group(s), {} offset(s), {skipped} not synced\n",
+        rows.len()
+    );
+    let table = layout.table(
+        heads,
+        rows,
+        |row| (row.3.is_some(), row.2.held_back_by),
+        |&(mirror, group, it, skipped)| {
+            [
+                mirror.into(),
+                group.group.clone(),
+                it.topic.clone(),
+                number(i64::from(it.partition)),
+                number(it.source_offset) + if it.last_known { "*" } else { "" },
+                number(it.offset),
+                number(it.held_back_by),
+                skipped.map_or("-".into(), String::clone),
+            ]
+        },
+    );
+    match layout {
+        Layout::Script => table,
+        _ => format!("{totals}\n{table}"),
+    }
+}
+
+/// Why offsets may be missing or old, for standard error.
+pub(crate) fn group_notes(mirror: &MirrorGroups) -> String {
+    let mut notes = Vec::from_iter(mirror.problems.iter().map(String::as_str));
+    let mut offsets = mirror.groups.iter().flat_map(|group| &group.offsets);
+    if offsets.any(|offset| offset.last_known) {
+        notes.push(
+            "offsets marked * are from the last sync, because the source did not return them",
+        );
+    }
+    if mirror.groups.is_empty() && notes.is_empty() {
+        notes.push(
+            "no group has offsets for its topics. If one is missing, check mirror.groups.include, \
+             and DESCRIBE permission on the group for the mirror (at the source) and for you",
+        );
+    }
+    Layout::Full.lines(&format!("Mirror {}: ", mirror.mirror), notes)
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_admin::{MirrorRow, PartitionRow};
+
+    use super::*;
+
+    #[test]
+    fn one_failure_among_500_topics_is_on_the_first_screen() {
+        let row = |index| PartitionRow {
+            state: MirrorState::Mirroring,
+            lag: 0,
+            lag_ms: 0,
+            ..PartitionRow::unknown("m", &format!("t{index:03}"), 0)
+        };
+        let mut rows = Vec::from_iter((0..500).map(row));
+        let render = |rows: &[PartitionRow], layout| {
+            let mirror = MirrorRow {
+                mirror: "m".into(),
+                topics: 500,
+                source_cluster_id: String::new(),
+                source_bootstrap: "s:1".into(),
+            };
+            status(&MirrorStatus::new(mirror, rows, Vec::new()), layout)
+        };
+        assert!(render(&rows, Layout::Summary).starts_with("Mirror m: healthy\n"));
+        (rows[499].state, rows[499].lag) = (MirrorState::Failed, -1);
+        rows[499].error_message = Some("boom".into());
+        let text = render(&rows, Layout::Summary);
+        let lines = Vec::from_iter(text.lines());
+        assert_eq!(lines[0], "Mirror m: 1 problem(s)");
+        assert_eq!(
+            lines[3..5],
+            ["Partitions: 499 MIRRORING, 1 FAILED", "Lag:        unknown"]
+        );
+        assert_eq!(lines[7], "  t499-0: FAILED: boom");
+        assert!(lines[10].starts_with("t499") && lines.len() <= 24, "{text}");
+        assert!(render(&rows, Layout::Full).lines().count() > 500);
+    }
+}

@@ -1,0 +1,106 @@
+//! Tables, and how many of their rows are shown.
+
+/// Maximum number of rows of a table in a summary.
+const SUMMARY_ROWS_MAX: usize = 10;
+
+/// Who reads the output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Layout {
+    /// The released output of the KIP-1279 scripts.
+    Script,
+    /// `tarn mirror`: totals first, then a few rows with the exceptions on top.
+    Summary,
+    /// `tarn mirror --full`: totals first, then every row.
+    Full,
+}
+
+impl Layout {
+    /// The table of `items`. A summary shows those with the highest `urgency`.
+    pub(crate) fn table<T, K: Ord, const N: usize>(
+        self,
+        heads: [&str; N],
+        items: impl IntoIterator<Item = T>,
+        urgency: impl Fn(&T) -> K,
+        cells: impl Fn(&T) -> [String; N],
+    ) -> String {
+        let mut items = Vec::from_iter(items);
+        if self == Layout::Summary {
+            items.sort_by_key(|it| std::cmp::Reverse(urgency(it)));
+        }
+        let more = self.truncate(&mut items);
+        table(heads, items.iter().map(cells)) + &more
+    }
+
+    /// One line for each item, beginning with `lead`.
+    pub(crate) fn lines(
+        self,
+        lead: &str,
+        items: impl IntoIterator<Item = impl ToString>,
+    ) -> String {
+        let mut items = Vec::from_iter(items);
+        let more = self.truncate(&mut items);
+        let line = |it: String| format!("{lead}{}\n", it.replace(char::is_control, " "));
+        String::from_iter(items.iter().map(|it| line(it.to_string()))) + &more
+    }
+
+    /// Drops what does not fit in a summary, and returns a line that says so.
+    fn truncate<T>(self, items: &mut Vec<T>) -> String {
+        if self != Layout::Summary || items.len() <= SUMMARY_ROWS_MAX {
+            return String::new();
+        }
+        let more = items.split_off(SUMMARY_ROWS_MAX).len();
+        format!("... and {more} more (--full shows all)\n")
+    }
+}
+
+/// A number, or `-` if it is unknown.
+pub(crate) fn number(number: impl Into<Option<i64>>) -> String {
+    let known = number.into().filter(|it| *it >= 0);
+    known.map_or("-".into(), |it| it.to_string())
+}
+
+pub(crate) fn or_dash(text: &str) -> &str {
+    if text.is_empty() { "-" } else { text }
+}
+
+/// Columns as wide as their widest cell, under their `heads`. A cell may hold text of another
+/// cluster, so control characters become spaces.
+pub(crate) fn table<const N: usize>(
+    heads: [&str; N],
+    rows: impl IntoIterator<Item = [String; N]>,
+) -> String {
+    let lines: Vec<_> = [heads.map(String::from)].into_iter().chain(rows).collect();
+    let widest = |column: usize| lines.iter().map(|it| it[column].chars().count()).max();
+    let widths: [usize; N] = std::array::from_fn(|column| widest(column).unwrap_or(0));
+    let mut out = String::new();
+    for cells in &lines {
+        for (cell, width) in cells.iter().zip(widths) {
+            let printable = cell.chars().map(|c| if c.is_control() { ' ' } else { c });
+            out.extend(printable.chain(std::iter::repeat(' ')).take(width + 2));
+        }
+        out.truncate(out.trim_end_matches(' ').len());
+        out.push('\n');
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn columns_fit_and_foreign_text_stays_on_its_line() {
+        let rows = [["orders".into(), "a\nb\x1b".into()]];
+        assert_eq!(table(["T", "TEXT"], rows), "T       TEXT\norders  a b\n");
+    }
+
+    #[test]
+    fn a_summary_keeps_the_exception_and_counts_the_rest() {
+        let render =
+            |layout: Layout| layout.table(["N"], 0..500, |n| *n == 499, |n| [n.to_string()]);
+        let summary = render(Layout::Summary);
+        assert!(summary.starts_with("N\n499\n0\n"));
+        assert!(summary.ends_with("8\n... and 490 more (--full shows all)\n"));
+        assert_eq!(render(Layout::Full).lines().count(), 501);
+    }
+}

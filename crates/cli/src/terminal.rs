@@ -1,0 +1,78 @@
+//! Connects the admin workflows to the terminal: warnings, a progress bar and signals.
+
+use std::time::Duration;
+
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use parking_lot::Mutex;
+use tarn_admin::{Cancellation, Event, Events, PhaseReport};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::error::CliError;
+
+/// Clears the terminal and moves the cursor to its upper left corner.
+pub(crate) const CLEAR: &str = "\x1b[2J\x1b[H";
+/// How often the bar is redrawn while nothing moves.
+const TICK: Duration = Duration::from_millis(200);
+
+/// Prints warnings to standard error, and draws a progress bar there if it is a terminal.
+pub(crate) fn events(on_phase: impl Fn(PhaseReport) + Send + Sync + 'static) -> Events {
+    let bar: Mutex<Option<ProgressBar>> = Mutex::new(None);
+    Events::new(move |event| {
+        let mut bar = bar.lock();
+        if let Event::Progress(update) = event {
+            let bar = bar.get_or_insert_with(progress_bar);
+            bar.set_length(update.total);
+            bar.set_position(update.done);
+            bar.set_prefix(update.unit);
+            return bar.set_message(update.detail);
+        }
+        // Dropping the bar erases it.
+        *bar = None;
+        match event {
+            Event::Phase(phase) => on_phase(phase),
+            Event::Warning(text) => eprintln!("Warning: {text}"),
+            Event::Progress(_) | Event::StepEnded => {}
+        }
+    })
+}
+
+fn progress_bar() -> ProgressBar {
+    let template = "{elapsed:>4} {bar:30} {human_pos} of {human_len} {prefix} {wide_msg}";
+    let style = ProgressStyle::with_template(template);
+    let bar = ProgressBar::new(0)
+        .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
+        .with_finish(ProgressFinish::AndClear);
+    if !bar.is_hidden() {
+        bar.enable_steady_tick(TICK);
+    }
+    bar
+}
+
+/// Turns each Ctrl-C and SIGTERM into a cancellation. They no longer end the process.
+pub(crate) struct Interrupts {
+    pub(crate) cancellation: Cancellation,
+    _listener: AbortOnDropHandle<()>,
+}
+
+impl Interrupts {
+    pub(crate) fn listen() -> Result<Interrupts, CliError> {
+        let mut interrupt = signal(SignalKind::interrupt()).map_err(CliError::failed)?;
+        let mut terminate = signal(SignalKind::terminate()).map_err(CliError::failed)?;
+        let cancellation = Cancellation::default();
+        let shared = cancellation.clone();
+        let listener = tokio::spawn(async move {
+            loop {
+                tokio::select! {
+                    Some(()) = interrupt.recv() => shared.cancel(),
+                    Some(()) = terminate.recv() => shared.cancel(),
+                    else => return,
+                }
+            }
+        });
+        Ok(Interrupts {
+            cancellation,
+            _listener: AbortOnDropHandle::new(listener),
+        })
+    }
+}
