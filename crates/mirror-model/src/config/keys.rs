@@ -132,7 +132,7 @@ pub const CARRIED: &[&str] = &[
 const JAVA: &str = "Only Java's standard values are accepted; they do not change how TLS works.";
 const STOCK_CLASS: &str = "Only the names of built-in classes are accepted; Tarn loads no classes.";
 const STORE_TYPE: &str = "JKS, PKCS12 or PEM. The format of a file is detected from its content.";
-const TOKEN_RENEWAL: &str = "Only sasl.login.refresh.window.factor times token renewal.";
+const TOKEN_RENEWAL: &str = "Token renewal uses only sasl.login.refresh.window.factor.";
 
 const fn key(
     name: &'static str,
@@ -196,7 +196,7 @@ pub static KEYS: &[ConfigDef] = &[
         "Source topics that are added to the mirror automatically."),
     key("mirror.topics.exclude", List, Some("__.*"), REGEXES,
         "Source topics that are never added automatically. Takes precedence over \
-         mirror.topics.include."),
+         mirror.topics.include. Altering it to match a mirrored topic fails that topic over."),
     key("mirror.groups.include", List, Some(".*"), GROUP_REGEXES,
         "Consumer groups whose offsets are synced."),
     key("mirror.groups.exclude", List, Some(""), GROUP_REGEXES,
@@ -222,7 +222,8 @@ pub static KEYS: &[ConfigDef] = &[
         "How long a topic must be missing on the source, in at least two refreshes, to count as \
          deleted."),
     key("mirror.allow.adopting.topics", Boolean, Some("false"), Any,
-        "Whether an existing topic can be added although this mirror did not write its data."),
+        "Whether a topic from a source without topic ids can be added although the destination has \
+         a topic of that name with other data."),
     key("mirror.allow.full.truncation", Boolean, Some("false"), Any,
         "Whether adding a topic may truncate records that were written on the destination, up to \
          the whole log."),

@@ -17,8 +17,8 @@ const INTRODUCTION: &str = "\
 [Mirror configs](#mirror-configs) · [Ignored configs](#ignored-configs)
 
 *Default* is the value that DescribeConfigs reports for a config that is not set. Where a
-description says \"If not set\", Tarn chooses the value itself, and setting the config, even to its
-default, turns that off. Limits that no config changes are in [limits.md](limits.md).
+description says what happens \"if not set\", that applies instead, and setting the config, even to
+its default, overrides it. Limits that no config changes are in [limits.md](limits.md).
 
 ## Broker configs
 
@@ -55,8 +55,8 @@ const TOPICS: &str = "
 ## Topic configs
 
 All topic configs are dynamic: set them with `kafka-topics.sh --create --config` or
-`kafka-configs.sh --alter`. A topic without its own value uses the broker config that provides the
-default, if that is set.
+`kafka-configs.sh --alter`. A topic without its own value uses the first of the listed broker
+configs that is set.
 ";
 
 const MIRRORS: &str = "
@@ -154,8 +154,12 @@ fn row(def: &ConfigDef, dynamic: &str) -> String {
     };
     let range = def.range_text();
     let valid = range.trim_start_matches("must be ");
+    let synonyms = match def.synonyms {
+        [] => String::new(),
+        all => format!(" Broker config: {}.", code_list(all.iter().map(|s| s.name))),
+    };
     let (name, doc) = (def.name, def.doc);
-    format!("| `{name}` | {kind} | {default} | {valid} | {dynamic} | {doc} |\n")
+    format!("| `{name}` | {kind} | {default} | {valid} | {dynamic} | {doc}{synonyms} |\n")
 }
 
 /// The ignored configs, one row for each reason.

@@ -21,7 +21,7 @@ const LOG_DIRS: &str = "Tarn cannot cordon log directories or move replicas betw
 const QUORUM: &str = "The controller and the metadata log use fixed values.";
 const QUOTAS: &str = "Tarn enforces no client quotas.";
 const THREADS: &str = "Tarn does not have Kafka's thread pools, request queues and purgatories.";
-const TOKENS: &str = "Only the window factor times token renewal, and scopes are not checked.";
+const TOKENS: &str = "Token renewal uses only the window factor, and scopes are not checked.";
 const TRANSACTIONS: &str = "Tarn has no transaction coordinator.";
 
 #[rustfmt::skip]
