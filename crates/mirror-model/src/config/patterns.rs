@@ -308,7 +308,7 @@ mod tests {
                 ".*-(?!tmp).*",
                 "position 4 has text of varying length before",
             ),
-            ("a(?<!b).*", "position 2 has text of varying length behind"),
+            ("a(?<!b).*", "position 2 has text of varying length after"),
             (
                 r"(?!b)(a)\1",
                 "backreferences are not supported at position 9",
