@@ -210,6 +210,8 @@ fn steady(output: &str) -> Vec<String> {
             r"\d{4}-\d\d-\d\dT[\d:.]+Z",
             r"\b\d{13}\b",
             r"\d+ +\d+ +NO_DIFFERENCE",
+            // The size of 500 truncated records depends on the producer's batching.
+            r"(?m: (9|1\d)\d{3}$)",
             r"did not respond: .*",
             r"\b[0-9a-f]{16}\b",
             r#""(leaderEpoch|producerId)":\d+"#,
