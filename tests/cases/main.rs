@@ -25,6 +25,7 @@ mod scale;
 mod security;
 mod server;
 mod source;
+mod subcommands;
 mod tools;
 mod versions;
 mod wan_link;

@@ -88,7 +88,7 @@ fn a_cut_waits_for_room_and_is_kept_once_across_a_crash() {
     fs::write(&file, &bytes).unwrap();
     let damaged = a.mirrors(&words("--cut export"));
     assert!(
-        damaged.code == 1 && damaged.stderr.contains("damaged"),
+        damaged.code == 1 && damaged.stderr.contains("has a corrupt batch"),
         "{}",
         damaged.stderr
     );
