@@ -99,6 +99,10 @@ fn a_mirror_is_created_and_configured_and_dry_runs_change_nothing() {
         &text(tarn, "failover --help"),
         "Examples:\n  tarn mirror failover",
     );
+    assert_has(
+        &shell(tarn, "tarn mirror failover m").stderr,
+        "<MIRROR> <TOPIC...|--all>",
+    );
     fails(tarn, "failover m", (1, "usage"));
     fails(tarn, "status m", (1, "notFound"));
     let unset = shell(tarn, "TARN_BOOTSTRAP_SERVER= tarn mirror list");
@@ -194,6 +198,7 @@ fn topics_are_literal_names_and_only_the_confirmed_ones_fail_over() {
     );
     assert_eq!(states(tarn), json!([mirroring, paused]));
     assert_has(&text(tarn, "status"), &format!("{dot}-0: paused"));
+    fails(tarn, "promote m --all --dry-run", (1, "rejected"));
     assert_eq!(json(tarn, "resume m --all")["topics"], json!([dot]));
     assert_eq!(json(tarn, "resume m --all")["topics"], json!([]));
 

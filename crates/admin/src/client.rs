@@ -146,9 +146,9 @@ enum MirrorDefaults {
 }
 
 impl Admin {
-    /// Connects and finds out the implementation: sends the list request of July 2026, which every
-    /// implementation answers, each in its own form. `tarn_revision` is the revision of requests to
-    /// a Tarn, which accepts both.
+    /// Connects and detects the implementation with the July 2026 list request, to which each one
+    /// responds in its own format. `tarn_revision` is the revision of requests to Tarn, which
+    /// accepts both.
     pub async fn connect(
         bootstrap: &str,
         security: &ClientSecurity,
@@ -171,9 +171,9 @@ impl Admin {
         }
         let body = call_raw(&probe, &m::ListClusterMirrorsRequest::default()).await?;
         let implementation = match decode_exact::<m::ListClusterMirrorsResponse>(body.clone(), 0) {
-            Ok(answer) if !answer.product.is_empty() => Implementation::Tarn,
+            Ok(response) if !response.product.is_empty() => Implementation::Tarn,
             // An empty list has the same bytes in both revisions.
-            Ok(answer) if answer.mirrors.is_empty() => {
+            Ok(response) if response.mirrors.is_empty() => {
                 let find_coordinator = probe.versions().range(m::FindCoordinatorRequest::KEY);
                 Implementation::Prototype(revision_of(find_coordinator.map(|range| range.max)))
             }
@@ -263,7 +263,7 @@ impl Admin {
         Ok(self.cluster.view().brokers.into_keys().collect())
     }
 
-    /// Sends a request that only Tarn has to any broker. A refusal of all of it is an error.
+    /// Sends a request that only Tarn has to any broker. A top-level error code is an error.
     pub(crate) async fn call_own<R>(&self, request: &R) -> Result<R::Response, AdminError>
     where
         R: Request<Response: Outcome>,
@@ -340,8 +340,8 @@ impl Admin {
             allow_unreachable: allow_unreachable && self.is_tarn(),
             ..Default::default()
         };
-        let answer = self.call(&request).await?;
-        self.check(answer.error_code, answer.error_message.as_ref())
+        let response = self.call(&request).await?;
+        self.check(response.error_code, response.error_message.as_ref())
     }
 
     /// DeleteMirror.
@@ -353,8 +353,8 @@ impl Admin {
                     mirror_name: mirror.into(),
                     ..Default::default()
                 };
-                let answer = self.call(&request).await?;
-                (answer.error_code, answer.error_message)
+                let response = self.call(&request).await?;
+                (response.error_code, response.error_message)
             }};
         }
         let (code, text) = match self.revision() {
@@ -493,9 +493,9 @@ impl Admin {
         // The two responses have the same fields and two types.
         macro_rules! rows {
             ($request:ident) => {{
-                let answer = call_on(&handle, &m::$request::default()).await?;
-                self.check(answer.error_code, answer.error_message.as_ref())?;
-                let rows = answer.mirrors.into_iter().map(|listed| MirrorRow {
+                let response = call_on(&handle, &m::$request::default()).await?;
+                self.check(response.error_code, response.error_message.as_ref())?;
+                let rows = response.mirrors.into_iter().map(|listed| MirrorRow {
                     mirror: listed.mirror_name.to_string(),
                     topics: listed.topic_count,
                     source_cluster_id: listed.source_cluster_id.to_string(),
@@ -538,7 +538,7 @@ impl Admin {
             };
             self.prove(&handle).await?;
             let names: Vec<Str> = mirror.into_iter().map(Str::from).collect();
-            let answered = match self.revision() {
+            let described = match self.revision() {
                 ProtocolRevision::April2026 => {
                     let request = m::DescribeMirrorsRequest {
                         mirror_names: names,
@@ -554,9 +554,9 @@ impl Admin {
                     self.july_rows(call_on(&handle, &request).await?, mirror)?
                 }
             };
-            merge(&mut rows, answered);
+            merge(&mut rows, described);
         }
-        // Each Tarn broker tells what all of them know.
+        // Each Tarn broker reports what all of them know.
         let mut seen = BTreeSet::new();
         notices.retain(|n: &NoticeRow| {
             seen.insert((n.mirror.clone(), n.kind.clone(), n.item.clone()))
@@ -572,13 +572,13 @@ impl Admin {
     /// is the name in the request; an error about the mirror names it.
     fn april_rows(
         &self,
-        answer: m::DescribeMirrorsResponse,
+        response: m::DescribeMirrorsResponse,
         requested: Option<&str>,
         notices: &mut Vec<NoticeRow>,
     ) -> Result<Vec<PartitionRow>, AdminError> {
-        self.check(answer.error_code, answer.error_message.as_ref())?;
+        self.check(response.error_code, response.error_message.as_ref())?;
         let mut rows = Vec::new();
-        for mirror in answer.mirrors {
+        for mirror in response.mirrors {
             self.check_mirror(
                 requested.unwrap_or(&mirror.mirror_name),
                 mirror.error_code,
@@ -618,12 +618,12 @@ impl Admin {
     /// The rows in a response of July 2026, see [`Admin::april_rows`].
     fn july_rows(
         &self,
-        answer: m::DescribeClusterMirrorsResponse,
+        response: m::DescribeClusterMirrorsResponse,
         requested: Option<&str>,
     ) -> Result<Vec<PartitionRow>, AdminError> {
-        self.check(answer.error_code, answer.error_message.as_ref())?;
+        self.check(response.error_code, response.error_message.as_ref())?;
         let mut rows = Vec::new();
-        for mirror in answer.mirrors {
+        for mirror in response.mirrors {
             self.check_mirror(
                 requested.unwrap_or(&mirror.mirror_name),
                 mirror.error_code,

@@ -251,7 +251,7 @@ impl Drill<'_> {
             .into_iter()
             .map(|it| it.topic.into())
             .collect();
-        // Before the topics: their offsets tell which groups are the drill's.
+        // Before the topics: their offsets show which groups are the drill's.
         let groups = groups::delete(self.admin, self.prefix, &topics).await;
         let groups = groups.unwrap_or_else(|why| {
             self.admin.events.warn(format!(
@@ -287,7 +287,7 @@ impl Drill<'_> {
         self.delete_topics(topics.len()).await?;
         let request = self.request(Step::Discard, by_name(topics));
         for broker in self.admin.brokers().await? {
-            // A broker that does not answer removes its snapshots by their age.
+            // A broker that does not respond removes its snapshots by their age.
             let _ = self.admin.call_own_at(broker, &request).await;
         }
         Ok(())

@@ -109,14 +109,14 @@ async fn page(
     admin: &Admin,
     request: &ReadMirrorHistoryRequest,
 ) -> Result<ReadMirrorHistoryResponse, AdminError> {
-    let mut answer = admin.call_own(request).await?;
+    let mut response = admin.call_own(request).await?;
     for attempt in 0..REDIRECTS_MAX {
-        let Some(leader) = NodeId(answer.leader_id).known() else {
-            return Ok(answer);
+        let Some(leader) = NodeId(response.leader_id).known() else {
+            return Ok(response);
         };
         tokio::time::sleep(REDIRECT_PAUSE * attempt).await;
         admin.brokers().await?;
-        answer = admin.call_own_at(leader, request).await?;
+        response = admin.call_own_at(leader, request).await?;
     }
     Err(AdminError::Retriable(
         "The history is moving to another broker. Retry the command".into(),
@@ -139,7 +139,7 @@ impl Admin {
         let (mut events, mut unreadable) = (BTreeMap::new(), 0);
         let progress = self.events.progress("events");
         while events.len() <= limit {
-            // One more tells whether there are older ones.
+            // One more shows whether there are older ones.
             request.max_events = (limit - events.len())
                 .saturating_add(1)
                 .try_into()

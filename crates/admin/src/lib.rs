@@ -63,3 +63,29 @@ pub use truncated::{
 pub use verify::{VerifyOptions, VerifyStart};
 pub use verify_report::{Verdict, VerifyReport};
 pub use wait::EarlierFailures;
+
+/// A server runs the workflows on a multi-threaded runtime, so their futures must be `Send`.
+#[expect(dead_code, reason = "checked by the compiler")]
+fn workflows_are_send(
+    admin: &Admin,
+    (change, promotion): (&ChangePlan, &PromotePlan),
+    list: &mut Truncations,
+    query: &HistoryQuery,
+    target: ExportTarget<'_>,
+) -> impl Send {
+    async move {
+        let (topics, cancellation) = (&Topics::All, &Cancellation::default());
+        admin.status(None, topics).await?;
+        admin.plan(change.change.clone()).await?;
+        admin.apply(change, None).await;
+        admin.promote(promotion, cancellation).await?;
+        admin.verify("", topics, &VerifyOptions::default()).await?;
+        admin.history("", query).await?;
+        admin.export_truncated(list, target).await?;
+        let mut drill = admin.drill("", "");
+        drill
+            .create(&drill.plan(topics).await?, false, cancellation)
+            .await?;
+        drill.delete().await
+    }
+}

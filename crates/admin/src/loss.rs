@@ -52,16 +52,16 @@ async fn gather(
     let mut asked = JoinSet::new();
     for broker in brokers {
         let (cluster, request) = (admin.cluster.clone(), request.clone());
-        let answer = async move {
+        let response = async move {
             let handle = cluster.broker(broker).await?;
             call_own_on(&handle, &request).await
         };
-        asked.spawn(async move { (broker, timeout_at(until, answer).await) });
+        asked.spawn(async move { (broker, timeout_at(until, response).await) });
     }
     let mut problems = Vec::new();
-    for (broker, answer) in asked.join_all().await {
-        match answer {
-            Ok(Ok(answer)) => loss.add(answer),
+    for (broker, response) in asked.join_all().await {
+        match response {
+            Ok(Ok(response)) => loss.add(response),
             Ok(Err(error)) => {
                 problems.push(format!("Broker {broker} did not report the loss: {error}"))
             }

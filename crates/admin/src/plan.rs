@@ -182,6 +182,28 @@ impl Admin {
         Ok(results.into_iter().map(|it| (it.topic, it.error)).collect())
     }
 
+    /// Applies `change` to `names` only, and adds a result for each to `report`.
+    async fn change_exactly(
+        &self,
+        change: &TopicChange,
+        names: &[String],
+        report: &mut ChangeReport,
+    ) -> Result<(), AdminError> {
+        let exact = TopicChange {
+            topics: Topics::Names(names.to_vec()),
+            exclude: Vec::new(),
+            ..change.clone()
+        };
+        let results = self.change_topics(&exact).await?;
+        let mut errors = BTreeMap::from_iter(results.into_iter().map(|it| (it.topic, it.error)));
+        for topic in names.iter().cloned() {
+            let omitted = || Some("it has changed since the plan was made".into());
+            let error = errors.remove(&topic).unwrap_or_else(omitted);
+            report.add(TopicResult { topic, error });
+        }
+        Ok(())
+    }
+
     /// Changes the topics of the plan, and waits up to `wait` for their new state. See
     /// [`ChangeReport::outcome`] for errors.
     pub async fn apply(&self, plan: &ChangePlan, wait: Option<Duration>) -> ChangeReport {
@@ -206,25 +228,9 @@ impl Admin {
             None => None,
         };
         for names in expected.topics.chunks(NAMES_PER_REQUEST) {
-            let part = TopicChange {
-                topics: Topics::Names(names.to_vec()),
-                exclude: Vec::new(),
-                ..change.clone()
-            };
-            let results = match self.change_topics(&part).await {
-                Ok(results) => results,
-                Err(error) => {
-                    report.error = Some(error);
-                    return report;
-                }
-            };
-            let mut errors =
-                BTreeMap::from_iter(results.into_iter().map(|it| (it.topic, it.error)));
-            for topic in names.iter().cloned() {
-                let error = errors.remove(&topic);
-                let error =
-                    error.unwrap_or_else(|| Some("it has changed since the plan was made".into()));
-                report.add(TopicResult { topic, error });
+            report.error = self.change_exactly(change, names, &mut report).await.err();
+            if report.error.is_some() {
+                return report;
             }
         }
         if is_failover && !report.topics.is_empty() {
@@ -242,6 +248,10 @@ impl Admin {
                 .err();
         }
         if is_failover && self.is_tarn() {
+            // Earlier failovers are reported again only if there is no new one.
+            if !report.topics.is_empty() {
+                settled.retain(|it| report.topics.binary_search(it).is_ok());
+            }
             let loss = self.loss_after_failover(change, &settled, findings, wait.is_some());
             report.loss = Some(loss.await);
         } else if change.action == Action::Add {

@@ -23,7 +23,7 @@ use crate::client::Admin;
 use crate::describe::PartitionRow;
 use crate::error::AdminError;
 use crate::error_codes::accepted;
-use crate::events::{Cancellation, Event};
+use crate::events::{Cancellation, Event, Progress};
 use crate::format::span;
 use crate::phases::{LateRange, Phase, still_fenced};
 use crate::retry::retry_for;
@@ -82,6 +82,8 @@ pub struct PromotePlan {
     pub topics: BTreeSet<String>,
     /// All of them have left the mirror already, so only the final checks remain.
     pub is_committed: bool,
+    /// A topic that is paused, for which the brokers will reject the promotion.
+    pub paused: Option<String>,
     mirror: String,
     /// Also selects findings about topics that have not joined the mirror.
     requested: Topics,
@@ -96,6 +98,8 @@ struct Promotion<'a> {
     control: Cluster,
     id: Uuid,
     began: Instant,
+    /// Of the phases before the commit.
+    progress: Progress,
     /// What the current phase is waiting for.
     waits_for: Mutex<String>,
     /// The findings that have been reported.
@@ -125,7 +129,11 @@ impl Admin {
         let mut rows = self.partitions_of(mirror, topics).await?;
         let is_committed = rows.iter().all(PartitionRow::is_removed);
         rows.retain(|row| is_committed || !row.is_removed());
+        let paused = rows
+            .iter()
+            .find(|row| row.desired_state == Some(MirrorState::Paused));
         Ok(PromotePlan {
+            paused: paused.map(|row| row.topic.clone()),
             topics: rows.into_iter().map(|row| row.topic).collect(),
             is_committed,
             mirror: mirror.into(),
@@ -172,6 +180,7 @@ impl Admin {
         let plan = PromotePlan {
             topics: names,
             is_committed: true,
+            paused: None,
             mirror: mirror.into(),
             requested: topics.clone(),
             options: PromoteOptions::default(),
@@ -197,6 +206,7 @@ impl<'a> Promotion<'a> {
             control: Cluster::new(admin.cluster.options().clone()),
             id: Uuid::random(),
             began: Instant::now(),
+            progress: admin.events.progress("partitions"),
             waits_for: Mutex::new(NO_RESPONSE.into()),
             reported: Mutex::default(),
         }

@@ -1,7 +1,5 @@
-//! What clusters of the prototype leave to the tool: it resolves patterns, asks the source for its
-//! cluster id and creates topics. Both revisions of the prototype are supported.
-//!
-//! Not here: everything at a Tarn, which does all this itself.
+//! What clusters of the KIP-1279 prototype leave to their client: resolving patterns, asking the
+//! source for its cluster ID, and creating topics. Both revisions of the prototype are supported.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +15,7 @@ use crate::error::AdminError;
 use crate::topic_results::{TopicResult, topic_results};
 use crate::{error_codes, patterns};
 
-/// How long the source may take to answer the first request.
+/// How long the source may take to respond to the first request.
 const SOURCE_LIMIT: Duration = Duration::from_secs(15);
 /// Pause between creating topics and adding them, so that all brokers have learned of them; the
 /// tool of April 2026 waits as long.
@@ -140,8 +138,8 @@ pub(crate) async fn change_named(
                 topics,
                 ..Default::default()
             };
-            let answer = admin.call(&request).await?;
-            let results = topic_results!(revision, mirror, answer)?;
+            let response = admin.call(&request).await?;
+            let results = topic_results!(revision, mirror, response)?;
             // The prototype leaves out topics without an error.
             Ok(complete(names, results))
         }};
@@ -228,11 +226,11 @@ async fn add_april(
     chosen: &[SourceTopic],
 ) -> Result<Vec<TopicResult>, AdminError> {
     use m::add_topics_to_mirror_request::MirrorTopic;
-    let refused = create_topics(admin, chosen, change.replication_factor).await?;
+    let rejected = create_topics(admin, chosen, change.replication_factor).await?;
     tokio::time::sleep(TOPIC_CREATION_WAIT).await;
     let created = chosen
         .iter()
-        .filter(|t| !refused.iter().any(|r| r.topic == t.name));
+        .filter(|t| !rejected.iter().any(|r| r.topic == t.name));
     let topics = created.map(|t| MirrorTopic {
         topic_name: t.name.as_str().into(),
         ..Default::default()
@@ -242,9 +240,9 @@ async fn add_april(
         topics: topics.collect(),
         ..Default::default()
     };
-    let answer = admin.call(&request).await?;
-    let mut results = topic_results!(admin.revision(), mirror, answer)?;
-    results.extend(refused);
+    let response = admin.call(&request).await?;
+    let mut results = topic_results!(admin.revision(), mirror, response)?;
+    results.extend(rejected);
     Ok(results)
 }
 
@@ -271,8 +269,8 @@ async fn add_july(
         exclude_patterns: stored.map_or_else(Vec::new, |o| list(&o.exclude)),
         ..Default::default()
     };
-    let answer = admin.call(&request).await?;
-    topic_results!(admin.revision(), mirror, answer)
+    let response = admin.call(&request).await?;
+    topic_results!(admin.revision(), mirror, response)
 }
 
 /// The topics of the source that the patterns select, without internal ones.
@@ -281,10 +279,10 @@ async fn source_topics(
     mirror: &str,
     change: &TopicChange,
 ) -> Result<Vec<SourceTopic>, AdminError> {
-    let answer = source.metadata(&MetadataTopics::All).await.map_err(|e| {
+    let response = source.metadata(&MetadataTopics::All).await.map_err(|e| {
         AdminError::failed(format!("Cannot reach the source of mirror '{mirror}': {e}"))
     })?;
-    let all: Vec<SourceTopic> = answer
+    let all: Vec<SourceTopic> = response
         .topics
         .into_iter()
         .filter(|t| !t.is_internal)
@@ -326,17 +324,17 @@ async fn create_topics(
         }),
         ..Default::default()
     });
-    let answer = admin
+    let response = admin
         .call(&m::CreateTopicsRequest {
             topics: wanted.collect(),
             ..Default::default()
         })
         .await?;
-    let refused = answer
+    let rejected = response
         .topics
         .into_iter()
         .filter(|t| t.error_code != 0 && t.error_code != TOPIC_ALREADY_EXISTS);
-    Ok(refused
+    Ok(rejected
         .map(|t| TopicResult {
             error: Some(error_codes::topic_text(
                 admin.revision(),

@@ -78,10 +78,10 @@ mod tests {
 
     #[test]
     fn the_error_of_the_request_counts_only_when_no_topic_has_one() {
-        let (done, refused) = (("a".to_owned(), None), ("b".to_owned(), Some("no".into())));
+        let (done, rejected) = (("a".to_owned(), None), ("b".to_owned(), Some("no".into())));
         assert_eq!(
             results(137, [("a", 0), ("b", 137)]),
-            Ok(vec![done, refused])
+            Ok(vec![done, rejected])
         );
         assert_eq!(
             results(136, [("a", 0), ("b", 0)]),

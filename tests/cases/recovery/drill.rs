@@ -167,7 +167,7 @@ fn a_drill_runs_a_command_and_deletes_only_its_own_topics() {
     assert!(listed().is_empty());
 
     assert_eq!(drill(&[]).code, 0);
-    refused(&[], "--drill delete");
+    refused(&[], "drill. exists. Delete it");
     assert_eq!(listed()[0]["topic"], copy);
     here.call("delete_topic", json!({"topic": copy}));
     let own = here.create_topic(&copy, 1, json!({}));

@@ -91,7 +91,9 @@ fn a_fence_stops_producers_and_groups_move(scene: &Scene, tarn: &Tarn, topics: &
     scene.assert_fenced(topics);
     assert_eq!(tarn.cluster().call("group_offset", group)["offset"], 4);
     assert!(write(tarn.port(), &topics[0]).is_some());
-    scene.promote(topics, QUICK).ends_with(0, "mirror m before");
+    scene
+        .promote(topics, QUICK)
+        .ends_with(0, "by an earlier command");
     scene.promote(topics, "--lift-fence").ends_with(0, "lift:");
     await_acls(scene.source.port(), &topics[0], 1);
 }

@@ -168,8 +168,8 @@ pub(super) async fn copy(
         None => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         Some(it) if it.error_code != 0 => ErrorCode(it.error_code),
         Some(it) => {
-            let answer = by_name(admin, NodeId(it.node_id), &request).await?;
-            let results = answer.topics.iter().flat_map(|it| &it.partitions);
+            let response = by_name(admin, NodeId(it.node_id), &request).await?;
+            let results = response.topics.iter().flat_map(|it| &it.partitions);
             let mut codes = results.map(|it| ErrorCode(it.error_code));
             codes
                 .find(|code| !code.is_none())
@@ -201,8 +201,8 @@ pub(super) async fn delete(
     }
     let mut deleted = 0;
     for (broker, request) in by_broker {
-        let answer = admin.cluster.call_broker(broker, &request).await;
-        let results = answer?.results;
+        let response = admin.cluster.call_broker(broker, &request).await;
+        let results = response?.results;
         deleted += results.iter().filter(|it| it.error_code == 0).count();
     }
     Ok(deleted)

@@ -141,8 +141,8 @@ impl Drill<'_> {
                 let handle = self.admin.cluster.broker(NodeId(broker)).await?;
                 asked.spawn(async move { (broker, call_own_on(&handle, &request).await) });
             }
-            for (broker, answer) in asked.join_all().await {
-                let (done, left) = (answer?.partitions, by_broker.entry(broker).or_default());
+            for (broker, response) in asked.join_all().await {
+                let (done, left) = (response?.partitions, by_broker.entry(broker).or_default());
                 if !(1..=left.len()).contains(&done.len()) {
                     return Err(AdminError::Failed(format!(
                         "Broker {broker} omitted partitions"
@@ -179,12 +179,12 @@ impl Drill<'_> {
                 topics,
                 ..Default::default()
             };
-            let answer = self
+            let response = self
                 .admin
                 .cluster
                 .call_broker(NodeId(leader), &request)
                 .await;
-            for topic in answer?.topics {
+            for topic in response?.topics {
                 for it in topic.partitions.iter().filter(|it| it.error_code == 0) {
                     let key = (topic.name.clone(), it.partition_index);
                     if ends.get(&key).is_some_and(|end| it.offset >= *end) {

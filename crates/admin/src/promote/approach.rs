@@ -3,17 +3,18 @@
 
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tarn_wire::messages as m;
 
 use super::quiet::{Ends, Quiet};
 use super::{Promotion, Step};
 use crate::error::AdminError;
 use crate::error_codes::accepted;
-use crate::events::Progress;
+
 use crate::phases::Phase;
 use crate::retry::POLL;
 
-/// Producers are fenced only when the mirror is at most so far behind, so that they wait briefly.
+/// Producers are fenced only when the mirror is at most this far behind, so that they wait briefly.
 const FENCE_LAG_MAX: Duration = Duration::from_secs(5);
 /// So many renewals are sent in the time of one lease.
 const RENEWALS_PER_LEASE: u32 = 5;
@@ -21,15 +22,14 @@ const RENEWALS_PER_LEASE: u32 = 5;
 impl Promotion<'_> {
     /// Ends with the commit, or with the reason why there may be none.
     pub(super) async fn approach(&self) -> Result<(), AdminError> {
-        self.until(async |_| self.send(&self.control, Step::Begin).await)
-            .await?;
+        self.until(|| self.send(&self.control, Step::Begin)).await?;
         self.report(Phase::Begin {
             topics: self.plan.topics.clone(),
             mirror: self.plan.mirror.clone(),
         });
         tokio::select! {
             done = self.phases_to_commit() => done,
-            refusal = self.renew() => Err(refusal),
+            rejection = self.renew() => Err(rejection),
         }
     }
 
@@ -46,30 +46,24 @@ impl Promotion<'_> {
 
     async fn phases_to_commit(&self) -> Result<(), AdminError> {
         // Whatever can be checked is checked before producers are fenced.
-        self.require(async || self.findings(Step::Check).await)
-            .await?;
+        self.require(|| self.findings(Step::Check)).await?;
         self.catch_up().await?;
-        self.require(async || self.tail_findings().await).await?;
+        self.require(|| self.tail_findings()).await?;
         self.fence().await?;
-        let mut quiet = Quiet::default();
+        let quiet = Mutex::new(Quiet::default());
         loop {
-            self.until(async |progress| self.check_quiet(&mut quiet, progress).await)
-                .await?;
+            self.until(|| self.check_quiet(&quiet)).await?;
             let quiet_ms = self.plan.options.quiet_period.as_millis() as i64;
             self.report(Phase::Quiet { quiet_ms });
-            let synced = self
-                .unless_forced(async || self.sync_groups().await)
-                .await?;
-            self.require(async || self.findings(Step::FinalSync).await)
-                .await?;
+            let synced = self.unless_forced(|| self.sync_groups()).await?;
+            self.require(|| self.findings(Step::FinalSync)).await?;
             self.report(Phase::GroupsSynced {
                 groups: synced.groups,
                 skipped: synced.skipped_groups,
             });
             // A commit is never sent again by itself: what it rests on is old by then.
             let commit = async {
-                self.check_quiet(&mut quiet, &self.admin.events.progress("partitions"))
-                    .await?;
+                self.check_quiet(&quiet).await?;
                 self.send(&self.admin.cluster, Step::Commit).await
             };
             match commit.await {
@@ -82,19 +76,18 @@ impl Promotion<'_> {
     }
 
     /// Runs `step` until it succeeds or fails with an error that is not retriable.
-    pub(super) async fn until<T>(
+    pub(super) async fn until<T, F: Future<Output = Result<T, AdminError>>>(
         &self,
-        mut step: impl AsyncFnMut(&Progress) -> Result<T, AdminError>,
+        step: impl Fn() -> F,
     ) -> Result<T, AdminError> {
-        let progress = self.admin.events.progress("partitions");
         loop {
-            match step(&progress).await {
+            match step().await {
                 Ok(done) => {
                     *self.waits_for.lock() = super::NO_RESPONSE.into();
                     return Ok(done);
                 }
                 Err(error) if error.is_retriable() => {
-                    progress.detail(error.to_string());
+                    self.progress.detail(error.to_string());
                     *self.waits_for.lock() = error.to_string();
                 }
                 Err(error) => return Err(error),
@@ -105,18 +98,17 @@ impl Promotion<'_> {
 
     async fn catch_up(&self) -> Result<(), AdminError> {
         loop {
-            let ends = self.until(async |_| self.source_ends().await).await?;
-            let (known, mut behind) = (Instant::now(), Duration::ZERO);
-            let reached = async |progress: &Progress| {
-                behind = known.elapsed();
+            let ends = self.until(|| self.source_ends()).await?;
+            let known = Instant::now();
+            let reached = || async {
+                let behind = known.elapsed();
                 // Older ends may be out of reach: the source can lose records, or get partitions.
-                match behind > FENCE_LAG_MAX {
-                    true => Ok(()),
-                    false => self.check_here(&ends, i64::ge, progress).await,
+                if behind <= FENCE_LAG_MAX {
+                    self.check_here(&ends, i64::ge).await?;
                 }
+                Ok(behind)
             };
-            self.until(reached).await?;
-            if behind <= FENCE_LAG_MAX {
+            if self.until(reached).await? <= FENCE_LAG_MAX {
                 self.report(Phase::CatchUp {
                     partitions: ends.0.len(),
                     lag_max: FENCE_LAG_MAX,
@@ -131,7 +123,7 @@ impl Promotion<'_> {
             (0, Some("--no-fence".into()))
         } else {
             let response = self
-                .until(async |_| self.send(&self.admin.cluster, Step::Fence).await)
+                .until(|| self.send(&self.admin.cluster, Step::Fence))
                 .await?;
             (response.topics.len(), response.fence_message)
         };
@@ -143,15 +135,19 @@ impl Promotion<'_> {
         Ok(())
     }
 
-    async fn check_quiet(&self, quiet: &mut Quiet, progress: &Progress) -> Result<(), AdminError> {
+    async fn check_quiet(&self, quiet: &Mutex<Quiet>) -> Result<(), AdminError> {
         // The source is asked last, so that its response is the freshest when a commit follows.
-        let here = self.check_here(&quiet.ends, i64::eq, progress).await;
+        let previous = quiet.lock().ends.clone();
+        let here = self.check_here(&previous, i64::eq).await;
         if here.as_ref().is_err_and(|it| !it.is_retriable()) {
             return here;
         }
         let asked = Instant::now();
         let ends = self.source_ends().await?;
-        let observed = quiet.observe(ends, asked..Instant::now(), self.plan.options.quiet_period);
+        let observed =
+            quiet
+                .lock()
+                .observe(ends, asked..Instant::now(), self.plan.options.quiet_period);
         observed.and(here)
     }
 
@@ -159,7 +155,6 @@ impl Promotion<'_> {
         &self,
         ends: &Ends,
         fits: fn(&i64, &i64) -> bool,
-        progress: &Progress,
     ) -> Result<(), AdminError> {
         let rows = self.rows().await.map_err(AdminError::into_retriable)?;
         if let Some(row) = rows.iter().find(|row| row.is_removed()) {
@@ -169,7 +164,7 @@ impl Promotion<'_> {
             )));
         }
         let lacking = ends.lacking(&rows, fits);
-        progress
+        self.progress
             .of(rows.len() as u64)
             .set(rows.len().saturating_sub(lacking.len()) as u64);
         lacking

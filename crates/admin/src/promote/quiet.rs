@@ -15,12 +15,12 @@ use crate::error::AdminError;
 pub(super) struct Ends(pub BTreeMap<(String, i32), (i64, i64)>);
 
 impl Ends {
-    pub(super) fn new(answer: &[SourcePartitionEnd]) -> Ends {
+    pub(super) fn new(response: &[SourcePartitionEnd]) -> Ends {
         let entry = |it: &SourcePartitionEnd| {
             let key = (it.topic_name.to_string(), it.partition_index);
             (key, (it.high_watermark, it.last_stable_offset))
         };
-        Ends(answer.iter().map(entry).collect())
+        Ends(response.iter().map(entry).collect())
     }
 
     /// Why partitions are not ready: each must be MIRRORING, at a high watermark that `fits` the
@@ -69,7 +69,7 @@ pub(super) struct Quiet {
 }
 
 impl Quiet {
-    /// Takes an answer that was given at some time of `asked`. Only the time between two answers
+    /// Takes a response that was given at some time of `asked`. Only the time between two responses
     /// counts as quiet, never that since the last one.
     pub(super) fn observe(
         &mut self,
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_time_between_two_equal_answers_is_quiet() {
+    fn only_the_time_between_two_equal_responses_is_quiet() {
         let (zero, mut quiet) = (Instant::now(), Quiet::default());
         let at = |seconds| zero + Duration::from_secs(seconds);
         let mut is_quiet = |ends, from, to| {

@@ -39,11 +39,11 @@ fn judge(findings: &Findings, force: bool) -> Verdict<'_> {
 
 impl Promotion<'_> {
     /// Repeats `check` until the promote may proceed, and reports its warnings.
-    pub(super) async fn require(
+    pub(super) async fn require<F: Future<Output = Result<Findings, AdminError>>>(
         &self,
-        check: impl AsyncFn() -> Result<Findings, AdminError>,
+        check: impl Fn() -> F,
     ) -> Result<(), AdminError> {
-        let step = async || {
+        let step = || async {
             let found = check().await?;
             match judge(&found, self.plan.options.force) {
                 Verdict::Proceed => Ok(found),
@@ -60,17 +60,19 @@ impl Promotion<'_> {
     }
 
     /// Retries `step`. With `--force`, a step that keeps failing is skipped with a warning.
-    pub(super) async fn unless_forced<T: Default>(
+    pub(super) async fn unless_forced<T: Default, F: Future<Output = Result<T, AdminError>>>(
         &self,
-        step: impl AsyncFn() -> Result<T, AdminError>,
+        step: impl Fn() -> F,
     ) -> Result<T, AdminError> {
         let (began, force) = (Instant::now(), self.plan.options.force);
-        self.until(async |_| match step().await {
-            Err(error) if error.is_retriable() && force && began.elapsed() >= FORCED_RETRY => {
-                self.warn([Finding::warning(FindingKind::Other, error.to_string())].into());
-                Ok(T::default())
+        self.until(|| async {
+            match step().await {
+                Err(error) if error.is_retriable() && force && began.elapsed() >= FORCED_RETRY => {
+                    self.warn([Finding::warning(FindingKind::Other, error.to_string())].into());
+                    Ok(T::default())
+                }
+                result => result,
             }
-            result => result,
         })
         .await
     }

@@ -161,7 +161,7 @@ async fn ask(
                     ..Default::default()
                 };
                 match admin.call_own_at(leader, &request).await {
-                    Ok(answer) => rows.extend(answer.partitions),
+                    Ok(response) => rows.extend(response.partitions),
                     Err(e) => failure = Some(e.to_string().into()),
                 }
             }

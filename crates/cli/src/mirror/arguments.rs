@@ -75,6 +75,7 @@ pub(super) enum Command {
   tarn mirror add prod orders payments
   tarn mirror add prod --regex 'orders-.*' --exclude '.*-tmp'
   tarn mirror add back --all --dry-run")]
+    #[command(override_usage = "tarn mirror add [OPTIONS] <MIRROR> <TOPIC...|--all>")]
     Add(Add),
     /// List mirrors.
     #[command(after_help = "Examples:
@@ -92,11 +93,13 @@ pub(super) enum Command {
     #[command(after_help = "Examples:
   tarn mirror pause prod orders
   tarn mirror pause prod --all")]
+    #[command(override_usage = "tarn mirror pause [OPTIONS] <MIRROR> <TOPIC...|--all>")]
     Pause(Reversible),
     /// Resume paused topics, and retry FAILED partitions.
     #[command(after_help = "Examples:
   tarn mirror resume prod orders
   tarn mirror resume prod --all")]
+    #[command(override_usage = "tarn mirror resume [OPTIONS] <MIRROR> <TOPIC...|--all>")]
     Resume(Reversible),
     /// Compare the destination with the source, batch by batch.
     ///
@@ -124,6 +127,7 @@ pub(super) enum Command {
   tarn mirror failover prod --all --dry-run
   tarn mirror failover prod orders payments
   tarn mirror failover prod --all --yes --json")]
+    #[command(override_usage = "tarn mirror failover [OPTIONS] <MIRROR> <TOPIC...|--all>")]
     Failover(Failover),
     /// Planned switchover: fail over without losing records.
     ///
@@ -133,11 +137,13 @@ pub(super) enum Command {
     #[command(after_help = "Examples:
   tarn mirror promote prod payments
   tarn mirror promote prod --all --timeout 10m --yes")]
+    #[command(override_usage = "tarn mirror promote [OPTIONS] <MIRROR> <TOPIC...|--all>")]
     Promote(Promote),
     /// Remove the fences that promote has left at the source.
     #[command(after_help = "Examples:
   tarn mirror unfence prod payments
   tarn mirror unfence prod --all --dry-run")]
+    #[command(override_usage = "tarn mirror unfence [OPTIONS] <MIRROR> <TOPIC...|--all>")]
     Unfence(Unfence),
     /// Show the events of a mirror, and what its failovers lost.
     #[command(after_help = "Examples:
@@ -191,7 +197,8 @@ impl TopicList {
     }
 }
 
-// The topics of a change are never all by default.
+// The topics of a change are never all by default. Its subcommands override their usage line, where
+// clap would put the required group before MIRROR.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("which").args(["topics", "all"]).required(true))]
 pub(super) struct Target {
@@ -499,6 +506,8 @@ pub(super) enum Truncated {
     #[command(after_help = "Examples:
   tarn mirror truncated delete back --id 45b0183671d5ef61
   tarn mirror truncated delete back --all")]
+    #[command(override_usage = "tarn mirror truncated delete [OPTIONS] [MIRROR] \
+        <TOPIC...|--id <ID>|--all>")]
     Delete(TruncatedDelete),
 }
 
@@ -578,7 +587,7 @@ mod tests {
             commands.extend(command.get_subcommands());
             let help = command
                 .get_after_help()
-                .expect(command.get_name())
+                .unwrap_or_else(|| panic!("{} has no examples", command.get_name()))
                 .to_string();
             for example in help
                 .lines()

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 use tarn_admin::{
-    Action, AdminError, ChangePlan, ErrorKind, PromoteOptions, TopicChange, Topics,
-    TruncationPreview,
+    Action, AdminError, ChangePlan, ErrorKind, Loss, PromoteOptions, TopicChange, Topics,
+    TruncationPreview, finding_lines,
 };
 
 use super::arguments::{Add, Failover, Promote, Reversible, Target, Unfence};
@@ -187,6 +187,10 @@ impl Session<'_> {
         let plan = self
             .step(self.admin.plan_promote(mirror, &change.topics, options))
             .await?;
+        if let Some(topic) = &plan.paused {
+            let message = format!("Cannot promote topic {topic}: it is paused. Resume it first");
+            return Err(CliError::new(ErrorKind::Rejected, message));
+        }
         if plan.is_committed && it.confirm.dry_run {
             let text = console.topics("Verify", "that have already failed over", &plan.topics);
             console.dry_run(json!({"topics": plan.topics}), &text);
@@ -195,20 +199,7 @@ impl Session<'_> {
         if it.confirm.dry_run || !(it.confirm.yes || plan.is_committed) {
             let topics = Vec::from_iter(plan.topics.iter().cloned());
             let loss = self.admin.preview_loss(&change, &topics).await;
-            let lag = loss.partitions().map(|it| it.lost).sum::<Option<i64>>();
-            let lag = lag.map_or("unknown".into(), |it| format!("{it} records"));
-            let producers = match it.no_fence {
-                true => "Stop the producers at the source yourself",
-                false => "Producers are fenced at the source if it has ACLs",
-            };
-            let text = format!(
-                "{}{producers}.\nThe topics fail over when the lag (now {lag}) is 0.\n{}{}",
-                console.topics("Promote", &place, &topics),
-                console.layout.lines("Warning: ", &loss.notes),
-                console
-                    .layout
-                    .lines("Warning: ", tarn_admin::finding_lines(&loss.findings)),
-            );
+            let text = console.topics("Promote", &place, &topics) + &self.promote_cost(it, &loss);
             if !console.approve(&it.confirm, json!({"topics": topics, "loss": loss}), &text)? {
                 return Ok(());
             }
@@ -219,6 +210,22 @@ impl Session<'_> {
             .await?;
         console.report((), &console.topics("Promoted", &place, &plan.topics));
         Ok(())
+    }
+
+    fn promote_cost(&self, it: &Promote, loss: &Loss) -> String {
+        let lag = loss.partitions().map(|it| it.lost).sum::<Option<i64>>();
+        let lag = lag.map_or("unknown".into(), |it| format!("{it} records"));
+        let producers = match it.no_fence {
+            true => "Stop the producers at the source yourself",
+            false => "Producers are fenced at the source if it has ACLs",
+        };
+        let warnings = loss
+            .notes
+            .iter()
+            .cloned()
+            .chain(finding_lines(&loss.findings));
+        let warnings = self.console.layout.lines("Warning: ", warnings);
+        format!("{producers}.\nThe topics fail over when the lag (now {lag}) is 0.\n{warnings}")
     }
 
     pub(super) async fn unfence(&self, it: &Unfence) -> Result<(), CliError> {
