@@ -202,6 +202,11 @@ fn topics_are_literal_names_and_only_the_confirmed_ones_fail_over() {
     assert_eq!(json(tarn, "resume m --all")["topics"], json!([dot]));
     assert_eq!(json(tarn, "resume m --all")["topics"], json!([]));
 
+    let exclude = format!("config m --set mirror.topics.exclude={dash}");
+    let refused = fails(tarn, &exclude, (1, "notConfirmed"));
+    assert_eq!(refused["plan"]["failover"], json!([dash]));
+    assert!(!text(tarn, "config m").contains(&dash));
+
     fails(tarn, "delete m --yes", (1, "rejected"));
     fails(
         tarn,

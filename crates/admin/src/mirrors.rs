@@ -58,6 +58,29 @@ impl Admin {
         Ok(())
     }
 
+    /// The topics that setting these configs fails over, because `mirror.topics.exclude` matches
+    /// them. A paused topic is failed over when it is resumed.
+    pub async fn excluded_topics(
+        &self,
+        mirror: &str,
+        configs: &[(String, String)],
+    ) -> Result<Vec<String>, AdminError> {
+        let is_exclude =
+            |it: &&(String, String)| config::canonical(&it.0) == config::TOPICS_EXCLUDE;
+        let Some((_, list)) = configs.iter().rfind(is_exclude) else {
+            return Ok(Vec::new());
+        };
+        let patterns =
+            config::MirrorConfig::new([(config::TOPICS_EXCLUDE, list)]).failover_patterns();
+        let patterns = patterns.map_err(|e| AdminError::InvalidArgument(e.to_string()))?;
+        let mut rows = self.describe(Some(mirror)).await?.rows;
+        rows.retain(|it| it.state != MirrorState::Stopped && !it.is_removed());
+        let mut topics = Vec::from_iter(rows.into_iter().map(|it| it.topic));
+        topics.dedup();
+        topics.retain(|it| patterns.matches(it));
+        Ok(topics)
+    }
+
     /// Checks that all topics of the mirror have failed over.
     pub async fn plan_delete(&self, mirror: &str) -> Result<DeletePlan, AdminError> {
         let description = self.describe(Some(mirror)).await?;

@@ -337,6 +337,15 @@ impl MirrorConfig {
         Ok((Patterns::shared(&include)?, Patterns::shared(&exclude)?))
     }
 
+    /// The entries of `mirror.topics.exclude` that fail over the mirror topics that they match. The
+    /// default entry is copied into every written list, so it does not count. May block.
+    pub fn failover_patterns(&self) -> Result<Arc<Patterns>, PatternError> {
+        let default = definition(TOPICS_EXCLUDE).and_then(|def| def.default);
+        let mut chosen = self.list(TOPICS_EXCLUDE);
+        chosen.retain(|entry| Some(entry.as_str()) != default);
+        Patterns::shared(&chosen)
+    }
+
     /// Compiles every list of patterns that the crate asks this definition for, away from async
     /// workers; known while the result is held.
     pub async fn prepare_patterns(&self) -> Vec<Arc<Patterns>> {

@@ -266,9 +266,8 @@ pub(super) struct Config {
     /// Reset a config to its default. Can be repeated.
     #[arg(long, value_name = "KEY")]
     pub(super) unset: Vec<String>,
-    /// Print what would be done and change nothing.
-    #[arg(long)]
-    pub(super) dry_run: bool,
+    #[command(flatten)]
+    pub(super) confirm: Confirm,
 }
 
 #[derive(Debug, Args)]

@@ -58,27 +58,37 @@ impl Session<'_> {
         if configs.is_empty() && it.unset.is_empty() && it.configs.config_file.is_none() {
             return self.show_config(mirror).await;
         }
-        self.begin_change(mirror, it.dry_run);
-        let set = names(&configs);
-        let changes = configs
-            .into_iter()
-            .map(|(key, value)| ConfigChange::Set(key, value));
-        let changes = changes.chain(it.unset.iter().cloned().map(ConfigChange::Unset));
-        self.step(
-            self.admin
-                .alter_config(mirror, changes.collect(), it.dry_run),
-        )
-        .await?;
-        let fields = json!({"set": set, "unset": it.unset});
-        let keys = [set, it.unset.clone()].concat().join(", ");
-        match it.dry_run {
-            true => self
-                .console
-                .dry_run(fields, &format!("Alter mirror {mirror}: {keys}\n")),
-            false => self
-                .console
-                .report(fields, &format!("Altered mirror {mirror}: {keys}\n")),
+        let (console, set) = (self.console, names(&configs));
+        self.begin_change(mirror, it.confirm.dry_run);
+        let excluded = self
+            .step(self.admin.excluded_topics(mirror, &configs))
+            .await?;
+        let changes = || {
+            let set = configs
+                .iter()
+                .cloned()
+                .map(|(key, value)| ConfigChange::Set(key, value));
+            set.chain(it.unset.iter().cloned().map(ConfigChange::Unset))
+                .collect()
+        };
+        let fields = json!({"set": set, "unset": it.unset, "failover": excluded});
+        let mut text = format!(
+            "mirror {mirror}: {}\n",
+            [set, it.unset.clone()].concat().join(", ")
+        );
+        if !excluded.is_empty() {
+            text += &console.topics("This fails over", "that are now excluded", &excluded);
         }
+        if it.confirm.dry_run || !excluded.is_empty() {
+            self.step(self.admin.alter_config(mirror, changes(), true))
+                .await?;
+            if !console.approve(&it.confirm, &fields, &format!("Alter {text}"))? {
+                return Ok(());
+            }
+        }
+        self.step(self.admin.alter_config(mirror, changes(), false))
+            .await?;
+        console.report(fields, &format!("Altered {text}"));
         Ok(())
     }
 

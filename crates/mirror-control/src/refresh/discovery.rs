@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_model::config::patterns::Patterns;
-use tarn_mirror_model::config::{MirrorConfig, TOPICS_EXCLUDE, definition};
+use tarn_mirror_model::config::{MirrorConfig, TOPICS_EXCLUDE};
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::seam::{Source, SourceError, SourceTopic};
 use tarn_wire::{Str, Uuid};
@@ -105,14 +105,11 @@ impl Refresher {
             .filter(|(_, m)| m.desired == DesiredState::Mirroring)
             .map(|(topic, _)| topic.clone())
             .collect();
-        let (exclude, mut chosen) = (exclude.clone(), config.topic_lists().1);
+        let (exclude, config) = (exclude.clone(), config.clone());
         let topics = blocking(move || {
             topics.retain(|topic| exclude.matches(topic));
             if !topics.is_empty() {
-                // The default entry is copied into every written list; nobody chose it.
-                let default = definition(TOPICS_EXCLUDE).and_then(|def| def.default);
-                chosen.retain(|entry| Some(entry.as_str()) != default);
-                let chosen = Patterns::shared(&chosen).unwrap_or_default();
+                let chosen = config.failover_patterns().unwrap_or_default();
                 topics.retain(|topic| chosen.matches(topic));
             }
             topics
