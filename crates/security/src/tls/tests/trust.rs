@@ -66,7 +66,7 @@ async fn the_host_is_an_alternative_name_or_else_the_common_name() {
     files.issue("bound", "bound", "ca", CONSTRAINED);
     for (common_name, issuer, extensions, host, words) in [
         ("k", "ca", HOST, "LOCALHOST", ""),
-        ("k", "ca", HOST, "k", "names [localhost], not k"),
+        ("k", "ca", HOST, "k", "valid for [localhost], not k"),
         ("k", "ca", ADDRESS, "10.0.0.1", ""),
         ("k", "ca", ADDRESS, "10.0.0.2", OTHER),
         ("k", "ca", ADDRESS, "k", ""),
