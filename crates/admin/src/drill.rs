@@ -9,7 +9,7 @@ use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
-use tarn_mirror_model::drill;
+use tarn_mirror_model::drill::DrillAction;
 use tarn_wire::messages::DrillMirrorTopicsRequest;
 use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
 use tarn_wire::messages::drill_mirror_topics_response::DrillGroup;
@@ -27,20 +27,6 @@ use crate::topics::Topics;
 pub const DEFAULT_DRILL_PREFIX: &str = "drill.";
 /// How long a step is retried that may meet a new leader or a loading coordinator.
 const STEP_LIMIT: Duration = Duration::from_secs(60);
-
-/// The actions of DrillMirrorTopics.
-#[derive(Clone, Copy)]
-#[repr(i8)]
-enum Step {
-    CloseSegments = drill::CLOSE_SEGMENTS,
-    ChooseEnds = drill::CHOOSE_ENDS,
-    Snapshot = drill::SNAPSHOT,
-    Create = drill::CREATE,
-    Discard = drill::DISCARD,
-    List = drill::LIST,
-    Delete = drill::DELETE,
-    Inspect = drill::INSPECT,
-}
 
 /// A topic of an existing drill.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -90,7 +76,11 @@ fn by_name(topics: &BTreeSet<Str>) -> Vec<DrillPartition> {
 }
 
 impl Drill<'_> {
-    fn request(&self, step: Step, partitions: Vec<DrillPartition>) -> DrillMirrorTopicsRequest {
+    fn request(
+        &self,
+        step: DrillAction,
+        partitions: Vec<DrillPartition>,
+    ) -> DrillMirrorTopicsRequest {
         DrillMirrorTopicsRequest {
             mirror_name: self.mirror.into(),
             action: step as i8,
@@ -117,7 +107,7 @@ impl Drill<'_> {
     pub async fn list(&self) -> Result<Vec<DrillTopic>, AdminError> {
         let response = self
             .admin
-            .call_own(&self.request(Step::List, Vec::new()))
+            .call_own(&self.request(DrillAction::List, Vec::new()))
             .await?;
         let topics = response.topics.into_iter().map(|it| DrillTopic {
             prefix: it.prefix.into(),
@@ -188,7 +178,7 @@ impl Drill<'_> {
         &self,
         topics: &BTreeSet<Str>,
     ) -> Result<(Vec<DrillGroup>, Vec<Str>), AdminError> {
-        let request = self.request(Step::Inspect, by_name(topics));
+        let request = self.request(DrillAction::Inspect, by_name(topics));
         let ask = || async {
             match accepted(self.admin.cluster.call_any(&request).await?) {
                 Err(error) if error.is_retriable() => Err(error),
@@ -273,7 +263,7 @@ impl Drill<'_> {
         let (progress, mut deleted) = (self.admin.events.progress("topics deleted"), 0);
         while deleted < count {
             progress.of(count as u64).set(deleted as u64);
-            let request = self.request(Step::Delete, Vec::new());
+            let request = self.request(DrillAction::Delete, Vec::new());
             match self.admin.call_own(&request).await?.topics.len() {
                 0 => break,
                 more => deleted += more,
@@ -285,7 +275,7 @@ impl Drill<'_> {
     /// Takes back what this run has made. Its groups lose their offsets with the topics.
     async fn undo(&self, topics: &BTreeSet<Str>) -> Result<(), AdminError> {
         self.delete_topics(topics.len()).await?;
-        let request = self.request(Step::Discard, by_name(topics));
+        let request = self.request(DrillAction::Discard, by_name(topics));
         for broker in self.admin.brokers().await? {
             // A broker that does not respond removes its snapshots by their age.
             let _ = self.admin.call_own_at(broker, &request).await;

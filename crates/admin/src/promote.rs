@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tarn_client::{Cluster, MetadataTopics};
 use tarn_mirror_model::findings::Finding;
-use tarn_mirror_model::promotion;
+use tarn_mirror_model::promotion::PromoteAction;
 use tarn_mirror_model::state::MirrorState;
 use tarn_wire::{Request, Str, Uuid, messages as m};
 
@@ -33,20 +33,6 @@ use crate::verify;
 /// How long the abort, and each phase after the commit point, is retried.
 const STEP_LIMIT: Duration = Duration::from_secs(120);
 const NO_RESPONSE: &str = "the cluster has not responded yet";
-
-/// The actions of PromoteMirrorTopics.
-#[derive(Clone, Copy)]
-#[repr(i8)]
-enum Step {
-    Begin = promotion::BEGIN,
-    Renew = promotion::RENEW,
-    Fence = promotion::FENCE,
-    Commit = promotion::COMMIT,
-    Abort = promotion::ABORT,
-    Lift = promotion::LIFT,
-    Check = promotion::CHECK,
-    FinalSync = promotion::FINAL_SYNC,
-}
 
 /// How to promote.
 #[derive(Debug, Clone)]
@@ -187,7 +173,7 @@ impl Admin {
         };
         let promotion = Promotion::new(self, &plan);
         if let Some(reason) = promotion
-            .send(&promotion.control, Step::Lift)
+            .send(&promotion.control, PromoteAction::Lift)
             .await?
             .fence_message
         {
@@ -225,12 +211,12 @@ impl<'a> Promotion<'a> {
     async fn send(
         &self,
         cluster: &Cluster,
-        step: Step,
+        step: PromoteAction,
     ) -> Result<m::PromoteMirrorTopicsResponse, AdminError> {
         accepted(cluster.call_any(&self.request(step)).await?)
     }
 
-    fn request(&self, step: Step) -> m::PromoteMirrorTopicsRequest {
+    fn request(&self, step: PromoteAction) -> m::PromoteMirrorTopicsRequest {
         m::PromoteMirrorTopicsRequest {
             mirror_name: self.plan.mirror.as_str().into(),
             action: step as i8,
@@ -281,7 +267,7 @@ impl<'a> Promotion<'a> {
             },
         };
         let abort = retry_for(STEP_LIMIT, || async {
-            match self.send(&self.control, Step::Abort).await {
+            match self.send(&self.control, PromoteAction::Abort).await {
                 Err(error) if error.is_retriable() => Err(error),
                 response => Ok(response),
             }

@@ -334,6 +334,11 @@ pub fn wrong_cluster_text(stored: &str, found: &str) -> String {
     )
 }
 
+/// The error for an action of a later release. Tools recognize it by its text.
+pub fn unknown_action(number: i8) -> MirrorError {
+    MirrorError::InvalidRequest(format!("unknown action {number}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,21 +1,45 @@
 //! The actions and limits of DrillMirrorTopics, shared by brokers and tools.
 
-/// Action of DrillMirrorTopics, at each replica: close the active segment.
-pub const CLOSE_SEGMENTS: i8 = 0;
-/// Action, at the leader: say where the snapshot ends, and who takes one.
-pub const CHOOSE_ENDS: i8 = 1;
-/// Action, at each in-sync replica: take the snapshot.
-pub const SNAPSHOT: i8 = 2;
-/// Action: create the topics.
-pub const CREATE: i8 = 3;
-/// Action, at each broker: remove snapshots whose topics were not created.
-pub const DISCARD: i8 = 4;
-/// Action: list drill topics.
-pub const LIST: i8 = 5;
-/// Action: delete some drill topics; the tool asks again until none is left.
-pub const DELETE: i8 = 6;
-/// Action: return the group offsets that the drill copies, and warnings.
-pub const INSPECT: i8 = 7;
+/// The actions of DrillMirrorTopics, with their numbers on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(i8)]
+pub enum DrillAction {
+    /// On each replica: close the active segment.
+    CloseSegments = 0,
+    /// On the leader: choose the end of the snapshot and the replicas that take it.
+    ChooseEnds = 1,
+    /// On each in-sync replica: take the snapshot.
+    Snapshot = 2,
+    /// Create the topics.
+    Create = 3,
+    /// On each broker: remove snapshots whose topics were not created.
+    Discard = 4,
+    /// List the drill topics.
+    List = 5,
+    /// Delete some drill topics. The tool repeats it until none is left.
+    Delete = 6,
+    /// Return the group offsets that the drill copies, and warnings.
+    Inspect = 7,
+}
+
+impl DrillAction {
+    /// `None` for an action of a later release.
+    pub fn from_wire(number: i8) -> Option<DrillAction> {
+        use DrillAction::*;
+        let all = [
+            CloseSegments,
+            ChooseEnds,
+            Snapshot,
+            Create,
+            Discard,
+            List,
+            Delete,
+            Inspect,
+        ];
+        all.into_iter().find(|it| *it as i8 == number)
+    }
+}
+
 /// A decision takes no further topic when it creates or deletes so many partitions. A broker
 /// follows no later metadata, a failover's included, until it has opened or deleted their logs.
 pub const PARTITIONS_PER_DECISION: usize = 50;

@@ -4,21 +4,36 @@ pub mod fence;
 
 pub use self::fence::manual_lift_command;
 
-/// Action of PromoteMirrorTopics: become the one promotion of the mirror.
-pub const BEGIN: i8 = 0;
-/// Action: renew the lease.
-pub const RENEW: i8 = 1;
-/// Action: deny writes at the source.
-pub const FENCE: i8 = 2;
-/// Action: remove all the topics from the mirror, or none.
-pub const COMMIT: i8 = 3;
-/// Action: end without a commit, unless that has happened.
-pub const ABORT: i8 = 4;
-/// Action: lift fences, also those of topics that have moved.
-pub const LIFT: i8 = 5;
-/// Action: refresh from the source, and report what a final sync could not make equal.
-pub const CHECK: i8 = 6;
-/// Action: as [`CHECK`], and also lower the group offsets that are ahead of the source's.
-pub const FINAL_SYNC: i8 = 7;
+/// The actions of PromoteMirrorTopics, with their numbers on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(i8)]
+pub enum PromoteAction {
+    /// Become the mirror's only promotion.
+    Begin = 0,
+    /// Renew the lease.
+    Renew = 1,
+    /// Deny writes at the source.
+    Fence = 2,
+    /// Fail over all the topics, or none.
+    Commit = 3,
+    /// End the promotion, unless it has been committed.
+    Abort = 4,
+    /// Remove fences, including those of promoted topics.
+    Lift = 5,
+    /// Refresh from the source, and report what a final sync could not make equal.
+    Check = 6,
+    /// As `Check`, and also lower the group offsets that are ahead of the source's.
+    FinalSync = 7,
+}
+
+impl PromoteAction {
+    /// `None` for an action of a later release.
+    pub fn from_wire(number: i8) -> Option<PromoteAction> {
+        use PromoteAction::*;
+        let all = [Begin, Renew, Fence, Commit, Abort, Lift, Check, FinalSync];
+        all.into_iter().find(|it| *it as i8 == number)
+    }
+}
+
 /// Kind of the notice about a topic that is fenced at the source.
 pub const FENCE_NOTICE: &str = "fence";

@@ -17,15 +17,12 @@ use tarn_mirror_control::access::need;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::commands::drill::{self, DrillTarget, Drilled};
 use tarn_mirror_control::commands::{Decision, Planner};
-use tarn_mirror_control::error::MirrorError;
+use tarn_mirror_control::error::{MirrorError, unknown_action};
 use tarn_mirror_control::history::{Event, EventKind, History};
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_control::{durable, stop};
 use tarn_mirror_model::config::MirrorConfig;
-use tarn_mirror_model::drill::{
-    CHOOSE_ENDS, CLOSE_SEGMENTS, CREATE, DELETE, DISCARD, INSPECT, LIST, PARTITIONS_PER_DECISION,
-    SNAPSHOT,
-};
+use tarn_mirror_model::drill::{DrillAction, PARTITIONS_PER_DECISION};
 use tarn_mirror_model::task::{Task, blocking};
 use tarn_records::mirror_pid_reset;
 use tarn_replica::{AppendOrigin, Partition};
@@ -88,14 +85,16 @@ impl Drills {
         caller: &Caller,
         request: DrillMirrorTopicsRequest,
     ) -> Result<DrillMirrorTopicsResponse, MirrorError> {
-        check_rights(&caller.rights, &request)?;
+        let action =
+            DrillAction::from_wire(request.action).ok_or_else(|| unknown_action(request.action))?;
+        check_rights(&caller.rights, action, &request)?;
         let (broker, mirror) = (&self.broker, request.mirror_name.clone());
         let mut answer = DrillMirrorTopicsResponse::default();
-        match request.action {
-            CLOSE_SEGMENTS | CHOOSE_ENDS | SNAPSHOT => {
-                answer.partitions = on_partitions(broker, request).await?
+        match action {
+            DrillAction::CloseSegments | DrillAction::ChooseEnds | DrillAction::Snapshot => {
+                answer.partitions = on_partitions(broker, action, request).await?
             }
-            CREATE => {
+            DrillAction::Create => {
                 let count = request.partitions.len();
                 let text = format!(
                     "created {count} partition(s) under the prefix {} by {} from {}",
@@ -110,7 +109,7 @@ impl Drills {
                     .record(Event::of_mirror(&mirror, EventKind::Drill, text));
                 logs_followed(broker).await;
             }
-            DISCARD => {
+            DrillAction::Discard => {
                 let image = newest_image(broker).await?;
                 let target =
                     |it: &DrillPartition| DrillTarget::new(&image, &request, &it.topic_name).ok();
@@ -122,21 +121,22 @@ impl Drills {
                     .collect();
                 discard(broker, move |id, _| ids.contains(id)).await;
             }
-            LIST | DELETE => answer.topics = list_or_delete(self, caller, &request).await?,
-            INSPECT => answer = inspect::run(self, &caller.rights, &request).await?,
-            other => {
-                return Err(MirrorError::InvalidRequest(format!(
-                    "unknown action {other}"
-                )));
+            DrillAction::List | DrillAction::Delete => {
+                answer.topics = list_or_delete(self, caller, action, &request).await?
             }
+            DrillAction::Inspect => answer = inspect::run(self, &caller.rights, &request).await?,
         }
         Ok(answer)
     }
 }
 
 /// A drill shows the records of a topic under a new name.
-fn check_rights(rights: &Rights, request: &DrillMirrorTopicsRequest) -> Result<(), MirrorError> {
-    let operation = if request.action == LIST {
+fn check_rights(
+    rights: &Rights,
+    action: DrillAction,
+    request: &DrillMirrorTopicsRequest,
+) -> Result<(), MirrorError> {
+    let operation = if action == DrillAction::List {
         Describe
     } else {
         Alter
@@ -173,6 +173,7 @@ async fn logs_followed(broker: &Broker) {
 async fn list_or_delete(
     drills: &Drills,
     caller: &Caller,
+    action: DrillAction,
     request: &DrillMirrorTopicsRequest,
 ) -> Result<Vec<DrillTopic>, MirrorError> {
     let (image, mirror) = (
@@ -183,10 +184,10 @@ async fn list_or_delete(
         return Err(MirrorError::UnknownMirror(mirror.to_string()));
     }
     let mut found = drill::list(&image, &mirror);
-    let all_prefixes = request.action == LIST && request.prefix.is_empty();
+    let all_prefixes = action == DrillAction::List && request.prefix.is_empty();
     found.retain(|it| all_prefixes || request.prefix == *it.prefix);
     found.retain(|it| request.drill_id.is_zero() || request.drill_id == it.drill_id);
-    if request.action == DELETE && !found.is_empty() {
+    if action == DrillAction::Delete && !found.is_empty() {
         found
             .iter()
             .try_for_each(|it| need(&caller.rights, Delete, Resource::topic(&it.topic.name)))?;
@@ -227,6 +228,7 @@ async fn list_or_delete(
 /// discard finds all snapshots.
 async fn on_partitions(
     broker: &Arc<Broker>,
+    action: DrillAction,
     request: DrillMirrorTopicsRequest,
 ) -> Result<Vec<DrillPartitionResult>, MirrorError> {
     let (began, request, mut results) = (Instant::now(), Arc::new(request), Vec::new());
@@ -234,7 +236,7 @@ async fn on_partitions(
         let mut jobs = JoinSet::new();
         for asked in part {
             let (broker, request, asked) = (broker.clone(), request.clone(), asked.clone());
-            jobs.spawn(async move { on_partition(&broker, &request, &asked).await });
+            jobs.spawn(async move { on_partition(&broker, action, &request, &asked).await });
         }
         for result in jobs.join_all().await {
             results.push(result?);
@@ -248,6 +250,7 @@ async fn on_partitions(
 
 async fn on_partition(
     broker: &Broker,
+    action: DrillAction,
     request: &DrillMirrorTopicsRequest,
     asked: &DrillPartition,
 ) -> Result<DrillPartitionResult, MirrorError> {
@@ -259,12 +262,12 @@ async fn on_partition(
     };
     let partition = broker.replicas.partition_by_id(&target.original.id, index);
     let partition = partition.map_err(|e| failed(e.to_string()))?;
-    let done = match request.action {
-        CLOSE_SEGMENTS => {
+    let done = match action {
+        DrillAction::CloseSegments => {
             let closed = close_segment(partition.log(), TimeMs(tarn_types::now_ms())).await;
             closed.map(|()| DrillPartitionResult::default())
         }
-        CHOOSE_ENDS => choose_end(&partition),
+        DrillAction::ChooseEnds => choose_end(&partition),
         _ => {
             let options = SnapshotOptions {
                 topic: target.name.to_string(),

@@ -15,14 +15,14 @@ use tarn_mirror_control::access::{need, need_topic};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::commands::promotion::{Fence, PromoteTopics};
 use tarn_mirror_control::durable::{COMMIT_PROMOTION, STORE_PROMOTION};
-use tarn_mirror_control::error::MirrorError;
+use tarn_mirror_control::error::{MirrorError, unknown_action};
 use tarn_mirror_control::history::{Event, EventKind, History};
 use tarn_mirror_control::refresh::Refresher;
 use tarn_mirror_control::refresh::ask::{PREFLIGHT_MS_MAX, within};
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_control::store::StateStore;
+use tarn_mirror_model::promotion::PromoteAction;
 use tarn_mirror_model::promotion::fence::SourceFences;
-use tarn_mirror_model::promotion::{ABORT, BEGIN, CHECK, COMMIT, FENCE, FINAL_SYNC, LIFT, RENEW};
 use tarn_mirror_source::seam::{Source, SourceError};
 use tarn_security::acl::Operation::{Alter, Describe, Read};
 use tarn_security::acl::{Resource, Rights};
@@ -125,14 +125,18 @@ impl Promotions {
     }
 }
 
-fn check_rights(rights: &Rights, request: &PromoteMirrorTopicsRequest) -> Result<(), MirrorError> {
+fn check_rights(
+    rights: &Rights,
+    action: PromoteAction,
+    request: &PromoteMirrorTopicsRequest,
+) -> Result<(), MirrorError> {
     need(rights, Alter, Resource::mirror(&request.mirror_name))?;
-    if request.action == LIFT {
+    if action == PromoteAction::Lift {
         need(rights, Alter, Resource::CLUSTER)?;
     }
     for topic in &request.topics {
         need_topic(rights, topic)?;
-        if request.action == BEGIN {
+        if action == PromoteAction::Begin {
             // The check of the tails needs it, when it is too late to refuse.
             need(rights, Read, Resource::topic(topic))?;
         }
@@ -148,7 +152,9 @@ impl Promotions {
         request: PromoteMirrorTopicsRequest,
     ) -> Result<PromoteMirrorTopicsResponse, MirrorError> {
         let (rights, mirror) = (&caller.rights, &request.mirror_name);
-        check_rights(rights, &request)?;
+        let action = PromoteAction::from_wire(request.action)
+            .ok_or_else(|| unknown_action(request.action))?;
+        check_rights(rights, action, &request)?;
         let run = PromoteTopics {
             mirror: mirror.clone(),
             id: request.promotion_id,
@@ -164,44 +170,45 @@ impl Promotions {
         };
         let step = |name, decision: Step| self.promotion_step(name, &run, decision);
         let mut answer = PromoteMirrorTopicsResponse::default();
-        match request.action {
-            BEGIN if run.topics.is_empty() || !LEASE_MS.contains(&request.lease_ms) => {
+        match action {
+            PromoteAction::Begin
+                if run.topics.is_empty() || !LEASE_MS.contains(&request.lease_ms) =>
+            {
                 let text =
                     "a promotion requires at least one topic and a lease between 1 s and 1 h";
                 return Err(MirrorError::InvalidRequest(text.into()));
             }
-            BEGIN => {
+            PromoteAction::Begin => {
                 step(STORE_PROMOTION, PromoteTopics::begin).await?;
                 // Partitions and settings that the source has got lately.
                 self.refresher.refresh_soon(mirror);
                 note("begun");
             }
-            RENEW => step(STORE_PROMOTION, PromoteTopics::renew).await?,
-            FENCE => (answer.topics, answer.fence_message) = self.fence(rights, &run).await?,
-            CHECK | FINAL_SYNC => answer = self.check(rights, &run, request.action).await?,
-            COMMIT => {
+            PromoteAction::Renew => step(STORE_PROMOTION, PromoteTopics::renew).await?,
+            PromoteAction::Fence => {
+                (answer.topics, answer.fence_message) = self.fence(rights, &run).await?
+            }
+            PromoteAction::Check | PromoteAction::FinalSync => {
+                answer = self.check(rights, &run, action).await?
+            }
+            PromoteAction::Commit => {
                 step(COMMIT_PROMOTION, PromoteTopics::commit).await?;
                 note("committed");
             }
-            ABORT => {
+            PromoteAction::Abort => {
                 let was_running = run.running(&self.broker.image()).is_ok();
                 step(STORE_PROMOTION, PromoteTopics::abort).await?;
                 if was_running && !run.is_committed(&self.broker.image()) {
                     note("aborted");
                 }
             }
-            LIFT => {
+            PromoteAction::Lift => {
                 step(STORE_PROMOTION, PromoteTopics::lift).await?;
                 note("fences released");
             }
-            other => {
-                return Err(MirrorError::InvalidRequest(format!(
-                    "unknown action {other}"
-                )));
-            }
         }
         answer.committed = run.is_committed(&self.broker.image());
-        if matches!(request.action, ABORT | LIFT) {
+        if matches!(action, PromoteAction::Abort | PromoteAction::Lift) {
             match self.lift_released(mirror).await {
                 Ok(topics) => answer.topics = topics,
                 Err(error) => answer.fence_message = Some(error.to_string().into()),

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_client::MetadataTopics;
-use tarn_mirror_model::drill::PARTITIONS_PER_DECISION;
+use tarn_mirror_model::drill::{DrillAction, PARTITIONS_PER_DECISION};
 use tarn_types::NodeId;
 use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
 use tarn_wire::messages::drill_mirror_topics_response::DrillPartitionResult;
@@ -12,7 +12,7 @@ use tarn_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffset
 use tarn_wire::{Str, messages as m};
 use tokio::task::JoinSet;
 
-use super::{Drill, STEP_LIMIT, Step};
+use super::{Drill, STEP_LIMIT};
 use crate::client::call_own_on;
 use crate::error::AdminError;
 use crate::events::Progress;
@@ -31,9 +31,12 @@ impl Drill<'_> {
     /// Ends when every drill partition serves all of its snapshot.
     pub(super) async fn make_topics(&self, topics: &BTreeSet<Str>) -> Result<(), AdminError> {
         let mut partitions = self.locate(topics).await?;
-        self.at_replicas(Step::CloseSegments, &partitions).await?;
+        self.at_replicas(DrillAction::CloseSegments, &partitions)
+            .await?;
         partitions.iter_mut().for_each(|it| it.replicas.truncate(1));
-        let chosen = self.at_replicas(Step::ChooseEnds, &partitions).await?;
+        let chosen = self
+            .at_replicas(DrillAction::ChooseEnds, &partitions)
+            .await?;
         let chosen = chosen.into_iter().map(|it| DrillPartition {
             topic_name: it.topic_name,
             partition_index: it.partition_index,
@@ -52,7 +55,7 @@ impl Drill<'_> {
         while let Some(topic) = by_topic.next() {
             part.extend_from_slice(topic);
             if part.len() >= PARTITIONS_PER_DECISION || by_topic.peek().is_none() {
-                let request = self.request(Step::Create, std::mem::take(&mut part));
+                let request = self.request(DrillAction::Create, std::mem::take(&mut part));
                 self.admin.call_own(&request).await?;
             }
         }
@@ -62,7 +65,7 @@ impl Drill<'_> {
 
     async fn take_snapshots(&self, partitions: &[DrillPartition]) -> Result<Ends, AdminError> {
         let (mut ends, mut linked, mut copied, mut aborted) = (Ends::new(), 0, 0, 0);
-        for taken in self.at_replicas(Step::Snapshot, partitions).await? {
+        for taken in self.at_replicas(DrillAction::Snapshot, partitions).await? {
             let (topic, index) = (taken.topic_name, taken.partition_index);
             linked += taken.linked_bytes;
             copied += taken.copied_bytes;
@@ -118,7 +121,7 @@ impl Drill<'_> {
     /// Has every replica of each partition run `step`.
     async fn at_replicas(
         &self,
-        step: Step,
+        step: DrillAction,
         partitions: &[DrillPartition],
     ) -> Result<Vec<DrillPartitionResult>, AdminError> {
         let mut by_broker: BTreeMap<i32, Vec<DrillPartition>> = BTreeMap::new();

@@ -4,13 +4,13 @@
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tarn_mirror_model::promotion::PromoteAction;
 use tarn_wire::messages as m;
 
+use super::Promotion;
 use super::quiet::{Ends, Quiet};
-use super::{Promotion, Step};
 use crate::error::AdminError;
 use crate::error_codes::accepted;
-
 use crate::phases::Phase;
 use crate::retry::POLL;
 
@@ -22,7 +22,8 @@ const RENEWALS_PER_LEASE: u32 = 5;
 impl Promotion<'_> {
     /// Ends with the commit, or with the reason why there may be none.
     pub(super) async fn approach(&self) -> Result<(), AdminError> {
-        self.until(|| self.send(&self.control, Step::Begin)).await?;
+        self.until(|| self.send(&self.control, PromoteAction::Begin))
+            .await?;
         self.report(Phase::Begin {
             topics: self.plan.topics.clone(),
             mirror: self.plan.mirror.clone(),
@@ -36,7 +37,7 @@ impl Promotion<'_> {
     async fn renew(&self) -> AdminError {
         loop {
             tokio::time::sleep(self.plan.options.lease / RENEWALS_PER_LEASE).await;
-            if let Err(error) = self.send(&self.control, Step::Renew).await
+            if let Err(error) = self.send(&self.control, PromoteAction::Renew).await
                 && !error.is_retriable()
             {
                 return error;
@@ -46,7 +47,7 @@ impl Promotion<'_> {
 
     async fn phases_to_commit(&self) -> Result<(), AdminError> {
         // Whatever can be checked is checked before producers are fenced.
-        self.require(|| self.findings(Step::Check)).await?;
+        self.require(|| self.findings(PromoteAction::Check)).await?;
         self.catch_up().await?;
         self.require(|| self.tail_findings()).await?;
         self.fence().await?;
@@ -56,7 +57,8 @@ impl Promotion<'_> {
             let quiet_ms = self.plan.options.quiet_period.as_millis() as i64;
             self.report(Phase::Quiet { quiet_ms });
             let synced = self.unless_forced(|| self.sync_groups()).await?;
-            self.require(|| self.findings(Step::FinalSync)).await?;
+            self.require(|| self.findings(PromoteAction::FinalSync))
+                .await?;
             self.report(Phase::GroupsSynced {
                 groups: synced.groups,
                 skipped: synced.skipped_groups,
@@ -64,7 +66,7 @@ impl Promotion<'_> {
             // A commit is never sent again by itself: what it rests on is old by then.
             let commit = async {
                 self.check_quiet(&quiet).await?;
-                self.send(&self.admin.cluster, Step::Commit).await
+                self.send(&self.admin.cluster, PromoteAction::Commit).await
             };
             match commit.await {
                 Ok(_) => return Ok(()),
@@ -123,7 +125,7 @@ impl Promotion<'_> {
             (0, Some("--no-fence".into()))
         } else {
             let response = self
-                .until(|| self.send(&self.admin.cluster, Step::Fence))
+                .until(|| self.send(&self.admin.cluster, PromoteAction::Fence))
                 .await?;
             (response.topics.len(), response.fence_message)
         };

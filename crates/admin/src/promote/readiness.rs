@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use tarn_mirror_model::findings::{Finding, FindingKind};
+use tarn_mirror_model::promotion::PromoteAction;
 use tarn_types::NodeId;
 
-use super::{Promotion, Step};
+use super::Promotion;
 use crate::error::AdminError;
 use crate::error_codes::accepted;
 use crate::findings::{self, finding_lines};
@@ -86,7 +87,7 @@ impl Promotion<'_> {
     }
 
     /// Has the mirror's coordinator run the check or the final sync.
-    pub(super) async fn findings(&self, step: Step) -> Result<Findings, AdminError> {
+    pub(super) async fn findings(&self, step: PromoteAction) -> Result<Findings, AdminError> {
         let cluster = &self.admin.cluster;
         let mut response = self.send(cluster, step).await;
         if let Some(node) = response

@@ -13,13 +13,14 @@ use tarn_mirror_control::refresh::counting::ACLS_STEP;
 use tarn_mirror_control::refresh::problems::ProblemKind;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::findings::{Finding, FindingKind};
+use tarn_mirror_model::promotion::PromoteAction;
 use tarn_mirror_source::seam::SourceError;
 use tarn_security::acl::Operation::Describe;
 use tarn_security::acl::{Resource, Rights};
 use tarn_wire::Str;
 use tarn_wire::messages::PromoteMirrorTopicsResponse;
 
-use super::{FINAL_SYNC, Promotions, unanswered};
+use super::{Promotions, unanswered};
 use crate::groups;
 
 /// Time limit of the refresh and the ACL sync. With the groups it stays below the tool's timeout.
@@ -32,7 +33,7 @@ impl Promotions {
         &self,
         rights: &Rights,
         run: &PromoteTopics,
-        action: i8,
+        action: PromoteAction,
     ) -> Result<PromoteMirrorTopicsResponse, MirrorError> {
         let mirror = &run.mirror;
         let mut response = PromoteMirrorTopicsResponse::default();
@@ -71,7 +72,7 @@ impl Promotions {
                 .filter_map(|it| Finding::of_notice(&it.kind, &it.item, &it.text)),
         );
         findings.extend(self.readiness.access_findings(rights, run.topics.iter()));
-        let is_final = action == FINAL_SYNC;
+        let is_final = action == PromoteAction::FinalSync;
         findings.extend(groups::promotion::run(&self.groups, rights, run, is_final).await?);
         // The tool decides whether its patterns select a topic that is not in the mirror.
         findings.retain(|it| {

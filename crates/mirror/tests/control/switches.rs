@@ -1,8 +1,9 @@
 //! The requests of promotions and drills that lead to their durable writes, and what holds after
 //! each. Not here: ending the process at them (`crashes.rs`).
 
+use tarn_mirror::drill::DrillAction;
+use tarn_mirror::promotion::PromoteAction;
 use tarn_mirror::service::own::answer;
-use tarn_mirror::{drill, promotion};
 use tarn_wire::{Uuid, messages as m};
 
 use crate::world::{MIRROR, World, tool};
@@ -15,10 +16,10 @@ pub(crate) const WRITES: [&str; 4] = [
 ];
 const ID: Uuid = Uuid([7; 16]);
 
-async fn promote(world: &World, action: i8) -> m::PromoteMirrorTopicsResponse {
+async fn promote(world: &World, action: PromoteAction) -> m::PromoteMirrorTopicsResponse {
     let request = m::PromoteMirrorTopicsRequest {
         mirror_name: MIRROR.into(),
-        action,
+        action: action as i8,
         promotion_id: ID,
         topics: vec!["t".into()],
         lease_ms: 600_000,
@@ -27,7 +28,7 @@ async fn promote(world: &World, action: i8) -> m::PromoteMirrorTopicsResponse {
     answer(Some(&world.service), &tool([127, 0, 0, 1], "tool"), request).await
 }
 
-async fn drill(world: &World, action: i8) -> i16 {
+async fn drill(world: &World, action: DrillAction) -> i16 {
     let partition = m::drill_mirror_topics_request::DrillPartition {
         topic_name: "t".into(),
         end_offset: 3,
@@ -37,7 +38,7 @@ async fn drill(world: &World, action: i8) -> i16 {
     };
     let request = m::DrillMirrorTopicsRequest {
         mirror_name: MIRROR.into(),
-        action,
+        action: action as i8,
         drill_id: ID,
         prefix: "d-".into(),
         partitions: vec![partition],
@@ -50,28 +51,28 @@ async fn drill(world: &World, action: i8) -> i16 {
 
 pub(crate) async fn prepare(world: &World, write: &str) {
     if write == "commit a promotion" {
-        assert_eq!(promote(world, promotion::BEGIN).await.error_code, 0);
+        assert_eq!(promote(world, PromoteAction::Begin).await.error_code, 0);
     }
     if write.ends_with("drill topics") {
-        assert_eq!(drill(world, drill::SNAPSHOT).await, 0);
+        assert_eq!(drill(world, DrillAction::Snapshot).await, 0);
     }
     if write == "delete drill topics" {
-        assert_eq!(drill(world, drill::CREATE).await, 0);
+        assert_eq!(drill(world, DrillAction::Create).await, 0);
     }
 }
 
 pub(crate) async fn act(world: &World, write: &str) {
     match write {
-        "store a promotion" => promote(world, promotion::BEGIN).await.error_code,
-        "commit a promotion" => promote(world, promotion::COMMIT).await.error_code,
-        "create drill topics" => drill(world, drill::CREATE).await,
-        _ => drill(world, drill::DELETE).await,
+        "store a promotion" => promote(world, PromoteAction::Begin).await.error_code,
+        "commit a promotion" => promote(world, PromoteAction::Commit).await.error_code,
+        "create drill topics" => drill(world, DrillAction::Create).await,
+        _ => drill(world, DrillAction::Delete).await,
     };
 }
 
 pub(crate) async fn holds(world: &World, write: &str) -> bool {
     match write {
-        "store a promotion" => promote(world, promotion::RENEW).await.error_code == 0,
+        "store a promotion" => promote(world, PromoteAction::Renew).await.error_code == 0,
         "commit a promotion" => world.state("t").await == "STOPPED",
         "create drill topics" => {
             // Three records, the ABORT marker and the reset.
