@@ -63,6 +63,8 @@ install_clients() { tests/install.sh python node go prometheus || true; }
 # copy of the binary, so that another build does not replace it under them.
 build() {
   required "build tarn and the black-box cases" cargo build -q --workspace --bin tarn --test blackbox
+  blackbox_bin=$(cargo build -q --workspace --bin tarn --test blackbox --message-format json |
+    sed -n 's/.*"executable":"\([^"]*\/blackbox-[^"]*\)".*/\1/p')
   [ -z "$given_bin" ] || return 0
   export TARN_BIN=$target/checked/tarn
   install -D "$target/debug/tarn" "$TARN_BIN" || exit 1
@@ -70,13 +72,17 @@ build() {
 
 build_release() { required "release build" cargo build --release -q -p tarn-cli -p tarn-gates; }
 
-cargo_test() { # arguments of cargo test; fails if no test ran
-  cargo test --no-fail-fast "$@" | tee "$work/output" || return 1
+run_tests() { # command…; fails if no test ran
+  "$@" | tee "$work/output" || return 1
   grep -qE '^test result: .* [1-9][0-9]* passed' "$work/output" || { echo "No test matches the filter." >&2; return 1; }
 }
 
-list_cases() { cargo test -q --workspace --test blackbox -- --list "$@" | sed -n 's/: test$//p'; }
-cases() { cargo_test --workspace --test blackbox -- --test-threads="${TARN_TEST_THREADS:-3}" "$@"; }
+cargo_test() { run_tests cargo test --no-fail-fast "$@"; }
+
+# Not through cargo, which would wait for a build that runs at the same time.
+blackbox() (cd tests && exec "$blackbox_bin" "$@")
+list_cases() { blackbox --list "$@" | sed -n 's/: test$//p'; }
+cases() { run_tests blackbox --test-threads="${TARN_TEST_THREADS:-3}" "$@"; }
 
 selected_cases() { # arguments of grep
   local names
@@ -86,7 +92,8 @@ selected_cases() { # arguments of grep
 
 crate_tests() { # filter…
   required "build the crate tests" cargo test -q "${crates[@]}" --tests --no-run
-  phase "crate tests" cargo_test -q "${crates[@]}" --tests -- "$@"
+  # Many of them wait for timers, so two threads would leave the CPUs idle.
+  phase "crate tests" cargo_test -q "${crates[@]}" --tests -- --test-threads=$(($(nproc) * 2)) "$@"
 }
 
 lint() {
@@ -157,8 +164,11 @@ soak() { # filter
 command -v cargo >/dev/null || { echo "The tests need Rust. Install it with rustup." >&2; exit 1; }
 case $#:${1:-} in
   0: | 1:)
-    prepare; build; crate_tests
-    phase "core cases" selected_cases "$core" ;;
+    prepare; build
+    # Uses the CPU time that the cases leave. crate_tests finishes the build and reports its errors.
+    nice -n 19 cargo test -q "${crates[@]}" --tests --no-run 2>/dev/null &
+    phase "core cases" selected_cases "$core"
+    crate_tests ;;
   1:remaining)
     prepare; install_clients; build
     phase "remaining cases" selected_cases -v "$core" ;;
