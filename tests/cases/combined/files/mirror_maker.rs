@@ -54,7 +54,7 @@ fn connector(kind: &str, key: &str, value: &str) -> Value {
 }
 
 const CONVERTED: [&str; 3] = [
-    "--mirror a-to-dr",
+    "mirror create a-to-dr",
     "servers=a:9092\n",
     "topics.include=orders\n",
 ];

@@ -85,13 +85,13 @@ fn one_survivor_of_three_serves_fails_over_and_grows_again() {
 
     let survivor = cluster.node(1);
     fails(&recover(survivor, "2 --execute"), "no recovery is needed");
-    fails(&recover(survivor, "2,33 --execute"), "names 33");
-    fails(&recover(survivor, "1,2 --execute"), "names 1");
+    fails(&recover(survivor, "2,33 --execute"), "lists 33");
+    fails(&recover(survivor, "1,2 --execute"), "lists 1");
     let report = succeeds(recover(survivor, "2,3"));
     assert_eq!(verdict(&report, "orders"), "IN SYNC");
     assert_eq!(verdict(&report, "elsewhere"), "NO REPLICA");
     succeeds(recover(survivor, "2,3 --execute"));
-    fails(&recover(survivor, "2,3 --execute"), "names 2");
+    fails(&recover(survivor, "2,3 --execute"), "lists 2");
     survivor.restart();
     let alone = survivor.cluster();
     assert_eq!(topics.map(|topic| alone.consume(topic, 0, true)), before);
