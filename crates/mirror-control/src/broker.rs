@@ -88,6 +88,14 @@ impl Broker {
         self.decide(name, decide).await.map(drop)
     }
 
+    /// An image that has everything that was committed before the call. Needs the quorum.
+    pub async fn latest_image(&self) -> Result<Arc<Image>, MirrorError> {
+        // A decision without records resolves when this broker has the image it was made on.
+        let nothing = |_: &Image, _: &mut Ctx| Ok::<_, MirrorError>((Vec::new(), ()));
+        self.controller.submit("catch up", nothing).await?;
+        Ok(self.image())
+    }
+
     /// Sends a request to another broker. Every failure is retriable.
     pub async fn call<R: Request<Response: Outcome>>(
         &self,

@@ -110,7 +110,7 @@ impl Drills {
                 logs_followed(broker).await;
             }
             DrillAction::Discard => {
-                let image = newest_image(broker).await?;
+                let image = broker.latest_image().await?;
                 let target =
                     |it: &DrillPartition| DrillTarget::new(&image, &request, &it.topic_name).ok();
                 let ids: BTreeSet<String> = request
@@ -155,15 +155,6 @@ fn check_rights(
     Ok(())
 }
 
-/// An image with everything that was committed before the call: a decision without records ends
-/// when this broker has that.
-async fn newest_image(broker: &Broker) -> Result<Arc<Image>, MirrorError> {
-    broker
-        .decide_records(durable::DELETE_DRILL, |_| Ok(Vec::new()))
-        .await?;
-    Ok(broker.image())
-}
-
 async fn logs_followed(broker: &Broker) {
     let (offset, mut progress) = (broker.image().offset(), broker.replicas.progress());
     let followed = progress.wait_for(|it| it.complete >= offset);
@@ -177,7 +168,7 @@ async fn list_or_delete(
     request: &DrillMirrorTopicsRequest,
 ) -> Result<Vec<DrillTopic>, MirrorError> {
     let (image, mirror) = (
-        newest_image(&drills.broker).await?,
+        drills.broker.latest_image().await?,
         request.mirror_name.clone(),
     );
     if image.mirror(&mirror).is_none() {

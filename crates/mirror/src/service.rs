@@ -56,6 +56,9 @@ use wanted::WantedTopics;
 /// How long the partitions may be behind the controller before an image is taken over anyway.
 const REPLICAS_BEHIND_MS_MAX: u64 = 10_000;
 
+/// How long a request for an unknown mirror waits for the latest metadata.
+const CATCH_UP_MAX: Duration = Duration::from_secs(2);
+
 /// Everything of mirroring in a broker.
 pub struct MirrorService {
     broker: Arc<Broker>,
@@ -309,6 +312,11 @@ impl MirrorService {
             return reply::refusal(key, revision, &error);
         }
         let command = Command::begin(&self.history, caller);
+        let is_unknown = |mirror: &Str| self.broker.image().mirror(mirror).is_none();
+        if request.named_mirrors().iter().any(is_unknown) {
+            // It may just have been created through another broker.
+            let _ = tokio::time::timeout(CATCH_UP_MAX, self.broker.latest_image()).await;
+        }
         self.serve(key, revision, rights, request, command).await
     }
 

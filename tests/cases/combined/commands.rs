@@ -1,5 +1,6 @@
 //! Commands check before they change anything, and exit 0 only when everything was done.
 
+mod brokers;
 mod drills;
 mod options;
 mod promote;

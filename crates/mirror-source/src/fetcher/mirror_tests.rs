@@ -208,7 +208,11 @@ async fn batches_beyond_the_claimed_end_fail_the_partition_at_the_third_time() {
     assert_eq!(failures.len(), 1);
     let (failed, failure) = &failures[0];
     assert_eq!(failed, partition.name());
-    assert!(failure.text.contains("offsets 10 to 19, beyond the end offset 10"));
+    assert!(
+        failure
+            .text
+            .contains("offsets 10 to 19, beyond the end offset 10")
+    );
     assert!(
         !partition.is_live(),
         "the control plane decides what follows"

@@ -66,6 +66,20 @@ pub(super) enum MirrorRequest {
 }
 
 impl MirrorRequest {
+    /// The mirrors that a client's request needs to exist.
+    pub(super) fn named_mirrors(&self) -> &[Str] {
+        match self {
+            MirrorRequest::Add(AddTopics { mirror, .. })
+            | MirrorRequest::Change(ChangeTopics { mirror, .. }) => std::slice::from_ref(mirror),
+            MirrorRequest::Describe {
+                mirrors,
+                led_here_only: false,
+                ..
+            } => mirrors,
+            _ => &[],
+        }
+    }
+
     /// Whether it carries what only another Tarn broker sends.
     pub(super) fn is_from_broker_of_ours(&self) -> bool {
         match self {
