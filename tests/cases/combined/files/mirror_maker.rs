@@ -91,7 +91,7 @@ fn connector_configs_convert_however_they_are_wrapped() {
         0,
         &["groups.include=g\n", "skipped the MirrorHeartbeat"],
     );
-    assert_eq!(all.stdout.matches("--create").count(), 1);
+    assert_eq!(all.stdout.matches("mirror create").count(), 1);
     assert_output(
         &convert("{\n\"topics\": orders}"),
         1,

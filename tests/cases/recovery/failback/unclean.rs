@@ -131,7 +131,7 @@ fn assert_reported(here: &TarnCluster) {
     let lost = TOPICS.map(|topic| named(topic, 90..100)).concat();
     assert_eq!(exported(&here.mirrors_ok(&words("--cut export"))), lost);
     let id = cuts[1]["id"].as_str().unwrap();
-    let event = format!("offsets 90 to 99 were cut, 10 records kept as cut {id}");
+    let event = format!("truncated offsets 90 to 99 (10 records saved as {id}");
     wait::until(SETTLE_LIMIT, "the range is in the history", || {
         let history = here.mirrors(&words("--history --mirror m")).stdout;
         history.contains(&event).then_some(()).ok_or(history)
