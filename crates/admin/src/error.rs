@@ -41,6 +41,13 @@ pub enum AdminError {
     /// These topic names do not exist.
     #[error("Topic(s) not found: {}", .0.join(", "))]
     UnknownTopics(Vec<String>),
+    /// The source does not list these topics.
+    #[error(
+        "Topic(s) not found at the source: {}. Check the names, and that the mirror's principal \
+         has DESCRIBE on them",
+        .0.join(", ")
+    )]
+    NotAtSource(Vec<String>),
     /// These patterns match no topic.
     #[error("No topics matching pattern '{}' found", .0.join(","))]
     NoMatch(Vec<String>),
@@ -104,7 +111,9 @@ impl AdminError {
             }
             Rejected { code, .. } if code.is_retriable() => ErrorKind::Unavailable,
             Rejected { .. } | Precondition(_) | Unsupported(_) => ErrorKind::Rejected,
-            UnknownMirror(_) | UnknownTopics(_) | NoMatch(_) => ErrorKind::NotFound,
+            UnknownMirror(_) | UnknownTopics(_) | NotAtSource(_) | NoMatch(_) => {
+                ErrorKind::NotFound
+            }
             InvalidArgument(_) => ErrorKind::Usage,
             NotReached(_) => ErrorKind::NotReached,
             Differs(_) => ErrorKind::Different,

@@ -132,7 +132,12 @@ impl Admin {
             .keys()
             .map(String::as_str)
             .chain(members.keys().copied());
-        let chosen = change.topics.choose(names, &self.events)?;
+        let chosen = match change.topics.choose(names, &self.events) {
+            Err(AdminError::UnknownTopics(names)) if action == Action::Add => {
+                Err(AdminError::NotAtSource(names))
+            }
+            chosen => chosen,
+        }?;
         let excluded = patterns::select(chosen.iter().map(String::as_str), &change.exclude, &[]);
         let (mut expected, mut absent) = (ChangeReport::default(), BTreeSet::new());
         for topic in chosen

@@ -6,6 +6,7 @@ mod coverage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::verify::{ALL_PPM, PASS_PARTITIONS_MAX};
 use tarn_types::{NodeId, now_ms};
 use tarn_wire::messages::verify_mirror_request::VerifyTopic;
@@ -57,6 +58,8 @@ pub struct VerifyOptions {
     pub timeout: Option<Duration>,
     /// Allow for compaction whatever `cleanup.policy` says.
     pub compacted: bool,
+    /// Whether a FAILED partition that lacks records makes the result incomplete. Lag does not.
+    pub rejects_failed: bool,
 }
 
 impl VerifyOptions {
@@ -94,7 +97,12 @@ impl Admin {
         let mut rows = self.describe(Some(mirror)).await?.rows;
         let chosen = topics.choose(rows.iter().map(|row| row.topic.as_str()), &self.events)?;
         rows.retain(|row| chosen.contains(&row.topic));
+        let failed = rows
+            .iter()
+            .filter(|it| options.rejects_failed && it.state == MirrorState::Failed);
+        let failed = BTreeSet::from_iter(failed.map(|it| (it.topic.clone(), it.partition)));
         let mut report = compare(self, &scope, rows).await?;
+        report.reject_uncopied(&failed);
         if report.partitions.iter().any(|it| it.error_code == 0) {
             let loss = self.current_loss(mirror, &Vec::from_iter(chosen)).await;
             loss.notes.iter().for_each(|note| self.events.warn(note));

@@ -1,5 +1,6 @@
 //! The result of comparing two sets of logs.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -97,6 +98,21 @@ impl VerifyReport {
             {
                 partition.error_code = ErrorCode::OFFSET_OUT_OF_RANGE.0;
                 partition.error_message = Some("--from is past the end of the log".into());
+            }
+        }
+    }
+
+    /// Fails those of the `failed` partitions that lack records of the source.
+    pub(crate) fn reject_uncopied(&mut self, failed: &BTreeSet<(String, i32)>) {
+        for it in &mut self.partitions {
+            let missing = it.source_end_offset.saturating_sub(it.end_offset);
+            if missing > 0
+                && it.error_code == 0
+                && failed.contains(&(it.topic.to_string(), it.partition_index))
+            {
+                let text = format!("it is FAILED and lacks {missing} offset(s); see its status");
+                it.error_code = ErrorCode::OFFSET_NOT_AVAILABLE.0;
+                it.error_message = Some(text.into());
             }
         }
     }
@@ -267,4 +283,27 @@ fn header_line(bytes: &[u8]) -> String {
             .map(|(name, value)| format!("{name}: {value}"))
             .join(" ")
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_failed_partition_that_lacks_records_is_incomplete() {
+        let result = |partition_index, source_end_offset| VerifiedPartition {
+            topic: "t".into(),
+            partition_index,
+            end_offset: 2,
+            source_end_offset,
+            ..Default::default()
+        };
+        let (lagging, complete, lacking) = (result(0, 5), result(1, 2), result(2, 5));
+        let mut report = VerifyReport::new(vec![lagging, complete, lacking], Duration::ZERO);
+        report.reject_uncopied(&[1, 2].map(|it| ("t".to_owned(), it)).into());
+        assert_eq!(
+            report.outcome().unwrap_err().to_string(),
+            "t-2 could not be compared: it is FAILED and lacks 3 offset(s); see its status"
+        );
+    }
 }

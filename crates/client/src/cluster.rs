@@ -283,7 +283,7 @@ impl Cluster {
     async fn open(&self, peer: Peer, mut options: ConnectionOptions) -> Result<Connection> {
         let allowed = &self.inner.options.allowed_addresses;
         if !allowed.is_empty() && !allowed.iter().any(|one| peer.address.matches(one)) {
-            let detail = "the address is not on this broker's allowlist".to_owned();
+            let detail = "it is not in this broker's mirror.source.allowed.addresses".to_owned();
             return Err(ClientError::Connect { peer, detail });
         }
         if let Some(credentials) = &self.inner.options.credentials {

@@ -300,7 +300,7 @@ fn a_forged_answer_holds_up_its_mirror_and_no_other() {
         (Lie::Endless, Some("within")),
         (Lie::BrokenRecord, Some("TLS")),
         (Lie::NotUtf8, Some("not UTF-8")),
-        (Lie::OtherHost, Some("not on this broker's allowlist")),
+        (Lie::OtherHost, Some("mirror.source.allowed.addresses")),
         (Lie::Names, None),
         (Lie::MillionTopics, None),
     ];

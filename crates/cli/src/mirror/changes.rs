@@ -217,7 +217,9 @@ impl Session<'_> {
         let lag = lag.map_or("unknown".into(), |it| format!("{it} records"));
         let producers = match it.no_fence {
             true => "Stop the producers at the source yourself",
-            false => "Producers are fenced at the source if it has ACLs",
+            false => {
+                "Producers are fenced only if the source has ACLs and the mirror may alter them"
+            }
         };
         let warnings = loss
             .notes
@@ -225,7 +227,10 @@ impl Session<'_> {
             .cloned()
             .chain(finding_lines(&loss.findings));
         let warnings = self.console.layout.lines("Warning: ", warnings);
-        format!("{producers}.\nThe topics fail over when the lag (now {lag}) is 0.\n{warnings}")
+        format!(
+            "{producers}.\nGroups, ACLs and configs are checked when the promote starts.\n\
+             The topics fail over when the lag (now {lag}) is 0.\n{warnings}"
+        )
     }
 
     pub(super) async fn unfence(&self, it: &Unfence) -> Result<(), CliError> {

@@ -30,6 +30,7 @@ impl Session<'_> {
             bytes_per_second: it.rate,
             timeout: self.timeout,
             compacted: it.compacted,
+            rejects_failed: true,
         };
         let report = self
             .admin

@@ -23,6 +23,7 @@ pub(super) async fn run(options: &Options, admin: &Admin, mirror: &str) -> Resul
         timeout: own.duration("timeout")?,
         from: own.value_as("from", &values::VERIFY_START)?,
         compacted: own.has("compacted"),
+        rejects_failed: false,
     };
     let report = admin.verify(mirror, &options.selected(), &scope).await?;
     match options.json {
