@@ -20,6 +20,7 @@ mod error;
 mod features;
 mod image;
 mod names;
+pub mod quota;
 mod record;
 mod replay;
 

@@ -238,6 +238,7 @@ fn quota(a: u8, b: u8, c: u8) -> Record {
         key: name(b),
         value: f64::from(c),
         remove: c % 3 == 0,
+        local: c % 2 == 0,
         ..Default::default()
     }
     .into()

@@ -63,10 +63,16 @@ fn emit_message(out: &mut String, message: &Message, all: &[Message]) {
         flexible,
         ..
     } = message;
+    let fields = &message.find(name).fields;
+    let setter = match fields.iter().any(|field| field.name == "ThrottleTimeMs") {
+        true => "fn set_throttle_time_ms(&mut self, ms: i32) { self.throttle_time_ms = ms; }",
+        false => "",
+    };
     writeln!(
         out,
         "impl Message for {name} {{ const NAME: &'static str = \"{name}\"; const VERSIONS: \
-         VersionRange = VersionRange::new({}..={}); const FLEXIBLE_FROM: i16 = {flexible}; }}",
+         VersionRange = VersionRange::new({}..={}); const FLEXIBLE_FROM: i16 = {flexible}; \
+         {setter} }}",
         versions.min, versions.max
     )
     .unwrap();

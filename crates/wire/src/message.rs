@@ -47,6 +47,9 @@ pub trait Message: Codec + Default + Clone + std::fmt::Debug + PartialEq {
     /// First version with compact lengths and tagged fields; `i16::MAX` if there is none.
     const FLEXIBLE_FROM: i16;
 
+    /// Sets `ThrottleTimeMs`, if the message has that field.
+    fn set_throttle_time_ms(&mut self, _ms: i32) {}
+
     /// Reads a message and leaves the reader behind it.
     fn decode(r: &mut Reader, version: i16) -> Result<Self, WireError> {
         check_version::<Self>(version)?;

@@ -572,11 +572,17 @@ impl Image {
             })
             .collect();
         entity.sort();
+        let quota = (entity, record.key.detach());
+        if record.local && !record.remove {
+            Arc::make_mut(&mut self.local_quotas).insert(quota.clone());
+        } else if self.local_quotas.contains(&quota) {
+            Arc::make_mut(&mut self.local_quotas).remove(&quota);
+        }
         let quotas = Arc::make_mut(&mut self.quotas);
         if record.remove {
-            quotas.remove(&(entity, record.key.detach()));
+            quotas.remove(&quota);
         } else {
-            quotas.insert((entity, record.key.detach()), record.value);
+            quotas.insert(quota, record.value);
         }
         delta.quotas = true;
         Ok(())

@@ -13,12 +13,14 @@ mod scram;
 mod snapshot;
 mod topic;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tarn_types::NodeId;
 use tarn_wire::messages::RegisterControllerRecord;
 use tarn_wire::{Str, Uuid};
+
+use crate::quota::QuotaOrigin;
 
 pub use acls::{Acls, PatternAcls};
 pub use cluster::{BrokerEndpoint, BrokerFeature, BrokerImage, ProducerIds};
@@ -107,6 +109,8 @@ pub struct Image {
     producer_ids: ProducerIds,
     acls: Arc<Acls>,
     quotas: Arc<BTreeMap<QuotaKey, f64>>,
+    /// The keys of `quotas` that are not copies.
+    local_quotas: Arc<BTreeSet<QuotaKey>>,
     scram_users: Arc<ScramUsers>,
 }
 
@@ -125,6 +129,7 @@ impl std::fmt::Debug for Image {
             .field("producer_ids", &self.producer_ids)
             .field("acls", &self.acls)
             .field("quotas", &self.quotas)
+            .field("local_quotas", &self.local_quotas)
             .field("configs", &keys.collect::<Vec<_>>())
             .finish_non_exhaustive()
     }
@@ -274,6 +279,14 @@ impl Image {
     /// Client quotas.
     pub fn quotas(&self) -> &BTreeMap<QuotaKey, f64> {
         &self.quotas
+    }
+
+    /// Who set a quota. One that does not exist counts as copied.
+    pub fn quota_origin(&self, quota: &QuotaKey) -> QuotaOrigin {
+        match self.local_quotas.contains(quota) {
+            true => QuotaOrigin::Local,
+            false => QuotaOrigin::Copied,
+        }
     }
 
     /// Who can log in with SCRAM. No delta tells of them: each login reads the newest image.

@@ -6,15 +6,15 @@
 
 use tarn_types::NodeId;
 use tarn_wire::messages::{
-    ClientQuotaRecord, ConfigRecord, MirrorMembershipRecord, PartitionRecord, ProducerIdsRecord,
-    RegisterBrokerRecord, TopicRecord, client_quota_record, partition_record,
-    register_broker_record,
+    ConfigRecord, MirrorMembershipRecord, PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord,
+    TopicRecord, partition_record, register_broker_record,
 };
 
 use super::{
     BrokerImage, ConfigResource, Image, METADATA_VERSION, Membership, MirrorPartitionImage,
     PartitionImage, TopicImage,
 };
+use crate::quota::quota_record;
 use crate::{Record, feature_records};
 
 impl Image {
@@ -78,22 +78,9 @@ impl Image {
             );
         }
         records.extend(self.acls.iter().map(|(id, acl)| acl.to_record(id)));
-        records.extend(self.quotas.iter().map(|((entity, key), value)| {
-            let part = |(kind, name): &(tarn_wire::Str, Option<tarn_wire::Str>)| {
-                client_quota_record::EntityData {
-                    entity_type: kind.clone(),
-                    entity_name: name.clone(),
-                    ..Default::default()
-                }
-            };
-            let record = ClientQuotaRecord {
-                entity: entity.iter().map(part).collect(),
-                key: key.clone(),
-                value: *value,
-                ..ClientQuotaRecord::default()
-            };
-            Record::from(record)
-        }));
+        for (quota, value) in self.quotas.iter() {
+            records.push(quota_record(quota, Some(*value), self.quota_origin(quota)));
+        }
         records.extend(self.scram_users.to_records());
     }
 }
