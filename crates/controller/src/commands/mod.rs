@@ -7,6 +7,7 @@
 mod cluster;
 mod configs;
 mod format;
+mod quotas;
 mod reassignments;
 mod scram;
 mod topics;

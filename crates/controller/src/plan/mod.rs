@@ -14,6 +14,7 @@ mod isr;
 mod leaders;
 mod partitions;
 mod producer_ids;
+mod quotas;
 mod reassignment;
 mod recovery;
 mod replicas;
@@ -53,6 +54,7 @@ pub use leaders::{
 pub(crate) use leaders::{awaits_log_ends, end_eligibility};
 pub use partitions::{plan_partitions, read_only_refusal};
 pub use producer_ids::{PRODUCER_ID_BLOCK, low_producer_ids_end, plan_producer_ids};
+pub(crate) use quotas::plan_quotas;
 pub use reassignment::plan_reassignment;
 pub use reports::plan_reports;
 pub(crate) use scram::{ScramChanges, plan_scram_user};
