@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tarn_metadata::{DesiredState, Image};
+use tarn_metadata::quota::ENFORCE_COPIES;
+use tarn_metadata::{ConfigResource, DesiredState, Image, ResourceType};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::seam::{Source, SourceError};
@@ -17,6 +18,8 @@ use crate::durable;
 
 /// Quotas that one decision sets or removes; the longest of them fit one batch of the metadata log.
 const CHANGES_PER_DECISION_MAX: usize = 100;
+/// Overridden quotas that are listed among the notices.
+const OVERRIDDEN_SHOWN_MAX: usize = 100;
 
 impl Refresher {
     /// Copies the quotas if the mirror asks for it, else takes its copies back. Once no topic is
@@ -36,24 +39,32 @@ impl Refresher {
         };
         let wanted = match config.syncs_quotas() {
             true if is_copying() => source.quotas().await?,
-            false if !image.quotas().is_empty() => BTreeMap::new(),
+            false if quotas::has_copies(&image, mirror) => BTreeMap::new(),
             _ => return Ok(()),
         };
-        if !wanted.is_empty() {
-            let text = "quotas are copied and can be described, but this release of Tarn does not \
-                enforce them";
-            found.unused.insert(Str::from("quotas"), text.into());
+        let all_brokers = ConfigResource::new(ResourceType::BROKER, "");
+        let enforced = image.config(&all_brokers, ENFORCE_COPIES);
+        if !wanted.is_empty() && !enforced.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+        {
+            let text = format!(
+                "quotas are copied, but a broker does not enforce them unless its config \
+                 {ENFORCE_COPIES} is true"
+            );
+            found.unused.insert(Str::from("quotas"), text);
         }
         let plan = blocking(move || quotas::plan(&image, &name, &wanted)).await;
         for (quota, why) in &plan.skipped {
             found.note(ProblemKind::Quota, quota, why);
         }
+        for quota in plan.overridden.iter().take(OVERRIDDEN_SHOWN_MAX) {
+            let text = "not copied: this cluster has its own value";
+            found.unused.insert(Str::from(quota), text.into());
+        }
         for changes in plan.changes.chunks(CHANGES_PER_DECISION_MAX) {
-            let (name, records) = (mirror.clone(), changes.concat());
+            let (name, changes) = (mirror.clone(), changes.to_vec());
             let decide = move |image: &Image, _: &mut dyn Planner| {
-                // A mark would bring a deleted mirror back.
-                let records = image.mirror(&name).map(|_| records.clone());
-                Ok(Decision::without_topics(records.unwrap_or_default()))
+                let records = quotas::records(image, &name, &changes);
+                Ok(Decision::without_topics(records))
             };
             let decided = self.decide(durable::SYNC_QUOTAS, mirror, decide).await;
             decided.map_err(|error| SourceError::Other(error.to_string()))?;

@@ -213,8 +213,8 @@ pub static KEYS: &[ConfigDef] = &[
         "Whether ACLs are synced from the source. If not set, they are synced if \
          mirror.acl.include is set."),
     key("mirror.quotas.sync.enable", Boolean, Some("false"), Any,
-        "Whether client quotas are synced from the source. They are stored and can be described, \
-         but are not enforced."),
+        "Whether client quotas are synced from the source. Brokers enforce the copies only with \
+         mirror.quotas.enforce=true."),
     key("mirror.source.topic.deletion.policy", Text, Some("fail"), OneOf(&["fail", "stop"]),
         "Action when a topic is deleted on the source: fail keeps the copy read-only in state \
          FAILED, and stop fails it over."),
