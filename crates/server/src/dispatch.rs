@@ -6,10 +6,12 @@
 
 mod connection;
 pub(crate) mod failures;
+mod metering;
 mod refused_batches;
 mod response_writer;
 mod routes;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -25,6 +27,7 @@ use crate::metrics::requests::ApiCounters;
 use crate::net::budget::Charge;
 use crate::net::meter::Size;
 use crate::node::Node;
+use crate::quotas::Account;
 
 pub(crate) use connection::{ConnectionContext, ListenerContext};
 pub(crate) use refused_batches::RefusedBatches;
@@ -100,6 +103,8 @@ pub(crate) struct Call {
     elements_max: usize,
     /// Its row of [`ROUTES`] and when it began; `None` = it is not counted.
     counted: Option<(usize, Instant)>,
+    /// `None` if it is exempt from quotas, or the cluster has none.
+    pub(crate) account: Option<Arc<Account>>,
 }
 
 /// A request ends with its `Call`: answered, without an answer, or given up.
@@ -132,6 +137,7 @@ impl Call {
             connection: connection.clone(),
             elements_max: LOGIN_ELEMENTS_MAX,
             counted: None,
+            account: None,
         };
         let request = call.decode(body).ok()?;
         Some((call, request))
@@ -169,11 +175,26 @@ impl Call {
         self.client_id.as_deref().unwrap_or_default()
     }
 
+    /// `ThrottleTimeMs` of a response that is encoded now.
+    fn throttle_time_ms(&self) -> i32 {
+        let left = |account: &Account| account.throttle_time_ms(tokio::time::Instant::now());
+        self.account.as_deref().map_or(0, left)
+    }
+
     /// Encodes a response in the version that was asked. What cannot be said in it becomes an
     /// answer that tells an error.
     pub(crate) fn encode<M: Message + ErrorForm>(&self, response: &M) -> Result<Frame, Refusal> {
         let (key, version) = (self.key, self.version);
         let code = ErrorCode::UNKNOWN_SERVER_ERROR;
+        let mut throttled;
+        let response = match self.throttle_time_ms() {
+            0 => response,
+            ms => {
+                throttled = response.clone();
+                throttled.set_throttle_time_ms(ms);
+                &throttled
+            }
+        };
         let (frame, failed) =
             tarn_wire::answer_frame(key, self.correlation_id, version, response, code)
                 .map_err(|error| self.not_encoded(error))?;
@@ -301,29 +322,54 @@ pub(crate) fn is_decided_at_once(frame: &[u8]) -> bool {
     frame.starts_with(&ApiKey::PRODUCE.0.to_be_bytes())
 }
 
-/// Answers one frame; gives what the answer was charged with too.
+/// The outcome of a request that does not close its connection.
+pub(crate) struct Handled {
+    pub(crate) answer: Answer,
+    /// The memory that the answer was charged with.
+    pub(crate) charge: Option<Charge>,
+    /// A quota was exceeded: no further request is read before this.
+    pub(crate) muted_until: Option<tokio::time::Instant>,
+}
+
+/// The response to an ApiVersions request of a future version. It may have a header nobody knows:
+/// what is needed stands at fixed places.
+fn future_api_versions(
+    node: &Node,
+    connection: &Arc<ConnectionContext>,
+    frame: &Bytes,
+) -> Option<Result<Frame, Refusal>> {
+    let (ApiKey::API_VERSIONS, version, correlation_id) = tarn_wire::peek_request(frame)? else {
+        return None;
+    };
+    let versions = ApiKey::API_VERSIONS.api().map(|api| api.versions);
+    if versions.is_some_and(|versions| versions.contains(version)) {
+        return None;
+    }
+    let call = Call {
+        key: ApiKey::API_VERSIONS,
+        version: 0,
+        correlation_id,
+        client_id: None,
+        connection: connection.clone(),
+        elements_max: node.live.elements_max,
+        counted: None,
+        account: None,
+    };
+    Some(call.encode(&crate::handlers::api_versions::unsupported()))
+}
+
+/// Answers one frame.
 pub(crate) async fn handle(
     node: &Arc<Node>,
     connection: &Arc<ConnectionContext>,
     frame: Bytes,
-) -> Result<(Answer, Option<Charge>), Refusal> {
-    // An ApiVersions request of a future version may have a header nobody knows: what is needed
-    // stands at fixed places.
-    if let Some((ApiKey::API_VERSIONS, version, correlation_id)) = tarn_wire::peek_request(&frame) {
-        let versions = ApiKey::API_VERSIONS.api().map(|api| api.versions);
-        if !versions.is_some_and(|versions| versions.contains(version)) {
-            let call = Call {
-                key: ApiKey::API_VERSIONS,
-                version: 0,
-                correlation_id,
-                client_id: None,
-                connection: connection.clone(),
-                elements_max: node.live.elements_max,
-                counted: None,
-            };
-            let answer = call.encode(&crate::handlers::api_versions::unsupported())?;
-            return Ok((Answer::Ready(answer), None));
-        }
+) -> Result<Handled, Refusal> {
+    if let Some(response) = future_api_versions(node, connection, &frame) {
+        return Ok(Handled {
+            answer: Answer::Ready(response?),
+            charge: None,
+            muted_until: None,
+        });
     }
     let frame_bytes = (size_of::<i32>() + frame.len()) as u64;
     let (header, body) = tarn_wire::decode_request_header(frame).map_err(Refusal::Header)?;
@@ -339,7 +385,7 @@ pub(crate) async fn handle(
     let client_id = header.client_id.as_ref().map(Str::detach);
     drop(header.unknown_tagged);
     drop(header.client_id);
-    let call = Call {
+    let mut call = Call {
         key,
         version,
         correlation_id: header.correlation_id,
@@ -350,14 +396,29 @@ pub(crate) async fn handle(
             counters.request_bytes.add(frame_bytes);
             (row, Instant::now())
         }),
+        account: None,
     };
-    let answer = match route.run {
-        Run::Now(run) => match run(node, node.rights(&call), call, body)? {
-            Decision::Made(answer) => Ok(answer),
-            Decision::Pending(decision) => decision.await,
-        },
-        Run::Waiting(run) => run(node.clone(), call, body).await,
+    if node.quotas.limit_requests() {
+        call.account = metering::open(node, &call, frame_bytes);
+    }
+    let account = call.account.clone();
+    let handler = pin!(async move {
+        match route.run {
+            Run::Now(run) => match run(node, node.rights(&call), call, body)? {
+                Decision::Made(answer) => Ok(answer),
+                Decision::Pending(decision) => decision.await,
+            },
+            Run::Waiting(run) => run(node.clone(), call, body).await,
+        }
+    });
+    let (answer, muted_until) = match &account {
+        None => (handler.await, None),
+        Some(account) => metering::run(account, handler).await,
     };
     let charge = connection.meter.finish();
-    Ok((answer?, charge))
+    Ok(Handled {
+        answer: answer?,
+        charge,
+        muted_until,
+    })
 }

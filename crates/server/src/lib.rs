@@ -24,6 +24,7 @@ mod metrics;
 mod net;
 mod node;
 pub mod quorum_recovery;
+mod quotas;
 mod server;
 pub mod storage;
 mod tls;

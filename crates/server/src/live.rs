@@ -100,6 +100,13 @@ pub(crate) fn number_of_listener(
     key.parse(&set_at_run_time(config, image, &name).or_else(in_file)?)
 }
 
+/// Value of a boolean key, by the same order.
+pub(crate) fn flag(config: &Config, image: &Image, key: Key<bool>) -> bool {
+    debug_assert!(key.is_live(), "{} is not a dynamic config", key.name());
+    let set = set_at_run_time(config, image, key.name());
+    set.map_or_else(|| config.flag(key), |it| it.eq_ignore_ascii_case("true"))
+}
+
 /// Text of a key, by the same order.
 pub(crate) fn text(config: &Config, image: &Image, key: Key<&'static str>) -> Option<String> {
     debug_assert!(key.is_live(), "{} is not a dynamic config", key.name());

@@ -9,6 +9,7 @@ mod cluster;
 mod http;
 mod mirrors;
 mod process;
+mod quotas;
 pub(crate) mod requests;
 mod scrape;
 mod storage;
@@ -175,6 +176,7 @@ impl Monitored {
         let topics_max = self.config.number(keys::METRICS_MAX_TOPICS) as usize;
         if self.config.is_broker {
             storage::collect(scrape, &node, topics_max);
+            quotas::collect(scrape, &node.quotas);
         }
         if let Some(mirror) = &node.mirror {
             mirrors::collect(scrape, &mirror.service, topics_max);

@@ -22,6 +22,7 @@ use crate::dispatch::{Call, ConnectionContext};
 use crate::fetch_session::SessionCache;
 use crate::live::Live;
 use crate::net::listener::ConnectionCounter;
+use crate::quotas::Quotas;
 use crate::server::registration::Registration;
 use crate::tls::TlsListeners;
 use crate::wiring::Mirroring;
@@ -54,6 +55,8 @@ pub(crate) struct Node {
     pub(crate) live: Live,
     /// Open connections and their caps.
     pub(crate) connections: Arc<ConnectionCounter>,
+    /// Client quotas and their usage.
+    pub(crate) quotas: Arc<Quotas>,
     /// Keys and certificates of the listeners.
     pub(crate) tls: Arc<TlsListeners>,
 }

@@ -195,6 +195,10 @@ pub(crate) async fn follow_metadata(node: Arc<Node>, stop: CancellationToken) {
         node.live.follow(&node.config, &image);
         node.connections
             .set_caps(settings::caps(&node.config, &image));
+        let enforces_copies = settings::enforces_copied_quotas(&node.config, &image);
+        // The first delta does not report that the last quota was deleted during startup.
+        let changed = delta.quotas || before.is_none();
+        node.quotas.follow(&image, changed, enforces_copies);
         if !delta.configs.is_empty() {
             node.config.warn_of_unapplied(before.as_deref(), &image);
         }

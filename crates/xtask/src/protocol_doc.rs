@@ -35,7 +35,7 @@ cluster mirroring APIs and Tarn's own. For the missing features, see
   `unstable.api.versions.enable=true`.
 * FindCoordinator and InitProducerId reject a transactional id with
   TRANSACTIONAL_ID_AUTHORIZATION_FAILED, the one error that every client treats as fatal.
-* DescribeClientQuotas returns the quotas that mirrors have copied. They are not enforced.
+* DescribeClientQuotas also returns copied [quotas](quotas.md) that are not enforced.
 * A response omits a field that its version lacks if Kafka omits it too. If any other value cannot
   be encoded in that version, the response carries UNKNOWN_SERVER_ERROR and the broker logs an
   error.

@@ -51,6 +51,14 @@ pub(crate) fn describe_configs<R: Refusable>(
     needs(access, DescribeConfigs, request)
 }
 
+/// ALTER_CONFIGS.
+pub(crate) fn alter_configs<R: Refusable>(
+    access: Access<'_>,
+    request: &mut R,
+) -> Verdict<R::Response> {
+    needs(access, Operation::AlterConfigs, request)
+}
+
 /// Whether a node passes on a request that it has authorised. Kafka trusts an Envelope by the
 /// same right.
 fn is_passed_on(access: Access<'_>) -> bool {
@@ -200,6 +208,28 @@ impl Refusable for m::DeleteAclsRequest {
         };
         Self::Response {
             filter_results: vec![result; self.filters.len()],
+            ..Default::default()
+        }
+    }
+}
+
+impl Refusable for m::AlterClientQuotasRequest {
+    fn refusal(&self, code: ErrorCode, text: Option<Str>) -> Self::Response {
+        use m::alter_client_quotas_request as request;
+        use m::alter_client_quotas_response::{EntityData, EntryData};
+        let part = |part: &request::EntityData| EntityData {
+            entity_type: part.entity_type.clone(),
+            entity_name: part.entity_name.clone(),
+            ..Default::default()
+        };
+        let result = |entry: &request::EntryData| EntryData {
+            error_code: code.0,
+            error_message: text.clone(),
+            entity: entry.entity.iter().map(part).collect(),
+            ..Default::default()
+        };
+        Self::Response {
+            entries: self.entries.iter().map(result).collect(),
             ..Default::default()
         }
     }

@@ -44,6 +44,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("Replication", &[
         "follower.", "leader.replication.", "min.insync.", "num.replica.", "replica.", "unclean."]),
     ("Consumer groups", &["group.", "offset"]),
+    ("Quotas", &["controller.quota.", "quota."]),
     ("Mirroring", &["mirror."]),
     ("Metrics", &["metrics."]),
     ("Security", &[

@@ -3,6 +3,7 @@
 //! hands it through without looking inside. Not here: sockets, frames and their limits (`net`).
 
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -48,6 +49,8 @@ pub(crate) struct ConnectionContext {
     pub(crate) meter: AnswerMeter,
     /// What its producers have to send again.
     pub(crate) refused: Mutex<RefusedBatches>,
+    /// Whether its last Fetch was throttled.
+    pub(crate) fetch_has_waited: AtomicBool,
 }
 
 impl ConnectionContext {
@@ -60,6 +63,7 @@ impl ConnectionContext {
             mirror: Mutex::new(ConnectionRevision::new(listener.revision)),
             meter: AnswerMeter::new(listener.answers.share(peer.ip()), listener.answer_bytes_max),
             refused: Mutex::default(),
+            fetch_has_waited: AtomicBool::new(false),
         }
     }
 

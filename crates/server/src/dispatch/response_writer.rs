@@ -24,7 +24,7 @@ impl<'a> ResponseWriter<'a> {
         };
         response.writer.i32(call.correlation_id);
         response.end_struct();
-        response.writer.i32(0);
+        response.writer.i32(call.throttle_time_ms());
         response
     }
 

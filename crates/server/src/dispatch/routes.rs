@@ -147,6 +147,7 @@ pub(crate) static ROUTES: &[Route] = &[
     route!(OffsetDeleteRequest, groups::delete_offsets, h::groups::offset_delete),
     route!(DescribeClientQuotasRequest, cluster::describe_configs,
         h::describe_client_quotas::handle),
+    route!(AlterClientQuotasRequest, cluster::alter_configs, h::admin::alter_client_quotas),
     route!(DescribeUserScramCredentialsRequest, cluster::describe, h::sasl::describe_users),
     route!(AlterUserScramCredentialsRequest, cluster::alter, h::sasl::alter_users),
     route!(VoteRequest, cluster::action, h::quorum::vote),

@@ -7,13 +7,15 @@ use tarn_types::NodeId;
 use tarn_wire::messages::create_partitions_response::CreatePartitionsTopicResult;
 use tarn_wire::messages::delete_topics_response::DeletableTopicResult;
 use tarn_wire::messages::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
-    CreatePartitionsRequest, CreatePartitionsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
-    ElectLeadersRequest, ElectLeadersResponse, ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
+    AlterClientQuotasRequest, AlterClientQuotasResponse, AlterPartitionReassignmentsRequest,
+    AlterPartitionReassignmentsResponse, CreatePartitionsRequest, CreatePartitionsResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse, ElectLeadersRequest, ElectLeadersResponse,
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, UnregisterBrokerRequest,
+    UnregisterBrokerResponse,
 };
 use tarn_wire::{ErrorCode, Str};
 
+use super::mutation_quota;
 use crate::dispatch::Call;
 use crate::node::Node;
 
@@ -63,7 +65,7 @@ pub(crate) async fn delete_topics(
             ..DeleteTopicsResponse::default()
         };
     }
-    let response = node.controller.delete_topics(request).await;
+    let response = mutation_quota::delete_topics(node, call, request).await;
     node.wait_applied().await;
     response
 }
@@ -99,7 +101,7 @@ pub(crate) async fn create_partitions(
             }
         }
     });
-    let mut response = node.controller.create_partitions(request).await;
+    let mut response = mutation_quota::create_partitions(node, call, request).await;
     node.wait_applied().await;
     response.results.extend(refused);
     response
@@ -132,6 +134,17 @@ pub(crate) async fn list_partition_reassignments(
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
     node.controller.list_partition_reassignments(&request)
+}
+
+/// AlterClientQuotas (49).
+pub(crate) async fn alter_client_quotas(
+    node: &Arc<Node>,
+    _call: &Call,
+    request: AlterClientQuotasRequest,
+) -> AlterClientQuotasResponse {
+    let response = node.controller.alter_client_quotas(request).await;
+    node.wait_applied().await;
+    response
 }
 
 /// UnregisterBroker (64).

@@ -31,7 +31,7 @@ pub(crate) async fn handle(
         .iter()
         .map(|topic| (topic.name.detach(), topic.configs.clone()))
         .collect();
-    let mut response = node.controller.create_topics(request).await;
+    let mut response = super::mutation_quota::create_topics(node, call, request).await;
     node.wait_applied().await;
     if call.version >= SETTINGS_FROM {
         for topic in response

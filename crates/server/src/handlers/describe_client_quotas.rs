@@ -1,9 +1,10 @@
-//! DescribeClientQuotas (48, KIP-546): the quotas that mirrors have copied from their sources.
-//! Not here, and nowhere yet: setting and enforcing them.
+//! DescribeClientQuotas (48, KIP-546): the stored quotas that match a filter, whether they were
+//! set on this cluster or copied by a mirror.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tarn_metadata::quota::{CLIENT_ID, IP, USER};
 use tarn_wire::messages::describe_client_quotas_request::ComponentData;
 use tarn_wire::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use tarn_wire::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
@@ -13,7 +14,7 @@ use crate::dispatch::Call;
 use crate::node::Node;
 
 /// What a quota can be for.
-const QUOTA_ENTITIES: [&str; 3] = ["user", "client-id", "ip"];
+const QUOTA_ENTITIES: [&str; 3] = [USER, CLIENT_ID, IP];
 /// Match types of quota components.
 const MATCH_EXACT: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;
@@ -98,7 +99,7 @@ fn check_components(components: &[ComponentData]) -> Result<(), (ErrorCode, Stri
             return invalid(format!("duplicate entity type {entity} in the filter"));
         }
     }
-    if seen.contains_key("ip") && seen.len() > 1 {
+    if seen.contains_key(IP) && seen.len() > 1 {
         return invalid("ip cannot be combined with user or client-id".to_owned());
     }
     Ok(())

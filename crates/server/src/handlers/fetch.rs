@@ -14,12 +14,14 @@ use tarn_wire::messages::fetch_response::{
 };
 use tarn_wire::messages::{FetchRequest, FetchResponse};
 use tarn_wire::{ErrorCode, Records, Str, Uuid};
+use tokio::time::Instant;
 
 use crate::access::cluster::Refusable;
 use crate::access::{Access, Named};
 use crate::dispatch::Call;
 use crate::fetch_session::{Asked, LastSent, PartitionKey, Plan, TopicKey, Wanted};
 use crate::node::Node;
+use crate::quotas::{Account, FetchAllowance};
 use crate::turn::Turn;
 
 /// First version that names topics by id.
@@ -30,6 +32,8 @@ const SESSIONS_FROM: i16 = 7;
 const ENDPOINTS_FROM: i16 = 16;
 /// The session epoch of a request outside of any session.
 const SESSIONLESS_EPOCH: i32 = -1;
+/// The session epoch of a request that asks for a new session.
+const NEW_SESSION_EPOCH: i32 = 0;
 
 /// The answer for one partition of the plan.
 struct Piece {
@@ -41,17 +45,68 @@ pub(crate) async fn handle(
     node: &Arc<Node>,
     call: &Call,
     rights: Rights,
-    request: FetchRequest,
+    mut request: FetchRequest,
 ) -> FetchResponse {
     if call.connection.listener.controller {
         return metadata_log(node, rights, request).await;
     }
-    let begun =
-        params(node, call, &request).and_then(|params| Ok((params, begin(node, call, &request)?)));
-    let (mut params, plan) = match begun {
-        Ok(begun) => begun,
+    let mut params = match params(node, call, &request) {
+        Ok(params) => params,
         Err(error) => return request.refusal(error, None),
     };
+    let account = charged_account(node, call, params.reader);
+    let has_waited = &call.connection.fetch_has_waited;
+    match account.map(|account| account.admit_fetch(has_waited, Instant::now())) {
+        None => {}
+        Some(FetchAllowance::Nothing) => return throttled(node, call, &mut request),
+        Some(FetchAllowance::Bytes(bytes)) => {
+            params.max_bytes = params.max_bytes.min(bytes);
+            params.min_bytes = params.min_bytes.min(bytes);
+        }
+    }
+    let plan = match begin(node, call, &request) {
+        Ok(plan) => plan,
+        Err(error) => return request.refusal(error, None),
+    };
+    let response = read(node, call, rights, params, plan).await;
+    if let Some(account) = account {
+        let partitions = response.responses.iter().flat_map(|it| &it.partitions);
+        let records = partitions.flat_map(|partition| &partition.records);
+        account.fetched(records.map(Records::len).sum(), Instant::now());
+    }
+    response
+}
+
+/// The account that pays for this Fetch. Replication is exempt from all quotas.
+fn charged_account<'a>(node: &Node, call: &'a Call, reader: Reader) -> Option<&'a Account> {
+    let account = call.account.as_deref()?;
+    if reader != Reader::Consumer && node.may_be_broker(call) {
+        account.exempt_time();
+        return None;
+    }
+    Some(account)
+}
+
+/// The empty response of a throttled Fetch. An existing session takes over the request's changes.
+/// None is created, because clients expect all partitions in the first response of a session.
+fn throttled(node: &Node, call: &Call, request: &mut FetchRequest) -> FetchResponse {
+    if request.session_epoch == NEW_SESSION_EPOCH {
+        request.session_epoch = SESSIONLESS_EPOCH;
+    }
+    match begin(node, call, request) {
+        Ok(plan) => respond(node, call, plan.session_id, Vec::new()),
+        Err(error) => request.refusal(error, None),
+    }
+}
+
+/// Reads the partitions of the plan, after waiting for records if necessary.
+async fn read(
+    node: &Node,
+    call: &Call,
+    rights: Rights,
+    mut params: FetchParams,
+    plan: Plan,
+) -> FetchResponse {
     let (session_id, incremental) = (plan.session_id, plan.incremental);
     let mut pieces: Vec<Option<Piece>> = Vec::with_capacity(plan.partitions.len());
     let mut reads = Vec::with_capacity(plan.partitions.len());

@@ -6,6 +6,7 @@
 //! side, and those of produce requests that arrived together leave together.
 
 mod login;
+mod throttle;
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,10 +28,11 @@ use super::handshake::Handshake;
 use super::listener::ConnectionPermit;
 use super::write::{try_write_inline, write_frame};
 use crate::config::ListenerSasl;
-use crate::dispatch::{self, Answer, ConnectionContext, ListenerContext, Refusal};
+use crate::dispatch::{self, Answer, ConnectionContext, Handled, ListenerContext, Refusal};
 use crate::log_limit::LogLimit;
 use crate::node::Node;
 use login::{LoginDue, LoginExchange};
+use throttle::Mute;
 
 /// Answers of one connection that may be outstanding; beyond it the connection is not read.
 const ANSWERS_OUTSTANDING_MAX: usize = 16;
@@ -85,7 +87,7 @@ pub(crate) async fn serve(
     stop: CancellationToken,
 ) {
     let context = Arc::new(ConnectionContext::new(&settings.listener, peer));
-    let established = establish(incoming, &context, &settings);
+    let established = establish(incoming, &node, &context, &settings);
     let Some(mut transport) = stop.run_until_cancelled(established).await.flatten() else {
         return;
     };
@@ -178,9 +180,13 @@ impl From<String> for End {
 /// Makes an accepted connection usable, and notes whose certificate it has shown.
 async fn establish(
     incoming: Incoming,
+    node: &Node,
     context: &ConnectionContext,
     settings: &ConnectionSettings,
 ) -> Option<Transport> {
+    if !throttle::admit(node, context).await {
+        return None;
+    }
     let Some(handshake) = &settings.handshake else {
         return Some(incoming.plain(&settings.socket));
     };
@@ -295,6 +301,7 @@ async fn read_requests(
     let share = settings.requests.share(context.peer.ip());
     let mut stopping = pin!(node.stop.cancelled());
     let mut session = None;
+    let mut mute = Mute::new(settings.limits.idle);
     let mut login_due = settings.sasl.as_deref().map(LoginDue::First);
     loop {
         if let Some(due) = login_due.take() {
@@ -328,31 +335,51 @@ async fn read_requests(
             login_due = Some(LoginDue::Again(*session, frame.bytes));
             continue;
         }
-        let waits = dispatch::waits(&frame.bytes);
-        let handled = tokio::select! {
-            biased;
-            handled = dispatch::handle(node, context, frame.bytes) => handled,
-            () = answers.transport.hung_up(), if waits => {
-                return End {
-                    reason: "closed by the peer while a request was waiting".to_owned(),
-                    by_peer: true,
-                };
-            }
-        };
-        let (answer, charge) = match handled {
+        let handled = match handle(node, context, frame.bytes, &mut answers).await {
             Ok(handled) => handled,
-            Err(refusal) => {
-                // What was answered before still leaves.
-                let _ = answers.flush().await;
-                return refused(context, &refusal);
-            }
+            Err(end) => return end,
         };
-        let more = reader.peek().is_some_and(dispatch::is_decided_at_once);
-        let charges = (frame.charge, charge);
-        if let Err(error) = answers.put(answer, charges, more).await {
+        let more = handled.muted_until.is_none()
+            && reader.peek().is_some_and(dispatch::is_decided_at_once);
+        let charges = (frame.charge, handled.charge);
+        if let Err(error) = answers.put(handled.answer, charges, more).await {
             return error.to_string().into();
         }
+        if let Some(until) = handled.muted_until {
+            // Boxed, so that it adds nothing to connections that are never throttled.
+            tokio::select! {
+                () = Box::pin(mute.wait(until, answers.transport)) => {}
+                () = &mut stopping => return "the server is shutting down".to_owned().into(),
+            }
+        }
     }
+}
+
+/// Handles one request, unless it waits and its peer hangs up.
+async fn handle(
+    node: &Arc<Node>,
+    context: &Arc<ConnectionContext>,
+    frame: Bytes,
+    answers: &mut Answers<'_>,
+) -> Result<Handled, End> {
+    let waits = dispatch::waits(&frame);
+    let handled = tokio::select! {
+        biased;
+        handled = dispatch::handle(node, context, frame) => handled,
+        () = answers.transport.hung_up(), if waits => {
+            return Err(End {
+                reason: "closed by the peer while a request was waiting".to_owned(),
+                by_peer: true,
+            });
+        }
+    };
+    let refusal = match handled {
+        Ok(handled) => return Ok(handled),
+        Err(refusal) => refusal,
+    };
+    // What was answered before still leaves.
+    let _ = answers.flush().await;
+    Err(refused(context, &refusal))
 }
 
 /// Notes why a request gets no answer.

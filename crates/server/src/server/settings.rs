@@ -21,6 +21,7 @@ use crate::live;
 use crate::net::budget::{ByteBudget, Shares};
 use crate::net::frames::ReadLimits;
 use crate::net::listener::{ConnectionCaps, ListenerCaps};
+use crate::quotas::{Quotas, Windows};
 use std::time::Duration;
 
 /// Shortest time-out of the quorum: twice the time after which the controller looks at the clock.
@@ -238,6 +239,28 @@ pub(crate) fn caps(config: &Config, image: &Image) -> ConnectionCaps {
         per_ip: cap(keys::MAX_CONNECTIONS_PER_IP),
         overrides: overrides.collect(),
     }
+}
+
+/// The client quotas of `image`, without any usage.
+pub(super) fn quotas(config: &Config, image: &Image) -> Quotas {
+    let windows = |count: Key<i64>, seconds: Key<i64>| Windows {
+        count: config.number(count) as u32,
+        size: Duration::from_secs(config.number(seconds).unsigned_abs()),
+    };
+    let quotas = Quotas::new(
+        windows(keys::QUOTA_WINDOW_NUM, keys::QUOTA_WINDOW_SIZE_SECONDS),
+        windows(
+            keys::CONTROLLER_QUOTA_WINDOW_NUM,
+            keys::CONTROLLER_QUOTA_WINDOW_SIZE_SECONDS,
+        ),
+    );
+    quotas.follow(image, true, enforces_copied_quotas(config, image));
+    quotas
+}
+
+/// `mirror.quotas.enforce` as the file and the image have it.
+pub(crate) fn enforces_copied_quotas(config: &Config, image: &Image) -> bool {
+    live::flag(config, image, keys::MIRROR_QUOTAS_ENFORCE)
 }
 
 pub(super) fn read_limits(config: &Config) -> ReadLimits {

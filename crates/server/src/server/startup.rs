@@ -241,6 +241,7 @@ impl Assembly {
             stop: self.serving.closing.clone(),
             live: Live::new(config, &image),
             connections: self.serving.counter.clone(),
+            quotas: Arc::new(settings::quotas(config, &image)),
             tls: self.tls.clone(),
             config: config.clone(),
         })

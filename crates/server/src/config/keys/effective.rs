@@ -48,6 +48,10 @@ pub(super) const KEYS: &[BrokerKey] = &[
     read_only("controller.quorum.voters", List, Some(""), Any,
         "Voters of the metadata quorum as ID@HOST:PORT. Used until kraft.version is 1, when the \
          metadata log holds them."),
+    read_only("controller.quota.window.num", Int, Some("11"), AtLeast(1),
+        "Number of windows of its controller_mutation_rate that an idle client can use at once."),
+    read_only("controller.quota.window.size.seconds", Int, Some("1"), AtLeast(1),
+        "Length of a window for controller_mutation_rate."),
     read_only("default.replication.factor", Int, Some(text::DEFAULT_REPLICATION_FACTOR), Any,
         "Replication factor of topics that are created without one."),
     read_only("delete.topic.enable", Boolean, Some("true"), Any, "Whether topics can be deleted."),
@@ -155,6 +159,12 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "Memory for requests across all connections; -1 means a quarter of the host or cgroup \
          memory. A request that does not fit is not read, and its connection is closed after \
          socket.frame.timeout.ms."),
+    read_only("quota.window.num", Int, Some("11"), AtLeast(1),
+        "An idle client can use its quota for this many windows at once, less one, but for at \
+         least one."),
+    read_only("quota.window.size.seconds", Int, Some("1"), AtLeast(1),
+        "Length of a quota window, and the maximum throttle time of request_percentage and \
+         connection_creation_rate."),
     read_only("replica.fetch.backoff.ms", Int, Some(text::REPLICA_FETCH_BACKOFF_MS), AtLeast(0),
         "Maximum backoff before a follower reconnects to its leader or retries a partition after \
          an error."),

@@ -19,7 +19,6 @@ const LIFECYCLE: &str = "Startup, registration and controlled shutdown are not t
 const LOGS: &str = "Replication, the cleaner and background tasks use fixed values.";
 const LOG_DIRS: &str = "Tarn cannot cordon log directories or move replicas between them.";
 const QUORUM: &str = "The controller and the metadata log use fixed values.";
-const QUOTAS: &str = "Tarn enforces no client quotas.";
 const THREADS: &str = "Tarn does not have Kafka's thread pools, request queues and purgatories.";
 const TOKENS: &str = "Token renewal uses only the window factor, and scopes are not checked.";
 const TRANSACTIONS: &str = "Tarn has no transaction coordinator.";
@@ -33,7 +32,7 @@ pub(super) const KEYS: &[BrokerKey] = &[
     inert("alter.log.dirs.replication.quota.window.size.seconds", Int, Some("1"), AtLeast(1),
         LOG_DIRS),
     inert_dynamic("background.threads", Int, Some("10"), AtLeast(1), THREADS),
-    inert("client.quota.callback.class", Class, None, Any, QUOTAS),
+    inert("client.quota.callback.class", Class, None, Any, CLASSES),
     inert("controlled.shutdown.enable", Boolean, Some("true"), Any, LIFECYCLE),
     inert_internal("controller.performance.always.log.threshold.ms", Long, Some("2000"), AtLeast(0),
         QUORUM),
@@ -45,8 +44,6 @@ pub(super) const KEYS: &[BrokerKey] = &[
     inert("controller.quorum.fetch.snapshot.max.bytes", Int, Some("1048576"), AtLeast(1), QUORUM),
     inert("controller.quorum.request.timeout.ms", Int, Some("2000"), AtLeast(0), QUORUM),
     inert("controller.quorum.retry.backoff.ms", Int, Some("20"), AtLeast(0), QUORUM),
-    inert("controller.quota.window.num", Int, Some("11"), AtLeast(1), QUOTAS),
-    inert("controller.quota.window.size.seconds", Int, Some("1"), AtLeast(1), QUOTAS),
     inert("controller.socket.timeout.ms", Int, Some("30000"), Any, QUORUM),
     inert_dynamic("cordoned.log.dirs", List, Some(""), Any, LOG_DIRS),
     unenforced("create.topic.policy.class.name", Class, None, Any, CLASSES),
@@ -173,8 +170,6 @@ pub(super) const KEYS: &[BrokerKey] = &[
         LOGS),
     inert("producer.purgatory.purge.interval.requests", Int, Some("1000"), Any, THREADS),
     inert("queued.max.requests", Int, Some("500"), AtLeast(1), THREADS),
-    inert("quota.window.num", Int, Some("11"), AtLeast(1), QUOTAS),
-    inert("quota.window.size.seconds", Int, Some("1"), AtLeast(1), QUOTAS),
     inert_dynamic("remote.fetch.max.wait.ms", Int, Some("500"), AtLeast(1), TIERED_STORAGE),
     inert_dynamic("remote.list.offsets.request.timeout.ms", Long, Some("30000"), AtLeast(1),
         TIERED_STORAGE),

@@ -122,6 +122,9 @@ pub(super) const KEYS: &[BrokerKey] = &[
         AtLeast(1000), "Maximum rebalance timeout; a member's longer timeout is lowered to it."),
     read_only("mirror.enable", Boolean, Some("true"), Any,
         "Whether this broker mirrors topics and advertises the mirror APIs."),
+    dynamic("mirror.quotas.enforce", Boolean, Some("false"), Any,
+        "Whether client quotas that mirrors have copied are enforced. Quotas that were set on this \
+         cluster always are."),
     read_only("mirror.read.only.error.code", Int, Some("44"),
         Rule(read_only_code, "must be 44 or 134"),
         "Error code for writes to a mirror topic: 44 (POLICY_VIOLATION), which all clients know, \

@@ -133,6 +133,9 @@ pub(crate) const CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS: Key<i64> =
     int("controller.quorum.election.timeout.ms");
 pub(crate) const CONTROLLER_QUORUM_FETCH_TIMEOUT_MS: Key<i64> =
     int("controller.quorum.fetch.timeout.ms");
+pub(crate) const CONTROLLER_QUOTA_WINDOW_NUM: Key<i64> = int("controller.quota.window.num");
+pub(crate) const CONTROLLER_QUOTA_WINDOW_SIZE_SECONDS: Key<i64> =
+    int("controller.quota.window.size.seconds");
 pub(crate) const CONNECTIONS_MAX_IDLE_MS: Key<i64> = int("connections.max.idle.ms");
 pub(crate) const DECOMPRESSION_MEMORY_BYTES: Key<i64> = int("decompression.memory.bytes");
 pub(crate) const DECOMPRESSION_THREADS: Key<i64> = int("decompression.threads");
@@ -203,6 +206,7 @@ pub(crate) const MIRROR_FAILED_RETRY_MAX_BACKOFF_MS: Key<i64> =
 pub(crate) const MIRROR_METADATA_REFRESH_INTERVAL_MS: Key<i64> =
     int("mirror.metadata.refresh.interval.ms");
 pub(crate) const MIRROR_NUM_REPLICA_FETCHERS: Key<i64> = int("mirror.num.replica.fetchers");
+pub(crate) const MIRROR_QUOTAS_ENFORCE: Key<bool> = flag("mirror.quotas.enforce");
 pub(crate) const MIRROR_READ_ONLY_ERROR_CODE: Key<i64> = int("mirror.read.only.error.code");
 pub(crate) const MIRROR_STATE_TOPIC_NUM_PARTITIONS: Key<Option<i64>> =
     optional_int("mirror.state.topic.num.partitions");
@@ -235,6 +239,8 @@ pub(crate) const QUEUED_MAX_PERCENT_PER_CONNECTION: Key<i64> =
 pub(crate) const QUEUED_MAX_PERCENT_PER_IP: Key<i64> = int("queued.max.percent.per.ip");
 pub(crate) const QUEUED_MAX_REQUEST_BYTES: Key<i64> = int("queued.max.request.bytes");
 pub(crate) const QUEUED_MAX_RESPONSE_BYTES: Key<i64> = int("queued.max.response.bytes");
+pub(crate) const QUOTA_WINDOW_NUM: Key<i64> = int("quota.window.num");
+pub(crate) const QUOTA_WINDOW_SIZE_SECONDS: Key<i64> = int("quota.window.size.seconds");
 pub(crate) const REPLICA_FETCH_BACKOFF_MS: Key<i64> = int("replica.fetch.backoff.ms");
 pub(crate) const REPLICA_FETCH_MAX_BYTES: Key<i64> = int("replica.fetch.max.bytes");
 pub(crate) const REPLICA_FETCH_MIN_BYTES: Key<i64> = int("replica.fetch.min.bytes");

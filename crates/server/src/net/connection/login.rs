@@ -114,8 +114,8 @@ impl LoginExchange<'_, '_, '_> {
                 return Ok(frame);
             }
             let handled = dispatch::handle(self.node, self.context, frame).await;
-            let (answer, _) = handled.map_err(|refusal| self.failed(refusal))?;
-            self.put(answer).await?;
+            let handled = handled.map_err(|refusal| self.failed(refusal))?;
+            self.put(handled.answer).await?;
         }
         self.read(GREETING_BYTES_MAX).await
     }
