@@ -17,6 +17,7 @@ mod harness;
 mod history;
 mod life;
 mod quorum;
+mod quotas;
 mod read_only;
 mod readd;
 mod readers;

@@ -70,6 +70,7 @@ pub struct RawClient {
     stream: TcpStream,
     tls: Option<Box<rustls::ClientConnection>>,
     correlation_id: i32,
+    client_id: &'static str,
 }
 
 impl RawClient {
@@ -102,7 +103,14 @@ impl RawClient {
             stream,
             tls: None,
             correlation_id: 0,
+            client_id: "tarn-test",
         })
+    }
+
+    /// Sends this client id from now on.
+    #[must_use]
+    pub fn named(self, client_id: &'static str) -> Self {
+        Self { client_id, ..self }
     }
 
     /// Connects to a TLS listener of `localhost`, and shakes hands.
@@ -225,7 +233,7 @@ impl RawClient {
             .with_request_api_key(key)
             .with_request_api_version(version)
             .with_correlation_id(self.correlation_id)
-            .with_client_id(Some(StrBytes::from_static_str("tarn-test")));
+            .with_client_id(Some(StrBytes::from_static_str(self.client_id)));
         header.encode(&mut frame, request_header)?;
         frame.put_slice(body);
         let length = i32::try_from(frame.len() - 4)?;

@@ -5,6 +5,7 @@ mod configs;
 mod features;
 pub(super) mod fixtures;
 mod quorum_recovery;
+mod quotas;
 mod rolling;
 
 use std::path::{Path, PathBuf};

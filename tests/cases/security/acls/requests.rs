@@ -151,6 +151,9 @@ pub(super) fn others(api: &str) -> Variants {
     match api {
         "ApiVersions" => one(json!({"ClientSoftwareName": "t", "ClientSoftwareVersion": "1"})),
         "ListGroups" | "DescribeClientQuotas" | "ListTransactions" => one(json!({})),
+        "AlterClientQuotas" => one(json!({"ValidateOnly": true, "Entries": [{
+            "Entity": [{"EntityType": "user", "EntityName": "nobody"}],
+            "Ops": [{"Key": "producer_byte_rate", "Value": 1}]}]})),
         "DescribeUserScramCredentials" => one(json!({"Users": [{"Name": "nobody"}]})),
         "AlterUserScramCredentials" => one(json!({"Deletions": [{"Name": "n", "Mechanism": 1}]})),
         "ListConfigResources" => one(json!({"ResourceTypes": [2]})),
