@@ -8,8 +8,9 @@ use tarn_tests::ports::{free_port, placements};
 use tarn_tests::settings::Settings;
 use tarn_tests::{tools, wait};
 
-use super::{FETCH, PRODUCE, REQUEST, metric, set, throttled};
+use super::{FETCH, PRODUCE, REQUEST, connect, metric, set, throttled};
 use crate::fixture::SOON;
+use crate::security::acls::call_until;
 
 fn kafka_configs(bootstrap: &str, arguments: &str) -> String {
     let arguments = format!("--bootstrap-server {bootstrap} {arguments}");
@@ -17,6 +18,29 @@ fn kafka_configs(bootstrap: &str, arguments: &str) -> String {
     let output = tools::run("kafka.admin.ConfigCommand", &arguments);
     assert_eq!(output.code, 0, "{output:?}");
     output.stdout
+}
+
+/// Leaves three quotas for the client `app`.
+fn set_with_the_tool(bootstrap: &str) {
+    let app = "--entity-type users --entity-name ANONYMOUS --entity-type clients --entity-name app";
+    let rates = format!("{PRODUCE}=100000,{FETCH}=100000,{REQUEST}=1000");
+    for (entity, configs, shown) in [
+        (app, &*rates, "producer_byte_rate=100000.0"),
+        ("--ip-defaults", "connection_creation_rate=900", "=900.0"),
+    ] {
+        kafka_configs(
+            bootstrap,
+            &format!("--alter {entity} --add-config {configs}"),
+        );
+        wait::until(SOON, "the tool describes the quota", || {
+            let described = kafka_configs(bootstrap, &format!("--describe {entity}"));
+            described.contains(shown).then_some(()).ok_or(described)
+        });
+    }
+    kafka_configs(
+        bootstrap,
+        "--alter --ip-defaults --delete-config connection_creation_rate",
+    );
 }
 
 #[test]
@@ -28,30 +52,14 @@ fn java_clients_are_throttled_on_three_nodes_and_replication_is_not() {
         settings.set("quota.window.num", 2)
     });
     let (cluster, bootstrap) = (nodes.cluster(), nodes.bootstrap());
-    cluster.call(
-        "create_topic",
-        json!({"topic": "t", "partitions": 1, "rf": 3}),
-    );
-    let app = "--entity-type users --entity-name ANONYMOUS --entity-type clients --entity-name app";
-    let rates = format!("{PRODUCE}=100000,{FETCH}=100000,{REQUEST}=1000");
-    for (entity, configs, shown) in [
-        (app, &*rates, "producer_byte_rate=100000.0"),
-        ("--ip-defaults", "connection_creation_rate=900", "=900.0"),
-    ] {
-        kafka_configs(
-            &bootstrap,
-            &format!("--alter {entity} --add-config {configs}"),
-        );
-        let described = kafka_configs(&bootstrap, &format!("--describe {entity}"));
-        assert!(described.contains(shown), "{described}");
-    }
-    kafka_configs(
-        &bootstrap,
-        "--alter --ip-defaults --delete-config connection_creation_rate",
-    );
+    // Not with the driver's Admin client, which would stay connected and be throttled.
+    let port = nodes.node(1).port();
+    let topic = json!({"Name": "t", "NumPartitions": 1, "ReplicationFactor": 3});
+    let (mut admin, request) = (connect(port, "admin"), json!({"Topics": [topic]}));
+    call_until(&mut admin, 0, "CreateTopics", 7, request);
+    set_with_the_tool(&bootstrap);
 
     // Every other client could hardly send a request, and brokers share the clients' listener.
-    let port = nodes.node(1).port();
     for client in ["client-id=admin", "client-id=tarn-test"] {
         set(port, client, REQUEST, 1000.0);
     }

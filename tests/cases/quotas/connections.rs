@@ -49,6 +49,7 @@ fn a_throttled_connection_is_answered_and_then_muted() {
     assert!(produce(&mut connect(port, "slow"), 10_000) > 9_000_000);
     assert_eq!(alter(port, "client-id=slow", PRODUCE, None), 0);
     assert_eq!(produce(&mut connect(port, "slow"), 10_000), 0);
+    mirror_of(&tarn);
     connection_rate(&tarn);
     tarn.check_healthy();
 }
@@ -113,6 +114,15 @@ fn request_time(port: u16) {
     assert!((1..=1_000).contains(&throttle), "{throttle}");
     metadata(&mut client);
     assert!(begun.elapsed() >= millis(throttle - 1));
+}
+
+/// A mirror is an ordinary consumer of its source, and gets everything at the quota's rate.
+fn mirror_of(source: &Tarn) {
+    let (destination, begun) = (Tarn::start(), Instant::now());
+    destination.create_mirror("m", &source.bootstrap(), &[("client.id", "mirror")]);
+    destination.add_topics("m", "t");
+    destination.await_caught_up(&source.cluster(), "t", 1, SOON);
+    assert!(begun.elapsed() >= millis(2_000));
 }
 
 fn connection_rate(tarn: &Tarn) {
