@@ -49,17 +49,21 @@ pub enum CoordinatorError {
         /// Its partition.
         partition: i32,
     },
+    /// The log rejected a transactional append or a marker, and is unchanged.
+    #[error("the append was rejected: {0}")]
+    Rejected(ErrorCode),
     /// Reading or writing the internal topic failed.
     #[error("log error in the internal topic: {0}")]
     Log(String),
 }
 
 impl CoordinatorError {
-    /// Kafka's code for it; every one of them is retriable for clients.
+    /// Kafka's code for it; all but those of a rejected append are retriable for clients.
     pub fn code(&self) -> ErrorCode {
         match self {
             CoordinatorError::NotCoordinator { .. } => ErrorCode::NOT_COORDINATOR,
             CoordinatorError::Loading { .. } => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+            CoordinatorError::Rejected(code) => *code,
             CoordinatorError::Unavailable { .. }
             | CoordinatorError::Overloaded { .. }
             | CoordinatorError::Timeout { .. }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, AtomicU8, Ordering};
 use std::time::Duration;
 
+use tarn_replica::{Marker, VerificationGuard};
 use tarn_types::{BoxFuture, Clock, LeaderEpoch};
 use tarn_wire::Uuid;
 use tokio::sync::{mpsc, watch};
@@ -23,8 +24,8 @@ use tracing::{debug, error, info, warn};
 
 use crate::error::CoordinatorError;
 use crate::runtime::RuntimeConfig;
-use crate::shard::{CoordinatorRecord, LoadedRecord, Outcome, ReplayError, Shard};
-use crate::store::{LedPartition, Store};
+use crate::shard::{CoordinatorRecord, LoadedMarker, LoadedRecord, Outcome, ReplayError, Shard};
+use crate::store::{Chunk, LedPartition, Store};
 
 /// When this many replies wait for durability, no further event is taken.
 const PENDING_REPLIES_MAX: usize = 10_000;
@@ -49,10 +50,25 @@ impl Phase {
     }
 }
 
+/// What an event appends.
+#[derive(Clone)]
+pub(crate) enum Append {
+    /// The records of its decision.
+    Records,
+    /// The records of its decision, as part of a transaction.
+    Transactional(VerificationGuard),
+    /// A marker.
+    Marker(Marker),
+}
+
 /// A request on its way through the loop.
 pub(crate) trait Event<S>: Send {
     /// Runs the decision; gives the records to append.
     fn decide(&mut self, shard: &mut S, now_ms: i64) -> Vec<CoordinatorRecord>;
+    /// How the decision is appended.
+    fn append(&self) -> Append {
+        Append::Records
+    }
     /// Delivers the reply, or why there is none.
     fn complete(self: Box<Self>, outcome: Result<(), CoordinatorError>);
 }
@@ -231,15 +247,16 @@ impl<S: Shard> EventLoop<S> {
     async fn load_once(&self) -> Result<(S, i64, u64), CoordinatorError> {
         let mut shard = (self.factory)(self.partition);
         let led = self.led();
+        shard.elected(led.leader_epoch);
         let (mut offset, end) = self.store.bounds(led)?;
         let (mut records, mut skipped) = (0, 0);
         while offset < end {
             let (store, max_bytes) = (self.store.clone(), self.config.load_chunk_bytes);
             let step = tokio::task::spawn_blocking(move || {
                 let chunk = store.read(led, offset, max_bytes)?;
-                let count = chunk.records.len() as u64;
-                let bad = replay_all(&mut shard, chunk.records);
-                Ok::<_, CoordinatorError>((shard, chunk.next_offset, count, bad))
+                let (count, next) = (chunk.records.len() as u64, chunk.next_offset);
+                let bad = replay_all(&mut shard, chunk);
+                Ok::<_, CoordinatorError>((shard, next, count, bad))
             });
             let (next, bad);
             (shard, next, records, bad) = match step.await {
@@ -286,6 +303,7 @@ impl<S: Shard> EventLoop<S> {
         cancel: &CancellationToken,
     ) -> Result<(), CoordinatorError> {
         let mut syncing: Syncing = None;
+        serving.follow_up();
         loop {
             if syncing.is_none() && serving.durable < serving.appended {
                 syncing = Some((
@@ -331,26 +349,52 @@ impl<S: Shard> EventLoop<S> {
         now_ms: i64,
     ) -> Result<(), CoordinatorError> {
         let records = event.decide(&mut serving.shard, now_ms);
-        if let Err(error) = self.append(serving, records, now_ms) {
+        let appended = match event.append() {
+            Append::Records => self.append(serving, records, None, now_ms),
+            Append::Transactional(guard) => self.append(serving, records, Some(&guard), now_ms),
+            Append::Marker(marker) => self.append_marker(serving, &marker, now_ms),
+        };
+        if let Err(error) = appended {
             event.complete(Err(error.clone()));
-            return Err(error);
+            return match error {
+                CoordinatorError::Rejected(_) => Ok(()),
+                error => Err(error),
+            };
         }
         serving.pending.push_back((serving.appended, event));
-        serving.release();
+        serving.follow_up();
         Ok(())
     }
 
-    /// Appends and replays; on failure the shard is not to be used any more.
+    fn append_marker(
+        &self,
+        serving: &mut Serving<S>,
+        marker: &Marker,
+        now_ms: i64,
+    ) -> Result<(), CoordinatorError> {
+        serving.appended = self.store.append_marker(self.led(), marker, now_ms)?;
+        serving.shard.replay_marker(LoadedMarker {
+            offset: serving.appended - 1,
+            producer_id: marker.producer.id,
+            committed: marker.committed,
+        });
+        Ok(())
+    }
+
+    /// Appends and replays; after any failure but a rejection the shard must not be used.
     fn append(
         &self,
         serving: &mut Serving<S>,
         records: Vec<CoordinatorRecord>,
+        transaction: Option<&VerificationGuard>,
         now_ms: i64,
     ) -> Result<(), CoordinatorError> {
         if records.is_empty() {
             return Ok(());
         }
-        let next_offset = self.store.append(self.led(), &records, now_ms)?;
+        let next_offset = self
+            .store
+            .append(self.led(), &records, transaction, now_ms)?;
         let first = next_offset - records.len() as i64;
         for (index, record) in records.into_iter().enumerate() {
             let loaded = LoadedRecord {
@@ -358,6 +402,7 @@ impl<S: Shard> EventLoop<S> {
                 timestamp_ms: now_ms,
                 key: record.key,
                 value: record.value,
+                producer: transaction.map(VerificationGuard::producer),
             };
             serving.shard.replay(loaded).map_err(|error| {
                 CoordinatorError::Log(format!(
@@ -372,18 +417,47 @@ impl<S: Shard> EventLoop<S> {
 
 /// Replays records; gives offset and reason of each that the shard could not take. One bad record
 /// spoils only itself: the partition that holds it would otherwise be lost to every group in it.
-fn replay_all<S: Shard>(shard: &mut S, records: Vec<LoadedRecord>) -> Vec<(i64, ReplayError)> {
+fn replay_all<S: Shard>(shard: &mut S, chunk: Chunk) -> Vec<(i64, ReplayError)> {
     let mut bad = Vec::new();
-    for record in records {
+    let mut markers = chunk.markers.into_iter().peekable();
+    for record in chunk.records {
         let at = record.offset;
+        while let Some(marker) = markers.next_if(|marker| marker.offset < at) {
+            shard.replay_marker(marker);
+        }
         if let Err(error) = shard.replay(record) {
             bad.push((at, error));
         }
     }
+    markers.for_each(|marker| shard.replay_marker(marker));
     bad
 }
 
-impl<S> Serving<S> {
+/// The result of [`Shard::follow_up`], waiting for durability like a reply.
+struct FollowUp(Box<dyn FnOnce() + Send>);
+
+impl<S> Event<S> for FollowUp {
+    fn decide(&mut self, _: &mut S, _: i64) -> Vec<CoordinatorRecord> {
+        Vec::new()
+    }
+
+    fn complete(self: Box<Self>, outcome: Result<(), CoordinatorError>) {
+        if outcome.is_ok() {
+            (self.0)();
+        }
+    }
+}
+
+impl<S: Shard> Serving<S> {
+    /// Queues what the shard wants done after its latest records, and releases what is due.
+    fn follow_up(&mut self) {
+        if let Some(work) = self.shard.follow_up() {
+            self.pending
+                .push_back((self.appended, Box::new(FollowUp(work))));
+        }
+        self.release();
+    }
+
     /// Delivers every reply whose records, and those before it, are durable.
     fn release(&mut self) {
         while self

@@ -1,10 +1,10 @@
 //! One runtime for every coordinator: an event loop per internal-topic partition this broker leads.
 //!
 //! A coordinator keeps its state in memory and its truth in a compacted internal topic
-//! (`__consumer_offsets`, `__mirror_state`). The [`Runtime`] owns everything they share: loading,
-//! fencing, order, durability and timers. A coordinator brings a [`Shard`]: the state of one
-//! partition with the rule how a record changes it, and pure decisions that read the shard and
-//! give records.
+//! (`__consumer_offsets`, `__transaction_state`, `__mirror_state`). The [`Runtime`] owns everything
+//! they share: loading, fencing, order, durability and timers. A coordinator brings a [`Shard`]:
+//! the state of one partition with the rule how a record or a transaction marker changes it, and
+//! pure decisions that read the shard and give records.
 //!
 //! Invariants:
 //! * Order is decide → append → replay into the shard → (synced and below the high watermark) →
@@ -39,6 +39,6 @@ pub use hash::{java_string_hash, partition_for_key};
 pub use leadership::Leadership;
 pub use peers::{NetworkPeers, PeerClient, PeerError, PeerRequest, PeerTransport};
 pub use runtime::{Runtime, RuntimeConfig};
-pub use shard::{CoordinatorRecord, LoadedRecord, Outcome, ReplayError, Shard};
+pub use shard::{CoordinatorRecord, LoadedMarker, LoadedRecord, Outcome, ReplayError, Shard};
 pub use store::{Chunk, LedPartition, ReplicaStore, Store};
 pub use topic::{InternalTopic, TopicCreator};

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use tarn_metadata::Image;
+use tarn_replica::{Marker, VerificationGuard};
 use tarn_types::{Clock, NodeId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -15,7 +16,7 @@ use tokio_util::task::TaskTracker;
 use tracing::info;
 
 use crate::error::CoordinatorError;
-use crate::event_loop::{Event, EventLoop, Phase, Submitted};
+use crate::event_loop::{Append, Event, EventLoop, Phase, Submitted};
 use crate::hash::partition_for_key;
 use crate::leadership::Leadership;
 use crate::shard::{CoordinatorRecord, Outcome, Shard};
@@ -247,8 +248,48 @@ impl<S: Shard> Runtime<S> {
         R: Send + 'static,
         E: From<CoordinatorError> + Send + 'static,
     {
+        self.request(partition, Append::Records, decide).await
+    }
+
+    /// As [`Runtime::write`], with the records as part of a transaction. The log may still reject
+    /// them, so the decision must not change the shard.
+    pub async fn write_transactional<R, E, F>(
+        &self,
+        partition: i32,
+        guard: VerificationGuard,
+        decide: F,
+    ) -> Result<R, E>
+    where
+        F: FnOnce(&S, i64) -> Result<(Vec<CoordinatorRecord>, R), E> + Send + 'static,
+        R: Send + 'static,
+        E: From<CoordinatorError> + Send + 'static,
+    {
+        let decide = move |shard: &mut S, now_ms| decide(shard, now_ms);
+        self.request(partition, Append::Transactional(guard), decide)
+            .await
+    }
+
+    /// Appends a transaction marker, and answers when the shard has applied it and it is durable.
+    pub async fn write_marker(
+        &self,
+        partition: i32,
+        marker: Marker,
+    ) -> Result<(), CoordinatorError> {
+        self.request(partition, Append::Marker(marker), |_, _| {
+            Ok((Vec::new(), ()))
+        })
+        .await
+    }
+
+    async fn request<R, E, F>(&self, partition: i32, append: Append, decide: F) -> Result<R, E>
+    where
+        F: FnOnce(&mut S, i64) -> Result<(Vec<CoordinatorRecord>, R), E> + Send + 'static,
+        R: Send + 'static,
+        E: From<CoordinatorError> + Send + 'static,
+    {
         let (sender, receiver) = oneshot::channel();
         let request = Request {
+            append,
             decide: Some(decide),
             reply: None,
             sender,
@@ -336,6 +377,7 @@ impl<S: Shard> Runtime<S> {
 
 /// A write on its way through the loop.
 struct Request<F, R, E> {
+    append: Append,
     decide: Option<F>,
     reply: Option<Result<R, E>>,
     sender: oneshot::Sender<Result<R, E>>,
@@ -359,6 +401,10 @@ where
             }
             None => Vec::new(),
         }
+    }
+
+    fn append(&self) -> Append {
+        self.append.clone()
     }
 
     fn complete(mut self: Box<Self>, outcome: Result<(), CoordinatorError>) {

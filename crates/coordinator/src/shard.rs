@@ -1,6 +1,8 @@
 //! What a coordinator brings to the runtime: the state of one internal-topic partition.
 
 use bytes::Bytes;
+use tarn_replica::Producer;
+use tarn_types::LeaderEpoch;
 
 /// A record to be appended. `value: None` is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +24,19 @@ pub struct LoadedRecord {
     pub key: Bytes,
     /// Value; `None` is a tombstone.
     pub value: Option<Bytes>,
+    /// The producer whose transaction wrote it. Such a record is pending until its marker.
+    pub producer: Option<Producer>,
+}
+
+/// A transaction marker as read back, or as just appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LoadedMarker {
+    /// Offset in the internal topic.
+    pub offset: i64,
+    /// The producer whose pending records it decides.
+    pub producer_id: i64,
+    /// COMMIT, otherwise ABORT.
+    pub committed: bool,
 }
 
 /// A record that the shard cannot take. While loading it is skipped, and the log names its offset;
@@ -52,6 +67,22 @@ pub trait Shard: Send + 'static {
     /// Applies one record, while loading and after each append. Records of an unknown kind should
     /// be skipped, damaged ones refused: then nothing of the record may have been applied.
     fn replay(&mut self, record: LoadedRecord) -> Result<(), ReplayError>;
+
+    /// Applies a transaction marker, in log order with the records.
+    fn replay_marker(&mut self, marker: LoadedMarker) {
+        let _ = marker;
+    }
+
+    /// Tells the leader epoch under which the partition is loaded, before the first record.
+    fn elected(&mut self, leader_epoch: LeaderEpoch) {
+        let _ = leader_epoch;
+    }
+
+    /// Work that replayed records call for. Asked after loading and after every event, and run once
+    /// those records are durable.
+    fn follow_up(&mut self) -> Option<Box<dyn FnOnce() + Send>> {
+        None
+    }
 
     /// The whole partition was replayed; from now on decisions and deadlines come.
     fn loaded(&mut self, now_ms: i64) {

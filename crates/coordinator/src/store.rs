@@ -3,19 +3,26 @@
 
 use std::sync::Arc;
 
-use tarn_records::{BatchBuilder, DECOMPRESSED_BYTES_MAX_DEFAULT, batches, records};
-use tarn_replica::{AppendOrigin, Partition, ReplicaError, ReplicaManager};
+use tarn_records::{
+    BatchBuilder, DECOMPRESSED_BYTES_MAX_DEFAULT, NO_SEQUENCE, batches, parse_control_record,
+    records,
+};
+use tarn_replica::{
+    AppendOrigin, Marker, Partition, Producer, ReplicaError, ReplicaManager, VerificationGuard,
+};
 use tarn_types::{BoxFuture, LeaderEpoch};
-use tarn_wire::{Str, Uuid};
+use tarn_wire::{ErrorCode, Str, Uuid};
 
 use crate::error::CoordinatorError;
-use crate::shard::{CoordinatorRecord, LoadedRecord};
+use crate::shard::{CoordinatorRecord, LoadedMarker, LoadedRecord};
 
 /// Records of one read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Chunk {
-    /// Data records in offset order (control batches left out).
+    /// Data records in offset order.
     pub records: Vec<LoadedRecord>,
+    /// Transaction markers in offset order.
+    pub markers: Vec<LoadedMarker>,
     /// Where the next read begins; beyond the start of this one unless nothing could be read.
     pub next_offset: i64,
 }
@@ -44,11 +51,19 @@ pub trait Store: Send + Sync + 'static {
         max_bytes: usize,
     ) -> Result<Chunk, CoordinatorError>;
     /// Appends as one batch with timestamp `now_ms`; gives the offset after it. Writes to the page
-    /// cache only.
+    /// cache only. With a `transaction` the batch belongs to it.
     fn append(
         &self,
         led: LedPartition,
         records: &[CoordinatorRecord],
+        transaction: Option<&VerificationGuard>,
+        now_ms: i64,
+    ) -> Result<i64, CoordinatorError>;
+    /// Appends a transaction marker; gives the offset after it.
+    fn append_marker(
+        &self,
+        led: LedPartition,
+        marker: &Marker,
         now_ms: i64,
     ) -> Result<i64, CoordinatorError>;
     /// Resolves when everything below `offset` is synced and below the high watermark.
@@ -99,7 +114,12 @@ fn refused(topic: &Str, led: LedPartition, error: ReplicaError) -> CoordinatorEr
             topic: topic.to_string(),
             partition: led.partition,
         },
-        other => log_error(other),
+        other => match other.code() {
+            code @ (ErrorCode::INVALID_PRODUCER_EPOCH
+            | ErrorCode::INVALID_TXN_STATE
+            | ErrorCode::TRANSACTION_COORDINATOR_FENCED) => CoordinatorError::Rejected(code),
+            _ => log_error(other),
+        },
     }
 }
 
@@ -126,8 +146,8 @@ impl Store for ReplicaStore {
         let log = partition.log();
         let end = log.log_end_offset();
         let mut chunk = Chunk {
-            records: Vec::new(),
             next_offset: offset,
+            ..Chunk::default()
         };
         let Some(slice) = log
             .read(offset, max_bytes as u64, end, true)
@@ -144,13 +164,27 @@ impl Store for ReplicaStore {
             // older values.
             batch.check_crc().map_err(log_error)?;
             chunk.next_offset = batch.header.next_offset();
-            if batch.header.is_control() {
-                continue;
-            }
+            let producer = batch.header.is_transactional().then_some(Producer {
+                id: batch.header.producer_id,
+                epoch: batch.header.producer_epoch,
+            });
             let whole = bytes.slice_ref(batch.bytes);
             for record in records(&whole, DECOMPRESSED_BYTES_MAX_DEFAULT).map_err(log_error)? {
                 let record = record.map_err(log_error)?;
-                let Some(key) = record.key.filter(|_| record.offset >= offset) else {
+                if record.offset < offset {
+                    continue;
+                }
+                if batch.header.is_control() {
+                    let control = parse_control_record(&record).map_err(log_error)?;
+                    let marker = control.end_txn_marker().map_err(log_error)?;
+                    chunk.markers.extend(marker.map(|marker| LoadedMarker {
+                        offset: record.offset,
+                        producer_id: batch.header.producer_id,
+                        committed: marker.committed,
+                    }));
+                    continue;
+                }
+                let Some(key) = record.key else {
                     continue;
                 };
                 chunk.records.push(LoadedRecord {
@@ -158,6 +192,7 @@ impl Store for ReplicaStore {
                     timestamp_ms: record.timestamp,
                     key,
                     value: record.value,
+                    producer,
                 });
             }
         }
@@ -168,22 +203,50 @@ impl Store for ReplicaStore {
         &self,
         led: LedPartition,
         records: &[CoordinatorRecord],
+        transaction: Option<&VerificationGuard>,
         now_ms: i64,
     ) -> Result<i64, CoordinatorError> {
         let partition = self.led(led)?;
+        let new_batch = || match transaction.map(VerificationGuard::producer) {
+            Some(Producer { id, epoch }) => BatchBuilder::new()
+                .producer(id, epoch, NO_SEQUENCE)
+                .transactional(),
+            None => BatchBuilder::new(),
+        };
         // One append for all of them: several batches when they are large, all or nothing.
-        let (mut bytes, mut builder) = (Vec::new(), BatchBuilder::new());
+        let (mut bytes, mut builder) = (Vec::new(), new_batch());
         for record in records {
             if !builder.is_empty() && builder.size() >= BATCH_BYTES_MAX {
                 bytes.extend(builder.build().map_err(log_error)?);
-                builder = BatchBuilder::new();
+                builder = new_batch();
             }
             builder.add(now_ms, Some(&record.key), record.value.as_deref(), &[]);
         }
         bytes.extend(builder.build().map_err(log_error)?);
-        let info = partition
-            .append_in(led.leader_epoch, &mut bytes, AppendOrigin::Internal, now_ms)
-            .map_err(|error| refused(&self.topic, led, error))?;
+        let appended = match transaction {
+            // The append happens in the guard's leader epoch, which must be the shard's.
+            Some(guard) if guard.leader_epoch() != led.leader_epoch => {
+                return Err(CoordinatorError::Rejected(ErrorCode::NOT_COORDINATOR));
+            }
+            Some(guard) => partition.append_verified_internal(&mut bytes, guard, now_ms),
+            None => {
+                partition.append_in(led.leader_epoch, &mut bytes, AppendOrigin::Internal, now_ms)
+            }
+        };
+        let info = appended.map_err(|error| refused(&self.topic, led, error))?;
+        Ok(info.last_offset + 1)
+    }
+
+    fn append_marker(
+        &self,
+        led: LedPartition,
+        marker: &Marker,
+        now_ms: i64,
+    ) -> Result<i64, CoordinatorError> {
+        let appended = self
+            .led(led)?
+            .append_marker(Some(led.leader_epoch), marker, now_ms);
+        let info = appended.map_err(|error| refused(&self.topic, led, error))?;
         Ok(info.last_offset + 1)
     }
 

@@ -52,6 +52,7 @@ impl Store for Arc<MemoryStore> {
         let record = records[offset as usize].clone();
         Ok(Chunk {
             records: vec![record],
+            markers: Vec::new(),
             next_offset: offset + 1,
         })
     }
@@ -60,6 +61,7 @@ impl Store for Arc<MemoryStore> {
         &self,
         led: LedPartition,
         new: &[CoordinatorRecord],
+        _: Option<&tarn_replica::VerificationGuard>,
         now: i64,
     ) -> Result<i64, CoordinatorError> {
         self.check(led)?;
@@ -71,6 +73,7 @@ impl Store for Arc<MemoryStore> {
             let offset = records.len() as i64;
             let (key, value) = (record.key.clone(), record.value.clone());
             records.push(LoadedRecord {
+                producer: None,
                 offset,
                 timestamp_ms: now,
                 key,
@@ -78,6 +81,15 @@ impl Store for Arc<MemoryStore> {
             });
         }
         Ok(records.len() as i64)
+    }
+
+    fn append_marker(
+        &self,
+        _: LedPartition,
+        _: &tarn_replica::Marker,
+        _: i64,
+    ) -> Result<i64, CoordinatorError> {
+        unreachable!("markers are tested with the group coordinator, on real logs")
     }
 
     fn durable(&self, _: LedPartition, _: i64) -> BoxFuture<'static, Result<(), CoordinatorError>> {
@@ -237,7 +249,7 @@ async fn a_partition_that_loads_says_so_and_one_that_is_not_led_says_that() {
     };
     bench
         .store
-        .append(partition, &[number(1), number(2)], 0)
+        .append(partition, &[number(1), number(2)], None, 0)
         .expect("appends");
     bench.store.fail_read.store(true, Ordering::Release);
     bench.runtime.reconcile(&[first()]);
@@ -370,6 +382,7 @@ async fn a_bad_record_is_skipped_and_the_partition_loads() {
     let bench = bench();
     for (offset, key) in ["3", "", "no number", "4"].iter().enumerate() {
         bench.store.records.lock().push(LoadedRecord {
+            producer: None,
             offset: offset as i64,
             timestamp_ms: 0,
             key: Bytes::from_static(key.as_bytes()),
@@ -399,6 +412,7 @@ impl Bench {
         let mut records = self.store.records.lock();
         let (offset, key) = (records.len() as i64, number(value).key);
         records.push(LoadedRecord {
+            producer: None,
             offset,
             timestamp_ms: 0,
             key,

@@ -340,6 +340,10 @@ impl PartitionLog {
     pub fn open_transactions(&self) -> Vec<OpenTransaction> {
         self.producers.lock().open_transactions()
     }
+    /// The producer's epoch, if it has a transaction without a marker.
+    pub fn open_transaction_epoch(&self, producer_id: i64) -> Option<i16> {
+        self.producers.lock().open_transaction_epoch(producer_id)
+    }
     /// Forgets producers idle for `producer.id.expiration.ms`; those in a transaction stay. Gives
     /// the number removed.
     pub fn expire_producers(&self, now_ms: i64) -> usize {

@@ -134,7 +134,8 @@ impl Producers {
         if how == Check::Producer {
             entry.check_sequence(h)?;
         }
-        if entry.txn_first.is_some() && !h.is_transactional() && h.producer_epoch == entry.epoch {
+        // Also with a later epoch, which would fence the marker that has yet to come.
+        if entry.txn_first.is_some() && !h.is_transactional() {
             let reason = "a transaction is open, but the batch is not transactional".to_owned();
             return Err(LogError::InvalidTxnState {
                 producer_id: h.producer_id,
@@ -285,6 +286,10 @@ impl Producers {
         let mut out: Vec<_> = self.entries.iter().map(|(&id, e)| e.describe(id)).collect();
         out.sort_by_key(|p| p.producer_id);
         out
+    }
+    pub(crate) fn open_transaction_epoch(&self, producer_id: i64) -> Option<i16> {
+        let entry = self.entries.get(&producer_id)?;
+        entry.txn_first.map(|_| entry.epoch)
     }
     pub(crate) fn open_transactions(&self) -> Vec<OpenTransaction> {
         let describe = |(&first_offset, &producer_id): (&i64, &i64)| {

@@ -15,11 +15,11 @@ use crate::LogError;
 pub enum AppendOrigin {
     /// A Produce request: all limits, sequences, no control batches, exactly one batch.
     Client,
-    /// A coordinator, to a topic of users (transaction markers): size limit and epoch fencing,
-    /// control batches allowed, no sequence check. Markers of local transactions will be its first.
+    /// A coordinator, to a topic of users: size limit and epoch fencing, control batches allowed,
+    /// no sequence check.
     Coordinator,
-    /// The broker's own topics and the Raft log: as `Coordinator`, without the size limit. Who
-    /// writes them bounds their batches, not a setting that somebody may lower.
+    /// The broker's own topics, the Raft log and transaction markers: as `Coordinator`, without the
+    /// size limit. Who writes them bounds their batches, not a setting that somebody may lower.
     Internal,
     /// The stop sequence of a mirror: ABORT markers and the producer reset, without the size limit.
     MirrorStop,

@@ -116,7 +116,7 @@ impl HistoryLog {
         };
         let records: Vec<_> = records.into_iter().map(record).collect();
         let (store, led) = self.local_replica()?;
-        let end = store.append(led, &records, self.broker.now_ms())?;
+        let end = store.append(led, &records, None, self.broker.now_ms())?;
         in_time(MIRROR_HISTORY, async { Ok(store.durable(led, end).await?) }).await
     }
 

@@ -65,7 +65,9 @@ pub use offsets::{
     EARLIEST_LOCAL_TIMESTAMP, EARLIEST_PENDING_UPLOAD_TIMESTAMP, EARLIEST_TIMESTAMP, EpochEnd,
     LATEST_TIERED_TIMESTAMP, LATEST_TIMESTAMP, ListedOffset, MAX_TIMESTAMP, must_look_up,
 };
-pub use partition::{Assignment, FollowerStatus, Partition, Replicas};
+pub use partition::{
+    Assignment, FollowerStatus, Marker, Partition, Producer, Replicas, VerificationGuard,
+};
 pub use replication::{FollowerPolicy, ReplicationConfig};
 pub use tarn_log::AppendOrigin;
 pub use throttle::ThrottledReplicas;

@@ -32,11 +32,13 @@ mod fault;
 mod follower;
 mod leader;
 mod mirrored;
+mod transactional;
 
 pub(crate) use fault::Fault;
 pub(crate) use follower::ReplicaAppend;
 pub(crate) use leader::Standing;
 pub use leader::{FollowerStatus, Replicas};
+pub use transactional::{Marker, Producer, VerificationGuard};
 
 use crate::disk;
 use crate::durability::Durability;
@@ -105,6 +107,7 @@ pub struct Partition {
     watchers: WatchList,
     /// Followers that wait for the log end or for news of the high watermark.
     follower_watchers: WatchList,
+    verifications: transactional::Verifications,
 }
 
 #[derive(Debug)]
@@ -167,6 +170,7 @@ impl Partition {
             has_fault: AtomicBool::new(false),
             watchers: WatchList::default(),
             follower_watchers: WatchList::default(),
+            verifications: Default::default(),
         });
         partition.store_config(config);
         {

@@ -4,6 +4,7 @@
 
 use tarn_log::{AppendInfo, AppendOrigin, CheckedBatch, LogError};
 use tarn_records::{Compressor, StreamPace};
+use tarn_types::LeaderEpoch;
 
 use crate::error::ReplicaError;
 use crate::partition::Partition;
@@ -45,14 +46,26 @@ impl Partition {
         checked: &CheckedBatch,
         now_ms: i64,
     ) -> Result<AppendInfo, ReplicaError> {
-        self.append_by(None, AppendOrigin::Client, |log, epoch| {
-            match log.append_produced(bytes, checked, epoch, now_ms) {
-                Err(LogError::OutOfOrderSequence { .. }) if self.allow_failover_gap(checked) => {
-                    log.append_produced(bytes, checked, epoch, now_ms)
-                }
-                result => result,
-            }
+        self.append_by(None, AppendOrigin::Client, |_, epoch| {
+            self.append_checked(bytes, checked, epoch, now_ms)
         })
+    }
+
+    /// Must run under the append lock.
+    #[inline]
+    pub(crate) fn append_checked(
+        &self,
+        bytes: &mut [u8],
+        checked: &CheckedBatch,
+        epoch: LeaderEpoch,
+        now_ms: i64,
+    ) -> Result<AppendInfo, LogError> {
+        match self.log().append_produced(bytes, checked, epoch, now_ms) {
+            Err(LogError::OutOfOrderSequence { .. }) if self.allow_failover_gap(checked) => {
+                self.log().append_produced(bytes, checked, epoch, now_ms)
+            }
+            result => result,
+        }
     }
 
     /// The source may have acknowledged batches that were never mirrored. Their producer cannot

@@ -263,10 +263,12 @@ fn the_last_stable_offset_waits_for_markers_and_the_high_watermark() {
     client(&log, batch(0, 0, 1, 5)).unwrap();
     log.set_high_watermark(i64::MAX);
     assert_eq!((log.high_watermark(), log.last_stable_offset()), (14, 10));
-    assert!(matches!(
-        client(&log, idempotent(7, 0, 2, 1, false)),
-        Err(LogError::InvalidTxnState { .. })
-    ));
+    for (epoch, sequence) in [(0, 2), (1, 0)] {
+        assert!(matches!(
+            client(&log, idempotent(7, epoch, sequence, 1, false)),
+            Err(LogError::InvalidTxnState { .. })
+        ));
+    }
     assert_eq!(
         log.open_transactions()
             .iter()

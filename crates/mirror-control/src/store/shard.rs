@@ -113,6 +113,7 @@ mod tests {
             timestamp_ms: 0,
             key,
             value: Some(Bytes::from_static(value)),
+            producer: None,
         }
     }
 

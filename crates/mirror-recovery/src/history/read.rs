@@ -200,6 +200,7 @@ mod tests {
             timestamp_ms: 0,
             key: Bytes::from(if offset % nth == 0 { "m" } else { "other" }),
             value: value.clone(),
+            producer: None,
         };
         let mut filter = Filter {
             request: ReadMirrorHistoryRequest {

@@ -6,4 +6,5 @@ mod fetch;
 mod lifecycle;
 mod mirror;
 mod offsets;
+mod transactional;
 mod world;
