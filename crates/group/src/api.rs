@@ -7,3 +7,4 @@ mod membership;
 mod mirrored;
 mod offset_commit;
 mod offset_fetch;
+mod txn_offset_commit;

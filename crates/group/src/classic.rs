@@ -431,6 +431,24 @@ impl ClassicGroup {
         Ok(())
     }
 
+    /// Whether a TxnOffsetCommit may go ahead. Producers before KIP-447 name no member.
+    pub(crate) fn check_transactional_commit(
+        &self,
+        member_id: &Str,
+        instance_id: Option<&Str>,
+        generation: i32,
+    ) -> Result<(), ErrorCode> {
+        let is_anonymous = member_id.is_empty() && instance_id.is_none();
+        if generation < 0 && (is_anonymous || self.state == GroupState::Empty) {
+            return Ok(());
+        }
+        self.check_member(member_id, instance_id)?;
+        if generation != self.generation {
+            return Err(ErrorCode::ILLEGAL_GENERATION);
+        }
+        Ok(())
+    }
+
     fn touch(&mut self, member_id: &Str, now_ms: i64) {
         if let Some(member) = self.members.get_mut(member_id) {
             member.deadline_ms = now_ms + i64::from(member.session_timeout_ms);

@@ -9,6 +9,7 @@
 //! Invariants:
 //! * A reply goes out only when what it tells is durable.
 //! * An offset is forgotten by a tombstone (delete, expiry, deleted topic) and by nothing else.
+//! * An offset of a transaction is pending until its marker, in memory and after a reload.
 //! * While a partition loads, the answer is "loading", in the shape of the request's version; never
 //!   "no offsets".
 //! * Offsets of mirror topics may be committed: the read-only rule is about records.

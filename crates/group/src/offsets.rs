@@ -1,6 +1,9 @@
-//! Committed offsets of one group: what is there, and when it may be forgotten.
+//! Committed and pending offsets of one group: what is there, and when it may be forgotten.
+//!
+//! Of two commits of a partition the later record wins, whichever marker comes first. Compaction
+//! keeps the same one, so a reload gives the same offsets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_types::TimeMs;
 use tarn_wire::{Str, Uuid};
@@ -54,15 +57,71 @@ impl Origin {
     }
 }
 
+/// An offset of a transaction that has no marker yet.
+#[derive(Clone, Debug)]
+struct Pending {
+    producer_id: i64,
+    /// `None` once a later record is committed.
+    value: Option<CommittedOffset>,
+}
+
 /// The offsets of a group.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupOffsets {
     topics: BTreeMap<Str, BTreeMap<i32, CommittedOffset>>,
+    /// For each partition in record order, at most one for each producer.
+    pending: BTreeMap<(Str, i32), Vec<Pending>>,
 }
 
 impl GroupOffsets {
     pub(crate) fn is_empty(&self) -> bool {
-        self.topics.is_empty()
+        self.topics.is_empty() && self.pending.is_empty()
+    }
+
+    pub(crate) fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
+    pub(crate) fn is_pending(&self, topic: &Str, partition: i32) -> bool {
+        self.has_pending() && self.pending.contains_key(&(topic.clone(), partition))
+    }
+
+    /// Every partition with a committed or a pending offset.
+    pub(crate) fn keys(&self) -> BTreeSet<(&Str, i32)> {
+        let committed = self.partitions().map(|(topic, index, _)| (topic, index));
+        let pending = self.pending.keys().map(|(topic, index)| (topic, *index));
+        committed.chain(pending).collect()
+    }
+
+    pub(crate) fn set_pending(
+        &mut self,
+        producer_id: i64,
+        key: (Str, i32),
+        offset: CommittedOffset,
+    ) {
+        let pending = self.pending.entry(key).or_default();
+        pending.retain(|it| it.producer_id != producer_id);
+        pending.push(Pending {
+            producer_id,
+            value: Some(offset),
+        });
+    }
+
+    /// Commits or discards the producer's pending offsets.
+    pub(crate) fn end_transaction(&mut self, producer_id: i64, committed: bool) {
+        let topics = &mut self.topics;
+        self.pending.retain(|(topic, index), pending| {
+            if let Some(at) = pending.iter().position(|it| it.producer_id == producer_id)
+                && let Some(value) = pending.remove(at).value.filter(|_| committed)
+            {
+                topics
+                    .entry(topic.clone())
+                    .or_default()
+                    .insert(*index, value);
+                pending[..at].iter_mut().for_each(|it| it.value = None);
+            }
+            !pending.is_empty()
+        });
     }
 
     pub(crate) fn get(&self, topic: &str, partition: i32) -> Option<&CommittedOffset> {
@@ -70,13 +129,22 @@ impl GroupOffsets {
     }
 
     pub(crate) fn set(&mut self, topic: Str, partition: i32, offset: CommittedOffset) {
+        if self.has_pending()
+            && let Some(earlier) = self.pending.get_mut(&(topic.clone(), partition))
+        {
+            earlier.iter_mut().for_each(|it| it.value = None);
+        }
         self.topics
             .entry(topic)
             .or_default()
             .insert(partition, offset);
     }
 
+    /// Applies a tombstone, which also removes the pending offsets before it.
     pub(crate) fn remove(&mut self, topic: &str, partition: i32) {
+        if self.has_pending() {
+            self.pending.remove(&(Str::from(topic), partition));
+        }
         if let Some(partitions) = self.topics.get_mut(topic) {
             partitions.remove(&partition);
             if partitions.is_empty() {
@@ -108,6 +176,7 @@ impl GroupOffsets {
         since_ms: impl Fn(&Str, &CommittedOffset) -> Option<i64>,
     ) -> Vec<(Str, i32)> {
         self.partitions()
+            .filter(|(topic, partition, _)| !self.is_pending(topic, *partition))
             .filter(|(topic, _, offset)| {
                 since_ms(topic, offset).is_some_and(|since| match offset.expire_ms {
                     Some(at) => at <= now.0,
@@ -150,6 +219,39 @@ mod tests {
                 .len(),
             3
         );
+    }
+
+    #[test]
+    fn an_offset_does_not_expire_while_another_is_pending() {
+        let mut offsets = GroupOffsets::default();
+        offsets.set(Str::from("a"), 0, offset(0, None));
+        offsets.set_pending(7, (Str::from("a"), 0), offset(1, None));
+        let expired = |offsets: &GroupOffsets| offsets.expired(TimeMs(500), 100, |_, _| Some(0));
+        assert!(expired(&offsets).is_empty());
+        offsets.end_transaction(7, false);
+        assert_eq!(expired(&offsets).len(), 1);
+    }
+
+    #[test]
+    fn the_later_record_wins_in_either_order_of_the_markers() {
+        for (markers, wanted) in [
+            ([(1, true), (2, true)], 2),
+            ([(2, true), (1, true)], 2),
+            ([(2, false), (1, true)], 1),
+            ([(1, false), (2, false)], 0),
+        ] {
+            let mut offsets = GroupOffsets::default();
+            offsets.set(Str::from("a"), 0, offset(0, None));
+            for producer in [1, 2] {
+                offsets.set_pending(producer, (Str::from("a"), 0), offset(producer, None));
+            }
+            for (producer, committed) in markers {
+                assert!(offsets.has_pending());
+                offsets.end_transaction(producer, committed);
+            }
+            assert!(!offsets.has_pending());
+            assert_eq!(offsets.get("a", 0).unwrap().commit_ms, wanted);
+        }
     }
 
     #[test]

@@ -4,7 +4,9 @@
 use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
-use tarn_coordinator::{CoordinatorRecord, LoadedRecord, Outcome, ReplayError, Shard};
+use tarn_coordinator::{
+    CoordinatorRecord, LoadedMarker, LoadedRecord, Outcome, ReplayError, Shard,
+};
 use tarn_types::TimeMs;
 use tarn_wire::messages::ConsumerProtocolSubscription;
 use tarn_wire::{ErrorCode, Message, Reader, Str};
@@ -115,6 +117,8 @@ pub(crate) struct GroupShard {
     syncs: HashMap<Token, oneshot::Sender<SyncReply>>,
     next_token: Token,
     timers: BTreeSet<(i64, Str)>,
+    /// The groups in which each producer id has pending offsets.
+    transactions: HashMap<i64, BTreeSet<Str>>,
 }
 
 impl GroupShard {
@@ -130,6 +134,7 @@ impl GroupShard {
             syncs: HashMap::new(),
             next_token: 0,
             timers: BTreeSet::new(),
+            transactions: HashMap::new(),
         }
     }
 
@@ -299,8 +304,9 @@ impl GroupShard {
         }
         let mut tombstones: Vec<_> = group
             .offsets
-            .partitions()
-            .filter_map(|(topic, index, _)| records::offset(id, topic, index, None).ok())
+            .keys()
+            .into_iter()
+            .filter_map(|(topic, index)| records::offset(id, topic, index, None).ok())
             .collect();
         tombstones.extend(records::group(id, None));
         Ok(tombstones)
@@ -312,10 +318,11 @@ impl GroupShard {
         for (id, group) in &self.groups {
             let gone = group
                 .offsets
-                .partitions()
-                .filter(|(topic, _, _)| topics.contains(*topic));
+                .keys()
+                .into_iter()
+                .filter(|(topic, _)| topics.contains(*topic));
             tombstones
-                .extend(gone.flat_map(|(topic, index, _)| records::offset(id, topic, index, None)));
+                .extend(gone.flat_map(|(topic, index)| records::offset(id, topic, index, None)));
         }
         tombstones
     }
@@ -349,7 +356,7 @@ impl GroupShard {
                     .iter()
                     .flat_map(|(topic, index)| records::offset(id, topic, *index, None)),
             );
-            if all && empty {
+            if all && empty && !group.offsets.has_pending() {
                 tombstones.extend(records::group(id, None));
             }
         }
@@ -368,11 +375,15 @@ impl Shard for GroupShard {
             } => match value {
                 Some(value) => {
                     let now_ms = record.timestamp_ms;
-                    self.groups
-                        .entry(id)
-                        .or_insert_with(|| Group::new(now_ms))
-                        .offsets
-                        .set(topic, partition, value);
+                    let group = self.groups.entry(id.clone());
+                    let offsets = &mut group.or_insert_with(|| Group::new(now_ms)).offsets;
+                    match record.producer {
+                        Some(producer) => {
+                            offsets.set_pending(producer.id, (topic, partition), value);
+                            self.transactions.entry(producer.id).or_default().insert(id);
+                        }
+                        None => offsets.set(topic, partition, value),
+                    }
                 }
                 None => {
                     // A group that lost its last offset stays until the next clean-up, so that
@@ -404,6 +415,18 @@ impl Shard for GroupShard {
             }
         }
         Ok(())
+    }
+
+    fn replay_marker(&mut self, marker: LoadedMarker) {
+        let producer_id = marker.producer_id;
+        for id in self.transactions.remove(&producer_id).unwrap_or_default() {
+            if let Some(group) = self.groups.get_mut(&id) {
+                group.offsets.end_transaction(producer_id, marker.committed);
+            }
+            if !self.loading {
+                self.settle(&id);
+            }
+        }
     }
 
     fn loaded(&mut self, now_ms: i64) {

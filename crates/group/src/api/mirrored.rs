@@ -60,7 +60,9 @@ impl GroupCoordinator {
                 let groups = shard.groups.iter();
                 groups
                     .map(|(id, group)| stored(id, group, &topics, now_ms - renewal_ms))
-                    .filter(|group| group.has_members || !group.offsets.is_empty())
+                    .filter(|group| {
+                        group.has_members || group.has_pending_offsets || !group.offsets.is_empty()
+                    })
                     .collect()
             };
             reads.spawn(async move { (partition, runtime.read(partition, look).await) });
@@ -169,6 +171,7 @@ fn stored(id: &Str, group: &Group, topics: &HashMap<Str, Uuid>, due_ms: i64) -> 
     StoredGroup {
         group_id: id.clone(),
         has_members: !group.classic.is_empty(),
+        has_pending_offsets: group.offsets.has_pending(),
         offsets,
         ..Default::default()
     }
@@ -186,6 +189,10 @@ fn record(
     let group = shard.groups.get(id);
     if !conditions.allows_members && group.is_some_and(|group| !group.classic.is_empty()) {
         return Err(ErrorCode::NON_EMPTY_GROUP);
+    }
+    // A record written now would override the transaction's commit.
+    if !conditions.allows_members && group.is_some_and(|group| group.offsets.has_pending()) {
+        return Err(ErrorCode::UNSTABLE_OFFSET_COMMIT);
     }
     let topic = image
         .topic_by_id(&new.topic_id)

@@ -25,10 +25,10 @@ use crate::shard::{Group, GroupShard};
 const TOPIC_IDS_FROM: i16 = 10;
 
 /// An offset to commit, checked; or why it is not committed.
-struct Item {
-    topic: Str,
-    partition: i32,
-    value: Result<CommittedOffset, ErrorCode>,
+pub(super) struct Item {
+    pub(super) topic: Str,
+    pub(super) partition: i32,
+    pub(super) value: Result<CommittedOffset, ErrorCode>,
 }
 
 /// Who commits, and under which conditions.
@@ -43,7 +43,7 @@ struct Committer {
 }
 
 /// Whether the code says that a topic or partition is not there.
-fn is_missing(error: ErrorCode) -> bool {
+pub(super) fn is_missing(error: ErrorCode) -> bool {
     error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION || error == ErrorCode::UNKNOWN_TOPIC_ID
 }
 
@@ -182,7 +182,7 @@ impl GroupCoordinator {
         self.runtime.write(partition, commit).await
     }
 
-    fn check_topic(
+    pub(super) fn check_topic(
         &self,
         image: &Image,
         topic: &OffsetCommitRequestTopic,
@@ -313,7 +313,9 @@ impl GroupCoordinator {
             let tombstones = wanted
                 .iter()
                 .filter(|(topic, index)| {
-                    !subscribed.contains(topic) && found.offsets.get(topic, *index).is_some()
+                    let exists = found.offsets.get(topic, *index).is_some()
+                        || found.offsets.is_pending(topic, *index);
+                    exists && !subscribed.contains(topic)
                 })
                 .flat_map(|(topic, index)| records::offset(&group, topic, *index, None))
                 .collect();

@@ -10,7 +10,7 @@ use tarn_wire::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use tarn_wire::{ErrorCode, Str, Uuid};
 
 use crate::coordinator::{AnswerBudget, GroupCoordinator, PIECE_PARTITIONS, Refused};
-use crate::offsets::CommittedOffset;
+use crate::offsets::{CommittedOffset, GroupOffsets};
 use crate::shard::GroupShard;
 
 /// First version with several groups.
@@ -28,11 +28,36 @@ struct Asked {
     error: ErrorCode,
 }
 
-/// The answer for one topic: index and offset, `None` where none is committed.
+/// The state of one partition.
+enum Found {
+    Nothing,
+    Committed(CommittedOffset),
+    /// The caller requires stable offsets, and a transaction has a pending one.
+    Unstable,
+}
+
+impl Found {
+    fn of(offsets: &GroupOffsets, topic: &Str, index: i32, require_stable: bool) -> Found {
+        match offsets.get(topic, index) {
+            _ if require_stable && offsets.is_pending(topic, index) => Found::Unstable,
+            Some(offset) => Found::Committed(offset.clone()),
+            None => Found::Nothing,
+        }
+    }
+
+    fn error_or(&self, of_topic: ErrorCode) -> ErrorCode {
+        match self {
+            Found::Unstable => ErrorCode::UNSTABLE_OFFSET_COMMIT,
+            Found::Nothing | Found::Committed(_) => of_topic,
+        }
+    }
+}
+
+/// The answer for one topic.
 struct Answered {
     name: Str,
     topic_id: Uuid,
-    partitions: Vec<(i32, Option<CommittedOffset>)>,
+    partitions: Vec<(i32, Found)>,
     error: ErrorCode,
 }
 
@@ -65,7 +90,10 @@ impl GroupCoordinator {
                 topics.into_iter().map(ask).collect()
             });
             groups.push(
-                match self.fetch_offsets(&group.group_id, asked, budget).await {
+                match self
+                    .fetch_offsets(&group.group_id, asked, request.require_stable, budget)
+                    .await
+                {
                     Ok(topics) => OffsetFetchResponseGroup {
                         group_id: group.group_id,
                         topics: topics
@@ -106,7 +134,10 @@ impl GroupCoordinator {
         });
         // Only version 1 has to say an error for each partition.
         let again = asked.clone().filter(|_| version < 2);
-        match self.fetch_offsets(&request.group_id, asked, budget).await {
+        match self
+            .fetch_offsets(&request.group_id, asked, request.require_stable, budget)
+            .await
+        {
             Ok(topics) => OffsetFetchResponse {
                 topics: topics.into_iter().map(single_topic).collect(),
                 ..Default::default()
@@ -133,12 +164,13 @@ impl GroupCoordinator {
         &self,
         group: &Str,
         asked: Option<Vec<Asked>>,
+        stable: bool,
         budget: AnswerBudget<'_>,
     ) -> Result<Vec<Answered>, Refused> {
         let partition = self.partition_of(group)?;
         let Some(mut asked) = asked else {
             let group = group.clone();
-            let all = move |shard: &GroupShard, _: i64| all_offsets(shard, &group);
+            let all = move |shard: &GroupShard, _: i64| all_offsets(shard, &group, stable);
             let answered = self.runtime.read(partition, all).await?;
             budget(answered.iter().map(Answered::bytes).sum()).map_err(Refused)?;
             return Ok(answered);
@@ -150,7 +182,8 @@ impl GroupCoordinator {
         loop {
             let (piece, rest, goes_on_within) = split(asked);
             let group = group.clone();
-            let look = move |shard: &GroupShard, _: i64| named_offsets(shard, &group, piece);
+            let look =
+                move |shard: &GroupShard, _: i64| named_offsets(shard, &group, piece, stable);
             let found = self.runtime.read(partition, look).await?;
             budget(found.iter().map(Answered::bytes).sum()).map_err(Refused)?;
             let mut found = found.into_iter();
@@ -171,8 +204,9 @@ impl Answered {
     /// About how long it is in an answer.
     fn bytes(&self) -> usize {
         const PARTITION_BYTES: usize = 20;
-        let partition = |(_, offset): &(i32, Option<CommittedOffset>)| {
-            PARTITION_BYTES + offset.as_ref().map_or(0, |offset| offset.metadata.len())
+        let partition = |(_, offset): &(i32, Found)| match offset {
+            Found::Committed(offset) => PARTITION_BYTES + offset.metadata.len(),
+            Found::Nothing | Found::Unstable => PARTITION_BYTES,
         };
         self.name.len() + self.partitions.iter().map(partition).sum::<usize>()
     }
@@ -200,12 +234,17 @@ fn split(mut asked: Vec<Asked>) -> (Vec<Asked>, Option<Vec<Asked>>, bool) {
     (asked, None, false)
 }
 
-fn named_offsets(shard: &GroupShard, group: &Str, asked: Vec<Asked>) -> Vec<Answered> {
+fn named_offsets(
+    shard: &GroupShard,
+    group: &Str,
+    asked: Vec<Asked>,
+    stable: bool,
+) -> Vec<Answered> {
     let offsets = shard.groups.get(group).map(|group| &group.offsets);
     let answer = |topic: Asked| {
         let find = |index: i32| {
-            let found = offsets.and_then(|offsets| offsets.get(&topic.name, index));
-            (index, found.cloned())
+            let found = offsets.map(|offsets| Found::of(offsets, &topic.name, index, stable));
+            (index, found.unwrap_or(Found::Nothing))
         };
         let partitions = topic.partitions.iter().copied().map(find).collect();
         Answered {
@@ -218,7 +257,7 @@ fn named_offsets(shard: &GroupShard, group: &Str, asked: Vec<Asked>) -> Vec<Answ
     asked.into_iter().map(answer).collect()
 }
 
-fn all_offsets(shard: &GroupShard, group: &Str) -> Vec<Answered> {
+fn all_offsets(shard: &GroupShard, group: &Str, stable: bool) -> Vec<Answered> {
     let Some(group) = shard.groups.get(group) else {
         return Vec::new();
     };
@@ -228,8 +267,8 @@ fn all_offsets(shard: &GroupShard, group: &Str) -> Vec<Answered> {
             name: name.clone(),
             topic_id: Uuid::ZERO,
             partitions: partitions
-                .iter()
-                .map(|(index, offset)| (*index, Some(offset.clone())))
+                .keys()
+                .map(|&index| (index, Found::of(&group.offsets, name, index, stable)))
                 .collect(),
             error: ErrorCode::NONE,
         })
@@ -269,14 +308,15 @@ fn batch_topic(image: &Image, topic: Answered, version: i16) -> Option<OffsetFet
         (true, _) => topic.topic_id,
         (false, _) => Uuid::ZERO,
     };
-    let partition = |(index, offset): (i32, Option<CommittedOffset>)| {
+    let partition = |(index, offset): (i32, Found)| {
+        let error = offset.error_or(topic.error);
         let (committed_offset, committed_leader_epoch, metadata) = shown(offset);
         OffsetFetchResponsePartitions {
             partition_index: index,
             committed_offset,
             committed_leader_epoch,
             metadata: Some(metadata),
-            error_code: topic.error.0,
+            error_code: error.0,
             ..Default::default()
         }
     };
@@ -289,14 +329,15 @@ fn batch_topic(image: &Image, topic: Answered, version: i16) -> Option<OffsetFet
 }
 
 fn single_topic(topic: Answered) -> OffsetFetchResponseTopic {
-    let partition = |(index, offset): (i32, Option<CommittedOffset>)| {
+    let partition = |(index, offset): (i32, Found)| {
+        let error = offset.error_or(topic.error);
         let (committed_offset, committed_leader_epoch, metadata) = shown(offset);
         OffsetFetchResponsePartition {
             partition_index: index,
             committed_offset,
             committed_leader_epoch,
             metadata: Some(metadata),
-            error_code: topic.error.0,
+            error_code: error.0,
             ..Default::default()
         }
     };
@@ -323,8 +364,9 @@ fn refused_topic(topic: Asked, error: ErrorCode) -> OffsetFetchResponseTopic {
 }
 
 /// Offset, leader epoch and metadata; −1, −1 and nothing where none is committed.
-fn shown(offset: Option<CommittedOffset>) -> (i64, i32, Str) {
-    offset.map_or((-1, -1, Str::EMPTY), |offset| {
-        (offset.offset, offset.leader_epoch, offset.metadata)
-    })
+fn shown(found: Found) -> (i64, i32, Str) {
+    match found {
+        Found::Committed(offset) => (offset.offset, offset.leader_epoch, offset.metadata),
+        Found::Nothing | Found::Unstable => (-1, -1, Str::EMPTY),
+    }
 }

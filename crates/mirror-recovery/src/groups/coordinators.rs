@@ -190,7 +190,9 @@ impl Coordinators<'_> {
                 written
                     .problems
                     .insert(match ErrorCode(refused.error_code) {
-                        ErrorCode::NON_EMPTY_GROUP | ErrorCode::INVALID_UPDATE_VERSION => {
+                        ErrorCode::NON_EMPTY_GROUP
+                        | ErrorCode::UNSTABLE_OFFSET_COMMIT
+                        | ErrorCode::INVALID_UPDATE_VERSION => {
                             "groups or topics changed on the destination during the sync".to_owned()
                         }
                         code => format!("broker {node} did not store offsets: {}", code.name()),

@@ -88,7 +88,8 @@ fn findings(sides: &BothSides, bounds: &Bounds, rights: &Rights) -> Vec<Finding>
 
 fn finding(sides: &BothSides, bounds: &Bounds, rights: &Rights, id: &str) -> Option<Finding> {
     let pairs = sides.pairs(id);
-    let has_members = sides.here.groups.get(id).is_some_and(|it| it.has_members);
+    let group = sides.here.groups.get(id);
+    let has_members = group.is_some_and(|it| it.has_members);
     let differs = pairs.iter().any(|(key, pair)| {
         let start = bounds.get(key).map_or(0, |log| log.log_start_offset);
         let here = pair.here.map(|it| it.offset.max(start));
@@ -107,6 +108,11 @@ fn finding(sides: &BothSides, bounds: &Bounds, rights: &Rights, id: &str) -> Opt
             true,
             "it has members on the destination. Stop them, or add the group to \
              mirror.groups.exclude",
+        ),
+        _ if differs && group.is_some_and(|it| it.has_pending_offsets) => (
+            true,
+            "an open transaction has pending offsets for it on the destination. End it, or add \
+             the group to mirror.groups.exclude",
         ),
         _ if pairs.values().any(|it| it.source.is_none()) => (
             false,

@@ -86,8 +86,10 @@ impl BothSides {
         } else if !self.here.knows(id) {
             Some("its coordinator here did not answer")
         } else {
-            let has_members = self.here.groups.get(id)?.has_members;
-            has_members.then_some("it has members here")
+            let here = self.here.groups.get(id)?;
+            let pending = "an open transaction has pending offsets for it here";
+            let members = here.has_members.then_some("it has members here");
+            members.or(here.has_pending_offsets.then_some(pending))
         }
     }
 

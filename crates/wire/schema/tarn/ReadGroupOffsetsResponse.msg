@@ -23,3 +23,5 @@ fields
       Mirrored bool 0+
 # So much of its retention has passed that it should be written again.
       RenewalDue bool 0+
+# An open transaction has committed offsets for the group.
+    HasPendingOffsets bool 0+ tag=0
