@@ -12,6 +12,13 @@ pub const FORMAT_VERSION: &str = "tarn.format.version";
 pub const FORMAT_FIRST: i16 = 1;
 /// The newest format that this release supports. New clusters start with it.
 pub const FORMAT_LATEST: i16 = 3;
+/// Name of the feature that enables transactions: 0 disables them, 1 allows the original protocol,
+/// and 2 also that of KIP-890.
+pub const TRANSACTION_VERSION: &str = "transaction.version";
+/// The highest level of [`TRANSACTION_VERSION`]. New clusters start with it.
+pub const TRANSACTION_LATEST: i16 = 2;
+/// The format that transactions need: earlier releases load aborted offset commits as committed.
+pub const TRANSACTION_FORMAT: i16 = 3;
 /// The first format whose release checks the level when it reads the metadata log.
 const FORMAT_CHECKED: i16 = 3;
 

@@ -27,7 +27,10 @@ mod replay;
 pub use config::InvalidConfig;
 pub use delta::{Change, Delta, TopicChange};
 pub use error::MetadataError;
-pub use features::{FORMAT_FIRST, FORMAT_LATEST, FORMAT_VERSION, feature_records};
+pub use features::{
+    FORMAT_FIRST, FORMAT_LATEST, FORMAT_VERSION, TRANSACTION_FORMAT, TRANSACTION_LATEST,
+    TRANSACTION_VERSION, feature_records,
+};
 pub use image::{
     Acls, BrokerEndpoint, BrokerFeature, BrokerImage, ConfigResource, Configs, DesiredState, Image,
     METADATA_VERSION, MIRROR_VERSION, Membership, PartitionImage, PatternAcls, ProducerIds,

@@ -11,6 +11,7 @@ pub(crate) mod cluster;
 pub(crate) mod configs;
 pub(crate) mod groups;
 pub(crate) mod topics;
+pub(crate) mod transactions;
 
 use tarn_security::acl::{Operation, Resource, Rights};
 use tarn_wire::{ErrorCode, Request, Str, Uuid};

@@ -13,6 +13,7 @@ mod quotas;
 pub(crate) mod requests;
 mod scrape;
 mod storage;
+mod transactions;
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -177,6 +178,7 @@ impl Monitored {
         if self.config.is_broker {
             storage::collect(scrape, &node, topics_max);
             quotas::collect(scrape, &node.quotas);
+            transactions::collect(scrape, node.transactions.stats());
         }
         if let Some(mirror) = &node.mirror {
             mirrors::collect(scrape, &mirror.service, topics_max);

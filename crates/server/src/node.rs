@@ -10,6 +10,7 @@ use tarn_group::GroupCoordinator;
 use tarn_metadata::Image;
 use tarn_replica::{ReplicaError, ReplicaManager};
 use tarn_security::acl::{Operation, Requester, Resource, Rights};
+use tarn_transaction::TransactionCoordinator;
 use tarn_types::NodeId;
 use tarn_wire::{ErrorCode, Str};
 use tokio::sync::watch;
@@ -39,6 +40,7 @@ pub(crate) struct Node {
     pub(crate) controller: Controller,
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) groups: Arc<GroupCoordinator>,
+    pub(crate) transactions: Arc<TransactionCoordinator>,
     pub(crate) mirror: Option<Mirroring>,
     pub(crate) sessions: Mutex<SessionCache>,
     /// Where compressed records are read.

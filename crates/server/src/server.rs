@@ -159,6 +159,7 @@ impl Server {
         if let Some(mirror) = &self.node.mirror {
             bounded("mirror", STEP_MAX, mirror.shutdown()).await;
         }
+        bounded("transactions", STEP_MAX, self.node.transactions.shutdown()).await;
         bounded("groups", STEP_MAX, self.node.groups.shutdown()).await;
         self.followers.end().await;
         // Last, because it gives the locks back.

@@ -28,10 +28,12 @@ mod group_offsets;
 mod internal_topics;
 mod mirror;
 mod replication;
+mod transactions;
 
 pub(crate) use mirror::{Mirroring, mirror, rules};
 pub use replication::isr_writer;
 pub(crate) use replication::start_replication;
+pub(crate) use transactions::transactions;
 
 /// What a controller that does not start means for the operator.
 pub(crate) fn controller_failed(config: &Config, error: ControllerError) -> StartError {
@@ -182,6 +184,7 @@ pub(crate) async fn follow_metadata(node: Arc<Node>, stop: CancellationToken) {
         let Some((image, delta)) = next else { return };
         node.replicas.apply(image.clone(), &delta).await;
         node.groups.apply(&image, &delta);
+        node.transactions.apply(&image, &delta);
         // After the move of a topic, too: brokers may have come meanwhile.
         let matters = |topic: &TopicChange| {
             topics::is_internal(&topic.name) || image.membership(&topic.name).is_some()

@@ -109,13 +109,8 @@ async fn mirror_keys_are_announced_only_while_mirroring_is_on() {
             .find(|api| api.api_key == 19)
             .unwrap();
         assert_eq!(create.max_version, create_topics_max);
-        assert!(
-            !response
-                .api_keys
-                .iter()
-                .any(|api| (24..=28).contains(&api.api_key)),
-            "transactions are not there yet"
-        );
+        let keys = response.api_keys.iter().map(|api| api.api_key);
+        assert_eq!(keys.filter(|key| (24..=28).contains(key)).count(), 5);
     }
 }
 

@@ -14,7 +14,6 @@ use tarn_wire::messages::*;
 use tarn_wire::{ErrorCode, Request, Str, Uuid};
 
 const SECURITY_DISABLED: i16 = 54;
-const NO_TRANSACTIONS: i16 = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED.0;
 
 async fn broker() -> (Node, Client) {
     let node = start().await;
@@ -275,14 +274,14 @@ async fn protocols_that_are_not_there_are_refused_for_good() {
             .coordinators
             .first()
             .map_or(answer.error_code, |coordinator| coordinator.error_code);
-        assert_eq!(code, NO_TRANSACTIONS, "version {version}");
+        assert_eq!(code, 0, "version {version}");
     }
     let init = InitProducerIdRequest {
         transactional_id: Some(Str::from("tx")),
         ..Default::default()
     };
     for answer in all(&mut client, &init).await {
-        assert_eq!(answer.error_code, NO_TRANSACTIONS);
+        assert_eq!(answer.error_code, ErrorCode::INVALID_TRANSACTION_TIMEOUT.0);
     }
 }
 

@@ -207,8 +207,7 @@ async fn every_version_of_find_coordinator_answers_for_every_key_type() {
                 ),
             };
             let want = match key_type {
-                0 => (0, 1, i32::from(node.server.address().port())),
-                1 => (ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED.0, -1, -1),
+                0 | 1 => (0, 1, i32::from(node.server.address().port())),
                 _ => (ErrorCode::INVALID_REQUEST.0, -1, -1),
             };
             assert_eq!((code, id, port), want, "version {version}, type {key_type}");

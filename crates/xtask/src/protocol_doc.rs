@@ -20,8 +20,8 @@ cluster mirroring APIs and Tarn's own. For the missing features, see
 [kafka-differences.md](kafka-differences.md).
 
 * **Supported**: an API marked *no* is not advertised. *Feature absent* means that Tarn responds
-  like a Kafka cluster that does not use the feature: ListTransactions returns an empty list, and
-  ConsumerGroupHeartbeat returns UNSUPPORTED_VERSION.
+  like a Kafka cluster that does not use the feature: ConsumerGroupHeartbeat returns
+  UNSUPPORTED_VERSION.
 * **Advertised**: the versions that ApiVersions lists.
 * **Codec**: the versions that Tarn can encode and decode, if they differ from the advertised ones.
 
@@ -33,8 +33,8 @@ cluster mirroring APIs and Tarn's own. For the missing features, see
   compression. Versions below 3 fail with UNSUPPORTED_VERSION for each partition.
 * Fetch 19 is accepted but not advertised. InitProducerId 6 is advertised only with
   `unstable.api.versions.enable=true`.
-* FindCoordinator and InitProducerId reject a transactional id with
-  TRANSACTIONAL_ID_AUTHORIZATION_FAILED, the one error that every client treats as fatal.
+* While `transaction.version` is 0, FindCoordinator and InitProducerId reject a transactional id
+  with UNSUPPORTED_VERSION.
 * DescribeClientQuotas also returns copied [quotas](quotas.md) that are not enforced.
 * A response omits a field that its version lacks if Kafka omits it too. If any other value cannot
   be encoded in that version, the response carries UNKNOWN_SERVER_ERROR and the broker logs an
@@ -42,8 +42,8 @@ cluster mirroring APIs and Tarn's own. For the missing features, see
 
 ## Features
 
-ApiVersions reports `metadata.version`, `mirror.version`, `kraft.version` and `tarn.format.version`
-([upgrading.md](upgrading.md)). It does not report `transaction.version`, `group.version`,
+ApiVersions reports `metadata.version`, `mirror.version`, `kraft.version`, `transaction.version` and
+`tarn.format.version` ([upgrading.md](upgrading.md)). It does not report `group.version`,
 `share.version`, `streams.version` or `eligible.leader.replicas.version`.
 
 ## Which clients see the mirror APIs

@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use tarn_metadata::{FORMAT_LATEST, FORMAT_VERSION, Image, feature_records};
+use tarn_metadata::{
+    FORMAT_LATEST, FORMAT_VERSION, Image, TRANSACTION_LATEST, TRANSACTION_VERSION, feature_records,
+};
 use tarn_types::NodeId;
 use tarn_wire::ErrorCode;
 
@@ -35,8 +37,8 @@ impl Controller {
         Ok(())
     }
 
-    /// Gives a cluster without brokers and topics the newest format, unless a running controller
-    /// does not support it: one of an earlier release, or of Apache Kafka.
+    /// Gives a cluster without brokers and topics the newest format and transactions, unless a
+    /// running controller does not support them: one of an earlier release, or of Apache Kafka.
     ///
     /// # Errors
     /// When the decision cannot be committed.
@@ -54,8 +56,12 @@ impl Controller {
             }
         }
         let finalized = self.submit("finalize a new cluster", move |image, _| {
-            let records = is_new(image).then(|| feature_records(FORMAT_VERSION, FORMAT_LATEST));
-            Ok((records.unwrap_or_default(), ()))
+            let mut records = Vec::new();
+            if is_new(image) {
+                records.extend(feature_records(FORMAT_VERSION, FORMAT_LATEST));
+                records.extend(feature_records(TRANSACTION_VERSION, TRANSACTION_LATEST));
+            }
+            Ok((records, ()))
         });
         finalized.await
     }

@@ -1,7 +1,8 @@
 //! Finalized features: which exist, which levels they may have, and how they change.
 
 use tarn_metadata::{
-    FORMAT_LATEST, FORMAT_VERSION, Image, METADATA_VERSION, MIRROR_VERSION, Record, feature_records,
+    FORMAT_LATEST, FORMAT_VERSION, Image, METADATA_VERSION, MIRROR_VERSION, Record,
+    TRANSACTION_FORMAT, TRANSACTION_LATEST, TRANSACTION_VERSION, feature_records,
 };
 use tarn_wire::messages::BrokerRegistrationRequest;
 use tarn_wire::messages::broker_registration_request::Feature;
@@ -40,6 +41,11 @@ pub fn supported_features() -> &'static [SupportedFeature] {
             name: FORMAT_VERSION,
             min: 0,
             max: FORMAT_LATEST,
+        },
+        SupportedFeature {
+            name: TRANSACTION_VERSION,
+            min: 0,
+            max: TRANSACTION_LATEST,
         },
     ]
 }
@@ -82,7 +88,8 @@ pub(crate) fn check_features(
 /// caller asked for a downgrade.
 ///
 /// Rejects (95) an unknown feature or level, a level that a registered broker does not support, a
-/// lower level without `may_lower`, any older format, and mirror.version 0 while mirrors exist.
+/// lower level without `may_lower`, any older format, transactions before the upgrade is
+/// finalized, and mirror.version 0 while mirrors exist.
 pub fn plan_feature(
     image: &Image,
     name: &str,
@@ -110,6 +117,11 @@ pub fn plan_feature(
         return refuse(format!(
             "{name} can only be raised to {FORMAT_LATEST}: stored data is not converted to an \
              older format"
+        ));
+    }
+    if name == TRANSACTION_VERSION && !image.allows_format(TRANSACTION_FORMAT) {
+        return refuse(format!(
+            "{name} requires {FORMAT_VERSION} {TRANSACTION_FORMAT}: finalize the upgrade first"
         ));
     }
     if level < present && !may_lower {

@@ -131,18 +131,6 @@ pub(crate) fn producer_id(
     })
 }
 
-/// The list has the transactional ids that the caller may describe.
-pub(crate) fn transactions(
-    access: Access<'_>,
-    _: &mut m::ListTransactionsRequest,
-) -> Verdict<m::ListTransactionsResponse> {
-    let rights = access.rights.clone();
-    Verdict::amend(move |response: &mut m::ListTransactionsResponse| {
-        let listed = &mut response.transaction_states;
-        listed.retain(|it| rights.may(Describe, Resource::transactional_id(&it.transactional_id)));
-    })
-}
-
 /// Requests whose answer has one error code, and perhaps a field for its text.
 macro_rules! refused_at_the_top {
     ($($request:ident $($message:ident)?,)*) => {$(

@@ -7,7 +7,7 @@ use tarn_controller::ConfigUpdates;
 use tarn_wire::{ApiKey, Request, messages};
 
 use super::{Answer, Route, Run};
-use crate::access::{self, Verdict, anybody, cluster, configs, groups, topics};
+use crate::access::{self, Verdict, anybody, cluster, configs, groups, topics, transactions};
 use crate::handlers as h;
 
 /// A row whose handler takes a decoded request and gives a response. There is no row without a word
@@ -128,6 +128,11 @@ pub(crate) static ROUTES: &[Route] = &[
     route!(DeleteRecordsRequest, topics::delete_records, h::delete_records::handle),
     route!(InitProducerIdRequest, cluster::producer_id, h::init_producer_id::handle),
     route!(OffsetForLeaderEpochRequest, topics::epoch_ends, h::offset_for_leader_epoch::handle),
+    raw_route!(ApiKey::ADD_PARTITIONS_TO_TXN, h::transactions::add_partitions),
+    route!(AddOffsetsToTxnRequest, transactions::add_offsets, h::transactions::add_offsets),
+    route!(EndTxnRequest, transactions::end, h::transactions::end),
+    raw_route!(ApiKey::WRITE_TXN_MARKERS, h::transactions::write_markers),
+    route!(TxnOffsetCommitRequest, transactions::commit_offsets, h::transactions::commit_offsets),
     route!(DescribeAclsRequest, cluster::describe, h::acls::describe),
     route!(CreateAclsRequest, cluster::alter, h::acls::create),
     route!(DeleteAclsRequest, cluster::alter, h::acls::delete),
@@ -161,7 +166,8 @@ pub(crate) static ROUTES: &[Route] = &[
     route!(BrokerRegistrationRequest, cluster::action, h::quorum::broker_registration),
     route!(BrokerHeartbeatRequest, cluster::action, h::quorum::broker_heartbeat),
     route!(UnregisterBrokerRequest, cluster::alter, h::admin::unregister_broker),
-    route!(ListTransactionsRequest, cluster::transactions, h::absent::list_transactions),
+    route!(DescribeTransactionsRequest, transactions::describe, h::transactions::describe),
+    route!(ListTransactionsRequest, transactions::list, h::transactions::list),
     route!(ConsumerGroupHeartbeatRequest, groups::member, h::absent::consumer_group_heartbeat),
     route!(ListConfigResourcesRequest, configs::list, h::list_config_resources::handle),
     route!(DescribeTopicPartitionsRequest, in_handler, h::describe_topic_partitions::handle),

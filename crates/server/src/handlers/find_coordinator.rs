@@ -45,7 +45,11 @@ pub(crate) async fn handle(
         if let Some(refusal) = &refusal {
             return Err(refusal.clone());
         }
-        let id = node.groups.coordinator_of(key).map_err(refused)?;
+        let id = match request.key_type {
+            TRANSACTION_KEY => node.transactions.coordinator_of(key),
+            _ => node.groups.coordinator_of(key),
+        };
+        let id = id.map_err(refused)?;
         let (host, port) = node
             .endpoint(&node.image(), id, listener)
             .ok_or_else(|| refused(ErrorCode::COORDINATOR_NOT_AVAILABLE))?;
@@ -68,13 +72,14 @@ async fn refusal(node: &Node, key_type: i8) -> Option<Refused> {
             let missing = node.groups.ensure_topic().await.err()?;
             Some((missing.code(), Str::from(missing.to_string())))
         }
-        // "Not available" would be tried again for ever, and any other code by librdkafka and
-        // franz-go until their own time-outs: this is the one that every client takes for final.
-        // The text says why.
-        TRANSACTION_KEY => Some((
-            ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-            Str::from_static("this broker does not support transactions yet"),
+        TRANSACTION_KEY if !node.transactions.is_enabled() => Some((
+            ErrorCode::UNSUPPORTED_VERSION,
+            Str::from_static(tarn_transaction::DISABLED),
         )),
+        TRANSACTION_KEY => {
+            let missing = node.transactions.ensure_topic().await.err()?;
+            Some((missing.code(), Str::from(missing.to_string())))
+        }
         _ => Some(refused(ErrorCode::INVALID_REQUEST)),
     }
 }

@@ -1,5 +1,5 @@
-//! InitProducerId (22) for idempotent producers: ids come in blocks from the metadata log, so that
-//! none is given out twice, also across restarts.
+//! InitProducerId (22). Producer ids come in blocks from the metadata log, so that none is given
+//! out twice, also across restarts. A transactional id goes to its coordinator.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ impl IdBlock {
 
 pub(crate) async fn handle(
     node: &Arc<Node>,
-    _call: &Call,
+    call: &Call,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
     let refused = |error: ErrorCode| InitProducerIdResponse {
@@ -36,12 +36,11 @@ pub(crate) async fn handle(
         producer_epoch: -1,
         ..InitProducerIdResponse::default()
     };
-    match &request.transactional_id {
-        Some(id) if id.is_empty() => return refused(ErrorCode::INVALID_REQUEST),
-        // The code that every client takes for final: there is no transaction coordinator to wait
-        // for.
-        Some(_) => return refused(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
-        None => {}
+    if request.transactional_id.is_some() {
+        let init = node
+            .transactions
+            .init_producer_id(&request, call.version, next_id(node));
+        return init.await;
     }
     match next_id(node).await {
         Ok(producer_id) => InitProducerIdResponse {
@@ -53,7 +52,7 @@ pub(crate) async fn handle(
     }
 }
 
-async fn next_id(node: &Node) -> Result<i64, ErrorCode> {
+pub(super) async fn next_id(node: &Node) -> Result<i64, ErrorCode> {
     let mut block = node.producer_ids.lock().await;
     if let Some(id) = block.take() {
         return Ok(id);

@@ -1,6 +1,9 @@
 //! Produce (0): batches are changed in place in the receive buffer and written from there; the
 //! acknowledgement is awaited without holding up the next request of the connection. Compressed
-//! batches are checked on other threads first, and brought into the topic's codec there.
+//! batches are checked on other threads first, and brought into the topic's codec there. A
+//! transaction's first batch in a partition waits for its coordinator (`verification`).
+
+mod verification;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,7 +12,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tarn_log::{AppendInfo, CheckedBatch, PRODUCED_BYTES_MAX};
 use tarn_records::{BatchHeader, Compression, Compressor, StreamPace, Unpaced};
-use tarn_replica::{AppendOrigin, Partition, ReplicaError};
+use tarn_replica::{Partition, ReplicaError, VerificationGuard};
 use tarn_security::acl::{Operation, Resource, Rights};
 use tarn_types::{BoxFuture, LeaderEpoch, NodeId, now_ms, topics};
 use tarn_wire::messages::produce_response::{
@@ -49,6 +52,8 @@ struct Part {
     range: Option<Range<usize>>,
     /// What came out of checking it apart.
     checked: Option<Result<Prepared, ReplicaError>>,
+    /// For a transactional batch: what allows its append, or why nothing does.
+    verified: Option<Box<Result<VerificationGuard, verification::Unverified>>>,
 }
 
 /// Why a part goes nowhere. Its records are never read, and so never decompressed.
@@ -85,16 +90,21 @@ pub(crate) fn handle(
     let asked = Asked {
         acks: request.acks,
         timeout: Duration::from_millis(i64::from(request.timeout_ms).clamp(0, wait_ms_max) as u64),
-        transactional: request.transactional_id.is_some(),
         topics,
     };
+    let id = request.transactional_id.as_ref();
+    let question = id.and_then(|id| verification::begin(id, &mut parts, &body));
     // From here on nothing but `body` holds the frame, so that it can be changed in place.
     drop(request);
-    if !parts.iter().any(|part| part.codecs(&body).is_some()) {
+    if question.is_none() && !parts.iter().any(|part| part.codecs(&body).is_some()) {
         return append_all(node, call, asked, parts, body).map(Decision::Made);
     }
     let node = node.clone();
     Ok(Decision::Pending(Box::pin(async move {
+        if let Some(question) = question {
+            // Boxed, so that it does not enlarge the future of every compressed request.
+            Box::pin(question.ask(&node, call.version, &mut parts)).await;
+        }
         for part in &mut parts {
             if let Some(codecs) = part.codecs(&body) {
                 part.checked = check_records(&node, part, codecs, &body).await;
@@ -108,7 +118,6 @@ pub(crate) fn handle(
 struct Asked {
     acks: i16,
     timeout: Duration,
-    transactional: bool,
     topics: Vec<(Str, Uuid)>,
 }
 
@@ -282,6 +291,7 @@ fn plan(
                 target,
                 range,
                 checked: None,
+                verified: None,
             });
         }
     }
@@ -396,44 +406,68 @@ fn try_append(
                 "a produce request must have exactly one record batch per partition".to_owned();
             (ErrorCode::INVALID_RECORD, text, None)
         })?;
-    check(call, asked.transactional, &partition, batches)
-        .map_err(|(code, text)| (code, text, None))?;
+    let transactional =
+        check(call, &partition, batches).map_err(|(code, text)| (code, text, None))?;
+    let guard = match transactional {
+        true => Some(verification::guard(
+            node,
+            call,
+            &partition,
+            part.verified.map(|it| *it),
+        )?),
+        false => None,
+    };
     let in_sync = if acks == -1 {
         partition.check_in_sync()
     } else {
         Ok(())
     };
-    let appended = in_sync.and_then(|()| match part.checked {
-        None => partition.append(batches, AppendOrigin::Client, now_ms()),
-        Some(prepared) => {
-            let Prepared {
-                checked,
-                recompressed,
-            } = prepared?;
-            let mut recompressed = recompressed;
-            let bytes = recompressed.as_deref_mut().unwrap_or(batches);
-            partition.append_produced(bytes, &checked, now_ms())
-        }
-    });
+    let appended = in_sync.and_then(|()| append_batch(&partition, batches, part.checked, guard));
     match appended {
         Ok(info) => Ok((partition, info)),
-        Err(error) => {
-            let code = node.code(&error, &call.connection);
-            let leader = (code == ErrorCode::NOT_LEADER_OR_FOLLOWER)
-                .then(|| (partition.leader(), partition.leader_epoch()));
-            Err((code, error.to_string(), leader))
-        }
+        Err(error) => Err(append_refusal(node, call, &partition, &error)),
     }
 }
 
-/// Rules that need more than the log: internal topics, transactions, codecs by version. The mirror
-/// guard speaks first: it is the truer reason.
-fn check(
-    call: &Call,
-    transactional: bool,
+#[inline]
+fn append_batch(
     partition: &Partition,
-    batches: &[u8],
-) -> Result<(), (ErrorCode, String)> {
+    batch: &mut [u8],
+    prepared: Option<Result<Prepared, ReplicaError>>,
+    guard: Option<VerificationGuard>,
+) -> Result<AppendInfo, ReplicaError> {
+    let now = now_ms();
+    let mut prepared = match prepared {
+        Some(prepared) => prepared?,
+        None => Prepared::as_sent(partition.check_produced(
+            batch,
+            now,
+            PRODUCED_BYTES_MAX,
+            &mut Unpaced,
+        )?),
+    };
+    let bytes = prepared.recompressed.as_deref_mut().unwrap_or(batch);
+    match guard {
+        None => partition.append_produced(bytes, &prepared.checked, now),
+        Some(guard) => partition.append_verified(bytes, &prepared.checked, &guard, now),
+    }
+}
+
+fn append_refusal(
+    node: &Node,
+    call: &Call,
+    partition: &Partition,
+    error: &ReplicaError,
+) -> PartRefusal {
+    let code = node.code(error, &call.connection);
+    let leader = (code == ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        .then(|| (partition.leader(), partition.leader_epoch()));
+    (code, error.to_string(), leader)
+}
+
+/// Rules that need more than the log: internal topics and codecs by version. Returns whether the
+/// batch is transactional.
+fn check(call: &Call, partition: &Partition, batches: &[u8]) -> Result<bool, (ErrorCode, String)> {
     if topics::is_internal(partition.topic()) {
         return Err((
             ErrorCode::INVALID_TOPIC_EXCEPTION,
@@ -442,7 +476,7 @@ fn check(
     }
     let Ok(header) = BatchHeader::parse(batches) else {
         // The log names what is wrong with it.
-        return Ok(());
+        return Ok(false);
     };
     if call.version < ZSTD_FROM && matches!(header.compression(), Ok(Compression::Zstd)) {
         return Err((
@@ -450,14 +484,7 @@ fn check(
             format!("zstd needs Produce version {ZSTD_FROM} or above"),
         ));
     }
-    let of_transaction = transactional || header.is_transactional();
-    if of_transaction && partition.check_writable().is_ok() {
-        return Err((
-            ErrorCode::INVALID_TXN_STATE,
-            "transactions are not supported by this broker yet".to_owned(),
-        ));
-    }
-    Ok(())
+    Ok(header.is_transactional())
 }
 
 fn refused(

@@ -225,11 +225,15 @@ impl Assembly {
     ) -> Arc<Node> {
         let (config, controller) = (&self.config, &self.controller);
         let image = controller.image();
+        let (security, id) = (&self.between_nodes.brokers, &self.cluster_id);
+        let transactions =
+            wiring::transactions(config, security, id, &replicas, controller, &groups);
         Arc::new(Node {
             between_nodes: self.between_nodes.clone(),
             cluster_id: self.cluster_id.clone(),
             controller: controller.clone(),
             groups,
+            transactions,
             replicas,
             mirror,
             sessions: Mutex::new(SessionCache::new(settings::sessions(config))),

@@ -17,10 +17,14 @@ use crate::node::Node;
 
 /// Internal topics, each with the keys that set its replication factor: one that is set is obeyed
 /// and nothing grows.
-const GROWING: [(&str, &[&str]); 4] = [
+const GROWING: [(&str, &[&str]); 5] = [
     (
         topics::CONSUMER_OFFSETS,
         &[keys::OFFSETS_TOPIC_REPLICATION_FACTOR.name()],
+    ),
+    (
+        topics::TRANSACTION_STATE,
+        &[keys::TRANSACTION_LOG_REPLICATION_FACTOR.name()],
     ),
     (topics::MIRROR_STATE, MIRROR_KEYS),
     (topics::MIRROR_HISTORY, MIRROR_KEYS),
@@ -39,7 +43,7 @@ const MIRROR_REPLICAS: usize = 5;
 /// A failover needs the internal topics, so they must survive whatever a mirror topic survives.
 pub(super) fn wanted_replicas(image: &Image, name: &str) -> usize {
     let least = match name {
-        topics::CONSUMER_OFFSETS => INTERNAL_REPLICAS,
+        topics::CONSUMER_OFFSETS | topics::TRANSACTION_STATE => INTERNAL_REPLICAS,
         _ => MIRROR_REPLICAS,
     };
     let mirrored = image.memberships().values().filter(|it| it.is_read_only());

@@ -18,7 +18,7 @@ const LAYERS: &[&[&str]] = &[
     &["replica"],
     &["coordinator"],
     &["group", "mirror-model"],
-    &["mirror-source"],
+    &["transaction", "mirror-source"],
     &["mirror-control"],
     &["mirror-recovery"],
     &["mirror"],

@@ -8,6 +8,10 @@ use tarn_types::defaults::text;
 
 #[rustfmt::skip]
 pub(super) const KEYS: &[BrokerKey] = &[
+    read_only("add.partitions.to.txn.retry.backoff.max.ms", Int, Some("100"), AtLeast(0),
+        "How long a request waits for its producer's previous transaction to complete."),
+    read_only("add.partitions.to.txn.retry.backoff.ms", Int, Some("20"), AtLeast(1),
+        "Interval at which a partition leader asks the coordinator again during that wait."),
     read_only("advertised.listeners", List, None, Any,
         "Address that clients and other nodes use for each listener. If not set, the addresses in \
          listeners."),
@@ -203,6 +207,25 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "Maximum request size; a larger request closes its connection."),
     read_only("socket.send.buffer.bytes", Int, Some("102400"), Any,
         "Socket send buffer size. If not set or -1, the operating system tunes it."),
+    read_only("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Some("10000"),
+        AtLeast(1), "Interval at which timed-out transactions are aborted."),
+    read_only("transaction.max.timeout.ms", Int, Some("900000"), AtLeast(1),
+        "Largest transaction.timeout.ms that a producer may request."),
+    read_only("transaction.remove.expired.transaction.cleanup.interval.ms", Int, Some("3600000"),
+        AtLeast(1), "Interval at which expired transactional ids are removed."),
+    read_only("transaction.state.log.load.buffer.size", Int, Some("5242880"), AtLeast(1),
+        "Bytes read at a time when a partition of __transaction_state is loaded."),
+    read_only("transaction.state.log.min.isr", Int, Some("2"), AtLeast(1),
+        "The min.insync.replicas with which __transaction_state is created."),
+    read_only("transaction.state.log.num.partitions", Int, Some("50"), AtLeast(1),
+        "Partition count with which __transaction_state is created."),
+    read_only("transaction.state.log.replication.factor", Short, Some("3"), AtLeast(1),
+        "Replication factor with which __transaction_state is created. If not set, the default is \
+         lowered to the number of live brokers."),
+    read_only("transaction.state.log.segment.bytes", Int, Some("104857600"), AtLeast(1),
+        "Segment size with which __transaction_state is created."),
+    read_only("transactional.id.expiration.ms", Int, Some("604800000"), AtLeast(1),
+        "How long an unused transactional id is kept."),
     read_only("unstable.api.versions.enable", Boolean, Some("false"), Any,
         "Whether ApiVersions advertises unstable versions. Only InitProducerId has one."),
 ];

@@ -21,12 +21,10 @@ const LOG_DIRS: &str = "Tarn cannot cordon log directories or move replicas betw
 const QUORUM: &str = "The controller and the metadata log use fixed values.";
 const THREADS: &str = "Tarn does not have Kafka's thread pools, request queues and purgatories.";
 const TOKENS: &str = "Token renewal uses only the window factor, and scopes are not checked.";
-const TRANSACTIONS: &str = "Tarn has no transaction coordinator.";
+const TRANSACTIONS: &str = "Tarn always verifies transactional writes and has no two-phase commit.";
 
 #[rustfmt::skip]
 pub(super) const KEYS: &[BrokerKey] = &[
-    inert("add.partitions.to.txn.retry.backoff.max.ms", Int, Some("100"), AtLeast(0), TRANSACTIONS),
-    inert("add.partitions.to.txn.retry.backoff.ms", Int, Some("20"), AtLeast(1), TRANSACTIONS),
     unenforced("alter.config.policy.class.name", Class, None, Any, CLASSES),
     inert("alter.log.dirs.replication.quota.window.num", Int, Some("11"), AtLeast(1), LOG_DIRS),
     inert("alter.log.dirs.replication.quota.window.size.seconds", Int, Some("1"), AtLeast(1),
@@ -276,20 +274,9 @@ pub(super) const KEYS: &[BrokerKey] = &[
     inert("socket.connection.setup.timeout.max.ms", Long, Some("30000"), Any, QUORUM),
     inert("socket.connection.setup.timeout.ms", Long, Some("10000"), Any, QUORUM),
     inert("telemetry.max.bytes", Int, Some("1048576"), AtLeast(1), JVM_METRICS),
-    inert("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Some("10000"),
-        AtLeast(1), TRANSACTIONS),
-    inert("transaction.max.timeout.ms", Int, Some("900000"), AtLeast(1), TRANSACTIONS),
     inert_dynamic("transaction.partition.verification.enable", Boolean, Some("true"), Any,
         TRANSACTIONS),
-    inert("transaction.remove.expired.transaction.cleanup.interval.ms", Int, Some("3600000"),
-        AtLeast(1), TRANSACTIONS),
-    inert("transaction.state.log.load.buffer.size", Int, Some("5242880"), AtLeast(1), TRANSACTIONS),
-    inert("transaction.state.log.min.isr", Int, Some("2"), AtLeast(1), TRANSACTIONS),
-    inert("transaction.state.log.num.partitions", Int, Some("50"), AtLeast(1), TRANSACTIONS),
-    inert("transaction.state.log.replication.factor", Short, Some("3"), AtLeast(1), TRANSACTIONS),
-    inert("transaction.state.log.segment.bytes", Int, Some("104857600"), AtLeast(1), TRANSACTIONS),
     inert("transaction.two.phase.commit.enable", Boolean, Some("false"), Any, TRANSACTIONS),
-    inert("transactional.id.expiration.ms", Int, Some("604800000"), AtLeast(1), TRANSACTIONS),
     inert_internal("unclean.leader.election.interval.ms", Long, Some("300000"), AtLeast(1), LOGS),
     inert_internal("unstable.feature.versions.enable", Boolean, Some("false"), Any, LIFECYCLE),
 ];

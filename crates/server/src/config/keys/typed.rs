@@ -232,6 +232,25 @@ pub(crate) const OFFSETS_TOPIC_NUM_PARTITIONS: Key<i64> = int("offsets.topic.num
 pub(crate) const OFFSETS_TOPIC_REPLICATION_FACTOR: Key<i64> =
     int("offsets.topic.replication.factor");
 pub(crate) const OFFSETS_TOPIC_SEGMENT_BYTES: Key<i64> = int("offsets.topic.segment.bytes");
+pub(crate) const ADD_PARTITIONS_BACKOFF_MAX_MS: Key<i64> =
+    int("add.partitions.to.txn.retry.backoff.max.ms");
+pub(crate) const ADD_PARTITIONS_BACKOFF_MS: Key<i64> =
+    int("add.partitions.to.txn.retry.backoff.ms");
+pub(crate) const TRANSACTION_TIMEOUT_CHECK_MS: Key<i64> =
+    int("transaction.abort.timed.out.transaction.cleanup.interval.ms");
+pub(crate) const TRANSACTION_MAX_TIMEOUT_MS: Key<i64> = int("transaction.max.timeout.ms");
+pub(crate) const TRANSACTION_EXPIRATION_CHECK_MS: Key<i64> =
+    int("transaction.remove.expired.transaction.cleanup.interval.ms");
+pub(crate) const TRANSACTION_LOG_LOAD_BUFFER_SIZE: Key<i64> =
+    int("transaction.state.log.load.buffer.size");
+pub(crate) const TRANSACTION_LOG_MIN_ISR: Key<i64> = int("transaction.state.log.min.isr");
+pub(crate) const TRANSACTION_LOG_NUM_PARTITIONS: Key<i64> =
+    int("transaction.state.log.num.partitions");
+pub(crate) const TRANSACTION_LOG_REPLICATION_FACTOR: Key<i64> =
+    int("transaction.state.log.replication.factor");
+pub(crate) const TRANSACTION_LOG_SEGMENT_BYTES: Key<i64> =
+    int("transaction.state.log.segment.bytes");
+pub(crate) const TRANSACTIONAL_ID_EXPIRATION_MS: Key<i64> = int("transactional.id.expiration.ms");
 pub(crate) const PRODUCE_WAIT_MAX_MS: Key<i64> = live_int("produce.wait.max.ms");
 pub(crate) const PROCESS_ROLES: Key<Text> = text("process.roles");
 pub(crate) const QUEUED_MAX_PERCENT_PER_CONNECTION: Key<i64> =

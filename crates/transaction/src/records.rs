@@ -1,0 +1,135 @@
+//! The records of `__transaction_state`, in Kafka's formats.
+
+use bytes::Bytes;
+use tarn_coordinator::{CoordinatorRecord, ReplayError};
+use tarn_replica::Producer;
+use tarn_types::TopicPartition;
+use tarn_wire::messages::transaction_log_value::PartitionsSchema;
+use tarn_wire::messages::{TransactionLogKey, TransactionLogValue};
+use tarn_wire::{Message, Reader, RecordMessage, Str, WireError, Writer};
+
+use crate::state::{State, Transaction};
+
+/// The first version with tagged fields.
+const VALUE_VERSION: i16 = 1;
+/// The transaction version of a decision that bumped the epoch, in records and in markers.
+pub(crate) const BUMPING_VERSION: i8 = 2;
+
+/// Groups partitions that are adjacent and have the same topic.
+pub(crate) fn by_topic<'a>(
+    partitions: impl IntoIterator<Item = &'a TopicPartition>,
+) -> impl Iterator<Item = (Str, Vec<i32>)> {
+    let mut topics: Vec<(Str, Vec<i32>)> = Vec::new();
+    for it in partitions {
+        match topics.last_mut() {
+            Some((topic, indexes)) if *topic == it.topic => indexes.push(it.partition),
+            _ => topics.push((it.topic.clone(), vec![it.partition])),
+        }
+    }
+    topics.into_iter()
+}
+
+/// The record of a transactional id, or its tombstone. Fails if the id is too long for the format.
+pub(crate) fn encode(
+    id: &Str,
+    value: Option<&Transaction>,
+) -> Result<CoordinatorRecord, WireError> {
+    let key = TransactionLogKey {
+        transactional_id: id.clone(),
+        ..Default::default()
+    };
+    let value = value.map(|it| with_prefix(VALUE_VERSION, &to_value(it), VALUE_VERSION));
+    Ok(CoordinatorRecord {
+        key: with_prefix(TransactionLogKey::TYPE, &key, 0)?,
+        value: value.transpose()?,
+    })
+}
+
+fn with_prefix(prefix: i16, message: &impl Message, version: i16) -> Result<Bytes, WireError> {
+    let mut writer = Writer::new();
+    writer.i16(prefix);
+    message.encode(&mut writer, version)?;
+    writer.finish().to_bytes().ok_or(WireError::UnexpectedNull)
+}
+
+fn to_value(it: &Transaction) -> TransactionLogValue {
+    let topics = by_topic(&it.partitions).map(|(topic, partition_ids)| PartitionsSchema {
+        topic,
+        partition_ids,
+        ..Default::default()
+    });
+    let previous_id = it.previous.map(|previous| previous.id);
+    TransactionLogValue {
+        producer_id: it.producer.id,
+        producer_epoch: it.producer.epoch,
+        previous_producer_id: previous_id.filter(|id| *id != it.producer.id).unwrap_or(-1),
+        last_producer_epoch: it.previous.map_or(-1, |previous| previous.epoch),
+        next_producer_id: it.next_id.unwrap_or(-1),
+        transaction_timeout_ms: it.timeout_ms,
+        transaction_status: it.state as i8,
+        transaction_partitions: (it.state != State::Empty).then(|| topics.collect()),
+        transaction_last_update_timestamp_ms: it.updated_ms,
+        transaction_start_timestamp_ms: it.started_ms,
+        client_transaction_version: if it.bumped { BUMPING_VERSION.into() } else { 0 },
+        metadata_offset: it.metadata_offset,
+        ..Default::default()
+    }
+}
+
+/// Reads a record. The result does not keep the record's buffer alive.
+pub(crate) fn parse(
+    key: Bytes,
+    value: Option<Bytes>,
+) -> Result<(Str, Option<Transaction>), ReplayError> {
+    let mut key = Reader::new(key);
+    let kind = key.i16().map_err(damaged)?;
+    if kind != TransactionLogKey::TYPE {
+        return Err(ReplayError(format!("unknown record type {kind}")));
+    }
+    let key = TransactionLogKey::decode(&mut key, 0).map_err(damaged)?;
+    Ok((
+        key.transactional_id.detach(),
+        value.map(parse_value).transpose()?,
+    ))
+}
+
+fn parse_value(value: Bytes) -> Result<Transaction, ReplayError> {
+    let mut reader = Reader::new(value);
+    let version = reader.i16().map_err(damaged)?;
+    let value = TransactionLogValue::decode(&mut reader, version).map_err(damaged)?;
+    let status = value.transaction_status;
+    let state = State::ALL.into_iter().find(|state| *state as i8 == status);
+    let partitions = value
+        .transaction_partitions
+        .iter()
+        .flatten()
+        .flat_map(|it| {
+            let topic = it.topic.detach();
+            it.partition_ids
+                .iter()
+                .map(move |index| TopicPartition::new(&topic, *index))
+        });
+    let known = |id: i64| (id >= 0).then_some(id);
+    Ok(Transaction {
+        producer: Producer {
+            id: value.producer_id,
+            epoch: value.producer_epoch,
+        },
+        previous: (value.last_producer_epoch >= 0).then(|| Producer {
+            id: known(value.previous_producer_id).unwrap_or(value.producer_id),
+            epoch: value.last_producer_epoch,
+        }),
+        next_id: known(value.next_producer_id),
+        state: state.ok_or_else(|| ReplayError(format!("unknown transaction state {status}")))?,
+        bumped: value.client_transaction_version >= BUMPING_VERSION.into(),
+        timeout_ms: value.transaction_timeout_ms,
+        partitions: partitions.collect(),
+        started_ms: value.transaction_start_timestamp_ms,
+        updated_ms: value.transaction_last_update_timestamp_ms,
+        metadata_offset: value.metadata_offset,
+    })
+}
+
+fn damaged(error: WireError) -> ReplayError {
+    ReplayError(error.to_string())
+}

@@ -1,0 +1,346 @@
+//! The state machine of one transactional id. Pure: a request maps the stored state to an answer
+//! and perhaps a new state, which takes effect when its record is replayed.
+//!
+//! Producers get epochs up to 32766. The last epoch is kept for markers, so that there is always
+//! one to fence with. A producer that would get it gets a new producer id instead.
+
+use std::collections::BTreeSet;
+
+use tarn_replica::Producer;
+use tarn_types::TopicPartition;
+use tarn_wire::ErrorCode;
+
+/// Kafka's transaction states, with their numbers in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum State {
+    Empty = 0,
+    Ongoing = 1,
+    PrepareCommit = 2,
+    PrepareAbort = 3,
+    CompleteCommit = 4,
+    CompleteAbort = 5,
+}
+
+impl State {
+    pub(crate) const ALL: [State; 6] = [
+        State::Empty,
+        State::Ongoing,
+        State::PrepareCommit,
+        State::PrepareAbort,
+        State::CompleteCommit,
+        State::CompleteAbort,
+    ];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            State::Empty => "Empty",
+            State::Ongoing => "Ongoing",
+            State::PrepareCommit => "PrepareCommit",
+            State::PrepareAbort => "PrepareAbort",
+            State::CompleteCommit => "CompleteCommit",
+            State::CompleteAbort => "CompleteAbort",
+        }
+    }
+
+    /// Decided, with markers still to be written.
+    pub(crate) fn is_prepared(self) -> bool {
+        matches!(self, State::PrepareCommit | State::PrepareAbort)
+    }
+
+    /// Whether the transaction was committed, once that is decided.
+    pub(crate) fn outcome(self) -> Option<bool> {
+        match self {
+            State::Empty | State::Ongoing => None,
+            State::PrepareCommit | State::CompleteCommit => Some(true),
+            State::PrepareAbort | State::CompleteAbort => Some(false),
+        }
+    }
+}
+
+/// The protocol of an EndTxn request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    /// All transactions of a producer have the same epoch.
+    V1,
+    /// KIP-890: every transaction ends with an epoch bump.
+    V2,
+}
+
+/// What is stored for a transactional id.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Transaction {
+    /// While the transaction is prepared, the id and epoch of its markers.
+    pub(crate) producer: Producer,
+    /// The producer before the latest bump, unless that bump fenced it. It may retry.
+    pub(crate) previous: Option<Producer>,
+    /// The producer id that replaces an exhausted one when the transaction completes.
+    pub(crate) next_id: Option<i64>,
+    pub(crate) state: State,
+    /// The latest decision bumped the epoch.
+    pub(crate) bumped: bool,
+    pub(crate) timeout_ms: i32,
+    pub(crate) partitions: BTreeSet<TopicPartition>,
+    pub(crate) started_ms: i64,
+    pub(crate) updated_ms: i64,
+    /// The metadata offset at which the transaction began.
+    pub(crate) metadata_offset: i64,
+}
+
+/// What a decision needs besides the request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Context {
+    pub(crate) now_ms: i64,
+    /// An unused producer id, supplied after [`Rejection::NeedsProducerId`].
+    pub(crate) fresh_id: Option<i64>,
+}
+
+impl Context {
+    fn fresh_producer(self) -> Result<Producer, Rejection> {
+        let id = self.fresh_id.ok_or(Rejection::NeedsProducerId)?;
+        Ok(Producer { id, epoch: 0 })
+    }
+}
+
+/// Why a request gets no producer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rejection {
+    Error(ErrorCode),
+    /// Decide again with [`Context::fresh_id`].
+    NeedsProducerId,
+}
+
+impl From<ErrorCode> for Rejection {
+    fn from(code: ErrorCode) -> Self {
+        Rejection::Error(code)
+    }
+}
+
+/// The state to store, and the answer once it is stored.
+#[derive(Debug)]
+pub(crate) struct Step {
+    pub(crate) next: Option<Transaction>,
+    /// The id and epoch with which the producer continues.
+    pub(crate) answer: Result<Producer, ErrorCode>,
+}
+
+impl Step {
+    fn store(next: Transaction) -> Decision {
+        Ok(Step {
+            answer: Ok(next.successor()),
+            next: Some(next),
+        })
+    }
+
+    fn unchanged(producer: Producer) -> Decision {
+        Ok(Step {
+            next: None,
+            answer: Ok(producer),
+        })
+    }
+}
+
+/// A rejection changes nothing.
+pub(crate) type Decision = Result<Step, Rejection>;
+
+/// InitProducerId. `expected` is the caller's current id and epoch, or `None` for a new instance.
+pub(crate) fn init(
+    stored: Option<&Transaction>,
+    expected: Option<Producer>,
+    timeout_ms: i32,
+    context: Context,
+) -> Decision {
+    let producer = match stored {
+        // Also for a producer that comes from another cluster, or whose id has expired.
+        None => context.fresh_producer()?,
+        Some(stored) => {
+            let is_retry = expected.is_some() && expected == stored.previous;
+            if expected.is_some_and(|it| !is_retry && !stored.is_held_by(it)) {
+                return Err(ErrorCode::PRODUCER_FENCED.into());
+            }
+            if stored.state.is_prepared() {
+                return Err(ErrorCode::CONCURRENT_TRANSACTIONS.into());
+            }
+            if stored.state == State::Ongoing {
+                let fenced = Transaction {
+                    previous: expected,
+                    ..stored.aborted(context.now_ms)
+                };
+                return Ok(Step {
+                    next: Some(fenced),
+                    answer: Err(ErrorCode::CONCURRENT_TRANSACTIONS),
+                });
+            }
+            match stored.producer.epoch.saturating_add(i16::from(!is_retry)) {
+                i16::MAX => context.fresh_producer()?,
+                epoch => Producer {
+                    epoch,
+                    ..stored.producer
+                },
+            }
+        }
+    };
+    Step::store(Transaction {
+        producer,
+        previous: expected,
+        next_id: None,
+        state: State::Empty,
+        bumped: false,
+        timeout_ms,
+        partitions: BTreeSet::new(),
+        started_ms: -1,
+        updated_ms: context.now_ms,
+        metadata_offset: -1,
+    })
+}
+
+impl Transaction {
+    /// The id and epoch of the next transaction.
+    fn successor(&self) -> Producer {
+        self.next_id
+            .map_or(self.producer, |id| Producer { id, epoch: 0 })
+    }
+
+    fn is_held_by(&self, producer: Producer) -> bool {
+        producer == self.successor() && producer.epoch < i16::MAX
+    }
+
+    /// Whether `producer` may write now.
+    pub(crate) fn check_writer(&self, producer: Producer) -> Result<(), ErrorCode> {
+        if !self.is_held_by(producer) {
+            Err(match producer.id == self.producer.id {
+                true => ErrorCode::PRODUCER_FENCED,
+                false => ErrorCode::INVALID_PRODUCER_ID_MAPPING,
+            })
+        } else if self.state.is_prepared() {
+            Err(ErrorCode::CONCURRENT_TRANSACTIONS)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// AddPartitionsToTxn, which begins a transaction if none is open.
+    pub(crate) fn add(
+        &self,
+        producer: Producer,
+        partitions: &[TopicPartition],
+        metadata_offset: i64,
+        context: Context,
+    ) -> Decision {
+        self.check_writer(producer)?;
+        if partitions.iter().all(|it| self.partitions.contains(it)) {
+            return Step::unchanged(producer);
+        }
+        let mut next = self.clone();
+        if self.state != State::Ongoing {
+            next.state = State::Ongoing;
+            next.previous = None;
+            next.started_ms = context.now_ms;
+            next.metadata_offset = metadata_offset;
+        }
+        next.partitions.extend(partitions.iter().cloned());
+        next.updated_ms = context.now_ms;
+        Step::store(next)
+    }
+
+    /// EndTxn.
+    pub(crate) fn end(
+        &self,
+        producer: Producer,
+        commit: bool,
+        protocol: Protocol,
+        context: Context,
+    ) -> Decision {
+        let is_retry = self.state.outcome().is_some()
+            && match protocol {
+                Protocol::V1 => self.is_held_by(producer),
+                Protocol::V2 => self.previous == Some(producer),
+            };
+        if is_retry {
+            return self.end_again(commit, context);
+        }
+        self.check_writer(producer)?;
+        let bump = protocol == Protocol::V2;
+        // A V2 producer cannot know whether its failed writes began a transaction.
+        if self.state != State::Ongoing && (commit || !bump) {
+            return Err(ErrorCode::INVALID_TXN_STATE.into());
+        }
+        let mut next = self.prepared(commit, bump, context.now_ms);
+        if next.producer.epoch == i16::MAX {
+            next.next_id = Some(context.fresh_producer()?.id);
+        }
+        Step::store(next)
+    }
+
+    fn end_again(&self, commit: bool, context: Context) -> Decision {
+        if self.state.outcome() != Some(commit) {
+            Err(ErrorCode::INVALID_TXN_STATE.into())
+        } else if self.state.is_prepared() {
+            Err(ErrorCode::CONCURRENT_TRANSACTIONS.into())
+        } else if self.producer.epoch == i16::MAX {
+            // The coordinator's own abort took the last epoch.
+            Step::store(Transaction {
+                producer: context.fresh_producer()?,
+                updated_ms: context.now_ms,
+                ..self.clone()
+            })
+        } else {
+            Step::unchanged(self.producer)
+        }
+    }
+
+    fn prepared(&self, commit: bool, bump: bool, now_ms: i64) -> Transaction {
+        let epoch = self.producer.epoch.saturating_add(i16::from(bump));
+        Transaction {
+            producer: Producer {
+                epoch,
+                ..self.producer
+            },
+            previous: bump.then_some(self.producer),
+            state: if commit {
+                State::PrepareCommit
+            } else {
+                State::PrepareAbort
+            },
+            bumped: bump,
+            started_ms: if self.state == State::Ongoing {
+                self.started_ms
+            } else {
+                now_ms
+            },
+            updated_ms: now_ms,
+            ..self.clone()
+        }
+    }
+
+    /// An open transaction, aborted by the coordinator. The bump keeps its producer from writing.
+    pub(crate) fn aborted(&self, now_ms: i64) -> Transaction {
+        self.prepared(false, true, now_ms)
+    }
+
+    /// A prepared transaction whose markers are all written.
+    pub(crate) fn completed(&self, now_ms: i64) -> Transaction {
+        Transaction {
+            producer: self.successor(),
+            next_id: None,
+            state: match self.state {
+                State::PrepareCommit => State::CompleteCommit,
+                _ => State::CompleteAbort,
+            },
+            partitions: BTreeSet::new(),
+            updated_ms: now_ms,
+            ..*self
+        }
+    }
+
+    pub(crate) fn is_timed_out(&self, now_ms: i64) -> bool {
+        self.state == State::Ongoing
+            && self.started_ms.saturating_add(self.timeout_ms.into()) < now_ms
+    }
+
+    pub(crate) fn is_idle_since(&self, since_ms: i64) -> bool {
+        self.state != State::Ongoing && !self.state.is_prepared() && self.updated_ms <= since_ms
+    }
+}
+
+#[cfg(test)]
+mod tests;
