@@ -8,4 +8,4 @@ mod files;
 mod requests;
 mod sequences;
 mod sources;
-mod upgrade;
+pub(crate) mod upgrade;

@@ -28,5 +28,6 @@ mod server;
 mod source;
 mod subcommands;
 mod tools;
+mod transactions;
 mod versions;
 mod wan_link;

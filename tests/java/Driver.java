@@ -32,6 +32,7 @@ import java.util.zip.CRC32C;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.AlterConfigOp;
 import org.apache.kafka.clients.admin.ConfigEntry;
+import org.apache.kafka.clients.admin.ListConsumerGroupOffsetsOptions;
 import org.apache.kafka.clients.admin.ListOffsetsOptions;
 import org.apache.kafka.clients.admin.ListOffsetsResult;
 import org.apache.kafka.clients.admin.NewPartitions;
@@ -40,6 +41,7 @@ import org.apache.kafka.clients.admin.OffsetSpec;
 import org.apache.kafka.clients.admin.ProducerState;
 import org.apache.kafka.clients.admin.RecordsToDelete;
 import org.apache.kafka.clients.admin.TopicDescription;
+import org.apache.kafka.clients.consumer.ConsumerGroupMetadata;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
@@ -137,6 +139,10 @@ public final class Driver {
             case "produce": produce(c, a); break;
             case "producer_open": producerOpen(c); break;
             case "txn_begin": producers.get(c.get("name").asText()).beginTransaction(); break;
+            case "txn_offset":
+                producers.get(c.get("name").asText()).sendOffsetsToTransaction(
+                    Map.of(partition(c), new OffsetAndMetadata(c.get("offset").asLong())), new ConsumerGroupMetadata(c.get("group").asText()));
+                break;
             case "txn_commit": producers.get(c.get("name").asText()).commitTransaction(); break;
             case "txn_abort": producers.get(c.get("name").asText()).abortTransaction(); break;
             case "producer_close": producers.remove(c.get("name").asText()).close(Duration.ofSeconds(5)); break;
@@ -301,7 +307,8 @@ public final class Driver {
     }
 
     private void groupOffset(JsonNode c, ObjectNode a) throws Exception {
-        OffsetAndMetadata o = admin(c).listConsumerGroupOffsets(c.get("group").asText()).partitionsToOffsetAndMetadata().get().get(partition(c));
+        var options = new ListConsumerGroupOffsetsOptions().requireStable(c.path("stable").asBoolean());
+        OffsetAndMetadata o = admin(c).listConsumerGroupOffsets(c.get("group").asText(), options).partitionsToOffsetAndMetadata().get().get(partition(c));
         a.put("offset", o == null ? -1 : o.offset());
     }
 
@@ -323,7 +330,12 @@ public final class Driver {
     private void producerOpen(JsonNode c) {
         KafkaProducer<byte[], byte[]> producer = newProducer(c);
         if (c.path("props").has("transactional.id")) {
-            producer.initTransactions();
+            try {
+                producer.initTransactions();
+            } catch (RuntimeException e) {
+                producer.close(Duration.ZERO);
+                throw e;
+            }
         }
         producers.put(c.get("name").asText(), producer);
     }

@@ -3,7 +3,7 @@
 mod compaction;
 mod configs;
 mod features;
-pub(super) mod fixtures;
+pub(crate) mod fixtures;
 mod quorum_recovery;
 mod quotas;
 mod rolling;
@@ -55,7 +55,7 @@ fn fails(output: &Output, reason: &str) {
     );
 }
 
-pub(super) fn features(node: &Tarn, arguments: &str) -> Output {
+pub(crate) fn features(node: &Tarn, arguments: &str) -> Output {
     let arguments = format!(
         "features --bootstrap-server {} {arguments}",
         node.bootstrap()

@@ -22,7 +22,7 @@ use super::{
 };
 
 pub(super) const FIRST: &str = "59f14b2";
-pub(super) const SECOND: &str = "4652932";
+pub(crate) const SECOND: &str = "4652932";
 
 const MIRRORED: [&str; 3] = ["a-live", "b-paused", "stopped"];
 /// Commands that change nothing.
@@ -73,7 +73,7 @@ fn start(scratch: Scratch, settings: &[(&str, &str)]) -> Tarn {
 }
 
 /// Starts this release on the `source` or `destination` of an earlier one.
-pub(in crate::combined) fn open(release: &str, side: &str, settings: &[(&str, &str)]) -> Tarn {
+pub(crate) fn open(release: &str, side: &str, settings: &[(&str, &str)]) -> Tarn {
     let scratch = Scratch::new(side);
     let archive = format!("{side}.tar.gz");
     fs::copy(

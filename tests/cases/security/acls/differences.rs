@@ -49,12 +49,6 @@ pub(super) const DIFFERENCES: &[Difference] = &[
         why: "Kafka's controller announces this API and fails on it",
     },
     Difference {
-        cell: r"broker (FindCoordinator|InitProducerId) \S+ transaction .*",
-        kafka: r".*(NodeId=told|ErrorCode=(14|15|16|50))",
-        tarn: r".*ErrorCode=53",
-        why: "Tarn has no transactions, and refuses every transactional id",
-    },
-    Difference {
         cell: r"broker ConsumerGroupHeartbeat .*",
         kafka: r"ErrorCode=42",
         tarn: r"ErrorCode=35",

@@ -82,6 +82,7 @@ fn settings() -> (Settings, [u16; 2]) {
     let settings = settings
         .set("offsets.topic.num.partitions", 1)
         .set("offsets.topic.replication.factor", 1)
+        .set("transaction.state.log.num.partitions", 1)
         // A broker that a busy machine gets fenced answers otherwise.
         .set("broker.session.timeout.ms", 120_000)
         // Metadata tries to create topics, and what is absent stays so.
@@ -159,6 +160,12 @@ impl Side {
         }
         call_until(&mut admin, 0, "FindCoordinator", 3, json!({"Key": OPEN}));
         call_until(&mut admin, 0, "InitProducerId", 4, json!({}));
+        let key = json!({"Key": OPEN, "KeyType": 1});
+        call_until(&mut admin, 0, "FindCoordinator", 3, key);
+        for id in [OPEN, SECRET] {
+            let request = json!({"TransactionalId": id, "TransactionTimeoutMs": 60_000});
+            call_until(&mut admin, 0, "InitProducerId", 4, request);
+        }
         let mut side = Side {
             admin,
             ports,

@@ -138,6 +138,45 @@ pub(super) fn naming(api: &str, targets: &[Target]) -> Option<Variants> {
         "ListPartitionReassignments" | "DescribeProducers" => one(json!({
             "Topics": each(&|t| json!({"Name": t.plain, "PartitionIndexes": [0]}))})),
         "DescribeTopicPartitions" => one(json!({"Topics": each(&|t| json!({"Name": t.plain}))})),
+        _ => return of_transactions(api, targets),
+    })
+}
+
+/// Their producer id belongs to no transactional id, so they change nothing.
+#[rustfmt::skip]
+fn of_transactions(api: &str, targets: &[Target]) -> Option<Variants> {
+    const PRODUCER: i64 = 7_777;
+    let each = |item: &dyn Fn(&str) -> Value| -> Value {
+        targets.iter().map(|t| item(t.plain)).collect()
+    };
+    let first = targets.first().map_or(OPEN, |t| t.plain);
+    let of_ids = |request: &dyn Fn(&str) -> Value| {
+        vec![("open-id", request(OPEN)), ("same-id", request(first))]
+    };
+    Some(match api {
+        "AddPartitionsToTxn" | "TxnOffsetCommit" | "WriteTxnMarkers" if targets.is_empty() => {
+            Vec::new()
+        }
+        "AddPartitionsToTxn" => of_ids(&|id| {
+            let topics = each(&|name| json!({"Name": name, "Partitions": [0]}));
+            json!({"V3AndBelowTransactionalId": id, "V3AndBelowProducerId": PRODUCER,
+                "V3AndBelowTopics": topics, "Transactions":
+                    [{"TransactionalId": id, "ProducerId": PRODUCER, "Topics": topics}]})
+        }),
+        "AddOffsetsToTxn" => {
+            of_ids(&|id| json!({"TransactionalId": id, "ProducerId": PRODUCER, "GroupId": first}))
+        }
+        "EndTxn" => one(json!({"TransactionalId": first, "ProducerId": PRODUCER})),
+        "TxnOffsetCommit" => {
+            let with = |id: &str, group: &str| json!({"TransactionalId": id, "GroupId": group,
+                "ProducerId": PRODUCER,
+                "Topics": each(&|name| json!({"Name": name, "Partitions": [{}]}))});
+            vec![("open", with(OPEN, OPEN)), ("same-id", with(first, OPEN)),
+                ("same-group", with(OPEN, first))]
+        }
+        "WriteTxnMarkers" => one(json!({"Markers": [{"ProducerId": PRODUCER,
+            "Topics": each(&|name| json!({"Name": name, "PartitionIndexes": [9]}))}]})),
+        "DescribeTransactions" => one(json!({"TransactionalIds": each(&|name| json!(name))})),
         _ => return None,
     })
 }

@@ -1,0 +1,58 @@
+//! Transactions: the protocol beside Kafka's, real clients and tools, faults, and mirroring.
+
+mod bank;
+mod clients;
+mod mirroring;
+mod producer;
+mod protocol;
+
+use rdkafka::Message;
+use serde_json::json;
+use tarn_tests::driver::Cluster;
+use tarn_tests::{librdkafka, wait};
+
+use crate::fixture::SOON;
+
+const SETTINGS: [(&str, &str); 3] = [
+    (
+        "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+        "200",
+    ),
+    ("transaction.state.log.num.partitions", "3"),
+    ("offsets.topic.num.partitions", "3"),
+];
+
+/// Waits until the partition's last stable offset is its end.
+fn await_stable(cluster: &Cluster, topic: &str, partition: i32) {
+    let end = |committed: bool| {
+        let fields = json!({"topic": topic, "partition": partition, "committed": committed});
+        cluster.call("offset", fields)["offset"].clone()
+    };
+    wait::until(
+        SOON,
+        &format!("no transaction is open in {topic}"),
+        || match (end(true), end(false)) {
+            (stable, all) if stable == all => Ok(()),
+            differ => Err(format!("{differ:?}")),
+        },
+    );
+}
+
+/// The values that a read_committed consumer gets.
+fn committed(bootstrap: &str, topic: &str, partition: i32) -> Vec<String> {
+    let mut values = Vec::new();
+    let read = librdkafka::read_partition(bootstrap, topic, partition, true, SOON, |message| {
+        values.push(String::from_utf8_lossy(message.payload().unwrap()).into_owned());
+    });
+    read.unwrap();
+    values
+}
+
+/// The group's offset in partition 0 once none is pending, or -1.
+fn stable_offset(cluster: &Cluster, group: &str, topic: &str) -> Result<i64, String> {
+    let fields = json!({"group": group, "topic": topic, "stable": true});
+    let answer = cluster
+        .try_call("group_offset", fields)
+        .map_err(|it| it.to_string())?;
+    Ok(answer["offset"].as_i64().unwrap())
+}
