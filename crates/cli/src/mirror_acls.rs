@@ -151,22 +151,23 @@ pub(crate) fn check(code: i16, text: Option<&str>) -> Result<(), CliError> {
     }
 }
 
+fn check_count(acls: &[Acl], results: usize) -> Result<(), CliError> {
+    if results == acls.len() {
+        return Ok(());
+    }
+    Err(CliError::failed(format!(
+        "the response has {results} results for {} ACLs; check with --list",
+        acls.len()
+    )))
+}
+
 async fn add(broker: &Handle, acls: &[Acl]) -> Result<(), CliError> {
-    let creation = |acl: &Acl| m::create_acls_request::AclCreation {
-        resource_type: acl.resource_type.code(),
-        resource_name: acl.resource_name.clone(),
-        resource_pattern_type: acl.pattern_type.code(),
-        principal: acl.principal.clone(),
-        host: acl.host.clone(),
-        operation: acl.operation.code(),
-        permission_type: acl.permission.code(),
-        ..Default::default()
-    };
     let request = m::CreateAclsRequest {
-        creations: acls.iter().map(creation).collect(),
+        creations: acls.iter().map(Acl::creation).collect(),
         ..Default::default()
     };
     let answer = broker.call(&request).await.map_err(CliError::failed)?;
+    check_count(acls, answer.results.len())?;
     for (acl, result) in acls.iter().zip(answer.results) {
         check(result.error_code, result.error_message.as_deref())?;
         println!("Added {acl}");
@@ -176,24 +177,22 @@ async fn add(broker: &Handle, acls: &[Acl]) -> Result<(), CliError> {
 
 /// An ACL that is not there is an error: after a typing mistake the right would still be in force.
 async fn remove(broker: &Handle, acls: &[Acl]) -> Result<(), CliError> {
-    let filter = |acl: &Acl| m::delete_acls_request::DeleteAclsFilter {
-        resource_type_filter: acl.resource_type.code(),
-        resource_name_filter: Some(acl.resource_name.clone()),
-        pattern_type_filter: acl.pattern_type.code(),
-        principal_filter: Some(acl.principal.clone()),
-        host_filter: Some(acl.host.clone()),
-        operation: acl.operation.code(),
-        permission_type: acl.permission.code(),
-        ..Default::default()
-    };
     let request = m::DeleteAclsRequest {
-        filters: acls.iter().map(filter).collect(),
+        filters: acls.iter().map(Acl::deletion).collect(),
         ..Default::default()
     };
     let answer = broker.call(&request).await.map_err(CliError::failed)?;
+    report_removed(acls, &answer)
+}
+
+fn report_removed(acls: &[Acl], response: &m::DeleteAclsResponse) -> Result<(), CliError> {
+    check_count(acls, response.filter_results.len())?;
     let mut outcome = Ok(());
-    for (acl, result) in acls.iter().zip(answer.filter_results) {
+    for (acl, result) in acls.iter().zip(&response.filter_results) {
         check(result.error_code, result.error_message.as_deref())?;
+        for matched in &result.matching_acls {
+            check(matched.error_code, matched.error_message.as_deref())?;
+        }
         if result.matching_acls.is_empty() {
             eprintln!("Not found, see --list: {acl}");
             outcome = Err(CliError::Partly);
@@ -232,4 +231,37 @@ async fn list(broker: &Handle, mirror: Option<&str>) -> Result<(), CliError> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use m::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
+
+    use super::*;
+
+    #[test]
+    fn a_removal_succeeds_only_if_the_response_confirms_it() {
+        let acls = [Acl {
+            resource_type: MIRROR,
+            resource_name: "dr".into(),
+            pattern_type: PatternType::Literal,
+            principal: "User:operator".into(),
+            host: "*".into(),
+            operation: Operation::Alter,
+            permission: Permission::Allow,
+        }];
+        let matched = |code: ErrorCode| m::DeleteAclsResponse {
+            filter_results: vec![DeleteAclsFilterResult {
+                matching_acls: vec![DeleteAclsMatchingAcl {
+                    error_code: code.0,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        assert!(report_removed(&acls, &matched(ErrorCode::NONE)).is_ok());
+        assert!(report_removed(&acls, &matched(ErrorCode::UNKNOWN_SERVER_ERROR)).is_err());
+        assert!(report_removed(&acls, &m::DeleteAclsResponse::default()).is_err());
+    }
 }

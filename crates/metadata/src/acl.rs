@@ -5,6 +5,8 @@
 
 use std::fmt;
 
+use tarn_wire::messages::create_acls_request::AclCreation;
+use tarn_wire::messages::delete_acls_request::DeleteAclsFilter;
 use tarn_wire::messages::{AccessControlEntryRecord, RemoveAccessControlEntryRecord};
 use tarn_wire::{Str, Uuid};
 
@@ -197,6 +199,34 @@ impl Acl {
             return Err(InvalidAcl::Principal);
         }
         Ok(acl)
+    }
+
+    /// The entry of a CreateAcls request that creates this ACL.
+    pub fn creation(&self) -> AclCreation {
+        AclCreation {
+            resource_type: self.resource_type.code(),
+            resource_name: self.resource_name.clone(),
+            resource_pattern_type: self.pattern_type.code(),
+            principal: self.principal.clone(),
+            host: self.host.clone(),
+            operation: self.operation.code(),
+            permission_type: self.permission.code(),
+            ..Default::default()
+        }
+    }
+
+    /// The filter of a DeleteAcls request that matches only this ACL.
+    pub fn deletion(&self) -> DeleteAclsFilter {
+        DeleteAclsFilter {
+            resource_type_filter: self.resource_type.code(),
+            resource_name_filter: Some(self.resource_name.clone()),
+            pattern_type_filter: self.pattern_type.code(),
+            principal_filter: Some(self.principal.clone()),
+            host_filter: Some(self.host.clone()),
+            operation: self.operation.code(),
+            permission_type: self.permission.code(),
+            ..Default::default()
+        }
     }
 
     /// Only the numbers are checked: a log must stay readable when the rules for new ACLs change.

@@ -2,8 +2,6 @@
 //! here: which ones (`promotion/fence.rs`).
 
 use tarn_metadata::acl::Acl;
-use tarn_wire::messages::create_acls_request::AclCreation;
-use tarn_wire::messages::delete_acls_request::DeleteAclsFilter;
 use tarn_wire::messages::{CreateAclsRequest, DeleteAclsRequest};
 use tarn_wire::{ErrorCode, Message};
 
@@ -14,18 +12,8 @@ use crate::seam::SourceError;
 const ACLS_PER_REQUEST_MAX: usize = 500;
 
 pub(super) async fn create(client: &SourceClient, acls: Vec<Acl>) -> Result<(), SourceError> {
-    let creation = |acl: &Acl| AclCreation {
-        resource_type: acl.resource_type.code(),
-        resource_name: acl.resource_name.clone(),
-        resource_pattern_type: acl.pattern_type.code(),
-        principal: acl.principal.clone(),
-        host: acl.host.clone(),
-        operation: acl.operation.code(),
-        permission_type: acl.permission.code(),
-        ..Default::default()
-    };
     for part in acls.chunks(ACLS_PER_REQUEST_MAX) {
-        let creations = part.iter().map(creation).collect();
+        let creations = part.iter().map(Acl::creation).collect();
         let request = CreateAclsRequest {
             creations,
             ..Default::default()
@@ -43,18 +31,8 @@ pub(super) async fn create(client: &SourceClient, acls: Vec<Acl>) -> Result<(), 
 }
 
 pub(super) async fn delete(client: &SourceClient, acls: Vec<Acl>) -> Result<(), SourceError> {
-    let filter = |acl: &Acl| DeleteAclsFilter {
-        resource_type_filter: acl.resource_type.code(),
-        resource_name_filter: Some(acl.resource_name.clone()),
-        pattern_type_filter: acl.pattern_type.code(),
-        principal_filter: Some(acl.principal.clone()),
-        host_filter: Some(acl.host.clone()),
-        operation: acl.operation.code(),
-        permission_type: acl.permission.code(),
-        ..Default::default()
-    };
     for part in acls.chunks(ACLS_PER_REQUEST_MAX) {
-        let filters = part.iter().map(filter).collect();
+        let filters = part.iter().map(Acl::deletion).collect();
         let request = DeleteAclsRequest {
             filters,
             ..Default::default()
