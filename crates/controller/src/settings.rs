@@ -151,16 +151,9 @@ impl Settings {
             snapshot_after_bytes: defaults::METADATA_LOG_MAX_RECORD_BYTES_BETWEEN_SNAPSHOTS,
             snapshot_after_records: 200_000,
             snapshot_after: None,
-            bootstrap_features: vec![
-                (
-                    Str::from_static(tarn_metadata::FORMAT_VERSION),
-                    tarn_metadata::FORMAT_LATEST,
-                ),
-                (
-                    Str::from_static(tarn_metadata::TRANSACTION_VERSION),
-                    tarn_metadata::TRANSACTION_LATEST,
-                ),
-            ],
+            bootstrap_features: tarn_metadata::NEW_CLUSTER_FEATURES
+                .map(|(name, level)| (Str::from_static(name), level))
+                .into(),
             rules: Rules::default(),
         }
     }

@@ -1,6 +1,7 @@
 //! Settings of the group coordinator.
 
 use tarn_coordinator::InternalTopic;
+use tarn_metadata::group_config::GroupDefaults;
 use tarn_types::{defaults, topics};
 use tarn_wire::Str;
 
@@ -40,6 +41,8 @@ pub struct GroupConfig {
     pub group_bytes_max: usize,
     /// `group.max.rebalance.timeout.ms`: longest wait for members to join again.
     pub rebalance_timeout_ms_max: i32,
+    /// The configs of consumer, streams and share groups.
+    pub defaults: GroupDefaults,
 }
 
 /// What fits the records of `__consumer_offsets` whatever is put in front of or behind it (a member
@@ -66,6 +69,7 @@ impl Default for GroupConfig {
             protocols_max: defaults::GROUP_MAX_PROTOCOLS,
             group_bytes_max: defaults::GROUP_MAX_BYTES,
             rebalance_timeout_ms_max: defaults::GROUP_MAX_REBALANCE_TIMEOUT_MS,
+            defaults: GroupDefaults::default(),
         }
     }
 }

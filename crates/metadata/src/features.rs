@@ -19,6 +19,22 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 pub const TRANSACTION_LATEST: i16 = 2;
 /// The format that transactions need: earlier releases load aborted offset commits as committed.
 pub const TRANSACTION_FORMAT: i16 = 3;
+/// Name of the feature that enables consumer groups (KIP-848) at level 1.
+pub const GROUP_VERSION: &str = "group.version";
+/// Name of the feature that enables streams groups (KIP-1071) at level 1.
+pub const STREAMS_VERSION: &str = "streams.version";
+/// Name of the feature that enables share groups (KIP-932) at level 1.
+pub const SHARE_VERSION: &str = "share.version";
+/// The format that these group types and group configs need.
+pub const GROUP_FORMAT: i16 = 3;
+/// The feature levels of a new cluster, in the order in which they are set.
+pub const NEW_CLUSTER_FEATURES: [(&str, i16); 5] = [
+    (FORMAT_VERSION, FORMAT_LATEST),
+    (TRANSACTION_VERSION, TRANSACTION_LATEST),
+    (GROUP_VERSION, 1),
+    (STREAMS_VERSION, 1),
+    (SHARE_VERSION, 1),
+];
 /// The first format whose release checks the level when it reads the metadata log.
 const FORMAT_CHECKED: i16 = 3;
 

@@ -18,6 +18,7 @@ pub mod config;
 mod delta;
 mod error;
 mod features;
+pub mod group_config;
 mod image;
 mod names;
 pub mod quota;
@@ -28,8 +29,9 @@ pub use config::InvalidConfig;
 pub use delta::{Change, Delta, TopicChange};
 pub use error::MetadataError;
 pub use features::{
-    FORMAT_FIRST, FORMAT_LATEST, FORMAT_VERSION, TRANSACTION_FORMAT, TRANSACTION_LATEST,
-    TRANSACTION_VERSION, feature_records,
+    FORMAT_FIRST, FORMAT_LATEST, FORMAT_VERSION, GROUP_FORMAT, GROUP_VERSION, NEW_CLUSTER_FEATURES,
+    SHARE_VERSION, STREAMS_VERSION, TRANSACTION_FORMAT, TRANSACTION_LATEST, TRANSACTION_VERSION,
+    feature_records,
 };
 pub use image::{
     Acls, BrokerEndpoint, BrokerFeature, BrokerImage, ConfigResource, Configs, DesiredState, Image,

@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tarn_metadata::config::{ConfigDef, ConfigValue};
+use tarn_metadata::group_config::GroupDefaults;
 use tarn_security::acl::Authorizer;
 use tarn_security::properties_file::{parse as parse_properties, shown_key};
 use tarn_security::{Properties, Providers, RemoteRules, SecurityProtocol};
@@ -116,6 +117,8 @@ pub struct Config {
     pub log_dirs: Vec<PathBuf>,
     /// Where `__cluster_metadata-0` lives: `metadata.log.dir` or the first of `log.dirs`.
     pub metadata_log_dir: PathBuf,
+    /// The configs of consumer, streams and share groups.
+    pub(crate) group_defaults: GroupDefaults,
     /// Every key that was set in the file or by override, last one wins.
     pub set: BTreeMap<String, SetValue>,
     /// What configuration that arrives by a request may name on this node.
@@ -160,8 +163,17 @@ impl Config {
             );
         }
         let written = references::resolve(&mut set)?;
-        let warnings = check_values(&set)?;
+        let mut warnings = check_values(&set)?;
         let mut config = rules::build(set)?;
+        // Earlier releases ignored these configs, so a file that started then must still start.
+        for (name, problem) in config.group_defaults.warnings() {
+            let set = config.set.get(&name);
+            warnings.push(ConfigWarning {
+                location: set.map_or("configuration", |set| &set.location).to_owned(),
+                message: format!("{name}: {problem}"),
+                is_note: false,
+            });
+        }
         between_nodes::check(&config)?;
         config.metrics_listener = metrics::listener(&config)?;
         config.remote_rules = Arc::new(references::remote_rules(&config, &written, path)?);

@@ -3,9 +3,7 @@
 
 use std::time::Duration;
 
-use tarn_metadata::{
-    FORMAT_LATEST, FORMAT_VERSION, Image, TRANSACTION_LATEST, TRANSACTION_VERSION, feature_records,
-};
+use tarn_metadata::{FORMAT_LATEST, FORMAT_VERSION, Image, NEW_CLUSTER_FEATURES, feature_records};
 use tarn_types::NodeId;
 use tarn_wire::ErrorCode;
 
@@ -37,7 +35,7 @@ impl Controller {
         Ok(())
     }
 
-    /// Gives a cluster without brokers and topics the newest format and transactions, unless a
+    /// Gives a cluster without brokers and topics the newest feature levels, unless a
     /// running controller does not support them: one of an earlier release, or of Apache Kafka.
     ///
     /// # Errors
@@ -58,8 +56,9 @@ impl Controller {
         let finalized = self.submit("finalize a new cluster", move |image, _| {
             let mut records = Vec::new();
             if is_new(image) {
-                records.extend(feature_records(FORMAT_VERSION, FORMAT_LATEST));
-                records.extend(feature_records(TRANSACTION_VERSION, TRANSACTION_LATEST));
+                for (name, level) in NEW_CLUSTER_FEATURES {
+                    records.extend(feature_records(name, level));
+                }
             }
             Ok((records, ()))
         });

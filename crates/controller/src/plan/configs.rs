@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_metadata::config::{self, ConfigDef, ConfigType, split_list, topic as topic_keys};
-use tarn_metadata::{ConfigResource, Image, Record, ResourceType};
+use tarn_metadata::group_config::{GROUP_CONFIGS, GroupDefaults};
+use tarn_metadata::{ConfigResource, FORMAT_VERSION, GROUP_FORMAT, Image, Record, ResourceType};
 use tarn_types::NodeId;
 use tarn_wire::messages::ConfigRecord;
 use tarn_wire::{ErrorCode, Str};
@@ -51,7 +52,32 @@ pub fn plan_alter(
             records.push(record(resource, &op.key, value));
         }
     }
+    if resource.kind == ResourceType::GROUP {
+        check_group(ctx, present, ops)?;
+    }
     Ok(records)
+}
+
+/// Checks the configs that a group has after the changes. Deleting is always possible, even if
+/// the broker's limits no longer allow a value that remains.
+fn check_group(ctx: &Ctx, present: &BTreeMap<Str, Str>, ops: &[ConfigOp]) -> Result<(), ApiError> {
+    let defaults = GroupDefaults::new(NodeId(-1), |name| {
+        ctx.rules.broker_values.get(name).map(String::as_str)
+    });
+    let mut configs = present.clone();
+    for op in ops {
+        match &op.change {
+            ConfigChange::Delete => configs.remove(&op.key),
+            ConfigChange::Set(value)
+            | ConfigChange::Append(value)
+            | ConfigChange::Subtract(value) => configs.insert(op.key.clone(), value.clone()),
+        };
+    }
+    let only_deletes = ops.iter().all(|op| op.change == ConfigChange::Delete);
+    if only_deletes && defaults.validate(present).is_err() {
+        return Ok(());
+    }
+    Ok(defaults.validate(&configs)?)
 }
 
 /// The refusal of a topic key that nobody may set, or that does not exist; `Ok` with its definition
@@ -82,6 +108,16 @@ fn check_resource(image: &Image, ctx: &Ctx, resource: &ConfigResource) -> Result
             Ok(id) if image.broker(NodeId(id)).is_some() => Ok(()),
             _ => invalid(format!("broker {} is not registered", resource.name)),
         },
+        ResourceType::GROUP if resource.name.is_empty() => {
+            invalid("the name of a group must not be empty".to_owned())
+        }
+        ResourceType::GROUP if image.allows_format(GROUP_FORMAT) => Ok(()),
+        ResourceType::GROUP => Err(ApiError::new(
+            ErrorCode::UNSUPPORTED_VERSION,
+            format!(
+                "group configs require {FORMAT_VERSION} {GROUP_FORMAT}: finalize the upgrade first"
+            ),
+        )),
         kind if ctx
             .rules
             .alter_hooks
@@ -118,6 +154,8 @@ fn definition(
             }
             Some(def) => check_scope(resource, key).map(|()| Some(def)),
         },
+        // `check_group` rejects an unknown config.
+        ResourceType::GROUP => Ok(config::find(GROUP_CONFIGS, key)),
         _ => Ok(None),
     }
 }

@@ -1,8 +1,9 @@
 //! Finalized features: which exist, which levels they may have, and how they change.
 
 use tarn_metadata::{
-    FORMAT_LATEST, FORMAT_VERSION, Image, METADATA_VERSION, MIRROR_VERSION, Record,
-    TRANSACTION_FORMAT, TRANSACTION_LATEST, TRANSACTION_VERSION, feature_records,
+    FORMAT_LATEST, FORMAT_VERSION, GROUP_FORMAT, GROUP_VERSION, Image, METADATA_VERSION,
+    MIRROR_VERSION, Record, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_FORMAT, TRANSACTION_LATEST,
+    TRANSACTION_VERSION, feature_records,
 };
 use tarn_wire::messages::BrokerRegistrationRequest;
 use tarn_wire::messages::broker_registration_request::Feature;
@@ -47,6 +48,21 @@ pub fn supported_features() -> &'static [SupportedFeature] {
             min: 0,
             max: TRANSACTION_LATEST,
         },
+        SupportedFeature {
+            name: GROUP_VERSION,
+            min: 0,
+            max: 1,
+        },
+        SupportedFeature {
+            name: STREAMS_VERSION,
+            min: 0,
+            max: 1,
+        },
+        SupportedFeature {
+            name: SHARE_VERSION,
+            min: 0,
+            max: 1,
+        },
     ]
 }
 
@@ -88,8 +104,8 @@ pub(crate) fn check_features(
 /// caller asked for a downgrade.
 ///
 /// Rejects (95) an unknown feature or level, a level that a registered broker does not support, a
-/// lower level without `may_lower`, any older format, transactions before the upgrade is
-/// finalized, and mirror.version 0 while mirrors exist.
+/// lower level without `may_lower`, any older format, transactions or group protocols before the
+/// upgrade is finalized, and mirror.version 0 while mirrors exist.
 pub fn plan_feature(
     image: &Image,
     name: &str,
@@ -119,9 +135,14 @@ pub fn plan_feature(
              older format"
         ));
     }
-    if name == TRANSACTION_VERSION && !image.allows_format(TRANSACTION_FORMAT) {
+    let format = match name {
+        TRANSACTION_VERSION => TRANSACTION_FORMAT,
+        GROUP_VERSION | STREAMS_VERSION | SHARE_VERSION => GROUP_FORMAT,
+        _ => 0,
+    };
+    if !image.allows_format(format) {
         return refuse(format!(
-            "{name} requires {FORMAT_VERSION} {TRANSACTION_FORMAT}: finalize the upgrade first"
+            "{name} requires {FORMAT_VERSION} {format}: finalize the upgrade first"
         ));
     }
     if level < present && !may_lower {

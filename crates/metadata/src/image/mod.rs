@@ -80,6 +80,11 @@ impl ConfigResource {
         Self::new(ResourceType::TOPIC, name)
     }
 
+    /// A group.
+    pub fn group(name: impl Into<Str>) -> Self {
+        Self::new(ResourceType::GROUP, name)
+    }
+
     /// A mirror.
     pub fn mirror(name: impl Into<Str>) -> Self {
         Self::new(ResourceType::MIRROR, name)

@@ -14,7 +14,6 @@ mod readers;
 mod sasl;
 mod tls;
 mod typed;
-pub(crate) mod unserved;
 pub(crate) mod updates;
 
 use std::collections::HashMap;
@@ -22,6 +21,7 @@ use std::sync::LazyLock;
 
 use tarn_metadata::config::topic::TOPIC_CONFIGS;
 use tarn_metadata::config::{ConfigDef, ConfigType, Validator};
+use tarn_metadata::group_config;
 
 pub(crate) use typed::*;
 
@@ -133,6 +133,14 @@ const fn unenforced(
     }
 }
 
+static OF_GROUPS: LazyLock<Vec<BrokerKey>> = LazyLock::new(|| {
+    let key = |def: &ConfigDef| BrokerKey {
+        internal: group_config::INTERNAL_BROKER_CONFIGS.contains(&def.name),
+        ..BrokerKey::new(*def)
+    };
+    group_config::BROKER_CONFIGS.iter().map(key).collect()
+});
+
 static BY_NAME: LazyLock<HashMap<&'static str, &'static BrokerKey>> =
     LazyLock::new(|| all().map(|key| (key.def.name, key)).collect());
 
@@ -166,6 +174,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static BrokerKey> {
         .chain(own::KEYS)
         .chain(inherited::OF_TOPICS.iter())
         .chain(inherited::OF_MIRRORS.iter())
+        .chain(OF_GROUPS.iter())
         .chain(inert::KEYS)
 }
 

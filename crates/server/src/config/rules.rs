@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use tarn_metadata::group_config::GroupDefaults;
 use tarn_security::SecurityProtocol;
 use tarn_types::NodeId;
 
@@ -73,6 +74,7 @@ pub(super) fn build(set: Set) -> Result<Config, ConfigError> {
         advertised_controller_listeners,
         metadata_log_dir,
         log_dirs,
+        group_defaults: GroupDefaults::new(node_id, |name| Some(set.get(name)?.value.as_str())),
         set,
         remote_rules: Default::default(),
     })

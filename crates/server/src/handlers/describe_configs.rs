@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
-use tarn_metadata::config::{ConfigDef, topic as topic_keys};
-use tarn_metadata::{ConfigResource, Image, ResourceType};
+use tarn_metadata::config::{ConfigDef, ConfigType, topic as topic_keys};
+use tarn_metadata::group_config::GROUP_CONFIGS;
+use tarn_metadata::{ConfigResource, Configs, Image, ResourceType};
 use tarn_types::NodeId;
 use tarn_wire::messages::describe_configs_request::DescribeConfigsResource;
 use tarn_wire::messages::describe_configs_response::{
@@ -14,7 +15,6 @@ use tarn_wire::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use tarn_wire::{ErrorCode, Frame, Str, WireError};
 
 use super::broker_loggers;
-use crate::config::keys::unserved::{CLIENT_METRICS_KEYS, DOCUMENTATION, GROUP_KEYS, UnservedKey};
 use crate::config::keys::{self, BrokerKey};
 use crate::dispatch::{Call, ResponseWriter};
 use crate::node::Node;
@@ -28,6 +28,7 @@ enum Source {
     DynamicDefaultBroker = 3,
     StaticBroker = 4,
     Default = 5,
+    Group = 8,
 }
 
 /// A value with its source and the key it was set under.
@@ -61,13 +62,8 @@ pub(crate) async fn handle(
                 ResourceType::BROKER_LOGGER => {
                     broker_loggers::describe(node, resource, |name| is_asked(resource, name))
                 }
-                ResourceType::GROUP => unserved(GROUP_KEYS, "group", &request, resource),
-                ResourceType::CLIENT_METRICS => unserved(
-                    CLIENT_METRICS_KEYS,
-                    "client metrics subscription",
-                    &request,
-                    resource,
-                ),
+                ResourceType::GROUP => group(node, &image, &request, resource),
+                ResourceType::CLIENT_METRICS => client_metrics(&request, resource),
                 ResourceType(other) => Err((
                     ErrorCode::INVALID_REQUEST,
                     format!("configurations of resource type {other} are not supported"),
@@ -190,34 +186,89 @@ fn entry(
     }
 }
 
-/// Keys that are only shown, with their defaults.
-fn unserved(
-    keys: &[UnservedKey],
-    what: &str,
-    request: &DescribeConfigsRequest,
-    resource: &DescribeConfigsResource,
-) -> Described {
+fn check_named(what: &str, resource: &DescribeConfigsResource) -> Result<(), (ErrorCode, String)> {
     if resource.resource_name.is_empty() {
         let text = format!("the name of a {what} must not be empty");
         return Err((ErrorCode::INVALID_REQUEST, text));
     }
-    let described = keys
-        .iter()
-        .filter(|key| is_asked(resource, key.name))
-        .map(|key| {
-            let def = ConfigDef::new(key.name, key.kind, Some(key.default), DOCUMENTATION);
-            let layer = Layer {
-                name: Str::from_static(key.synonym.unwrap_or(key.name)),
-                value: Some(Str::from_static(key.default)),
-                source: Source::Default,
-            };
-            let mut entry = entry(&def, vec![layer], true, request);
-            if key.synonym.is_none() {
-                entry.synonyms.clear();
-            }
-            entry
-        });
+    Ok(())
+}
+
+/// The defaults of a client metrics subscription, for tools that ask for them.
+fn client_metrics(
+    request: &DescribeConfigsRequest,
+    resource: &DescribeConfigsResource,
+) -> Described {
+    const KEYS: [(&str, ConfigType, &str); 3] = [
+        ("interval.ms", ConfigType::Int, "300000"),
+        ("match", ConfigType::List, ""),
+        ("metrics", ConfigType::List, ""),
+    ];
+    check_named("client metrics subscription", resource)?;
+    let keys = KEYS.into_iter().filter(|key| is_asked(resource, key.0));
+    let described = keys.map(|(name, kind, default)| {
+        let def = ConfigDef::new(name, kind, Some(default), "Tarn has no client telemetry.");
+        DescribeConfigsResourceResult {
+            value: Some(Str::from_static(default)),
+            ..entry(&def.ignored(), Vec::new(), true, request)
+        }
+    });
     Ok(described.collect())
+}
+
+/// The configs of a group, which does not have to exist.
+fn group(
+    node: &Node,
+    image: &Image,
+    request: &DescribeConfigsRequest,
+    resource: &DescribeConfigsResource,
+) -> Described {
+    check_named("group", resource)?;
+    let set = image.configs(&ConfigResource::group(resource.resource_name.clone()));
+    let defs = GROUP_CONFIGS
+        .iter()
+        .filter(|def| is_asked(resource, def.name));
+    let described = defs.map(|def| {
+        let layers = inherited_layers(node, image, def, set, Source::Group);
+        entry(def, layers, false, request)
+    });
+    Ok(described.collect())
+}
+
+/// Layers of a topic or group config: its own value in `set`, then the broker's, then the default.
+fn inherited_layers(
+    node: &Node,
+    image: &Image,
+    def: &ConfigDef,
+    set: Option<&Arc<Configs>>,
+    source: Source,
+) -> Vec<Layer> {
+    let own = set.and_then(|set| set.get(def.name)).map(|value| Layer {
+        name: Str::from(def.name),
+        value: Some(value.clone()),
+        source,
+    });
+    let mut layers = Vec::from_iter(own);
+    for synonym in def.synonyms {
+        let converted = |layer: Layer| Layer {
+            value: layer
+                .value
+                .map(|value| Str::from(synonym.to_topic_value(&value))),
+            ..layer
+        };
+        layers.extend(
+            broker_layers(node, image, synonym.name)
+                .into_iter()
+                .map(converted),
+        );
+    }
+    let default_name = def.synonyms.first().map_or(def.name, |it| it.name);
+    layers.push(Layer {
+        name: Str::from(default_name),
+        value: def.default.map(Str::from),
+        source: Source::Default,
+    });
+    layers
 }
 
 /// Layers of one broker key: dynamic for this broker, dynamic for all, static.
@@ -273,35 +324,7 @@ fn topic(
         .iter()
         .filter(|def| is_asked(resource, def.name))
         .map(|def| {
-            let mut layers = Vec::new();
-            if let Some(value) = set.and_then(|set| set.get(def.name)) {
-                layers.push(Layer {
-                    name: Str::from(def.name),
-                    value: Some(value.clone()),
-                    source: Source::Topic,
-                });
-            }
-            for synonym in def.synonyms {
-                layers.extend(
-                    broker_layers(node, image, synonym.name)
-                        .into_iter()
-                        .map(|layer| Layer {
-                            value: layer
-                                .value
-                                .map(|value| Str::from(synonym.to_topic_value(&value))),
-                            ..layer
-                        }),
-                );
-            }
-            let default_name = def
-                .synonyms
-                .first()
-                .map_or(def.name, |synonym| synonym.name);
-            layers.push(Layer {
-                name: Str::from(default_name),
-                value: def.default.map(Str::from),
-                source: Source::Default,
-            });
+            let layers = inherited_layers(node, image, def, set, Source::Topic);
             entry(def, layers, false, request)
         })
         .collect();
@@ -318,7 +341,7 @@ fn mirror_name(
 ) -> Option<DescribeConfigsResourceResult> {
     const DEF: ConfigDef = ConfigDef::new(
         topic_keys::MIRROR_NAME,
-        tarn_metadata::config::ConfigType::String,
+        ConfigType::String,
         Some(""),
         "The mirror this topic belongs to; changed by the mirror commands only.",
     );

@@ -205,6 +205,7 @@ pub(super) fn groups(config: &Config) -> GroupConfig {
         protocols_max: int(keys::GROUP_MAX_PROTOCOLS).max(1) as usize,
         group_bytes_max: int(keys::GROUP_MAX_BYTES).max(1) as usize,
         rebalance_timeout_ms_max: int(keys::GROUP_MAX_REBALANCE_TIMEOUT_MS),
+        defaults: config.group_defaults.clone(),
     }
 }
 

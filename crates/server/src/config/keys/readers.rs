@@ -79,7 +79,9 @@ fn every_effective_config_is_read() {
     let is_read = |name: &str| {
         let mut topic_keys = TOPIC_CONFIGS.iter();
         let topic_key = topic_keys.find(|def| def.synonyms.iter().any(|s| s.name == name));
+        // The tests of `group_config` check its table.
         names(&server, name)
+            || super::OF_GROUPS.iter().any(|key| key.def.name == name)
             || names(&logs, topic_key.map_or(name, |def| def.name))
             || (name.starts_with("mirror.") && names(&mirror, name))
             || is_read_by_security(&security, name)
