@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tarn_coordinator::{CoordinatorError, ReplicaStore, Runtime, RuntimeConfig, TopicCreator};
 use tarn_metadata::{Change, Delta, Image};
 use tarn_replica::ReplicaManager;
+use tarn_share_state::StateClient;
 use tarn_types::{Clock, topics};
 use tarn_wire::{ErrorCode, Str};
 
@@ -36,6 +37,7 @@ pub struct GroupCoordinator {
     pub(crate) config: GroupConfig,
     pub(crate) runtime: Arc<Runtime<GroupShard>>,
     pub(crate) replicas: Arc<ReplicaManager>,
+    pub(crate) share_state: StateClient,
 }
 
 impl GroupCoordinator {
@@ -44,6 +46,7 @@ impl GroupCoordinator {
     pub fn new(
         config: GroupConfig,
         replicas: Arc<ReplicaManager>,
+        share_state: StateClient,
         creator: TopicCreator,
         clock: Clock,
     ) -> Arc<Self> {
@@ -64,6 +67,7 @@ impl GroupCoordinator {
             config,
             runtime,
             replicas,
+            share_state,
         })
     }
 

@@ -12,6 +12,7 @@ mod process;
 mod quotas;
 pub(crate) mod requests;
 mod scrape;
+mod share_state;
 mod storage;
 mod transactions;
 
@@ -178,6 +179,7 @@ impl Monitored {
         if self.config.is_broker {
             storage::collect(scrape, &node, topics_max);
             quotas::collect(scrape, &node.quotas);
+            share_state::collect(scrape, node.share_state.stats());
             transactions::collect(scrape, node.transactions.stats());
         }
         if let Some(mirror) = &node.mirror {

@@ -10,6 +10,7 @@ use tarn_group::GroupCoordinator;
 use tarn_metadata::Image;
 use tarn_replica::{ReplicaError, ReplicaManager};
 use tarn_security::acl::{Operation, Requester, Resource, Rights};
+use tarn_share_state::ShareCoordinator;
 use tarn_transaction::TransactionCoordinator;
 use tarn_types::NodeId;
 use tarn_wire::{ErrorCode, Str};
@@ -39,6 +40,7 @@ pub(crate) struct Node {
     pub(crate) cluster_id: Str,
     pub(crate) controller: Controller,
     pub(crate) replicas: Arc<ReplicaManager>,
+    pub(crate) share_state: Arc<ShareCoordinator>,
     pub(crate) groups: Arc<GroupCoordinator>,
     pub(crate) transactions: Arc<TransactionCoordinator>,
     pub(crate) mirror: Option<Mirroring>,

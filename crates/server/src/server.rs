@@ -161,6 +161,7 @@ impl Server {
         }
         bounded("transactions", STEP_MAX, self.node.transactions.shutdown()).await;
         bounded("groups", STEP_MAX, self.node.groups.shutdown()).await;
+        bounded("share state", STEP_MAX, self.node.share_state.shutdown()).await;
         self.followers.end().await;
         // Last, because it gives the locks back.
         bounded("controller", STEP_MAX, self.node.controller.shutdown()).await;

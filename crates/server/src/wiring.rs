@@ -12,6 +12,7 @@ use tarn_group::{GroupConfig, GroupCoordinator};
 use tarn_log::LogDir;
 use tarn_metadata::{Image, TopicChange};
 use tarn_replica::ReplicaManager;
+use tarn_share_state::ShareCoordinator;
 use tarn_types::{system_clock, topics};
 use tarn_wire::messages::BrokerRegistrationRequest;
 use tarn_wire::messages::broker_registration_request::Listener as WireListener;
@@ -28,11 +29,13 @@ mod group_offsets;
 mod internal_topics;
 mod mirror;
 mod replication;
+mod share_state;
 mod transactions;
 
 pub(crate) use mirror::{Mirroring, mirror, rules};
 pub use replication::isr_writer;
 pub(crate) use replication::start_replication;
+pub(crate) use share_state::share_state;
 pub(crate) use transactions::transactions;
 
 /// What a controller that does not start means for the operator.
@@ -160,11 +163,13 @@ async fn wait_until_known(replicas: &ReplicaManager, topic: &str) {
 pub(crate) fn groups(
     config: GroupConfig,
     replicas: &Arc<ReplicaManager>,
+    share_state: &Arc<ShareCoordinator>,
     controller: &Controller,
 ) -> Arc<GroupCoordinator> {
     GroupCoordinator::new(
         config,
         replicas.clone(),
+        share_state.client(),
         topic_creator(controller, replicas),
         system_clock(),
     )
@@ -183,6 +188,7 @@ pub(crate) async fn follow_metadata(node: Arc<Node>, stop: CancellationToken) {
         };
         let Some((image, delta)) = next else { return };
         node.replicas.apply(image.clone(), &delta).await;
+        node.share_state.apply(&image, &delta);
         node.groups.apply(&image, &delta);
         node.transactions.apply(&image, &delta);
         // After the move of a topic, too: brokers may have come meanwhile.

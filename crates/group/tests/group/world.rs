@@ -3,12 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
-use tarn_coordinator::{InternalTopic, TopicCreator};
+use tarn_coordinator::{
+    InternalTopic, PeerClient, PeerError, PeerRequest, PeerTransport, TopicCreator,
+};
 use tarn_group::{GroupConfig, GroupCoordinator, RequestContext};
 use tarn_metadata::{Image, Record};
 use tarn_replica::{ReplicaConfig, ReplicaManager};
-use tarn_types::{NodeId, system_clock};
+use tarn_share_state::ShareCoordinator;
+use tarn_types::{BoxFuture, NodeId, system_clock};
 use tarn_wire::messages::join_group_request::JoinGroupRequestProtocol;
 use tarn_wire::messages::sync_group_request::SyncGroupRequestAssignment;
 use tarn_wire::messages::{
@@ -150,7 +154,23 @@ fn coordinator(replicas: &Arc<ReplicaManager>, image: &Arc<Mutex<Image>>) -> Arc
         initial_rebalance_delay_ms: 50,
         ..GroupConfig::default()
     };
-    GroupCoordinator::new(config, replicas.clone(), creator, system_clock())
+    let (replicas, clock) = (replicas.clone(), system_clock());
+    let shares = ShareCoordinator::new(
+        config.defaults.share_coordinator.clone(),
+        replicas.clone(),
+        PeerClient::new(Arc::new(NoPeers)),
+        creator.clone(),
+        clock.clone(),
+    );
+    GroupCoordinator::new(config, replicas, shares.client(), creator, clock)
+}
+
+struct NoPeers;
+
+impl PeerTransport for NoPeers {
+    fn send(&self, node: NodeId, _: PeerRequest) -> BoxFuture<'static, Result<Bytes, PeerError>> {
+        Box::pin(async move { Err(PeerError::NotRegistered(node)) })
+    }
 }
 
 fn advance(image: &Mutex<Image>, records: &[Record]) -> (Image, tarn_metadata::Delta) {

@@ -17,6 +17,10 @@ pub(crate) const SEVERAL_KEYS_FROM: i16 = 4;
 pub(crate) const GROUP_KEY: i8 = 0;
 /// Key type of a transactional id.
 pub(crate) const TRANSACTION_KEY: i8 = 1;
+/// Key type of a share partition.
+const SHARE_KEY: i8 = 2;
+/// First version with [`SHARE_KEY`].
+const SHARE_KEY_FROM: i16 = 6;
 
 /// Id, host and port of a coordinator, or why there is none.
 type Found = Result<(NodeId, Str, i32), Refused>;
@@ -39,7 +43,7 @@ pub(crate) async fn handle(
     } else {
         vec![request.key]
     };
-    let refusal = refusal(node, request.key_type).await;
+    let refusal = refusal(node, request.key_type, call.version).await;
     let listener = &call.connection.listener.name;
     let find = |key: &str| -> Found {
         if let Some(refusal) = &refusal {
@@ -47,6 +51,7 @@ pub(crate) async fn handle(
         }
         let id = match request.key_type {
             TRANSACTION_KEY => node.transactions.coordinator_of(key),
+            SHARE_KEY => node.share_state.coordinator_of(key),
             _ => node.groups.coordinator_of(key),
         };
         let id = id.map_err(refused)?;
@@ -66,7 +71,7 @@ pub(crate) async fn handle(
 
 /// Why no key of this type has a coordinator; `None` for one that this broker knows, whose internal
 /// topic is there then.
-async fn refusal(node: &Node, key_type: i8) -> Option<Refused> {
+async fn refusal(node: &Node, key_type: i8, version: i16) -> Option<Refused> {
     match key_type {
         GROUP_KEY => {
             let missing = node.groups.ensure_topic().await.err()?;
@@ -78,6 +83,14 @@ async fn refusal(node: &Node, key_type: i8) -> Option<Refused> {
         )),
         TRANSACTION_KEY => {
             let missing = node.transactions.ensure_topic().await.err()?;
+            Some((missing.code(), Str::from(missing.to_string())))
+        }
+        SHARE_KEY if !node.share_state.is_enabled() => Some((
+            ErrorCode::UNSUPPORTED_VERSION,
+            Str::from_static(tarn_share_state::DISABLED),
+        )),
+        SHARE_KEY if version >= SHARE_KEY_FROM => {
+            let missing = node.share_state.ensure_topic().await.err()?;
             Some((missing.code(), Str::from(missing.to_string())))
         }
         _ => Some(refused(ErrorCode::INVALID_REQUEST)),

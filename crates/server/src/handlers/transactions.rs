@@ -15,20 +15,16 @@ use crate::dispatch::{Answer, Call, Refusal};
 use crate::node::Node;
 
 /// Runs `work` beside the connection's next requests. Another broker sends those of all its
-/// transactions on one connection, and each waits for a sync.
-fn concurrently<M: Message + ErrorForm + Send + 'static>(
+/// producers or consumers on one connection, and each waits for a sync.
+pub(super) fn concurrently<M: Message + ErrorForm + Send + 'static>(
     call: Call,
     work: impl Future<Output = M> + Send + 'static,
 ) -> Answer {
     let task = AbortOnDropHandle::new(tokio::spawn(work));
     Answer::Later(Box::pin(async move {
-        let response = task
-            .await
-            .map_err(|_| "failed to process a transaction request")?;
+        let response = task.await.map_err(|_| "failed to process a request")?;
         let frame = call.encode(&response);
-        frame
-            .map(Some)
-            .map_err(|_| "failed to encode the response to a transaction request")
+        frame.map(Some).map_err(|_| "failed to encode the response")
     }))
 }
 

@@ -10,6 +10,7 @@ use tarn_controller::Controller;
 use tarn_group::GroupCoordinator;
 use tarn_log::{LogDir, LogError};
 use tarn_replica::{ReplicaConfig, ReplicaError, ReplicaManager};
+use tarn_share_state::ShareCoordinator;
 use tarn_wire::{Str, Uuid};
 
 use super::registration::{self, Registration};
@@ -171,8 +172,11 @@ impl Assembly {
         let settings = ReplicaConfig::new(self.config.node_id, Vec::new());
         let replicas = ReplicaManager::start_with_dirs(settings, Vec::new(), Arc::default());
         let replicas = replicas.await.map_err(partitions_failed)?;
-        let groups = wiring::groups(settings::groups(&self.config), &replicas, &self.controller);
-        let node = self.assemble(replicas, groups, None, Registration::none());
+        let (config, controller) = (&self.config, &self.controller);
+        let (security, id) = (&self.between_nodes.brokers, &self.cluster_id);
+        let shares = wiring::share_state(config, security, id, &replicas, controller);
+        let groups = wiring::groups(settings::groups(config), &replicas, &shares, controller);
+        let node = self.assemble(replicas, shares, groups, None, Registration::none());
         // There are no partitions that would have to follow.
         node.applied.reached(i64::MAX);
         Ok(node)
@@ -194,10 +198,11 @@ impl Assembly {
         };
         let config = &config.with_stored(&controller.image());
         let replicas = start_replicas(config, controller, std::mem::take(dirs), missing).await?;
-        let groups = wiring::groups(settings::groups(config), &replicas, controller);
         let (security, id) = (&self.between_nodes.brokers, &self.cluster_id);
+        let shares = wiring::share_state(config, security, id, &replicas, controller);
+        let groups = wiring::groups(settings::groups(config), &replicas, &shares, controller);
         let mirror = wiring::mirror(config, security, id, &replicas, controller, &groups);
-        Ok(self.assemble(replicas, groups, mirror, registration))
+        Ok(self.assemble(replicas, shares, groups, mirror, registration))
     }
 
     /// Registers the broker with its directories; gives also the ids of those that are missing.
@@ -219,6 +224,7 @@ impl Assembly {
     fn assemble(
         &self,
         replicas: Arc<ReplicaManager>,
+        share_state: Arc<ShareCoordinator>,
         groups: Arc<GroupCoordinator>,
         mirror: Option<Mirroring>,
         registration: Registration,
@@ -232,6 +238,7 @@ impl Assembly {
             between_nodes: self.between_nodes.clone(),
             cluster_id: self.cluster_id.clone(),
             controller: controller.clone(),
+            share_state,
             groups,
             transactions,
             replicas,

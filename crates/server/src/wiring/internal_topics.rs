@@ -17,7 +17,7 @@ use crate::node::Node;
 
 /// Internal topics, each with the keys that set its replication factor: one that is set is obeyed
 /// and nothing grows.
-const GROWING: [(&str, &[&str]); 5] = [
+const GROWING: [(&str, &[&str]); 6] = [
     (
         topics::CONSUMER_OFFSETS,
         &[keys::OFFSETS_TOPIC_REPLICATION_FACTOR.name()],
@@ -25,6 +25,10 @@ const GROWING: [(&str, &[&str]); 5] = [
     (
         topics::TRANSACTION_STATE,
         &[keys::TRANSACTION_LOG_REPLICATION_FACTOR.name()],
+    ),
+    (
+        topics::SHARE_GROUP_STATE,
+        &["share.coordinator.state.topic.replication.factor"],
     ),
     (topics::MIRROR_STATE, MIRROR_KEYS),
     (topics::MIRROR_HISTORY, MIRROR_KEYS),
@@ -43,7 +47,9 @@ const MIRROR_REPLICAS: usize = 5;
 /// A failover needs the internal topics, so they must survive whatever a mirror topic survives.
 pub(super) fn wanted_replicas(image: &Image, name: &str) -> usize {
     let least = match name {
-        topics::CONSUMER_OFFSETS | topics::TRANSACTION_STATE => INTERNAL_REPLICAS,
+        topics::CONSUMER_OFFSETS | topics::TRANSACTION_STATE | topics::SHARE_GROUP_STATE => {
+            INTERNAL_REPLICAS
+        }
         _ => MIRROR_REPLICAS,
     };
     let mirrored = image.memberships().values().filter(|it| it.is_read_only());

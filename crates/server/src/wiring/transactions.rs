@@ -25,6 +25,23 @@ pub(crate) fn transactions(
     controller: &Controller,
     groups: &Arc<GroupCoordinator>,
 ) -> Arc<TransactionCoordinator> {
+    let parts = TransactionParts {
+        replicas: replicas.clone(),
+        groups: groups.clone(),
+        peers: peers(config, between_brokers, cluster_id, controller),
+        creator: super::topic_creator(controller, replicas),
+        clock: system_clock(),
+    };
+    TransactionCoordinator::new(settings(config), parts)
+}
+
+/// A client with its own connections to the other brokers.
+pub(super) fn peers(
+    config: &Config,
+    between_brokers: &ClientSecurity,
+    cluster_id: &Str,
+    controller: &Controller,
+) -> PeerClient {
     let connection = ConnectionOptions {
         security: between_brokers.clone(),
         request_timeout: request_timeout(config),
@@ -35,14 +52,7 @@ pub(crate) fn transactions(
     let peers = NetworkPeers::new(cluster_id.clone(), listener, connection, move || {
         metadata.image()
     });
-    let parts = TransactionParts {
-        replicas: replicas.clone(),
-        groups: groups.clone(),
-        peers: PeerClient::new(Arc::new(peers)),
-        creator: super::topic_creator(controller, replicas),
-        clock: system_clock(),
-    };
-    TransactionCoordinator::new(settings(config), parts)
+    PeerClient::new(Arc::new(peers))
 }
 
 fn settings(config: &Config) -> TransactionConfig {

@@ -17,6 +17,7 @@ const LAYERS: &[&[&str]] = &[
     &["fetch"],
     &["replica"],
     &["coordinator"],
+    &["share-state"],
     &["group", "mirror-model"],
     &["transaction", "mirror-source"],
     &["mirror-control"],
