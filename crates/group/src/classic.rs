@@ -13,6 +13,7 @@
 //! * Whatever changes who is in the group, or what they support, ends in a rebalance or in an empty
 //!   group.
 
+mod embedded;
 mod join;
 mod leave;
 mod sync;
@@ -25,6 +26,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use bytes::Bytes;
 use tarn_wire::{ErrorCode, Str};
 
+pub(crate) use embedded::{CONSUMER_PROTOCOL, decode_embedded};
 pub(crate) use join::JoinRequest;
 pub(crate) use leave::LeaveRequest;
 pub(crate) use sync::SyncRequest;

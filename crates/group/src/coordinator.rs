@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tarn_coordinator::{CoordinatorError, ReplicaStore, Runtime, RuntimeConfig, TopicCreator};
 use tarn_metadata::{Change, Delta, Image};
@@ -9,9 +10,12 @@ use tarn_replica::ReplicaManager;
 use tarn_share_state::StateClient;
 use tarn_types::{Clock, topics};
 use tarn_wire::{ErrorCode, Str};
+use tokio::sync::oneshot;
 
 use crate::config::{GroupConfig, ID_BYTES_MAX};
-use crate::shard::GroupShard;
+use crate::managed::{GroupError, ManagedType, Turn};
+use crate::shard::{Decided, GroupShard, IfMissing, Shared};
+use crate::stats::GroupStats;
 
 /// Partitions that one turn of a partition's event loop looks at or writes; longer requests take
 /// several turns.
@@ -38,6 +42,7 @@ pub struct GroupCoordinator {
     pub(crate) runtime: Arc<Runtime<GroupShard>>,
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) share_state: StateClient,
+    shared: Arc<Shared>,
 }
 
 impl GroupCoordinator {
@@ -51,8 +56,15 @@ impl GroupCoordinator {
         clock: Clock,
     ) -> Arc<Self> {
         let store = ReplicaStore::new(replicas.clone(), Str::from_static(topics::CONSUMER_OFFSETS));
-        let shard_config = config.clone();
-        let factory = move |_| GroupShard::new(&shard_config);
+        let source = replicas.clone();
+        let shared = Arc::new(Shared {
+            config: config.clone(),
+            image: Box::new(move || source.image()),
+            topics_changed_at: replicas.image().offset().into(),
+            stats: GroupStats::default(),
+        });
+        let of_shards = shared.clone();
+        let factory = move |_| GroupShard::new(of_shards.clone());
         let runtime = Runtime::new(
             RuntimeConfig {
                 write_timeout_ms: config.commit_timeout_ms,
@@ -68,6 +80,7 @@ impl GroupCoordinator {
             runtime,
             replicas,
             share_state,
+            shared,
         })
     }
 
@@ -75,6 +88,10 @@ impl GroupCoordinator {
     /// forgotten. Call it for each image in order, after the replica crate has applied it. Does not
     /// wait.
     pub fn apply(&self, image: &Image, delta: &Delta) {
+        if changes_subscriptions(image, delta) {
+            let changed_at = &self.shared.topics_changed_at;
+            changed_at.store(image.offset(), Ordering::Release);
+        }
         self.runtime.apply(image, self.replicas.node_id());
         let deleted: BTreeSet<Str> = delta
             .topics
@@ -105,6 +122,11 @@ impl GroupCoordinator {
         }
     }
 
+    /// The counters for the metrics.
+    pub fn stats(&self) -> &GroupStats {
+        &self.shared.stats
+    }
+
     /// Ends every event loop; waiting requests get an answer.
     pub async fn shutdown(&self) {
         self.runtime.shutdown().await;
@@ -122,11 +144,84 @@ impl GroupCoordinator {
         };
         Ok(self.runtime.partition_for(group).ok_or_else(missing)?)
     }
+
+    /// Runs a decision on the shard of a group, and returns its result once its records are
+    /// durable. The decision receives a copy of the id that it may keep.
+    pub(crate) async fn decide<R: Send + 'static>(
+        &self,
+        id: &Str,
+        decide: impl FnOnce(&mut GroupShard, &Str, i64) -> Decided<R> + Send + 'static,
+    ) -> Result<R, GroupError> {
+        let (partition, id) = (self.partition_of(id)?, id.detach());
+        let (sender, receiver) = oneshot::channel();
+        self.runtime.submit(partition, move |shard, now_ms| {
+            let (result, mut outcome) = decide(shard, &id, now_ms);
+            let others = outcome.after.take();
+            outcome.after = Some(Box::new(move || {
+                if let Some(others) = others {
+                    others();
+                }
+                let _ = sender.send(result);
+            }));
+            outcome
+        })?;
+        let timeout = std::time::Duration::from_millis(self.config.commit_timeout_ms);
+        match tokio::time::timeout(timeout, receiver).await {
+            Ok(Ok(result)) => result,
+            Ok(Err(_)) => Err(ErrorCode::NOT_COORDINATOR.into()),
+            Err(_) => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into()),
+        }
+    }
+
+    /// Runs a decision on a group of type `G`.
+    pub(crate) async fn update_group<G: ManagedType, R: Send + 'static>(
+        &self,
+        id: &Str,
+        if_missing: IfMissing,
+        decide: impl FnOnce(&mut G, &mut Turn<'_>) -> Result<R, GroupError> + Send + 'static,
+    ) -> Result<R, GroupError> {
+        self.decide(id, move |shard, id, now_ms| {
+            shard.update(id, if_missing, now_ms, decide)
+        })
+        .await
+    }
+
+    /// Reads a group of type `G`.
+    pub(crate) async fn read_group<G: ManagedType, R: Send + 'static>(
+        &self,
+        id: &Str,
+        read: impl FnOnce(&G, &Turn<'_>) -> R + Send + 'static,
+    ) -> Result<R, GroupError> {
+        self.decide(id, move |shard, id, now_ms| {
+            let image = (shard.shared.image)();
+            let turn = shard.shared.turn(id, &image, now_ms);
+            let result = shard.managed(id).map(|group| read(group, &turn));
+            (result, Default::default())
+        })
+        .await
+    }
+}
+
+/// Whether the change can affect which partitions a subscription stands for.
+fn changes_subscriptions(image: &Image, delta: &Delta) -> bool {
+    let mut changes = delta.topics.iter();
+    delta.acls
+        || changes.any(|(id, change)| {
+            // A topic that has grown has a new last partition.
+            let last = image.topic_by_id(id).map(|it| it.partition_count() - 1);
+            last.is_none_or(|last| change.partitions.contains(&last))
+        })
 }
 
 /// Why a group request failed: the coordinator itself, or the group's rules.
 #[derive(Debug)]
 pub(crate) struct Refused(pub(crate) ErrorCode);
+
+impl From<Refused> for GroupError {
+    fn from(Refused(code): Refused) -> Self {
+        code.into()
+    }
+}
 
 impl From<CoordinatorError> for Refused {
     fn from(error: CoordinatorError) -> Self {

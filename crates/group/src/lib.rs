@@ -1,10 +1,9 @@
-//! The group coordinator: classic consumer groups and committed offsets, kept in
-//! `__consumer_offsets` in Kafka's record formats.
+//! The group coordinator: classic, consumer, streams and share groups and committed offsets, stored
+//! in `__consumer_offsets` in Kafka's record formats.
 //!
-//! State machines on the coordinator runtime: [`classic`](self) groups are pure, the shard binds
-//! them to waiting requests and to records, [`GroupCoordinator`] translates requests and responses
-//! of the wire. It may use the coordinator runtime and the replica crate's image; it knows no
-//! sockets and no other coordinator.
+//! Each protocol is a pure state machine. The shard connects them to waiting requests, timers and
+//! records on the coordinator runtime, and [`GroupCoordinator`] translates requests and responses.
+//! The crate knows no sockets.
 //!
 //! Invariants:
 //! * A reply goes out only when what it tells is durable.
@@ -18,9 +17,14 @@ mod api;
 mod classic;
 mod config;
 mod coordinator;
+mod group;
+mod managed;
 mod offsets;
 mod records;
 mod shard;
+mod stats;
 
 pub use config::GroupConfig;
 pub use coordinator::{AnswerBudget, GroupCoordinator, RequestContext};
+pub use managed::GroupType;
+pub use stats::{GroupStats, TypeStats};

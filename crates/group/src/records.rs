@@ -1,8 +1,8 @@
 //! Records of `__consumer_offsets`, in Kafka's formats: offset commits (types 0 and 1) and classic
 //! groups (type 2).
 //!
-//! Record types of the newer protocols are skipped, damaged records are errors. Nothing that is
-//! read keeps the buffer it came from.
+//! The newer protocols decode their own records. A corrupt record is an error. Nothing that is
+//! parsed keeps the buffer it came from.
 
 use bytes::{Buf, Bytes};
 use tarn_coordinator::{CoordinatorRecord, ReplayError};
@@ -36,7 +36,7 @@ pub(crate) enum GroupRecord {
         group: Str,
         value: Option<Persisted>,
     },
-    /// A record of a protocol this crate does not serve.
+    /// A record of another type.
     Other(i16),
 }
 
@@ -109,6 +109,25 @@ fn parse_group(value: &Bytes) -> Result<Persisted, ReplayError> {
         state_since_ms: value.current_state_timestamp,
         members: value.members.iter().map(member).collect(),
     })
+}
+
+/// The type of a key that [`parse`] has accepted.
+pub(crate) fn record_type(key: &Bytes) -> i16 {
+    split(key).map_or(-1, |(record_type, _)| record_type)
+}
+
+/// The group of a key. Every key starts with it.
+pub(crate) fn group_id(key: &Bytes) -> Result<Str, ReplayError> {
+    decode_key(key).map(|key: GroupMetadataKey| key.group.detach())
+}
+
+pub(crate) fn decode_key<K: Message>(key: &Bytes) -> Result<K, ReplayError> {
+    K::decode(&mut Reader::new(split(key)?.1), 0).map_err(damaged)
+}
+
+pub(crate) fn decode_value<V: Message>(value: &Bytes) -> Result<V, ReplayError> {
+    let (version, body) = split(value)?;
+    V::decode(&mut Reader::new(body), version).map_err(damaged)
 }
 
 fn split(bytes: &Bytes) -> Result<(i16, Bytes), ReplayError> {
@@ -208,7 +227,7 @@ pub(crate) fn group(
 
 /// Prefix and body. Errors: a text that does not fit the format (32 KiB); it must not reach the
 /// log, where it would be missed by the next load.
-fn join<M: Message>(prefix: i16, message: &M, version: i16) -> Result<Bytes, WireError> {
+pub(crate) fn join<M: Message>(prefix: i16, message: &M, version: i16) -> Result<Bytes, WireError> {
     let mut writer = Writer::new();
     writer.i16(prefix);
     message.encode(&mut writer, version)?;

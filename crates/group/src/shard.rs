@@ -1,68 +1,75 @@
 //! The groups of one `__consumer_offsets` partition: binds the pure groups to waiting requests, to
 //! timers and to records.
 
+mod managed;
+mod replay;
+
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
 use bytes::Bytes;
 use tarn_coordinator::{
     CoordinatorRecord, LoadedMarker, LoadedRecord, Outcome, ReplayError, Shard,
 };
-use tarn_types::TimeMs;
-use tarn_wire::messages::ConsumerProtocolSubscription;
-use tarn_wire::{ErrorCode, Message, Reader, Str};
+use tarn_metadata::Image;
+use tarn_wire::{ErrorCode, Str};
 use tokio::sync::oneshot;
 
 use crate::classic::{
-    ClassicGroup, Effect, GroupState, JoinReply, JoinRequest, Limits, SyncReply, SyncRequest, Token,
+    ClassicGroup, Effect, GroupState, JoinReply, JoinRequest, LeaveRequest, Limits, SyncReply,
+    SyncRequest, Token,
 };
 use crate::config::GroupConfig;
-use crate::offsets::{CommittedOffset, GroupOffsets};
-use crate::records::{self, GroupRecord};
+use crate::group::{Group, Kind};
+use crate::managed::{GroupType, Turn};
+use crate::records;
+use crate::stats::GroupStats;
 
-/// A group of either kind: with members, or only offsets.
-pub(crate) struct Group {
-    pub(crate) classic: ClassicGroup,
-    pub(crate) offsets: GroupOffsets,
-    /// Its entry in the timers.
-    timer: Option<i64>,
-    /// The log holds a record of it that a tombstone has to remove.
-    recorded: bool,
+pub(crate) use managed::{Decided, IfMissing};
+
+/// What the shards of a broker share.
+pub(crate) struct Shared {
+    pub(crate) config: GroupConfig,
+    /// Returns the latest metadata.
+    pub(crate) image: Box<dyn Fn() -> Arc<Image> + Send + Sync>,
+    /// See [`Turn::topics_changed_at`].
+    pub(crate) topics_changed_at: AtomicI64,
+    pub(crate) stats: GroupStats,
 }
 
-impl Group {
-    fn new(now_ms: i64) -> Self {
-        Group {
-            classic: ClassicGroup::new(now_ms),
-            offsets: GroupOffsets::default(),
-            timer: None,
-            recorded: false,
+impl Shared {
+    pub(crate) fn turn<'a>(&'a self, group_id: &'a Str, image: &'a Image, now_ms: i64) -> Turn<'a> {
+        Turn {
+            group_id,
+            now_ms,
+            image,
+            topics_changed_at: self.topics_changed_at.load(Acquire),
+            config: &self.config,
+            records: Vec::new(),
         }
     }
 
-    /// Topics its members subscribe to; `None` when the group does not speak the consumer protocol
-    /// or cannot be read.
-    pub(crate) fn subscribed_topics(&self) -> Option<BTreeSet<Str>> {
-        if self
-            .classic
-            .protocol_type()
-            .is_none_or(|kind| *kind != "consumer")
-        {
-            return None;
+    /// Replaces a group's contribution to the metrics.
+    fn count(&self, group: &mut Group, counted: Option<(GroupType, u64)>) {
+        if group.counted == counted {
+            return;
         }
-        let mut topics = BTreeSet::new();
-        for member in self.classic.members().values() {
-            for (_, metadata) in &member.protocols {
-                let mut reader = Reader::new(metadata.clone());
-                let version = reader
-                    .i16()
-                    .ok()?
-                    .min(ConsumerProtocolSubscription::VERSIONS.max);
-                let subscription =
-                    ConsumerProtocolSubscription::decode(&mut reader, version).ok()?;
-                topics.extend(subscription.topics.iter().map(Str::detach));
-            }
+        if let Some((group_type, members)) = std::mem::replace(&mut group.counted, counted) {
+            self.stats.of(group_type).groups.fetch_sub(1, Relaxed);
+            self.stats
+                .of(group_type)
+                .members
+                .fetch_sub(members, Relaxed);
         }
-        Some(topics)
+        if let Some((group_type, members)) = counted {
+            self.stats.of(group_type).groups.fetch_add(1, Relaxed);
+            self.stats
+                .of(group_type)
+                .members
+                .fetch_add(members, Relaxed);
+        }
     }
 }
 
@@ -108,11 +115,13 @@ impl Answers {
 /// The groups of one partition.
 pub(crate) struct GroupShard {
     pub(crate) groups: HashMap<Str, Group>,
+    pub(crate) shared: Arc<Shared>,
     limits: Limits,
     retention_ms: i64,
     cleanup_ms: i64,
     next_cleanup_ms: i64,
-    loading: bool,
+    /// `None` once the partition is loaded.
+    loading: Option<HashMap<Str, replay::Loading>>,
     joins: HashMap<Token, oneshot::Sender<JoinReply>>,
     syncs: HashMap<Token, oneshot::Sender<SyncReply>>,
     next_token: Token,
@@ -122,19 +131,21 @@ pub(crate) struct GroupShard {
 }
 
 impl GroupShard {
-    pub(crate) fn new(config: &GroupConfig) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        let config = &shared.config;
         GroupShard {
             groups: HashMap::new(),
             limits: config.limits(),
             retention_ms: config.offsets_retention_ms,
             cleanup_ms: config.offsets_retention_check_ms.max(1),
             next_cleanup_ms: i64::MAX,
-            loading: true,
+            loading: Some(HashMap::new()),
             joins: HashMap::new(),
             syncs: HashMap::new(),
             next_token: 0,
             timers: BTreeSet::new(),
             transactions: HashMap::new(),
+            shared,
         }
     }
 
@@ -167,8 +178,8 @@ impl GroupShard {
             }
         }
         // One record for the whole turn, as the group is at its end.
-        if persist && let Some(group) = self.groups.get(id) {
-            match records::group(id, Some(&group.classic.persisted())) {
+        if persist && let Some(classic) = self.groups.get(id).and_then(Group::classic) {
+            match records::group(id, Some(&classic.persisted())) {
                 Ok(record) => records.push(record),
                 // The sizes are checked where they come in, so this is a fault of ours; the log
                 // must not see it.
@@ -185,7 +196,7 @@ impl GroupShard {
         let Some(group) = self.groups.get_mut(id) else {
             return;
         };
-        let deadline = group.classic.next_deadline_ms();
+        let deadline = group.next_deadline_ms();
         if group.timer != deadline {
             if let Some(old) = group.timer {
                 self.timers.remove(&(old, id.clone()));
@@ -195,7 +206,12 @@ impl GroupShard {
             }
             group.timer = deadline;
         }
-        if group.classic.is_empty() && group.offsets.is_empty() && !group.recorded {
+        let counted = (group.group_type(), group.member_count() as u64);
+        let is_unused = group.classic().is_some_and(ClassicGroup::is_empty)
+            && group.offsets.is_empty()
+            && group.keys.is_empty();
+        self.shared.count(group, (!is_unused).then_some(counted));
+        if is_unused {
             self.groups.remove(id);
         }
     }
@@ -215,15 +231,27 @@ impl GroupShard {
             ));
             return answers.outcome(Vec::new());
         }
-        let token = self.token();
+        let (token, limits) = (self.token(), self.limits);
         self.joins.insert(token, sender);
-        let limits = self.limits;
-        let group = self
-            .groups
-            .entry(id.clone())
-            .or_insert_with(|| Group::new(now_ms));
-        let effects = group.classic.join(request, token, &limits, now_ms);
-        self.finish(&id, effects, answers)
+        let group = self.group_or_new(&id, now_ms);
+        if let Some(classic) = group.classic_mut() {
+            let effects = classic.join(request, token, &limits, now_ms);
+            return self.finish(&id, effects, answers);
+        }
+        if !group.is_empty() || group.group_type() == GroupType::Share {
+            let reply = JoinReply::error(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, &Str::EMPTY);
+            return self.finish(&id, vec![Effect::Join(token, reply)], answers);
+        }
+        // An empty group of another type becomes a classic one if that accepts the member.
+        let mut classic = Box::new(ClassicGroup::new(now_ms));
+        let effects = classic.join(request, token, &limits, now_ms);
+        let mut records = match classic.is_empty() {
+            true => Vec::new(),
+            false => self.convert(&id, Kind::Classic(classic), now_ms),
+        };
+        self.collect(&id, effects, &mut records, &mut answers);
+        self.settle(&id);
+        answers.outcome(records)
     }
 
     pub(crate) fn sync(
@@ -234,7 +262,7 @@ impl GroupShard {
         now_ms: i64,
     ) -> Outcome {
         let mut answers = Answers::default();
-        if !self.groups.contains_key(&id) {
+        if self.groups.get(&id).and_then(Group::classic).is_none() {
             answers
                 .syncs
                 .push((sender, SyncReply::error(ErrorCode::UNKNOWN_MEMBER_ID)));
@@ -246,7 +274,8 @@ impl GroupShard {
         let effects = self
             .groups
             .get_mut(&id)
-            .map(|group| group.classic.sync(request, token, &limits, now_ms))
+            .and_then(Group::classic_mut)
+            .map(|classic| classic.sync(request, token, &limits, now_ms))
             .unwrap_or_default();
         self.finish(&id, effects, answers)
     }
@@ -268,38 +297,43 @@ impl GroupShard {
         generation: i32,
         now_ms: i64,
     ) -> ErrorCode {
-        match self.groups.get_mut(id) {
-            Some(group) => group
-                .classic
-                .heartbeat(member_id, instance_id, generation, now_ms),
+        match self.groups.get_mut(id).and_then(Group::classic_mut) {
+            Some(classic) => classic.heartbeat(member_id, instance_id, generation, now_ms),
             None => ErrorCode::UNKNOWN_MEMBER_ID,
         }
     }
 
-    /// Runs `change` on a group; its own result goes to the caller, what it sets in motion to whom
-    /// it concerns.
-    pub(crate) fn change<R>(
+    /// LeaveGroup. The codes are in the order of `leaving`.
+    pub(crate) fn leave(
         &mut self,
         id: &Str,
-        change: impl FnOnce(&mut ClassicGroup, &Limits) -> (R, Vec<Effect>),
-    ) -> Option<(R, Outcome)> {
-        let limits = self.limits;
-        let group = self.groups.get_mut(id)?;
-        let (result, effects) = change(&mut group.classic, &limits);
-        Some((result, self.finish(id, effects, Answers::default())))
+        leaving: &[LeaveRequest],
+        now_ms: i64,
+    ) -> (Vec<ErrorCode>, Outcome) {
+        let Some(classic) = self.groups.get_mut(id).and_then(Group::classic_mut) else {
+            let unknown = vec![ErrorCode::UNKNOWN_MEMBER_ID; leaving.len()];
+            return (unknown, Outcome::default());
+        };
+        let (codes, effects) = classic.leave(leaving, &self.limits, now_ms);
+        (codes, self.finish(id, effects, Answers::default()))
     }
 
-    /// The group an OffsetCommit goes to, made if it has to be.
-    pub(crate) fn group_for_commit(&mut self, id: &Str, now_ms: i64) -> &mut Group {
+    /// The group, or a new one without members.
+    pub(crate) fn group_or_new(&mut self, id: &Str, now_ms: i64) -> &mut Group {
         self.groups
             .entry(id.clone())
             .or_insert_with(|| Group::new(now_ms))
     }
 
     /// Deletes a group with all its offsets, if nobody is in it.
-    pub(crate) fn delete(&mut self, id: &Str) -> Result<Vec<CoordinatorRecord>, ErrorCode> {
-        let group = self.groups.get(id).ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?;
-        if !group.classic.is_empty() {
+    pub(crate) fn delete(
+        &mut self,
+        id: &Str,
+        now_ms: i64,
+    ) -> Result<Vec<CoordinatorRecord>, ErrorCode> {
+        let group = self.groups.get_mut(id);
+        let group = group.ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?;
+        if !group.is_empty() {
             return Err(ErrorCode::NON_EMPTY_GROUP);
         }
         let mut tombstones: Vec<_> = group
@@ -308,7 +342,7 @@ impl GroupShard {
             .into_iter()
             .filter_map(|(topic, index)| records::offset(id, topic, index, None).ok())
             .collect();
-        tombstones.extend(records::group(id, None));
+        tombstones.extend(group.delete(id, now_ms));
         Ok(tombstones)
     }
 
@@ -327,94 +361,39 @@ impl GroupShard {
         tombstones
     }
 
-    fn cleanup(&self, now_ms: i64) -> Vec<CoordinatorRecord> {
+    fn cleanup(&mut self, now_ms: i64) -> Vec<CoordinatorRecord> {
         let mut tombstones = Vec::new();
-        for (id, group) in &self.groups {
-            let empty = group.classic.is_empty();
-            let since = group.classic.state_since_ms();
-            let subscribed = if empty {
-                None
-            } else {
-                group.subscribed_topics()
-            };
-            let is_simple = group.classic.protocol_type().is_none();
-            let expired = group.offsets.expired(
-                TimeMs(now_ms),
-                self.retention_ms,
-                |topic, offset: &CommittedOffset| match (empty, is_simple) {
-                    (true, true) => Some(offset.commit_ms),
-                    (true, false) => Some(since.max(offset.commit_ms)),
-                    (false, _) => subscribed
-                        .as_ref()
-                        .filter(|topics| !topics.contains(topic))
-                        .map(|_| offset.commit_ms),
-                },
-            );
+        for (id, group) in &mut self.groups {
+            // Its progress is in the share state, which does not expire.
+            if group.group_type() == GroupType::Share {
+                continue;
+            }
+            let expired = group.expired_offsets(now_ms, self.retention_ms);
             let all = expired.len() == group.offsets.partitions().count();
             tombstones.extend(
                 expired
                     .iter()
                     .flat_map(|(topic, index)| records::offset(id, topic, *index, None)),
             );
-            if all && empty && !group.offsets.has_pending() {
-                tombstones.extend(records::group(id, None));
+            if all && group.is_empty() && !group.offsets.has_pending() {
+                tombstones.extend(group.delete(id, now_ms));
             }
         }
         tombstones
     }
 }
 
+impl Drop for GroupShard {
+    fn drop(&mut self) {
+        for group in self.groups.values_mut() {
+            self.shared.count(group, None);
+        }
+    }
+}
+
 impl Shard for GroupShard {
     fn replay(&mut self, record: LoadedRecord) -> Result<(), ReplayError> {
-        match records::parse(&record.key, record.value.as_ref())? {
-            GroupRecord::Offset {
-                group: id,
-                topic,
-                partition,
-                value,
-            } => match value {
-                Some(value) => {
-                    let now_ms = record.timestamp_ms;
-                    let group = self.groups.entry(id.clone());
-                    let offsets = &mut group.or_insert_with(|| Group::new(now_ms)).offsets;
-                    match record.producer {
-                        Some(producer) => {
-                            offsets.set_pending(producer.id, (topic, partition), value);
-                            self.transactions.entry(producer.id).or_default().insert(id);
-                        }
-                        None => offsets.set(topic, partition, value),
-                    }
-                }
-                None => {
-                    // A group that lost its last offset stays until the next clean-up, so that
-                    // DeleteGroups finds it.
-                    if let Some(group) = self.groups.get_mut(&id) {
-                        group.offsets.remove(&topic, partition);
-                    }
-                }
-            },
-            GroupRecord::Group { group: id, value } => {
-                let timestamp_ms = record.timestamp_ms;
-                let group = self
-                    .groups
-                    .entry(id.clone())
-                    .or_insert_with(|| Group::new(timestamp_ms));
-                group.recorded = value.is_some();
-                if self.loading {
-                    group.classic = value
-                        .map_or_else(|| ClassicGroup::new(timestamp_ms), ClassicGroup::restore);
-                } else {
-                    if value.is_none() {
-                        group.classic = ClassicGroup::new(timestamp_ms);
-                    }
-                    self.settle(&id);
-                }
-            }
-            GroupRecord::Other(kind) => {
-                tracing::debug!(kind, "skipping a record of an unsupported group protocol")
-            }
-        }
-        Ok(())
+        self.replay_record(record)
     }
 
     fn replay_marker(&mut self, marker: LoadedMarker) {
@@ -423,22 +402,15 @@ impl Shard for GroupShard {
             if let Some(group) = self.groups.get_mut(&id) {
                 group.offsets.end_transaction(producer_id, marker.committed);
             }
-            if !self.loading {
+            if self.loading.is_none() {
                 self.settle(&id);
             }
         }
     }
 
     fn loaded(&mut self, now_ms: i64) {
-        self.loading = false;
         self.next_cleanup_ms = now_ms.saturating_add(self.cleanup_ms);
-        let ids: Vec<Str> = self.groups.keys().cloned().collect();
-        for id in ids {
-            if let Some(group) = self.groups.get_mut(&id) {
-                group.classic.start_sessions(now_ms);
-            }
-            self.settle(&id);
-        }
+        self.finish_loading(now_ms);
     }
 
     fn next_deadline_ms(&self) -> Option<i64> {
@@ -459,14 +431,21 @@ impl Shard for GroupShard {
             .take_while(|(at, _)| *at <= now_ms)
             .map(|(_, id)| id.clone())
             .collect();
-        let limits = self.limits;
+        let (shared, image) = (self.shared.clone(), (self.shared.image)());
         for id in due {
-            let Some(group) = self.groups.get_mut(&id) else {
-                continue;
-            };
-            let effects = group.classic.expire(&limits, now_ms);
-            self.collect(&id, effects, &mut records, &mut answers);
-            self.settle(&id);
+            match self.groups.get_mut(&id).map(|group| &mut group.kind) {
+                Some(Kind::Classic(classic)) => {
+                    let effects = classic.expire(&self.limits, now_ms);
+                    self.collect(&id, effects, &mut records, &mut answers);
+                    self.settle(&id);
+                }
+                Some(Kind::Managed(managed)) => {
+                    let mut turn = shared.turn(&id, &image, now_ms);
+                    managed.on_deadline(&mut turn);
+                    records.extend(self.finish_managed(turn).records);
+                }
+                None => {}
+            }
         }
         answers.outcome(records)
     }

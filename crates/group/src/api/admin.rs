@@ -9,12 +9,12 @@ use tarn_wire::messages::{
 };
 use tarn_wire::{ErrorCode, Str};
 
-use crate::classic::GroupState;
+use crate::classic::{ClassicGroup, GroupState};
 use crate::coordinator::{AnswerBudget, GroupCoordinator, Refused};
-use crate::shard::{Group, GroupShard, shown_metadata};
+use crate::group::Group;
+use crate::managed::GroupType;
+use crate::shard::{GroupShard, shown_metadata};
 
-/// The only kind of group here.
-const GROUP_TYPE: &str = "classic";
 /// First version that has an error for a group that does not exist.
 const NOT_FOUND_FROM: i16 = 6;
 
@@ -24,7 +24,8 @@ impl GroupCoordinator {
         let wanted = |filter: &[Str], value: &str| {
             filter.is_empty() || filter.iter().any(|one| one.eq_ignore_ascii_case(value))
         };
-        if !wanted(&request.types_filter, GROUP_TYPE) {
+        let is_wanted = |it: &GroupType| wanted(&request.types_filter, it.name());
+        if !GroupType::ALL.iter().any(is_wanted) {
             return ListGroupsResponse::default();
         }
         let mut response = ListGroupsResponse::default();
@@ -32,9 +33,9 @@ impl GroupCoordinator {
             let look = |shard: &GroupShard, _: i64| {
                 let list = |(id, group): (&Str, &Group)| ListedGroup {
                     group_id: id.clone(),
-                    protocol_type: group.classic.protocol_type().cloned().unwrap_or_default(),
-                    group_state: Str::from_static(group.classic.state().name()),
-                    group_type: Str::from_static(GROUP_TYPE),
+                    protocol_type: group.protocol_type(),
+                    group_state: Str::from_static(group.state_name()),
+                    group_type: Str::from_static(group.group_type().name()),
                     ..Default::default()
                 };
                 shard.groups.iter().map(list).collect::<Vec<_>>()
@@ -43,6 +44,7 @@ impl GroupCoordinator {
                 Ok(groups) => response.groups.extend(
                     groups
                         .into_iter()
+                        .filter(|group| wanted(&request.types_filter, &group.group_type))
                         .filter(|group| wanted(&request.states_filter, &group.group_state)),
                 ),
                 // A part of the groups is no answer; the caller asks again.
@@ -106,7 +108,8 @@ impl GroupCoordinator {
         Ok(self
             .runtime
             .read(partition, move |shard: &GroupShard, _| {
-                shard.groups.get(&id).map(|group| describe(&id, group))
+                let classic = shard.groups.get(&id).and_then(Group::classic);
+                classic.map(|classic| describe(&id, classic))
             })
             .await?)
     }
@@ -135,9 +138,9 @@ impl GroupCoordinator {
     async fn delete_group(&self, id: &Str) -> Result<(), Refused> {
         let partition = self.partition_of(id)?;
         let id = id.detach();
-        let delete = move |shard: &mut GroupShard, _: i64| {
+        let delete = move |shard: &mut GroupShard, now_ms: i64| {
             shard
-                .delete(&id)
+                .delete(&id, now_ms)
                 .map(|tombstones| (tombstones, ()))
                 .map_err(Refused)
         };
@@ -158,8 +161,7 @@ fn described_bytes(group: &DescribedGroup) -> usize {
     group.group_id.len() + group.members.iter().map(member).sum::<usize>()
 }
 
-fn describe(id: &Str, group: &Group) -> DescribedGroup {
-    let classic = &group.classic;
+fn describe(id: &Str, classic: &ClassicGroup) -> DescribedGroup {
     let members = classic
         .members()
         .iter()

@@ -232,27 +232,11 @@ impl GroupCoordinator {
         if group.is_empty() {
             return Err(Refused(ErrorCode::INVALID_GROUP_ID));
         }
-        let partition = self.partition_of(group)?;
-        let (group, (sender, receiver)) = (group.detach(), oneshot::channel());
-        self.runtime.submit(partition, move |shard, now_ms| {
-            let unknown = vec![ErrorCode::UNKNOWN_MEMBER_ID; leaving.len()];
-            let left = shard.change(&group, |classic, limits| {
-                classic.leave(&leaving, limits, now_ms)
-            });
-            let (codes, mut outcome) = left.unwrap_or_else(|| (unknown, Default::default()));
-            // The members that wait are answered in any case; who leaves may have gone already.
-            let others = outcome.after.take();
-            outcome.after = Some(Box::new(move || {
-                if let Some(others) = others {
-                    others();
-                }
-                let _ = sender.send(codes);
-            }));
-            outcome
-        })?;
-        receiver
-            .await
-            .map_err(|_| Refused(ErrorCode::NOT_COORDINATOR))
+        let left = self.decide(group, move |shard, id, now_ms| {
+            let (codes, outcome) = shard.leave(id, &leaving, now_ms);
+            (Ok(codes), outcome)
+        });
+        left.await.map_err(|error| Refused(error.code))
     }
 }
 

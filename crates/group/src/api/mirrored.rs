@@ -19,9 +19,11 @@ use tokio::task::JoinSet;
 
 use crate::config::{ID_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
 use crate::coordinator::{GroupCoordinator, PIECE_PARTITIONS, Refused};
+use crate::group::Group;
+use crate::managed::GroupType;
 use crate::offsets::{CommittedOffset, Origin};
 use crate::records;
-use crate::shard::{Group, GroupShard};
+use crate::shard::GroupShard;
 
 /// How often in its retention an offset that does not change is due to be written again.
 const RENEWALS: i64 = 10;
@@ -170,7 +172,7 @@ fn stored(id: &Str, group: &Group, topics: &HashMap<Str, Uuid>, due_ms: i64) -> 
     }
     StoredGroup {
         group_id: id.clone(),
-        has_members: !group.classic.is_empty(),
+        has_members: !group.is_empty(),
         has_pending_offsets: group.offsets.has_pending(),
         offsets,
         ..Default::default()
@@ -187,7 +189,10 @@ fn record(
     now_ms: i64,
 ) -> Result<CoordinatorRecord, ErrorCode> {
     let group = shard.groups.get(id);
-    if !conditions.allows_members && group.is_some_and(|group| !group.classic.is_empty()) {
+    if group.is_some_and(|group| group.group_type() == GroupType::Share) {
+        return Err(ErrorCode::GROUP_ID_NOT_FOUND);
+    }
+    if !conditions.allows_members && group.is_some_and(|group| !group.is_empty()) {
         return Err(ErrorCode::NON_EMPTY_GROUP);
     }
     // A record written now would override the transaction's commit.

@@ -17,9 +17,10 @@ use tarn_wire::{ErrorCode, Str};
 
 use crate::config::OFFSET_METADATA_BYTES_MAX;
 use crate::coordinator::{GroupCoordinator, PIECE_PARTITIONS, Refused};
+use crate::managed::{CommitPartition, Committer, GroupType};
 use crate::offsets::{CommittedOffset, Origin};
 use crate::records;
-use crate::shard::{Group, GroupShard};
+use crate::shard::GroupShard;
 
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 10;
@@ -33,13 +34,23 @@ pub(super) struct Item {
 
 /// Who commits, and under which conditions.
 #[derive(Clone)]
-struct Committer {
+struct Commit {
     group: Str,
-    member: Str,
-    instance: Option<Str>,
-    generation: i32,
+    committer: Committer,
     retention_ms: i64,
     version: i16,
+}
+
+/// The partitions of the items that passed their checks.
+pub(super) fn commit_partitions(items: &[Item]) -> Vec<CommitPartition<'_>> {
+    let partitions = items.iter().filter_map(|item| {
+        Some(CommitPartition {
+            topic: &item.topic,
+            topic_id: item.value.as_ref().ok()?.topic_id,
+            index: item.partition,
+        })
+    });
+    partitions.collect()
 }
 
 /// Whether the code says that a topic or partition is not there.
@@ -101,11 +112,14 @@ impl GroupCoordinator {
             self.check_topic(&image, topic, version, &mut items);
         }
         let group = request.group_id.detach();
-        let committer = Committer {
+        let commit = Commit {
             group,
-            member: request.member_id.detach(),
-            instance: request.group_instance_id.as_ref().map(Str::detach),
-            generation: request.generation_id_or_member_epoch,
+            committer: Committer {
+                member_id: request.member_id.detach(),
+                instance_id: request.group_instance_id.as_ref().map(Str::detach),
+                epoch: request.generation_id_or_member_epoch,
+                version: Some(version),
+            },
             retention_ms: request.retention_time_ms,
             version,
         };
@@ -116,7 +130,7 @@ impl GroupCoordinator {
             let rest = items.split_off(items.len().min(PIECE_PARTITIONS));
             let piece = std::mem::replace(&mut items, rest);
             let len = piece.len();
-            match self.commit_piece(partition, committer.clone(), piece).await {
+            match self.commit_piece(partition, commit.clone(), piece).await {
                 Ok(piece) => codes.extend(piece),
                 Err(Refused(error)) => codes.extend(std::iter::repeat_n(error, len)),
             }
@@ -127,29 +141,26 @@ impl GroupCoordinator {
     async fn commit_piece(
         &self,
         partition: i32,
-        committer: Committer,
+        commit: Commit,
         items: Vec<Item>,
     ) -> Result<Vec<ErrorCode>, Refused> {
         let commit = move |shard: &mut GroupShard, now_ms: i64| {
-            let Committer {
+            let Commit {
                 group,
-                member,
-                instance,
-                generation,
+                committer,
                 retention_ms,
                 version,
-            } = committer;
-            if generation >= 0 && !shard.groups.contains_key(&group) {
+            } = commit;
+            if committer.epoch >= 0 && !shard.groups.contains_key(&group) {
                 return Err(Refused(if version >= 9 {
                     ErrorCode::GROUP_ID_NOT_FOUND
                 } else {
                     ErrorCode::ILLEGAL_GENERATION
                 }));
             }
-            let Group {
-                classic, offsets, ..
-            } = shard.group_for_commit(&group, now_ms);
-            let allowed = classic.check_commit(&member, instance.as_ref(), generation, now_ms);
+            let found = shard.group_or_new(&group, now_ms);
+            let allowed = found.check_commit(&committer, &commit_partitions(&items), now_ms);
+            let offsets = &found.offsets;
             let (mut records, mut codes) = (Vec::new(), Vec::with_capacity(items.len()));
             for item in &items {
                 let value = match &item.value {
@@ -302,8 +313,9 @@ impl GroupCoordinator {
             let found = shard
                 .groups
                 .get(&group)
+                .filter(|found| found.group_type() != GroupType::Share)
                 .ok_or(Refused(ErrorCode::GROUP_ID_NOT_FOUND))?;
-            let subscribed = if found.classic.is_empty() {
+            let subscribed = if found.is_empty() {
                 BTreeSet::new()
             } else {
                 found

@@ -10,6 +10,7 @@ use tarn_wire::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use tarn_wire::{ErrorCode, Str, Uuid};
 
 use crate::coordinator::{AnswerBudget, GroupCoordinator, PIECE_PARTITIONS, Refused};
+use crate::group::Kind;
 use crate::offsets::{CommittedOffset, GroupOffsets};
 use crate::shard::GroupShard;
 
@@ -89,31 +90,52 @@ impl GroupCoordinator {
                     };
                 topics.into_iter().map(ask).collect()
             });
-            groups.push(
-                match self
-                    .fetch_offsets(&group.group_id, asked, request.require_stable, budget)
+            let fetched = async {
+                let id = &group.group_id;
+                self.check_fetcher(id, group.member_id, group.member_epoch)
+                    .await?;
+                self.fetch_offsets(id, asked, request.require_stable, budget)
                     .await
-                {
-                    Ok(topics) => OffsetFetchResponseGroup {
-                        group_id: group.group_id,
-                        topics: topics
-                            .into_iter()
-                            .filter_map(|topic| batch_topic(&image, topic, version))
-                            .collect(),
-                        ..Default::default()
-                    },
-                    Err(Refused(error)) => OffsetFetchResponseGroup {
-                        group_id: group.group_id,
-                        error_code: error.0,
-                        ..Default::default()
-                    },
+            };
+            groups.push(match fetched.await {
+                Ok(topics) => OffsetFetchResponseGroup {
+                    group_id: group.group_id,
+                    topics: topics
+                        .into_iter()
+                        .filter_map(|topic| batch_topic(&image, topic, version))
+                        .collect(),
+                    ..Default::default()
                 },
-            );
+                Err(Refused(error)) => OffsetFetchResponseGroup {
+                    group_id: group.group_id,
+                    error_code: error.0,
+                    ..Default::default()
+                },
+            });
         }
         OffsetFetchResponse {
             groups,
             ..Default::default()
         }
+    }
+
+    /// Validates the member that a request names, if any. Classic groups ignore it.
+    async fn check_fetcher(
+        &self,
+        group: &Str,
+        member_id: Option<Str>,
+        epoch: i32,
+    ) -> Result<(), Refused> {
+        if member_id.is_none() && epoch < 0 {
+            return Ok(());
+        }
+        let (partition, id) = (self.partition_of(group)?, group.clone());
+        let check = move |shard: &GroupShard, _: i64| match shard.groups.get(&id).map(|it| &it.kind)
+        {
+            Some(Kind::Managed(group)) => group.check_fetch(&member_id.unwrap_or_default(), epoch),
+            Some(Kind::Classic(_)) | None => Ok(()),
+        };
+        self.runtime.read(partition, check).await?.map_err(Refused)
     }
 
     async fn fetch_single(

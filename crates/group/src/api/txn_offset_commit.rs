@@ -13,8 +13,9 @@ use tarn_wire::messages::txn_offset_commit_response::{
 use tarn_wire::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use tarn_wire::{ErrorCode, Str};
 
-use super::offset_commit::{Item, is_missing};
+use super::offset_commit::{Item, commit_partitions, is_missing};
 use crate::coordinator::{GroupCoordinator, PIECE_PARTITIONS, Refused};
+use crate::managed::Committer;
 use crate::offsets::Origin;
 use crate::records;
 use crate::shard::GroupShard;
@@ -95,15 +96,21 @@ impl GroupCoordinator {
         while !items.is_empty() {
             let rest = items.split_off(items.len().min(PIECE_PARTITIONS));
             let piece = std::mem::replace(&mut items, rest);
-            let (id, member) = (request.group_id.clone(), request.member_id.clone());
-            let (instance, generation) = (request.group_instance_id.clone(), request.generation_id);
+            let id = request.group_id.clone();
+            let committer = Committer {
+                member_id: request.member_id.clone(),
+                instance_id: request.group_instance_id.clone(),
+                epoch: request.generation_id,
+                version: None,
+            };
             let decide = move |shard: &GroupShard, now_ms: i64| {
                 match shard.groups.get(&id) {
                     Some(group) => group
-                        .classic
-                        .check_transactional_commit(&member, instance.as_ref(), generation)
+                        .check_transactional_commit(&committer, &commit_partitions(&piece))
                         .map_err(Refused)?,
-                    None if generation >= 0 => return Err(Refused(ErrorCode::ILLEGAL_GENERATION)),
+                    None if committer.epoch >= 0 => {
+                        return Err(Refused(ErrorCode::ILLEGAL_GENERATION));
+                    }
                     None => {}
                 }
                 Ok(pending_records(shard, &id, piece, now_ms))
