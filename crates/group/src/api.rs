@@ -2,6 +2,7 @@
 //! translates back.
 
 mod admin;
+mod consumer;
 mod find;
 mod membership;
 mod mirrored;

@@ -16,6 +16,7 @@
 mod embedded;
 mod join;
 mod leave;
+mod migration;
 mod sync;
 #[cfg(test)]
 mod tests;
@@ -27,7 +28,7 @@ use bytes::Bytes;
 use tarn_wire::{ErrorCode, Str};
 
 pub(crate) use embedded::{CONSUMER_PROTOCOL, decode_embedded};
-pub(crate) use join::JoinRequest;
+pub(crate) use join::{JoinRequest, check_request};
 pub(crate) use leave::LeaveRequest;
 pub(crate) use sync::SyncRequest;
 

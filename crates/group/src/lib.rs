@@ -16,6 +16,7 @@
 mod api;
 mod classic;
 mod config;
+mod consumer;
 mod coordinator;
 mod group;
 mod managed;
@@ -25,6 +26,7 @@ mod shard;
 mod stats;
 
 pub use config::GroupConfig;
+pub use consumer::TopicAccess;
 pub use coordinator::{AnswerBudget, GroupCoordinator, RequestContext};
 pub use managed::GroupType;
 pub use stats::{GroupStats, TypeStats};

@@ -2,6 +2,7 @@
 //! timers and to records.
 
 mod managed;
+mod migration;
 mod replay;
 
 use std::collections::{BTreeSet, HashMap};
@@ -22,6 +23,7 @@ use crate::classic::{
     SyncRequest, Token,
 };
 use crate::config::GroupConfig;
+use crate::consumer::ConsumerGroup;
 use crate::group::{Group, Kind};
 use crate::managed::{GroupType, Turn};
 use crate::records;
@@ -231,6 +233,12 @@ impl GroupShard {
             ));
             return answers.outcome(Vec::new());
         }
+        let join =
+            |group: &mut ConsumerGroup, turn: &mut Turn<'_>| group.classic_join(&request, turn);
+        if let Some((reply, outcome)) = self.in_consumer_group(&id, now_ms, join) {
+            answers.joins.push((sender, reply));
+            return answers.outcome(outcome.records);
+        }
         let (token, limits) = (self.token(), self.limits);
         self.joins.insert(token, sender);
         let group = self.group_or_new(&id, now_ms);
@@ -262,6 +270,14 @@ impl GroupShard {
         now_ms: i64,
     ) -> Outcome {
         let mut answers = Answers::default();
+        let sync =
+            |group: &mut ConsumerGroup, turn: &mut Turn<'_>| group.classic_sync(&request, turn);
+        if let Some((reply, outcome)) = self.in_consumer_group(&id, now_ms, sync) {
+            answers
+                .syncs
+                .push((sender, reply.unwrap_or_else(SyncReply::error)));
+            return answers.outcome(outcome.records);
+        }
         if self.groups.get(&id).and_then(Group::classic).is_none() {
             answers
                 .syncs
@@ -296,10 +312,17 @@ impl GroupShard {
         instance_id: Option<&Str>,
         generation: i32,
         now_ms: i64,
-    ) -> ErrorCode {
-        match self.groups.get_mut(id).and_then(Group::classic_mut) {
-            Some(classic) => classic.heartbeat(member_id, instance_id, generation, now_ms),
-            None => ErrorCode::UNKNOWN_MEMBER_ID,
+    ) -> (Vec<CoordinatorRecord>, ErrorCode) {
+        if let Some(classic) = self.groups.get_mut(id).and_then(Group::classic_mut) {
+            let code = classic.heartbeat(member_id, instance_id, generation, now_ms);
+            return (Vec::new(), code);
+        }
+        let renewed = self.in_consumer_group(id, now_ms, |group, turn| {
+            group.classic_heartbeat(member_id, instance_id, generation, turn)
+        });
+        match renewed {
+            Some((result, outcome)) => (outcome.records, result.err().unwrap_or(ErrorCode::NONE)),
+            None => (Vec::new(), ErrorCode::UNKNOWN_MEMBER_ID),
         }
     }
 
@@ -311,8 +334,12 @@ impl GroupShard {
         now_ms: i64,
     ) -> (Vec<ErrorCode>, Outcome) {
         let Some(classic) = self.groups.get_mut(id).and_then(Group::classic_mut) else {
+            let left = self.in_consumer_group(id, now_ms, |group, turn| {
+                let leave = |member| group.classic_leave(member, turn);
+                leaving.iter().map(leave).collect()
+            });
             let unknown = vec![ErrorCode::UNKNOWN_MEMBER_ID; leaving.len()];
-            return (unknown, Outcome::default());
+            return left.unwrap_or((unknown, Outcome::default()));
         };
         let (codes, effects) = classic.leave(leaving, &self.limits, now_ms);
         (codes, self.finish(id, effects, Answers::default()))

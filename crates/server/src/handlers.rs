@@ -2,12 +2,12 @@
 //! subject stand together in a file. Sockets, versions and framing are done by the time a handler
 //! runs.
 
-pub(crate) mod absent;
 pub(crate) mod acls;
 pub(crate) mod admin;
 pub(crate) mod alter_configs;
 pub(crate) mod api_versions;
 pub(crate) mod broker_loggers;
+pub(crate) mod consumer_groups;
 pub(crate) mod create_topics;
 pub(crate) mod delete_records;
 pub(crate) mod describe_client_quotas;

@@ -6,6 +6,7 @@
 //! format, `requests` the counters of the byte paths; the other files name the metrics.
 
 mod cluster;
+mod groups;
 mod http;
 mod mirrors;
 mod process;
@@ -180,6 +181,7 @@ impl Monitored {
             storage::collect(scrape, &node, topics_max);
             quotas::collect(scrape, &node.quotas);
             share_state::collect(scrape, node.share_state.stats());
+            groups::collect(scrape, node.groups.stats());
             transactions::collect(scrape, node.transactions.stats());
         }
         if let Some(mirror) = &node.mirror {

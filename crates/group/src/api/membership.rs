@@ -173,10 +173,8 @@ impl GroupCoordinator {
                 &request.member_id,
                 request.group_instance_id.as_ref(),
             );
-            Ok::<_, Refused>((
-                Vec::new(),
-                shard.heartbeat(group, member, instance, request.generation_id, now_ms),
-            ))
+            let generation = request.generation_id;
+            Ok::<_, Refused>(shard.heartbeat(group, member, instance, generation, now_ms))
         };
         self.runtime.write(partition, beat).await
     }

@@ -63,12 +63,7 @@ impl ClassicGroup {
     }
 
     fn check_join(&self, request: &JoinRequest, limits: &Limits) -> Result<(), ErrorCode> {
-        if request.session_timeout_ms < limits.session_timeout_ms_min
-            || request.session_timeout_ms > limits.session_timeout_ms_max
-        {
-            return Err(ErrorCode::INVALID_SESSION_TIMEOUT);
-        }
-        check_sizes(request, limits)?;
+        check_request(request, limits)?;
         let known = self.members.contains_key(&request.member_id)
             || self.pending.contains_key(&request.member_id);
         let is_static_known = request
@@ -318,7 +313,12 @@ impl ClassicGroup {
 }
 
 /// Refuses what does not fit the group's record, and lists no client sends.
-fn check_sizes(request: &JoinRequest, limits: &Limits) -> Result<(), ErrorCode> {
+pub(crate) fn check_request(request: &JoinRequest, limits: &Limits) -> Result<(), ErrorCode> {
+    if request.session_timeout_ms < limits.session_timeout_ms_min
+        || request.session_timeout_ms > limits.session_timeout_ms_max
+    {
+        return Err(ErrorCode::INVALID_SESSION_TIMEOUT);
+    }
     let names = request.protocols.iter().map(|(name, _)| name);
     let stored = [&request.client_id, &request.protocol_type]
         .into_iter()

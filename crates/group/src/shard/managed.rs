@@ -78,7 +78,8 @@ impl GroupShard {
         group.tombstones()
     }
 
-    pub(super) fn finish_managed(&mut self, turn: Turn<'_>) -> Outcome {
+    pub(super) fn finish_managed(&mut self, mut turn: Turn<'_>) -> Outcome {
+        self.downgrade_if_due(&mut turn);
         self.settle(turn.group_id);
         Outcome {
             records: turn.records,

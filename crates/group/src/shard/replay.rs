@@ -12,6 +12,7 @@ use tarn_wire::{RecordMessage, Str};
 
 use super::GroupShard;
 use crate::classic::{ClassicGroup, Persisted};
+use crate::consumer::ConsumerGroup;
 use crate::group::Kind;
 use crate::managed::{GroupType, ManagedType, Stored, Turn};
 use crate::records::{self, GroupRecord};
@@ -41,7 +42,7 @@ impl Loading {
                 classic.start_sessions(turn.now_ms);
                 Some(Kind::Classic(Box::new(classic)))
             }
-            GroupType::Consumer => None,
+            GroupType::Consumer => restore::<ConsumerGroup>(&self.stored, turn),
 
             GroupType::Streams => None,
 

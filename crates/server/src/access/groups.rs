@@ -38,7 +38,6 @@ macro_rules! of_member {
 
 of_member! {
     JoinGroupRequest SyncGroupRequest HeartbeatRequest LeaveGroupRequest
-    ConsumerGroupHeartbeatRequest
 }
 
 /// READ.

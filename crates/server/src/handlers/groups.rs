@@ -17,16 +17,21 @@ use tarn_wire::{ErrorCode, Str};
 use crate::dispatch::Call;
 use crate::node::Node;
 
+/// The client id and host that a group stores for a member.
+pub(crate) fn request_context(call: &Call) -> RequestContext {
+    RequestContext {
+        client_id: Str::from(call.client_id()),
+        client_host: Str::from(format!("/{}", call.connection.peer.ip().to_canonical())),
+    }
+}
+
 /// JoinGroup (11).
 pub(crate) async fn join_group(
     node: &Arc<Node>,
     call: &Call,
     request: JoinGroupRequest,
 ) -> JoinGroupResponse {
-    let context = RequestContext {
-        client_id: Str::from(call.client_id()),
-        client_host: Str::from(format!("/{}", call.connection.peer.ip().to_canonical())),
-    };
+    let context = request_context(call);
     node.groups.join(request, call.version, &context).await
 }
 
