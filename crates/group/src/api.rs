@@ -8,4 +8,5 @@ mod membership;
 mod mirrored;
 mod offset_commit;
 mod offset_fetch;
+mod share;
 mod txn_offset_commit;

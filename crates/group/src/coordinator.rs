@@ -42,6 +42,8 @@ pub struct GroupCoordinator {
     pub(crate) runtime: Arc<Runtime<GroupShard>>,
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) share_state: StateClient,
+    /// The initializations of share partitions that heartbeats have started.
+    pub(crate) share_jobs: tokio::sync::Mutex<tokio::task::JoinSet<()>>,
     shared: Arc<Shared>,
 }
 
@@ -80,6 +82,7 @@ impl GroupCoordinator {
             runtime,
             replicas,
             share_state,
+            share_jobs: Default::default(),
             shared,
         })
     }
@@ -130,6 +133,7 @@ impl GroupCoordinator {
     /// Ends every event loop; waiting requests get an answer.
     pub async fn shutdown(&self) {
         self.runtime.shutdown().await;
+        self.share_jobs.lock().await.shutdown().await;
     }
 
     /// The partition of a group, if `__consumer_offsets` exists. Every request about a group comes

@@ -23,6 +23,7 @@ mod managed;
 mod offsets;
 mod records;
 mod shard;
+mod share;
 mod stats;
 
 pub use config::GroupConfig;

@@ -11,6 +11,7 @@ pub(crate) mod cluster;
 pub(crate) mod configs;
 pub(crate) mod consumer_groups;
 pub(crate) mod groups;
+pub(crate) mod share_groups;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 

@@ -14,6 +14,7 @@ use crate::coordinator::{AnswerBudget, GroupCoordinator, Refused};
 use crate::group::Group;
 use crate::managed::GroupType;
 use crate::shard::{GroupShard, shown_metadata};
+use crate::share::ShareGroup;
 
 /// First version that has an error for a group that does not exist.
 const NOT_FOUND_FROM: i16 = 6;
@@ -137,8 +138,14 @@ impl GroupCoordinator {
 
     async fn delete_group(&self, id: &Str) -> Result<(), Refused> {
         let partition = self.partition_of(id)?;
+        self.delete_share_state(id).await.map_err(Refused)?;
         let id = id.detach();
         let delete = move |shard: &mut GroupShard, now_ms: i64| {
+            // A member has joined since its share state was deleted.
+            let share_group = shard.managed::<ShareGroup>(&id);
+            if share_group.is_ok_and(|it| !it.topics.is_empty()) {
+                return Err(Refused(ErrorCode::NON_EMPTY_GROUP));
+            }
             shard
                 .delete(&id, now_ms)
                 .map(|tombstones| (tombstones, ()))

@@ -16,6 +16,7 @@ use crate::consumer::ConsumerGroup;
 use crate::group::Kind;
 use crate::managed::{GroupType, ManagedType, Stored, Turn};
 use crate::records::{self, GroupRecord};
+use crate::share::ShareGroup;
 
 const TARGET_ASSIGNMENTS: [i16; 3] = [
     ConsumerGroupTargetAssignmentMetadataKey::TYPE,
@@ -46,7 +47,7 @@ impl Loading {
 
             GroupType::Streams => None,
 
-            GroupType::Share => None,
+            GroupType::Share => restore::<ShareGroup>(&self.stored, turn),
         }
     }
 }

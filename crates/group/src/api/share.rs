@@ -1,0 +1,5 @@
+//! The requests of share groups.
+
+mod jobs;
+mod membership;
+mod offsets;
