@@ -13,6 +13,7 @@ mod faults;
 mod fidelity;
 mod fixture;
 mod garbage;
+mod group_configs;
 mod harness;
 mod history;
 mod life;

@@ -1,6 +1,7 @@
 //! Drills: a failover test on snapshots while mirroring continues. `drill/snapshots.rs` creates the
 //! topics, and `drill/groups.rs` their consumer groups.
 
+mod group_configs;
 mod groups;
 mod snapshots;
 
@@ -210,12 +211,12 @@ impl Drill<'_> {
             topics: names,
             prefix: prefix.into(),
         });
-        let (progress, mut copied) = (self.admin.events.progress("groups"), 0);
+        let (progress, mut copied) = (self.admin.events.progress("groups"), Vec::new());
         for (done, group) in (0..).zip(&found) {
             progress.of(found.len() as u64).set(done);
             let copy = || groups::copy(admin, prefix, group);
             match retry_for(STEP_LIMIT, copy).await? {
-                None => copied += 1,
+                None => copied.push(group),
                 Some(rejected) if force => admin.events.warn(rejected.to_string()),
                 Some(rejected) => {
                     let text =
@@ -225,9 +226,10 @@ impl Drill<'_> {
             }
         }
         drop(progress);
+        retry_for(STEP_LIMIT, || group_configs::copy(admin, prefix, &copied)).await?;
         self.report(Phase::GroupsCopied {
-            groups: copied,
-            refused: found.len() - copied,
+            groups: copied.len(),
+            refused: found.len() - copied.len(),
             prefix: prefix.into(),
         });
         Ok(())
@@ -247,12 +249,17 @@ impl Drill<'_> {
             self.admin.events.warn(format!(
                 "The groups of the drill stay, without offsets, until they expire: {why}"
             ));
-            0
+            Vec::new()
         });
+        if let Err(why) = group_configs::delete(self.admin, &groups).await {
+            self.admin
+                .events
+                .warn(format!("The configs of the drill's groups stay: {why}"));
+        }
         let topics = self.delete_topics(topics.len()).await?;
         self.report(Phase::Delete {
             topics,
-            groups,
+            groups: groups.len(),
             prefix: self.prefix.into(),
         });
         Ok(())

@@ -26,6 +26,9 @@ pub struct MirrorGroups {
 pub struct GroupOffsets {
     /// The group ID.
     pub group: String,
+    /// Whether it is a share group, whose offsets are start offsets.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub share_group: bool,
     /// Why the whole group is not synced.
     pub skipped_because: Option<String>,
     /// Sorted by topic and partition; empty if they are unknown.
@@ -68,6 +71,7 @@ impl From<DescribedMirrorGroup> for GroupOffsets {
         });
         GroupOffsets {
             group: group.group_id.into(),
+            share_group: group.is_share,
             skipped_because: group.skipped_because.map(String::from),
             offsets: offsets.collect(),
         }

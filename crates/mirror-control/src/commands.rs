@@ -9,6 +9,7 @@ mod carried;
 mod change;
 mod definition;
 pub mod drill;
+pub(crate) mod group_configs;
 mod growth;
 mod members;
 mod patterns;

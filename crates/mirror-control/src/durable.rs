@@ -45,6 +45,7 @@ durable_writes! {
     STOP_EXCLUDED = "stop excluded topics",
     SYNC_CONFIGS = "synchronise topic configs",
     SYNC_QUOTAS = "synchronise quotas",
+    SYNC_GROUP_CONFIGS = "sync group configs",
     SYNC_ACLS = "synchronise ACLs",
     EXCLUDE_DELETED = "exclude a deleted topic",
     // Stored states, in `__mirror_state`.

@@ -11,6 +11,7 @@ mod configs;
 pub mod counting;
 mod discovery;
 mod fences;
+mod group_configs;
 mod loops;
 mod members;
 pub(crate) mod plan;

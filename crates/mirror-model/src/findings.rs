@@ -25,7 +25,7 @@ pub enum FindingKind {
     Acl,
     /// Who can use a topic after the failover.
     Access,
-    /// Group offsets.
+    /// Group offsets and configs.
     Group,
     /// Anything else, including kinds of later releases.
     Other,
@@ -108,6 +108,7 @@ impl Finding {
             FindingKind::Join => Some(Finding::unjoined(item, text)),
             FindingKind::Retention => Some(Finding::blocker(kind, of_topic()).about(item)),
             FindingKind::Configs => Some(Finding::warning(kind, of_topic()).about(item)),
+            FindingKind::Group => Some(Finding::warning(kind, format!("Groups ({item}): {text}"))),
             FindingKind::Repair | FindingKind::Verify => {
                 // The summary of a verification round names a broker, not a partition.
                 let (topic, _) = item.rsplit_once('-')?;

@@ -15,6 +15,7 @@ mod coordinators;
 mod failovers;
 mod plan;
 pub mod promotion;
+mod protocols;
 mod requests;
 mod round;
 mod schedule;
@@ -31,7 +32,9 @@ use tarn_mirror_control::lifecycle::LifeCycle;
 use tarn_mirror_control::refresh::Refresher;
 use tarn_mirror_control::store::StateStore;
 use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::notice::Notice;
 use tarn_mirror_model::task::Task;
+use tarn_mirror_source::seam::groups::GroupType;
 use tarn_types::TopicIdPartition;
 use tarn_wire::messages::read_group_offsets_response::StoredGroup;
 use tarn_wire::{Str, Uuid};
@@ -68,6 +71,8 @@ struct MirrorGroups {
     applied: Mutex<(MirrorConfig, Option<i64>)>,
     changed: Notify,
     stats: Mutex<Option<GroupSyncStats>>,
+    /// How many groups of each type had offsets at the source.
+    types: Mutex<BTreeMap<GroupType, usize>>,
     failovers: Failovers,
     truncations: Truncations,
     task: OnceLock<Task>,
@@ -157,6 +162,13 @@ impl GroupSync {
     /// Of the regular rounds; `None` unless this broker runs them.
     pub fn stats(&self, mirror: &str) -> Option<GroupSyncStats> {
         *self.of(mirror)?.stats.lock()
+    }
+
+    /// Warns of source groups whose protocol is disabled here, if this broker runs the rounds.
+    pub fn notices(&self, mirror: &str) -> Vec<Notice> {
+        let types = self.of(mirror).map(|groups| groups.types.lock().clone());
+        let notice = |(kind, count)| protocols::notice(&self.broker, kind, count);
+        types.into_iter().flatten().filter_map(notice).collect()
     }
 
     /// The groups of this cluster with offsets on these topics, or why some cannot be read.

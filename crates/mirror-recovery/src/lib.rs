@@ -104,6 +104,7 @@ impl Recovery {
             broker: broker.clone(),
             describer: describer.clone(),
             losses: losses.clone(),
+            groups: groups.clone(),
             repairs: repairs.clone(),
             verifier: verifier.clone(),
         });

@@ -21,6 +21,7 @@ use tarn_wire::Str;
 use tarn_wire::messages::describe_mirror_loss_response::FailoverFinding;
 use tarn_wire::messages::{DescribeMirrorLossRequest, DescribeMirrorLossResponse};
 
+use crate::groups::GroupSync;
 use crate::history::hide_groups;
 use crate::loss::Losses;
 use crate::repair::Repairs;
@@ -39,6 +40,8 @@ pub struct Readiness {
     pub describer: Arc<Describer>,
     /// Reports the loss, and writes at the source after a failover.
     pub losses: Arc<Losses>,
+    /// Reports groups that cannot run on this cluster.
+    pub groups: Arc<GroupSync>,
     /// Reports pending repairs.
     pub repairs: Arc<Repairs>,
     /// Reports differences from the source.
@@ -50,6 +53,7 @@ impl Readiness {
     pub fn notices(&self, mirror: &Str) -> Vec<Notice> {
         let mut notices = self.losses.split_brain_notices(mirror);
         notices.extend(self.describer.notices(mirror));
+        notices.extend(self.groups.notices(mirror));
         notices.extend(self.repairs.notices(mirror));
         notices.extend(self.verifier.notices(mirror));
         let fences = self.describer.refresher.fences(mirror).into_iter();

@@ -11,6 +11,7 @@ mod acls;
 mod content;
 mod ends;
 mod epoch_ends;
+mod group_configs;
 mod groups;
 pub(crate) mod lookup;
 mod offsets;
@@ -38,7 +39,7 @@ use tarn_wire::{ErrorCode, Str, Uuid};
 
 use self::lookup::Lookups;
 use crate::claims::OFFSET_END_MAX;
-use crate::seam::groups::{GroupQuery, SourceGroups};
+use crate::seam::groups::{GroupConfigQuery, GroupQuery, SourceGroupConfigs, SourceGroups};
 use crate::seam::{
     Reachability, Source, SourceAcls, SourceCluster, SourceError, SourceMirror, SourceTopic,
     SourceTopicConfigs, StableEnd, TopicAnswer,
@@ -383,6 +384,13 @@ impl Source for SourceClient {
 
     fn groups(&self, query: GroupQuery) -> BoxFuture<'_, SourceGroups> {
         Box::pin(groups::all(self, query))
+    }
+
+    fn group_configs(
+        &self,
+        query: GroupConfigQuery,
+    ) -> BoxFuture<'_, Result<SourceGroupConfigs, SourceError>> {
+        Box::pin(group_configs::all(self, query))
     }
 
     fn create_acls(&self, acls: Vec<Acl>) -> BoxFuture<'_, Result<(), SourceError>> {

@@ -42,9 +42,9 @@ cluster mirroring APIs and Tarn's own. For the missing features, see
 
 ## Features
 
-ApiVersions reports `metadata.version`, `mirror.version`, `kraft.version`, `transaction.version` and
-`tarn.format.version` ([upgrading.md](upgrading.md)). It does not report `group.version`,
-`share.version`, `streams.version` or `eligible.leader.replicas.version`.
+ApiVersions reports `metadata.version`, `mirror.version`, `kraft.version`, `transaction.version`,
+`group.version`, `share.version`, `streams.version` and `tarn.format.version`
+([upgrading.md](upgrading.md)). It does not report `eligible.leader.replicas.version`.
 
 ## Which clients see the mirror APIs
 

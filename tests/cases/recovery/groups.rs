@@ -3,6 +3,8 @@
 
 pub(crate) mod client;
 mod consumers;
+mod members;
+mod types;
 
 use std::time::{Duration, Instant};
 
@@ -148,14 +150,10 @@ fn skipped_groups_are_left_alone_and_shown_with_the_reason() {
         here.sync("m");
         assert_eq!(here.offset(group), -1, "{group}");
     }
-    let fields = json!({"GroupId": "skip-share", "MemberId": "AAAAAAAAAAAAAAAAAAAAAg",
-        "SubscribedTopicNames": ["no-such-topic"]});
-    there.call("skip-share", ("ShareGroupHeartbeat", 1), fields);
     for row in [
         &format!("m skip-busy {topic} 0 7 - 0 it has members here"),
         "m skip-excluded - - - - - it matches mirror.groups.exclude",
         "m not-included - - - - - it does not match mirror.groups.include",
-        "m skip-share - - - - - it is a share group, and this broker has no share groups",
     ] {
         await_row(&tarn, row);
     }

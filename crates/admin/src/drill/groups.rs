@@ -6,12 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use tarn_types::NodeId;
+use tarn_wire::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
+use tarn_wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use tarn_wire::messages::drill_mirror_topics_response::{DrillGroup, DrillOffset};
+use tarn_wire::messages::list_groups_response::ListedGroup;
 use tarn_wire::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use tarn_wire::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use tarn_wire::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use tarn_wire::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponseTopics,
+};
 use tarn_wire::{ErrorCode, Request, Str, VersionRange, messages as m};
 
 use crate::client::Admin;
@@ -46,6 +53,39 @@ async fn by_name<R: Request>(
         .map_err(AdminError::from)
 }
 
+/// The topics on which a share group has start offsets, without their partitions.
+async fn share_topics(
+    admin: &Admin,
+    broker: NodeId,
+    id: Str,
+) -> Result<Vec<OffsetFetchResponseGroup>, AdminError> {
+    let request = m::DescribeShareGroupOffsetsRequest {
+        groups: vec![DescribeShareGroupOffsetsRequestGroup {
+            group_id: id,
+            topics: None,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let groups = admin.cluster.call_broker(broker, &request).await?.groups;
+    let groups = groups.into_iter().map(|group| {
+        let topics = group
+            .topics
+            .into_iter()
+            .map(|it| OffsetFetchResponseTopics {
+                name: it.topic_name,
+                ..Default::default()
+            });
+        OffsetFetchResponseGroup {
+            group_id: group.group_id,
+            topics: topics.collect(),
+            error_code: group.error_code,
+            ..Default::default()
+        }
+    });
+    Ok(groups.collect())
+}
+
 /// The groups that begin with `prefix` and have an offset on one of `topics`.
 async fn reading(
     admin: &Admin,
@@ -58,24 +98,30 @@ async fn reading(
         let mut listed = admin.cluster.call_broker(broker, &list).await?;
         check("*", listed.error_code)?;
         listed.groups.retain(|it| it.group_id.starts_with(prefix));
+        let mut groups = Vec::new();
+        let is_share = |it: &mut ListedGroup| it.group_type.eq_ignore_ascii_case("share");
+        for group in Vec::from_iter(listed.groups.extract_if(.., is_share)) {
+            groups.extend(share_topics(admin, broker, group.group_id).await?);
+        }
         for part in listed.groups.chunks(GROUPS_PER_REQUEST_MAX) {
-            let groups = part.iter().map(|it| OffsetFetchRequestGroup {
+            let asked = part.iter().map(|it| OffsetFetchRequestGroup {
                 group_id: it.group_id.clone(),
                 topics: None,
                 ..Default::default()
             });
             let request = m::OffsetFetchRequest {
-                groups: groups.collect(),
+                groups: asked.collect(),
                 ..Default::default()
             };
-            for group in by_name(admin, broker, &request).await?.groups {
-                // Who may describe the cluster is told of groups that are not theirs.
-                if ErrorCode(group.error_code) != ErrorCode::GROUP_AUTHORIZATION_FAILED {
-                    check(&group.group_id, group.error_code)?;
-                }
-                if group.topics.iter().any(|it| topics.contains(&it.name)) {
-                    found.push((broker, group));
-                }
+            groups.extend(by_name(admin, broker, &request).await?.groups);
+        }
+        for group in groups {
+            // Who may describe the cluster is told of groups that are not theirs.
+            if ErrorCode(group.error_code) != ErrorCode::GROUP_AUTHORIZATION_FAILED {
+                check(&group.group_id, group.error_code)?;
+            }
+            if group.topics.iter().any(|it| topics.contains(&it.name)) {
+                found.push((broker, group));
             }
         }
     }
@@ -121,7 +167,10 @@ pub(super) struct Rejected {
 impl fmt::Display for Rejected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let reason = match self.code {
-            ErrorCode::UNKNOWN_MEMBER_ID => {
+            ErrorCode::GROUP_ID_NOT_FOUND => {
+                "it exists with another type. Delete it, or use another --prefix"
+            }
+            ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::NON_EMPTY_GROUP => {
                 "it has members. Stop them and let their sessions expire, or use another --prefix"
             }
             code => code.name(),
@@ -134,15 +183,51 @@ impl fmt::Display for Rejected {
     }
 }
 
-/// Commits the offsets of `group` for its twin. An error is worth a retry.
-pub(super) async fn copy(
+/// Sets the start offsets of a share group's twin.
+async fn copy_start_offsets(
     admin: &Admin,
+    broker: NodeId,
     prefix: &str,
     group: &DrillGroup,
-) -> Result<Option<Rejected>, AdminError> {
-    let twin = Str::from(format!("{prefix}{}", group.group_id));
+) -> Result<ErrorCode, AdminError> {
+    let mut request = m::AlterShareGroupOffsetsRequest {
+        group_id: format!("{prefix}{}", group.group_id).into(),
+        ..Default::default()
+    };
+    for offsets in group.offsets.chunk_by(|a, b| a.topic_name == b.topic_name) {
+        let partitions = offsets
+            .iter()
+            .map(|it| AlterShareGroupOffsetsRequestPartition {
+                partition_index: it.partition_index,
+                start_offset: it.offset,
+                ..Default::default()
+            });
+        request.topics.push(AlterShareGroupOffsetsRequestTopic {
+            topic_name: format!("{prefix}{}", offsets[0].topic_name).into(),
+            partitions: partitions.collect(),
+            ..Default::default()
+        });
+    }
+    let response = admin.cluster.call_broker(broker, &request).await?;
+    let results = response.responses.iter().flat_map(|it| &it.partitions);
+    Ok(first_error(
+        results.map(|it| it.error_code).chain([response.error_code]),
+    ))
+}
+
+fn first_error(mut codes: impl Iterator<Item = i16>) -> ErrorCode {
+    ErrorCode(codes.find(|code| *code != 0).unwrap_or(0))
+}
+
+/// Commits the offsets of any other group for its twin.
+async fn commit(
+    admin: &Admin,
+    broker: NodeId,
+    prefix: &str,
+    group: &DrillGroup,
+) -> Result<ErrorCode, AdminError> {
     let mut request = m::OffsetCommitRequest {
-        group_id: twin.clone(),
+        group_id: format!("{prefix}{}", group.group_id).into(),
         ..Default::default()
     };
     for offsets in group.offsets.chunk_by(|a, b| a.topic_name == b.topic_name) {
@@ -159,6 +244,18 @@ pub(super) async fn copy(
             ..Default::default()
         });
     }
+    let response = by_name(admin, broker, &request).await?;
+    let results = response.topics.iter().flat_map(|it| &it.partitions);
+    Ok(first_error(results.map(|it| it.error_code)))
+}
+
+/// Copies the offsets of `group` to its twin. An error is worth a retry.
+pub(super) async fn copy(
+    admin: &Admin,
+    prefix: &str,
+    group: &DrillGroup,
+) -> Result<Option<Rejected>, AdminError> {
+    let twin = Str::from(format!("{prefix}{}", group.group_id));
     let find = m::FindCoordinatorRequest {
         coordinator_keys: vec![twin.clone()],
         ..Default::default()
@@ -167,14 +264,10 @@ pub(super) async fn copy(
     let code = match found.coordinators.first() {
         None => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         Some(it) if it.error_code != 0 => ErrorCode(it.error_code),
-        Some(it) => {
-            let response = by_name(admin, NodeId(it.node_id), &request).await?;
-            let results = response.topics.iter().flat_map(|it| &it.partitions);
-            let mut codes = results.map(|it| ErrorCode(it.error_code));
-            codes
-                .find(|code| !code.is_none())
-                .unwrap_or(ErrorCode::NONE)
+        Some(it) if group.is_share => {
+            copy_start_offsets(admin, NodeId(it.node_id), prefix, group).await?
         }
+        Some(it) => commit(admin, NodeId(it.node_id), prefix, group).await?,
     };
     if code.is_none() || code.is_retriable() {
         return check(&twin, code.0).map(|()| None);
@@ -182,13 +275,13 @@ pub(super) async fn copy(
     Ok(Some(Rejected { group: twin, code }))
 }
 
-/// Deletes the groups under `prefix` that have offsets on drill `topics` and on nothing else; gives
-/// how many. One with members stays, and loses its offsets with the topics.
+/// Deletes the groups under `prefix` that have offsets on drill `topics` and on nothing else; returns
+/// their ids. One with members stays, and loses its offsets with the topics.
 pub(super) async fn delete(
     admin: &Admin,
     prefix: &str,
     topics: &BTreeSet<Str>,
-) -> Result<usize, AdminError> {
+) -> Result<Vec<Str>, AdminError> {
     let mut by_broker: BTreeMap<NodeId, m::DeleteGroupsRequest> = BTreeMap::new();
     for (broker, group) in reading(admin, prefix, topics).await? {
         if group.topics.iter().all(|it| topics.contains(&it.name)) {
@@ -199,11 +292,16 @@ pub(super) async fn delete(
                 .push(group.group_id);
         }
     }
-    let mut deleted = 0;
+    let mut deleted = Vec::new();
     for (broker, request) in by_broker {
         let response = admin.cluster.call_broker(broker, &request).await;
         let results = response?.results;
-        deleted += results.iter().filter(|it| it.error_code == 0).count();
+        deleted.extend(
+            results
+                .into_iter()
+                .filter(|it| it.error_code == 0)
+                .map(|it| it.group_id),
+        );
     }
     Ok(deleted)
 }

@@ -2,6 +2,8 @@
 //! A write is a compare-and-set, made in the same turn of the shard as the look at the members: no
 //! join and no commit can come between. Not here: which offset a group should have.
 
+mod share;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -42,7 +44,10 @@ impl GroupCoordinator {
     }
 
     /// ReadGroupOffsets.
-    pub async fn read_offsets(&self, request: ReadGroupOffsetsRequest) -> ReadGroupOffsetsResponse {
+    pub async fn read_offsets(
+        self: &Arc<Self>,
+        request: ReadGroupOffsetsRequest,
+    ) -> ReadGroupOffsetsResponse {
         let image = self.replicas.image();
         let named = |id: &Uuid| Some((image.topic_by_id(id)?.name.clone(), *id));
         let topics: HashMap<Str, Uuid> = request.topic_ids.iter().filter_map(named).collect();
@@ -61,10 +66,11 @@ impl GroupCoordinator {
             let look = move |shard: &GroupShard, now_ms: i64| -> Vec<StoredGroup> {
                 let groups = shard.groups.iter();
                 groups
-                    .map(|(id, group)| stored(id, group, &topics, now_ms - renewal_ms))
-                    .filter(|group| {
-                        group.has_members || group.has_pending_offsets || !group.offsets.is_empty()
+                    .filter(|(_, group)| {
+                        let has_offsets = !group.offsets.is_empty() || group.offsets.has_pending();
+                        has_offsets || !group.is_empty() || group.group_type() != GroupType::Classic
                     })
+                    .map(|(id, group)| stored(id, group, &topics, now_ms - renewal_ms))
                     .collect()
             };
             reads.spawn(async move { (partition, runtime.read(partition, look).await) });
@@ -75,12 +81,14 @@ impl GroupCoordinator {
                 response.groups.extend(groups);
             }
         }
+        self.read_start_offsets(&request.topic_ids, &mut response)
+            .await;
         response
     }
 
     /// WriteGroupOffsets.
     pub async fn write_offsets(
-        &self,
+        self: &Arc<Self>,
         request: WriteGroupOffsetsRequest,
     ) -> WriteGroupOffsetsResponse {
         let conditions = Conditions {
@@ -89,7 +97,16 @@ impl GroupCoordinator {
         };
         let mut refused = BTreeMap::new();
         let mut by_partition: BTreeMap<i32, Vec<(Str, WrittenOffset)>> = BTreeMap::new();
+        // Side by side, so that the partitions share their syncs.
+        let mut writes = JoinSet::new();
         for group in request.groups {
+            if group.is_share {
+                writes.spawn(
+                    self.clone()
+                        .write_start_offsets(group, request.metadata_offset),
+                );
+                continue;
+            }
             let id = group.group_id;
             match self.partition_of(&id) {
                 Ok(partition) => {
@@ -99,8 +116,6 @@ impl GroupCoordinator {
                 Err(Refused(code)) => refused.extend([(id, code)]),
             }
         }
-        // Side by side, so that the partitions share their syncs.
-        let mut writes = JoinSet::new();
         for (partition, offsets) in by_partition {
             for piece in offsets.chunks(PIECE_PARTITIONS) {
                 writes.spawn(self.write_piece(partition, piece.into(), conditions));
@@ -173,6 +188,7 @@ fn stored(id: &Str, group: &Group, topics: &HashMap<Str, Uuid>, due_ms: i64) -> 
     StoredGroup {
         group_id: id.clone(),
         has_members: !group.is_empty(),
+        is_share: group.group_type() == GroupType::Share,
         has_pending_offsets: group.offsets.has_pending(),
         offsets,
         ..Default::default()

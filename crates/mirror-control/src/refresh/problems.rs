@@ -36,6 +36,8 @@ pub enum ProblemKind {
     Quota,
     /// An ACL that does not follow the source; the item is the ACL.
     Acl,
+    /// Group configs that do not follow the source; the item is a config, or all of them.
+    Group,
 }
 
 impl ProblemKind {
@@ -48,6 +50,7 @@ impl ProblemKind {
             ProblemKind::Join => "join",
             ProblemKind::Quota => "quota",
             ProblemKind::Acl => "acl",
+            ProblemKind::Group => "group",
         }
     }
 }

@@ -21,6 +21,7 @@ use tarn_wire::{Str, Uuid};
 
 use super::ask::{self, NAMES_PER_REQUEST_MAX};
 use super::counting::{ACLS_STEP, CONFIGS_STEP, TOPICS_STEP};
+use super::group_configs;
 use super::plan::{Absence, DeletionRule, RefreshPlan, plan};
 use super::problems::{Found, ProblemKind};
 use super::{MirrorStatus, RefreshFailure, Refresher, Running, wrong_cluster_text};
@@ -229,6 +230,7 @@ impl Refresher {
             state.missing_acls.clear();
             // The coordinator tells them now.
             found.complete(ProblemKind::Quota);
+            found.complete(ProblemKind::Group);
             found.complete(ProblemKind::Acl);
             found.complete(ProblemKind::Join);
             found.complete(ProblemKind::Configs);
@@ -242,7 +244,8 @@ impl Refresher {
         Ok(())
     }
 
-    /// The steps that make settings follow the source: configs of `topics`, ACLs, quotas.
+    /// The steps that make settings follow the source: configs of `topics`, ACLs, quotas and
+    /// group configs.
     async fn settings(
         &self,
         mirror: &Str,
@@ -267,6 +270,16 @@ impl Refresher {
         if step(found, "quotas", synced) {
             found.complete(ProblemKind::Quota);
         }
+        // Not a failed step, which would block a promote.
+        let synced = self.sync_group_configs(mirror, source, config, found);
+        if let Err(error) = ask::within(STEP_MS_MAX, synced).await {
+            found.note(
+                ProblemKind::Group,
+                group_configs::ITEM,
+                &format!("not copied: {error}"),
+            );
+        }
+        found.complete(ProblemKind::Group);
     }
 
     /// Refreshes single topics whose fetching met something that fresh metadata may explain.

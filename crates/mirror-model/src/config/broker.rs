@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tarn_metadata::group_config::GroupDefaults;
 use tarn_security::{ClientSecurity, RemoteRules};
 use tarn_types::{NodeId, defaults};
 use tarn_wire::Str;
@@ -33,6 +34,8 @@ pub struct BrokerSettings {
     pub product: Str,
     /// Whether this broker checks rights.
     pub has_authorizer: bool,
+    /// The limits of group configs, and the enabled group protocols.
+    pub group_defaults: GroupDefaults,
     /// `mirror.enable`.
     pub enabled: bool,
     /// `mirror.state.topic.num.partitions`.
@@ -67,6 +70,7 @@ impl BrokerSettings {
             allowed_addresses: Vec::new(),
             product: Str::from(concat!("tarn ", env!("CARGO_PKG_VERSION"))),
             has_authorizer: true,
+            group_defaults: GroupDefaults::default(),
             enabled: true,
             state_topic_partitions: defaults::MIRROR_STATE_TOPIC_NUM_PARTITIONS,
             state_topic_replication_factor: None,

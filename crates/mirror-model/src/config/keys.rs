@@ -198,9 +198,9 @@ pub static KEYS: &[ConfigDef] = &[
         "Source topics that are never added automatically. Takes precedence over \
          mirror.topics.include. Altering it to match a mirrored topic fails that topic over."),
     key("mirror.groups.include", List, Some(".*"), GROUP_REGEXES,
-        "Consumer groups whose offsets are synced."),
+        "Groups whose offsets and configs are synced."),
     key("mirror.groups.exclude", List, Some(""), GROUP_REGEXES,
-        "Consumer groups whose offsets are not synced. Takes precedence over \
+        "Groups whose offsets and configs are not synced. Takes precedence over \
          mirror.groups.include."),
     key("mirror.groups.sync.interval.ms", Int, None, AtLeast(250),
         "Interval between syncs of group offsets. If not set, the metadata refresh interval."),

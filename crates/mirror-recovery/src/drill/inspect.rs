@@ -49,6 +49,7 @@ pub(super) async fn run(
         response.groups.push(DrillGroup {
             group_id: group.group_id,
             offsets: offsets.collect(),
+            is_share: group.is_share,
             ..Default::default()
         });
     }

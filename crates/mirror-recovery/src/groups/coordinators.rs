@@ -49,7 +49,9 @@ impl GroupsHere {
     /// Whether the coordinator of the group has answered, so that an absence means "none".
     pub(super) fn knows(&self, group: &str) -> bool {
         let partition = || partition_for_key(group, self.partitions);
-        self.unavailable.is_empty() || !self.unavailable.contains(&partition())
+        self.unavailable.is_empty()
+            || self.groups.contains_key(group)
+            || !self.unavailable.contains(&partition())
     }
 }
 
@@ -191,6 +193,7 @@ impl Coordinators<'_> {
                     .problems
                     .insert(match ErrorCode(refused.error_code) {
                         ErrorCode::NON_EMPTY_GROUP
+                        | ErrorCode::GROUP_ID_NOT_FOUND
                         | ErrorCode::UNSTABLE_OFFSET_COMMIT
                         | ErrorCode::INVALID_UPDATE_VERSION => {
                             "groups or topics changed on the destination during the sync".to_owned()
@@ -218,6 +221,7 @@ fn pieces(groups: Vec<WrittenGroup>) -> Vec<Vec<WrittenGroup>> {
                 _ => piece.push(WrittenGroup {
                     group_id: group.group_id.clone(),
                     offsets: vec![offset],
+                    is_share: group.is_share,
                     ..Default::default()
                 }),
             }

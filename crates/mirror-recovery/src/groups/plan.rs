@@ -159,5 +159,29 @@ pub(super) fn truncate(here: &StoredOffset, log: &MirrorBounds) -> Option<Writte
     (new != unchanged(here)).then_some(new)
 }
 
+/// Applies one of these rules to the start offset of a share group. It does not record its origin,
+/// so it counts as the source's previous offset and follows the source in both directions. Only a
+/// different offset is written, because a write discards the delivery state.
+pub(super) fn share(
+    here: Option<&StoredOffset>,
+    rule: impl FnOnce(Option<&StoredOffset>) -> Option<WrittenOffset>,
+) -> Option<WrittenOffset> {
+    let here = here.map(|it| StoredOffset {
+        source_offset: it.offset,
+        ..it.clone()
+    });
+    rule(here.as_ref()).filter(|new| new.offset != new.expected_offset)
+}
+
+/// As [`truncate`], for a share group. After a truncation even a lower start offset is written,
+/// to discard the acknowledgements of the removed records.
+pub(super) fn truncate_share(
+    here: &StoredOffset,
+    log: &MirrorBounds,
+    was_cut: bool,
+) -> Option<WrittenOffset> {
+    truncate(here, log).or_else(|| was_cut.then(|| unchanged(here)))
+}
+
 #[cfg(test)]
 mod tests;

@@ -102,8 +102,15 @@ fn finding(sides: &BothSides, bounds: &Bounds, rights: &Rights, id: &str) -> Opt
             "the mirror lacks DESCRIBE on it at the source. Grant it, or add the group to \
              mirror.groups.exclude",
         ),
-        // A share group, which may not read these topics at all.
+        // It may not read these topics at all.
         Some(SourceGroup::Skipped(reason)) => (false, reason.as_str()),
+        // The notice about the protocol says what to do.
+        _ if sides.is_disabled(id) => (false, "share groups are disabled on the destination"),
+        _ if sides.has_other_type(id) => (
+            true,
+            "it is a share group on only one of the clusters. Delete it on the destination, or \
+             add it to mirror.groups.exclude",
+        ),
         _ if has_members && differs => (
             true,
             "it has members on the destination. Stop them, or add the group to \

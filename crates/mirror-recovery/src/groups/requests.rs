@@ -109,14 +109,20 @@ impl GroupSync {
 }
 
 fn describe(image: &Image, sides: &BothSides, bounds: &Bounds) -> Vec<DescribedMirrorGroup> {
-    let offset = |(key, pair)| describe_offset(image, bounds, key, pair);
-    let group = |id: &Str| DescribedMirrorGroup {
-        group_id: id.clone(),
-        skipped_because: sides.skipped_because(id).map(Str::from),
-        offsets: sides.pairs(id).into_iter().filter_map(offset).collect(),
-        ..Default::default()
+    let group = |id: &Str| {
+        let is_share = sides.is_share(id);
+        let offset = |(key, pair)| describe_offset(image, bounds, key, pair, is_share);
+        DescribedMirrorGroup {
+            group_id: id.clone(),
+            skipped_because: sides.skipped_because(id).map(Str::from),
+            offsets: sides.pairs(id).into_iter().filter_map(offset).collect(),
+            is_share,
+            ..Default::default()
+        }
     };
-    sides.ids().into_iter().map(group).collect()
+    let mut ids = sides.ids();
+    ids.extend(sides.share_groups_here());
+    ids.into_iter().map(group).collect()
 }
 
 fn describe_offset(
@@ -124,11 +130,13 @@ fn describe_offset(
     bounds: &Bounds,
     key: TopicIdPartition,
     Pair { source, here }: Pair<'_>,
+    is_share: bool,
 ) -> Option<DescribedGroupOffset> {
     let topic = &image.topic_by_id(&key.topic_id)?.name;
     let desired = image.membership(topic)?.desired;
     let last_known = here.map(|it| it.source_offset).filter(|it| *it >= 0);
-    let source_offset = source.map(|it| it.offset).or(last_known)?;
+    let source_offset = source.map(|it| it.offset).or(last_known);
+    let source_offset = source_offset.or(is_share.then_some(-1))?;
     // A log that is failed over grows by other records than the source's.
     let log = bounds
         .get(&key)
@@ -139,7 +147,7 @@ fn describe_offset(
         (_, None) => Some("no leader of the partition here answered"),
         (_, Some(log)) if !log.mirroring => Some("the partition is not MIRRORING"),
         (_, Some(log)) => source
-            .zip(here)
+            .zip(here.filter(|_| !is_share))
             .filter(|(source, here)| !here.mirrored && plan::stays_ahead(source, here, log))
             .map(|_| "a client has committed a higher offset here"),
     };
@@ -147,9 +155,9 @@ fn describe_offset(
         topic: topic.clone(),
         partition: key.partition,
         source_offset,
-        last_known: source.is_none(),
+        last_known: source.is_none() && !is_share,
         offset: here.map_or(-1, |it| it.offset),
-        held_back_by: log.map_or(-1, |log| {
+        held_back_by: log.filter(|_| source_offset >= 0).map_or(-1, |log| {
             source_offset.saturating_sub(log.high_watermark).max(0)
         }),
         skipped_because: skipped_because.map(Str::from_static),

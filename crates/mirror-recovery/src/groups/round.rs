@@ -5,13 +5,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_metadata::{DesiredState, Image, Membership};
+use tarn_metadata::{DesiredState, Image, Membership, SHARE_VERSION};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::seam::Reachability;
-use tarn_mirror_source::seam::groups::{GroupOffset, GroupQuery, SourceGroup, SourceGroups};
+use tarn_mirror_source::seam::groups::{
+    GroupOffset, GroupQuery, GroupType, SourceGroup, SourceGroups,
+};
 use tarn_types::TopicIdPartition;
 use tarn_wire::messages::WriteGroupOffsetsRequest;
 use tarn_wire::messages::read_group_offsets_response::StoredOffset;
@@ -35,6 +37,7 @@ pub(super) struct Selection {
     include: Arc<Patterns>,
     exclude: Arc<Patterns>,
     local: Arc<dyn LocalGroups>,
+    has_share_groups: bool,
 }
 
 impl Selection {
@@ -75,6 +78,32 @@ impl BothSides {
         synced.chain(self.source.groups.keys()).collect()
     }
 
+    /// The share groups that have start offsets here. Nothing tells whether those were synced.
+    pub(super) fn share_groups_here(&self) -> impl Iterator<Item = &Str> {
+        let here = self.here.groups.iter();
+        here.filter(|(_, it)| it.is_share && !it.offsets.is_empty())
+            .map(|(id, _)| id)
+    }
+
+    /// Whether it is a share group at the source, or here if the source has no offsets for it.
+    pub(super) fn is_share(&self, id: &str) -> bool {
+        match self.source.groups.get(id) {
+            Some(SourceGroup::Offsets(_)) => self.source.types.get(id) == Some(&GroupType::Share),
+            _ => self.here.groups.get(id).is_some_and(|it| it.is_share),
+        }
+    }
+
+    /// Whether it is a share group on only one of the clusters.
+    pub(super) fn has_other_type(&self, id: &str) -> bool {
+        let here = self.here.groups.get(id);
+        here.is_some_and(|it| it.is_share != self.is_share(id))
+    }
+
+    /// Whether it is a share group that this cluster cannot store.
+    pub(super) fn is_disabled(&self, id: &str) -> bool {
+        self.is_share(id) && !self.selection.has_share_groups
+    }
+
     /// Why nothing is written for a group.
     pub(super) fn skipped_because(&self, id: &str) -> Option<&str> {
         if let Some(why) = self.selection.rejects(id) {
@@ -83,8 +112,12 @@ impl BothSides {
             Some(why)
         } else if self.source.groups.get(id) == Some(&SourceGroup::Denied) {
             Some("the mirror lacks DESCRIBE on it at the source")
+        } else if self.is_disabled(id) {
+            Some("it is a share group, and share.version is 0 here")
         } else if !self.here.knows(id) {
             Some("its coordinator here did not answer")
+        } else if self.has_other_type(id) {
+            Some("it is a share group on only one of the clusters")
         } else {
             let here = self.here.groups.get(id)?;
             let pending = "an open transaction has pending offsets for it here";
@@ -100,7 +133,11 @@ impl BothSides {
                 pairs.entry(*key).or_default().source = Some(offset);
             }
         }
-        let here = self.here.groups.get(id);
+        let here = self
+            .here
+            .groups
+            .get(id)
+            .filter(|_| !self.has_other_type(id));
         for stored in here.into_iter().flat_map(|group| &group.offsets) {
             pairs.entry(plan::key(stored)).or_default().here = Some(stored);
         }
@@ -115,6 +152,11 @@ impl BothSides {
     ) -> Vec<WrittenGroup> {
         let mut groups = Vec::new();
         for id in self.ids() {
+            let kind = self.source.types.get(id);
+            if let (Some(kind), Some(SourceGroup::Offsets(_))) = (kind, self.source.groups.get(id))
+            {
+                *summary.types.entry(*kind).or_default() += 1;
+            }
             if let Some(why) = self.skipped_because(id) {
                 if self.selection.rejects(id).is_none() {
                     summary.skipped.insert(id.clone(), why.to_owned());
@@ -122,8 +164,15 @@ impl BothSides {
                 continue;
             }
             summary.groups += 1;
-            let pairs = self.pairs(id).into_iter();
-            groups.extend(written(id, pairs.filter_map(|(key, it)| decide(key, it))));
+            let is_share = self.is_share(id);
+            let offsets = self
+                .pairs(id)
+                .into_iter()
+                .filter_map(|(key, pair)| match is_share {
+                    true => plan::share(pair.here, |here| decide(key, Pair { here, ..pair })),
+                    false => decide(key, pair),
+                });
+            groups.extend(written(id, is_share, offsets));
         }
         groups
     }
@@ -132,11 +181,13 @@ impl BothSides {
 /// The writes of a group, if there are any.
 pub(super) fn written(
     id: &Str,
+    is_share: bool,
     offsets: impl Iterator<Item = WrittenOffset>,
 ) -> Option<WrittenGroup> {
     let group = WrittenGroup {
         group_id: id.clone(),
         offsets: offsets.collect(),
+        is_share,
         ..Default::default()
     };
     (!group.offsets.is_empty()).then_some(group)
@@ -149,6 +200,8 @@ pub(super) struct Summary {
     pub groups: usize,
     /// Groups that the patterns select and that do not, with the reason.
     pub skipped: BTreeMap<Str, String>,
+    /// How many selected groups of each type have offsets at the source.
+    pub types: BTreeMap<GroupType, usize>,
     pub offsets_written: u64,
     pub offsets_held_back: usize,
     /// Empty: the round was complete. Names no group.
@@ -193,6 +246,7 @@ impl<'a> Round<'a> {
             include: compiled(include).await?,
             exclude: compiled(exclude).await?,
             local: self.coordinators.local.clone(),
+            has_share_groups: self.broker.image().feature(SHARE_VERSION) > 0,
         })
     }
 
@@ -272,7 +326,10 @@ impl<'a> Round<'a> {
             source,
             here,
         };
-        if sides.ids().is_empty() && !self.finds_hidden {
+        if sides.ids().is_empty()
+            && sides.share_groups_here().next().is_none()
+            && !self.finds_hidden
+        {
             return None;
         }
         let bounds = bounds::of_cluster(self.sync, self.mirror, &ids, problems).await;

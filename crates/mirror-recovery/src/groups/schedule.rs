@@ -123,12 +123,18 @@ pub(super) async fn run(round: &Round<'_>, groups: &MirrorGroups, task: &Task) {
             *groups.stats.lock() = Some(stats);
             debug!(mirror = %round.mirror, ?stats, ?summary.problems, "group offsets synced");
             task.report(summary.problems.first());
+            // An incomplete round may have missed groups.
+            if summary.problems.is_empty() {
+                groups.types.lock().clear();
+            }
+            groups.types.lock().extend(&summary.types);
             told.tell(round, summary);
             if told.failures > 0 {
                 pause = pause.min(PAUSE_MIN * 2_u32.saturating_pow(told.failures));
             }
         } else {
             *groups.stats.lock() = None;
+            groups.types.lock().clear();
             task.report(None::<&str>);
         }
         let due = async {

@@ -140,9 +140,14 @@ async fn truncate(round: &Round<'_>, batch: &Batch, in_doubt: &mut Vec<TopicIdPa
         ..Default::default()
     };
     let here = round.coordinators.read(&topic_ids(batch)).await;
-    let mut lowered = |stored: &StoredOffset| {
+    let mut lowered = |stored: &StoredOffset, is_share: bool| {
         let key = plan::key(stored);
-        let Waiting { log, release, .. } = batch.get(&key)?;
+        let Waiting {
+            log,
+            release,
+            may_be_cut,
+            ..
+        } = batch.get(&key)?;
         // After the read: the log of a partition that has gone on may have grown past the offset.
         if release.is_closed()
             && stored.offset > log.log_end_offset
@@ -152,13 +157,19 @@ async fn truncate(round: &Round<'_>, batch: &Batch, in_doubt: &mut Vec<TopicIdPa
             return None;
         }
         match rejoined.contains(&key.topic_id) {
+            _ if is_share => plan::truncate_share(stored, log, *may_be_cut && !release.is_closed()),
             true => plan::supersede(stored, log),
             false => plan::truncate(stored, log),
         }
     };
     for (id, group) in &here.groups {
-        let offsets = group.offsets.iter().filter_map(&mut lowered);
-        request.groups.extend(written(id, offsets));
+        let is_share = group.is_share;
+        // The partition's leader lowers the state of a share group that has members.
+        if is_share && group.has_members {
+            continue;
+        }
+        let offsets = group.offsets.iter().filter_map(|it| lowered(it, is_share));
+        request.groups.extend(written(id, is_share, offsets));
     }
     let written = round.coordinators.write(request).await;
     if written.offsets > 0 {

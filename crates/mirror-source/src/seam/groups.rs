@@ -1,9 +1,11 @@
-//! What the two halves say to each other about the groups of a source: types, no logic.
+//! What the two halves say to each other about the groups of a source.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use tarn_metadata::Configs;
 use tarn_types::TopicIdPartition;
+use tarn_wire::messages::list_groups_response::ListedGroup;
 use tarn_wire::{Str, Uuid};
 use tokio::time::Instant;
 
@@ -19,7 +21,50 @@ pub struct GroupQuery {
     pub deadline: Instant,
 }
 
-/// What a group has committed for one partition.
+/// The protocol of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GroupType {
+    /// Also a group that only has offsets, or one of an unknown type.
+    Classic,
+    /// KIP-848.
+    Consumer,
+    /// KIP-1071.
+    Streams,
+    /// KIP-932. It has start offsets instead of committed offsets.
+    Share,
+}
+
+impl GroupType {
+    /// The type of a listed group. Before version 5, only the protocol type reveals a share group.
+    pub fn of(group: &ListedGroup) -> GroupType {
+        match group.group_type.to_ascii_lowercase().as_str() {
+            "consumer" => GroupType::Consumer,
+            "streams" => GroupType::Streams,
+            "share" => GroupType::Share,
+            "" if group.protocol_type == "share" => GroupType::Share,
+            _ => GroupType::Classic,
+        }
+    }
+}
+
+/// Which group configs a source is asked for.
+pub struct GroupConfigQuery {
+    /// Whether the configs of a group are wanted.
+    pub selects: Arc<dyn Fn(&str) -> bool + Send + Sync>,
+    /// Groups to ask for even if the source does not list them.
+    pub expected: BTreeSet<Str>,
+}
+
+/// The group configs of a source.
+#[derive(Clone, Debug, Default)]
+pub struct SourceGroupConfigs {
+    /// The configs that are set for each group, or why they are unknown.
+    pub groups: BTreeMap<Str, Result<Configs, String>>,
+    /// Whether groups may be missing.
+    pub is_incomplete: bool,
+}
+
+/// What a group has committed for one partition, or the start offset of a share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupOffset {
     /// The next offset to read.
@@ -48,6 +93,8 @@ pub enum SourceGroup {
 pub struct SourceGroups {
     /// By id.
     pub groups: BTreeMap<Str, SourceGroup>,
+    /// The types of the selected groups, except classic ones.
+    pub types: BTreeMap<Str, GroupType>,
     /// Why groups or offsets may be missing. Names no group.
     pub problems: BTreeSet<String>,
 }

@@ -9,23 +9,28 @@ use parking_lot::Mutex;
 use tarn_client::{ClientError, Cluster, Handle, MetadataTopics, text_cut};
 use tarn_mirror_model::task::join_all;
 use tarn_types::{NodeId, TopicIdPartition};
+use tarn_wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use tarn_wire::messages::list_groups_response::ListedGroup;
 use tarn_wire::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use tarn_wire::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
-use tarn_wire::messages::{ListGroupsRequest, OffsetFetchRequest};
+use tarn_wire::messages::{
+    DescribeShareGroupOffsetsRequest, ListGroupsRequest, OffsetFetchRequest,
+};
 use tarn_wire::{ErrorCode, Str, VersionRange};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{SourceClient, is_denial, source_error};
-use crate::seam::groups::{GroupOffset, GroupQuery, SourceGroup, SourceGroups};
+use crate::seam::groups::{GroupOffset, GroupQuery, GroupType, SourceGroup, SourceGroups};
 
 /// OffsetFetch of several groups, with topics by name.
 const BATCHED: VersionRange = VersionRange::new(8..=9);
 /// OffsetFetch of all topics of one group.
 const SINGLE: VersionRange = VersionRange::new(2..=7);
+/// DescribeShareGroupOffsets, since Kafka 4.1.
+const SHARE: VersionRange = VersionRange::new(0..=1);
 /// Groups of one broker whose offsets are on their way at a time.
 const GROUPS_IN_FLIGHT_MAX: usize = 250;
 /// Groups in one OffsetFetch.
@@ -71,24 +76,30 @@ impl Answers {
         self.found.problems.insert(text);
     }
 
-    /// Notes the groups that are not asked for, and gives the others.
-    fn listed(&mut self, groups: Vec<ListedGroup>, query: &GroupQuery) -> Vec<Str> {
-        let mut wanted = Vec::new();
+    /// Notes the groups that are not asked for. Returns the share groups, and the others.
+    fn listed(&mut self, groups: Vec<ListedGroup>, query: &GroupQuery) -> (Vec<Str>, Vec<Str>) {
+        let (mut shared, mut others) = (Vec::new(), Vec::new());
         for group in groups {
-            let id = group.group_id;
+            let (kind, id) = (GroupType::of(&group), group.group_id);
             if !(query.selects)(&id) {
                 self.keep(&id, SourceGroup::NotSelected);
-            } else if group.group_type.eq_ignore_ascii_case("share") {
-                let why = "it is a share group, and this broker has no share groups";
-                self.keep(&id, SourceGroup::Skipped(why.to_owned()));
-            } else {
-                wanted.push(id);
+                continue;
+            }
+            if kind != GroupType::Classic {
+                // Without room for its type, there is none for its offsets either.
+                self.bytes_left = self.bytes_left.saturating_sub(id.len() + 1);
+                let entry = (self.bytes_left > 0).then(|| (id.detach(), kind));
+                self.found.types.extend(entry);
+            }
+            match kind {
+                GroupType::Share => shared.push(id),
+                _ => others.push(id),
             }
         }
-        wanted
+        (shared, others)
     }
 
-    fn fetched(&mut self, group: OffsetFetchResponseGroup, query: &GroupQuery) {
+    fn fetched(&mut self, group: OffsetFetchResponseGroup, api: &str, query: &GroupQuery) {
         let (mut offsets, mut error) = (BTreeMap::new(), ErrorCode(group.error_code));
         for topic in group.topics {
             let Some(&topic_id) = query.topics.get(&topic.name) else {
@@ -115,7 +126,7 @@ impl Answers {
             ErrorCode::NONE | ErrorCode::GROUP_ID_NOT_FOUND => return,
             code if is_denial(code) => return self.keep(&group.group_id, SourceGroup::Denied),
             code => {
-                let why = format!("the source returned {} for OffsetFetch", code.name());
+                let why = format!("the source returned {} for {api}", code.name());
                 self.problem(why.clone());
                 why
             }
@@ -206,7 +217,7 @@ async fn ask_broker(
         let text = format!("source broker {node} returned {code} for ListGroups");
         answers.lock().problem(text);
     }
-    let wanted = answers.lock().listed(listed.groups, query);
+    let (shared, wanted) = answers.lock().listed(listed.groups, query);
     let versions = handle.versions();
     let is_batched = versions.common::<OffsetFetchRequest>(BATCHED).is_some();
     for groups in wanted.chunks(GROUPS_IN_FLIGHT_MAX) {
@@ -220,9 +231,28 @@ async fn ask_broker(
         };
         for answer in fetched {
             for group in answer? {
-                answers.lock().fetched(group, query);
+                answers.lock().fetched(group, "OffsetFetch", query);
             }
             tokio::task::yield_now().await;
+        }
+    }
+    if versions
+        .common::<DescribeShareGroupOffsetsRequest>(SHARE)
+        .is_none()
+    {
+        let why = "it is a share group, and the source cannot report start offsets";
+        for id in &shared {
+            answers
+                .lock()
+                .keep(id, SourceGroup::Skipped(why.to_owned()));
+        }
+        return Ok(());
+    }
+    for ids in shared.chunks(GROUPS_PER_REQUEST_MAX) {
+        for group in fetch_shared(&handle, ids).await? {
+            answers
+                .lock()
+                .fetched(group, "DescribeShareGroupOffsets", query);
         }
     }
     Ok(())
@@ -241,6 +271,47 @@ async fn fetch_many(handle: &Handle, ids: &[Str]) -> Fetched {
         ..Default::default()
     };
     Ok(handle.call_within(&request, BATCHED).await?.groups)
+}
+
+/// Returns the start offsets of share groups in the form of committed offsets.
+async fn fetch_shared(handle: &Handle, ids: &[Str]) -> Fetched {
+    let group = |id: &Str| DescribeShareGroupOffsetsRequestGroup {
+        group_id: id.clone(),
+        topics: None,
+        ..Default::default()
+    };
+    let request = DescribeShareGroupOffsetsRequest {
+        groups: ids.iter().map(group).collect(),
+        ..Default::default()
+    };
+    let mut groups = handle.call_within(&request, SHARE).await?.groups;
+    groups.retain(|group| ids.contains(&group.group_id));
+    let groups = groups.into_iter().map(|group| {
+        let topics = group.topics.into_iter().map(|topic| {
+            let partitions = topic
+                .partitions
+                .iter()
+                .map(|it| OffsetFetchResponsePartitions {
+                    partition_index: it.partition_index,
+                    committed_offset: it.start_offset,
+                    committed_leader_epoch: -1,
+                    error_code: it.error_code,
+                    ..Default::default()
+                });
+            OffsetFetchResponseTopics {
+                partitions: partitions.collect(),
+                name: topic.topic_name,
+                ..Default::default()
+            }
+        });
+        OffsetFetchResponseGroup {
+            group_id: group.group_id,
+            topics: topics.collect(),
+            error_code: group.error_code,
+            ..Default::default()
+        }
+    });
+    Ok(groups.collect())
 }
 
 /// For sources before 3.0; gives the answer in the newer form.
@@ -285,7 +356,9 @@ mod tests {
         for id in ["a", "a", "b", "c", "d"] {
             answers.keep(&Str::from(id), SourceGroup::NotSelected);
         }
-        let SourceGroups { groups, problems } = answers.found;
+        let SourceGroups {
+            groups, problems, ..
+        } = answers.found;
         assert_eq!((groups.len(), problems.len()), (2, 1));
     }
 }

@@ -242,6 +242,10 @@ async fn act_once(world: &World, write: &str) {
             world.plane.0.lock().quotas.insert(quota, 1024.0);
             alter(world, "mirror.quotas.sync.enable", "true").await;
         }
+        "sync group configs" => {
+            let configs = [("share.auto.offset.reset".into(), "earliest".into())];
+            world.plane.0.lock().group_configs.groups = [("g".into(), Ok(configs.into()))].into();
+        }
         "synchronise ACLs" => {
             world.plane.0.lock().acls.valid.push(Acl {
                 resource_type: AclResourceType::Topic,
@@ -295,6 +299,7 @@ async fn holds(world: &World, write: &str) -> bool {
         "discover mirror topics" => state("found-a").await == "MIRRORING",
         "synchronise topic configs" => config("t"),
         "synchronise quotas" => image.quotas().len() == 1,
+        "sync group configs" => image.configured(tarn_metadata::ResourceType::GROUP).count() == 1,
         "synchronise ACLs" => image.acls().len() == 1,
         "exclude a deleted topic" => {
             let list = image

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use tarn_metadata::QuotaKey;
 use tarn_mirror::config::SourceSettings;
 use tarn_mirror::partition::MirrorPartition;
+use tarn_mirror::seam::groups::{GroupConfigQuery, SourceGroupConfigs};
 use tarn_mirror::seam::{
     DataPlane, FetchProgress, PartitionAssignment, PersistIntent, PrepareOutcome, PrepareRequest,
     Reachability, Source, SourceAcls, SourceCluster, SourceEntries, SourceError, SourceMirror,
@@ -32,6 +33,7 @@ pub(crate) struct Script {
     pub(crate) remembered: Option<String>,
     pub(crate) acls: SourceAcls,
     pub(crate) quotas: BTreeMap<QuotaKey, f64>,
+    pub(crate) group_configs: SourceGroupConfigs,
     pub(crate) down: Option<String>,
     pub(crate) cluster_id: Option<Str>,
     pub(crate) loops: Vec<SourceMirror>,
@@ -163,6 +165,13 @@ impl Source for Scripted {
             };
             names.iter().map(one).collect()
         }))
+    }
+
+    fn group_configs(
+        &self,
+        _: GroupConfigQuery,
+    ) -> BoxFuture<'_, Result<SourceGroupConfigs, SourceError>> {
+        now(self.ask(|s| s.group_configs.clone()))
     }
 
     fn quotas(&self) -> BoxFuture<'_, Result<BTreeMap<QuotaKey, f64>, SourceError>> {

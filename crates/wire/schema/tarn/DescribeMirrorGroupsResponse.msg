@@ -20,3 +20,5 @@ fields
 # Offsets below SourceOffset that have not been copied.
       HeldBackBy int64 0+ default=-1
       SkippedBecause string 0+ null=0+ default=null
+# It is a share group, and the offsets are its start offsets.
+    IsShare bool 0+ tag=0

@@ -30,4 +30,6 @@ fields
       Offset int64 0+
       LeaderEpoch int32 0+ default=-1
       Metadata string 0+
+# It is a share group, and the offsets are its start offsets.
+    IsShare bool 0+ tag=0
   Warnings []string 0+ tag=1

@@ -4,9 +4,10 @@ flexible 0+
 fields
   ErrorCode int16 0+
   ErrorMessage string 0+ null=0+ default=null
-# Those that this broker does not lead or has not loaded.
+# Those that this broker does not lead or has not loaded, and those of a share group whose
+# start offsets could not be read.
   UnavailablePartitions []int32 0+
-# Groups that have members, or offsets of the topics.
+# All groups except classic ones without members and offsets.
   Groups []StoredGroup 0+
     GroupId string 0+
     HasMembers bool 0+
@@ -25,3 +26,5 @@ fields
       RenewalDue bool 0+
 # An open transaction has committed offsets for the group.
     HasPendingOffsets bool 0+ tag=0
+# It is a share group, and the offsets are its start offsets.
+    IsShare bool 0+ tag=1

@@ -21,3 +21,5 @@ fields
       SourceOffset int64 0+ default=-1
       SourceLeaderEpoch int32 0+ default=-1
       Mirrored bool 0+
+# It is a share group, and the offsets are its start offsets.
+    IsShare bool 0+ tag=0
