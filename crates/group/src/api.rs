@@ -9,4 +9,5 @@ mod mirrored;
 mod offset_commit;
 mod offset_fetch;
 mod share;
+mod streams;
 mod txn_offset_commit;

@@ -25,9 +25,11 @@ mod records;
 mod shard;
 mod share;
 mod stats;
+mod streams;
 
 pub use config::GroupConfig;
 pub use consumer::TopicAccess;
 pub use coordinator::{AnswerBudget, GroupCoordinator, RequestContext};
 pub use managed::GroupType;
 pub use stats::{GroupStats, TypeStats};
+pub use streams::StreamsHeartbeat;

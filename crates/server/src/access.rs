@@ -12,6 +12,7 @@ pub(crate) mod configs;
 pub(crate) mod consumer_groups;
 pub(crate) mod groups;
 pub(crate) mod share_groups;
+pub(crate) mod streams_groups;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 

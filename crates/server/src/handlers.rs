@@ -31,5 +31,6 @@ pub(crate) mod quorum;
 pub(crate) mod sasl;
 pub(crate) mod share_groups;
 pub(crate) mod share_state;
+pub(crate) mod streams_groups;
 pub(crate) mod transactions;
 pub(crate) mod voters;

@@ -52,6 +52,7 @@ pub(crate) struct Node {
     /// This broker's registration with the controller.
     pub(crate) registration: Registration,
     pub(crate) producer_ids: tokio::sync::Mutex<crate::handlers::init_producer_id::IdBlock>,
+    pub(crate) streams_topics: crate::handlers::streams_groups::CreationAttempts,
     /// How far the partitions have followed the metadata.
     pub(crate) applied: Applied,
     pub(crate) stop: CancellationToken,

@@ -23,7 +23,9 @@ impl GroupCoordinator {
     /// ListGroups v0–5: the groups this broker coordinates.
     pub async fn list_groups(&self, request: ListGroupsRequest) -> ListGroupsResponse {
         let wanted = |filter: &[Str], value: &str| {
-            filter.is_empty() || filter.iter().any(|one| one.eq_ignore_ascii_case(value))
+            // Kafka's filter for the state NotReady is `not_ready`.
+            let matches = |one: &Str| one.replace('_', "").eq_ignore_ascii_case(value);
+            filter.is_empty() || filter.iter().any(matches)
         };
         let is_wanted = |it: &GroupType| wanted(&request.types_filter, it.name());
         if !GroupType::ALL.iter().any(is_wanted) {

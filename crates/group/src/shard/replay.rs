@@ -17,6 +17,7 @@ use crate::group::Kind;
 use crate::managed::{GroupType, ManagedType, Stored, Turn};
 use crate::records::{self, GroupRecord};
 use crate::share::ShareGroup;
+use crate::streams::StreamsGroup;
 
 const TARGET_ASSIGNMENTS: [i16; 3] = [
     ConsumerGroupTargetAssignmentMetadataKey::TYPE,
@@ -45,7 +46,7 @@ impl Loading {
             }
             GroupType::Consumer => restore::<ConsumerGroup>(&self.stored, turn),
 
-            GroupType::Streams => None,
+            GroupType::Streams => restore::<StreamsGroup>(&self.stored, turn),
 
             GroupType::Share => restore::<ShareGroup>(&self.stored, turn),
         }

@@ -248,6 +248,7 @@ impl Assembly {
             advertised: self.advertised.clone(),
             registration,
             producer_ids: Default::default(),
+            streams_topics: Default::default(),
             applied: Applied::default(),
             stop: self.serving.closing.clone(),
             live: Live::new(config, &image),

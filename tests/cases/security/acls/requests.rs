@@ -113,6 +113,10 @@ pub(super) fn naming(api: &str, targets: &[Target]) -> Option<Variants> {
             "Members": [{"MemberId": "m"}]})),
         "DescribeGroups" => one(json!({"Groups": names, "IncludeAuthorizedOperations": true})),
         "DeleteGroups" => one(json!({"GroupsNames": names})),
+        // Only a joining member may send a topology.
+        "StreamsGroupHeartbeat" => of_groups(&|group| json!({"GroupId": group, "MemberId": "m",
+            "MemberEpoch": 1, "Topology": {"Subtopologies": [{"SourceTopics": names}]}})),
+        "StreamsGroupDescribe" => one(json!({"GroupIds": names})),
         "CreateTopics" => one(json!({"validateOnly": true, "Topics":
             each(&|t| json!({"Name": t.plain, "NumPartitions": 1, "ReplicationFactor": 1}))})),
         "DeleteTopics" => one(json!({"TimeoutMs": 20_000, "TopicNames": names,
