@@ -1,5 +1,6 @@
 //! Transactions: the protocol beside Kafka's, real clients and tools, faults, and mirroring.
 
+mod auditors;
 mod bank;
 mod clients;
 mod mirroring;
@@ -13,7 +14,9 @@ use tarn_tests::{librdkafka, wait};
 
 use crate::fixture::SOON;
 
-const SETTINGS: [(&str, &str); 3] = [
+const SETTINGS: [(&str, &str); 5] = [
+    ("group.consumer.heartbeat.interval.ms", "500"),
+    ("group.consumer.min.heartbeat.interval.ms", "500"),
     (
         "transaction.abort.timed.out.transaction.cleanup.interval.ms",
         "200",

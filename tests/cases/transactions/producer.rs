@@ -121,8 +121,9 @@ impl Producer {
                 json!({"group": group, "topic": topic, "offset": offset}),
             ),
             Producer::Librdkafka(producer) => {
-                // librdkafka 2.12 ignores the timeout while its cached group coordinator is down,
-                // and may never look for the new one. Such a call is abandoned with its producer.
+                // While its cached group coordinator is down, librdkafka 2.12 ignores the timeout
+                // and looks for a new one only when another connection changes its state. Such a
+                // call is abandoned with its producer.
                 let (sender, receiver) = mpsc::channel();
                 let (producer, group, topic) =
                     (producer.clone(), group.to_owned(), topic.to_owned());
