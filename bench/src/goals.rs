@@ -22,6 +22,8 @@ pub mod measure {
     pub const GB_PER_S: &str = "GB/s";
     /// Requests that were answered in a second.
     pub const REQUESTS_SERVED_PER_S: &str = "requests served/s";
+    /// Committed transactions in a second.
+    pub const TRANSACTIONS_PER_S: &str = "transactions/s";
     /// Processor time of the load generator itself for 10^9 bytes.
     pub const GENERATOR_S_PER_GB: &str = "generator processor s/GB";
     /// Processor time of the load generator itself for 1,000 requests.
@@ -78,6 +80,7 @@ impl Better {
             | GB_PER_S
             | DISK_MB_PER_S
             | REQUESTS_SERVED_PER_S
+            | TRANSACTIONS_PER_S
             | HANDSHAKES_PER_PROCESSOR_S
             | PERCENT_OF_LINK => Self::More,
             _ => Self::Less,
@@ -239,13 +242,14 @@ pub fn find(id: &str) -> Option<Goal> {
     all().into_iter().find(|goal| goal.id == id)
 }
 
-/// Every goal: those of the broker, of three nodes, of the mirror, and of TLS.
+/// Every goal: those of the broker, of three nodes, of the mirror, of TLS and of the coordinators.
 #[must_use]
 pub fn all() -> Vec<Goal> {
     let mut goals = broker_goals();
     goals.extend(cluster_goals());
     goals.extend(mirror_goals());
     goals.extend(tls_goals());
+    goals.extend(coordination_goals());
     goals
 }
 
@@ -403,6 +407,32 @@ fn tls_goals() -> Vec<Goal> {
             "S4",
             "Mirroring over TLS",
             vec![case("", PROCESSOR_S_PER_GB, ratio(6.0), ratio(10.0))],
+        ),
+    ]
+}
+
+fn coordination_goals() -> Vec<Goal> {
+    use measure::*;
+    let (ratio, absolute) = (Bound::ratio, Bound::absolute);
+    let as_kafka = |name, measure| case(name, measure, ratio(1.0), ratio(2.0));
+    let transactions = ["1 producer", "16 producers"]
+        .map(|name| [as_kafka(name, TRANSACTIONS_PER_S), as_kafka(name, P99_MS)]);
+    vec![
+        goal("C1", "Transactions", transactions.concat()),
+        goal(
+            "C2",
+            "Rebalance of 100 members",
+            vec![as_kafka("consumer", SECONDS), as_kafka("classic", SECONDS)],
+        ),
+        goal(
+            "C3",
+            "Share consumption",
+            vec![case("", PROCESSOR_S_PER_GB, ratio(2.0), ratio(4.0))],
+        ),
+        goal(
+            "C4",
+            "10,000 groups and 100,000 transactional ids",
+            vec![case("", MIB, absolute(256.0), absolute(128.0))],
         ),
     ]
 }
@@ -636,7 +666,7 @@ mod tests {
     fn every_goal_of_the_two_tables_is_here_once() {
         let ids: Vec<&str> = all().iter().map(|goal| goal.id).collect();
         let expected = "P1 P2 P3 P4 P6 P7 P8 P9 P10 P11 P12 P13 P14 R1 R2 R3 R4 R5 R6 \
-                        X1 X2 X3 X4 X5 X6 X7 X8 X10 X11 X12 S1 S2 S3 S4";
+                        X1 X2 X3 X4 X5 X6 X7 X8 X10 X11 X12 S1 S2 S3 S4 C1 C2 C3 C4";
         assert_eq!(ids.join(" "), expected);
     }
 }

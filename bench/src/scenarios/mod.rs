@@ -15,6 +15,9 @@ pub mod broker_requests;
 pub mod broker_throughput;
 pub mod stock_clients;
 
+// Transactions and groups (C1–C4).
+pub mod coordination;
+
 // Three nodes: produce, catch-up, failover, mirror (R1–R6).
 mod cluster;
 pub mod cluster_failover;
@@ -53,6 +56,7 @@ pub fn all() -> Vec<&'static dyn Scenario> {
         &broker_latency::BrokerLatency,
         &broker_durability::BrokerDurability,
         &stock_clients::StockClients,
+        &coordination::Coordination,
         // Three nodes.
         &cluster_produce::ClusterProduce,
         &cluster_failover::ClusterFailover,

@@ -176,7 +176,7 @@ fn consumed(said: &str, records: &str) -> Option<f64> {
     Some(mebibytes * f64::from(1 << 20) / 1e6)
 }
 
-fn tool(class: &str, to: &[&str], arguments: &[&str]) -> Result<String> {
+pub(super) fn tool(class: &str, to: &[&str], arguments: &[&str]) -> Result<String> {
     let scratch = process::Scratch::new("stock-client");
     let logging = Logging::write(scratch.path(), "WARN");
     let mut command = jars::java_full(KAFKA_CURRENT, TOOL_HEAP_MB, &logging);
