@@ -5,6 +5,7 @@ mod broker;
 mod clients;
 mod cluster;
 mod combined;
+mod consumer_groups;
 mod crash;
 mod damage;
 mod describe;

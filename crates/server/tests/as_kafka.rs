@@ -246,16 +246,16 @@ async fn an_empty_list_of_configuration_keys_asks_for_all() {
     }
 }
 
-/// Until these protocols are there, every client is told at once that they are not.
+/// Every version of these requests reaches its coordinator.
 #[tokio::test(flavor = "multi_thread")]
-async fn protocols_that_are_not_there_are_refused_for_good() {
+async fn new_clusters_serve_consumer_groups_and_transactions() {
     let (_node, mut client) = broker().await;
     let heartbeat = ConsumerGroupHeartbeatRequest {
         group_id: Str::from("g"),
         ..Default::default()
     };
     for answer in all(&mut client, &heartbeat).await {
-        assert_eq!(answer.error_code, ErrorCode::UNSUPPORTED_VERSION.0);
+        assert_eq!(answer.error_code, ErrorCode::INVALID_REQUEST.0);
     }
     let by_key = FindCoordinatorRequest {
         key: Str::from("tx"),

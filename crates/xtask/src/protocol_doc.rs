@@ -1,7 +1,7 @@
 //! `protocol-doc`: writes docs/protocol.md from the API table of `tarn-wire` and the table of
 //! routes of `tarn-server`.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
 
@@ -19,9 +19,7 @@ Tarn implements the protocol of Apache Kafka 4.3. The tables list every API of t
 cluster mirroring APIs and Tarn's own. For the missing features, see
 [kafka-differences.md](kafka-differences.md).
 
-* **Supported**: an API marked *no* is not advertised. *Feature absent* means that Tarn responds
-  like a Kafka cluster that does not use the feature: ConsumerGroupHeartbeat returns
-  UNSUPPORTED_VERSION.
+* **Supported**: an API marked *no* is not advertised.
 * **Advertised**: the versions that ApiVersions lists.
 * **Codec**: the versions that Tarn can encode and decode, if they differ from the advertised ones.
 
@@ -66,41 +64,14 @@ the offset that the node expected.
 pub(crate) const PAGE: &str = "docs/protocol.md";
 /// First key of the APIs that are neither Kafka's nor the mirror's.
 const OWN_FROM: i16 = 10_000;
-/// The handlers of APIs whose subject is not there.
-const ABSENT: &str = "absent";
 
-/// Writes the page.
-pub(crate) fn run() -> Result<()> {
-    let root = super::repository();
-    let routes = fs::read_to_string(root.join("crates/server/src/dispatch/routes.rs"))?;
-    fs::write(root.join(PAGE), page(&routes)?)?;
-    Ok(())
-}
-
-/// The page, from the table of APIs and the source text of the table of routes. (The table itself
-/// is inside of a crate that the other tasks do without.)
-pub(crate) fn page(routes: &str) -> Result<String> {
-    let routes = served(routes)?;
-    let mut page = INTRODUCTION.to_owned();
-    let is_own = |api: &Api| api.key.0 >= OWN_FROM;
-    section(&mut page, "Kafka APIs", &routes, |api| {
-        !api.flags.mirror && !is_own(api)
-    })?;
-    section(&mut page, "Cluster mirroring APIs", &routes, |api| {
-        api.flags.mirror && !is_own(api)
-    })?;
-    section(&mut page, "Tarn APIs", &routes, is_own)?;
-    Ok(page)
-}
-
-/// Name of each API with a route, and the module of its handler.
-fn served(routes: &str) -> Result<BTreeMap<&'static str, String>> {
+/// The name of each API with a route.
+fn served(routes: &str) -> Result<BTreeSet<&'static str>> {
     let table = routes.split("static ROUTES").nth(1).unwrap_or(routes);
-    let row = Regex::new(
-        r"(?:route!\(\s*(?:(\w+)Request|ApiKey::(\w+))|key: ApiKey::(\w+)).*?\bh::(\w+)",
-    )?;
+    let row =
+        Regex::new(r"(?:route!\(\s*(?:(\w+)Request|ApiKey::(\w+))|key: ApiKey::(\w+)).*?\bh::")?;
     let table = table.split_whitespace().collect::<Vec<_>>().join(" ");
-    let mut served = BTreeMap::new();
+    let mut served = BTreeSet::new();
     for found in row.captures_iter(&table) {
         let name = found.get(1).or(found.get(2)).or(found.get(3));
         let name = name.map_or("", |name| name.as_str());
@@ -108,7 +79,7 @@ fn served(routes: &str) -> Result<BTreeMap<&'static str, String>> {
             |api: &&Api| api.name == name || api.name.to_uppercase() == name.replace('_', "");
         let api = APIS.iter().find(is_of);
         let api = api.with_context(|| format!("no API is called {name}"))?;
-        served.insert(api.name, found[4].to_owned());
+        served.insert(api.name);
     }
     ensure!(!served.is_empty(), "the table of routes was not found");
     Ok(served)
@@ -117,7 +88,7 @@ fn served(routes: &str) -> Result<BTreeMap<&'static str, String>> {
 fn section(
     page: &mut String,
     title: &str,
-    routes: &BTreeMap<&'static str, String>,
+    routes: &BTreeSet<&'static str>,
     wanted: impl Fn(&Api) -> bool,
 ) -> Result<()> {
     write!(
@@ -127,9 +98,8 @@ fn section(
     )?;
     for api in APIS.iter().filter(|api| wanted(api)) {
         let handler = routes.get(api.name);
-        let (served, announced) = match handler.map(String::as_str) {
+        let (served, announced) = match handler {
             None => ("no", String::new()),
-            Some(ABSENT) => ("feature absent", versions(api.versions)),
             Some(_) => ("yes", versions(api.versions)),
         };
         let codec = if handler.is_some() && api.codec() == api.versions {
@@ -173,14 +143,14 @@ mod tests {
         let routes = "static ROUTES: &[Route] = &[\n    Route {\n        \
             key: ApiKey::PRODUCE,\n        run: Run::Now(h::produce::handle),\n    },\n    \
             route!(FetchRequest, h::fetch::handle, Some(19)),\n    route!(\n        \
-            DescribeAclsRequest,\n        h::absent::describe_acls\n    ),\n    \
+            DescribeAclsRequest,\n        h::acls::describe\n    ),\n    \
             raw_route!(ApiKey::CREATE_MIRROR, h::mirrors::handle),\n];";
         let page = page(routes).unwrap();
         for row in [
             "| 0 | Produce | yes | 0–13 |",
             "| 1 | Fetch | yes | 4–18 | 4–19 |",
             "| 2 | ListOffsets | no |  | 1–11 |  |",
-            "| 29 | DescribeAcls | feature absent | 1–3 |",
+            "| 29 | DescribeAcls | yes | 1–3 |",
             "| 94 | CreateMirror | yes | 0 |",
         ] {
             assert!(page.contains(row), "{row} in {page}");

@@ -180,7 +180,7 @@ fn describe(id: &Str, classic: &ClassicGroup) -> DescribedGroup {
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
             member_metadata: shown_metadata(classic, |protocol| member.metadata(protocol)),
-            member_assignment: shown_metadata(classic, |_| member.assignment.clone()),
+            member_assignment: member.assignment.clone(),
             ..Default::default()
         });
     DescribedGroup {

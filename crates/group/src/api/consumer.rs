@@ -16,17 +16,16 @@ const DISABLED: &str = "the consumer group protocol is disabled; set group.proto
     group.coordinator.rebalance.protocols";
 
 impl GroupCoordinator {
-    /// Whether the cluster and this broker have enabled the consumer protocol.
-    pub fn serves_consumer_groups(&self) -> bool {
-        self.config
-            .defaults
-            .consumer_enabled(&self.replicas.image())
+    /// The error message, if the cluster or this broker has not enabled the consumer protocol.
+    pub fn consumer_groups_disabled(&self) -> Option<Str> {
+        let is_enabled = (self.config.defaults).consumer_enabled(&self.replicas.image());
+        (!is_enabled).then(|| Str::from_static(DISABLED))
     }
 
     fn check_consumer_protocol(&self) -> Result<(), GroupError> {
-        match self.serves_consumer_groups() {
-            true => Ok(()),
-            false => Err(GroupError::new(ErrorCode::UNSUPPORTED_VERSION, DISABLED)),
+        match self.consumer_groups_disabled() {
+            None => Ok(()),
+            Some(_) => Err(GroupError::new(ErrorCode::UNSUPPORTED_VERSION, DISABLED)),
         }
     }
 

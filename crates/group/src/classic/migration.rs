@@ -27,8 +27,12 @@ impl ClassicGroup {
         }
     }
 
-    /// Starts a rebalance of a restored group, which has no waiting requests.
-    pub(crate) fn start_rebalance(&mut self, limits: &Limits, now_ms: i64) {
-        self.prepare_rebalance(limits, now_ms, &mut Vec::new());
+    /// Starts the sessions of a restored group, and a rebalance if it was a consumer group and has
+    /// not elected a leader since.
+    pub(crate) fn resume(&mut self, limits: &Limits, now_ms: i64) {
+        self.start_sessions(now_ms);
+        if self.leader.is_none() && !self.members.is_empty() {
+            self.prepare_rebalance(limits, now_ms, &mut Vec::new());
+        }
     }
 }

@@ -76,8 +76,7 @@ impl ConsumerGroup {
         }
         let mut group = ConsumerGroup::new();
         group.assignment_epoch = old.generation().max(1);
-        // The joining member may subscribe to nothing, and the old assignment may be incomplete.
-        group.epoch = group.assignment_epoch.saturating_add(1);
+        group.epoch = group.assignment_epoch;
         for (id, member) in old.members() {
             let member = upgrade_member(member, old.generation(), turn).map_err(reject)?;
             group.insert(id.clone(), member);
@@ -91,7 +90,7 @@ impl ConsumerGroup {
         Ok(group)
     }
 
-    /// The classic group that takes over once only classic members are left. It must rebalance.
+    /// The classic group, already rebalancing, that takes over once only classic members are left.
     pub(crate) fn downgrade(&self, turn: &Turn<'_>) -> Option<ClassicGroup> {
         if self.classic_members != self.members.len()
             || self.members.len() > turn.config.members_max
@@ -99,7 +98,7 @@ impl ConsumerGroup {
         {
             return None;
         }
-        let (leader, first) = self.members.first_key_value()?;
+        let first = self.members.values().next()?;
         let mut names = first.protocols().iter().map(|it| &it.name);
         let members = self.members.iter().map(|(id, member)| PersistedMember {
             member_id: id.clone(),
@@ -116,7 +115,8 @@ impl ConsumerGroup {
             // The generation that the members know, unless they are in the middle of a rebalance.
             generation: self.assignment_epoch,
             protocol: Some(names.find(|name| self.all_support(name))?.clone()),
-            leader: Some(leader.clone()),
+            // This makes a reload start the rebalance again.
+            leader: None,
             state_since_ms: turn.now_ms,
             members: members.collect(),
         });
@@ -125,7 +125,7 @@ impl ConsumerGroup {
             let protocols = protocols.map(|it| (it.name.clone(), it.metadata.clone()));
             group.set_protocols(id, protocols.collect());
         }
-        group.start_sessions(turn.now_ms);
+        group.resume(&turn.config.limits(), turn.now_ms);
         Some(group)
     }
 }

@@ -80,7 +80,7 @@ impl Heartbeat {
     /// A heartbeat omits the fields that have not changed.
     fn merge(&self, old: Option<&Member>) -> ConsumerGroupMemberMetadataValue {
         let request = &self.request;
-        let mut metadata = old.map(|it| it.metadata.clone()).unwrap_or_default();
+        let mut metadata = old.map_or_else(|| Member::default().metadata, |it| it.metadata.clone());
         for (stored, sent) in [
             (&mut metadata.instance_id, &request.instance_id),
             (&mut metadata.rack_id, &request.rack_id),

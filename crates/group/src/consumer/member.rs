@@ -116,12 +116,30 @@ impl Current {
 }
 
 /// A member. Each field is one of its records.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Member {
     /// The topic names are sorted and unique.
     pub(super) metadata: ConsumerGroupMemberMetadataValue,
     pub(super) target: Partitions,
     pub(super) current: Current,
+}
+
+impl Default for Member {
+    fn default() -> Self {
+        Member {
+            // The schema's default for these is the empty string.
+            metadata: ConsumerGroupMemberMetadataValue {
+                instance_id: None,
+                rack_id: None,
+                subscribed_topic_regex: None,
+                server_assignor: None,
+                classic_member_metadata: None,
+                ..Default::default()
+            },
+            target: Partitions::new(),
+            current: Current::default(),
+        }
+    }
 }
 
 impl Member {

@@ -70,10 +70,9 @@ impl GroupShard {
             .groups
             .get(id)
             .and_then(Group::managed::<ConsumerGroup>);
-        let Some(mut classic) = group.and_then(|group| group.downgrade(turn)) else {
+        let Some(classic) = group.and_then(|group| group.downgrade(turn)) else {
             return;
         };
-        classic.start_rebalance(&self.limits, now_ms);
         // The tombstones cover what is in the log, so the records of this turn are not needed.
         turn.records = self.convert(id, Kind::Classic(Box::new(classic)), now_ms);
         let persist = vec![Effect::Persist];

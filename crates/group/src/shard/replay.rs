@@ -41,7 +41,7 @@ impl Loading {
         match self.latest {
             GroupType::Classic => {
                 let mut classic = ClassicGroup::restore(self.classic?);
-                classic.start_sessions(turn.now_ms);
+                classic.resume(&turn.config.limits(), turn.now_ms);
                 Some(Kind::Classic(Box::new(classic)))
             }
             GroupType::Consumer => restore::<ConsumerGroup>(&self.stored, turn),

@@ -1,5 +1,5 @@
-//! Gates of ConsumerGroupHeartbeat and ConsumerGroupDescribe. While the protocol is disabled, the
-//! handler reports that to every caller.
+//! Gates of ConsumerGroupHeartbeat and ConsumerGroupDescribe. While the protocol is disabled, they
+//! report that to every caller.
 
 use tarn_security::acl::Operation::{Describe, Read};
 use tarn_security::acl::Resource;
@@ -14,8 +14,8 @@ pub(crate) fn heartbeat(
     access: Access<'_>,
     request: &mut m::ConsumerGroupHeartbeatRequest,
 ) -> Verdict<m::ConsumerGroupHeartbeatResponse> {
-    if !access.node.groups.serves_consumer_groups() {
-        return Verdict::Pass;
+    if let Some(message) = access.node.groups.consumer_groups_disabled() {
+        return Verdict::Refuse(request.refusal(ErrorCode::UNSUPPORTED_VERSION, Some(message)));
     }
     let group = Resource::group(&request.group_id);
     if !access.rights.check(Read, group) {
@@ -38,8 +38,16 @@ pub(crate) fn describe(
     access: Access<'_>,
     request: &mut m::ConsumerGroupDescribeRequest,
 ) -> Verdict<m::ConsumerGroupDescribeResponse> {
-    if !access.node.groups.serves_consumer_groups() {
-        return Verdict::Pass;
+    if let Some(message) = access.node.groups.consumer_groups_disabled() {
+        let disabled = |id: &Str| {
+            Some(DescribedGroup {
+                group_id: id.clone(),
+                error_code: ErrorCode::UNSUPPORTED_VERSION.0,
+                error_message: Some(message.clone()),
+                ..Default::default()
+            })
+        };
+        return Verdict::each(&mut request.group_ids, disabled, |all| &mut all.groups);
     }
     let denied = |id: &Str, code: ErrorCode, resource: Resource<'_>| DescribedGroup {
         group_id: id.clone(),

@@ -142,7 +142,7 @@ fn consumers_go_on_at_three_nodes_where_they_were_at_three_dead_ones() {
     cluster.mirrors_ok(&["--remove", "--mirror", "m", "--topic", "t", "--wait"]);
     cluster.cluster().produce_many("t", 3, 6, 10, json!({}));
     let rest = [(0, 30..42), (1, 10..12), (2, 4..12)];
-    assert_all_read(&cluster.cluster(), "classic", &rest);
+    assert_all_read(&cluster.cluster(), "consumer", &rest);
     for (groups, offset) in [(&idle, 17), (&active, 30), (&local, 3)] {
         assert!(groups.iter().all(|group| here.offset(group) == offset));
     }

@@ -49,12 +49,6 @@ pub(super) const DIFFERENCES: &[Difference] = &[
         why: "Kafka's controller announces this API and fails on it",
     },
     Difference {
-        cell: r"broker ConsumerGroupHeartbeat .*",
-        kafka: r"ErrorCode=42",
-        tarn: r"ErrorCode=35",
-        why: "both allow it; Tarn has only the classic group protocol",
-    },
-    Difference {
         cell: r"\S+ (Incremental)?AlterConfigs \S+ (group|metrics) .*",
         kafka: r"",
         tarn: r".*ErrorCode=42",

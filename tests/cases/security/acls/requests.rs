@@ -106,7 +106,10 @@ pub(super) fn naming(api: &str, targets: &[Target]) -> Option<Variants> {
         }
         "JoinGroup" => one(json!({"GroupId": first, "MemberId": "m", "SessionTimeoutMs": 10_000,
             "ProtocolType": "consumer", "Protocols": [{"Name": "range"}]})),
-        "Heartbeat" | "ConsumerGroupHeartbeat" => one(json!({"GroupId": first, "MemberId": "m"})),
+        "Heartbeat" => one(json!({"GroupId": first, "MemberId": "m"})),
+        "ConsumerGroupHeartbeat" => of_groups(&|group| json!({"GroupId": group, "MemberId": "m",
+            "MemberEpoch": 5, "SubscribedTopicNames": names})),
+        "ConsumerGroupDescribe" => one(json!({"GroupIds": names})),
         "SyncGroup" => one(json!({"GroupId": first, "MemberId": "m", "ProtocolType": "consumer",
             "ProtocolName": "range"})),
         "LeaveGroup" => one(json!({"GroupId": first, "MemberId": "m",
