@@ -1,6 +1,7 @@
 //! Clients in wide use, the oldest and the newest of each, beside a real Kafka: the same program
 //! (`tests/clients`) produces with every codec, reads from the start and from a time, shares a
-//! group, and administers, once here and once there, and what it sees must be the same.
+//! group, uses transactions, and administers, once here and once there, and what it sees must be
+//! the same.
 //!
 //! Not here: what a client does (the programs), and where it comes from
 //! (`tests/clients/install.sh`).
@@ -24,6 +25,13 @@ const LANGUAGE_IS_MISSING: i32 = 3;
 
 /// What every client must be able to do here, whatever it can do at a Kafka.
 const MUST_WORK: &[&str] = &["produce none", "read from the start", "group"];
+
+/// The steps that only some clients have, with their outcomes.
+const TRANSACTIONS: (&str, &str) = ("transactions", "a,c and offset 1");
+const CONSUMER_PROTOCOL: (&str, &str) = (
+    "consumer protocol",
+    "40 read by two with shares of 2, then 4",
+);
 
 pub(crate) fn command_of(client: &str) -> Option<Vec<String>> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("clients/install.sh");
@@ -64,7 +72,7 @@ fn outcomes(words: &[String], bootstrap: &str, prefix: &str) -> Vec<(String, Str
 }
 
 /// Runs a client at a real Kafka and here, at the same time, and compares.
-fn beside_kafka(client: &str) {
+fn beside_kafka(client: &str, features: &[(&str, &str)]) {
     let Some(words) = command_of(client) else {
         return;
     };
@@ -81,6 +89,11 @@ fn beside_kafka(client: &str) {
         let works = outcome.is_some_and(|(_, o)| !o.starts_with("failed") && o != "hangs");
         assert!(works, "{client}: {step}: {outcome:?}");
     }
+    for (step, expected) in features {
+        let outcome = here.iter().find(|(name, _)| name == step);
+        let outcome = outcome.map(|(_, outcome)| outcome.as_str());
+        assert_eq!(outcome, Some(*expected), "{client}; at Kafka: {there:?}");
+    }
     let differ: Vec<_> = here
         .iter()
         .zip(&there)
@@ -94,70 +107,70 @@ fn beside_kafka(client: &str) {
 
 #[test]
 fn java_2_1() {
-    beside_kafka("java-2.1.1");
+    beside_kafka("java-2.1.1", &[TRANSACTIONS]);
 }
 
 #[test]
 fn java_4_4() {
-    beside_kafka("java-4.4.0");
+    beside_kafka("java-4.4.0", &[TRANSACTIONS, CONSUMER_PROTOCOL]);
 }
 
 #[test]
 fn librdkafka_1_9() {
-    beside_kafka("librdkafka-1.9");
+    beside_kafka("librdkafka-1.9", &[TRANSACTIONS]);
 }
 
 #[test]
 fn librdkafka_now() {
-    beside_kafka("librdkafka");
+    beside_kafka("librdkafka", &[TRANSACTIONS, CONSUMER_PROTOCOL]);
 }
 
 /// Could not read from a time, nor in a group.
 #[test]
 fn kafka_python_2() {
-    beside_kafka("kafka-python-2");
+    beside_kafka("kafka-python-2", &[]);
 }
 
 #[test]
 fn kafka_python_3() {
-    beside_kafka("kafka-python-3");
+    beside_kafka("kafka-python-3", &[TRANSACTIONS]);
 }
 
 /// Could not read from a time, nor in a group.
 #[test]
 fn aiokafka() {
-    beside_kafka("aiokafka");
+    beside_kafka("aiokafka", &[TRANSACTIONS]);
 }
 
 /// Could not read at all.
 #[test]
 fn kafkajs() {
-    beside_kafka("kafkajs");
+    beside_kafka("kafkajs", &[TRANSACTIONS]);
 }
 
 #[test]
 fn platformatic_kafka() {
-    beside_kafka("platformatic");
+    beside_kafka("platformatic", &[TRANSACTIONS, CONSUMER_PROTOCOL]);
 }
 
 /// Could not read at all.
 #[test]
 fn sarama_1_26() {
-    beside_kafka("sarama-1.26");
+    beside_kafka("sarama-1.26", &[]);
 }
 
 #[test]
 fn sarama_now() {
-    beside_kafka("sarama");
+    beside_kafka("sarama", &[TRANSACTIONS]);
 }
 
 /// Could not read at all.
 #[test]
 fn kafka_go() {
-    beside_kafka("kafka-go");
+    beside_kafka("kafka-go", &[]);
 }
 
 #[test]
 fn franz_go() {
-    beside_kafka("franz-go");
+    beside_kafka("franz-go", &[TRANSACTIONS, CONSUMER_PROTOCOL]);
 }

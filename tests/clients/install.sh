@@ -2,6 +2,7 @@
 # Installs one of the clients that the cases run beside a real Kafka, into a cache that every run shares, and prints the command that runs it, a word
 # a line. The command takes an address and a prefix for names.
 #   install.sh java-VERSION|librdkafka-1.9|librdkafka|kafka-python-2|kafka-python-3|aiokafka|kafkajs|platformatic|sarama-1.26|sarama|kafka-go|franz-go
+#   install.sh franz-go-tests      the tests of franz-go's pkg/kgo, which take their arguments from the environment
 # Exit code 3: a language is missing; standard error says which. Not here: installing languages (bin/test.sh), the jars of Kafka (bin/fetch-kafka.sh).
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -60,6 +61,13 @@ go_client() { # folder, build option…
   printf '%s\n' "$folder/client"
 }
 
+franz_go_tests() {
+  command -v go >/dev/null || lacks "Go 1.24 or newer"
+  build() { local out=$PWD/tests; cd "$here/go/franz-go" && go test -c -o "$out" github.com/twmb/franz-go/pkg/kgo; }
+  installed "$client" build
+  printf '%s\n' "$folder/tests"
+}
+
 codecs=(python-snappy==0.7.3 lz4==4.4.5 zstandard==0.25.0)
 case $client in
   java-*) java_client ;;
@@ -70,7 +78,8 @@ case $client in
   kafkajs) node_client kafkajs.js ;;
   platformatic) node_client platformatic.mjs ;;
   sarama) go_client sarama ;;
-  sarama-1.26) go_client sarama -modfile=old.mod ;;
+  sarama-1.26) go_client sarama -modfile=old.mod -tags=old ;;
   librdkafka-1.9|kafka-go|franz-go) go_client "$client" ;;
+  franz-go-tests) franz_go_tests ;;
   *) echo "install.sh: no client $client" >&2; exit 2 ;;
 esac

@@ -1,4 +1,4 @@
-// The Java client as applications use it, for every version from 2.1 on: produce with each codec, read, group, admin.
+// The Java client as applications use it, for every version from 2.1 on: produce with each codec, read, group, transactions, admin.
 // Prints one line a step: its name, a tab, its outcome. Calls that a version does not have are left out of what it does.
 // Not here: what is right; the same program runs against a real Kafka, and the outcomes are compared.
 
@@ -13,13 +13,16 @@ import java.util.Properties;
 import java.util.Set;
 import java.util.TreeSet;
 import java.util.concurrent.ExecutionException;
+import java.util.stream.Collectors;
 import org.apache.kafka.clients.admin.AdminClient;
 import org.apache.kafka.clients.admin.Config;
 import org.apache.kafka.clients.admin.NewPartitions;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.RecordsToDelete;
+import org.apache.kafka.clients.consumer.ConsumerConfig;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.KafkaFuture;
@@ -45,7 +48,8 @@ public final class Client {
         prefix = args[1];
         try (AdminClient admin = AdminClient.create(common())) {
             step("admin create", () -> {
-                admin.createTopics(Arrays.asList(topic("codecs", 1), topic("group", PARTITIONS), topic("time", 1))).all().get();
+                admin.createTopics(Arrays.asList(topic("codecs", 1), topic("group", PARTITIONS), topic("time", 1), topic("txn", 1),
+                    topic("modern", PARTITIONS))).all().get();
                 return "created";
             });
             for (String codec : Arrays.asList("none", "gzip", "snappy", "lz4", "zstd")) {
@@ -53,7 +57,14 @@ public final class Client {
             }
             step("read from the start", () -> readAll(name("codecs"), 0));
             step("read from a time", Client::time);
-            step("group", Client::group);
+            step("group", () -> group("group", consumerConfig(prefix + "-g")));
+            if (ConsumerConfig.configNames().contains("group.protocol")) {
+                Properties modern = consumerConfig(name("modern"));
+                modern.keySet().removeAll(Arrays.asList("session.timeout.ms", "heartbeat.interval.ms"));
+                modern.put("group.protocol", "consumer");
+                step("consumer protocol", () -> group("modern", modern));
+            }
+            step("transactions", Client::transactions);
             adminSteps(admin);
         }
         System.exit(0);
@@ -165,7 +176,7 @@ public final class Client {
         return RECORDS + " acknowledged";
     }
 
-    private static KafkaConsumer<String, String> consumer(String group) {
+    private static Properties consumerConfig(String group) {
         Properties p = common();
         p.put("auto.offset.reset", "earliest");
         p.put("enable.auto.commit", "false");
@@ -174,11 +185,15 @@ public final class Client {
         if (group != null) {
             p.put("group.id", group);
         }
+        return p;
+    }
+
+    private static KafkaConsumer<String, String> consumer(Properties p) {
         return new KafkaConsumer<>(p, new StringDeserializer(), new StringDeserializer());
     }
 
     private static String readAll(String topic, long from) {
-        try (KafkaConsumer<String, String> consumer = consumer(null)) {
+        try (KafkaConsumer<String, String> consumer = consumer(consumerConfig(null))) {
             TopicPartition p = new TopicPartition(topic, 0);
             consumer.assign(Collections.singleton(p));
             consumer.seek(p, from);
@@ -202,38 +217,79 @@ public final class Client {
         }
         TopicPartition p = new TopicPartition(name("time"), 0);
         long offset;
-        try (KafkaConsumer<String, String> consumer = consumer(null)) {
+        try (KafkaConsumer<String, String> consumer = consumer(consumerConfig(null))) {
             offset = consumer.offsetsForTimes(Collections.singletonMap(p, TIME_BASE + 6_500L)).get(p).offset();
         }
         return "offset " + offset + ", " + readAll(name("time"), offset);
     }
 
-    private static String group() throws Exception {
-        fill(10);
+    private static String group(String stem, Properties config) throws Exception {
+        fill(stem, 10);
         Set<String> seen = new HashSet<>();
         String shares;
-        try (KafkaConsumer<String, String> a = consumer(prefix + "-g"); KafkaConsumer<String, String> b = consumer(prefix + "-g")) {
-            a.subscribe(Collections.singleton(name("group")));
-            b.subscribe(Collections.singleton(name("group")));
+        try (KafkaConsumer<String, String> a = consumer(config); KafkaConsumer<String, String> b = consumer(config)) {
+            a.subscribe(Collections.singleton(name(stem)));
+            b.subscribe(Collections.singleton(name(stem)));
             Thread second = new Thread(() -> drain(b, seen, 10 * PARTITIONS));
             second.start();
             drain(a, seen, 10 * PARTITIONS);
             second.join(LIMIT_MS);
-            shares = new TreeSet<>(Arrays.asList(a.assignment().size(), b.assignment().size())).toString();
+            shares = new TreeSet<>(Arrays.asList(a.assignment().size(), b.assignment().size())).stream()
+                .map(String::valueOf).collect(Collectors.joining(" and "));
         }
-        fill(1);
+        fill(stem, 1);
         Set<String> again = new HashSet<>();
-        try (KafkaConsumer<String, String> c = consumer(prefix + "-g")) {
-            c.subscribe(Collections.singleton(name("group")));
+        try (KafkaConsumer<String, String> c = consumer(config)) {
+            c.subscribe(Collections.singleton(name(stem)));
             drain(c, again, PARTITIONS);
         }
         return seen.size() + " read by two with shares of " + shares + ", then " + again.size();
     }
 
-    private static void fill(int each) throws Exception {
+    /** Commits "a" with offset 1, aborts "b" with offset 2, and commits "c". */
+    private static String transactions() throws Exception {
+        TopicPartition partition = new TopicPartition(name("txn"), 0);
+        Properties p = common();
+        p.put("transactional.id", name("txn"));
+        Properties committed = consumerConfig(name("txn"));
+        committed.put("isolation.level", "read_committed");
+        try (KafkaProducer<String, String> producer = new KafkaProducer<>(p, new StringSerializer(), new StringSerializer());
+             KafkaConsumer<String, String> consumer = consumer(committed)) {
+            Object group = name("txn");
+            try {
+                group = KafkaConsumer.class.getMethod("groupMetadata").invoke(consumer);
+            } catch (NoSuchMethodException before25) {
+                // The group is named by its id.
+            }
+            producer.initTransactions();
+            for (int n = 1; n <= 3; n++) {
+                producer.beginTransaction();
+                producer.send(new ProducerRecord<>(name("txn"), "abc".substring(n - 1, n))).get();
+                if (n < 3) {
+                    KafkaProducer.class.getMethod("sendOffsetsToTransaction", Map.class, group.getClass())
+                        .invoke(producer, Collections.singletonMap(partition, new OffsetAndMetadata(n)), group);
+                }
+                if (n == 2) {
+                    producer.abortTransaction();
+                } else {
+                    producer.commitTransaction();
+                }
+            }
+            consumer.assign(Collections.singleton(partition));
+            long offset = consumer.position(partition);
+            consumer.seek(partition, 0);
+            List<String> values = new ArrayList<>();
+            for (long deadline = System.currentTimeMillis() + LIMIT_MS; values.size() < 2 && System.currentTimeMillis() < deadline; ) {
+                consumer.poll(Duration.ofMillis(200)).forEach(r -> values.add(r.value()));
+            }
+            return String.join(",", values) + " and offset " + offset;
+        }
+    }
+
+    private static void fill(String stem, int each) throws Exception {
         try (KafkaProducer<String, String> producer = producer("none")) {
             for (int i = 0; i < each * PARTITIONS; i++) {
-                producer.send(new ProducerRecord<>(name("group"), i % PARTITIONS, "k", "v")).get();
+                producer.send(new ProducerRecord<>(name(stem), i % PARTITIONS, "k", "v")).get();
             }
         }
     }

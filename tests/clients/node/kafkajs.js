@@ -1,4 +1,4 @@
-// kafkajs as applications use it: produce with each codec, read, group, admin.
+// kafkajs as applications use it: produce with each codec, read, group, transactions, admin.
 'use strict'
 
 const { Kafka, CompressionTypes, CompressionCodecs, ConfigResourceTypes, logLevel } = require('kafkajs')
@@ -28,7 +28,7 @@ async function produce (topic, messages, compression = CompressionTypes.None) {
 }
 
 // kafkajs reads in groups only: a group of its own for each reading.
-async function read (stem, from, count, group) {
+async function read (stem, from, count, group, describe = s.digest) {
   const consumer = kafka.consumer({ groupId: s.name(group), heartbeatInterval: 500, sessionTimeout: 10_000, maxWaitTimeInMs: 200 })
   await consumer.connect()
   await consumer.subscribe({ topics: [s.name(stem)], fromBeginning: true })
@@ -40,7 +40,7 @@ async function read (stem, from, count, group) {
   } finally {
     await consumer.disconnect()
   }
-  return s.digest(values.slice(-count))
+  return describe(values.slice(-count))
 }
 
 async function fromTime (admin) {
@@ -50,6 +50,22 @@ async function fromTime (admin) {
   const [at] = await admin.fetchTopicOffsetsByTimestamp(s.name('time'), s.timeBaseMs + 6500)
   const [ends] = await admin.fetchTopicOffsets(s.name('time'))
   return `offset ${at.offset} of ${ends.low}-${ends.high}, ${await read('time', Number(at.offset), s.records - Number(at.offset), 'g-time')}`
+}
+
+async function transactions (admin) {
+  const topic = s.name('txn')
+  const producer = kafka.producer({ transactionalId: topic, idempotent: true, maxInFlightRequests: 1 })
+  await producer.connect()
+  for (const [value, offset, commit] of s.transactions) {
+    const transaction = await producer.transaction()
+    await transaction.send({ topic, messages: [{ value }] })
+    if (offset) await transaction.sendOffsets({ consumerGroupId: topic, topics: [{ topic, partitions: [{ partition: 0, offset: String(offset) }] }] })
+    await (commit ? transaction.commit() : transaction.abort())
+  }
+  await producer.disconnect()
+  const values = await read('txn', 0, 2, 'g-txn', values => values.join(','))
+  const [{ partitions: [{ offset }] }] = await admin.fetchOffsets({ groupId: topic, topics: [topic] })
+  return `${values} and offset ${offset}`
 }
 
 async function fill (each) {
@@ -124,7 +140,8 @@ async function main () {
   await admin.connect()
   await s.step('admin create', () => admin.createTopics({
     waitForLeaders: true,
-    topics: [{ topic: s.name('codecs'), numPartitions: 1 }, { topic: s.name('time'), numPartitions: 1 }, { topic: s.name('group'), numPartitions: s.partitions }]
+    topics: [{ topic: s.name('codecs'), numPartitions: 1 }, { topic: s.name('time'), numPartitions: 1 }, { topic: s.name('group'), numPartitions: s.partitions },
+      { topic: s.name('txn'), numPartitions: 1 }]
   }))
   for (const [codec, type] of Object.entries(codecs)) {
     await s.step(`produce ${codec}`, async () => {
@@ -135,6 +152,7 @@ async function main () {
   await s.step('read from the start', () => read('codecs', 0, s.records * Object.keys(codecs).length, 'g-codecs'))
   await s.step('read from a time', () => fromTime(admin))
   await s.step('group', group)
+  await s.step('transactions', () => transactions(admin))
   await adminSteps(admin)
   // Timers of a client that hangs must not keep the process.
   process.exit(0)

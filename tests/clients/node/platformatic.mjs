@@ -1,4 +1,4 @@
-// @platformatic/kafka as applications use it: produce with each codec, read, group, admin.
+// @platformatic/kafka as applications use it: produce with each codec, read, group, transactions, admin.
 
 import { createRequire } from 'node:module'
 import { Admin, Consumer, ListOffsetTimestamps, MessagesStreamModes, ProduceAcks, Producer, stringDeserializers, stringSerializers } from '@platformatic/kafka'
@@ -15,9 +15,10 @@ async function produce (messages, compression = 'none') {
   }
 }
 
-const consumer = group => new Consumer({ ...common, groupId: s.name(group), deserializers: stringDeserializers, heartbeatInterval: 500, sessionTimeout: 10_000, rebalanceTimeout: 15_000, maxWaitTime: 200 })
+const protocol = group => group === 'modern' ? { groupProtocol: 'consumer' } : { heartbeatInterval: 500, sessionTimeout: 10_000, rebalanceTimeout: 15_000 }
+const consumer = group => new Consumer({ ...common, groupId: s.name(group), deserializers: stringDeserializers, maxWaitTime: 200, ...protocol(group) })
 
-async function read (stem, from, count, group) {
+async function read (stem, from, count, group, describe = s.digest) {
   const reader = consumer(group)
   const stream = await reader.consume({
     topics: [s.name(stem)], mode: from > 0 ? MessagesStreamModes.MANUAL : MessagesStreamModes.EARLIEST, autocommit: false,
@@ -31,7 +32,7 @@ async function read (stem, from, count, group) {
   } finally {
     await reader.close(true)
   }
-  return s.digest(values)
+  return describe(values)
 }
 
 async function fromTime () {
@@ -45,13 +46,38 @@ async function fromTime () {
   return `offset ${offsets.join(' ')}, ${await read('time', Number(offsets[0]), s.records - Number(offsets[0]), 'g-time')}`
 }
 
-async function fill (each) {
-  await produce(Array.from({ length: each * s.partitions }, (_, i) => ({ topic: s.name('group'), value: 'v', partition: i % s.partitions })))
+// This client commits only the offsets of messages that it has read, here those of the topic "group".
+async function transactions (admin) {
+  const topic = s.name('txn')
+  const producer = new Producer({ ...common, serializers: stringSerializers, idempotent: true, transactionalId: topic })
+  const reader = consumer('txn')
+  const inputs = []
+  const stream = await reader.consume({ topics: [s.name('group')], mode: MessagesStreamModes.EARLIEST, autocommit: false })
+  stream.on('data', message => message.partition === 0 && inputs.push(message))
+  stream.on('error', () => {})
+  await s.until('inputs', () => inputs.length >= 2)
+  for (const [value, offset, commit] of s.transactions) {
+    const transaction = await producer.beginTransaction()
+    await transaction.send({ messages: [{ topic, value }] })
+    if (offset) {
+      await transaction.addConsumer(reader)
+      await transaction.addOffset(inputs[offset - 1])
+    }
+    await (commit ? transaction.commit() : transaction.abort())
+  }
+  await Promise.all([producer.close(), reader.close(true)])
+  const values = await read('txn', 0, 2, 'g-txn', values => values.join(','))
+  const [{ topics: [{ partitions: [{ committedOffset }] }] }] = await admin.listConsumerGroupOffsets({ groups: [topic] })
+  return `${values} and offset ${committedOffset}`
 }
 
-async function member (seen) {
-  const reader = consumer('g')
-  const stream = await reader.consume({ topics: [s.name('group')], mode: MessagesStreamModes.COMMITTED, fallbackMode: 'earliest', autocommit: false })
+async function fill (stem, each) {
+  await produce(Array.from({ length: each * s.partitions }, (_, i) => ({ topic: s.name(stem), value: 'v', partition: i % s.partitions })))
+}
+
+async function member (seen, stem, group) {
+  const reader = consumer(group)
+  const stream = await reader.consume({ topics: [s.name(stem)], mode: MessagesStreamModes.COMMITTED, fallbackMode: 'earliest', autocommit: false })
   stream.on('error', () => {})
   stream.on('data', async message => {
     seen.add(`${message.partition}@${message.offset}`)
@@ -62,17 +88,17 @@ async function member (seen) {
 
 const share = reader => (reader.assignments ?? []).reduce((sum, a) => sum + a.partitions.length, 0)
 
-async function group () {
-  await fill(10)
+async function group (stem, id) {
+  await fill(stem, 10)
   const seen = new Set()
-  const members = await Promise.all([member(seen), member(seen)])
+  const members = await Promise.all([member(seen, stem, id), member(seen, stem, id)])
   await s.until('records', () => seen.size === 10 * s.partitions)
   await s.until('shares of 2', () => members.every(m => share(m) === 2))
   await s.sleep(500)
   await Promise.all(members.map(m => m.close(true)))
-  await fill(1)
+  await fill(stem, 1)
   const again = new Set()
-  const alone = await member(again)
+  const alone = await member(again, stem, id)
   await s.until('records', () => again.size >= s.partitions)
   await s.sleep(500)
   await alone.close(true)
@@ -82,8 +108,8 @@ async function group () {
 async function main () {
   const admin = new Admin(common)
   await s.step('admin create', async () => {
-    await admin.createTopics({ topics: [s.name('codecs'), s.name('time')], partitions: 1, replicas: 1 })
-    await admin.createTopics({ topics: [s.name('group')], partitions: s.partitions, replicas: 1 })
+    await admin.createTopics({ topics: [s.name('codecs'), s.name('time'), s.name('txn')], partitions: 1, replicas: 1 })
+    await admin.createTopics({ topics: [s.name('group'), s.name('modern')], partitions: s.partitions, replicas: 1 })
     return 'created'
   })
   const codecs = ['none', 'gzip', 'snappy', 'lz4', 'zstd']
@@ -95,7 +121,9 @@ async function main () {
   }
   await s.step('read from the start', () => read('codecs', 0, s.records * codecs.length, 'g-codecs'))
   await s.step('read from a time', fromTime)
-  await s.step('group', group)
+  await s.step('group', () => group('group', 'g'))
+  await s.step('consumer protocol', () => group('modern', 'modern'))
+  await s.step('transactions', () => transactions(admin))
   await s.step('admin topics', async () => (await admin.listTopics()).includes(s.name('group')))
   await s.step('admin metadata', async () => (await admin.metadata({ topics: [s.name('group')] })).topics.get(s.name('group')).partitionsCount)
   await s.step('admin describe group', async () => (await admin.describeGroups({ groups: [s.name('g')] })).get(s.name('g')).state)

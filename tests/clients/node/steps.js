@@ -11,6 +11,9 @@ const limitMs = 45_000
 // The timestamp of the first record that the look-up by time is tried on: a whole second, an hour ago.
 const timeBaseMs = Math.floor(Date.now() / 1000) * 1000 - 3_600_000
 
+// Each transaction: its value, the group offset that it commits, and whether it is committed.
+const transactions = [['a', 1, true], ['b', 2, false], ['c', null, true]]
+
 const name = stem => `${prefix}-${stem}`
 const sleep = ms => new Promise(resolve => setTimeout(resolve, ms))
 
@@ -36,4 +39,4 @@ async function until (what, holds) {
 
 const digest = values => `${values.length} records, crc ${zlib.crc32(values.join(',')).toString(16).padStart(8, '0')}`
 
-module.exports = { bootstrap, records, partitions, limitMs, timeBaseMs, name, sleep, step, until, digest }
+module.exports = { bootstrap, records, partitions, limitMs, timeBaseMs, transactions, name, sleep, step, until, digest }

@@ -1,4 +1,4 @@
-"""aiokafka as applications use it: produce with each codec, read, group, admin."""
+"""aiokafka as applications use it: produce with each codec, read, group, transactions, admin."""
 
 import asyncio
 
@@ -7,7 +7,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewPartitions, NewTopic
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 
-from steps import BOOTSTRAP, CODECS, LIMIT_S, PARTITIONS, RECORDS, TIME_BASE_MS, digest, failure, name, tell
+from steps import BOOTSTRAP, CODECS, LIMIT_S, PARTITIONS, RECORDS, TIME_BASE_MS, TRANSACTIONS, digest, failure, name, tell, transacted
 
 
 async def step(what, run):
@@ -50,6 +50,22 @@ async def from_time():
         offset = (await consumer.offsets_for_times({at: TIME_BASE_MS + 6500}))[at].offset
         ends = (await consumer.beginning_offsets([at]))[at], (await consumer.end_offsets([at]))[at]
     return f"offset {offset} of {ends}, {await read('time', offset, RECORDS - offset)}"
+
+
+async def transactions():
+    at = TopicPartition(name("txn"), 0)
+    async with AIOKafkaProducer(bootstrap_servers=BOOTSTRAP, transactional_id=name("txn")) as producer:
+        for value, offset, commit in TRANSACTIONS:
+            await producer.begin_transaction()
+            await producer.send_and_wait(name("txn"), value.encode())
+            if offset:
+                await producer.send_offsets_to_transaction({at: offset}, name("txn"))
+            await (producer.commit_transaction() if commit else producer.abort_transaction())
+    async with AIOKafkaConsumer(bootstrap_servers=BOOTSTRAP, group_id=name("txn"), enable_auto_commit=False,
+                                isolation_level="read_committed") as consumer:
+        consumer.assign([at])
+        consumer.seek(at, 0)
+        return transacted([(await consumer.getone()).value.decode() for _ in range(2)], await consumer.committed(at))
 
 
 async def fill(each):
@@ -149,7 +165,8 @@ async def main():
     await admin.start()
 
     async def create():
-        await admin.create_topics([NewTopic(name("codecs"), 1, 1), NewTopic(name("time"), 1, 1), NewTopic(name("group"), PARTITIONS, 1)])
+        await admin.create_topics([NewTopic(name("codecs"), 1, 1), NewTopic(name("time"), 1, 1), NewTopic(name("group"), PARTITIONS, 1),
+                                   NewTopic(name("txn"), 1, 1)])
         return "created"
 
     await step("admin create", create)
@@ -158,6 +175,7 @@ async def main():
     await step("read from the start", lambda: read("codecs", 0, len(CODECS) * RECORDS))
     await step("read from a time", from_time)
     await step("group", group)
+    await step("transactions", transactions)
     await admin_steps(admin)
     await admin.close()
 

@@ -1,4 +1,4 @@
-"""librdkafka as it is now, through the Python client that carries it: produce with each codec, read, group, admin."""
+"""librdkafka as it is now, through the Python client that carries it: produce with each codec, read, group, transactions, admin."""
 
 import os
 import threading
@@ -8,7 +8,7 @@ from confluent_kafka import (OFFSET_BEGINNING, Consumer, ConsumerGroupTopicParti
                              TopicPartition, libversion)
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic, OffsetSpec
 
-from steps import BOOTSTRAP, CODECS, LIMIT_S, PARTITIONS, RECORDS, TIME_BASE_MS, digest, name, step, until
+from steps import BOOTSTRAP, CODECS, LIMIT_S, PARTITIONS, RECORDS, TIME_BASE_MS, TRANSACTIONS, digest, name, step, transacted, until
 
 
 def send(codec, records):
@@ -31,11 +31,12 @@ def produce(codec):
 
 
 def consumer(group):
+    timing = {"session.timeout.ms": 10000, "heartbeat.interval.ms": 500}
     return Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False,
-                     "session.timeout.ms": 10000, "heartbeat.interval.ms": 500})
+                     **({"group.protocol": "consumer"} if group == name("modern") else timing)})
 
 
-def read(stem, start, count):
+def read(stem, start, count, describe=digest):
     reader = consumer(name("alone"))
     reader.assign([TopicPartition(name(stem), 0, start)])
     values, end = [], time.time() + LIMIT_S
@@ -44,7 +45,7 @@ def read(stem, start, count):
         if message is not None and message.error() is None:
             values.append(message.value().decode())
     reader.close()
-    return digest(values)
+    return describe(values)
 
 
 def from_time():
@@ -56,23 +57,38 @@ def from_time():
     return f"offset {at.offset} of {ends}, {read('time', at.offset, RECORDS - at.offset)}"
 
 
-def fill(each):
-    send("none", [("group", i % PARTITIONS, "v", 0) for i in range(each * PARTITIONS)])
+def transactions():
+    producer, reader = Producer({"bootstrap.servers": BOOTSTRAP, "transactional.id": name("txn")}), consumer(name("txn"))
+    producer.init_transactions(LIMIT_S)
+    for value, offset, commit in TRANSACTIONS:
+        producer.begin_transaction()
+        producer.produce(name("txn"), value)
+        producer.flush(LIMIT_S)
+        if offset:
+            producer.send_offsets_to_transaction([TopicPartition(name("txn"), 0, offset)], reader.consumer_group_metadata(), LIMIT_S)
+        (producer.commit_transaction if commit else producer.abort_transaction)(LIMIT_S)
+    [committed] = reader.committed([TopicPartition(name("txn"), 0)], LIMIT_S)
+    reader.close()
+    return read("txn", 0, 2, lambda values: transacted(values, committed.offset))
+
+
+def fill(stem, each):
+    send("none", [(stem, i % PARTITIONS, "v", 0) for i in range(each * PARTITIONS)])
 
 
 class Member:
     """Reads in the group until it is stopped; each record is committed."""
 
-    def __init__(self, seen):
-        self.seen = seen
+    def __init__(self, seen, stem, group):
+        self.seen, self.stem, self.group = seen, stem, group
         self.share = 0
         self.stopping = threading.Event()
         self.thread = threading.Thread(target=self.run, daemon=True)
         self.thread.start()
 
     def run(self):
-        reader = consumer(name("g"))
-        reader.subscribe([name("group")])
+        reader = consumer(name(self.group))
+        reader.subscribe([name(self.stem)])
         while not self.stopping.is_set():
             message = reader.poll(0.1)
             if message is not None and message.error() is None:
@@ -86,17 +102,17 @@ class Member:
         self.thread.join(LIMIT_S)
 
 
-def group():
-    fill(10)
+def group(stem, group_stem):
+    fill(stem, 10)
     seen = set()
-    members = [Member(seen), Member(seen)]
+    members = [Member(seen, stem, group_stem), Member(seen, stem, group_stem)]
     until("records", lambda: len(seen) == 10 * PARTITIONS)
     until("shares of 2", lambda: [m.share for m in members] == [2, 2])
     for member in members:
         member.stop()
-    fill(1)
+    fill(stem, 1)
     again = set()
-    member = Member(again)
+    member = Member(again, stem, group_stem)
     until("records", lambda: len(again) >= PARTITIONS)
     time.sleep(0.5)
     member.stop()
@@ -136,7 +152,8 @@ def main():
     admin = AdminClient({"bootstrap.servers": BOOTSTRAP, "log_level": 0})
 
     def create():
-        made = admin.create_topics([NewTopic(name("codecs"), 1, 1), NewTopic(name("time"), 1, 1), NewTopic(name("group"), PARTITIONS, 1)])
+        made = admin.create_topics([NewTopic(name("codecs"), 1, 1), NewTopic(name("time"), 1, 1), NewTopic(name("group"), PARTITIONS, 1),
+                                    NewTopic(name("txn"), 1, 1), NewTopic(name("modern"), PARTITIONS, 1)])
         for future in made.values():
             future.result(LIMIT_S)
         return "created"
@@ -146,7 +163,9 @@ def main():
         step(f"produce {codec}", lambda codec=codec: produce(codec))
     step("read from the start", lambda: read("codecs", OFFSET_BEGINNING, len(CODECS) * RECORDS))
     step("read from a time", from_time)
-    step("group", group)
+    step("group", lambda: group("group", "g"))
+    step("consumer protocol", lambda: group("modern", "modern"))
+    step("transactions", transactions)
     admin_steps(admin)
     # Threads of a client that hangs must not keep the process.
     os._exit(0)

@@ -1,4 +1,4 @@
-"""kafka-python (2.0.2 and 3) as applications use it: produce with each codec, read, group, admin."""
+"""kafka-python (2.0.2 and 3) as applications use it: produce with each codec, read, group, transactions, admin."""
 
 import os
 import sys
@@ -9,7 +9,7 @@ import kafka
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, NewPartitions, NewTopic
 
-from steps import BOOTSTRAP, CODECS, LIMIT_S, PARTITIONS, RECORDS, TIME_BASE_MS, digest, name, step, until
+from steps import BOOTSTRAP, CODECS, LIMIT_S, PARTITIONS, RECORDS, TIME_BASE_MS, TRANSACTIONS, digest, name, step, transacted, until
 
 
 def produce(codec):
@@ -47,6 +47,26 @@ def from_time():
     ends = consumer.beginning_offsets([at])[at], consumer.end_offsets([at])[at]
     consumer.close()
     return f"offset {offset} of {ends}, {read('time', offset, RECORDS - offset)}"
+
+
+def transactions():
+    at = TopicPartition(name("txn"), 0)
+    producer = KafkaProducer(bootstrap_servers=BOOTSTRAP, transactional_id=name("txn"))
+    producer.init_transactions()
+    for value, offset, commit in TRANSACTIONS:
+        producer.begin_transaction()
+        producer.send(name("txn"), value=value.encode()).get(timeout=LIMIT_S)
+        if offset:
+            producer.send_offsets_to_transaction({at: kafka.OffsetAndMetadata(offset, "", -1)}, name("txn"))
+        (producer.commit_transaction if commit else producer.abort_transaction)()
+    producer.close()
+    consumer = KafkaConsumer(bootstrap_servers=BOOTSTRAP, group_id=name("txn"), enable_auto_commit=False,
+                             isolation_level="read_committed", consumer_timeout_ms=LIMIT_S * 1000)
+    consumer.assign([at])
+    consumer.seek(at, 0)
+    outcome = transacted([next(consumer).value.decode() for _ in range(2)], consumer.committed(at))
+    consumer.close()
+    return outcome
 
 
 def fill(each):
@@ -154,12 +174,15 @@ def main():
     step("version", lambda: kafka.__version__)
     admin = KafkaAdminClient(bootstrap_servers=BOOTSTRAP)
     step("admin create", lambda: "created" if admin.create_topics(
-        [NewTopic(name("codecs"), 1, 1), NewTopic(name("time"), 1, 1), NewTopic(name("group"), PARTITIONS, 1)]) is not None else None)
+        [NewTopic(name("codecs"), 1, 1), NewTopic(name("time"), 1, 1), NewTopic(name("group"), PARTITIONS, 1),
+         NewTopic(name("txn"), 1, 1)]) is not None else None)
     for codec in CODECS:
         step(f"produce {codec}", lambda codec=codec: produce(codec))
     step("read from the start", lambda: read("codecs", 0, len(CODECS) * RECORDS))
     step("read from a time", from_time)
     step("group", group)
+    if hasattr(KafkaProducer, "init_transactions"):
+        step("transactions", transactions)
     admin_steps(admin)
     # Threads of a client that hangs must not keep the process.
     os._exit(0)

@@ -16,6 +16,8 @@ LIMIT_S = 45
 # The timestamp of the first record that the look-up by time is tried on: a whole second, an hour ago.
 TIME_BASE_MS = int(time.time()) * 1000 - 3_600_000
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
+# Each transaction: its value, the group offset that it commits, and whether it is committed.
+TRANSACTIONS = [("a", 1, True), ("b", 2, False), ("c", None, True)]
 
 logging.disable(logging.CRITICAL)
 
@@ -54,6 +56,11 @@ def step(what, run):
 def digest(values):
     """Describes values in the order they were read."""
     return f"{len(values)} records, crc {zlib.crc32(','.join(values).encode()):08x}"
+
+
+def transacted(values, offset):
+    """Describes what a read_committed consumer sees of the transactions."""
+    return f"{','.join(values)} and offset {offset}"
 
 
 def until(what, holds):

@@ -1,11 +1,10 @@
-// franz-go as applications use it: produce with each codec, read, group, admin.
+// franz-go as applications use it: produce with each codec, read, group, transactions, admin.
 package main
 
 import (
 	"context"
 	"fmt"
 	"os"
-	"sort"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -39,7 +38,7 @@ func main() {
 	defer c.Close()
 	admin := kadm.NewClient(c)
 	steps.Step("admin create", func() (string, error) {
-		for stem, partitions := range map[string]int32{"codecs": 1, "time": 1, "group": steps.Partitions} {
+		for stem, partitions := range map[string]int32{"codecs": 1, "time": 1, "group": steps.Partitions, "modern": steps.Partitions, "txn": 1} {
 			if _, err := admin.CreateTopic(ctx, partitions, 1, nil, steps.Name(stem)); err != nil {
 				return "", err
 			}
@@ -65,7 +64,9 @@ func main() {
 	}
 	steps.Step("read from the start", func() (string, error) { return read("codecs", 0, len(codecs)*steps.Records) })
 	steps.Step("read from a time", func() (string, error) { return fromTime(ctx, admin) })
-	steps.Step("group", func() (string, error) { return group(ctx, admin) })
+	steps.Step("group", func() (string, error) { return group(ctx, admin, "group", "g") })
+	steps.Step("consumer protocol", func() (string, error) { return group(ctx, admin, "modern", "modern") })
+	steps.Step("transactions", func() (string, error) { return transactions(ctx, admin) })
 	adminSteps(ctx, admin)
 }
 
@@ -103,11 +104,45 @@ func fromTime(ctx context.Context, admin *kadm.Client) (string, error) {
 	return fmt.Sprintf("offset %d, %s", at.Offset, values), err
 }
 
-func fill(ctx context.Context, each int) error {
+// This client commits only the offsets of records that it has read, here those of the topic "time".
+func transactions(ctx context.Context, admin *kadm.Client) (string, error) {
+	name := steps.Name("txn")
+	session, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(steps.Bootstrap()), kgo.TransactionalID(name), kgo.ConsumerGroup(name),
+		kgo.ConsumeTopics(steps.Name("time")))
+	if err != nil {
+		return "", err
+	}
+	defer session.Close()
+	for _, t := range steps.Transactions {
+		if t.Offset > 0 {
+			session.PollRecords(ctx, 1)
+		}
+		if err := session.Begin(); err != nil {
+			return "", err
+		}
+		if err := session.ProduceSync(ctx, &kgo.Record{Topic: name, Value: []byte(t.Value)}).FirstErr(); err != nil {
+			return "", err
+		}
+		if _, err := session.End(ctx, kgo.TransactionEndTry(t.Commit)); err != nil {
+			return "", err
+		}
+	}
+	c := client(kgo.ConsumeTopics(name), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	defer c.Close()
+	var values []string
+	for len(values) < 2 {
+		c.PollFetches(ctx).EachRecord(func(r *kgo.Record) { values = append(values, string(r.Value)) })
+	}
+	offsets, err := admin.FetchOffsets(ctx, name)
+	offset, _ := offsets.Lookup(steps.Name("time"), 0)
+	return steps.Transacted(values, offset.At), err
+}
+
+func fill(ctx context.Context, stem string, each int) error {
 	producer := client(kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	defer producer.Close()
 	for i := range each * steps.Partitions {
-		record := &kgo.Record{Topic: steps.Name("group"), Partition: int32(i % steps.Partitions), Value: []byte("v")}
+		record := &kgo.Record{Topic: steps.Name(stem), Partition: int32(i % steps.Partitions), Value: []byte("v")}
 		if err := producer.ProduceSync(ctx, record).FirstErr(); err != nil {
 			return err
 		}
@@ -116,9 +151,13 @@ func fill(ctx context.Context, each int) error {
 }
 
 // member reads in the group until told to stop; each poll is committed.
-func member(name string, seen *steps.Seen) (stop func()) {
-	c := client(kgo.ConsumerGroup(steps.Name("g")), kgo.ConsumeTopics(steps.Name("group")), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		kgo.HeartbeatInterval(500*time.Millisecond), kgo.SessionTimeout(10*time.Second), kgo.DisableAutoCommit())
+func member(name string, seen *steps.Seen, stem, id string) (stop func()) {
+	options := []kgo.Opt{kgo.ConsumerGroup(steps.Name(id)), kgo.ConsumeTopics(steps.Name(stem)), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		kgo.HeartbeatInterval(500*time.Millisecond), kgo.SessionTimeout(10*time.Second), kgo.DisableAutoCommit()}
+	if id == "modern" {
+		options = append(options, kgo.ServerSideBalancer())
+	}
+	c := client(options...)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
@@ -132,39 +171,44 @@ func member(name string, seen *steps.Seen) (stop func()) {
 	return func() { cancel(); <-done; c.Close() }
 }
 
-func group(ctx context.Context, admin *kadm.Client) (string, error) {
-	if err := fill(ctx, 10); err != nil {
+// shares lists how many partitions each member has.
+func shares(ctx context.Context, admin *kadm.Client, id string) (sizes []int) {
+	if id == "modern" {
+		described, _ := admin.DescribeConsumerGroups(ctx, steps.Name(id))
+		for _, m := range described[steps.Name(id)].Members {
+			sizes = append(sizes, len(m.Assignment[steps.Name(id)]))
+		}
+		return sizes
+	}
+	described, _ := admin.DescribeGroups(ctx, steps.Name(id))
+	for _, m := range described[steps.Name(id)].Members {
+		if assigned, ok := m.Assigned.AsConsumer(); ok {
+			for _, t := range assigned.Topics {
+				sizes = append(sizes, len(t.Partitions))
+			}
+		}
+	}
+	return sizes
+}
+
+func group(ctx context.Context, admin *kadm.Client, stem, id string) (string, error) {
+	if err := fill(ctx, stem, 10); err != nil {
 		return "", err
 	}
 	var seen steps.Seen
-	stopA, stopB := member("a", &seen), member("b", &seen)
+	stopA, stopB := member("a", &seen, stem, id), member("b", &seen, stem, id)
 	err := steps.Await("records", func() bool { return seen.Count() == 10*steps.Partitions })
-	shared := steps.Await("shares of 2", func() bool {
-		described, err := admin.DescribeGroups(ctx, steps.Name("g"))
-		if err != nil {
-			return false
-		}
-		var sizes []int
-		for _, m := range described[steps.Name("g")].Members {
-			if assigned, ok := m.Assigned.AsConsumer(); ok {
-				for _, t := range assigned.Topics {
-					sizes = append(sizes, len(t.Partitions))
-				}
-			}
-		}
-		sort.Ints(sizes)
-		return fmt.Sprint(sizes) == "[2 2]"
-	})
+	shared := steps.Await("shares of 2", func() bool { return fmt.Sprint(shares(ctx, admin, id)) == "[2 2]" })
 	stopA()
 	stopB()
 	if err != nil || shared != nil {
 		return "", fmt.Errorf("%d read; %v; %v", seen.Count(), err, shared)
 	}
-	if err := fill(ctx, 1); err != nil {
+	if err := fill(ctx, stem, 1); err != nil {
 		return "", err
 	}
 	var again steps.Seen
-	stop := member("c", &again)
+	stop := member("c", &again, stem, id)
 	err = steps.Await("records", func() bool { return again.Count() >= steps.Partitions })
 	time.Sleep(300 * time.Millisecond)
 	stop()

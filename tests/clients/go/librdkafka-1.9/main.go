@@ -1,4 +1,4 @@
-// librdkafka 1.9, through the Go client that carries it, as applications use it: produce with each codec, read, group, admin.
+// librdkafka 1.9, through the Go client that carries it, as applications use it: produce with each codec, read, group, transactions, admin.
 package main
 
 import (
@@ -22,6 +22,7 @@ func main() {
 		results, err := admin.CreateTopics(ctx, []kafka.TopicSpecification{
 			{Topic: steps.Name("codecs"), NumPartitions: 1, ReplicationFactor: 1},
 			{Topic: steps.Name("time"), NumPartitions: 1, ReplicationFactor: 1},
+			{Topic: steps.Name("txn"), NumPartitions: 1, ReplicationFactor: 1},
 			{Topic: steps.Name("group"), NumPartitions: steps.Partitions, ReplicationFactor: 1}})
 		return fmt.Sprint(codes(results)), err
 	})
@@ -38,6 +39,7 @@ func main() {
 	steps.Step("read from the start", func() (string, error) { return read("codecs", kafka.OffsetBeginning, len(codecs)*steps.Records) })
 	steps.Step("read from a time", fromTime)
 	steps.Step("group", group)
+	steps.Step("transactions", transactions)
 	steps.Step("admin metadata", func() (string, error) {
 		stem := steps.Name("group")
 		metadata, err := admin.GetMetadata(&stem, false, 20000)
@@ -144,6 +146,53 @@ func fromTime() (string, error) {
 	}
 	values, err := read("time", at[0].Offset, steps.Records-int(at[0].Offset))
 	return fmt.Sprintf("offset %d, %s", at[0].Offset, values), err
+}
+
+func transactions() (string, error) {
+	ctx, name := context.Background(), steps.Name("txn")
+	producer, err := kafka.NewProducer(&kafka.ConfigMap{"bootstrap.servers": steps.Bootstrap(), "transactional.id": name})
+	if err != nil {
+		return "", err
+	}
+	defer producer.Close()
+	c, err := consumer(name)
+	if err != nil {
+		return "", err
+	}
+	defer c.Close()
+	group, err := c.GetConsumerGroupMetadata()
+	if err = errors.Join(err, producer.InitTransactions(ctx)); err != nil {
+		return "", err
+	}
+	for _, t := range steps.Transactions {
+		delivered := make(chan kafka.Event, 1)
+		if err = errors.Join(producer.BeginTransaction(), producer.Produce(message("txn", 0, t.Value), delivered)); err != nil {
+			return "", err
+		}
+		<-delivered
+		if t.Offset > 0 {
+			err = producer.SendOffsetsToTransaction(ctx, []kafka.TopicPartition{{Topic: &name, Offset: kafka.Offset(t.Offset)}}, group)
+		}
+		end := producer.AbortTransaction
+		if t.Commit {
+			end = producer.CommitTransaction
+		}
+		if err = errors.Join(err, end(ctx)); err != nil {
+			return "", err
+		}
+	}
+	start := []kafka.TopicPartition{{Topic: &name}}
+	committed, err := c.Committed(start, 20000)
+	if err = errors.Join(err, c.Assign(start)); err != nil {
+		return "", err
+	}
+	var values []string
+	for len(values) < 2 {
+		if m, ok := c.Poll(200).(*kafka.Message); ok {
+			values = append(values, string(m.Value))
+		}
+	}
+	return steps.Transacted(values, int64(committed[0].Offset)), nil
 }
 
 func fill(each int) error {

@@ -26,6 +26,9 @@ func config() *sarama.Config {
 
 func addresses() []string { return []string{steps.Bootstrap()} }
 
+// transactions is nil in a version that has none.
+var transactions func(sarama.ClusterAdmin) (string, error)
+
 func main() {
 	admin, err := sarama.NewClusterAdmin(addresses(), config())
 	if err != nil {
@@ -33,7 +36,7 @@ func main() {
 		return
 	}
 	steps.Step("admin create", func() (string, error) {
-		for stem, partitions := range map[string]int32{"codecs": 1, "time": 1, "group": steps.Partitions} {
+		for stem, partitions := range map[string]int32{"codecs": 1, "time": 1, "group": steps.Partitions, "txn": 1} {
 			if err := admin.CreateTopic(steps.Name(stem), &sarama.TopicDetail{NumPartitions: partitions, ReplicationFactor: 1}, false); err != nil {
 				return "", err
 			}
@@ -55,6 +58,9 @@ func main() {
 	})
 	steps.Step("read from a time", fromTime)
 	steps.Step("group", func() (string, error) { return group(admin) })
+	if transactions != nil {
+		steps.Step("transactions", func() (string, error) { return transactions(admin) })
+	}
 	adminSteps(admin)
 }
 

@@ -23,6 +23,18 @@ const Limit = 45 * time.Second
 // TimeBase is the timestamp of the first record that the look-up by time is tried on, in milliseconds: a whole second, an hour ago.
 var TimeBase = time.Now().Unix()*1000 - 3_600_000
 
+// Transactions lists each transaction's value, the group offset that it commits (0: none), and whether it is committed.
+var Transactions = []struct {
+	Value  string
+	Offset int64
+	Commit bool
+}{{"a", 1, true}, {"b", 2, false}, {"c", 0, true}}
+
+// Transacted describes what a read_committed consumer sees of the transactions.
+func Transacted(values []string, offset int64) string {
+	return fmt.Sprintf("%s and offset %d", strings.Join(values, ","), offset)
+}
+
 // Bootstrap is the address to talk to.
 func Bootstrap() string { return os.Args[1] }
 
