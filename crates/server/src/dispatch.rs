@@ -305,14 +305,15 @@ impl Route {
 pub(crate) const CREATE_TOPICS_WITH_MIRROR: i16 = 8;
 
 /// Whether the request in this frame may wait for something that only others can bring about, so
-/// that it ends when its client hangs up. Requests that change something are never cut short.
+/// that it ends when its client hangs up. No change is cut short: the acknowledgements of a
+/// ShareFetch are written by another task.
 pub(crate) fn waits(frame: &[u8]) -> bool {
     let Some(key) = frame.first_chunk() else {
         return false;
     };
     matches!(
         ApiKey(i16::from_be_bytes(*key)),
-        ApiKey::FETCH | ApiKey::JOIN_GROUP | ApiKey::SYNC_GROUP
+        ApiKey::FETCH | ApiKey::SHARE_FETCH | ApiKey::JOIN_GROUP | ApiKey::SYNC_GROUP
     )
 }
 

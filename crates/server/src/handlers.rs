@@ -29,6 +29,7 @@ pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod produce;
 pub(crate) mod quorum;
 pub(crate) mod sasl;
+pub(crate) mod share_fetch;
 pub(crate) mod share_groups;
 pub(crate) mod share_state;
 pub(crate) mod streams_groups;

@@ -14,6 +14,7 @@ mod quotas;
 pub(crate) mod requests;
 mod scrape;
 mod share_state;
+mod shares;
 mod storage;
 mod transactions;
 
@@ -179,6 +180,7 @@ impl Monitored {
         let topics_max = self.config.number(keys::METRICS_MAX_TOPICS) as usize;
         if self.config.is_broker {
             storage::collect(scrape, &node, topics_max);
+            shares::collect(scrape, &node.shares);
             quotas::collect(scrape, &node.quotas);
             share_state::collect(scrape, node.share_state.stats());
             groups::collect(scrape, node.groups.stats());

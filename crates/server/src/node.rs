@@ -43,6 +43,7 @@ pub(crate) struct Node {
     pub(crate) share_state: Arc<ShareCoordinator>,
     pub(crate) groups: Arc<GroupCoordinator>,
     pub(crate) transactions: Arc<TransactionCoordinator>,
+    pub(crate) shares: Arc<tarn_share::ShareManager>,
     pub(crate) mirror: Option<Mirroring>,
     pub(crate) sessions: Mutex<SessionCache>,
     /// Where compressed records are read.

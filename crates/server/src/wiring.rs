@@ -30,12 +30,14 @@ mod internal_topics;
 mod mirror;
 mod replication;
 mod share_state;
+mod shares;
 mod transactions;
 
 pub(crate) use mirror::{Mirroring, mirror, rules};
 pub use replication::isr_writer;
 pub(crate) use replication::start_replication;
 pub(crate) use share_state::share_state;
+pub(crate) use shares::shares;
 pub(crate) use transactions::transactions;
 
 /// What a controller that does not start means for the operator.

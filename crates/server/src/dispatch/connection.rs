@@ -51,6 +51,8 @@ pub(crate) struct ConnectionContext {
     pub(crate) refused: Mutex<RefusedBatches>,
     /// Whether its last Fetch was throttled.
     pub(crate) fetch_has_waited: AtomicBool,
+    /// Closes its share sessions when the connection ends.
+    pub(crate) shares: tarn_share::Connection,
 }
 
 impl ConnectionContext {
@@ -64,6 +66,7 @@ impl ConnectionContext {
             meter: AnswerMeter::new(listener.answers.share(peer.ip()), listener.answer_bytes_max),
             refused: Mutex::default(),
             fetch_has_waited: AtomicBool::new(false),
+            shares: Default::default(),
         }
     }
 

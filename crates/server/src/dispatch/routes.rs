@@ -178,6 +178,8 @@ pub(crate) static ROUTES: &[Route] = &[
         h::share_groups::heartbeat),
     route!(ShareGroupDescribeRequest, access::share_groups::describe,
         h::share_groups::describe),
+    route!(ShareFetchRequest, in_handler, h::share_fetch::fetch),
+    route!(ShareAcknowledgeRequest, in_handler, h::share_fetch::acknowledge),
     route!(AddRaftVoterRequest, cluster::alter_quorum, h::voters::add),
     route!(RemoveRaftVoterRequest, cluster::alter_quorum, h::voters::remove),
     route!(UpdateRaftVoterRequest, cluster::action, h::voters::update),

@@ -234,7 +234,10 @@ impl Assembly {
         let (security, id) = (&self.between_nodes.brokers, &self.cluster_id);
         let transactions =
             wiring::transactions(config, security, id, &replicas, controller, &groups);
+        let (decompression, stop) = (settings::decompression(config), &self.serving.closing);
+        let (client, pool) = (share_state.client(), decompression.clone());
         Arc::new(Node {
+            shares: wiring::shares(config, &replicas, client, pool, stop.clone()),
             between_nodes: self.between_nodes.clone(),
             cluster_id: self.cluster_id.clone(),
             controller: controller.clone(),
@@ -244,13 +247,13 @@ impl Assembly {
             replicas,
             mirror,
             sessions: Mutex::new(SessionCache::new(settings::sessions(config))),
-            decompression: settings::decompression(config),
+            decompression,
             advertised: self.advertised.clone(),
             registration,
             producer_ids: Default::default(),
             streams_topics: Default::default(),
             applied: Applied::default(),
-            stop: self.serving.closing.clone(),
+            stop: stop.clone(),
             live: Live::new(config, &image),
             connections: self.serving.counter.clone(),
             quotas: Arc::new(settings::quotas(config, &image)),

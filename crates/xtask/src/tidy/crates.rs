@@ -19,7 +19,7 @@ const LAYERS: &[&[&str]] = &[
     &["coordinator"],
     &["share-state"],
     &["group", "mirror-model"],
-    &["transaction", "mirror-source"],
+    &["transaction", "share", "mirror-source"],
     &["mirror-control"],
     &["mirror-recovery"],
     &["mirror"],
