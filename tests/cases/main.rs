@@ -27,6 +27,7 @@ mod recovery;
 mod scale;
 mod security;
 mod server;
+mod share_consumers;
 mod source;
 mod subcommands;
 mod tools;

@@ -233,6 +233,10 @@ impl Side {
             .users
             .entry(key.clone())
             .or_insert_with(|| log_in(port, user));
+        if request.get("ShareSessionEpoch").is_some() {
+            let open = json!({"GroupId": request["GroupId"], "MemberId": request["MemberId"]});
+            call(client, "ShareFetch", api.version, open);
+        }
         let Ok(answer) = client.call_json(api.name, api.version, request) else {
             self.users.remove(&key);
             return Facts::from(["closed".to_owned()]);

@@ -25,6 +25,7 @@ pub(super) type Variants = Vec<(&'static str, Value)>;
 pub(super) fn ids_from(api: &str) -> Option<(i16, bool)> {
     match api {
         "Produce" | "Fetch" => Some((13, false)),
+        "ShareFetch" | "ShareAcknowledge" => Some((1, false)),
         "OffsetCommit" | "OffsetFetch" => Some((10, false)),
         // The field is there from 10 on, but no Kafka looks up ids before 12.
         "Metadata" => Some((12, true)),
@@ -100,6 +101,7 @@ pub(super) fn naming(api: &str, targets: &[Target]) -> Option<Variants> {
                 each(&|t| json!({"Name": t.name, "TopicId": t.id, "PartitionIndexes": [0]}))}]})),
         "OffsetDelete" => of_groups(&|group| json!({"GroupId": group,
             "Topics": each(&|t| json!({"Name": t.plain, "Partitions": [{}]}))})),
+        "ShareFetch" | "ShareAcknowledge" => of_groups(&|group| of_share(api, group, targets)),
         "FindCoordinator" => {
             let with = |kind: i8| json!({"KeyType": kind, "Key": first, "CoordinatorKeys": names});
             vec![("group", with(0)), ("transaction", with(1))]
@@ -147,6 +149,16 @@ pub(super) fn naming(api: &str, targets: &[Target]) -> Option<Variants> {
         "DescribeTopicPartitions" => one(json!({"Topics": each(&|t| json!({"Name": t.plain}))})),
         _ => return of_transactions(api, targets),
     })
+}
+
+/// The second request of a share session. It asks for no records, and its acknowledgement is of
+/// records that nobody holds.
+#[rustfmt::skip]
+fn of_share(api: &str, group: &str, targets: &[Target]) -> Value {
+    let partitions = json!([{"AcknowledgementBatches": [{"AcknowledgeTypes": [1]}]}]);
+    let topics = targets.iter().map(|t| json!({"TopicId": t.id, "Partitions": partitions}));
+    json!({"GroupId": group, "MemberId": api, "ShareSessionEpoch": 1,
+        "Topics": Value::from_iter(topics)})
 }
 
 /// Their producer id belongs to no transactional id, so they change nothing.

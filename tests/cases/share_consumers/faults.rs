@@ -1,0 +1,200 @@
+//! Share partitions through leader changes, failover and failback.
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster};
+use tarn_tests::kafka::Kafka;
+use tarn_tests::tarn::Tarn;
+use tarn_tests::wait;
+
+use super::clients::{await_lines, console_consumer};
+use super::{Member, RELEASE, SETTINGS, Share, acquired, configure, partition_of};
+use crate::fixture::{SOON, batches, compacted, unique};
+
+const STATE: &str = "__share_group_state";
+
+/// What the members of a group were told.
+#[derive(Default)]
+struct Ledger {
+    delivered: BTreeSet<i64>,
+    accepted: BTreeSet<i64>,
+}
+
+impl Ledger {
+    /// Fetches a few records, and releases or accepts them. Returns whether there were any.
+    fn work(&mut self, member: &mut Member, release: bool) -> bool {
+        let few = json!({"MaxRecords": 7, "ShareAcquireMode": 1});
+        let ranges = acquired(&member.send("ShareFetch", &[], &few));
+        let offsets = || ranges.iter().flat_map(|it| it.0..=it.1);
+        for offset in offsets() {
+            assert!(!self.accepted.contains(&offset), "{offset} came again");
+            self.delivered.insert(offset);
+        }
+        match ranges.first() {
+            None => return false,
+            // The other ranges stay locked.
+            Some(&(first, last, _)) if release => {
+                _ = member.acknowledge(&[(first, last, &[RELEASE])])
+            }
+            Some(_) if member.accept(&ranges) == 0 => self.accepted.extend(offsets()),
+            Some(_) => {}
+        }
+        true
+    }
+}
+
+fn at_leader(cluster: &mut TarnCluster, share: &Share, dead: i32) -> Share {
+    let leader = wait::until(SETTLE_LIMIT, "the topic has a live leader", || {
+        let leader = cluster.leader(&share.topic, 0);
+        (leader != dead).then_some(leader).ok_or(leader.to_string())
+    });
+    let port = cluster.node(leader).port();
+    Share {
+        port,
+        ..share.clone()
+    }
+}
+
+fn assert_follower_names_the_leader(ports: &[u16], share: &Share) {
+    let port = *ports.iter().find(|port| **port != share.port).unwrap();
+    let follower = Share {
+        port,
+        ..share.clone()
+    };
+    let mut member = follower.member();
+    for api in ["ShareFetch", "ShareAcknowledge"] {
+        let response = member.send(api, &[], &json!({}));
+        let (partition, leader) = (partition_of(&response), &response["NodeEndpoints"][0]);
+        assert_eq!(partition["ErrorCode"], 6, "{response}");
+        assert_eq!(partition["CurrentLeader"]["LeaderId"], leader["NodeId"]);
+        assert_eq!(leader["Port"], share.port);
+    }
+}
+
+#[test]
+fn no_accepted_record_returns_and_none_is_lost_when_leaders_and_coordinators_die() {
+    let mut cluster = TarnCluster::start(&SETTINGS);
+    let ports: Vec<u16> = cluster.ids().map(|id| cluster.node(id).port()).collect();
+    let topic = json!({"topic": "t", "rf": 3, "configs": {"min.insync.replicas": "2"}});
+    let created = cluster.cluster().call("create_topic", topic);
+    let share = Share::new(&ports, "t", created["topicId"].as_str().unwrap(), 0);
+    configure(
+        ports[0],
+        &share.group,
+        &[("share.delivery.count.limit", "10")],
+    );
+    configure(ports[0], "java", &[("share.auto.offset.reset", "earliest")]);
+    let mut java = console_consumer(&cluster.bootstrap(), "java", "t");
+    let mut share = at_leader(&mut cluster, &share, -1);
+    assert_follower_names_the_leader(&ports, &share);
+    let (mut ledger, mut end) = (Ledger::default(), 0);
+    let kills = std::env::var("TARN_TEST_KILLS").map_or(2, |it| it.parse().unwrap());
+    for topic in [STATE, "t"].into_iter().cycle().take(kills) {
+        (0..5).for_each(|_| share.produce(10));
+        end += 50;
+        await_lines(&mut java, end as usize);
+        let (mut holder, mut worker) = (share.member(), share.member());
+        let held = holder.take_with(&json!({"MaxRecords": 3, "ShareAcquireMode": 1}));
+        for release in [false, true, false, false, true] {
+            wait::until(SOON, "records are acquired", || {
+                (ledger.work(&mut worker, release).then_some(())).ok_or(String::new())
+            });
+        }
+        assert!(!ledger.delivered.contains(&held[0].0), "two owners");
+        [STATE, "t"].iter().for_each(|it| cluster.await_in_sync(it));
+        let victim = cluster.leader(topic, 0);
+        cluster.node(victim).kill();
+        drop((holder, worker));
+        share = at_leader(&mut cluster, &share, victim);
+        let mut worker = share.member();
+        wait::until(SETTLE_LIMIT, "all records are delivered", || {
+            while ledger.work(&mut worker, false) {}
+            let count = ledger.delivered.len();
+            (ledger.delivered.iter().copied().eq(0..end).then_some(())).ok_or(count.to_string())
+        });
+        cluster.restart(victim);
+        share = at_leader(&mut cluster, &share, -1);
+    }
+    share.produce(1);
+    await_lines(&mut java, end as usize + 1);
+    cluster.check_healthy();
+}
+
+fn mirror(tarn: &Tarn, name: &str, source: &Tarn) {
+    tarn.create_mirror(
+        name,
+        &source.bootstrap(),
+        &[("mirror.groups.include", "none")],
+    );
+    tarn.add_topics(name, "t");
+    tarn.await_caught_up(&source.cluster(), "t", 1, SOON);
+}
+
+fn fail_over(tarn: &Tarn, mirror: &str) {
+    tarn.mirrors_ok(&["--remove", "--mirror", mirror, "--topic", ".*"]);
+    tarn.await_state(mirror, "STOPPED", SOON, |_| true);
+}
+
+#[test]
+fn a_compacted_mirror_topic_is_consumed_through_a_failover() {
+    let (kafka, mut tarn, topic) = (
+        Kafka::shared(),
+        Tarn::start_with(&SETTINGS),
+        unique("sparse"),
+    );
+    compacted(kafka, &topic);
+    let with_records = batches(kafka, &topic, 0)
+        .into_iter()
+        .filter(|it| it.record_count() > 0);
+    assert_eq!(with_records.count(), 3);
+    tarn.create_mirror("m", &kafka.bootstrap(), &[]);
+    tarn.add_topics("m", &topic);
+    tarn.await_caught_up(&kafka.cluster(), &topic, 1, SOON);
+    let share = Share::new(&[tarn.port()], &topic, &tarn.cluster().topic_id(&topic), 0);
+    let mut member = share.member();
+    // Only a consumer can tell which offsets within a batch are gone.
+    assert_eq!(member.take(), [(0, 9, 1), (20, 35, 1)]);
+    assert_eq!(member.acknowledge(&[(0, 4, &[1]), (5, 9, &[0])]), 0);
+    share.await_start(20);
+
+    // The locks survive the new leader epoch, and the producer ID reset is skipped.
+    fail_over(&tarn, "m");
+    member.assert_nothing();
+    assert_eq!(member.accept(&[(20, 35, 1)]), 0);
+    share.await_start(37);
+    let record = json!([{"key": "k", "value": "v"}]);
+    tarn.cluster().produce(&topic, record, json!({}));
+    member.consume(&[(37, 37, 1)]);
+    tarn.check_healthy();
+}
+
+#[test]
+fn a_failback_moves_groups_back_to_the_truncation() {
+    let (mut a, mut b) = (Tarn::start_with(&SETTINGS), Tarn::start_with(&SETTINGS));
+    let id = a.cluster().create_topic("t", 1, json!({}));
+    let [active, idle] = [(); 2].map(|()| Share::new(&[a.port()], "t", &id, 0));
+    active.produce(5);
+    mirror(&b, "m", &a);
+    fail_over(&b, "m");
+    active.produce(5);
+    active.member().consume(&[(0, 9, 1)]);
+    idle.member().consume(&[(0, 9, 1)]);
+    // Only one of the groups is in memory when the log changes.
+    a.stop();
+    a.restart();
+    let mut member = active.member();
+    member.assert_nothing();
+
+    // The other log has the producer ID reset at offset 5, and grows past the groups' position.
+    let at_b = Share {
+        port: b.port(),
+        ..active.clone()
+    };
+    at_b.produce(20);
+    mirror(&a, "back", &b);
+    member.consume(&[(6, 25, 1)]);
+    idle.member().consume(&[(6, 25, 1)]);
+    a.check_healthy();
+    b.check_healthy();
+}
