@@ -29,6 +29,7 @@ mod security;
 mod server;
 mod share_consumers;
 mod source;
+mod streams_groups;
 mod subcommands;
 mod tools;
 mod transactions;

@@ -410,10 +410,11 @@ fn no_task_has_two_owners_and_the_group_converges() {
             check_owners(&world, &clients);
         }
         assert_eq!(world.group.state_name(), "Stable");
-        let total = |count: fn(&Tasks) -> usize| clients.iter().map(|it| count(&it.running)).sum();
+        let total =
+            |count: fn(&Tasks) -> usize| clients.iter().map(|it| count(&it.running)).sum::<usize>();
         assert_eq!(
             [total(|it| it.active.len()), total(|it| it.standby.len())],
-            [6usize, 6]
+            [6, 6]
         );
         world.reload();
         let beat = Heartbeat::new(&clients[0].request(), &RequestContext::default()).unwrap();
