@@ -28,6 +28,7 @@ mod scale;
 mod security;
 mod server;
 mod share_consumers;
+mod share_groups;
 mod source;
 mod streams_groups;
 mod subcommands;

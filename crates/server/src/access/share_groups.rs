@@ -1,5 +1,5 @@
-//! Gates of the requests about share groups and their offsets. While share groups are disabled
-//! they pass everything, and the handlers say so.
+//! Gates of the requests about share groups and their offsets. While share groups are disabled,
+//! they say so before they check a permission.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +18,42 @@ use super::{Access, OPERATIONS_OMITTED, Verdict, lacks, take_refused};
 const DENIED: ErrorCode = ErrorCode::GROUP_AUTHORIZATION_FAILED;
 const TOPIC_DENIED: ErrorCode = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
 
+impl Refusable for m::ShareGroupDescribeRequest {
+    fn refusal(&self, code: ErrorCode, text: Option<Str>) -> Self::Response {
+        let group = |id: &Str| m::share_group_describe_response::DescribedGroup {
+            group_id: id.clone(),
+            error_code: code.0,
+            error_message: text.clone(),
+            ..Default::default()
+        };
+        Self::Response {
+            groups: self.group_ids.iter().map(group).collect(),
+            ..Default::default()
+        }
+    }
+}
+
+impl Refusable for m::DescribeShareGroupOffsetsRequest {
+    fn refusal(&self, code: ErrorCode, text: Option<Str>) -> Self::Response {
+        let groups = self.groups.iter().map(|it| DescribedGroup {
+            group_id: it.group_id.clone(),
+            error_code: code.0,
+            error_message: text.clone(),
+            ..Default::default()
+        });
+        Self::Response {
+            groups: groups.collect(),
+            ..Default::default()
+        }
+    }
+}
+
+fn disabled<R: Refusable>(access: Access<'_>, request: &R) -> Option<Verdict<R::Response>> {
+    let message = Some(Str::from_static(tarn_share_state::DISABLED));
+    let refusal = || Verdict::Refuse(request.refusal(ErrorCode::UNSUPPORTED_VERSION, message));
+    (!access.node.share_state.is_enabled()).then(refusal)
+}
+
 /// The verdict on a request about one group, unless its topics decide.
 fn of_group<R: Refusable>(
     access: Access<'_>,
@@ -25,8 +61,8 @@ fn of_group<R: Refusable>(
     operation: Operation,
     group: &str,
 ) -> Option<Verdict<R::Response>> {
-    if !access.node.share_state.is_enabled() {
-        return Some(Verdict::Pass);
+    if let Some(verdict) = disabled(access, request) {
+        return Some(verdict);
     }
     let group = Resource::group(group);
     let allowed = access.rights.check(operation, group);
@@ -61,8 +97,8 @@ pub(crate) fn describe(
     request: &mut m::ShareGroupDescribeRequest,
 ) -> Verdict<m::ShareGroupDescribeResponse> {
     use m::share_group_describe_response::DescribedGroup;
-    if !access.node.share_state.is_enabled() {
-        return Verdict::Pass;
+    if let Some(verdict) = disabled(access, request) {
+        return verdict;
     }
     let rights = access.rights.clone();
     let denied = |group_id: &Str, code: ErrorCode| DescribedGroup {
@@ -92,8 +128,8 @@ pub(crate) fn describe_offsets(
     access: Access<'_>,
     request: &mut m::DescribeShareGroupOffsetsRequest,
 ) -> Verdict<m::DescribeShareGroupOffsetsResponse> {
-    if !access.node.share_state.is_enabled() {
-        return Verdict::Pass;
+    if let Some(verdict) = disabled(access, request) {
+        return verdict;
     }
     let rights = access.rights.clone();
     let denied_groups = take_refused(&mut request.groups, |it| {

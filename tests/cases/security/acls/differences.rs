@@ -37,6 +37,12 @@ pub(super) const DIFFERENCES: &[Difference] = &[
         why: "both allow it; another error for the wrong kind of node",
     },
     Difference {
+        cell: r"broker AlterShareGroupOffsets .*",
+        kafka: r"secret-one/#secret-one/(ErrorCode=29)?|tells the secret id",
+        tarn: r"secret-one/ErrorCode=29",
+        why: "both deny the topic; Kafka reveals its id",
+    },
+    Difference {
         cell: r"broker Metadata .* zero \S+",
         kafka: r"ErrorCode=-1",
         tarn: r"ErrorCode=100|NodeId=told",

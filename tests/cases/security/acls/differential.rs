@@ -14,7 +14,7 @@ use tarn_tests::wait;
 use tarn_wire::ApiKey;
 
 use super::differences::DIFFERENCES;
-use super::requests::{self, OPEN, Target, Variants};
+use super::requests::{self, BUSY_SHARE_GROUP, OPEN, SHARE_GROUP, Target, Variants};
 use super::{
     LIMIT, acls_of, call, call_until, create_topic, error, grant, guarded_controller, log_in,
     write_one,
@@ -83,6 +83,9 @@ fn settings() -> (Settings, [u16; 2]) {
         .set("offsets.topic.num.partitions", 1)
         .set("offsets.topic.replication.factor", 1)
         .set("transaction.state.log.num.partitions", 1)
+        .set("share.coordinator.state.topic.num.partitions", 1)
+        .set("group.share.session.timeout.ms", 3_600_000)
+        .set("group.share.max.session.timeout.ms", 3_600_000)
         // A broker that a busy machine gets fenced answers otherwise.
         .set("broker.session.timeout.ms", 120_000)
         // Metadata tries to create topics, and what is absent stays so.
@@ -173,7 +176,21 @@ impl Side {
             ids,
         };
         side.commit();
+        side.create_share_groups();
         side
+    }
+
+    fn create_share_groups(&mut self) {
+        let topics = [OPEN, SECRET].map(|name| json!({"TopicName": name, "Partitions": [{}]}));
+        let alter = json!({"GroupId": SHARE_GROUP, "Topics": topics});
+        call_until(&mut self.admin, 0, "AlterShareGroupOffsets", 0, alter);
+        let join = json!({"GroupId": BUSY_SHARE_GROUP, "MemberId": "member",
+            "SubscribedTopicNames": [OPEN, SECRET]});
+        wait::until(LIMIT, "both topics are assigned", || {
+            let answer = call(&mut self.admin, "ShareGroupHeartbeat", 1, join.clone());
+            let second = answer["Assignment"]["TopicPartitions"].get(1);
+            second.map(drop).ok_or(answer.to_string())
+        });
     }
 
     fn commit(&mut self) {

@@ -8,6 +8,9 @@ use super::{acl, acls_of};
 
 /// A topic, group and transactional id for which most principals have a right.
 pub(super) const OPEN: &str = "open-one";
+/// Share groups that use both topics: an empty one, and one with a member.
+pub(super) const SHARE_GROUP: &str = "open-share";
+pub(super) const BUSY_SHARE_GROUP: &str = "open-share-busy";
 
 /// A resource as one request names it.
 pub(super) struct Target {
@@ -196,6 +199,32 @@ fn of_transactions(api: &str, targets: &[Target]) -> Option<Variants> {
         "WriteTxnMarkers" => one(json!({"Markers": [{"ProducerId": PRODUCER,
             "Topics": each(&|name| json!({"Name": name, "PartitionIndexes": [9]}))}]})),
         "DescribeTransactions" => one(json!({"TransactionalIds": each(&|name| json!(name))})),
+        _ => return of_share_groups(api, targets),
+    })
+}
+
+/// They name a member or a partition that does not exist, or a group of another type.
+#[rustfmt::skip]
+fn of_share_groups(api: &str, targets: &[Target]) -> Option<Variants> {
+    let each = |item: &dyn Fn(&str) -> Value| -> Value {
+        targets.iter().map(|t| item(t.plain)).collect()
+    };
+    let first = targets.first().map_or(OPEN, |t| t.plain);
+    let of_groups = |request: &dyn Fn(&str) -> Value| {
+        vec![("share-group", request(SHARE_GROUP)), ("same-group", request(first))]
+    };
+    Some(match api {
+        "ShareGroupHeartbeat" => of_groups(&|group| json!({"GroupId": group, "MemberId": "m",
+            "MemberEpoch": 1, "SubscribedTopicNames": each(&|name| json!(name))})),
+        "ShareGroupDescribe" => of_groups(&|group| json!({"GroupIds": [group, BUSY_SHARE_GROUP],
+            "IncludeAuthorizedOperations": true})),
+        "DescribeShareGroupOffsets" => of_groups(&|group| json!({"Groups": [{"GroupId": group,
+            "Topics": (!targets.is_empty())
+                .then(|| each(&|name| json!({"TopicName": name, "Partitions": [0]})))}]})),
+        "AlterShareGroupOffsets" => of_groups(&|group| json!({"GroupId": group, "Topics":
+            each(&|name| json!({"TopicName": name, "Partitions": [{"PartitionIndex": 9}]}))})),
+        "DeleteShareGroupOffsets" => of_groups(&|group| json!({"GroupId": group,
+            "Topics": each(&|name| json!({"TopicName": name}))})),
         _ => return None,
     })
 }
@@ -214,6 +243,9 @@ pub(super) fn others(api: &str) -> Variants {
             "Ops": [{"Key": "producer_byte_rate", "Value": 1}]}]})),
         "DescribeUserScramCredentials" => one(json!({"Users": [{"Name": "nobody"}]})),
         "AlterUserScramCredentials" => one(json!({"Deletions": [{"Name": "n", "Mechanism": 1}]})),
+        "InitializeShareGroupState" | "ReadShareGroupState" | "WriteShareGroupState"
+        | "DeleteShareGroupState" | "ReadShareGroupStateSummary" => one(json!({"GroupId": OPEN,
+            "Topics": [{"TopicId": raw::id_text([9; 16]), "Partitions": [{"Partition": -1}]}]})),
         "ListConfigResources" => one(json!({"ResourceTypes": [2]})),
         "DescribeAcls" => {
             let with = |pattern: i8, name: &str, operation: i8| json!({"ResourceTypeFilter": 2,

@@ -125,7 +125,7 @@ impl GroupCoordinator {
                 DescribedPartition {
                     partition_index,
                     start_offset: summary.map_or(NO_OFFSET, |it| it.start_offset),
-                    leader_epoch: summary.map_or(0, |it| it.leader_epoch),
+                    leader_epoch: summary.map_or(0, |it| it.leader_epoch.max(0)),
                     lag: lag.unwrap_or(-1),
                     ..Default::default()
                 }
