@@ -1,8 +1,8 @@
 //! Share groups (KIP-932): members, their assignment, and which share partitions have state.
 //!
 //! The group is a pure state machine. It assigns a partition only once the share coordinator has
-//! state for it, and describes changes to that state as jobs, which its caller runs. Members may share
-//! a partition, so a new assignment takes effect without a revocation.
+//! state for it, and describes changes to that state as jobs, which its caller runs. Members may
+//! share a partition, so a new assignment takes effect without a revocation.
 
 mod assignor;
 mod describe;

@@ -63,7 +63,7 @@ impl Operation {
         let (epoch, given) = (item.state_epoch, item.progress);
         Ok(match (self, state) {
             (Operation::Initialize, _) => {
-                let change = State::initialize(state, epoch, given.start_offset, now_ms)?;
+                let change = State::initialize(state, given.start_offset, epoch, now_ms)?;
                 (change, NO_STATE)
             }
             (Operation::Read | Operation::Write, None) => return Err(ErrorCode::INVALID_REQUEST),

@@ -152,11 +152,16 @@ impl StateClient {
         if node == self.0.replicas.node_id() {
             return self.0.run(R::OPERATION, &group, items).await;
         }
-        let request = R::from_items(group, &items);
-        let response = self.0.peers.exchange(node, &request, R::PEER_VERSION).await;
-        response.map(R::answers).unwrap_or_else(|error| {
-            tracing::debug!(%node, %error, "cannot reach a share coordinator");
-            Vec::new()
-        })
+        let peers = &self.0.peers;
+        let send = |group, items: Vec<Item>| async move {
+            let request = R::from_items(group, &items);
+            let response = peers.exchange(node, &request, R::PEER_VERSION).await;
+            response.map(R::answers).unwrap_or_else(|error| {
+                tracing::debug!(%node, %error, "cannot reach a share coordinator");
+                Vec::new()
+            })
+        };
+        let lane = Arc::clone(self.0.lanes.lock().entry((node, R::KEY)).or_default());
+        lane.call(group, items, send).await
     }
 }

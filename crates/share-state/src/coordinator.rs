@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tarn_coordinator::{
     CoordinatorError, InternalTopic, Outcome, PeerClient, ReplicaStore, Runtime, RuntimeConfig,
     TopicCreator, partition_for_key,
@@ -12,10 +13,11 @@ use tarn_metadata::{Change, Delta, Image, SHARE_VERSION};
 use tarn_replica::ReplicaManager;
 use tarn_types::topics::SHARE_GROUP_STATE;
 use tarn_types::{Clock, NodeId};
-use tarn_wire::{ErrorCode, Str, Uuid};
+use tarn_wire::{ApiKey, ErrorCode, Str, Uuid};
 use tokio::task::JoinSet;
 
 use crate::api::{Answer, Item, Operation, StateRequest};
+use crate::lane::Lane;
 use crate::shard::{Host, ShareStateStats, StateShard};
 use crate::state::Key;
 
@@ -28,6 +30,7 @@ pub struct ShareCoordinator {
     runtime: Arc<Runtime<StateShard>>,
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) peers: PeerClient,
+    pub(crate) lanes: Mutex<BTreeMap<(NodeId, ApiKey), Arc<Lane>>>,
     stats: Arc<ShareStateStats>,
 }
 
@@ -128,6 +131,7 @@ impl ShareCoordinator {
             runtime,
             replicas,
             peers,
+            lanes: Mutex::default(),
             stats,
         })
     }
@@ -184,7 +188,7 @@ impl ShareCoordinator {
         Ok(found.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?.1)
     }
 
-    /// Serves a request of another broker. As in Kafka, a request without a group id has no results.
+    /// Serves another broker. As in Kafka, a request without a group id has no results.
     pub async fn serve<R: StateRequest>(self: Arc<Self>, request: R) -> R::Response {
         if request.group().is_empty() {
             return R::response(Vec::new());

@@ -1,6 +1,7 @@
 //! The stored state of one share partition, and the decisions that change it. Pure.
 
 use std::fmt;
+use std::ops::RangeFrom;
 
 use tarn_wire::{ErrorCode, Str, Uuid};
 
@@ -72,23 +73,23 @@ pub(crate) enum Change {
     Delete,
 }
 
-fn is_fenced(given: i32, stored: i32) -> bool {
-    given != UNKNOWN && given < stored
+fn is_fenced(given: i32, accepted: RangeFrom<i32>) -> bool {
+    given != UNKNOWN && !accepted.contains(&given)
 }
 
 impl State {
-    /// Replaces any earlier state. A delayed duplicate must not clear the start offset that a leader
-    /// has chosen since, because the leader would choose again and could skip records.
+    /// Replaces any earlier state. A delayed duplicate must not clear the start offset that a
+    /// leader has chosen since, because the leader would choose again and could skip records.
     pub(crate) fn initialize(
         current: Option<&State>,
-        state_epoch: i32,
         start_offset: i64,
+        state_epoch: i32,
         now_ms: i64,
     ) -> Result<Option<Change>, ErrorCode> {
         if start_offset < NO_OFFSET {
             return Err(ErrorCode::INVALID_REQUEST);
         }
-        if current.is_some_and(|it| is_fenced(state_epoch, it.state_epoch)) {
+        if current.is_some_and(|it| is_fenced(state_epoch, it.state_epoch..)) {
             return Err(ErrorCode::FENCED_STATE_EPOCH);
         }
         if start_offset == NO_OFFSET && current.is_some_and(|it| it.state_epoch == state_epoch) {
@@ -114,7 +115,7 @@ impl State {
 
     /// A read by a new leader stores its epoch, which fences the previous leader.
     pub(crate) fn read(&self, leader_epoch: i32) -> Result<Option<Change>, ErrorCode> {
-        if is_fenced(leader_epoch, self.progress.leader_epoch) {
+        if is_fenced(leader_epoch, self.progress.leader_epoch..) {
             return Err(ErrorCode::FENCED_LEADER_EPOCH);
         }
         let is_new = leader_epoch > self.progress.leader_epoch;
@@ -130,10 +131,10 @@ impl State {
     /// Writes may arrive out of order, so the start offset never decreases.
     pub(crate) fn write(&self, state_epoch: i32, mut new: Progress) -> Result<Change, ErrorCode> {
         let stored = &self.progress;
-        if is_fenced(new.leader_epoch, stored.leader_epoch) {
+        if is_fenced(new.leader_epoch, stored.leader_epoch..) {
             return Err(ErrorCode::FENCED_LEADER_EPOCH);
         }
-        if is_fenced(state_epoch, self.state_epoch) {
+        if is_fenced(state_epoch, self.state_epoch..) {
             return Err(ErrorCode::FENCED_STATE_EPOCH);
         }
         if !new.batches.iter().all(Batch::is_valid) {

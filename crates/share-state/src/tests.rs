@@ -5,14 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use tarn_coordinator::{CoordinatorRecord, LoadedRecord, Shard};
 use tarn_metadata::group_config::{GroupDefaults, ShareCoordinatorDefaults};
-use tarn_wire::{ErrorCode, Uuid};
+use tarn_wire::{ErrorCode, Str, Uuid};
 
+use crate::api::Item;
 use crate::batches::{Batch, merge};
+use crate::lane::{IN_FLIGHT_MAX, Lane};
 use crate::records;
 use crate::shard::{Host, StateShard};
 use crate::state::{BATCHES_MAX, Change, Key, Progress, State};
@@ -102,7 +105,7 @@ fn key(partition: i32) -> Key {
 }
 
 fn initialized(state_epoch: i32, start_offset: i64) -> State {
-    match State::initialize(None, state_epoch, start_offset, 0) {
+    match State::initialize(None, start_offset, state_epoch, 0) {
         Ok(Some(Change::Snapshot(state))) => state,
         other => panic!("{other:?}"),
     }
@@ -180,7 +183,7 @@ proptest! {
                     expected.1.extend(batches);
                 }
                 (_, state) => {
-                    let change = State::initialize(state, epoch, start, world.now_ms);
+                    let change = State::initialize(state, start, epoch, world.now_ms);
                     world.change(&key, change.unwrap().unwrap());
                     model.insert(partition, (start, Vec::new()));
                 }
@@ -243,7 +246,7 @@ fn old_epochs_are_fenced() {
     assert_eq!(write(5, 2), Some(ErrorCode::FENCED_LEADER_EPOCH));
     assert_eq!(write(4, 3), Some(ErrorCode::FENCED_STATE_EPOCH));
     assert_eq!(write(5, 3), None);
-    let initialize = |epoch, start| State::initialize(Some(&state), epoch, start, 0);
+    let initialize = |epoch, start| State::initialize(Some(&state), start, epoch, 0);
     assert_eq!(initialize(4, 0), Err(ErrorCode::FENCED_STATE_EPOCH));
     assert_eq!(initialize(5, -1), Ok(None), "a delayed duplicate");
     for (epoch, start) in [(5, 2), (6, -1)] {
@@ -294,4 +297,40 @@ fn a_coordinator_key_has_a_group_a_topic_id_and_a_partition() {
     ] {
         assert_eq!(Key::parse(bad), None, "{bad}");
     }
+}
+
+#[tokio::test]
+async fn requests_beyond_the_window_are_combined_by_group() {
+    let (lane, sizes) = (Arc::new(Lane::default()), Arc::new(Mutex::new(Vec::new())));
+    let (open, gate) = tokio::sync::watch::channel(false);
+    let first = (0..IN_FLIGHT_MAX as i32).map(|partition| ("a", partition));
+    let mut calls = tokio::task::JoinSet::new();
+    for (group, partition) in first.chain([("a", 0), ("b", 1), ("a", 1), ("a", 0), ("a", 2)]) {
+        let (lane, sizes, gate) = (lane.clone(), sizes.clone(), gate.clone());
+        let send = move |group: Str, items: Vec<Item>| {
+            sizes.lock().push((group.to_string(), items.len()));
+            let mut gate = gate.clone();
+            async move {
+                gate.wait_for(|it| *it).await.unwrap();
+                let answer = |it: &Item| (it.topic_id, it.partition, Err(ErrorCode::NONE));
+                items.iter().map(answer).collect()
+            }
+        };
+        let item = Item {
+            topic_id: Uuid([7; 16]),
+            partition,
+            state_epoch: 1,
+            progress: progress(0, 0, Vec::new()),
+        };
+        calls.spawn(async move {
+            let answers = lane.call(group.into(), vec![item], send).await;
+            assert_eq!(Vec::from_iter(answers.iter().map(|it| it.1)), [partition]);
+        });
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(sizes.lock().len(), IN_FLIGHT_MAX);
+    open.send_replace(true);
+    calls.join_all().await;
+    let expected = [("a", 3), ("b", 1), ("a", 1)].map(|(group, size)| (group.to_owned(), size));
+    assert_eq!(sizes.lock()[IN_FLIGHT_MAX..], expected);
 }
