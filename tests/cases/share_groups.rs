@@ -144,7 +144,8 @@ impl Group {
                 "DeliveryCount": count})
         });
         let fields = json!({"StateEpoch": epochs[0], "LeaderEpoch": epochs[1], "StartOffset": start,
-            "DeliveryCompleteCount": complete.sum::<i64>(), "StateBatches": Value::from_iter(batches)});
+            "DeliveryCompleteCount": complete.sum::<i64>(),
+            "StateBatches": Value::from_iter(batches)});
         self.state("WriteShareGroupState", partition, fields)
     }
 

@@ -81,6 +81,9 @@ fn members_time_out_and_a_full_group_rejects_more() {
     ];
     let mut tarn = Tarn::start_with(&[&SETTINGS[..], &own].concat());
     let group = Group::with_topic(tarn.port(), "t", 2);
+    // As after a failover. Kafka returns GROUP_ID_NOT_FOUND, which is fatal for the consumer.
+    assert_eq!(errors(&group.heartbeat("a", 7)), [25]);
+    assert_eq!(errors(&group.describe()), [69]);
     let epoch = group.await_assignment("a", 0, 2);
     let silent = group.await_assignment("b", 0, 1);
     assert_eq!(errors(&group.heartbeat("c", 0)), [81]);

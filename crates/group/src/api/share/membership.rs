@@ -97,9 +97,11 @@ impl GroupCoordinator {
             client_host: context.client_host,
             topics: topics.map(|it| it.iter().map(Str::detach).collect()),
         };
+        // GROUP_ID_NOT_FOUND is fatal for a consumer that comes from another cluster. A new group
+        // rejects it with UNKNOWN_MEMBER_ID instead, is not created, and the consumer rejoins.
         let if_missing = match beat.epoch {
-            JOIN_EPOCH => IfMissing::Create,
-            _ => IfMissing::Fail,
+            LEAVE_EPOCH => IfMissing::Fail,
+            _ => IfMissing::Create,
         };
         let decide = |group: &mut ShareGroup, turn: &mut Turn<'_>| group.heartbeat(beat, turn);
         let reply = self
