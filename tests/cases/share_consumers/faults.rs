@@ -158,14 +158,21 @@ fn a_compacted_mirror_topic_is_consumed_through_a_failover() {
     assert_eq!(member.acknowledge(&[(0, 4, &[1]), (5, 9, &[0])]), 0);
     share.await_start(20);
 
-    // The locks survive the new leader epoch, and the producer ID reset is skipped.
+    // A drill's copy ends with the control record that resets the producer IDs.
+    tarn.mirrors_ok(&["--drill", "--mirror", "m"]);
+    let copy = format!("drill.{topic}");
+    let drill = Share::new(&[tarn.port()], &copy, &tarn.cluster().topic_id(&copy), 20);
+    drill.member().consume(&[(20, 35, 1)]);
+    drill.await_start(37);
+
+    // The locks survive the new leader epoch.
     fail_over(&tarn, "m");
     member.assert_nothing();
     assert_eq!(member.accept(&[(20, 35, 1)]), 0);
-    share.await_start(37);
+    share.await_start(36);
     let record = json!([{"key": "k", "value": "v"}]);
     tarn.cluster().produce(&topic, record, json!({}));
-    member.consume(&[(37, 37, 1)]);
+    member.consume(&[(36, 36, 1)]);
     tarn.check_healthy();
 }
 
@@ -186,15 +193,15 @@ fn a_failback_moves_groups_back_to_the_truncation() {
     let mut member = active.member();
     member.assert_nothing();
 
-    // The other log has the producer ID reset at offset 5, and grows past the groups' position.
+    // The other log grows past the groups' position.
     let at_b = Share {
         port: b.port(),
         ..active.clone()
     };
     at_b.produce(20);
     mirror(&a, "back", &b);
-    member.consume(&[(6, 25, 1)]);
-    idle.member().consume(&[(6, 25, 1)]);
+    member.consume(&[(5, 24, 1)]);
+    idle.member().consume(&[(5, 24, 1)]);
     a.check_healthy();
     b.check_healthy();
 }

@@ -69,13 +69,10 @@ fn sessions(broker: &Broker) {
     assert_eq!(code(fetch, &[], epoch(-1)), 0);
     assert_eq!(code(fetch, &[], epoch(1)), SESSION_NOT_FOUND);
 
-    let (known, unknown) = (member.share.topic_id.clone(), raw::id_text([7; 16]));
-    for (id, index, expected) in [(known, 9, 3), (unknown, 0, 100)] {
-        let topics = json!([{"TopicId": id, "Partitions": [{"PartitionIndex": index}]}]);
-        let fields = json!({"ShareSessionEpoch": 0, "Topics": topics});
-        let response = member.send(fetch, &[], &fields);
-        assert_eq!(partition_of(&response)["ErrorCode"], expected, "{response}");
-    }
+    let topics = json!([{"TopicId": member.share.topic_id, "Partitions": [{"PartitionIndex": 9}]}]);
+    let fields = json!({"ShareSessionEpoch": 0, "Topics": topics});
+    let response = member.send(fetch, &[], &fields);
+    assert_eq!(partition_of(&response)["ErrorCode"], 3, "{response}");
 }
 
 fn acquisition(broker: &Broker) {
@@ -178,12 +175,26 @@ fn start_offsets(broker: &Broker) {
     });
     assert!(start >= 6, "{start}");
 
-    let share = broker.share(&[5, 5], &[]);
+    deleted_records(broker, &[5, 2, 3]);
+}
+
+fn deleted_records(broker: &Broker, batches: &[usize]) {
+    let share = broker.share(batches, &[]);
     let mut member = share.member();
     assert_eq!(member.take_with(&json!({"MaxRecords": 5})), [(0, 4, 1)]);
-    (broker.1).call("delete_records", json!({"topic": share.topic, "before": 7}));
+    let fields = json!({"topic": share.topic, "before": 7});
+    broker.1.call("delete_records", fields);
     assert_eq!(member.take(), [(7, 9, 1)]);
     assert_eq!(member.accept(&[(0, 4, 1), (7, 9, 1)]), 0);
+}
+
+/// Kafka delivers the deleted part of a batch, and fails a whole request for an unknown topic ID.
+fn deletions(broker: &Broker) {
+    deleted_records(broker, &[5, 5]);
+    let mut share = broker.share(&[], &[]);
+    share.topic_id = raw::id_text([7; 16]);
+    let response = share.member().send("ShareFetch", &[], &json!({}));
+    assert_eq!(partition_of(&response)["ErrorCode"], 100, "{response}");
 }
 
 #[test]
@@ -295,7 +306,13 @@ fn fetches_wait_and_follow_locks_transactions_resets_and_quotas() {
     let url = format!("http://127.0.0.1:{metrics}");
     let mut tarn = Tarn::start_with(&[&SETTINGS[..], &[("metrics.listener", &url)]].concat());
     let broker = Broker(tarn.port(), tarn.cluster());
-    for script in [waiting_and_expiry, transactions, altered_offset, quota] {
+    for script in [
+        waiting_and_expiry,
+        transactions,
+        altered_offset,
+        deletions,
+        quota,
+    ] {
         script(&broker);
     }
     assert!(metric(metrics, "tarn_share_records_expired_total") >= 1.0);

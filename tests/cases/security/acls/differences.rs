@@ -55,6 +55,12 @@ pub(super) const DIFFERENCES: &[Difference] = &[
         why: "Kafka fails on a topic with neither name nor id",
     },
     Difference {
+        cell: r"broker Share(Fetch|Acknowledge) \S+ \S+ (\w+-absent id|mixed id|\S+ zero) \S+",
+        kafka: r"ErrorCode=-1",
+        tarn: r"(#\S+/)?((Acknowledge)?ErrorCode=(3|29|100)|LeaderId=told)?",
+        why: "Kafka fails the whole request of a share consumer that names an unknown topic id",
+    },
+    Difference {
         cell: r"controller DescribeUserScramCredentials .*",
         kafka: r"ErrorCode=-1",
         tarn: r"ErrorCode=(31|91)",
