@@ -1,4 +1,4 @@
-//! Which group configs of a source are stored here (docs/mirroring.md). Pure.
+//! Which group configs of a source are stored here (docs/consumer-groups.md). Pure.
 //!
 //! A hidden key of the mirror holds each value that it has copied. A stored value that differs from
 //! this mark was set on this cluster, and is kept.
@@ -145,4 +145,64 @@ impl<'a> GroupConfigSync<'a> {
 
 fn mark_key(group: &str, name: &str) -> String {
     format!("{MARK_PREFIX}{name}:{group}")
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_wire::messages::MirrorMembershipRecord;
+
+    use super::*;
+
+    const LIMIT: &str = "share.delivery.count.limit";
+
+    fn apply(image: &Image, records: &[Record]) -> Image {
+        image.apply(records, image.offset() + 100, 1).unwrap().0
+    }
+
+    fn member(mirror: &str, desired: DesiredState) -> Record {
+        Record::from(MirrorMembershipRecord {
+            topic_name: mirror.into(),
+            mirror_name: Some(mirror.into()),
+            desired_state: desired.code(),
+            ..Default::default()
+        })
+    }
+
+    /// Syncs group `g`, and returns the image with the group's configs in it.
+    fn sync(image: &Image, mirror: &str, source: &[(&str, &str)]) -> (Image, String) {
+        let defaults = GroupDefaults::default();
+        let source = source.iter().map(|it| (it.0.into(), it.1.into())).collect();
+        let sync = GroupConfigSync::new(image, mirror, &defaults).unwrap();
+        let image = apply(image, &sync.plan(&"g".into(), &source).records);
+        let configs = image.configs(&ConfigResource::group("g")).into_iter();
+        let values = Vec::from_iter(configs.flat_map(|it| it.values()).map(Str::as_str)).join(" ");
+        (image, values)
+    }
+
+    #[test]
+    fn a_rejected_value_keeps_the_previous_copy_and_no_other_config_out() {
+        let image = apply(&Image::default(), &[member("m", DesiredState::Mirroring)]);
+        let (image, _) = sync(&image, "m", &[(LIMIT, "3")]);
+        let source = [
+            (LIMIT, "25"),
+            ("new.config", "1"),
+            ("streams.num.standby.replicas", "1"),
+        ];
+        let (image, values) = sync(&image, "m", &source);
+        assert_eq!(values, "3 1");
+        let (image, values) = sync(&image, "m", &[]);
+        assert!(values.is_empty() && copied_groups(&image, "m").is_empty());
+    }
+
+    #[test]
+    fn a_failback_replaces_the_copy_of_another_mirror_only_after_its_failover() {
+        let mut records = Vec::from(["m", "back"].map(|it| member(it, DesiredState::Mirroring)));
+        records.push(config_record("back", ".rejoined.back", Some("pending")));
+        let (image, _) = sync(&apply(&Image::default(), &records), "m", &[(LIMIT, "3")]);
+        assert_eq!(sync(&image, "back", &[(LIMIT, "4")]).1, "3");
+        assert_eq!(sync(&image, "back", &[]).1, "3");
+        let image = apply(&image, &[member("m", DesiredState::Stopped)]);
+        assert!(GroupConfigSync::new(&image, "m", &GroupDefaults::default()).is_none());
+        assert_eq!(sync(&image, "back", &[(LIMIT, "4")]).1, "4");
+    }
 }

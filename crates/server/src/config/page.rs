@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use tarn_metadata::config::ConfigDef;
 use tarn_metadata::config::topic::TOPIC_CONFIGS;
+use tarn_metadata::group_config::GROUP_CONFIGS;
 use tarn_mirror::config::{ALIASES, KEYS as MIRROR_CONFIGS};
 
 use super::keys::{self, BrokerKey, updates::Update};
@@ -14,7 +15,8 @@ const INTRODUCTION: &str = "\
 <!-- Generated from the config tables by `cargo run -p xtask -- config-doc`. Do not edit. -->
 
 [Broker configs](#broker-configs) · [Topic configs](#topic-configs) ·
-[Mirror configs](#mirror-configs) · [Ignored configs](#ignored-configs)
+[Group configs](#group-configs) · [Mirror configs](#mirror-configs) ·
+[Ignored configs](#ignored-configs)
 
 *Default* is the value that DescribeConfigs reports for a config that is not set. Where a
 description says what happens \"if not set\", that applies instead, and setting the config, even to
@@ -44,6 +46,8 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("Replication", &[
         "follower.", "leader.replication.", "min.insync.", "num.replica.", "replica.", "unclean."]),
     ("Consumer groups", &["group.", "offset"]),
+    ("Streams groups", &["group.streams."]),
+    ("Share groups", &["group.share.", "share."]),
     ("Quotas", &["controller.quota.", "quota."]),
     ("Mirroring", &["mirror."]),
     ("Metrics", &["metrics."]),
@@ -58,6 +62,15 @@ const TOPICS: &str = "
 All topic configs are dynamic: set them with `kafka-topics.sh --create --config` or
 `kafka-configs.sh --alter`. A topic without its own value uses the first of the listed broker
 configs that is set.
+";
+
+const GROUPS: &str = "
+## Group configs
+
+Set these with `kafka-configs.sh --alter --entity-type groups --entity-name GROUP`, also before the
+group exists. They have no effect on classic groups, and remain when a group is deleted. A value
+must be within the broker configs with `min` and `max` in their names; if those change, the nearest
+allowed value applies. A session timeout must be greater than the heartbeat interval.
 ";
 
 const MIRRORS: &str = "
@@ -94,6 +107,8 @@ pub fn configuration_page() -> String {
     }
     page += TOPICS;
     page += &table(TOPIC_CONFIGS.iter().map(|def| (def, "yes")));
+    page += GROUPS;
+    page += &table(GROUP_CONFIGS.iter().map(|def| (def, "yes")));
     page += MIRRORS;
     page += &table(MIRROR_CONFIGS.iter().map(|def| match def.dynamic {
         true => (def, "yes"),
@@ -200,7 +215,11 @@ mod tests {
     fn the_page_names_every_config() {
         let page = configuration_page();
         let broker = keys::all().map(|key| &key.def);
-        for def in broker.chain(TOPIC_CONFIGS).chain(MIRROR_CONFIGS) {
+        for def in broker
+            .chain(TOPIC_CONFIGS)
+            .chain(GROUP_CONFIGS)
+            .chain(MIRROR_CONFIGS)
+        {
             assert!(page.contains(&format!("`{}`", def.name)), "{}", def.name);
         }
     }

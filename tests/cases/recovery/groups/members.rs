@@ -29,10 +29,15 @@ impl Protocol {
     /// Becomes the one member of a group, subscribed to `t`.
     pub(super) fn join(self, groups: &mut Groups, group: &str) {
         let subtopology = json!({"SubtopologyId": "0", "SourceTopics": ["t"]});
-        let fields = json!({"GroupId": group, "MemberId": MEMBER, "RebalanceTimeoutMs": 60_000,
-            "SubscribedTopicNames": ["t"], "TopicPartitions": [], "ProcessId": "process",
-            "Topology": {"Subtopologies": [subtopology]},
-            "ActiveTasks": [], "StandbyTasks": [], "WarmupTasks": []});
+        let mut fields = match self {
+            Protocol::Consumer => json!({"RebalanceTimeoutMs": 60_000,
+                "SubscribedTopicNames": ["t"], "TopicPartitions": []}),
+            Protocol::Streams => json!({"RebalanceTimeoutMs": 60_000, "ProcessId": "process",
+                "Topology": {"Subtopologies": [subtopology]},
+                "ActiveTasks": [], "StandbyTasks": [], "WarmupTasks": []}),
+            Protocol::Share => json!({"SubscribedTopicNames": ["t"]}),
+        };
+        (fields["GroupId"], fields["MemberId"]) = (group.into(), MEMBER.into());
         groups.call(group, self.api(), fields);
     }
 
@@ -69,15 +74,16 @@ pub(super) fn await_start_offset(groups: &mut Groups, group: &str, offset: i64) 
 pub(super) fn consume(port: u16, group: &str, topic_id: &str) -> (i64, i64) {
     let request = |epoch: i32, acknowledged: Value| {
         let partition = json!({"AcknowledgementBatches": acknowledged});
-        json!({"GroupId": group, "MemberId": MEMBER, "ShareSessionEpoch": epoch, "MaxWaitMs": 500,
-            "MaxRecords": 1000, "BatchSize": 1000,
+        json!({"GroupId": group, "MemberId": MEMBER, "ShareSessionEpoch": epoch,
             "Topics": [{"TopicId": topic_id, "Partitions": [partition]}]})
     };
+    let mut fetch = request(0, json!([]));
+    for name in ["MaxWaitMs", "MaxRecords", "BatchSize"] {
+        fetch[name] = 500.into();
+    }
     let mut client = RawClient::connect(port).unwrap();
     let (first, last) = wait::until(LIMIT, "records are acquired", || {
-        let response = client
-            .call_json("ShareFetch", 1, &request(0, json!([])))
-            .unwrap();
+        let response = client.call_json("ShareFetch", 1, &fetch).unwrap();
         let acquired = response["Responses"][0]["Partitions"][0]["AcquiredRecords"].as_array();
         let range = acquired.and_then(|all| {
             all.first()?["FirstOffset"]

@@ -67,10 +67,10 @@ pub(super) const DIFFERENCES: &[Difference] = &[
         why: "Kafka's controller announces this API and fails on it",
     },
     Difference {
-        cell: r"\S+ (Incremental)?AlterConfigs \S+ (group|metrics) .*",
+        cell: r"\S+ (Incremental)?AlterConfigs \S+ metrics .*",
         kafka: r"",
         tarn: r".*ErrorCode=42",
-        why: "both allow it; Tarn has no configurations of groups and client metrics",
+        why: "both allow it; Tarn has no configurations of client metrics",
     },
     Difference {
         cell: r"controller Broker(Registration|Heartbeat) .* (cluster_action|super)",

@@ -98,3 +98,22 @@ fn a_preparation_ends_what_points_into_another_history() {
     assert_eq!(after(here(60, 90, true)), Some((60, 60)));
     assert_eq!(after(here(120, 120, true)), None);
 }
+
+#[test]
+fn a_start_offset_follows_the_source_but_not_a_low_high_watermark_or_after_the_failover() {
+    let written = |there, stored, is_late| {
+        let rule = |here: Option<&StoredOffset>| {
+            let log = MirrorBounds {
+                mirroring: true,
+                ..log()
+            };
+            last_sync(Some(&source(there, -1)), here, &log, is_late)
+        };
+        share(Some(&here(stored, -1, false)), rule).map(|it| it.offset)
+    };
+    assert_eq!(written(20, 50, false), Some(20));
+    assert_eq!(written(130, 50, false), Some(100));
+    assert_eq!(written(50, 50, false), None);
+    assert_eq!(written(130, 110, false), None);
+    assert_eq!(written(20, 50, true), None);
+}
