@@ -110,7 +110,7 @@ fn a_group_survives_a_restart_and_follows_timeouts_configs_and_topics() {
 #[test]
 fn a_mirrored_group_keeps_its_offsets_and_internal_topics() {
     let (mut source, mut tarn) = (Tarn::start_with(&SETTINGS), Tarn::start_with(&SETTINGS));
-    running(&source);
+    let mut survivor = running(&source);
     source.cluster().produce_many("g-in", 2, 20, 10, json!({}));
     tarn.create_mirror(
         "m",
@@ -130,7 +130,13 @@ fn a_mirrored_group_keeps_its_offsets_and_internal_topics() {
         let offset = offset(tarn.port(), "g", "g-in");
         (offset == 7).then_some(()).ok_or(offset.to_string())
     });
-    assert_eq!(error(&describe(tarn.port(), "g")), GROUP_ID_NOT_FOUND);
+    // Kafka returns GROUP_ID_NOT_FOUND here, which is fatal for the client.
+    survivor.port = tarn.port();
+    for group in ["g", "never-synced"] {
+        let response = survivor.send(json!({"GroupId": group}));
+        assert_eq!(error(&response), UNKNOWN_MEMBER_ID);
+        assert_eq!(error(&describe(tarn.port(), group)), GROUP_ID_NOT_FOUND);
+    }
     source.kill();
     tarn.mirrors_ok(&["--remove", "--mirror", "m", "--topic", ".*"]);
     tarn.await_state("m", "STOPPED", SOON, |_| true);

@@ -41,8 +41,9 @@ impl GroupCoordinator {
         let decided = async {
             self.require_streams()?;
             let beat = Heartbeat::new(&request, context)?;
+            // A member from another cluster gets UNKNOWN_MEMBER_ID from the new group, and rejoins.
             let if_missing = match beat.epoch {
-                JOIN => IfMissing::Create,
+                JOIN.. => IfMissing::Create,
                 _ => IfMissing::Fail,
             };
             self.update_group(

@@ -1,4 +1,6 @@
 //! The tasks that one member holds, and the steps that take it to its target assignment.
+//!
+//! Guards G-2: no active task has two owners, and no process has two copies of a task.
 
 use std::collections::{BTreeMap, BTreeSet};
 
