@@ -275,8 +275,8 @@ pub(super) async fn copy(
     Ok(Some(Rejected { group: twin, code }))
 }
 
-/// Deletes the groups under `prefix` that have offsets on drill `topics` and on nothing else; returns
-/// their ids. One with members stays, and loses its offsets with the topics.
+/// Deletes the groups under `prefix` that have offsets on drill `topics` and on nothing else, and
+/// returns their ids. One with members stays, and loses its offsets with the topics.
 pub(super) async fn delete(
     admin: &Admin,
     prefix: &str,
