@@ -2,6 +2,8 @@
 //!
 //! A topic is recorded before its state is created and until its state is deleted, so a failure
 //! leaves no state that the group does not know. A group runs one job at a time.
+//!
+//! Guards G-3.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};

@@ -41,15 +41,18 @@ macro_rules! results {
 }
 
 impl GroupCoordinator {
-    /// Runs a job that nobody waits for.
+    /// Runs a job that nobody waits for, for at most `group.share.initialize.retry.interval.ms`.
     pub(super) async fn spawn_share_job(self: &Arc<Self>, id: &Str, job: Job) {
         let (this, id) = (self.clone(), id.detach());
         let mut tasks = self.share_jobs.lock().await;
         while tasks.try_join_next().is_some() {}
         tasks.spawn(async move {
-            let error = match this.run_share_job(&id, job).await {
-                Ok(failures) => failures.initialize.into_values().next(),
-                Err(error) => Some(error.code),
+            let limit_ms = this.config.defaults.share.initialize_retry_interval_ms;
+            let limit = Duration::from_millis(limit_ms.unsigned_abs().into());
+            let error = match tokio::time::timeout(limit, this.run_share_job(&id, job)).await {
+                Ok(Ok(failures)) => failures.initialize.into_values().next(),
+                Ok(Err(error)) => Some(error.code),
+                Err(_) => Some(ErrorCode::REQUEST_TIMED_OUT),
             };
             if let Some(error) = error {
                 tracing::warn!(
