@@ -3,6 +3,7 @@
 mod admin;
 mod client;
 mod nodes;
+mod transactions;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +15,9 @@ use serde_json::Value;
 
 use crate::host::Host;
 use crate::operations::Operation;
-use crate::requests::{Admin, Batch, Command, Fault, Log, Produced, Result, Settings, TOPIC};
+use crate::requests::{
+    Admin, Batch, Command, Fault, Log, Produced, Producer, Result, Settings, TOPIC, Transaction,
+};
 use crate::scenario::Scenario;
 use crate::state::Side;
 use client::{Client, decode};
@@ -170,7 +173,8 @@ impl<'a> Cluster<'a> {
             Admin::SetConfig(value) => client.set_config(*value).map_err(text),
             Admin::SetAcl(user, true) => client.grant(*user).map_err(text),
             Admin::SetAcl(user, false) => client.revoke(*user).map_err(text),
-            Admin::CommitOffset(offset) => client.commit(*offset).map_err(text),
+            Admin::CommitOffset(offset) => client.commit(*offset, None).map_err(text),
+            Admin::CommitAsMember(offset) => client.commit_as_member(*offset).map_err(text),
         }
     }
 
@@ -180,6 +184,37 @@ impl<'a> Cluster<'a> {
 
     pub(crate) fn produce(&self, batch: &Batch) -> Result<Produced> {
         self.client().produce(batch, self.value_bytes).map_err(text)
+    }
+
+    pub(crate) fn init_transactions(&self, transaction: &Transaction) -> Result<Producer> {
+        self.client().init_transactions(transaction).map_err(text)
+    }
+
+    /// Adds a group offset with this metadata to the transaction.
+    pub(crate) fn commit_in_transaction(
+        &self,
+        transaction: &Transaction,
+        producer: Producer,
+        metadata: &str,
+    ) -> Result {
+        self.client()
+            .commit_in_transaction(transaction, producer, metadata)
+            .map_err(text)
+    }
+
+    pub(crate) fn end_transaction(
+        &self,
+        transaction: &Transaction,
+        producer: Producer,
+        commit: bool,
+    ) -> Result {
+        self.client()
+            .end_transaction(transaction, producer, commit)
+            .map_err(text)
+    }
+
+    pub(crate) fn stable_metadata(&self) -> Result<String> {
+        self.client().stable_metadata().map_err(text)
     }
 
     /// Reads every partition of a topic from its leader with `read_committed`.
@@ -197,7 +232,7 @@ impl<'a> Cluster<'a> {
         let read = |node: &Node<'_>| {
             let mut log = Log::default();
             for segment in node.segments(partition) {
-                decode(fs::read(segment)?.into(), &mut log)?;
+                decode(fs::read(segment)?.into(), Vec::new(), &mut log)?;
             }
             anyhow::Ok((node.id, log))
         };

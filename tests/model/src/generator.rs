@@ -2,7 +2,7 @@
 
 use crate::operations::Operation;
 use crate::random::Random;
-use crate::requests::{Admin, Command, Damage, Outage};
+use crate::requests::{Admin, Command, Damage, End, Outage, Protocol, Transaction};
 use crate::scenario::Scenario;
 use crate::state::{Expected, Role, Side, SideState, State};
 
@@ -39,6 +39,7 @@ pub(crate) enum Step {
         consent: bool,
         then: Then,
     },
+    Transact(Transaction),
     Drill,
     Admin(Admin),
     Down(Outage, Vec<i32>),
@@ -75,6 +76,31 @@ impl<'a> Generator<'a> {
                 return step;
             }
         }
+    }
+
+    /// A transaction or a group member on a writable side, to go between two other steps.
+    pub(crate) fn application(&mut self, state: &State) -> Option<(Side, Step)> {
+        if !self.scenario.transactional || self.random.percent(50) {
+            return None;
+        }
+        let side = self
+            .random
+            .pick([state.active, state.active, Side::A, Side::B]);
+        let own = &state[side];
+        if own.role != Role::Writable || !own.is_available() {
+            return None;
+        }
+        if side == state.active && self.random.percent(30) {
+            let offset = self.random.below(own.ledgers[0].end() as usize + 1);
+            return Some((side, Step::Admin(Admin::CommitAsMember(offset as i64))));
+        }
+        let transaction = Transaction {
+            id: self.random.below(2),
+            protocol: self.random.pick([Protocol::V1, Protocol::V2]),
+            end: self.random.pick([End::Commit, End::Abort, End::Abandon]),
+            crash: self.random.percent(30).then(|| self.running(own)[0]),
+        };
+        Some((side, Step::Transact(transaction)))
     }
 
     fn draw(&mut self, operation: Operation, side: Side, state: &State) -> Option<(Side, Step)> {

@@ -11,11 +11,7 @@ pub(crate) struct Ledger(pub(crate) BTreeMap<i64, Record>);
 impl Ledger {
     pub(crate) fn of(log: &Log) -> Self {
         let records = log.records.iter().copied();
-        Self(
-            records
-                .filter(|(_, it)| it.key != Record::UNACKNOWLEDGED)
-                .collect(),
-        )
+        Self(records.filter(|(_, it)| it.key < Record::ABORTED).collect())
     }
 
     pub(crate) fn end(&self) -> i64 {

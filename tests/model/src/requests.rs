@@ -47,6 +47,8 @@ pub(crate) enum Admin {
     SetAcl(usize, bool),
     /// Commits the group's offset for partition 0.
     CommitOffset(i64),
+    /// The same as a member of the KIP-848 protocol, which joins, gets all partitions and leaves.
+    CommitAsMember(i64),
     /// Creates [`DRILL_TOPIC`].
     CreateDrill,
     /// Deletes [`DRILL_TOPIC`].
@@ -101,6 +103,42 @@ pub(crate) struct Producer {
     pub(crate) sequence: i32,
 }
 
+/// The transaction protocol: the original one, or that of KIP-890.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    V1,
+    V2,
+}
+
+/// How a producer ends a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    Commit,
+    Abort,
+    /// It stays open during the next steps, until a timeout, a failover or a failback aborts it.
+    Abandon,
+}
+
+/// One transaction of a new producer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Transaction {
+    /// The number of its transactional id.
+    pub(crate) id: usize,
+    pub(crate) protocol: Protocol,
+    pub(crate) end: End,
+    /// A node that is killed and restarted just before a commit or an abort.
+    pub(crate) crash: Option<i32>,
+}
+
+impl Transaction {
+    pub(crate) fn timeout_ms(&self) -> i32 {
+        match self.end {
+            End::Abandon => 3_000,
+            End::Commit | End::Abort => 300_000,
+        }
+    }
+}
+
 /// One batch for [`TOPIC`].
 #[derive(Clone, Debug)]
 pub(crate) struct Batch {
@@ -108,6 +146,8 @@ pub(crate) struct Batch {
     pub(crate) partition: usize,
     /// With a producer the batch is sent with `acks=all`, otherwise with `acks=1`.
     pub(crate) producer: Option<Producer>,
+    /// The transaction that it belongs to.
+    pub(crate) transaction: Option<Transaction>,
     /// Its records.
     pub(crate) records: Vec<Record>,
 }
@@ -159,6 +199,10 @@ pub(crate) struct Record {
 impl Record {
     /// The key of records sent with `acks=1`. They may be lost, so the ledger ignores them.
     pub(crate) const UNACKNOWLEDGED: u32 = 99;
+    /// The key of records in transactions that do not commit. No consumer may see them.
+    pub(crate) const ABORTED: u32 = 98;
+    /// Records of transactions that commit have distinct keys from here on.
+    pub(crate) const FIRST_COMMITTED: u32 = 100;
 }
 
 impl fmt::Debug for Record {

@@ -2,6 +2,7 @@
 
 mod commands;
 mod producers;
+mod transactions;
 mod verify;
 
 use std::fs::File;
@@ -14,7 +15,7 @@ use crate::generator::{Generator, KEYS, Step, Then};
 use crate::host::Host;
 use crate::ledger::Ledger;
 use crate::operations::Operation;
-use crate::requests::{Admin, Command, Damage, Fault, Outage, Result};
+use crate::requests::{Admin, Command, Damage, End, Fault, Outage, Protocol, Result, Transaction};
 use crate::scenario::Scenario;
 use crate::state::{Role, Side, State};
 use producers::Producers;
@@ -52,6 +53,9 @@ pub fn run(scenario: &Scenario, host: &dyn Host, dir: &Path) -> Result {
     for _ in 0..STEPS {
         let (side, step) = generator.next(&run.state);
         run.step(side, step)?;
+        if let Some((side, step)) = generator.application(&run.state) {
+            run.step(side, step)?;
+        }
     }
     run.finish()
 }
@@ -98,6 +102,18 @@ impl<'a> Run<'a> {
             self.admin(side, &Admin::CreateMirror)?;
             // Also creates the offsets topic, which needs all brokers.
             self.settings(side)?;
+            if self.scenario.transactional {
+                // So does the transaction log.
+                let first = Transaction {
+                    id: 0,
+                    protocol: Protocol::V2,
+                    end: End::Abort,
+                    crash: None,
+                };
+                self.eventually(side, "create its transaction log", |it| {
+                    it.init_transactions(&first)
+                })?;
+            }
         }
         self.step(Side::A, write_all_keys())?;
         self.step(Side::B, verified(Command::Add))
@@ -152,6 +168,7 @@ impl<'a> Run<'a> {
             } => {
                 self.command(side, command, consent, then)?;
             }
+            Step::Transact(transaction) => self.transact(side, transaction)?,
             Step::Drill => self.drill(side)?,
             Step::Admin(request) => self.change(side, &request)?,
             Step::Down(outage, nodes) => {

@@ -75,6 +75,8 @@ pub struct Scenario {
     pub(crate) partitions: usize,
     pub(crate) producers: usize,
     pub(crate) compacted: bool,
+    /// Transactions and group members are added between the other steps.
+    pub(crate) transactional: bool,
     pub(crate) weights: Vec<(Operation, usize)>,
     /// Percentage of the steps that are aimed at cluster B.
     pub(crate) focus: usize,
@@ -106,6 +108,7 @@ impl Scenario {
             partitions: random.pick([1, 1, 2, 3]),
             producers: random.pick([1, PRODUCERS]),
             compacted: false,
+            transactional: seed % 4 == 3,
             focus: random.pick([50, 50, 90]),
             consent: random.pick([0, 50, 100]),
             haste: random.pick([0, 30, 80]),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut, RangeInclusive};
 
 use crate::ledger::Ledger;
-use crate::requests::{Command, Outage};
+use crate::requests::{Command, Outage, Record};
 use crate::scenario::{Scenario, Topology};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +47,8 @@ pub(crate) struct SideState {
     pub(crate) role: Role,
     /// One per partition. For a mirror: what it held when it was last verified.
     pub(crate) ledgers: Vec<Ledger>,
+    /// The records of committed transactions that it must have, with their partitions.
+    pub(crate) committed: Vec<(usize, Record)>,
     /// It was seen to equal its source since the last add, so its own tail is truncated.
     pub(crate) prepared: bool,
     /// It was seen to equal its source, and the source has not changed since.
@@ -104,6 +106,7 @@ impl State {
             topology,
             role: Role::Absent,
             ledgers: Vec::new(),
+            committed: Vec::new(),
             prepared: false,
             caught_up: false,
             failed_over: false,

@@ -4,11 +4,12 @@ use anyhow::{Result, ensure};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{self as m, BrokerId, GroupId, TopicName};
 
-use super::client::{Client, Connection, check};
+use super::client::{Client, check};
 use crate::requests::{Settings, TOPIC};
 
 const CONFIG: &str = "segment.bytes";
 const GROUP: &str = "g";
+const MEMBER: &str = "member";
 const READER: &str = "User:reader-";
 const TOPIC_RESOURCE: i8 = 2;
 const TOPIC_CONFIG_SOURCE: i8 = 1;
@@ -16,7 +17,7 @@ const LITERAL: i8 = 3;
 const READ: i8 = 3;
 const ALLOW: i8 = 3;
 
-fn topic() -> TopicName {
+pub(super) fn topic() -> TopicName {
     TopicName(TOPIC.into())
 }
 
@@ -140,16 +141,27 @@ impl Client<'_> {
         check(self.call(2, &request)?.filter_results[0].error_code)
     }
 
-    fn coordinator(&self) -> Result<Connection<'_>> {
-        let response = self.call(
-            3,
-            &m::FindCoordinatorRequest::default().with_key(GROUP.into()),
-        )?;
-        check(response.error_code)?;
-        self.connect(response.node_id.0)
+    pub(super) fn commit_as_member(&self, offset: i64) -> Result<()> {
+        let heartbeat = m::ConsumerGroupHeartbeatRequest::default()
+            .with_group_id(GroupId(GROUP.into()))
+            .with_member_id(MEMBER.into());
+        let join = heartbeat
+            .clone()
+            .with_rebalance_timeout_ms(60_000)
+            .with_subscribed_topic_names(Some(vec![topic()]))
+            .with_topic_partitions(Some(Vec::new()));
+        let mut coordinator = self.coordinator(GROUP, 0)?;
+        let joined = coordinator.call(1, &join)?;
+        check(joined.error_code)?;
+        let topics = joined.assignment.iter().flat_map(|it| &it.topic_partitions);
+        let assigned = topics.flat_map(|it| &it.partitions).count();
+        ensure!(assigned == self.partitions(TOPIC)?.len(), "{joined:?}");
+        self.commit(offset, Some(joined.member_epoch))?;
+        let left = coordinator.call(1, &heartbeat.with_member_epoch(-1))?;
+        check(left.error_code)
     }
 
-    pub(super) fn commit(&self, offset: i64) -> Result<()> {
+    pub(super) fn commit(&self, offset: i64, member_epoch: Option<i32>) -> Result<()> {
         use m::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
         let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
         let topic = OffsetCommitRequestTopic::default()
@@ -157,15 +169,17 @@ impl Client<'_> {
             .with_partitions(vec![partition]);
         let request = m::OffsetCommitRequest::default()
             .with_group_id(GroupId(GROUP.into()))
+            .with_member_id(member_epoch.map_or("", |_| MEMBER).into())
+            .with_generation_id_or_member_epoch(member_epoch.unwrap_or(-1))
             .with_topics(vec![topic]);
-        check(self.coordinator()?.call(8, &request)?.topics[0].partitions[0].error_code)
+        check(self.coordinator(GROUP, 0)?.call(9, &request)?.topics[0].partitions[0].error_code)
     }
 
     pub(super) fn settings(&self) -> Result<Settings> {
         let request = m::OffsetFetchRequest::default()
             .with_group_id(GroupId(GROUP.into()))
             .with_topics(None);
-        let offsets = self.coordinator()?.call(7, &request)?;
+        let offsets = self.coordinator(GROUP, 0)?.call(7, &request)?;
         check(offsets.error_code)?;
 
         let resource = m::describe_configs_request::DescribeConfigsResource::default()

@@ -1,6 +1,6 @@
 //! A minimal Kafka client for sequences: metadata, produce and fetch. It never retries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, UNIX_EPOCH};
@@ -9,18 +9,20 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::fetch_response::AbortedTransaction;
 use kafka_protocol::messages::metadata_response::MetadataResponsePartition as Partition;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    FetchRequest, InitProducerIdRequest, MetadataRequest, ProduceRequest, RequestHeader,
-    ResponseHeader, TopicName, describe_quorum_request,
+    FetchRequest, FindCoordinatorRequest, InitProducerIdRequest, MetadataRequest, ProduceRequest,
+    RequestHeader, ResponseHeader, TopicName, describe_quorum_request,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request};
 use kafka_protocol::records::{self, RecordBatchDecoder, RecordBatchEncoder};
 
 use super::nodes::Layout;
+use super::transactions::id_of;
 use crate::host::Host;
-use crate::requests::{Batch, Log, Produced, Record, TOPIC};
+use crate::requests::{Batch, Log, Produced, Protocol, Record, TOPIC};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -84,6 +86,15 @@ impl Client<'_> {
     pub(super) fn call<R: Request>(&self, version: i16, request: &R) -> Result<R::Response> {
         self.connect(*self.brokers.first().context("no broker is up")?)?
             .call(version, request)
+    }
+
+    pub(super) fn coordinator(&self, key: &str, key_type: i8) -> Result<Connection<'_>> {
+        let request = FindCoordinatorRequest::default()
+            .with_key(key.to_owned().into())
+            .with_key_type(key_type);
+        let response = self.call(3, &request)?;
+        check(response.error_code)?;
+        self.connect(response.node_id.0)
     }
 
     /// The number of live brokers and the partitions of all topics, as broker `id` sees them.
@@ -157,6 +168,15 @@ impl Client<'_> {
         let partition = partitions
             .get(batch.partition)
             .context("no such partition")?;
+        let mut version = 9;
+        if let (Some(transaction), Some(producer)) = (&batch.transaction, batch.producer) {
+            match transaction.protocol {
+                Protocol::V1 => {
+                    self.add_partition(transaction, producer, partition.partition_index)?;
+                }
+                Protocol::V2 => version = 12,
+            }
+        }
         let mut leader = self.connect(partition.leader_id.0)?;
         let acks = if batch.producer.is_some() { -1 } else { 1 };
         let data = PartitionProduceData::default()
@@ -166,10 +186,11 @@ impl Client<'_> {
             .with_name(TopicName(TOPIC.into()))
             .with_partition_data(vec![data]);
         let request = ProduceRequest::default()
+            .with_transactional_id(batch.transaction.as_ref().map(id_of))
             .with_acks(acks)
             .with_timeout_ms(3000)
             .with_topic_data(vec![topic]);
-        let response = &leader.call(9, &request)?.responses[0].partition_responses[0];
+        let response = &leader.call(version, &request)?.responses[0].partition_responses[0];
         match ResponseError::try_from_code(response.error_code) {
             None => Ok(Produced::At(response.base_offset)),
             Some(ResponseError::PolicyViolation) => Ok(Produced::ReadOnly),
@@ -203,7 +224,10 @@ impl Client<'_> {
                     .partitions
                     .remove(0);
                 check(data.error_code)?;
-                decode(data.records.unwrap_or_default(), &mut log)?;
+                let aborted = data.aborted_transactions.unwrap_or_default();
+                decode(data.records.unwrap_or_default(), aborted, &mut log)?;
+                let dirty = log.records.iter().find(|it| it.1.key == Record::ABORTED);
+                ensure!(dirty.is_none(), "an aborted record is visible: {dirty:?}");
                 if log.end >= data.last_stable_offset || log.end == offset {
                     return anyhow::Ok(log);
                 }
@@ -218,7 +242,7 @@ impl Client<'_> {
 fn encode(batch: &Batch, value_bytes: usize) -> Result<Bytes> {
     let timestamp = UNIX_EPOCH.elapsed()?.as_millis() as i64;
     let record = |(index, record): (i32, &Record)| records::Record {
-        transactional: false,
+        transactional: batch.transaction.is_some(),
         control: false,
         delete_horizon: false,
         partition_leader_epoch: -1,
@@ -244,8 +268,14 @@ fn encode(batch: &Batch, value_bytes: usize) -> Result<Bytes> {
     Ok(bytes.freeze())
 }
 
-/// Appends whole batches to `log`. A wrong checksum is an error.
-pub(super) fn decode(mut bytes: Bytes, log: &mut Log) -> Result<()> {
+/// Appends whole batches to `log`, without the records of the `aborted` transactions. A wrong
+/// checksum is an error.
+pub(super) fn decode(
+    mut bytes: Bytes,
+    mut aborted: Vec<AbortedTransaction>,
+    log: &mut Log,
+) -> Result<()> {
+    let mut hidden = BTreeSet::new();
     let number =
         |bytes: Option<&Bytes>| anyhow::Ok(str::from_utf8(bytes.context("null")?)?.parse()?);
     while !bytes.is_empty() {
@@ -255,7 +285,15 @@ pub(super) fn decode(mut bytes: Bytes, log: &mut Log) -> Result<()> {
         let base = i64::from_be_bytes(header[..8].try_into()?);
         log.batches.push((base, int(12)?, int(17)?.cast_unsigned()));
         log.end = base + i64::from(int(23)?) + 1;
-        for it in records.iter().filter(|it| !it.control) {
+        let begun = aborted.extract_if(.., |it| it.first_offset < log.end);
+        hidden.extend(begun.map(|it| it.producer_id.0));
+        for it in &records {
+            if it.control {
+                hidden.remove(&it.producer_id);
+            }
+            if it.control || hidden.contains(&it.producer_id) {
+                continue;
+            }
             let id = number(it.headers.values().flatten().next())?;
             let record = Record {
                 id,

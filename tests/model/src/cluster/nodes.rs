@@ -30,6 +30,8 @@ controller.quorum.election.timeout.ms=500
 controller.quorum.fetch.timeout.ms=1500
 replica.fetch.backoff.ms=200
 offsets.topic.num.partitions=1
+transaction.state.log.num.partitions=1
+transaction.abort.timed.out.transaction.cleanup.interval.ms=1000
 mirror.state.topic.num.partitions=2
 mirror.metadata.refresh.interval.ms=1000
 mirror.fetch.backoff.ms=200
@@ -161,6 +163,11 @@ impl<'a> Node<'a> {
         set("log.dirs", &self.data().display());
         set("default.replication.factor", &topology.brokers);
         set("offsets.topic.replication.factor", &topology.brokers);
+        set(
+            "transaction.state.log.replication.factor",
+            &topology.brokers,
+        );
+        set("transaction.state.log.min.isr", &topology.min_isr());
         set("min.insync.replicas", &topology.min_isr());
         set("broker.session.timeout.ms", &SESSION_TIMEOUT.as_millis());
         set("replica.lag.time.max.ms", &SESSION_TIMEOUT.as_millis());

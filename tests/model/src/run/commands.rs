@@ -44,6 +44,7 @@ impl Run<'_> {
         match command {
             Command::Add if !own.is_mirror() => {
                 (own.role, own.prepared, own.caught_up) = (Role::Mirroring, false, false);
+                own.committed.clear();
                 self.state.active = side.other();
             }
             Command::Add | Command::Resume => own.role = Role::Mirroring,
@@ -136,6 +137,7 @@ impl Run<'_> {
         let ledgers = self.eventually(side, "keep its copy in a failover", read)?;
         self.take_over(side, ledgers);
         if is_unconfirmed {
+            self.state[side].committed.clear();
             // A failover does not wait for a repair. Warned, the applications restore their keys.
             self.write(side, 0, &Vec::from_iter(0..=KEYS), false)?;
         }
@@ -145,6 +147,7 @@ impl Run<'_> {
     /// After `--promote` the side has all records and settings of its source.
     fn switch_over(&mut self, side: Side) -> Result {
         self.take_over(side, self.state[side.other()].ledgers.clone());
+        self.state[side].committed = self.state[side.other()].committed.clone();
         self.state[side].prepared = true;
         let mut settings = self.settings(side.other())?;
         // The sync never deletes an offset.

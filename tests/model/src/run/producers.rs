@@ -27,7 +27,7 @@ impl Producers {
         self.clients[client] = Client::default();
     }
 
-    fn record(&mut self, key: u32, tombstone: bool) -> Record {
+    pub(super) fn record(&mut self, key: u32, tombstone: bool) -> Record {
         self.records += 1;
         Record {
             id: self.records,
@@ -99,6 +99,7 @@ impl Run<'_> {
         let mut batch = Batch {
             partition,
             producer: Some(producer),
+            transaction: None,
             records,
         };
         let mut produced = self.produce(side, &batch)?;
@@ -137,6 +138,7 @@ impl Run<'_> {
             let batch = Batch {
                 partition,
                 producer: None,
+                transaction: None,
                 records,
             };
             let produced = self.cluster(side).produce(&batch);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Run;
+use super::transactions::check_committed;
 use crate::cluster::Cluster;
 use crate::ledger::Ledger;
 use crate::requests::{Admin, Result, Settings, TOPIC};
@@ -39,9 +40,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn verify_writable(&self, side: Side) -> Result {
-        let ledgers = &self.state[side].ledgers;
-        let served = |_: &Cluster<'_>| self.check_served(side, ledgers);
+    pub(super) fn verify_writable(&self, side: Side) -> Result {
+        let served = |_: &Cluster<'_>| self.check_served(side, side);
         self.eventually(side, "serve its acknowledged records", served)?;
         let writable = |cluster: &Cluster<'_>| {
             let states = cluster.mirror_states()?;
@@ -55,7 +55,7 @@ impl Run<'_> {
         let source = self.state[side.other()].ledgers.clone();
         let caught_up = |cluster: &Cluster<'_>| {
             self.check_state(side, "MIRRORING")?;
-            self.check_served(side, &source)?;
+            self.check_served(side, side.other())?;
             let config = cluster.settings()?.config;
             match self.cluster(side.other()).settings()?.config {
                 Some(value) if config != Some(value) => {
@@ -66,6 +66,7 @@ impl Run<'_> {
         };
         self.eventually(side, "catch up with its source", caught_up)?;
         self.verify_saved(side, &source)?;
+        self.state[side].committed = self.state[side.other()].committed.clone();
         let own = &mut self.state[side];
         (own.ledgers, own.prepared, own.caught_up) = (source, true, true);
         own.knows_source_epoch = true;
@@ -93,7 +94,9 @@ impl Run<'_> {
         self.eventually(side, "save the records it truncated", saved)
     }
 
-    fn check_served(&self, side: Side, ledgers: &[Ledger]) -> Result {
+    /// Checks that `side` serves what `origin` has acknowledged.
+    fn check_served(&self, side: Side, origin: Side) -> Result {
+        let ledgers = &self.state[origin].ledgers;
         let logs = self.cluster(side).consume(TOPIC)?;
         if logs.len() != ledgers.len() {
             return Err(format!(
@@ -106,7 +109,7 @@ impl Run<'_> {
             let checked = ledger.check(log, self.scenario.compacted);
             checked.map_err(|error| format!("partition {index}: {error}"))?;
         }
-        Ok(())
+        check_committed(&logs, &self.state[origin].committed)
     }
 
     /// In-sync replicas hold the same batches or, as each runs its own cleaner, the same table.
@@ -165,7 +168,9 @@ impl Run<'_> {
             let is_visible = match *request {
                 Admin::SetConfig(value) => found.config == Some(value),
                 Admin::SetAcl(user, granted) => found.readers.contains(&user) == granted,
-                Admin::CommitOffset(offset) => found.offset == Some(offset),
+                Admin::CommitOffset(offset) | Admin::CommitAsMember(offset) => {
+                    found.offset == Some(offset)
+                }
                 _ => true,
             };
             is_visible.then_some(()).ok_or(format!("{found:?}"))
