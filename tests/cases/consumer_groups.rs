@@ -1,6 +1,7 @@
 //! Consumer groups (KIP-848): the protocol beside Kafka's, real consumers, migration and faults.
 
 mod consumers;
+mod limits;
 mod protocol;
 
 /// Short intervals, so that a rebalance takes little time.

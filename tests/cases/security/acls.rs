@@ -2,6 +2,7 @@
 //! listener of the harness is the administrator's, because `User:ANONYMOUS` is a super user.
 
 mod attacks;
+mod consumer_groups;
 mod differences;
 mod differential;
 mod groups;
