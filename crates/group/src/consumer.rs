@@ -5,8 +5,8 @@
 //! towards its target with its own heartbeats.
 //!
 //! Invariants:
-//! * A partition is given to a member only while no other member holds it. A member holds a
-//!   partition until it confirms the revocation or is removed.
+//! * Guards G-1: a partition is given to a member only while no other member holds it. A
+//!   member holds it until it confirms the revocation or is removed.
 //! * member epoch <= assignment epoch <= group epoch.
 
 mod assignor;

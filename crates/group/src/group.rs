@@ -169,7 +169,7 @@ impl Group {
 
     /// The offsets whose retention has ended. It starts at the commit, or when the group became
     /// empty if that is later.
-    pub(crate) fn expired_offsets(&self, now_ms: i64, retention_ms: i64) -> Vec<(Str, i32)> {
+    pub(crate) fn expired_offsets(&self, now: TimeMs, retention_ms: i64) -> Vec<(Str, i32)> {
         let empty_since_ms = self.is_empty().then(|| match &self.kind {
             Kind::Classic(classic) if classic.protocol_type().is_none() => i64::MIN,
             Kind::Classic(classic) => classic.state_since_ms(),
@@ -184,7 +184,7 @@ impl Group {
             (None, Some(topics)) if !topics.contains(topic) => Some(offset.commit_ms),
             (None, _) => None,
         };
-        self.offsets.expired(TimeMs(now_ms), retention_ms, since_ms)
+        self.offsets.expired(now, retention_ms, since_ms)
     }
 
     /// Tombstones for the group's records, but not for its offsets. Kafka expects those of the

@@ -15,6 +15,7 @@ use tarn_coordinator::{
     CoordinatorRecord, LoadedMarker, LoadedRecord, Outcome, ReplayError, Shard,
 };
 use tarn_metadata::Image;
+use tarn_types::TimeMs;
 use tarn_wire::{ErrorCode, Str};
 use tokio::sync::oneshot;
 
@@ -395,7 +396,7 @@ impl GroupShard {
             if group.group_type() == GroupType::Share {
                 continue;
             }
-            let expired = group.expired_offsets(now_ms, self.retention_ms);
+            let expired = group.expired_offsets(TimeMs(now_ms), self.retention_ms);
             let all = expired.len() == group.offsets.partitions().count();
             tombstones.extend(
                 expired

@@ -129,7 +129,7 @@ impl Script {
             self.join("m", extra);
         }
         self.join("", json!({}));
-        for epoch in [-3, -2, -1, 1] {
+        for epoch in [-3, -2, -1] {
             self.beat("m", epoch, json!({}));
         }
         self.describe();
@@ -258,6 +258,12 @@ fn responses_are_those_of_kafka() {
     let differences = differences.map(|(a, b)| format!("Kafka {a}\nTarn  {b}\n"));
     let differences: String = differences.collect();
     assert!(differences.is_empty(), "{differences}");
+
+    // A consumer that comes from another cluster must rejoin; Kafka's error would stop it.
+    let mut client = RawClient::connect(tarn.port()).unwrap();
+    let request = json!({"GroupId": "handover", "MemberId": "m", "MemberEpoch": 7});
+    let response = client.call_json("ConsumerGroupHeartbeat", 1, &request);
+    assert_eq!(response.unwrap()["ErrorCode"], 25);
 
     // Members, epochs and assignments survive a crash.
     let describe = |tarn: &Tarn| {

@@ -352,7 +352,7 @@ proptest! {
     }
 
     #[test]
-    fn any_text_is_an_expression_or_an_error_and_can_be_quoted(text in r"[\\QE()\[\]{}|*?.9aé]{0,12}") {
+    fn any_text_is_an_expression_or_an_error_and_quotable(text in r"[\\QE()\[\]{}|*?.9aé]{0,12}") {
         if let Err(error) = pattern::compile(&text) {
             assert_eq!(error.code, ErrorCode::INVALID_REGULAR_EXPRESSION);
         }

@@ -18,13 +18,15 @@ impl GroupShard {
         beat: &Heartbeat,
         now_ms: i64,
     ) -> Decided<ConsumerGroupHeartbeatResponse> {
-        let if_missing = match beat.request.member_epoch {
-            0 => IfMissing::Create,
+        // GROUP_ID_NOT_FOUND is fatal for a consumer that comes from another cluster. A new group
+        // rejects it with UNKNOWN_MEMBER_ID instead, is not created, and the consumer rejoins.
+        let epoch = beat.request.member_epoch;
+        let if_missing = match epoch {
+            0.. => IfMissing::Create,
             _ => IfMissing::Fail,
         };
         let classic = self.groups.get_mut(id).and_then(Group::classic_mut);
-        let Some(classic) = classic.filter(|it| !it.is_empty() && if_missing == IfMissing::Create)
-        else {
+        let Some(classic) = classic.filter(|it| !it.is_empty() && epoch == 0) else {
             return self.update(id, if_missing, now_ms, |group: &mut ConsumerGroup, turn| {
                 group.heartbeat(beat, turn)
             });
