@@ -73,6 +73,8 @@ fn take(text: &mut &str, unit: char) -> Option<i128> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::test_runner::{Config, RngSeed};
+
     use super::*;
 
     #[test]
@@ -95,6 +97,10 @@ mod tests {
     }
 
     proptest::proptest! {
+        #![proptest_config(Config {
+            rng_seed: RngSeed::Fixed(8601), failure_persistence: None, ..Config::default()
+        })]
+
         #[test]
         fn no_text_panics_or_is_negative(text in "[-+]?P[-+0-9DTHMS.,é]{0,40}") {
             assert!(duration_ms(&text).is_none_or(|ms| ms >= 0));
