@@ -65,6 +65,30 @@ pub(crate) const PAGE: &str = "docs/protocol.md";
 /// First key of the APIs that are neither Kafka's nor the mirror's.
 const OWN_FROM: i16 = 10_000;
 
+/// Writes the page.
+pub(crate) fn run() -> Result<()> {
+    let root = super::repository();
+    let routes = fs::read_to_string(root.join("crates/server/src/dispatch/routes.rs"))?;
+    fs::write(root.join(PAGE), page(&routes)?)?;
+    Ok(())
+}
+
+/// The page, from the table of APIs and the source text of the table of routes. (The table itself
+/// is inside of a crate that the other tasks do without.)
+pub(crate) fn page(routes: &str) -> Result<String> {
+    let routes = served(routes)?;
+    let mut page = INTRODUCTION.to_owned();
+    let is_own = |api: &Api| api.key.0 >= OWN_FROM;
+    section(&mut page, "Kafka APIs", &routes, |api| {
+        !api.flags.mirror && !is_own(api)
+    })?;
+    section(&mut page, "Cluster mirroring APIs", &routes, |api| {
+        api.flags.mirror && !is_own(api)
+    })?;
+    section(&mut page, "Tarn APIs", &routes, is_own)?;
+    Ok(page)
+}
+
 /// The name of each API with a route.
 fn served(routes: &str) -> Result<BTreeSet<&'static str>> {
     let table = routes.split("static ROUTES").nth(1).unwrap_or(routes);

@@ -87,7 +87,8 @@ impl Script {
     fn commit(&mut self, version: i16, member: &str, epoch: i64, partition: &Value) {
         let partitions = json!([{"PartitionIndex": partition, "CommittedOffset": 7}]);
         let request = json!({"GroupId": self.group, "MemberId": member,
-            "GenerationIdOrMemberEpoch": epoch, "Topics": [{"Name": "t", "Partitions": partitions}]});
+            "GenerationIdOrMemberEpoch": epoch,
+            "Topics": [{"Name": "t", "Partitions": partitions}]});
         self.call("OffsetCommit", version, request);
     }
 

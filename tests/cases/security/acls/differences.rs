@@ -37,6 +37,12 @@ pub(super) const DIFFERENCES: &[Difference] = &[
         why: "both allow it; another error for the wrong kind of node",
     },
     Difference {
+        cell: r"broker ConsumerGroupHeartbeat .*",
+        kafka: r"ErrorCode=69",
+        tarn: r"ErrorCode=25",
+        why: "both allow it; Tarn makes the member of an absent consumer group rejoin",
+    },
+    Difference {
         cell: r"broker ShareGroupHeartbeat \S+ same-group .*",
         kafka: r"ErrorCode=69",
         tarn: r"ErrorCode=25",
