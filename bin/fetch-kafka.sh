@@ -1,26 +1,38 @@
 #!/usr/bin/env bash
 # Fetches the jars of real Apache Kafka brokers, the oracle of the tests, with Maven into a cache that every run shares.
 #   fetch-kafka.sh [VERSION…]      default: every version that the tests use; mirrormaker-VERSION fetches MirrorMaker 2,
-#                                  shell-VERSION the metadata shell, streams-VERSION Kafka Streams
+#                                  shell-VERSION the metadata shell, streams-VERSION Kafka Streams,
+#                                  applications-VERSION Streams, Connect and the tools together,
+#                                  streams-tests-VERSION Streams with its test programs (not a default)
 # Each version ends up in $TARN_KAFKA_CACHE/VERSION/libs (default ~/.cache/tarn/kafka) with a marker file `complete`.
 # Not here: installing Java and Maven (bin/test.sh), starting a broker (tests/src/kafka.rs).
 set -euo pipefail
 
 cache=${TARN_KAFKA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tarn/kafka}
-all=(4.3.1 3.9.1 4.4.0 2.8.2 2.1.1 shell-4.3.1 mirrormaker-4.3.1 streams-4.3.1)
+all=(4.3.1 3.9.1 4.4.0 2.8.2 2.1.1 shell-4.3.1 mirrormaker-4.3.1 streams-4.3.1 applications-4.3.1)
 attempts_max=3
 
-dependency() { # group artifact version
-  printf '    <dependency><groupId>%s</groupId><artifactId>%s</artifactId><version>%s</version></dependency>\n' "$1" "$2" "$3"
+dependency() { # group artifact version [classifier]
+  printf '    <dependency><groupId>%s</groupId><artifactId>%s</artifactId><version>%s</version>%s</dependency>\n' \
+    "$1" "$2" "$3" "${4:+<classifier>$4</classifier>}"
 }
 
 artifacts_of() { # version: the pom's dependencies
+  local artifact
   case $1 in
     mirrormaker-*)
       dependency org.apache.kafka connect-mirror "${1#mirrormaker-}"
       dependency org.apache.kafka connect-runtime "${1#mirrormaker-}" ;;
     shell-*)
       dependency org.apache.kafka kafka-shell "${1#shell-}" ;;
+    applications-*)
+      for artifact in kafka-tools kafka-streams connect-runtime connect-file; do
+        dependency org.apache.kafka $artifact "${1#applications-}"
+      done ;;
+    streams-tests-*)
+      dependency org.apache.kafka kafka-clients "${1#streams-tests-}" test
+      dependency org.apache.kafka kafka-streams "${1#streams-tests-}"
+      dependency org.apache.kafka kafka-streams "${1#streams-tests-}" test ;;
     streams-*)
       dependency org.apache.kafka kafka-streams "${1#streams-}" ;;
     2.[0-4].*)
@@ -51,7 +63,7 @@ POM
 
 logging_of() { # version: 4.x logs through log4j 2, which needs a binding; older ones bring theirs
   case $1 in
-    4.*|mirrormaker-4.*|shell-4.*|streams-4.*) dependency org.apache.logging.log4j log4j-slf4j-impl 2.25.4 ;;
+    4.*|*-4.*) dependency org.apache.logging.log4j log4j-slf4j-impl 2.25.4 ;;
     3.*) ;; # reload4j comes with kafka_2.13
     2.[0-4].*) ;; # log4j 1 comes with it
     2.*) dependency org.slf4j slf4j-reload4j 1.7.36 ;;

@@ -35,6 +35,7 @@ import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.ListConsumerGroupOffsetsOptions;
 import org.apache.kafka.clients.admin.ListOffsetsOptions;
 import org.apache.kafka.clients.admin.ListOffsetsResult;
+import org.apache.kafka.clients.admin.ListShareGroupOffsetsSpec;
 import org.apache.kafka.clients.admin.NewPartitions;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.OffsetSpec;
@@ -48,6 +49,7 @@ import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
+import org.apache.kafka.common.GroupType;
 import org.apache.kafka.common.IsolationLevel;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.RetriableException;
@@ -136,6 +138,7 @@ public final class Driver {
             case "cluster_id": a.put("clusterId", admin(c).describeCluster().clusterId().get()); break;
             case "commit_offset": commitOffset(c); break;
             case "group_offset": groupOffset(c, a); break;
+            case "all_group_offsets": allGroupOffsets(c, a); break;
             case "produce": produce(c, a); break;
             case "producer_open": producerOpen(c); break;
             case "txn_begin": producers.get(c.get("name").asText()).beginTransaction(); break;
@@ -310,6 +313,21 @@ public final class Driver {
         var options = new ListConsumerGroupOffsetsOptions().requireStable(c.path("stable").asBoolean());
         OffsetAndMetadata o = admin(c).listConsumerGroupOffsets(c.get("group").asText(), options).partitionsToOffsetAndMetadata().get().get(partition(c));
         a.put("offset", o == null ? -1 : o.offset());
+    }
+
+    /** The offsets of all groups by "GROUP TOPIC-PARTITION". Those of share groups are start offsets. */
+    private void allGroupOffsets(JsonNode c, ObjectNode a) throws Exception {
+        ObjectNode all = a.putObject("offsets");
+        for (var group : admin(c).listGroups().all().get()) {
+            String id = group.groupId();
+            if (group.type().equals(Optional.of(GroupType.SHARE))) {
+                admin(c).listShareGroupOffsets(Map.of(id, new ListShareGroupOffsetsSpec())).partitionsToOffsetInfo(id).get()
+                    .forEach((tp, o) -> all.put(id + " " + tp, o == null ? -1 : o.startOffset()));
+            } else {
+                admin(c).listConsumerGroupOffsets(id, new ListConsumerGroupOffsetsOptions().requireStable(true))
+                    .partitionsToOffsetAndMetadata().get().forEach((tp, o) -> all.put(id + " " + tp, o.offset()));
+            }
+        }
     }
 
     // ---- producers ----

@@ -125,7 +125,10 @@ impl Kafka {
         let scratch = Scratch::new(&format!("kafka-{version}"));
         let dir = scratch.path();
         let logging = Logging::write(dir, "WARN");
-        let alone = placements(1).remove(0);
+        let mut alone = placements(1).remove(0);
+        if let Some((_, id)) = settings.iter().find(|(key, _)| *key == "node.id") {
+            alone.voters = format!("{id}@127.0.0.1:{}", alone.controller_port);
+        }
         let port = alone.port;
         let config = if let Some((_, address)) = &elsewhere {
             // The controller stays on the namespace's own loopback.

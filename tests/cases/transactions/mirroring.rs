@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tarn_tests::jars::{self, KAFKA_CURRENT, Logging};
 use tarn_tests::kafka::Kafka;
-use tarn_tests::process::{Process, Scratch};
 use tarn_tests::tarn::Tarn;
 use tarn_tests::{tools, wait};
 
@@ -93,58 +91,6 @@ fn an_application_of_kafka_continues_exactly_once_after_a_failover() {
         [input, vec!["400".into()]].concat()
     );
     assert_eq!(stable_offset(&here, "copier", "in"), Ok(400));
-    tarn.check_healthy();
-}
-
-/// Runs Kafka Streams with an empty state directory until its output has `count` records.
-fn run_streams(bootstrap: &str, count: usize) -> Vec<String> {
-    let scratch = Scratch::new("streams");
-    let logging = Logging::write(scratch.path(), "WARN");
-    let mut command = jars::java(&format!("streams-{KAFKA_CURRENT}"), 256, &logging);
-    command.arg(concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/java/StreamsCount.java"
-    ));
-    command.arg(bootstrap).arg(scratch.path());
-    let mut streams = Process::spawn("streams", command, &scratch.path().join("log")).unwrap();
-    let output = wait::until(3 * SOON, "Streams commits its output", || {
-        streams.check_running().unwrap();
-        let output = committed(bootstrap, "out", 0);
-        (output.len() >= count)
-            .then_some(output)
-            .ok_or_else(|| streams.tail(20))
-    });
-    streams.kill();
-    output
-}
-
-#[test]
-fn kafka_streams_keeps_its_exact_counts_through_a_failover() {
-    let (mut kafka, mut tarn) = (Kafka::start(), Tarn::start_with(&SETTINGS));
-    let there = kafka.cluster();
-    let input: Value = (0..100)
-        .map(|n| json!({"key": (n % 5).to_string(), "value": "v"}))
-        .collect();
-    there.create_topic("in", 1, json!({}));
-    there.create_topic("out", 1, json!({}));
-    there.produce("in", input.clone(), json!({}));
-    run_streams(&kafka.bootstrap(), 100);
-    tarn.create_mirror("m", &kafka.bootstrap(), &QUICK_SYNC);
-    tarn.add_topics("m", ".*");
-    for topic in ["in", "out", "count-counts-changelog"] {
-        await_stable(&there, topic, 0);
-        tarn.await_caught_up(&there, topic, 1, SOON);
-    }
-    await_offset(&tarn, "count", "in", 100);
-    kafka.kill();
-    fail_over(&tarn, "m");
-
-    tarn.cluster().produce("in", input, json!({}));
-    let counts: Vec<String> = (0..200)
-        .map(|n| format!("{}={}", n % 5, n / 5 + 1))
-        .collect();
-    assert_eq!(run_streams(&tarn.bootstrap(), 200), counts);
-    await_offset(&tarn, "count", "in", 200);
     tarn.check_healthy();
 }
 

@@ -1,0 +1,274 @@
+//! The kinds of applications: how each is set up and fed, and what its result must be.
+//!
+//! The inputs are the numbers from 0, in the topic or file NAME-in. The result is in NAME-out.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tarn_tests::driver::{Cluster, driver};
+use tarn_tests::librdkafka::read_partition;
+use tarn_tests::{process, tools, wait};
+
+use super::librdkafka::{Forwarder, Writer};
+use super::{LIMIT, PARTITIONS};
+use crate::fixture::{SOON, unique};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// With its `processing.guarantee` and `group.protocol`.
+    Streams(&'static str, &'static str),
+    /// Kafka's TransactionalMessageCopier.
+    Copier,
+    /// A Java consumer with this `group.protocol`, and an idempotent producer.
+    Consumer(&'static str),
+    /// The same with librdkafka.
+    Librdkafka(&'static str),
+    ShareConsumer,
+    /// A file source on a Connect worker with this `exactly.once.source.support` and REST port.
+    Source(&'static str, u16),
+    /// A file sink on the worker with this REST port.
+    Sink(u16),
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Application {
+    pub(super) name: &'static str,
+    kind: Kind,
+    /// The inputs that are delivered again after the failover.
+    repeated: Vec<usize>,
+}
+
+impl Application {
+    pub(super) fn list<const N: usize>(kinds: [(&'static str, Kind); N]) -> Vec<Application> {
+        Vec::from(kinds.map(|(name, kind)| Application {
+            name,
+            kind,
+            repeated: Vec::new(),
+        }))
+    }
+
+    fn input(&self) -> String {
+        format!("{}-in", self.name)
+    }
+
+    fn output(&self) -> String {
+        format!("{}-out", self.name)
+    }
+
+    /// A file has one order, so its topic has one partition.
+    fn partitions(&self) -> usize {
+        match self.kind {
+            Kind::Source(..) | Kind::Sink(_) => 1,
+            _ => PARTITIONS,
+        }
+    }
+
+    /// What Applications.java needs to run it.
+    pub(super) fn argument(&self) -> Option<String> {
+        let kind = match self.kind {
+            Kind::Streams(guarantee, protocol) => format!("streams:{guarantee}:{protocol}"),
+            Kind::Copier => "copier".into(),
+            Kind::Consumer(protocol) => format!("consumer:{protocol}"),
+            Kind::ShareConsumer => "share".into(),
+            Kind::Source(exactly_once, port) => format!("connect:{exactly_once}:{port}"),
+            Kind::Librdkafka(_) | Kind::Sink(_) => return None,
+        };
+        Some(format!("{}:{kind}", self.name))
+    }
+
+    pub(super) fn forwarder(&self, bootstrap: &str) -> Option<Forwarder> {
+        match self.kind {
+            Kind::Librdkafka(protocol) => Some(Forwarder::start(bootstrap, self.name, protocol)),
+            _ => None,
+        }
+    }
+
+    /// Creates its topics and group config.
+    pub(super) fn prepare(&self, cluster: &Cluster) {
+        for topic in [self.input(), self.output()] {
+            cluster.create_topic(&topic, self.partitions() as i32, json!({}));
+        }
+        if self.kind == Kind::ShareConsumer {
+            let arguments = format!(
+                "--bootstrap-server {} --alter --group {} \
+                 --add-config share.auto.offset.reset=earliest",
+                cluster.bootstrap, self.name
+            );
+            let arguments = Vec::from_iter(arguments.split(' '));
+            let output = tools::run("kafka.admin.ConfigCommand", &arguments);
+            assert_eq!(output.code, 0, "{output:?}");
+        }
+    }
+
+    pub(super) fn create_connector(&self, dir: &Path) {
+        let (port, config) = match self.kind {
+            Kind::Source(exactly_once, port) => (
+                port,
+                json!({
+                    "connector.class": "FileStreamSource",
+                    "file": dir.join(self.input()),
+                    "topic": self.output(),
+                    "exactly.once.support":
+                        if exactly_once == "enabled" { "required" } else { "requested" },
+                }),
+            ),
+            Kind::Sink(port) => (
+                port,
+                json!({
+                    "connector.class": "FileStreamSink",
+                    "topics": self.input(),
+                    "file": dir.join(self.output()),
+                    "consumer.override.group.id": self.name,
+                }),
+            ),
+            _ => return,
+        };
+        let url = format!("http://127.0.0.1:{port}/connectors/{}/config", self.name);
+        wait::until(LIMIT, "the worker creates the connector", || {
+            let mut curl = Command::new("curl");
+            curl.args([
+                "-fsS",
+                "--noproxy",
+                "*",
+                "--retry",
+                "9",
+                "--retry-delay",
+                "1",
+            ])
+            .args(["--retry-connrefused", "-H", "Content-Type:application/json"])
+            .args(["-X", "PUT", "-d", &config.to_string(), &url]);
+            let output = process::run(curl, LIMIT).unwrap();
+            (output.code == 0).then_some(()).ok_or(output.stderr)
+        });
+    }
+
+    fn offset(&self, offsets: &Value, partition: usize) -> Option<usize> {
+        let offset = offsets[format!("{} {}-{partition}", self.name, self.input())].as_u64();
+        offset.map(|it| it as usize)
+    }
+
+    /// A share group continues at its start offset, which can be below acknowledged records.
+    pub(super) fn resume_at(&mut self, offsets: &Value, processed: usize) {
+        if self.kind == Kind::ShareConsumer {
+            let start = |n: &usize| self.offset(offsets, n % PARTITIONS).unwrap();
+            self.repeated = (0..processed)
+                .filter(|n| n / PARTITIONS >= start(n))
+                .collect();
+        }
+    }
+
+    /// The output, partition by partition.
+    fn result(&self, bootstrap: &str, dir: &Path) -> Result<Vec<String>, String> {
+        if let Kind::Sink(_) = self.kind {
+            let text = fs::read_to_string(dir.join(self.output())).map_err(|it| it.to_string())?;
+            return Ok(text.lines().map(str::to_owned).collect());
+        }
+        let mut values = Vec::new();
+        for partition in 0..self.partitions() as i32 {
+            read_partition(bootstrap, &self.output(), partition, true, SOON, |it| {
+                let value = rdkafka::Message::payload(it).unwrap();
+                values.push(String::from_utf8_lossy(value).into_owned());
+            })
+            .map_err(|error| format!("{error:#}"))?;
+        }
+        Ok(values)
+    }
+
+    /// Whether it has processed and committed the first `count` inputs, and nothing else.
+    pub(super) fn check(
+        &self,
+        bootstrap: &str,
+        dir: &Path,
+        offsets: &Value,
+        count: usize,
+    ) -> Result<(), String> {
+        let partitions = self.partitions();
+        let committed = Vec::from_iter((0..partitions).map(|it| self.offset(offsets, it)));
+        let commits = !matches!(self.kind, Kind::Source(..) | Kind::ShareConsumer);
+        if commits && committed != vec![Some(count / partitions); partitions] {
+            return Err(format!("the committed offsets are {committed:?}"));
+        }
+        let mut inputs = Vec::from_iter((0..count).chain(self.repeated.iter().copied()));
+        inputs.sort_by_key(|n| n % partitions);
+        let output = |n: usize| match self.kind {
+            Kind::Streams(..) => format!("{}={}", n % 10, n / 10 + 1),
+            _ => n.to_string(),
+        };
+        let mut expected = Vec::from_iter(inputs.into_iter().map(output));
+        let mut found = self.result(bootstrap, dir)?;
+        if let Kind::Streams(..) | Kind::ShareConsumer = self.kind {
+            expected.sort();
+            found.sort();
+        }
+        if found == expected {
+            return Ok(());
+        }
+        let difference = found.iter().zip(&expected).find(|(a, b)| a != b);
+        let (found, expected) = (found.len(), expected.len());
+        Err(format!(
+            "{found} outputs instead of {expected}; first difference: {difference:?}"
+        ))
+    }
+}
+
+/// Writes the inputs through two idempotent producers that keep running.
+pub(super) struct Inputs {
+    /// Its name in the driver.
+    java: String,
+    librdkafka: Writer,
+    dir: PathBuf,
+}
+
+impl Inputs {
+    pub(super) fn new(bootstrap: &str, dir: &Path) -> Inputs {
+        let java = unique("inputs");
+        let open = json!({"op": "producer_open", "name": java, "b": bootstrap});
+        driver().call(open).unwrap();
+        Inputs {
+            java,
+            librdkafka: Writer::new(bootstrap),
+            dir: dir.into(),
+        }
+    }
+
+    pub(super) fn write(&self, applications: &[Application], inputs: Range<usize>) {
+        // The Java producer blocks, so it comes last.
+        let mut applications = Vec::from_iter(applications);
+        applications.sort_by_key(|it| !matches!(it.kind, Kind::Librdkafka(_)));
+        for application in applications {
+            let (name, partitions) = (application.input(), application.partitions());
+            let records = inputs.clone().map(|n| (n % partitions, n.to_string()));
+            match application.kind {
+                Kind::Source(..) => {
+                    let lines: String = records.map(|(_, value)| value + "\n").collect();
+                    let mut options = File::options();
+                    let file = options.create(true).append(true).open(self.dir.join(name));
+                    file.unwrap().write_all(lines.as_bytes()).unwrap();
+                }
+                Kind::Librdkafka(_) => {
+                    for (partition, value) in records {
+                        self.librdkafka.send(&name, partition as i32, &value);
+                    }
+                }
+                _ => {
+                    let records = records.map(|it| json!({"partition": it.0, "value": it.1}));
+                    let records = Value::from_iter(records);
+                    let produce = json!({"op": "produce", "name": self.java, "topic": name,
+                        "records": records});
+                    driver().call(produce).unwrap();
+                }
+            }
+        }
+        self.librdkafka.flush();
+    }
+}
+
+impl Drop for Inputs {
+    fn drop(&mut self) {
+        let _ = driver().call(json!({"op": "producer_close", "name": self.java}));
+    }
+}
