@@ -27,7 +27,6 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 public class Coordination {
     private static final Duration POLL = Duration.ofMillis(100);
     private static final int ADMINS = 20;
-    private static final int IDS_PER_CALL = 10;
     private static final int SHARE_CONSUMERS = 4;
     private static String bootstrap;
 
@@ -82,8 +81,9 @@ public class Coordination {
                 for (int group = number; group < groups; group += ADMINS) {
                     admin.alterConsumerGroupOffsets("group-" + group, offset).all().get();
                 }
-                for (int id = number * IDS_PER_CALL; id < ids; id += ADMINS * IDS_PER_CALL) {
-                    admin.fenceProducers(IntStream.range(id, Math.min(ids, id + IDS_PER_CALL)).mapToObj(n -> "id-" + n).toList()).all().get();
+                // One id per call: the admin client backs off between the requests of a call.
+                for (int id = number; id < ids; id += ADMINS) {
+                    admin.fenceProducers(List.of("id-" + id)).all().get();
                 }
             }
         });

@@ -1,4 +1,4 @@
-//! Bank transfers while the leaders and coordinators of three nodes are killed, paused or lose power.
+//! Bank transfers on three nodes while leaders and coordinators die, pause or lose power.
 //!
 //! Each teller executes numbered transfers: a debit, a credit and the next number as its group's
 //! offset, in one transaction. After any error it starts again from that offset.
