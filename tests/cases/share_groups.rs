@@ -151,7 +151,7 @@ impl Group {
 
     /// A member subscribes to the topic when it joins.
     fn heartbeat(&self, member: &str, epoch: i64) -> Value {
-        let topics = (epoch == 0).then(|| [&self.topic]);
+        let topics = (epoch == 0).then_some([&self.topic]);
         let request = json!({"GroupId": self.id, "MemberId": member, "MemberEpoch": epoch,
             "SubscribedTopicNames": topics});
         self.call("ShareGroupHeartbeat", 1, request)
