@@ -16,4 +16,4 @@ mod topology;
 
 pub(crate) use group::StreamsGroup;
 pub use heartbeat::StreamsHeartbeat;
-pub(crate) use request::{Heartbeat, JOIN};
+pub(crate) use request::Heartbeat;

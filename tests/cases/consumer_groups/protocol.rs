@@ -130,7 +130,7 @@ impl Script {
             self.join("m", extra);
         }
         self.join("", json!({}));
-        for epoch in [-3, -2, -1] {
+        for epoch in [-3, -2] {
             self.beat("m", epoch, json!({}));
         }
         self.describe();
@@ -262,9 +262,11 @@ fn responses_are_those_of_kafka() {
 
     // A consumer that comes from another cluster must rejoin; Kafka's error would stop it.
     let mut client = RawClient::connect(tarn.port()).unwrap();
-    let request = json!({"GroupId": "handover", "MemberId": "m", "MemberEpoch": 7});
-    let response = client.call_json("ConsumerGroupHeartbeat", 1, &request);
-    assert_eq!(response.unwrap()["ErrorCode"], 25);
+    for epoch in [7, -1] {
+        let request = json!({"GroupId": "handover", "MemberId": "m", "MemberEpoch": epoch});
+        let response = client.call_json("ConsumerGroupHeartbeat", 1, &request);
+        assert_eq!(response.unwrap()["ErrorCode"], 25);
+    }
 
     // Members, epochs and assignments survive a crash.
     let describe = |tarn: &Tarn| {

@@ -83,6 +83,7 @@ fn members_time_out_and_a_full_group_rejects_more() {
     let group = Group::with_topic(tarn.port(), "t", 2);
     // As after a failover. Kafka returns GROUP_ID_NOT_FOUND, which is fatal for the consumer.
     assert_eq!(errors(&group.heartbeat("a", 7)), [25]);
+    assert_eq!(errors(&group.heartbeat("a", -1)), [25]);
     assert_eq!(errors(&group.describe()), [69]);
     let epoch = group.await_assignment("a", 0, 2);
     let silent = group.await_assignment("b", 0, 1);

@@ -64,7 +64,6 @@ fn invalid_heartbeats(group: &Group) -> Transcript {
         ("no topics", with("SubscribedTopicNames", json!([]))),
         ("null topics", with("SubscribedTopicNames", Value::Null)),
         ("static leave", with("MemberEpoch", json!(-2))),
-        ("leave an unknown group", with("MemberEpoch", json!(-1))),
         ("nothing was created", group.describe()),
         ("describe without an id", group.named("").describe()),
     ]

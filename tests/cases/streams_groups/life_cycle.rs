@@ -135,6 +135,9 @@ fn a_mirrored_group_keeps_its_offsets_and_internal_topics() {
     for group in ["g", "never-synced"] {
         let response = survivor.send(json!({"GroupId": group}));
         assert_eq!(error(&response), UNKNOWN_MEMBER_ID);
+        // A Streams thread whose producer is fenced leaves before it rejoins.
+        let response = survivor.send(json!({"GroupId": group, "MemberEpoch": -1}));
+        assert_eq!(error(&response), UNKNOWN_MEMBER_ID);
         assert_eq!(error(&describe(tarn.port(), group)), GROUP_ID_NOT_FOUND);
     }
     source.kill();

@@ -50,7 +50,6 @@ impl Script {
             json!({"TaskOffsets": []}),
             json!({"TaskEndOffsets": []}),
             json!({"MemberEpoch": 1}),
-            json!({"MemberEpoch": -1, "Topology": null}),
             json!({"MemberEpoch": -2, "Topology": null}),
             json!({"MemberEpoch": -3, "Topology": null}),
             with(json!({"SourceTopicRegex": ["t.*"]})),

@@ -10,7 +10,7 @@ use tarn_wire::{ErrorCode, Str, encode_body};
 use crate::coordinator::{AnswerBudget, GroupCoordinator, RequestContext};
 use crate::managed::GroupError;
 use crate::shard::IfMissing;
-use crate::streams::{Heartbeat, JOIN, StreamsGroup, StreamsHeartbeat};
+use crate::streams::{Heartbeat, StreamsGroup, StreamsHeartbeat};
 
 const DISABLED: &str = "Streams groups are disabled. They need streams.version=1, and streams in \
     group.coordinator.rebalance.protocols.";
@@ -42,13 +42,9 @@ impl GroupCoordinator {
             self.require_streams()?;
             let beat = Heartbeat::new(&request, context)?;
             // A member from another cluster gets UNKNOWN_MEMBER_ID from the new group, and rejoins.
-            let if_missing = match beat.epoch {
-                JOIN.. => IfMissing::Create,
-                _ => IfMissing::Fail,
-            };
             self.update_group(
                 &request.group_id,
-                if_missing,
+                IfMissing::Create,
                 move |group: &mut StreamsGroup, turn| group.heartbeat(&beat, turn),
             )
             .await

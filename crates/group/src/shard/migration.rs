@@ -21,15 +21,14 @@ impl GroupShard {
         // GROUP_ID_NOT_FOUND is fatal for a consumer that comes from another cluster. A new group
         // rejects it with UNKNOWN_MEMBER_ID instead, is not created, and the consumer rejoins.
         let epoch = beat.request.member_epoch;
-        let if_missing = match epoch {
-            0.. => IfMissing::Create,
-            _ => IfMissing::Fail,
-        };
         let classic = self.groups.get_mut(id).and_then(Group::classic_mut);
         let Some(classic) = classic.filter(|it| !it.is_empty() && epoch == 0) else {
-            return self.update(id, if_missing, now_ms, |group: &mut ConsumerGroup, turn| {
-                group.heartbeat(beat, turn)
-            });
+            return self.update(
+                id,
+                IfMissing::Create,
+                now_ms,
+                |group: &mut ConsumerGroup, turn| group.heartbeat(beat, turn),
+            );
         };
         let (shared, image) = (self.shared.clone(), (self.shared.image)());
         let mut turn = shared.turn(id, &image, now_ms);

@@ -99,13 +99,9 @@ impl GroupCoordinator {
         };
         // GROUP_ID_NOT_FOUND is fatal for a consumer that comes from another cluster. A new group
         // rejects it with UNKNOWN_MEMBER_ID instead, is not created, and the consumer rejoins.
-        let if_missing = match beat.epoch {
-            LEAVE_EPOCH => IfMissing::Fail,
-            _ => IfMissing::Create,
-        };
         let decide = |group: &mut ShareGroup, turn: &mut Turn<'_>| group.heartbeat(beat, turn);
         let reply = self
-            .update_group(&request.group_id, if_missing, decide)
+            .update_group(&request.group_id, IfMissing::Create, decide)
             .await?;
         if let Some(job) = reply.job {
             self.spawn_share_job(&request.group_id, job).await;
