@@ -67,6 +67,8 @@ pub(super) fn audit(
             .set("fetch.min.bytes", "100000")
             .set("group.id", "auditors")
             .set("group.protocol", "consumer")
+            // Dropping a consumer polls it, which would store the offsets of unread records.
+            .set("enable.auto.offset.store", "false")
             .set("auto.offset.reset", "earliest")
             .create_with_context(Member { number, findings })
             .unwrap();
@@ -77,6 +79,8 @@ pub(super) fn audit(
                 let value = message.payload_view::<str>().unwrap().unwrap();
                 let record = (message.partition(), value.to_owned());
                 findings.lock().unwrap().records.insert(record);
+                // It fails if the partition was revoked, and the next owner reads the record again.
+                let _ = consumer.store_offset_from_message(&message);
             }
         }
     }

@@ -14,6 +14,8 @@ from steps import BOOTSTRAP, CODECS, LIMIT_S, PARTITIONS, RECORDS, TIME_BASE_MS,
 
 def produce(codec):
     producer = KafkaProducer(bootstrap_servers=BOOTSTRAP, acks="all", linger_ms=20,
+                             # Kafka can report a new topic before its leader is ready.
+                             retries=20, max_in_flight_requests_per_connection=1,
                              compression_type=None if codec == "none" else codec)
     sent = [producer.send(name("codecs"), key=b"k", value=f"{codec}-{i}".encode()) for i in range(RECORDS)]
     for future in sent:
