@@ -1,6 +1,6 @@
 //! Share consumption: the protocol beside Kafka's, real consumers, faults, and mirroring.
 
-mod clients;
+pub(crate) mod clients;
 mod faults;
 mod protocol;
 

@@ -17,6 +17,7 @@ use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
 
 use super::sources::{PLAIN, SCRAM, jaas, set_password, write};
+use crate::share_consumers::clients::share_a_transaction;
 
 const TOPIC: &str = "rolling";
 const PARTITIONS: i32 = 3;
@@ -138,11 +139,14 @@ fn roll(mut cluster: TarnCluster, protocol: &str) -> TarnCluster {
 const FEW_PARTITIONS: &[(&str, &str)] = &[
     ("offsets.topic.num.partitions", "3"),
     ("mirror.state.topic.num.partitions", "3"),
+    ("transaction.state.log.num.partitions", "3"),
+    ("share.coordinator.state.topic.num.partitions", "3"),
 ];
 
 #[test]
 fn a_static_quorum_changes_to_tls_and_sasl_and_refuses_no_client() {
     let mut cluster = roll(TarnCluster::start(FEW_PARTITIONS), "SASL_SSL");
+    share_a_transaction(&mut cluster);
     let key = "listener.name.brokers.scram-sha-512.sasl.jaas.config";
     let wrong = Settings::default().set(key, jaas(SCRAM, "node", "wrong"));
     let told_before = cluster.node(3).process().output().len();

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use tarn_tests::cluster::TarnCluster;
 use tarn_tests::jars::{self, KAFKA_CURRENT, Logging};
 use tarn_tests::process::{self, Process, Scratch};
 use tarn_tests::tarn::Tarn;
 use tarn_tests::{tools, wait};
 
 use super::{SETTINGS, configure};
-use crate::fixture::SOON;
+use crate::fixture::{SOON, unique};
 
 pub(super) struct Console {
     process: Process,
@@ -43,6 +44,43 @@ pub(super) fn await_lines(console: &mut Console, count: usize) {
         (lines.len() == count)
             .then_some(())
             .ok_or_else(|| console.process.tail(20))
+    });
+}
+
+/// Commits a transaction on all brokers and reads it in a `read_committed` share group. That takes
+/// verification, markers and share state requests between brokers.
+pub(crate) fn share_a_transaction(tarn: &mut TarnCluster) {
+    let cluster = tarn.cluster();
+    cluster.call(
+        "create_topic",
+        json!({"topic": "jobs", "partitions": 6, "rf": 3}),
+    );
+    let name = unique("producer");
+    cluster.call(
+        "producer_open",
+        json!({"name": name, "props": {"transactional.id": name}}),
+    );
+    cluster.call("txn_begin", json!({"name": name}));
+    let records = Value::from_iter((0..6).map(|it| json!({"partition": it, "value": "v"})));
+    cluster.call(
+        "produce",
+        json!({"name": name, "topic": "jobs", "records": records}),
+    );
+    cluster.call("txn_commit", json!({"name": name}));
+    cluster.call("producer_close", json!({"name": name}));
+    let configs = [
+        ("share.auto.offset.reset", "earliest"),
+        ("share.isolation.level", "read_committed"),
+    ];
+    for id in tarn.ids() {
+        configure(tarn.node(id).port(), "workers", &configs);
+    }
+    let _consumer = console_consumer(&cluster.bootstrap, "workers", "jobs");
+    wait::until(4 * SOON, "each record and marker is finished", || {
+        let all = cluster.try_call("all_group_offsets", json!({}));
+        let all = all.map_err(|error| error.to_string())?;
+        let is_finished = |it: i32| all["offsets"][format!("workers jobs-{it}")] == 2;
+        (0..6).all(is_finished).then_some(()).ok_or(all.to_string())
     });
 }
 
