@@ -21,6 +21,7 @@ use tarn_tests::kafka::Kafka;
 use tarn_tests::ports::free_port;
 use tarn_tests::process::{Process, Scratch};
 use tarn_tests::proxy::Switch;
+use tarn_tests::raw::RawClient;
 use tarn_tests::wait;
 
 use self::application::{Application, Inputs, Kind};
@@ -125,6 +126,24 @@ fn await_mirrored(kafka: &Cluster, tarn: &mut TarnCluster) -> Value {
     })
 }
 
+/// Waits until the group of each application is stable on Tarn.
+fn await_rejoined(applications: &[Application], tarn: &mut TarnCluster) {
+    let request = json!({"StatesFilter": ["Stable"]});
+    wait::until(LIMIT, "the running consumers rejoin", || {
+        let mut stable = Vec::new();
+        for id in tarn.ids() {
+            let mut client = RawClient::connect(tarn.node(id).port()).unwrap();
+            let listed = client.call_json("ListGroups", 5, &request).unwrap();
+            let groups = listed["Groups"].as_array().unwrap().iter();
+            stable.extend(groups.map(|it| it["GroupId"].clone()));
+        }
+        let has_all = applications
+            .iter()
+            .all(|it| stable.contains(&it.name.into()));
+        has_all.then_some(()).ok_or(format!("{stable:?}"))
+    });
+}
+
 #[test]
 fn applications_continue_with_exact_results_after_a_failover() {
     let scratch = Scratch::new("applications");
@@ -166,15 +185,19 @@ fn applications_continue_with_exact_results_after_a_failover() {
         }
     }
 
+    let (rejoining, others): (Vec<_>, Vec<_>) =
+        (running.iter().cloned()).partition(Application::must_rejoin_first);
     kafka.kill();
     thread::scope(|scope| {
-        scope.spawn(|| inputs.write(&all, OUTAGE));
+        scope.spawn(|| inputs.write(&[&restarted[..], &others].concat(), OUTAGE));
         tarn.mirrors_ok(&["--remove", "--mirror", "m", "--topic", ".*"]);
         tarn.node(1).await_state("m", "STOPPED", LIMIT, |_| true);
         switch.to(tarn.node(2).port());
     });
 
     let second_jvm = start_jvm("on-tarn", &restarted, &here.bootstrap, dir);
+    await_rejoined(&rejoining, &mut tarn);
+    inputs.write(&rejoining, OUTAGE);
     let all = [restarted, running].concat();
     await_results(&all, &here, dir, OUTAGE.end);
     stop_jvm(second_jvm);

@@ -67,6 +67,12 @@ impl Application {
         }
     }
 
+    /// Whether it processes records again if it reads them before it has rejoined its group: their
+    /// commit is rejected, as on any Kafka cluster.
+    pub(super) fn must_rejoin_first(&self) -> bool {
+        matches!(self.kind, Kind::Consumer(_) | Kind::Librdkafka(_))
+    }
+
     /// What Applications.java needs to run it.
     pub(super) fn argument(&self) -> Option<String> {
         let kind = match self.kind {
@@ -238,7 +244,7 @@ impl Inputs {
     pub(super) fn write(&self, applications: &[Application], inputs: Range<usize>) {
         // The Java producer blocks, so it comes last.
         let mut applications = Vec::from_iter(applications);
-        applications.sort_by_key(|it| !matches!(it.kind, Kind::Librdkafka(_)));
+        applications.sort_by_key(|it| !matches!(it.kind, Kind::Librdkafka(_) | Kind::Copier));
         for application in applications {
             let (name, partitions) = (application.input(), application.partitions());
             let records = inputs.clone().map(|n| (n % partitions, n.to_string()));
@@ -249,7 +255,7 @@ impl Inputs {
                     let file = options.create(true).append(true).open(self.dir.join(name));
                     file.unwrap().write_all(lines.as_bytes()).unwrap();
                 }
-                Kind::Librdkafka(_) => {
+                Kind::Librdkafka(_) | Kind::Copier => {
                     for (partition, value) in records {
                         self.librdkafka.send(&name, partition as i32, &value);
                     }
