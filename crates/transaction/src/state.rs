@@ -10,6 +10,10 @@ use tarn_replica::Producer;
 use tarn_types::TopicPartition;
 use tarn_wire::ErrorCode;
 
+/// Right after a transaction, the Java producer can send the next V2 commit ahead of its records.
+/// For this long such a commit gets a retriable error, and the producer sends the records first.
+const EARLY_COMMIT_MS: i64 = 1_000;
+
 /// Kafka's transaction states, with their numbers in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
@@ -262,6 +266,10 @@ impl Transaction {
         let bump = protocol == Protocol::V2;
         // A V2 producer cannot know whether its failed writes began a transaction.
         if self.state != State::Ongoing && (commit || !bump) {
+            if bump && (0..EARLY_COMMIT_MS).contains(&(context.now_ms - self.updated_ms)) {
+                tracing::debug!(producer_id = producer.id, "EndTxn came before any write");
+                return Err(ErrorCode::CONCURRENT_TRANSACTIONS.into());
+            }
             return Err(ErrorCode::INVALID_TXN_STATE.into());
         }
         let mut next = self.prepared(commit, bump, context.now_ms);

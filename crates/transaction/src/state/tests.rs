@@ -117,7 +117,14 @@ fn a_late_v2_end_does_not_end_the_next_transaction() {
     m.complete();
     assert_eq!(m.end(first, true, V2), Ok(second));
     assert_eq!(m.end(first, false, V2), Err(INVALID_STATE));
-    assert_eq!(m.end(second, true, V2), Err(INVALID_STATE));
+    // A commit without a write may have overtaken its records, but not for long.
+    assert_eq!(m.end(second, true, V2), Err(CONCURRENT));
+    let later = Context {
+        now_ms: EARLY_COMMIT_MS,
+        fresh_id: None,
+    };
+    let rejection = m.get().end(second, true, V2, later).unwrap_err();
+    assert_eq!(rejection, INVALID_STATE.into());
     m.add(second, 0).unwrap();
     assert_eq!(m.end(first, true, V2), Err(FENCED));
     assert_eq!(m.get().state, State::Ongoing);
