@@ -260,7 +260,7 @@ impl Transaction {
                 Protocol::V2 => self.previous == Some(producer),
             };
         if is_retry {
-            return self.end_again(commit, context);
+            return self.end_again(commit, protocol, context);
         }
         self.check_writer(producer)?;
         let bump = protocol == Protocol::V2;
@@ -279,9 +279,13 @@ impl Transaction {
         Step::store(next)
     }
 
-    fn end_again(&self, commit: bool, context: Context) -> Decision {
+    fn end_again(&self, commit: bool, protocol: Protocol, context: Context) -> Decision {
         if self.state.outcome() != Some(commit) {
-            Err(ErrorCode::INVALID_TXN_STATE.into())
+            Err(match (protocol, commit) {
+                // The coordinator aborted first, as after a timeout (KAFKA-20785).
+                (Protocol::V2, true) => ErrorCode::PRODUCER_FENCED.into(),
+                _ => ErrorCode::INVALID_TXN_STATE.into(),
+            })
         } else if self.state.is_prepared() {
             Err(ErrorCode::CONCURRENT_TRANSACTIONS.into())
         } else if self.producer.epoch == i16::MAX {

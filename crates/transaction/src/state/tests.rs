@@ -131,6 +131,20 @@ fn a_late_v2_end_does_not_end_the_next_transaction() {
 }
 
 #[test]
+fn a_commit_after_a_timeout_is_fenced_and_changes_nothing() {
+    for protocol in [V1, V2] {
+        let (mut m, p) = Machine::at(0);
+        m.add(p, 0).unwrap();
+        for step in [Machine::time_out, Machine::complete] {
+            step(&mut m);
+            let before = m.get().clone();
+            assert_eq!(m.end(p, true, protocol), Err(FENCED));
+            assert_eq!(*m.get(), before);
+        }
+    }
+}
+
+#[test]
 fn a_fenced_producer_changes_nothing_and_cannot_return() {
     let (mut m, old) = Machine::at(0);
     m.add(old, 0).unwrap();
@@ -189,7 +203,7 @@ fn a_timeout_or_a_fence_at_the_last_epoch_gives_a_new_producer_id() {
         m.add(old, 0).unwrap();
         m.time_out();
         m.complete();
-        assert_eq!(m.end(old, true, V2), Err(INVALID_STATE));
+        assert_eq!(m.end(old, true, V2), Err(FENCED));
         assert_eq!(
             m.add(
                 Producer {
