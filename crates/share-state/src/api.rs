@@ -3,6 +3,7 @@
 use tarn_wire::{ErrorCode, Request, Str, Uuid, messages as m};
 
 use crate::batches::{Batch, from_wire, to_wire};
+use crate::planned::{planned_ms, planned_tag};
 use crate::state::{Change, NO_OFFSET, Progress, State, UNKNOWN};
 
 /// What a request asks of one share partition. Fields that its API lacks are ignored.
@@ -12,6 +13,8 @@ pub struct Item {
     pub(crate) partition: i32,
     pub(crate) state_epoch: i32,
     pub(crate) progress: Progress,
+    /// Only group coordinators send it.
+    pub(crate) planned_ms: Option<i64>,
 }
 
 /// The state that a response reports. Fields that its API lacks are ignored.
@@ -63,7 +66,8 @@ impl Operation {
         let (epoch, given) = (item.state_epoch, item.progress);
         Ok(match (self, state) {
             (Operation::Initialize, _) => {
-                let change = State::initialize(state, given.start_offset, epoch, now_ms)?;
+                let start = given.start_offset;
+                let change = State::initialize(state, start, epoch, item.planned_ms, now_ms)?;
                 (change, NO_STATE)
             }
             (Operation::Read | Operation::Write, None) => return Err(ErrorCode::INVALID_REQUEST),
@@ -73,7 +77,7 @@ impl Operation {
                 view(state, state.progress.batches.clone()),
             ),
             (Operation::Write, Some(state)) => (Some(state.write(epoch, given)?), NO_STATE),
-            (Operation::Delete, Some(_)) => (Some(Change::Delete), NO_STATE),
+            (Operation::Delete, Some(state)) => (Some(state.delete(item.planned_ms)?), NO_STATE),
             (Operation::Summarize, Some(state)) => (None, view(state, Vec::new())),
         })
     }
@@ -132,6 +136,7 @@ macro_rules! state_request {
                         partition: it.partition,
                         state_epoch: UNKNOWN,
                         progress: NO_PROGRESS,
+                        planned_ms: planned_ms(&it.unknown_tagged),
                     };
                     $(item.$($item).+ = it.$asked;)*
                     $(item.progress.batches = from_wire!(it.$sends);)?
@@ -148,7 +153,7 @@ macro_rules! state_request {
                     partition: item.partition,
                     $($asked: item.$($item).+,)*
                     $($sends: to_wire!($asks, item.progress.batches),)?
-                    ..Default::default()
+                    unknown_tagged: item.planned_ms.map(planned_tag).unwrap_or_default(),
                 };
                 let topics = items.chunk_by(|a, b| a.topic_id == b.topic_id);
                 let topics = topics.map(|items| m::$asks::$topic {

@@ -80,10 +80,12 @@ fn is_fenced(given: i32, accepted: RangeFrom<i32>) -> bool {
 impl State {
     /// Replaces any earlier state. A delayed duplicate must not clear the start offset that a
     /// leader has chosen since, because the leader would choose again and could skip records.
+    /// Nor must it discard what consumers have acknowledged since.
     pub(crate) fn initialize(
         current: Option<&State>,
         start_offset: i64,
         state_epoch: i32,
+        planned_ms: Option<i64>,
         now_ms: i64,
     ) -> Result<Option<Change>, ErrorCode> {
         if start_offset < NO_OFFSET {
@@ -92,13 +94,15 @@ impl State {
         if current.is_some_and(|it| is_fenced(state_epoch, it.state_epoch..)) {
             return Err(ErrorCode::FENCED_STATE_EPOCH);
         }
-        if start_offset == NO_OFFSET && current.is_some_and(|it| it.state_epoch == state_epoch) {
+        if let Some(same) = current.filter(|it| it.state_epoch == state_epoch)
+            && (start_offset == NO_OFFSET || planned_ms == Some(same.created_ms))
+        {
             return Ok(None);
         }
         Ok(Some(Change::Snapshot(State {
             snapshot_epoch: current.map_or(0, |it| it.snapshot_epoch.wrapping_add(1)),
             state_epoch: current.map_or(state_epoch, |it| it.state_epoch.max(state_epoch)),
-            created_ms: now_ms,
+            created_ms: planned_ms.unwrap_or(current.map_or(now_ms, |it| it.created_ms)),
             snapshot_ms: now_ms,
             progress: Progress {
                 leader_epoch: UNKNOWN,
@@ -111,6 +115,14 @@ impl State {
                 batches: Vec::new(),
             },
         })))
+    }
+
+    /// A delayed deletion must not remove the state that was initialized after it.
+    pub(crate) fn delete(&self, planned_ms: Option<i64>) -> Result<Change, ErrorCode> {
+        match planned_ms.is_some_and(|it| it <= self.created_ms) {
+            true => Err(ErrorCode::FENCED_STATE_EPOCH),
+            false => Ok(Change::Delete),
+        }
     }
 
     /// A read by a new leader stores its epoch, which fences the previous leader.
@@ -134,7 +146,10 @@ impl State {
         if is_fenced(new.leader_epoch, stored.leader_epoch..) {
             return Err(ErrorCode::FENCED_LEADER_EPOCH);
         }
-        if is_fenced(state_epoch, self.state_epoch..) {
+        // State that was deleted and created again can have any epoch. A leader reads before it
+        // writes, so a write to state that no leader has read is meant for the previous state.
+        let is_current = state_epoch == self.state_epoch && stored.leader_epoch != UNKNOWN;
+        if state_epoch != UNKNOWN && !is_current {
             return Err(ErrorCode::FENCED_STATE_EPOCH);
         }
         if !new.batches.iter().all(Batch::is_valid) {

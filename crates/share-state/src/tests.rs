@@ -11,9 +11,10 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use tarn_coordinator::{CoordinatorRecord, LoadedRecord, Shard};
 use tarn_metadata::group_config::{GroupDefaults, ShareCoordinatorDefaults};
-use tarn_wire::{ErrorCode, Str, Uuid};
+use tarn_wire::messages::{DeleteShareGroupStateRequest, InitializeShareGroupStateRequest};
+use tarn_wire::{ErrorCode, Str, Uuid, decode_exact, encode_body};
 
-use crate::api::Item;
+use crate::api::{Item, StateRequest};
 use crate::batches::{Batch, merge};
 use crate::lane::{IN_FLIGHT_MAX, Lane};
 use crate::records;
@@ -87,6 +88,24 @@ impl World {
         self.append(self.shard.record(key, change, self.now_ms).unwrap());
     }
 
+    /// Applies a request of a group coordinator for `key(0)`, as received from another broker.
+    fn request<R: StateRequest>(&mut self, start: i64, planned_ms: i64) -> Result<(), ErrorCode> {
+        let item = Item {
+            topic_id: key(0).topic_id,
+            partition: 0,
+            state_epoch: 1,
+            progress: progress(-1, start, Vec::new()),
+            planned_ms: Some(planned_ms),
+        };
+        let sent = encode_body(&R::from_items(key(0).group, &[item]), 0).unwrap();
+        let received: R = decode_exact(sent.to_bytes().unwrap(), 0).unwrap();
+        let (item, state) = (received.items().remove(0), self.shard.state(&key(0)));
+        if let (Some(change), _) = R::OPERATION.decide(item, state, self.now_ms)? {
+            self.change(&key(0), change);
+        }
+        Ok(())
+    }
+
     fn tick(&mut self) {
         self.now_ms += i64::from(INTERVAL_MS);
         for record in self.shard.on_deadline(self.now_ms).records {
@@ -105,7 +124,7 @@ fn key(partition: i32) -> Key {
 }
 
 fn initialized(state_epoch: i32, start_offset: i64) -> State {
-    match State::initialize(None, start_offset, state_epoch, 0) {
+    match State::initialize(None, start_offset, state_epoch, None, 0) {
         Ok(Some(Change::Snapshot(state))) => state,
         other => panic!("{other:?}"),
     }
@@ -183,7 +202,7 @@ proptest! {
                     expected.1.extend(batches);
                 }
                 (_, state) => {
-                    let change = State::initialize(state, start, epoch, world.now_ms);
+                    let change = State::initialize(state, start, epoch, None, world.now_ms);
                     world.change(&key, change.unwrap().unwrap());
                     model.insert(partition, (start, Vec::new()));
                 }
@@ -212,7 +231,7 @@ proptest! {
     ) {
         let mut world = World::new();
         let state = initialized(1, 0);
-        let update = state.write(1, progress(0, 0, input.clone())).unwrap();
+        let update = state.write(-1, progress(0, 0, input.clone())).unwrap();
         for change in [state.snapshot(Some(progress(0, 0, input)), 0), update] {
             let record = records::encode(&key(0), &change).unwrap();
             let parsed = records::parse(record.key.clone(), record.value.clone());
@@ -246,7 +265,7 @@ fn old_epochs_are_fenced() {
     assert_eq!(write(5, 2), Some(ErrorCode::FENCED_LEADER_EPOCH));
     assert_eq!(write(4, 3), Some(ErrorCode::FENCED_STATE_EPOCH));
     assert_eq!(write(5, 3), None);
-    let initialize = |epoch, start| State::initialize(Some(&state), start, epoch, 0);
+    let initialize = |epoch, start| State::initialize(Some(&state), start, epoch, None, 0);
     assert_eq!(initialize(4, 0), Err(ErrorCode::FENCED_STATE_EPOCH));
     assert_eq!(initialize(5, -1), Ok(None), "a delayed duplicate");
     for (epoch, start) in [(5, 2), (6, -1)] {
@@ -256,6 +275,43 @@ fn old_epochs_are_fenced() {
         let next = next.progress;
         assert_eq!((next.start_offset, next.leader_epoch), (start, -1));
     }
+}
+
+#[test]
+fn delayed_requests_of_a_group_coordinator_do_not_change_newer_state() {
+    let initialize = World::request::<InitializeShareGroupStateRequest>;
+    let delete = World::request::<DeleteShareGroupStateRequest>;
+    let mut world = World::new();
+    initialize(&mut world, 0, 10).unwrap();
+    // One job deletes the old state and creates the new one.
+    delete(&mut world, -1, 20).unwrap();
+    initialize(&mut world, 5, 20).unwrap();
+    let state = world.shard.state(&key(0)).unwrap();
+    let write = state.write(-1, progress(-1, 9, Vec::new())).unwrap();
+    world.change(&key(0), write);
+    world.tick();
+    world.shard = load(&world.broker, &world.log, world.now_ms);
+    for planned_ms in [19, 20] {
+        let result = delete(&mut world, -1, planned_ms);
+        assert_eq!(result, Err(ErrorCode::FENCED_STATE_EPOCH));
+    }
+    initialize(&mut world, 5, 20).unwrap();
+    assert_eq!(world.shard.state(&key(0)).unwrap().progress.start_offset, 9);
+    delete(&mut world, -1, 21).unwrap();
+    assert_eq!(world.shard.state(&key(0)), None);
+}
+
+#[test]
+fn a_leader_cannot_write_the_progress_of_deleted_state_to_new_state() {
+    let mut state = initialized(2, 0);
+    let write = |state: &State, epoch| state.write(epoch, progress(3, 100, Vec::new())).err();
+    let fenced = Some(ErrorCode::FENCED_STATE_EPOCH);
+    assert_eq!([write(&state, 2), write(&state, 7)], [fenced; 2]);
+    let Ok(Some(Change::Update { progress: read, .. })) = state.read(3) else {
+        panic!("a new leader epoch is stored");
+    };
+    state.apply(read);
+    assert_eq!([write(&state, 2), write(&state, 7)], [None, fenced]);
 }
 
 #[test]
@@ -321,6 +377,7 @@ async fn requests_beyond_the_window_are_combined_by_group() {
             partition,
             state_epoch: 1,
             progress: progress(0, 0, Vec::new()),
+            planned_ms: None,
         };
         calls.spawn(async move {
             let answers = lane.call(group.into(), vec![item], send).await;

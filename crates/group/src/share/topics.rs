@@ -32,6 +32,8 @@ pub(crate) struct Job {
     /// Whether `initialize` also applies to partitions that have state.
     pub(crate) replaces: bool,
     pub(crate) group_epoch: i32,
+    /// Orders the jobs of a group at the share coordinators.
+    pub(crate) planned_ms: i64,
 }
 
 /// The errors of a job. Everything else succeeded.
@@ -50,6 +52,8 @@ pub(crate) struct Topics {
     /// Whether the share coordinators have confirmed `initialized`.
     is_confirmed: bool,
     job: Weak<()>,
+    /// Of the latest job.
+    planned_ms: i64,
 }
 
 fn of_topic(partitions: &Assignment, id: Uuid) -> impl Iterator<Item = (Uuid, i32)> {
@@ -123,6 +127,7 @@ impl Topics {
     fn job(&mut self, initialize: ByPartition<i64>, group_epoch: i32, turn: &Turn<'_>) -> Job {
         let claim = Arc::new(());
         self.job = Arc::downgrade(&claim);
+        self.planned_ms = turn.now_ms.max(self.planned_ms + 1);
         let deleting = self.deleting.iter();
         let deleting = deleting.filter_map(|id| turn.image.topic_by_id(id));
         Job {
@@ -131,6 +136,7 @@ impl Topics {
             initialize,
             replaces: false,
             group_epoch,
+            planned_ms: self.planned_ms,
         }
     }
 

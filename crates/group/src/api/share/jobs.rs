@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tarn_share_state::planned_tag;
 use tarn_wire::messages::read_share_group_state_summary_response::PartitionResult as Summary;
 use tarn_wire::{ErrorCode, Str, Uuid, messages as m};
 use tokio::time::Instant;
@@ -22,7 +23,7 @@ macro_rules! topics {
         Vec::from_iter(by_topic($partitions).map(|(topic_id, indexes)| {
             let data = |partition| {
                 let $key = (topic_id, partition);
-                m::$module::PartitionData { partition, $($partition)* ..Default::default() }
+                m::$module::PartitionData { partition, $($partition)* }
             };
             let partitions = indexes.into_iter().map(data).collect();
             m::$module::$topic { topic_id, partitions, ..Default::default() }
@@ -92,7 +93,7 @@ impl GroupCoordinator {
             topics: topics!(
                 delete_share_group_state_request::DeleteStateData,
                 &job.delete,
-                |_| {}
+                |_| { unknown_tagged: planned_tag(job.planned_ms) }
             ),
             ..Default::default()
         };
@@ -126,7 +127,11 @@ impl GroupCoordinator {
         let topics = topics!(
             initialize_share_group_state_request::InitializeStateData,
             epochs.keys(),
-            |key| { state_epoch: epochs[&key], start_offset: job.initialize[&key], }
+            |key| {
+                state_epoch: epochs[&key],
+                start_offset: job.initialize[&key],
+                unknown_tagged: planned_tag(job.planned_ms),
+            }
         );
         let request = m::InitializeShareGroupStateRequest {
             group_id: id.clone(),
@@ -149,7 +154,7 @@ impl GroupCoordinator {
         let topics = topics!(
             read_share_group_state_summary_request::ReadStateSummaryData,
             partitions,
-            |_| { leader_epoch: -1, }
+            |_| { leader_epoch: -1, unknown_tagged: Vec::new() }
         );
         let request = m::ReadShareGroupStateSummaryRequest {
             group_id: id.clone(),
