@@ -23,6 +23,7 @@ mod inbound;
 mod lookup;
 mod race;
 mod rate_limiter;
+mod share_offsets;
 mod versions;
 
 pub use address::{HostPort, Peer};

@@ -30,6 +30,5 @@ mod streams;
 pub use config::GroupConfig;
 pub use consumer::TopicAccess;
 pub use coordinator::{AnswerBudget, GroupCoordinator, RequestContext};
-pub use managed::GroupType;
 pub use stats::{GroupStats, TypeStats};
 pub use streams::StreamsHeartbeat;

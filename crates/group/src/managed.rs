@@ -7,6 +7,8 @@
 
 mod deadlines;
 mod stored;
+#[cfg(test)]
+pub(crate) mod test_metadata;
 mod turn;
 
 use std::any::Any;
@@ -17,44 +19,17 @@ use tarn_wire::{ErrorCode, Str, Uuid};
 
 pub(crate) use deadlines::Deadlines;
 pub(crate) use stored::Stored;
+pub(crate) use tarn_metadata::GroupType;
 pub(crate) use turn::Turn;
 
-/// The protocol family of a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum GroupType {
-    /// JoinGroup and SyncGroup, or a group that only has offsets.
-    Classic,
-    /// KIP-848.
-    Consumer,
-    /// KIP-1071.
-    Streams,
-    /// KIP-932.
-    Share,
-}
-
-impl GroupType {
-    /// Every type.
-    pub const ALL: [GroupType; 4] = [Self::Classic, Self::Consumer, Self::Streams, Self::Share];
-
-    /// The name in ListGroups.
-    pub fn name(self) -> &'static str {
-        match self {
-            GroupType::Classic => "classic",
-            GroupType::Consumer => "consumer",
-            GroupType::Streams => "streams",
-            GroupType::Share => "share",
-        }
-    }
-
-    /// The type of group that a record type of `__consumer_offsets` describes.
-    pub(crate) fn of_record(record_type: i16) -> Option<GroupType> {
-        match record_type {
-            2 => Some(GroupType::Classic),
-            3..=8 | 16 => Some(GroupType::Consumer),
-            10..=15 => Some(GroupType::Share),
-            17..=23 => Some(GroupType::Streams),
-            _ => None,
-        }
+/// The type of group that a record type of `__consumer_offsets` describes.
+pub(crate) fn group_type_of(record_type: i16) -> Option<GroupType> {
+    match record_type {
+        2 => Some(GroupType::Classic),
+        3..=8 | 16 => Some(GroupType::Consumer),
+        10..=15 => Some(GroupType::Share),
+        17..=23 => Some(GroupType::Streams),
+        _ => None,
     }
 }
 

@@ -19,6 +19,7 @@ mod delta;
 mod error;
 mod features;
 pub mod group_config;
+mod group_type;
 mod image;
 mod names;
 pub mod quota;
@@ -33,6 +34,7 @@ pub use features::{
     SHARE_VERSION, STREAMS_VERSION, TRANSACTION_FORMAT, TRANSACTION_LATEST, TRANSACTION_VERSION,
     feature_records,
 };
+pub use group_type::GroupType;
 pub use image::{
     Acls, BrokerEndpoint, BrokerFeature, BrokerImage, ConfigResource, Configs, DesiredState, Image,
     METADATA_VERSION, MIRROR_VERSION, Membership, PartitionImage, PatternAcls, ProducerIds,

@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use tarn_metadata::Image;
+use tarn_metadata::{GroupType, Image};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::history::History;
 use tarn_mirror_control::lifecycle::LifeCycle;
@@ -34,7 +34,6 @@ use tarn_mirror_control::store::StateStore;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::notice::Notice;
 use tarn_mirror_model::task::Task;
-use tarn_mirror_source::seam::groups::GroupType;
 use tarn_types::TopicIdPartition;
 use tarn_wire::messages::read_group_offsets_response::StoredGroup;
 use tarn_wire::{Str, Uuid};

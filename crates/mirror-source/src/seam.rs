@@ -216,10 +216,8 @@ pub trait Source: Send + Sync + 'static {
     /// The configs of its groups, unchecked.
     fn group_configs(
         &self,
-        _query: groups::GroupConfigQuery,
-    ) -> BoxFuture<'_, Result<groups::SourceGroupConfigs, SourceError>> {
-        Box::pin(async { Ok(Default::default()) })
-    }
+        query: groups::GroupConfigQuery,
+    ) -> BoxFuture<'_, Result<groups::SourceGroupConfigs, SourceError>>;
     /// Creates ACLs; one that exists is no error.
     fn create_acls(&self, _acls: Vec<Acl>) -> BoxFuture<'_, Result<(), SourceError>> {
         Box::pin(async { Err(SourceError::Unsupported("CreateAcls".into())) })

@@ -84,8 +84,8 @@ macro_rules! request {
 }
 
 impl Store {
-    /// The end of the records that were written in `epoch` or earlier. Whoever has only seen such
-    /// records and is beyond this offset has seen records that were truncated.
+    /// The end offset of `epoch` in the current log. If a group has read only up to that epoch and
+    /// its position is beyond this offset, the log was truncated.
     pub(crate) fn end_of_epoch(&self, epoch: LeaderEpoch) -> i64 {
         let log = self.replica.log();
         let end = log.end_offset_for_epoch(epoch);

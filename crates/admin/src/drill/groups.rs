@@ -9,22 +9,19 @@ use tarn_types::NodeId;
 use tarn_wire::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
-use tarn_wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use tarn_wire::messages::drill_mirror_topics_response::{DrillGroup, DrillOffset};
 use tarn_wire::messages::list_groups_response::ListedGroup;
 use tarn_wire::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use tarn_wire::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use tarn_wire::messages::offset_fetch_response::{
-    OffsetFetchResponseGroup, OffsetFetchResponseTopics,
-};
+use tarn_wire::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use tarn_wire::{ErrorCode, Request, Str, VersionRange, messages as m};
 
 use crate::client::Admin;
 use crate::error::AdminError;
 
-/// Groups in one OffsetFetch.
+/// Groups in one request for offsets.
 const GROUPS_PER_REQUEST_MAX: usize = 100;
 
 /// The offsets of a group, and its coordinator.
@@ -53,39 +50,6 @@ async fn by_name<R: Request>(
         .map_err(AdminError::from)
 }
 
-/// The topics on which a share group has start offsets, without their partitions.
-async fn share_topics(
-    admin: &Admin,
-    broker: NodeId,
-    id: Str,
-) -> Result<Vec<OffsetFetchResponseGroup>, AdminError> {
-    let request = m::DescribeShareGroupOffsetsRequest {
-        groups: vec![DescribeShareGroupOffsetsRequestGroup {
-            group_id: id,
-            topics: None,
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    let groups = admin.cluster.call_broker(broker, &request).await?.groups;
-    let groups = groups.into_iter().map(|group| {
-        let topics = group
-            .topics
-            .into_iter()
-            .map(|it| OffsetFetchResponseTopics {
-                name: it.topic_name,
-                ..Default::default()
-            });
-        OffsetFetchResponseGroup {
-            group_id: group.group_id,
-            topics: topics.collect(),
-            error_code: group.error_code,
-            ..Default::default()
-        }
-    });
-    Ok(groups.collect())
-}
-
 /// The groups that begin with `prefix` and have an offset on one of `topics`.
 async fn reading(
     admin: &Admin,
@@ -100,8 +64,16 @@ async fn reading(
         listed.groups.retain(|it| it.group_id.starts_with(prefix));
         let mut groups = Vec::new();
         let is_share = |it: &mut ListedGroup| it.group_type.eq_ignore_ascii_case("share");
-        for group in Vec::from_iter(listed.groups.extract_if(.., is_share)) {
-            groups.extend(share_topics(admin, broker, group.group_id).await?);
+        let shared = listed.groups.extract_if(.., is_share);
+        let shared = Vec::from_iter(shared.map(|it| it.group_id));
+        for ids in shared.chunks(GROUPS_PER_REQUEST_MAX) {
+            let handle = admin.cluster.broker(broker).await?;
+            let mut part = handle.share_offsets(ids).await?;
+            // Start offsets must not be copied as committed offsets.
+            for topic in part.iter_mut().flat_map(|it| &mut it.topics) {
+                topic.partitions.clear();
+            }
+            groups.extend(part);
         }
         for part in listed.groups.chunks(GROUPS_PER_REQUEST_MAX) {
             let asked = part.iter().map(|it| OffsetFetchRequestGroup {

@@ -6,15 +6,16 @@ use std::collections::BTreeMap;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use tarn_metadata::{Image, Record};
+use tarn_metadata::Image;
+use tarn_wire::messages::ConsumerGroupHeartbeatRequest;
 use tarn_wire::messages::consumer_group_heartbeat_request::TopicPartitions;
-use tarn_wire::messages::{ConsumerGroupHeartbeatRequest, PartitionRecord, TopicRecord};
 use tarn_wire::{ErrorCode, Str, Uuid};
 
 use super::assignor::{Topic, range, uniform};
 use super::member::{Partitions, by_topic};
 use super::{ConsumerGroup, Heartbeat, TopicAccess, pattern};
 use crate::config::GroupConfig;
+use crate::managed::test_metadata::add_partition;
 use crate::managed::{CommitPartition, Committer, Managed, ManagedType, Stored, Turn};
 
 const TOPICS: [&str; 3] = ["a", "b", "c"];
@@ -99,26 +100,7 @@ impl World {
     }
 
     fn add_partition(&mut self, topic: usize) {
-        let (name, topic_id) = (Str::from(TOPICS[topic]), topic_id(topic));
-        let count = self.image.topic(&name).map(|it| it.partition_count());
-        let created = count.is_none().then(|| TopicRecord {
-            name,
-            topic_id,
-            ..Default::default()
-        });
-        let mut records: Vec<Record> = created.map(Record::Topic).into_iter().collect();
-        records.push(Record::Partition(PartitionRecord {
-            topic_id,
-            partition_id: count.unwrap_or(0),
-            replicas: vec![1],
-            isr: vec![1],
-            leader: 1,
-            leader_epoch: 0,
-            partition_epoch: 0,
-            ..Default::default()
-        }));
-        let offset = self.image.offset() + 2;
-        self.image = self.image.apply(&records, offset, 1).unwrap().0;
+        add_partition(&mut self.image, TOPICS[topic].into(), topic_id(topic));
     }
 
     fn turn<R>(&mut self, decide: impl FnOnce(&mut ConsumerGroup, &mut Turn<'_>) -> R) -> R {

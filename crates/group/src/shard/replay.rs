@@ -14,7 +14,7 @@ use super::GroupShard;
 use crate::classic::{ClassicGroup, Persisted};
 use crate::consumer::ConsumerGroup;
 use crate::group::Kind;
-use crate::managed::{GroupType, ManagedType, Stored, Turn};
+use crate::managed::{GroupType, ManagedType, Stored, Turn, group_type_of};
 use crate::records::{self, GroupRecord};
 use crate::share::ShareGroup;
 use crate::streams::StreamsGroup;
@@ -92,7 +92,7 @@ impl GroupShard {
             GroupRecord::Group { group, value } => {
                 self.replay_membership(&group, GroupType::Classic, record, value);
             }
-            GroupRecord::Other(record_type) => match GroupType::of_record(record_type) {
+            GroupRecord::Other(record_type) => match group_type_of(record_type) {
                 Some(group_type) => {
                     let id = records::group_id(&record.key)?;
                     self.replay_membership(&id, group_type, record, None);

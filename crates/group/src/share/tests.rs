@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use tarn_metadata::{Image, Record};
-use tarn_wire::messages::{PartitionRecord, TopicRecord};
+use tarn_metadata::Image;
 use tarn_wire::{ErrorCode, Str, Uuid};
 
 use super::assignor::{Subscriber, assign};
 use super::*;
 use crate::config::GroupConfig;
+use crate::managed::test_metadata::add_partition;
 
 fn name(topic: u8) -> Str {
     format!("t{topic}").into()
@@ -69,28 +69,8 @@ impl World {
         world
     }
 
-    /// Adds a partition, and the topic with its first one.
     fn grow(&mut self, topic: u8) {
-        let count = self
-            .image
-            .topic(&name(topic))
-            .map(|it| it.partition_count());
-        let create = Record::Topic(TopicRecord {
-            name: name(topic),
-            topic_id: id(topic),
-            ..Default::default()
-        });
-        let mut records = Vec::from_iter(count.is_none().then_some(create));
-        records.push(Record::Partition(PartitionRecord {
-            topic_id: id(topic),
-            partition_id: count.unwrap_or(0),
-            replicas: vec![1],
-            isr: vec![1],
-            leader: 1,
-            ..Default::default()
-        }));
-        let offset = self.image.offset() + 2;
-        self.image = self.image.apply(&records, offset, 1).unwrap().0;
+        add_partition(&mut self.image, name(topic), id(topic));
     }
 
     fn turn<R>(&mut self, decide: impl FnOnce(&mut ShareGroup, &mut Turn<'_>) -> R) -> R {

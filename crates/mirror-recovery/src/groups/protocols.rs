@@ -1,10 +1,9 @@
 //! Reports source groups whose protocol is disabled on this cluster.
 
-use tarn_metadata::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
+use tarn_metadata::{GROUP_VERSION, GroupType, SHARE_VERSION, STREAMS_VERSION};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_model::findings::FindingKind;
 use tarn_mirror_model::notice::Notice;
-use tarn_mirror_source::seam::groups::GroupType;
 use tarn_wire::Str;
 
 /// The notice about `count` groups of one type; `None` if they can run here.

@@ -5,15 +5,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_metadata::{DesiredState, Image, Membership, SHARE_VERSION};
+use tarn_metadata::{DesiredState, GroupType, Image, Membership, SHARE_VERSION};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::seam::Reachability;
-use tarn_mirror_source::seam::groups::{
-    GroupOffset, GroupQuery, GroupType, SourceGroup, SourceGroups,
-};
+use tarn_mirror_source::seam::groups::{GroupOffset, GroupQuery, SourceGroup, SourceGroups};
 use tarn_types::TopicIdPartition;
 use tarn_wire::messages::WriteGroupOffsetsRequest;
 use tarn_wire::messages::read_group_offsets_response::StoredOffset;

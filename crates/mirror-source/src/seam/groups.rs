@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use tarn_metadata::Configs;
+use tarn_metadata::{Configs, GroupType};
 use tarn_types::TopicIdPartition;
-use tarn_wire::messages::list_groups_response::ListedGroup;
 use tarn_wire::{Str, Uuid};
 use tokio::time::Instant;
 
@@ -19,32 +18,6 @@ pub struct GroupQuery {
     pub expected: Vec<Str>,
     /// What has come by then is the answer.
     pub deadline: Instant,
-}
-
-/// The protocol of a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum GroupType {
-    /// Also a group that only has offsets, or one of an unknown type.
-    Classic,
-    /// KIP-848.
-    Consumer,
-    /// KIP-1071.
-    Streams,
-    /// KIP-932. It has start offsets instead of committed offsets.
-    Share,
-}
-
-impl GroupType {
-    /// The type of a listed group. Before version 5, only the protocol type reveals a share group.
-    pub fn of(group: &ListedGroup) -> GroupType {
-        match group.group_type.to_ascii_lowercase().as_str() {
-            "consumer" => GroupType::Consumer,
-            "streams" => GroupType::Streams,
-            "share" => GroupType::Share,
-            "" if group.protocol_type == "share" => GroupType::Share,
-            _ => GroupType::Classic,
-        }
-    }
 }
 
 /// Which group configs a source is asked for.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tarn_client::{ClientError, Cluster};
-use tarn_metadata::{Configs, ResourceType};
+use tarn_metadata::{Configs, GroupType, ResourceType};
 use tarn_mirror_model::task::join_all;
 use tarn_types::NodeId;
 use tarn_wire::messages::describe_configs_request::DescribeConfigsResource;
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::{SourceClient, is_denial};
 use crate::seam::SourceError;
-use crate::seam::groups::{GroupConfigQuery, GroupType, SourceGroupConfigs};
+use crate::seam::groups::{GroupConfigQuery, SourceGroupConfigs};
 
 /// ListConfigResources for any type of resource, since Kafka 4.1.
 const LIST_RESOURCES: VersionRange = VersionRange::new(1..=1);

@@ -7,30 +7,26 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 use tarn_client::{ClientError, Cluster, Handle, MetadataTopics, text_cut};
+use tarn_metadata::GroupType;
 use tarn_mirror_model::task::join_all;
 use tarn_types::{NodeId, TopicIdPartition};
-use tarn_wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use tarn_wire::messages::list_groups_response::ListedGroup;
 use tarn_wire::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use tarn_wire::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
-use tarn_wire::messages::{
-    DescribeShareGroupOffsetsRequest, ListGroupsRequest, OffsetFetchRequest,
-};
+use tarn_wire::messages::{ListGroupsRequest, OffsetFetchRequest};
 use tarn_wire::{ErrorCode, Str, VersionRange};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{SourceClient, is_denial, source_error};
-use crate::seam::groups::{GroupOffset, GroupQuery, GroupType, SourceGroup, SourceGroups};
+use crate::seam::groups::{GroupOffset, GroupQuery, SourceGroup, SourceGroups};
 
 /// OffsetFetch of several groups, with topics by name.
 const BATCHED: VersionRange = VersionRange::new(8..=9);
 /// OffsetFetch of all topics of one group.
 const SINGLE: VersionRange = VersionRange::new(2..=7);
-/// DescribeShareGroupOffsets, since Kafka 4.1.
-const SHARE: VersionRange = VersionRange::new(0..=1);
 /// Groups of one broker whose offsets are on their way at a time.
 const GROUPS_IN_FLIGHT_MAX: usize = 250;
 /// Groups in one OffsetFetch.
@@ -236,10 +232,7 @@ async fn ask_broker(
             tokio::task::yield_now().await;
         }
     }
-    if versions
-        .common::<DescribeShareGroupOffsetsRequest>(SHARE)
-        .is_none()
-    {
+    if !handle.has_share_offsets() {
         let why = "it is a share group, and the source cannot report start offsets";
         for id in &shared {
             answers
@@ -249,7 +242,7 @@ async fn ask_broker(
         return Ok(());
     }
     for ids in shared.chunks(GROUPS_PER_REQUEST_MAX) {
-        for group in fetch_shared(&handle, ids).await? {
+        for group in handle.share_offsets(ids).await? {
             answers
                 .lock()
                 .fetched(group, "DescribeShareGroupOffsets", query);
@@ -271,47 +264,6 @@ async fn fetch_many(handle: &Handle, ids: &[Str]) -> Fetched {
         ..Default::default()
     };
     Ok(handle.call_within(&request, BATCHED).await?.groups)
-}
-
-/// Returns the start offsets of share groups in the form of committed offsets.
-async fn fetch_shared(handle: &Handle, ids: &[Str]) -> Fetched {
-    let group = |id: &Str| DescribeShareGroupOffsetsRequestGroup {
-        group_id: id.clone(),
-        topics: None,
-        ..Default::default()
-    };
-    let request = DescribeShareGroupOffsetsRequest {
-        groups: ids.iter().map(group).collect(),
-        ..Default::default()
-    };
-    let mut groups = handle.call_within(&request, SHARE).await?.groups;
-    groups.retain(|group| ids.contains(&group.group_id));
-    let groups = groups.into_iter().map(|group| {
-        let topics = group.topics.into_iter().map(|topic| {
-            let partitions = topic
-                .partitions
-                .iter()
-                .map(|it| OffsetFetchResponsePartitions {
-                    partition_index: it.partition_index,
-                    committed_offset: it.start_offset,
-                    committed_leader_epoch: -1,
-                    error_code: it.error_code,
-                    ..Default::default()
-                });
-            OffsetFetchResponseTopics {
-                partitions: partitions.collect(),
-                name: topic.topic_name,
-                ..Default::default()
-            }
-        });
-        OffsetFetchResponseGroup {
-            group_id: group.group_id,
-            topics: topics.collect(),
-            error_code: group.error_code,
-            ..Default::default()
-        }
-    });
-    Ok(groups.collect())
 }
 
 /// For sources before 3.0; gives the answer in the newer form.

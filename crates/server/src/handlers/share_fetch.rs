@@ -22,6 +22,21 @@ use crate::quotas::FetchAllowance;
 /// About the encoded size of a partition or of a range of acquired records.
 const ENTRY_BYTES: usize = 24;
 
+/// Adds the addresses of new leaders to a response, whose types are in `$module`.
+macro_rules! set_endpoints {
+    ($node:ident, $call:ident, $response:ident, $module:ident) => {
+        let partitions = $response.responses.iter().flat_map(|it| &it.partitions);
+        let leaders = partitions.map(|it| (it.error_code, it.current_leader.leader_id));
+        let endpoint = |(node_id, (host, port))| $module::NodeEndpoint {
+            node_id,
+            host,
+            port,
+            ..Default::default()
+        };
+        $response.node_endpoints = endpoints($node, $call, leaders).map(endpoint).collect();
+    };
+}
+
 pub(crate) async fn fetch(
     node: &Arc<Node>,
     call: &Call,
@@ -44,14 +59,7 @@ pub(crate) async fn fetch(
         let bytes = partitions().flat_map(|it| &it.records).map(Records::len);
         account.fetched(bytes.sum(), Instant::now());
     }
-    let leaders = partitions().map(|it| (it.error_code, it.current_leader.leader_id));
-    let endpoint = |(node_id, (host, port))| share_fetch_response::NodeEndpoint {
-        node_id,
-        host,
-        port,
-        ..Default::default()
-    };
-    response.node_endpoints = endpoints(node, call, leaders).map(endpoint).collect();
+    set_endpoints!(node, call, response, share_fetch_response);
     response
 }
 
@@ -63,15 +71,7 @@ pub(crate) async fn acknowledge(
 ) -> ShareAcknowledgeResponse {
     let shares = &node.shares;
     let mut response = as_caller(node, call, rights, |it| shares.acknowledge(it, &request)).await;
-    let partitions = response.responses.iter().flat_map(|it| &it.partitions);
-    let leaders = partitions.map(|it| (it.error_code, it.current_leader.leader_id));
-    let endpoint = |(node_id, (host, port))| share_acknowledge_response::NodeEndpoint {
-        node_id,
-        host,
-        port,
-        ..Default::default()
-    };
-    response.node_endpoints = endpoints(node, call, leaders).map(endpoint).collect();
+    set_endpoints!(node, call, response, share_acknowledge_response);
     response
 }
 

@@ -2,7 +2,8 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use tarn_group::{GroupStats, GroupType, TypeStats};
+use tarn_group::{GroupStats, TypeStats};
+use tarn_metadata::GroupType;
 
 use super::scrape::{Metric, Scrape, counter, gauge, labels};
 

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tarn_metadata::QuotaKey;
 use tarn_mirror::config::SourceSettings;
 use tarn_mirror::partition::{FailureKind, MirrorPartition};
+use tarn_mirror::seam::groups::{GroupConfigQuery, SourceGroupConfigs};
 use tarn_mirror::seam::{
     DataPlane, FetchEvents, FetchFailure, FetchProgress, PartitionAssignment, PersistIntent,
     PrepareOutcome, PrepareRequest, Reachability, Source, SourceAcls, SourceEntries, SourceError,
@@ -182,6 +183,13 @@ impl Source for Way {
 
     fn quotas(&self) -> BoxFuture<'_, Result<BTreeMap<QuotaKey, f64>, SourceError>> {
         now(self.0.ask(|_| BTreeMap::new()))
+    }
+
+    fn group_configs(
+        &self,
+        _: GroupConfigQuery,
+    ) -> BoxFuture<'_, Result<SourceGroupConfigs, SourceError>> {
+        now(self.0.ask(|_| SourceGroupConfigs::default()))
     }
 
     fn acls(&self) -> BoxFuture<'_, Result<SourceAcls, SourceError>> {
