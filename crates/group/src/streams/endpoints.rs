@@ -1,5 +1,6 @@
 //! Tells members which endpoint serves which partitions, for interactive queries.
 
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use tarn_wire::Str;
@@ -44,7 +45,7 @@ impl StreamsGroup {
                 topology
                     .subtopology(&id)
                     .into_iter()
-                    .flat_map(inputs)
+                    .flat_map(|it| BTreeSet::from_iter(inputs(it)))
                     .map(|topic| {
                         let existing = partitions
                             .iter()

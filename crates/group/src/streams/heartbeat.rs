@@ -1,9 +1,9 @@
 //! The decision about one StreamsGroupHeartbeat.
 
 use tarn_metadata::group_config::StreamsSettings;
+use tarn_wire::messages::StreamsGroupHeartbeatResponse;
 use tarn_wire::messages::create_topics_request::CreatableTopic;
 use tarn_wire::messages::streams_group_heartbeat_response::{Status, TaskIds};
-use tarn_wire::messages::{StreamsGroupHeartbeatResponse, StreamsGroupMemberMetadataValue};
 use tarn_wire::{ErrorCode, Str};
 
 use super::assignment::Peer;
@@ -11,7 +11,7 @@ use super::assignor::{self, Candidate, Work};
 use super::group::{Resolved, StreamsGroup};
 use super::layout::{NotReady, summary};
 use super::records::Inputs;
-use super::request::{Heartbeat, JOIN, LEAVE};
+use super::request::{Heartbeat, JOIN, LEAVE, member_bytes};
 use super::tasks::{Tasks, task_ids};
 use crate::managed::{GroupError, Turn};
 
@@ -65,6 +65,7 @@ impl StreamsGroup {
     ) -> Result<StreamsHeartbeat, GroupError> {
         turn.check_lengths(beat.strings())?;
         self.check_member(beat, turn)?;
+        self.check_size(beat, turn)?;
         self.check_topology(beat, turn)?;
         let id = &beat.member_id;
         if beat.shutdown && self.shutdown_by.is_none() {
@@ -157,6 +158,23 @@ impl StreamsGroup {
         Err(GroupError::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
     }
 
+    /// Rejects a member that is new or grows if the group would exceed `group.max.bytes`.
+    fn check_size(&self, beat: &Heartbeat, turn: &Turn<'_>) -> Result<(), GroupError> {
+        let (id, members) = (&beat.member_id, &self.state.members);
+        let old = members.get(id).map(|it| &it.metadata);
+        let before = old.map_or(0, |it| member_bytes(id, it));
+        let growth = member_bytes(id, &beat.apply_to(old)).saturating_sub(before);
+        let all = members
+            .iter()
+            .map(|(id, it)| member_bytes(id, &it.metadata));
+        let max = turn.config.group_bytes_max;
+        if growth == 0 || beat.epoch == LEAVE || all.sum::<usize>() + growth <= max {
+            return Ok(());
+        }
+        let message = format!("The members of the group exceed {max} bytes (group.max.bytes).");
+        Err(GroupError::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message))
+    }
+
     /// Compares the heartbeat with the topology, after applying that to the latest metadata.
     fn check_topology(&mut self, beat: &Heartbeat, turn: &Turn<'_>) -> Result<(), GroupError> {
         let stored = self.state.topology.as_ref();
@@ -213,14 +231,7 @@ impl StreamsGroup {
         self.sessions
             .set(id, turn.now_ms + i64::from(settings.session_timeout_ms));
         let old = state.members.get(id).map(|it| &it.metadata);
-        let metadata =
-            beat.apply_to(
-                old.cloned()
-                    .unwrap_or_else(|| StreamsGroupMemberMetadataValue {
-                        rack_id: None,
-                        ..Default::default()
-                    }),
-            );
+        let metadata = beat.apply_to(old);
         let changed = old != Some(&metadata);
         if changed {
             state.set_metadata(id, metadata, turn);

@@ -94,6 +94,18 @@ fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), GroupError> {
     Ok(())
 }
 
+/// About the memory that a member takes without its tasks.
+pub(super) fn member_bytes(id: &Str, metadata: &StreamsGroupMemberMetadataValue) -> usize {
+    let tags = metadata.client_tags.iter();
+    let strings = [id, &metadata.client_id, &metadata.process_id]
+        .into_iter()
+        .chain(&metadata.rack_id)
+        .chain(metadata.user_endpoint.iter().map(|it| &it.host))
+        .chain(tags.flat_map(|it| [&it.key, &it.value]));
+    let bytes = strings.map(|it| size_of::<Str>() + it.len());
+    size_of_val(metadata) + bytes.sum::<usize>()
+}
+
 impl Heartbeat {
     pub(crate) fn new(
         request: &StreamsGroupHeartbeatRequest,
@@ -147,9 +159,8 @@ impl Heartbeat {
         })
     }
 
-    /// The strings that a group would store.
+    /// The strings that a group would store for the member.
     pub(super) fn strings(&self) -> impl Iterator<Item = &Str> {
-        let subtopologies = self.topology.iter().flat_map(|it| &it.subtopologies);
         [&self.member_id, &self.client.client_id]
             .into_iter()
             .chain(&self.rack_id)
@@ -161,14 +172,19 @@ impl Heartbeat {
                     .flatten()
                     .flat_map(|it| [&it.key, &it.value]),
             )
-            .chain(subtopologies.map(|it| &it.subtopology_id))
     }
 
     /// The member's metadata after this heartbeat. Fields that were not sent keep their values.
     pub(super) fn apply_to(
         &self,
-        old: StreamsGroupMemberMetadataValue,
+        old: Option<&StreamsGroupMemberMetadataValue>,
     ) -> StreamsGroupMemberMetadataValue {
+        let old = old
+            .cloned()
+            .unwrap_or_else(|| StreamsGroupMemberMetadataValue {
+                rack_id: None,
+                ..Default::default()
+            });
         StreamsGroupMemberMetadataValue {
             instance_id: None,
             rack_id: self.rack_id.clone().or(old.rack_id),

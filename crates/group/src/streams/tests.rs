@@ -2,13 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tarn_metadata::{Image, Record};
+use tarn_metadata::Image;
 use tarn_wire::messages::streams_group_heartbeat_request::{
     CopartitionGroup, Endpoint, Subtopology, TaskIds, TopicInfo, Topology as SentTopology,
 };
-use tarn_wire::messages::{
-    PartitionRecord, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, TopicRecord,
-};
+use tarn_wire::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use tarn_wire::{ErrorCode, Str, Uuid};
 
 use super::StreamsGroup;
@@ -17,6 +15,7 @@ use super::layout::{Layout, NotReady};
 use super::request::Heartbeat;
 use super::tasks::{Task, Tasks, task_ids, task_set};
 use super::topology::Topology;
+use crate::managed::test_metadata::add_partition;
 use crate::managed::{Managed, ManagedType, Stored, Turn};
 use crate::{GroupConfig, RequestContext};
 
@@ -206,27 +205,13 @@ struct World {
 
 impl World {
     fn new() -> World {
-        let mut records = Vec::new();
-        for (name, topic_id) in [("in", Uuid([1; 16])), ("changelog", Uuid([2; 16]))] {
-            records.push(Record::Topic(TopicRecord {
-                name: name.into(),
-                topic_id,
-                ..Default::default()
-            }));
-            records.extend((0..6).map(|partition_id| {
-                Record::Partition(PartitionRecord {
-                    partition_id,
-                    topic_id,
-                    replicas: vec![1],
-                    isr: vec![1],
-                    leader: 1,
-                    ..Default::default()
-                })
-            }));
+        let mut image = Image::default();
+        for _ in 0..6 {
+            add_partition(&mut image, "in".into(), Uuid([1; 16]));
+            add_partition(&mut image, "changelog".into(), Uuid([2; 16]));
         }
         let mut config = GroupConfig::default();
         config.defaults.streams.settings.num_standby_replicas = 1;
-        let (image, _) = Image::default().apply(&records, 100, 1).unwrap();
         World {
             config,
             image,
@@ -484,4 +469,56 @@ fn endpoints_are_sent_once_after_each_change_even_across_a_reload() {
     assert_eq!(sent(&mut world, &client), Some(2));
     world.reload();
     assert_eq!(sent(&mut world, &client), None);
+}
+
+#[test]
+fn the_metadata_of_the_members_is_limited() {
+    let mut world = World::new();
+    world.config.group_bytes_max = 10_000;
+    let request = |id, rack_bytes| StreamsGroupHeartbeatRequest {
+        rack_id: Some("r".repeat(rack_bytes).into()),
+        ..Client {
+            id,
+            ..Client::default()
+        }
+        .request()
+    };
+    let full = Err(ErrorCode::GROUP_MAX_SIZE_REACHED);
+    world.send(&request(0, 6_000)).unwrap();
+    assert_eq!(world.send(&request(1, 6_000)), full);
+    world.send(&request(1, 1)).unwrap();
+    assert_eq!(world.send(&request(1, 6_000)), full);
+    // A lower limit does not affect the existing members.
+    world.config.group_bytes_max = 1;
+    world.reload();
+    world.send(&request(0, 6_000)).unwrap();
+}
+
+#[test]
+fn a_long_subtopology_id_is_rejected() {
+    let join = |bytes| {
+        let mut request = Client::default().request();
+        let subtopology = &mut request.topology.as_mut().unwrap().subtopologies[0];
+        subtopology.subtopology_id = "0".repeat(bytes).into();
+        World::new().send(&request).err()
+    };
+    assert_eq!(join(64), None);
+    assert_eq!(join(65), Some(ErrorCode::STREAMS_INVALID_TOPOLOGY));
+}
+
+#[test]
+fn an_endpoint_lists_a_repeated_source_topic_once() {
+    let mut world = World::new();
+    world
+        .config
+        .defaults
+        .streams
+        .settings
+        .initial_rebalance_delay_ms = 0;
+    let mut request = Client::default().request();
+    request.topology.as_mut().unwrap().subtopologies[0].source_topics = vec!["in".into(); 3];
+    let endpoints = world.send(&request).unwrap().partitions_by_user_endpoint;
+    let topics = endpoints.unwrap().remove(0).active_partitions;
+    let counts = Vec::from_iter(topics.iter().map(|it| it.partitions.len()));
+    assert_eq!(counts, [6]);
 }

@@ -15,6 +15,8 @@ use tarn_wire::messages::streams_group_topology_value::{
 const SUBTOPOLOGIES_MAX: usize = 1_000;
 /// Limits the topic names in a topology, including repeated ones.
 const TOPICS_MAX: usize = 10_000;
+/// The target assignment repeats an id for up to every task, and must fit in one append.
+const SUBTOPOLOGY_ID_BYTES_MAX: usize = 64;
 
 /// Why a topology cannot run on any cluster.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,6 +31,8 @@ pub(crate) enum InvalidTopology {
     InternalTopic(Str),
     #[error("the topology has an invalid topic name: {0:.300}")]
     TopicName(String),
+    #[error("a subtopology id may have {SUBTOPOLOGY_ID_BYTES_MAX} bytes at most")]
+    LongId,
     #[error("two subtopologies have the id {0:.300}")]
     DuplicateId(String),
     #[error("subtopology {0:.300} has no source topic")]
@@ -152,6 +156,9 @@ impl Topology {
         let mut ids = BTreeSet::new();
         for it in &self.subtopologies {
             let id = || it.subtopology_id.to_string();
+            if it.subtopology_id.len() > SUBTOPOLOGY_ID_BYTES_MAX {
+                return Err(InvalidTopology::LongId);
+            }
             if !ids.insert(&it.subtopology_id) {
                 return Err(InvalidTopology::DuplicateId(id()));
             }
