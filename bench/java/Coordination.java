@@ -1,6 +1,9 @@
 // The loads of the coordination scenario, with stock Java clients at their defaults.
-// Arguments: the bootstrap address, a load, and its parameters. It prints one figure per line.
+// Argument: the bootstrap address. Reads one command per line (a load, a topic, a count and one more
+// parameter) and prints one line of figures for each.
 
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
@@ -26,12 +29,49 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 public class Coordination {
     private static final Duration POLL = Duration.ofMillis(100);
-    private static final int ADMINS = 20;
     private static final int SHARE_CONSUMERS = 4;
     private static String bootstrap;
 
     private interface Task {
         void run(int number) throws Exception;
+    }
+
+    /** Returns the System.nanoTime() from which its latency counts. */
+    private interface Operation {
+        long run() throws Exception;
+    }
+
+    /** Repeats an operation in several clients for one period. */
+    private static class Period {
+        private final List<Long> latencies = Collections.synchronizedList(new ArrayList<>());
+        private final AtomicLong start = new AtomicLong();
+        private final CyclicBarrier ready;
+        private final long nanos;
+
+        Period(int clients, String millis) {
+            ready = new CyclicBarrier(clients, () -> start.set(System.nanoTime()));
+            nanos = Long.parseLong(millis) * 1_000_000;
+        }
+
+        void repeat(Operation operation) throws Exception {
+            // The first one connects and finds the coordinator.
+            operation.run();
+            ready.await();
+            while (true) {
+                long before = operation.run();
+                long after = System.nanoTime();
+                if (after - start.get() >= nanos) {
+                    return;
+                }
+                latencies.add(after - before);
+            }
+        }
+
+        /** Operations per second and their p99 in ms. */
+        String figures() {
+            Collections.sort(latencies);
+            return latencies.size() * 1e9 / nanos + " " + latencies.get(latencies.size() * 99 / 100) / 1e6;
+        }
     }
 
     public static void main(String[] args) throws Exception {
@@ -40,14 +80,18 @@ public class Coordination {
             Runtime.getRuntime().halt(1);
         });
         bootstrap = args[0];
-        String topic = args[2];
-        int count = Integer.parseInt(args[3]);
-        switch (args[1]) {
-            case "populate" -> populate(topic, count, Integer.parseInt(args[4]));
-            case "transactions" -> transactions(topic, count, Long.parseLong(args[4]) * 1_000_000);
-            case "rebalance" -> rebalance(topic, count, args[4]);
-            case "share" -> share(topic, count, args[4]);
-            default -> throw new IllegalArgumentException(args[1]);
+        var commands = new BufferedReader(new InputStreamReader(System.in));
+        for (String line; (line = commands.readLine()) != null; ) {
+            String[] words = line.split(" ");
+            String topic = words[1];
+            int count = Integer.parseInt(words[2]);
+            System.out.println(switch (words[0]) {
+                case "transactions" -> transactions(topic, count, new Period(count, words[3]));
+                case "commits" -> commits(topic, count, new Period(count, words[3]));
+                case "rebalance" -> rebalance(topic, count, words[3]);
+                case "share" -> share(topic, count, words[3]);
+                default -> throw new IllegalArgumentException(line);
+            });
         }
     }
 
@@ -73,56 +117,47 @@ public class Coordination {
         }
     }
 
-    /** Creates groups with one offset each, and initializes transactional ids. */
-    private static void populate(String topic, int groups, int ids) throws Exception {
-        var offset = Map.of(new TopicPartition(topic, 0), new OffsetAndMetadata(0));
-        inParallel(ADMINS, number -> {
-            try (Admin admin = Admin.create(config())) {
-                for (int group = number; group < groups; group += ADMINS) {
-                    admin.alterConsumerGroupOffsets("group-" + group, offset).all().get();
-                }
-                // One id per call: the admin client backs off between the requests of a call.
-                for (int id = number; id < ids; id += ADMINS) {
-                    admin.fenceProducers(List.of("id-" + id)).all().get();
-                }
-            }
-        });
-    }
-
-    /** Warms up for a period and measures the next. Prints transactions per second and the commit's p99 in ms. */
-    private static void transactions(String topic, int producers, long periodNanos) throws Exception {
-        List<Long> commits = Collections.synchronizedList(new ArrayList<>());
-        AtomicLong start = new AtomicLong();
-        CyclicBarrier ready = new CyclicBarrier(producers, () -> start.set(System.nanoTime() + periodNanos));
+    /** Small transactions. The latency is that of the commit. */
+    private static String transactions(String topic, int producers, Period period) throws Exception {
         inParallel(producers, number -> {
             var config = config("transactional.id", "producer-" + number);
             try (var producer = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer())) {
                 int partitions = producer.partitionsFor(topic).size();
                 producer.initTransactions();
-                ready.await();
-                while (true) {
+                period.repeat(() -> {
                     producer.beginTransaction();
                     for (int i = 0; i < 10; i++) {
                         producer.send(new ProducerRecord<>(topic, (number + i % 2) % partitions, null, new byte[100]));
                     }
                     long before = System.nanoTime();
                     producer.commitTransaction();
-                    long after = System.nanoTime();
-                    if (after - start.get() >= periodNanos) {
-                        return;
-                    } else if (after - start.get() >= 0) {
-                        commits.add(after - before);
-                    }
-                }
+                    return before;
+                });
             }
         });
-        Collections.sort(commits);
-        System.out.println(commits.size() * 1e9 / periodNanos);
-        System.out.println(commits.get(commits.size() * 99 / 100) / 1e6);
+        return period.figures();
     }
 
-    /** All members subscribe at once. Prints the seconds until each has its two partitions. */
-    private static void rebalance(String topic, int members, String protocol) throws Exception {
+    /** Synchronous commits of one offset, each consumer in its own group. */
+    private static String commits(String topic, int consumers, Period period) throws Exception {
+        var partition = new TopicPartition(topic, 0);
+        inParallel(consumers, number -> {
+            var config = config("group.id", "committer-" + number);
+            try (var consumer = new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
+                consumer.assign(List.of(partition));
+                AtomicLong offset = new AtomicLong();
+                period.repeat(() -> {
+                    long before = System.nanoTime();
+                    consumer.commitSync(Map.of(partition, new OffsetAndMetadata(offset.incrementAndGet())));
+                    return before;
+                });
+            }
+        });
+        return period.figures();
+    }
+
+    /** All members subscribe at once. Returns the seconds until each has its two partitions. */
+    private static String rebalance(String topic, int members, String protocol) throws Exception {
         AtomicIntegerArray owned = new AtomicIntegerArray(members);
         AtomicLong start = new AtomicLong();
         AtomicLong took = new AtomicLong();
@@ -141,11 +176,11 @@ public class Coordination {
                 }
             }
         });
-        System.out.println(took.get() / 1e9);
+        return String.valueOf(took.get() / 1e9);
     }
 
     /** Reads and accepts all records of the topic in a new share group. */
-    private static void share(String topic, int records, String group) throws Exception {
+    private static String share(String topic, int records, String group) throws Exception {
         try (Admin admin = Admin.create(config())) {
             var earliest = new AlterConfigOp(new ConfigEntry("share.auto.offset.reset", "earliest"), AlterConfigOp.OpType.SET);
             admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.GROUP, group), List.of(earliest))).all().get();
@@ -161,5 +196,6 @@ public class Coordination {
         if (received.get() != records) {
             throw new IllegalStateException(received + " deliveries of " + records + " records");
         }
+        return "";
     }
 }

@@ -24,6 +24,16 @@ pub mod measure {
     pub const REQUESTS_SERVED_PER_S: &str = "requests served/s";
     /// Committed transactions in a second.
     pub const TRANSACTIONS_PER_S: &str = "transactions/s";
+    /// Synchronous offset commits in a second.
+    pub const COMMITS_PER_S: &str = "commits/s";
+    /// The part of [`PROCESSOR_S_PER_GB`] that a JVM's compiler threads used; small if it is warm.
+    pub const JIT_S_PER_GB: &str = "JIT processor s/GB";
+    /// Bytes written to the block device for each byte of values and each replica.
+    pub const DISK_BYTES_PER_BYTE: &str = "disk bytes/byte";
+    /// Syncs of one Tarn broker in a second.
+    pub const SYNCS_PER_S: &str = "syncs/s";
+    /// [`SYNCS_PER_S`] as a multiple of its value with 8 partitions in the same round.
+    pub const SYNC_GROWTH: &str = "times the syncs of 8 partitions";
     /// Processor time of the load generator itself for 10^9 bytes.
     pub const GENERATOR_S_PER_GB: &str = "generator processor s/GB";
     /// Processor time of the load generator itself for 1,000 requests.
@@ -61,6 +71,14 @@ pub mod measure {
     pub const DISK_MB_PER_S: &str = "disk MB/s";
 }
 
+/// The cases of K1 to K4. All but the last are paced.
+pub const KEYED_CASES: [&str; 4] = [
+    "8 partitions",
+    "100 partitions",
+    "1,000 partitions",
+    "100 partitions, unthrottled",
+];
+
 /// Which way is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Better {
@@ -81,6 +99,7 @@ impl Better {
             | DISK_MB_PER_S
             | REQUESTS_SERVED_PER_S
             | TRANSACTIONS_PER_S
+            | COMMITS_PER_S
             | HANDSHAKES_PER_PROCESSOR_S
             | PERCENT_OF_LINK => Self::More,
             _ => Self::Less,
@@ -242,7 +261,8 @@ pub fn find(id: &str) -> Option<Goal> {
     all().into_iter().find(|goal| goal.id == id)
 }
 
-/// Every goal: those of the broker, of three nodes, of the mirror, of TLS and of the coordinators.
+/// Every goal: those of the broker, of three nodes, of the mirror, of TLS, of the coordinators and
+/// of keyed producers.
 #[must_use]
 pub fn all() -> Vec<Goal> {
     let mut goals = broker_goals();
@@ -250,6 +270,7 @@ pub fn all() -> Vec<Goal> {
     goals.extend(mirror_goals());
     goals.extend(tls_goals());
     goals.extend(coordination_goals());
+    goals.extend(keyed_goals());
     goals
 }
 
@@ -411,12 +432,38 @@ fn tls_goals() -> Vec<Goal> {
     ]
 }
 
+fn keyed_goals() -> Vec<Goal> {
+    use measure::*;
+    let (ratio, absolute) = (Bound::ratio, Bound::absolute);
+    let [_, hundred, thousand, unthrottled] = KEYED_CASES;
+    let disk = [
+        &KEYED_CASES.map(|name| case(name, DISK_BYTES_PER_BYTE, absolute(2.5), absolute(2.0)))[..],
+        &[hundred, thousand].map(|name| case(name, SYNC_GROWTH, absolute(1.25), absolute(1.0))),
+    ]
+    .concat();
+    let all = [
+        &KEYED_CASES.map(|name| case(name, PROCESSOR_S_PER_GB, ratio(2.0), ratio(4.0)))[..],
+        &KEYED_CASES.map(|name| case(name, P99_MS, ratio(1.0), ratio(2.0))),
+        &[case(unthrottled, MB_PER_S, ratio(1.3), ratio(2.0))],
+        &disk,
+    ]
+    .concat();
+    vec![
+        goal("K1", "Keyed producer", all.clone()),
+        goal("K2", "Keyed producer, three replicas", all.clone()),
+        goal("K3", "Keyed producer over TLS", all),
+        goal("K4", "Keyed producer, 2 ms added to each sync", disk),
+    ]
+}
+
 fn coordination_goals() -> Vec<Goal> {
     use measure::*;
     let (ratio, absolute) = (Bound::ratio, Bound::absolute);
     let as_kafka = |name, measure| case(name, measure, ratio(1.0), ratio(2.0));
+    let twice = |name, measure| case(name, measure, ratio(2.0), ratio(3.0));
+    let commits = ["1 consumer", "16 consumers"].map(|name| twice(name, COMMITS_PER_S));
     let transactions = ["1 producer", "16 producers"]
-        .map(|name| [as_kafka(name, TRANSACTIONS_PER_S), as_kafka(name, P99_MS)]);
+        .map(|name| [twice(name, TRANSACTIONS_PER_S), as_kafka(name, P99_MS)]);
     vec![
         goal("C1", "Transactions", transactions.concat()),
         goal(
@@ -434,6 +481,7 @@ fn coordination_goals() -> Vec<Goal> {
             "10,000 groups and 100,000 transactional ids",
             vec![case("", MIB, absolute(256.0), absolute(128.0))],
         ),
+        goal("C5", "Offset commits", commits.to_vec()),
     ]
 }
 
@@ -666,7 +714,8 @@ mod tests {
     fn every_goal_of_the_two_tables_is_here_once() {
         let ids: Vec<&str> = all().iter().map(|goal| goal.id).collect();
         let expected = "P1 P2 P3 P4 P6 P7 P8 P9 P10 P11 P12 P13 P14 R1 R2 R3 R4 R5 R6 \
-                        X1 X2 X3 X4 X5 X6 X7 X8 X10 X11 X12 S1 S2 S3 S4 C1 C2 C3 C4";
+                        X1 X2 X3 X4 X5 X6 X7 X8 X10 X11 X12 S1 S2 S3 S4 C1 C2 C3 C4 C5 \
+                        K1 K2 K3 K4";
         assert_eq!(ids.join(" "), expected);
     }
 }

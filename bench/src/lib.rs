@@ -8,6 +8,7 @@
 
 // Modules in the order of the alphabet, one line each.
 pub mod busy;
+pub mod disk;
 pub mod goals;
 pub mod load;
 pub mod machine;

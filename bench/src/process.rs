@@ -102,6 +102,22 @@ impl Meter {
     }
 }
 
+/// The CPU seconds that the JIT compiler threads of these JVMs have used since they started.
+#[must_use]
+pub fn jit_cpu_s(pids: &[u32]) -> f64 {
+    let mut total_ns = 0;
+    for pid in pids {
+        for (thread, ns) in threads_ns(*pid) {
+            let name = fs::read_to_string(format!("/proc/{pid}/task/{thread}/comm"));
+            // The kernel truncates "C2 CompilerThread0".
+            if name.is_ok_and(|name| name.contains("CompilerThre")) {
+                total_ns += ns;
+            }
+        }
+    }
+    total_ns as f64 / 1e9
+}
+
 fn of_one(pid: u32) -> Usage {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     Usage {

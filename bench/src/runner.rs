@@ -244,7 +244,7 @@ pub(crate) fn one_round(
     others_before: Others,
     commit: &str,
 ) -> Result<Round> {
-    if ctx.scale() == 1.0 {
+    if ctx.scale() == 1.0 && rounds.needs_warm_cache() {
         warm_cache::warm(ctx)?;
     }
     let (before, started_unix_s) = (Snapshot::take(), unix_s());

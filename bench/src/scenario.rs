@@ -17,8 +17,7 @@ use tarn_tests::tarn::Tarn;
 use crate::profile::Recording;
 use crate::warm_cache;
 
-/// Rounds of each side unless the caller says otherwise. A round of both sides takes less than
-/// three minutes in every scenario.
+/// Rounds of each side unless the caller says otherwise.
 pub const ROUNDS: u32 = 5;
 
 /// A phase that appends less than this is not worth a warming.
@@ -152,6 +151,12 @@ pub trait Rounds {
     /// # Errors
     /// The round gave no valid figures; nothing of it is kept.
     fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>>;
+
+    /// Whether the runner fills the page cache before each round ([`warm_cache`]). That can take
+    /// most of a minute, and matters only where the cost of large appends is measured.
+    fn needs_warm_cache(&self) -> bool {
+        true
+    }
 }
 
 /// What a scenario may ask of its surroundings.

@@ -409,6 +409,10 @@ fn launch(
     // A setting that begins with `-D` is one that Kafka takes as a system property only.
     let settings = fs::read_to_string(&config)?;
     command.args(settings.lines().filter(|line| line.starts_with("-D")));
+    // The setting `LD_PRELOAD` becomes that environment variable.
+    if let Some(library) = settings.lines().find_map(|l| l.strip_prefix("LD_PRELOAD=")) {
+        command.env("LD_PRELOAD", library);
+    }
     command.arg("KafkaNode");
     if has_kraft(version) {
         command.arg("kraft").arg(config);

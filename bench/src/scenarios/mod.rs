@@ -15,7 +15,11 @@ pub mod broker_requests;
 pub mod broker_throughput;
 pub mod stock_clients;
 
-// Transactions and groups (C1–C4).
+// The Java producer with keys (K1–K4).
+mod java_client;
+pub mod keyed_produce;
+
+// Transactions and groups (C1–C5).
 pub mod coordination;
 
 // Three nodes: produce, catch-up, failover, mirror (R1–R6).
@@ -56,6 +60,10 @@ pub fn all() -> Vec<&'static dyn Scenario> {
         &broker_latency::BrokerLatency,
         &broker_durability::BrokerDurability,
         &stock_clients::StockClients,
+        &keyed_produce::Variant::Plain,
+        &keyed_produce::Variant::Replicated,
+        &keyed_produce::Variant::Tls,
+        &keyed_produce::Variant::SlowSync,
         &coordination::Coordination,
         // Three nodes.
         &cluster_produce::ClusterProduce,

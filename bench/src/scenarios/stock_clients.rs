@@ -11,18 +11,24 @@ use tarn_tests::jars::{self, KAFKA_CURRENT, Logging};
 use tarn_tests::process;
 
 use super::broker::{Broker, PARTITIONS, VALUE_BYTES};
+use crate::disk;
 use crate::goals::measure;
+use crate::process::jit_cpu_s;
 use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
 
 /// 1 GB of values.
 const RECORDS: u64 = 1_000_000;
 const RECORDS_LEAST: u64 = 20_000;
 /// Sent before anything is measured: a JVM broker compiles its hot paths with it.
-const KAFKA_WARM_RECORDS: u64 = 500_000;
+const KAFKA_WARM_RECORDS: u64 = 4_000_000;
 const TARN_WARM_RECORDS: u64 = 200_000;
+/// Reads of the measured topic before the measured read, each with small and with default fetches.
+/// A default read makes too few requests for the JIT to compile the fetch path.
+const KAFKA_WARM_READS: u64 = 3;
+const SMALL_FETCHES: [&str; 2] = ["--fetch-size", "16384"];
 /// What Kafka's start scripts give these tools.
-const TOOL_HEAP_MB: u32 = 512;
-const TOOL_LIMIT: Duration = Duration::from_secs(300);
+pub(super) const TOOL_HEAP_MB: u32 = 512;
+pub(super) const TOOL_LIMIT: Duration = Duration::from_secs(300);
 
 /// The scenario.
 #[derive(Debug)]
@@ -46,8 +52,10 @@ impl Scenario for StockClients {
          no property but acks=all and the address: 1,000,000 records of 1,000 bytes without a rate \
          into 8 partitions, then read by one consumer. Tarn runs with its defaults \
          (log.ack.durability=disk: a sync before each acknowledgement), Kafka with its own \
-         (acknowledged from the page cache). Before it 500,000 records to Kafka and 200,000 to \
-         Tarn, to another topic. Latency is the producer tool's own, from send to acknowledgement, \
+         (acknowledged from the page cache). Warm-up of the producer: 4,000,000 records to Kafka \
+         and 200,000 to Tarn, to another topic. Warm-up of the consumer: the topic is read with \
+         16 KiB fetches and with default ones, three times each from Kafka and once from Tarn. \
+         Latency is the producer tool's own, from send to acknowledgement, \
          most of it spent in its own queue. All of it shares two processors with the tool."
     }
 
@@ -72,11 +80,17 @@ impl Rounds for Stock {
         produce(&to, "warm-up", ctx.scaled(warm, RECORDS_LEAST))?;
         broker.cluster.create_topic("load", PARTITIONS, &[])?;
         let records = ctx.scaled(RECORDS, RECORDS_LEAST);
+        disk::sync()?;
         ctx.warm_cache(records * VALUE_BYTES as u64)?;
         let gigabytes = (records * VALUE_BYTES as u64) as f64 / 1e9;
 
         ctx.progress("the stock producer");
-        let meter = broker.meter();
+        let jit_per_gb = || jit_cpu_s(&[broker.pid()]) / gigabytes;
+        let jit_sample = |goal, before: f64| {
+            let sample = Sample::new(goal, "", measure::JIT_S_PER_GB, jit_per_gb() - before);
+            broker.is_kafka().then_some(sample)
+        };
+        let (jit_before, meter) = (jit_per_gb(), broker.meter());
         let produced = broker.profiled(ctx, "stock-produce", || produce(&to, "load", records))?;
         let (used_s, _) = meter.read();
         let mut samples = vec![
@@ -86,9 +100,16 @@ impl Rounds for Stock {
             Sample::new("P13", "", measure::P99_MS, produced.p99_ms),
             Sample::new("P13", "", measure::P999_MS, produced.p999_ms),
         ];
+        samples.extend(jit_sample("P13", jit_before));
+
+        ctx.progress("warm-up");
+        for _ in 0..ctx.scaled(broker.warm_up(KAFKA_WARM_READS, 1), 1) {
+            consume(&[to, SMALL_FETCHES].concat(), "load", records)?;
+            consume(&to, "load", records)?;
+        }
 
         ctx.progress("the stock consumer");
-        let meter = broker.meter();
+        let (jit_before, meter) = (jit_per_gb(), broker.meter());
         let megabytes_per_s =
             broker.profiled(ctx, "stock-consume", || consume(&to, "load", records))?;
         let (used_s, _) = meter.read();
@@ -96,6 +117,7 @@ impl Rounds for Stock {
             Sample::new("P14", "", measure::PROCESSOR_S_PER_GB, used_s / gigabytes),
             Sample::new("P14", "", measure::MB_PER_S, megabytes_per_s),
         ]);
+        samples.extend(jit_sample("P14", jit_before));
         Ok(samples)
     }
 }
@@ -176,7 +198,7 @@ fn consumed(said: &str, records: &str) -> Option<f64> {
     Some(mebibytes * f64::from(1 << 20) / 1e6)
 }
 
-pub(super) fn tool(class: &str, to: &[&str], arguments: &[&str]) -> Result<String> {
+fn tool(class: &str, to: &[&str], arguments: &[&str]) -> Result<String> {
     let scratch = process::Scratch::new("stock-client");
     let logging = Logging::write(scratch.path(), "WARN");
     let mut command = jars::java_full(KAFKA_CURRENT, TOOL_HEAP_MB, &logging);

@@ -24,14 +24,14 @@ const HANDSHAKES: u64 = 3_000;
 const HANDSHAKES_LEAST: u64 = 300;
 
 /// The keys of a listener, and of its clients.
-struct Tls {
+pub(super) struct Tls {
     authority: Authority,
-    listener: Settings,
-    client: Keys,
+    pub(super) listener: Settings,
+    pub(super) client: Keys,
 }
 
 impl Tls {
-    fn new() -> Tls {
+    pub(super) fn new() -> Tls {
         let authority = Authority::new("bench");
         let listener = Settings::default()
             .listener(LISTENER, "SSL")

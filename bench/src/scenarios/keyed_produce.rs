@@ -1,0 +1,176 @@
+//! K1 to K4: the stock Java producer with random keys, which spreads small batches over many
+//! partitions. The load is in `bench/java/KeyedProduce.java`.
+
+mod brokers;
+
+use std::time::Instant;
+
+use anyhow::Result;
+
+use self::brokers::Brokers;
+pub use self::brokers::Variant;
+use super::java_client::JavaClient;
+use crate::disk;
+use crate::goals::{KEYED_CASES, measure};
+use crate::process::{Meter, jit_cpu_s};
+use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
+
+/// Records per second of the paced rows.
+const RATE: u64 = 5_000;
+const UNTHROTTLED: u64 = 0;
+/// The partitions and rate of each of [`KEYED_CASES`].
+const ROWS: [(i32, u64); 4] = [(8, RATE), (100, RATE), (1_000, RATE), (100, UNTHROTTLED)];
+const MEASURED_MS: u64 = 8_000;
+/// Load before each row, for its new producer and connections.
+const SETTLE_MS: u64 = 500;
+/// The JIT compiles a method after a number of calls, so the warm-up starts with many requests.
+const SMALL_REQUESTS: &str = "linger.ms=0 batch.size=0";
+const DISK_BYTES_PER_NODE: u64 = 6_000_000_000;
+
+macro_rules! about {
+    ($brokers:literal) => {
+        concat!(
+            $brokers,
+            " Defaults on all sides, so Tarn syncs before it acknowledges and Kafka does not. One \
+             Java producer 4.3.1 sends 1,000-byte values with random 16-byte keys for 8 s per row: \
+             5,000 records/s to 8, 100 and 1,000 partitions, then unthrottled to 100. Warm-up: \
+             single-record batches without linger for 16 s per node (Tarn: 4 s in all), then \
+             every row for 7 s per node (Tarn: 3 s in all). \
+             Bytes are value bytes. Paced latency counts from the scheduled send \
+             time; unthrottled latency is mostly time in the producer's buffer. Disk bytes are \
+             counted at the block device, between a sync of the file system before the row and one \
+             after it. CPU is that of all brokers; disk bytes and syncs are per broker."
+        )
+    };
+}
+
+impl Scenario for Variant {
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Plain => "keyed-produce",
+            Self::Replicated => "keyed-produce-rf3",
+            Self::Tls => "keyed-produce-tls",
+            Self::SlowSync => "keyed-produce-slow-sync",
+        }
+    }
+
+    fn goals(&self) -> &'static [&'static str] {
+        match self {
+            Self::Plain => &["K1"],
+            Self::Replicated => &["K2"],
+            Self::Tls => &["K3"],
+            Self::SlowSync => &["K4"],
+        }
+    }
+
+    fn rival(&self) -> Option<Side> {
+        Some(Side::Kafka)
+    }
+
+    fn about(&self) -> &'static str {
+        match self {
+            Self::Plain => about!("One node."),
+            Self::Replicated => about!("Three nodes, three replicas, min.insync.replicas=2."),
+            Self::Tls => about!("One node, TLS 1.3 with TLS_AES_256_GCM_SHA384."),
+            Self::SlowSync => about!("One node; a preloaded library adds 2 ms to each sync."),
+        }
+    }
+
+    fn disk_bytes(&self, ctx: &Ctx) -> u64 {
+        self.nodes() as u64 * ctx.scaled(DISK_BYTES_PER_NODE, 1_000_000_000)
+    }
+
+    fn setup(&self, _ctx: &Ctx) -> Result<Box<dyn Rounds + '_>> {
+        // Fails before any broker starts if the device's writes cannot be counted.
+        disk::written_bytes()?;
+        Ok(Box::new(*self))
+    }
+}
+
+impl Rounds for Variant {
+    fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
+        let mut brokers = Brokers::start(ctx, side, *self)?;
+        let mut client = JavaClient::start("KeyedProduce.java", &brokers.client_config)?;
+        for (partitions, _) in ROWS.into_iter().filter(|(_, rate)| *rate == RATE) {
+            brokers.create_topic(&topic(partitions), ctx.scaled(partitions as u64, 8) as i32)?;
+        }
+        warm_up(ctx, side, self.nodes() as u64, &mut client)?;
+
+        let goal = self.goals()[0];
+        let mut samples = Vec::new();
+        let mut first_syncs_per_s = None;
+        for (row, case) in ROWS.into_iter().zip(KEYED_CASES) {
+            ctx.progress(case);
+            let profile = format!("{}-{}-{}", self.name(), row.0, row.1);
+            let pid = (side == Side::Tarn).then_some(brokers.pids[0]);
+            let figures = ctx.profiled(pid, &profile, || run_row(ctx, &brokers, &mut client, row));
+            for (name, value) in figures? {
+                samples.push(Sample::new(goal, case, name, value));
+                if name == measure::SYNCS_PER_S && row.1 == RATE {
+                    let growth = value / *first_syncs_per_s.get_or_insert(value);
+                    samples.push(Sample::new(goal, case, measure::SYNC_GROWTH, growth));
+                }
+            }
+        }
+        Ok(samples)
+    }
+}
+
+fn topic(partitions: i32) -> String {
+    format!("keyed-{partitions}")
+}
+
+/// Tarn has no JIT; its shorter warm-up is for the client's. Kafka nodes share the CPUs, so the
+/// time to compile grows with their number.
+fn warm_up(ctx: &Ctx, side: Side, nodes: u64, client: &mut JavaClient) -> Result<()> {
+    ctx.progress("warm-up");
+    let (small_requests_ms, row_ms) = match side {
+        Side::Tarn => (4_000, 3_000),
+        Side::Kafka | Side::Mm2 => (nodes * 16_000, nodes * 7_000),
+    };
+    let [] = client.run(&format!("open {} {SMALL_REQUESTS}", topic(ROWS[0].0)))?;
+    // Short runs, because each ends only when the producer's buffer is empty.
+    let started = Instant::now();
+    while started.elapsed().as_millis() < ctx.scaled(small_requests_ms, 200).into() {
+        send(ctx, client, 4 * RATE, 200)?;
+    }
+    for (partitions, rate) in ROWS.into_iter().rev() {
+        let [] = client.run(&format!("open {}", topic(partitions)))?;
+        send(ctx, client, rate, row_ms)?;
+    }
+    Ok(())
+}
+
+/// Returns the value bytes, the seconds and the p99 latency in ms.
+fn send(ctx: &Ctx, client: &mut JavaClient, rate: u64, millis: u64) -> Result<[f64; 3]> {
+    client.run(&format!("send {rate} {}", ctx.scaled(millis, 200)))
+}
+
+/// Returns each measure with its value.
+fn run_row(
+    ctx: &Ctx,
+    brokers: &Brokers,
+    client: &mut JavaClient,
+    (partitions, rate): (i32, u64),
+) -> Result<Vec<(&'static str, f64)>> {
+    let [] = client.run(&format!("open {}", topic(partitions)))?;
+    send(ctx, client, rate, SETTLE_MS)?;
+    let (written_before, syncs_before) = (disk::written_bytes()?, brokers.syncs()?);
+    let (jit_before, meter) = (jit_cpu_s(&brokers.pids), Meter::start(&brokers.pids));
+    let [bytes, seconds, p99] = send(ctx, client, rate, MEASURED_MS)?;
+    let (cpu_s, jit_s) = (meter.read().0, jit_cpu_s(&brokers.pids) - jit_before);
+    let syncs = brokers.syncs()?.zip(syncs_before);
+    let written = (disk::written_bytes()? - written_before) as f64;
+    let nodes = brokers.pids.len() as f64;
+    let mut figures = vec![
+        (measure::PROCESSOR_S_PER_GB, cpu_s * 1e9 / bytes),
+        (measure::P99_MS, p99),
+        (measure::MB_PER_S, bytes / 1e6 / seconds),
+        (measure::DISK_BYTES_PER_BYTE, written / nodes / bytes),
+    ];
+    figures.push(match syncs {
+        Some((after, before)) => (measure::SYNCS_PER_S, (after - before) / nodes / seconds),
+        None => (measure::JIT_S_PER_GB, jit_s * 1e9 / bytes),
+    });
+    Ok(figures)
+}
