@@ -51,11 +51,21 @@ fn committed(bootstrap: &str, topic: &str, partition: i32) -> Vec<String> {
     values
 }
 
-/// The group's offset in partition 0 once none is pending, or -1.
+/// The group's offset in partition 0. It is -1 if there is none, and while one is pending.
 fn stable_offset(cluster: &Cluster, group: &str, topic: &str) -> Result<i64, String> {
     let fields = json!({"group": group, "topic": topic, "stable": true});
     let answer = cluster
         .try_call("group_offset", fields)
         .map_err(|it| it.to_string())?;
     Ok(answer["offset"].as_i64().unwrap())
+}
+
+/// The offset of a group that has one. The marker that ends a pending offset follows EndTxn.
+fn await_stable_offset(cluster: &Cluster, group: &str, topic: &str) -> i64 {
+    wait::until(SOON, "no offset is pending", || {
+        match stable_offset(cluster, group, topic)? {
+            -1 => Err("no stable offset".to_owned()),
+            offset => Ok(offset),
+        }
+    })
 }

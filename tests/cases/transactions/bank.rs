@@ -19,7 +19,7 @@ use tarn_tests::{not_run, wait};
 
 use super::auditors::{Findings, LIFETIMES, audit};
 use super::producer::{Client, Producer};
-use super::{SETTINGS, await_stable, committed, stable_offset};
+use super::{SETTINGS, await_stable, await_stable_offset, committed, stable_offset};
 use crate::cluster::kills::number_of;
 
 const LEDGER: &str = "ledger";
@@ -270,7 +270,7 @@ fn check_ledger(
 ) -> BTreeSet<(i32, String)> {
     let offsets = tellers
         .iter()
-        .map(|it| stable_offset(admin, &it.name, LEDGER).unwrap());
+        .map(|it| await_stable_offset(admin, &it.name, LEDGER));
     let (offsets, mut ledger): (Vec<i64>, _) = (offsets.collect(), BTreeMap::new());
     for account in 0..ACCOUNTS {
         await_stable(admin, LEDGER, account);

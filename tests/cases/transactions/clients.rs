@@ -5,7 +5,7 @@ use tarn_tests::tarn::Tarn;
 use tarn_tests::tools;
 
 use super::producer::{Client, Producer};
-use super::{SETTINGS, await_stable, committed, stable_offset};
+use super::{SETTINGS, await_stable, await_stable_offset, committed};
 use crate::combined::upgrade::features;
 use crate::combined::upgrade::fixtures::{SECOND, open};
 
@@ -30,11 +30,11 @@ fn commit_abort_fence_and_time_out(tarn: &Tarn, client: Client) {
     write(&second, "timed out", 5);
     await_stable(&cluster, name, 0);
     second.end(true).unwrap_err();
-    assert_eq!(stable_offset(&cluster, name, name), Ok(3));
+    assert_eq!(await_stable_offset(&cluster, name, name), 3);
     let third = open(60_000);
     write(&third, "three", 6);
     third.end(true).unwrap();
-    assert_eq!(stable_offset(&cluster, name, name), Ok(6));
+    assert_eq!(await_stable_offset(&cluster, name, name), 6);
     for partition in 0..2 {
         await_stable(&cluster, name, partition);
         assert_eq!(

@@ -9,7 +9,7 @@ use tarn_tests::{tools, wait};
 
 use super::producer::{Client, Producer};
 use super::protocol::Raw;
-use super::{SETTINGS, await_stable, committed, stable_offset};
+use super::{SETTINGS, await_stable, await_stable_offset, committed, stable_offset};
 use crate::fixture::{SOON, unique};
 
 const POLICY_VIOLATION: i64 = 44;
@@ -90,7 +90,7 @@ fn an_application_of_kafka_continues_exactly_once_after_a_failover() {
         committed(&tarn.bootstrap(), "out", 0),
         [input, vec!["400".into()]].concat()
     );
-    assert_eq!(stable_offset(&here, "copier", "in"), Ok(400));
+    assert_eq!(await_stable_offset(&here, "copier", "in"), 400);
     tarn.check_healthy();
 }
 
