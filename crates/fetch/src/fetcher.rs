@@ -4,7 +4,7 @@
 //! then send the next one before the progress of the last is recorded. Over a WAN link the next one
 //! goes out while the response still arrives ([`crate::pipelining`]). A round never holds more than
 //! one piece of records, and its work grows with the partitions that changed: all are scanned every
-//! few seconds only ([`SCAN_EVERY`]).
+//! few seconds only ([`SCAN_EVERY`]), and a mirror's scan keeps the requests of idle partitions.
 
 mod bounds;
 mod limits;
@@ -54,6 +54,8 @@ const SCAN_EVERY: Duration = Duration::from_secs(1);
 const SCAN_EVERY_MAX: Duration = Duration::from_secs(5);
 /// See [`SCAN_EVERY`].
 const SCAN_PARTITIONS: usize = 500;
+/// Longest time that the request of an idle partition is kept without a nudge.
+const RENEW_ALL_EVERY: Duration = Duration::from_secs(60);
 
 /// How a fetcher ended.
 #[derive(Debug)]
@@ -118,6 +120,10 @@ struct Scan {
     at: Instant,
     /// The nudges seen at the last one.
     nudges_seen: u64,
+    /// The number of the latest response at the last one.
+    response_seen: u64,
+    /// From then on a scan includes the idle partitions.
+    renew_all_at: Instant,
     /// When the last Fetch went out whose response was complete, if one was since the last scan.
     complete_sent: Option<Instant>,
 }
@@ -177,6 +183,8 @@ impl<P: FetchPolicy> Fetcher<P> {
             scan: Scan {
                 at: now,
                 nudges_seen: 0,
+                response_seen: 0,
+                renew_all_at: now,
                 complete_sent: None,
             },
             pipelining: Pipelining::default(),
@@ -392,9 +400,20 @@ impl<P: FetchPolicy> Fetcher<P> {
         if now < self.scan.at && nudges == self.scan.nudges_seen && !asks {
             return Ok(());
         }
-        self.scan.at = now + scan_every(self.assignment.partitions.len());
+        let count = self.assignment.partitions.len();
+        // A follower's request also carries its log start offset, which moves without a nudge.
+        let renews_all = self.policy.options().acknowledges
+            || nudges != self.scan.nudges_seen
+            || now >= self.scan.renew_all_at;
+        if renews_all {
+            self.scan.renew_all_at = now + RENEW_ALL_EVERY;
+        }
+        let due = (0..count).filter(|&index| renews_all || !self.is_idle(index));
+        let due: Vec<usize> = due.collect();
+        self.scan.at = now + scan_every(count);
         self.scan.nudges_seen = nudges;
-        self.find_starts(connection).await?;
+        self.scan.response_seen = self.response.number();
+        self.find_starts(&due, connection).await?;
         self.sizing
             .configure(self.policy.options().response_bytes_max);
         if let Some(sent) = self.scan.complete_sent.take() {
@@ -406,11 +425,24 @@ impl<P: FetchPolicy> Fetcher<P> {
             self.policy
                 .nothing_new(asked.map(|(_, partition)| partition), sent);
         }
-        self.told.touched.clear();
-        self.told
-            .touched
-            .extend(0..self.assignment.partitions.len());
+        let mut touched = std::mem::replace(&mut self.told.touched, due);
+        if !renews_all {
+            self.told.touched.append(&mut touched);
+            self.told.touched.sort_unstable();
+            self.told.touched.dedup();
+        }
         Ok(())
+    }
+
+    /// Whether the partition is caught up, the broker has its current request, and no response has
+    /// mentioned it since before the last scan. That scan may have run before the progress of its
+    /// latest response was recorded.
+    fn is_idle(&self, index: usize) -> bool {
+        let asked = self.told.session.asked(index);
+        !self.lagging.by_index[index]
+            && asked.is_some()
+            && asked == self.told.requests.get(index)
+            && self.response.answered_in(index) < self.scan.response_seen
     }
 
     /// What is left to do after responses that nothing waits for.

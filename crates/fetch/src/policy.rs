@@ -167,7 +167,8 @@ pub trait FetchPolicy: Send + Sync + 'static {
     }
 
     /// How the partition is asked for next. Called for partitions whose answer may be another one
-    /// now, and for all every few seconds.
+    /// now, and for all after each `assign`. Every few seconds it is also called for all
+    /// partitions of a follower, and for the others unless they are idle.
     fn next_request(
         &self,
         partition: &Self::Partition,

@@ -53,6 +53,11 @@ impl PartitionRequests {
         self.changed.push(index);
     }
 
+    /// The request that is wanted for a partition.
+    pub(crate) fn get(&self, index: usize) -> Option<PartitionRequest> {
+        self.by_index.get(index).copied().flatten()
+    }
+
     /// Nothing is wanted.
     pub fn is_empty(&self) -> bool {
         self.some == 0

@@ -29,11 +29,12 @@ impl<P: FetchPolicy> Fetcher<P> {
     /// Empty logs begin where the leader's log begins.
     pub(super) async fn find_starts(
         &mut self,
+        among: &[usize],
         connection: Option<&mut Connection>,
     ) -> Result<(), P> {
         let now = Instant::now();
         let needs = |p: &&Arc<P::Partition>| self.policy.needs_start(p, now);
-        let all = self.assignment.partitions.iter();
+        let all = among.iter().map(|&i| &self.assignment.partitions[i]);
         let partitions: Vec<Arc<P::Partition>> = all.filter(needs).cloned().collect();
         self.bounds.has_starts = connection.is_none() && !partitions.is_empty();
         let Some(connection) = connection else {

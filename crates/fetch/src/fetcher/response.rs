@@ -48,6 +48,16 @@ impl ResponseState {
         self.served_in = vec![0; partitions];
     }
 
+    /// The number of the latest response.
+    pub(super) fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// The number of the latest response that mentioned the partition.
+    pub(super) fn answered_in(&self, index: usize) -> u64 {
+        self.answered_in[index]
+    }
+
     fn begin(&mut self, sent: Instant) {
         self.sent = sent;
         self.begun = Instant::now();

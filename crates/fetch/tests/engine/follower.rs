@@ -39,6 +39,8 @@ pub(crate) struct Log {
     pub(crate) blocked_until: Option<Instant>,
     /// Complete responses that left it out.
     pub(crate) nothing_new: usize,
+    /// How often the engine asked for its next request.
+    pub(crate) renewed: usize,
     leader_epoch: i32,
     is_fenced: bool,
 }
@@ -137,6 +139,8 @@ pub(crate) struct Follower {
     pub(crate) port: u16,
     /// Longest wait of a Fetch.
     pub(crate) wait_ms: i32,
+    /// False = it fetches like a mirror.
+    pub(crate) acknowledges: bool,
     pub(crate) told: Mutex<Told>,
 }
 
@@ -157,7 +161,7 @@ impl FetchPolicy for Follower {
             partition_bytes_max: 1 << 20,
             response_bytes_max: None,
             read_committed: false,
-            acknowledges: true,
+            acknowledges: self.acknowledges,
         }
     }
 
@@ -189,7 +193,8 @@ impl FetchPolicy for Follower {
         limits: RequestLimits,
         now: Instant,
     ) -> NextRequest {
-        let log = partition.log();
+        let mut log = partition.log();
+        log.renewed += 1;
         if let Some(until) = log.blocked_until.filter(|&until| until > now) {
             return NextRequest::NotBefore(until);
         }

@@ -35,11 +35,16 @@ impl World {
     }
 
     async fn with_wait(fetch_version_max: i16, wait_ms: i32) -> World {
+        World::new(fetch_version_max, wait_ms, true).await
+    }
+
+    async fn new(fetch_version_max: i16, wait_ms: i32, acknowledges: bool) -> World {
         let leader = Fake::start(fetch_version_max).await;
         World {
             policy: Arc::new(Follower {
                 port: leader.port,
                 wait_ms,
+                acknowledges,
                 told: Mutex::default(),
             }),
             fetchers: FetcherManager::default(),
@@ -132,6 +137,41 @@ async fn a_follower_copies_as_the_replica_that_it_is() {
         );
         assert!(told.failures.is_empty(), "{:?}", told.failures);
     }
+}
+
+#[tokio::test]
+async fn a_mirror_keeps_the_request_of_an_idle_partition_until_something_changes() {
+    let mut world = World::new(16, 50, false).await;
+    world.leader.state.lock().grants_sessions = true;
+    world.leader.put("a", 0, history(0, &[0]));
+    let (idle, fenced) = (Replica::new("a", 0), Replica::new("b", 0));
+    world.leader.put("b", 1, history(0, &[0]));
+    world.assign(&[&idle, &fenced]);
+    let scans = || idle.log().nothing_new;
+    world.until("it has become idle", || scans() >= 3).await;
+    let renewed = idle.log().renewed;
+    let seen = scans();
+    world.until("it is confirmed", || scans() >= seen + 2).await;
+    assert_eq!(idle.log().renewed, renewed);
+
+    // A partition that is not being fetched needs no nudge.
+    fenced.become_follower_at(1);
+    world
+        .until("the other resumes", || fenced.end() == 10)
+        .await;
+    assert_eq!(idle.log().renewed, renewed);
+
+    world.assign(&[&idle, &fenced]);
+    world
+        .until("a nudge renews it", || idle.log().renewed > renewed)
+        .await;
+    world
+        .leader
+        .with("a", |p| p.batches.extend(history(0, &[10])));
+    world
+        .until("a new record arrives", || idle.end() == 20)
+        .await;
+    world.fetchers.shutdown().await;
 }
 
 #[tokio::test]
