@@ -85,11 +85,11 @@ impl ReplicaManager {
         }
     }
 
-    /// One pass over all logs. Blocks on disk.
+    /// One pass over all compacted logs. Blocks on disk.
     fn clean_what_is_due(&self, failed: &mut Failed) {
         failed.retain(|_, since| since.elapsed() < FAILED_PAUSE);
         let mut due = Vec::new();
-        for partition in self.hosted.online() {
+        for partition in self.hosted.compacted() {
             let key = (partition.topic().clone(), partition.index());
             if let Err(error) = self.allow_for_rollback(&partition) {
                 note_failure(failed, &partition, &error);

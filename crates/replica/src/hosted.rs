@@ -123,6 +123,22 @@ impl HostedPartitions {
         .collect()
     }
 
+    /// The open partitions of compacted topics. Only one partition of every other topic is visited.
+    pub(crate) fn compacted(&self) -> Vec<Arc<Partition>> {
+        let mut compacted = Vec::new();
+        for topic in self.maps.read().by_id.values() {
+            let open = topic.partitions.values().filter_map(|hosted| match hosted {
+                Hosted::Online(partition) => Some(partition),
+                Hosted::Offline(_) => None,
+            });
+            let mut open = open.peekable();
+            if open.peek().is_some_and(|it| it.log().config().compact) {
+                compacted.extend(open.cloned());
+            }
+        }
+        compacted
+    }
+
     /// The partitions that `which` selects, sorted by topic id and index.
     pub(crate) fn select(&self, which: impl Fn(&Hosted) -> bool) -> Vec<(Uuid, i32, Hosted)> {
         let mut selected = Vec::new();

@@ -32,6 +32,8 @@ pub use policy::FollowerPolicy;
 const RECONNECT_FIRST: Duration = Duration::from_millis(20);
 /// Fetchers are compared with the metadata at least so often, whatever was heard.
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
+/// The same on the only broker of a cluster, which has nothing to follow.
+const COMPARE_ALONE_EVERY: Duration = Duration::from_secs(60);
 
 /// Settings of followers. The defaults are Kafka's.
 #[derive(Clone, Debug)]
@@ -175,7 +177,13 @@ impl Followers {
             }
         }
         self.greet(groups.keys().map(|key| key.broker));
-        let latest = Instant::now() + COMPARE_EVERY;
+        let is_alone = groups.is_empty() && self.manager.image().brokers().len() == 1;
+        let every = if is_alone {
+            COMPARE_ALONE_EVERY
+        } else {
+            COMPARE_EVERY
+        };
+        let latest = Instant::now() + every;
         let next = self.fetchers.assign(&self.policy, groups);
         next.map_or(latest, |next| next.min(latest))
     }
