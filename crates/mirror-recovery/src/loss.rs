@@ -202,19 +202,22 @@ fn log_of(losses: &Losses, of: &MirrorPartition) -> Option<Arc<PartitionLog>> {
     found.ok().map(|found| found.log().clone())
 }
 
-/// Takes over what the fetcher has heard.
-fn take_progress(losses: &Losses, partition: &MirrorPartition) {
+/// Takes over what the fetcher has heard. Returns whether the partition is known to be caught up.
+fn take_progress(losses: &Losses, partition: &MirrorPartition) -> bool {
     let Some(progress) = losses.describer.data.progress(partition) else {
-        return;
+        return false;
     };
     let Some((end, at_ms)) = progress.source_high_watermark.zip(progress.source_end_ms) else {
-        return;
+        return false;
     };
     let mut news = observed(end, TimeMs(at_ms));
     if let Some((log, until_ms)) = log_of(losses, partition).zip(progress.complete_until_ms) {
         (news.copied_offset, news.copied_at_ms) = (log.log_end_offset().min(end), until_ms);
     }
     losses.learn(partition, &news);
+    progress.error.is_none()
+        && progress.lag_unknown_since_ms.is_none()
+        && progress.lag_records == Some(0)
 }
 
 impl Losses {

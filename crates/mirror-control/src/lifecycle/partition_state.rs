@@ -27,6 +27,8 @@ const STORE_BACKOFF_MS_MAX: i64 = 1_000;
 const REASSIGN_MS: i64 = 500;
 /// How often that pause doubles.
 const REASSIGN_DOUBLES_MAX: u32 = 5;
+/// The longest pause. It ends at the same time for all partitions, so that one scan serves them.
+pub(super) const REASSIGN_MS_MAX: i64 = REASSIGN_MS << REASSIGN_DOUBLES_MAX;
 
 /// What a running job does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -321,7 +323,11 @@ impl PartitionState {
         match self.action {
             Action::Nothing => None,
             Action::Fetch => {
-                self.due_ms = at.ms + (REASSIGN_MS << self.assigned.min(REASSIGN_DOUBLES_MAX));
+                self.due_ms = if self.assigned < REASSIGN_DOUBLES_MAX {
+                    at.ms + (REASSIGN_MS << self.assigned)
+                } else {
+                    at.ms + REASSIGN_MS_MAX - at.ms.rem_euclid(REASSIGN_MS_MAX)
+                };
                 self.assigned = self.assigned.saturating_add(1);
                 Some(Work::Fetch(self.assignment()))
             }

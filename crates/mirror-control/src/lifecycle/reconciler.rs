@@ -17,7 +17,7 @@ use tarn_wire::{Str, Uuid};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::partition_state::{JobKind, PartitionState, Work};
+use super::partition_state::{JobKind, PartitionState, REASSIGN_MS_MAX, Work};
 use super::{LifeCycle, LifeCycleHooks};
 use crate::commands::set_stopped;
 use crate::durable;
@@ -33,7 +33,7 @@ const STORE_SCAN_MS: u64 = 100;
 
 /// Longest pause between two scans. What changes wakes the reconciler; a scan reads the
 /// state of every partition, which costs time where thousands are quiet.
-const SCAN_MS_MAX: u64 = 5_000;
+const SCAN_MS_MAX: u64 = REASSIGN_MS_MAX.unsigned_abs();
 
 /// Shortest pause between two scans, so that what becomes due together goes out in one batch.
 const GATHER_MS: u64 = 2;

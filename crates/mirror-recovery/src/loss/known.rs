@@ -1,6 +1,8 @@
 //! What is known of the source's end of one partition and of its last failover, how two such
 //! records become one, and when one is worth a write. Pure. Not here: where they are kept.
 
+use std::time::Duration;
+
 use tarn_types::TimeMs;
 
 /// −1 is "not known" in every field. Its schema says what they mean.
@@ -19,6 +21,8 @@ pub(super) const FAILED_BACK: i8 = 3;
 const MISSING_PARTITIONS_MAX: usize = 10_000;
 /// An end that stays the same is stored again after this time, for the sake of its age.
 const IDLE_WRITE_MS: i64 = 60_000;
+/// A fetcher confirms the end of an idle partition at least this often, with default settings.
+const CONFIRMED_EVERY_MS: i64 = 10_000;
 /// An end that was not confirmed for this long may be the source's last word, and is stored.
 const SILENT_MS: i64 = 15_000;
 /// How far the clock of another broker may be ahead.
@@ -94,6 +98,13 @@ pub(super) fn is_worth_storing(known: &Known, stored: &Known, now_ms: i64) -> bo
         || (newer_ms > 0 && now_ms.saturating_sub(known.source_end_at_ms) >= SILENT_MS)
 }
 
+/// How long it takes until an idle partition is worth storing again.
+pub(super) fn until_idle_write(stored: &Known, now_ms: i64) -> Duration {
+    let age_ms = now_ms.saturating_sub(stored.source_end_at_ms).max(0);
+    let left_ms = IDLE_WRITE_MS + CONFIRMED_EVERY_MS - age_ms;
+    Duration::from_millis(u64::try_from(left_ms).unwrap_or(0))
+}
+
 /// The time after which everything was written that a log with this end lacks; −1 = not known. A
 /// new leader may have less than the one that made the record.
 pub(super) fn complete_until_ms(known: &Known, local_end: i64) -> i64 {
@@ -152,6 +163,16 @@ mod tests {
             |end, at_ms, now_ms| is_worth_storing(&observed(end, TimeMs(at_ms)), &stored, now_ms);
         assert!(is_due(8, 1, 1) && !is_due(7, 59_000, 60_000) && is_due(7, 60_000, 60_000));
         assert!(is_due(7, 1, 1 + SILENT_MS) && !is_due(7, 0, 1_000_000));
+    }
+
+    #[test]
+    fn one_round_is_enough_for_each_write_of_an_idle_partition() {
+        let stored = observed(7, TimeMs(100_000));
+        let wait_ms = |now_ms| until_idle_write(&stored, now_ms).as_millis() as i64;
+        let now_ms = 105_000 + wait_ms(105_000);
+        let confirmed = observed(7, TimeMs(now_ms - CONFIRMED_EVERY_MS));
+        assert!(is_worth_storing(&confirmed, &stored, now_ms));
+        assert_eq!([now_ms, i64::MAX, 0].map(wait_ms), [0, 0, 70_000]);
     }
 
     #[test]

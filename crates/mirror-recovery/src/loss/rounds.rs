@@ -15,7 +15,7 @@ use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::task::Task;
 use tarn_mirror_source::seam::{Reachability, SourceError};
-use tarn_types::TimeMs;
+use tarn_types::{Counter, TimeMs};
 use tarn_wire::Str;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -23,6 +23,7 @@ use tracing::debug;
 
 use super::known::{
     FAILED_BACK, Known, REPORTED, SETTLED, UNREPORTED, is_worth_storing, merge, observed,
+    until_idle_write,
 };
 use super::store::{self, PARTITIONS_PER_REQUEST_MAX};
 use super::table::{self, Rows};
@@ -58,7 +59,7 @@ const LAST_WRITES_WAIT: Duration = Duration::from_millis(500);
 /// What must change for an idle broker to have news: its metadata, or the counters and the
 /// reachability of a mirror. Reading it does not visit any partition.
 #[derive(PartialEq)]
-struct Activity(i64, Vec<(u64, u64, bool)>);
+struct Activity(i64, Vec<([u64; 3], bool)>);
 
 impl Activity {
     fn of(losses: &Losses) -> Activity {
@@ -70,7 +71,8 @@ impl Activity {
                 .source(mirror)
                 .map(|it| it.reachability());
             let is_reachable = reachability == Some(Reachability::Reachable);
-            (counters.bytes.get(), counters.errors.get(), is_reachable)
+            let counts = [&counters.bytes, &counters.errors, &counters.changes];
+            (counts.map(Counter::get), is_reachable)
         });
         Activity(image.offset(), mirrors.collect())
     }
@@ -95,7 +97,8 @@ pub(crate) async fn run(losses: Arc<Losses>, task: Task) {
         let led = led(&losses, &losses.broker.image(), |_| true);
         let pause = PAUSE_MIN.max(PAUSE_PER_PARTITION * led.len() as u32);
         let loaded = load(&losses, &led).await;
-        let written = write_news(&losses, &led).await;
+        let is_caught_up = take_all_progress(&losses, &led);
+        let written = write_news(&losses).await;
         let mut result = loaded.and(written);
         forget_others(&losses, &led);
         asking.retain(|_, task| task.try_join_next().is_none());
@@ -121,7 +124,11 @@ pub(crate) async fn run(losses: Arc<Losses>, task: Task) {
             && led
                 .iter()
                 .all(|it| it.member.desired == DesiredState::Mirroring);
-        let idle_max = IDLE_PAUSE_MAX.min(IDLE_PAUSE_PER_PARTITION * led.len() as u32);
+        let mut idle_max = IDLE_PAUSE_MAX.min(IDLE_PAUSE_PER_PARTITION * led.len() as u32);
+        if is_settled && is_caught_up && idle_max > pause {
+            // A partition cannot fall behind without activity, so only the next write is left.
+            idle_max = idle_max.max(until_next_write(&losses));
+        }
         task.idle(sleep(pause)).await;
         if is_settled {
             task.idle(activity.changed(&losses, idle_max.saturating_sub(pause)))
@@ -134,7 +141,8 @@ impl Losses {
     /// Writes the pending events and source ends. Call it after the tasks have ended.
     pub async fn shutdown(&self) {
         let led = led(self, &self.broker.image(), |_| true);
-        let writes = async { tokio::join!(self.history.flush(), write_news(self, &led)) };
+        take_all_progress(self, &led);
+        let writes = async { tokio::join!(self.history.flush(), write_news(self)) };
         let _ = tokio::time::timeout(LAST_WRITES_WAIT, writes).await;
         self.runtime.shutdown().await;
     }
@@ -164,10 +172,24 @@ impl Tracked {
     }
 }
 
-async fn write_news(losses: &Losses, led: &[Led]) -> Result<(), MirrorError> {
+/// Returns whether every partition that has not failed over is caught up.
+fn take_all_progress(losses: &Losses, led: &[Led]) -> bool {
+    let mut is_caught_up = true;
     for it in led.iter().filter(|it| !it.member.stopped) {
-        take_progress(losses, &it.partition);
+        is_caught_up &= take_progress(losses, &it.partition);
     }
+    is_caught_up
+}
+
+/// How long it takes until the first idle partition is stored again.
+fn until_next_write(losses: &Losses) -> Duration {
+    let (now_ms, partitions) = (losses.broker.now_ms(), losses.partitions.lock());
+    let stored = partitions.values().map(|it| it.stored.as_ref());
+    let waits = stored.map(|it| it.map_or(Duration::ZERO, |it| until_idle_write(it, now_ms)));
+    waits.min().unwrap_or_default()
+}
+
+async fn write_news(losses: &Losses) -> Result<(), MirrorError> {
     let (image, now_ms) = (losses.broker.image(), losses.broker.now_ms());
     let mut failovers = select(losses, Tracked::is_unreported);
     failovers.retain(|(partition, known)| {

@@ -4,8 +4,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tarn_fetch::scan_every;
 use tarn_types::{NodeId, now_ms};
 use tarn_wire::Str;
 use tokio::task::{AbortHandle, JoinSet};
@@ -50,13 +52,25 @@ pub(super) async fn keep_fresh(mirror: Arc<MirrorPlane>) {
     }
 }
 
+/// The age from which the end of a partition is requested. Fetchers confirm idle partitions only at
+/// their scans, which are further apart in a large mirror.
+fn stale_after_ms(partitions: usize, partitions_wait: bool) -> i64 {
+    if partitions_wait {
+        return ENDS_AFTER_MS;
+    }
+    let longer = scan_every(partitions).saturating_sub(scan_every(1));
+    ENDS_AFTER_MS + 2 * longer.as_millis() as i64
+}
+
 fn due(mirror: &MirrorPlane) -> BTreeMap<NodeId, Vec<Arc<PartitionFetchState>>> {
-    let now = now_ms();
+    let (now, partitions) = (now_ms(), mirror.partitions());
+    let partitions_wait = mirror.partitions_wait.swap(false, Ordering::AcqRel);
+    let stale_ms = stale_after_ms(partitions.len(), partitions_wait);
     let mut by_node: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
-    for partition in mirror.partitions() {
+    for partition in partitions {
         let told = partition.tracker.lock().progress.last_fetch_ms;
         let uses_follower = partition.with(|s| s.read_replica.is_some());
-        if (uses_follower || told.is_none_or(|ms| now - ms >= ENDS_AFTER_MS))
+        if (uses_follower || told.is_none_or(|ms| now - ms >= stale_ms))
             && partition.is_live()
             && let Some(leader) = partition.with(|s| s.leader)
         {
@@ -99,4 +113,20 @@ async fn log_ends(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ends_that_a_scan_confirms_are_requested_only_while_partitions_wait() {
+        let quiet_fetch_ms = 2_000;
+        for partitions in [1_500, 4_000, 40_000] {
+            let confirmed_ms = scan_every(partitions).as_millis() as i64 + quiet_fetch_ms;
+            assert!(stale_after_ms(partitions, false) >= confirmed_ms);
+            assert_eq!(stale_after_ms(partitions, true), ENDS_AFTER_MS);
+        }
+        assert_eq!(stale_after_ms(10, false), ENDS_AFTER_MS);
+    }
 }

@@ -72,6 +72,8 @@ pub(super) struct MirrorPlane {
     log_ends_due: AtomicBool,
     /// Asks for a round of [`super::ends`].
     pub(super) ends_wanted: Notify,
+    /// A throttle or the order of catch-up has kept partitions waiting since the last such round.
+    pub(super) partitions_wait: AtomicBool,
     /// When a partition last had to leave a read replica.
     pub(super) follower_failed_at: Mutex<Option<Instant>>,
     /// Of all mirrors.
@@ -116,6 +118,7 @@ impl MirrorPlane {
             wrong_cluster: Mutex::default(),
             log_ends_due: AtomicBool::new(false),
             ends_wanted: Notify::new(),
+            partitions_wait: AtomicBool::new(false),
             follower_failed_at: Mutex::default(),
             throttles,
             wake: Notify::new(),
@@ -252,6 +255,7 @@ impl MirrorPlane {
     pub(super) fn remove(&self, key: TopicIdPartition) -> BoxFuture<'static, ()> {
         let removed = self.assigned.lock().remove(&key);
         let partitions = removed.and_then(|a| a.partition).into_iter().collect();
+        self.counters.changes.add(1);
         self.wake();
         close(partitions)
     }
@@ -638,6 +642,7 @@ impl MirrorPlane {
     fn suspend(&self, partition: &Arc<PartitionFetchState>) -> bool {
         let live = partition.is_live();
         partition.with(|s| s.suspended = true);
+        self.counters.changes.add(1);
         drop(partition.take_append());
         live
     }

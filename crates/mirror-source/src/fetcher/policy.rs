@@ -6,6 +6,7 @@
 //! ours ([`super::proof`]).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -288,6 +289,7 @@ impl FetchPolicy for MirrorPolicy {
         };
         // Now, because a source that dies in the middle of the records had them all the same.
         if ends.source > ends.local && believed_bound(ends.source).is_ok() {
+            self.mirror.counters.changes.add(1);
             partition
                 .tracker
                 .lock()
@@ -371,6 +373,7 @@ impl FetchPolicy for MirrorPolicy {
         tags: &FetchPartitionEnd,
         _: Requested,
     ) -> AfterError {
+        self.mirror.counters.changes.add(1);
         let text = format!(
             "the source returned {} for {}: {}",
             code.name(),
@@ -463,6 +466,7 @@ impl FetchPolicy for MirrorPolicy {
     }
 
     fn partitions_wait(&self) {
+        self.mirror.partitions_wait.store(true, Ordering::Release);
         self.mirror.ends_wanted.notify_one();
     }
 

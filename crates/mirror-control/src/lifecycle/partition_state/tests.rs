@@ -251,3 +251,21 @@ fn an_add_and_remove_that_no_leader_acted_on_is_a_new_failover() {
     );
     assert!(state.is_stopped() && state.due(AT).is_none());
 }
+
+#[test]
+fn idle_partitions_that_started_at_different_times_are_due_together() {
+    let due_times = |start_ms| {
+        let (mut state, mut ms, mut times) = (mirroring(), start_ms, Vec::new());
+        while ms < 10 * REASSIGN_MS_MAX {
+            assert!(matches!(state.due(Now { ms, ..AT }), Some(Work::Fetch(_))));
+            times.push(ms);
+            let next_ms = state.due_next_ms().expect("it is assigned again");
+            assert!((1..=REASSIGN_MS_MAX).contains(&(next_ms - ms)));
+            ms = next_ms;
+        }
+        times.retain(|ms| *ms >= 3 * REASSIGN_MS_MAX);
+        times
+    };
+    assert_eq!(due_times(1_000).len(), 7);
+    assert_eq!(due_times(1_000), due_times(8_765));
+}
