@@ -20,9 +20,12 @@ use crate::checkpoint;
 use crate::config::{LogConfig, OpenOptions};
 use crate::descriptors::is_shortage;
 use crate::error::LogError;
+use crate::journal;
 use crate::meta_properties::MetaProperties;
 use crate::names;
-use crate::partition_log::{PartitionLog, TOGETHER_MIN, remove_folder, snapshot};
+use crate::partition_log::{
+    PartitionLog, TOGETHER_MIN, checkpoint_journal, remove_folder, snapshot,
+};
 use crate::partition_metadata::PartitionMetadata;
 use crate::private;
 use crate::state::LogDirState;
@@ -82,7 +85,7 @@ impl LogDir {
     /// Creates the directory when needed, takes `.lock` (fails with `Locked`), reads the
     /// checkpoints (an unreadable one is warned about and replaced by the safest belief), and
     /// consumes the clean-shutdown marker: it is deleted and the directory fsynced before this
-    /// returns. Leftover `*-delete` directories are removed.
+    /// returns. Leftover `*-delete` directories are removed, and a journal is replayed.
     pub fn open(path: &Path) -> Result<Arc<LogDir>, LogError> {
         let failed = |context| {
             move |e: io::Error| LogError::Io {
@@ -130,7 +133,57 @@ impl LogDir {
                     .map_err(failed("cannot remove leftover files from"))?;
             }
         }
+        dir.replay_journal()?;
         Ok(Arc::new(dir))
+    }
+    /// Moves what a crash left in the journal to the segments, and removes the journal.
+    fn replay_journal(&self) -> Result<(), LogError> {
+        let has_points = self.recovery_points_known && !self.recovery_points_missing;
+        let was_flushed = |(topic, partition): &Key| {
+            let point = self.state.recovery_point(topic, *partition);
+            !has_points || point.is_some_and(|point| point > 0)
+        };
+        if let Some(replayed) = journal::replay(&self.path, was_flushed)? {
+            let unsynced = &replayed.unsynced;
+            if unsynced.len() >= TOGETHER_MIN && self.state.can_sync_file_system() {
+                self.state.sync_file_system()?;
+            } else {
+                unsynced
+                    .iter()
+                    .try_for_each(|it| self.state.sync_file(it))?;
+            }
+            for ((topic, partition), offset) in &replayed.incomplete {
+                tracing::error!(
+                    log = names::partition_dir(topic, *partition),
+                    offset,
+                    "the journal cannot be replayed into the log, which lacks earlier data"
+                );
+            }
+            if has_points {
+                // Opening such a log then fails, as for any other loss of synced data.
+                self.state.replace_recovery_points(|points| {
+                    for (key, offset) in replayed.incomplete {
+                        let point = points.entry(key).or_default();
+                        *point = offset.max(*point);
+                    }
+                })?;
+            }
+            tracing::info!(
+                dir = %self.path.display(), restored_bytes = replayed.restored_bytes,
+                "replayed the journal"
+            );
+        }
+        journal::remove(&self.path)
+            .map_err(|e| LogError::reading("cannot remove the journal from", &self.path, e))
+    }
+    /// Lets syncs use the write-ahead journal. Releases that lack it must not open the directory
+    /// after a crash.
+    pub fn enable_journal(&self) {
+        self.state.set_journal_enabled(true);
+    }
+    /// Flushes the logs that have entries in the journal, and frees those entries. Blocks on disk.
+    pub fn checkpoint_journal(&self) -> Result<(), LogError> {
+        checkpoint_journal(&self.state)
     }
     /// Where it is.
     pub fn path(&self) -> &Path {
@@ -297,7 +350,7 @@ impl LogDir {
         let _one_at_a_time = busy.lock();
         let open = self.logs.lock().remove(&key);
         if let Some(log) = open {
-            log.abandon();
+            log.abandon()?;
         }
         let away = self.path.join(names::stray_dir(&key.0, key.1));
         fs::rename(&stray.path, &away).map_err(|e| LogError::Io {
@@ -421,9 +474,18 @@ impl LogDir {
         closed
     }
 
+    fn close_journal(&self) -> Result<(), LogError> {
+        self.state.set_journal_enabled(false);
+        let _no_checkpoint = self.state.checkpointing.lock();
+        self.state.check_online()?;
+        let closed = self.state.journal.lock().close();
+        closed.map_err(|e| self.state.fatal("remove the journal from", &self.path, &e))
+    }
+
     fn close_and_mark(&self, broker_epoch: i64) -> Result<(), LogError> {
         let logs: Vec<Arc<PartitionLog>> = self.logs.lock().values().cloned().collect();
         close_all(&logs)?;
+        self.close_journal()?;
         self.write_checkpoints()?;
         if !self.clean {
             let unopened = self

@@ -235,6 +235,19 @@ pub enum LogError {
         /// What is wrong.
         reason: String,
     },
+    /// A file of the journal that a crash left is missing or corrupt.
+    #[error(
+        "{}: cannot replay the journal: {problem}. The partitions in this log directory may lack \
+         acknowledged records. Restore the file; to accept the data loss instead, delete \
+         journal.0, journal.1 and replay-checkpoint",
+        path.display()
+    )]
+    InvalidJournal {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong.
+        problem: String,
+    },
     /// An index is not what was written. The log may well be:
     /// [`crate::PartitionLog::with_right_indexes`] rebuilds it.
     #[error("{} is missing or corrupt and must be rebuilt", path.display())]

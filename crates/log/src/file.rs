@@ -158,6 +158,8 @@ impl FileHandle {
         self.state.check_online()?;
         let _busy = stall::enter(&self.state);
         self.dirty.store(true, Ordering::Release);
+        #[cfg(test)]
+        self.note_synced(|synced| synced.min(position));
         let done = self.state.with_room(|| {
             self.state.injected_write_fault(bytes.len())?;
             let file = self.get_with(Purpose::Write, true)?;
@@ -220,11 +222,19 @@ impl FileHandle {
         };
         let _busy = stall::enter_sync(&self.state);
         self.dirty.store(false, Ordering::Release);
+        #[cfg(test)]
+        self.note_synced(|_| u64::MAX);
         let done = self
             .state
             .injected_sync_fault()
             .and_then(|()| self.state.timed_sync(|| file.sync_data()));
         done.map_err(|e| self.state.broken("fdatasync", &self.path, &e))
+    }
+    #[cfg(test)]
+    fn note_synced(&self, change: impl FnOnce(u64) -> u64) {
+        let mut all = self.state.faults.synced_bytes.lock();
+        let synced = all.entry(self.path.clone()).or_insert(u64::MAX);
+        *synced = change(*synced);
     }
     /// Notes that the file has unsynced bytes, also from before it was opened here.
     pub(crate) fn mark_unsynced(&self) {
@@ -232,6 +242,8 @@ impl FileHandle {
     }
     /// Instead of [`Self::sync`], when a sync of the whole file system follows.
     pub(crate) fn synced_with_others(&self) {
+        #[cfg(test)]
+        self.note_synced(|_| u64::MAX);
         self.dirty.store(false, Ordering::Release);
     }
     /// [`Self::sync`], when there is anything to sync.

@@ -4,7 +4,7 @@
 //! Three layers, each knowing only the one below: `Segment` (one `.log` and its indexes),
 //! [`PartitionLog`] (an ordered list of segments, shared with readers as a snapshot; offsets,
 //! epochs, producers, transactions, limits), [`LogDir`] (lock file, checkpoints, clean-shutdown
-//! marker). [`Syncer`] is the group commit beside them.
+//! marker). [`Syncer`] is the group commit beside them, through a write-ahead journal.
 //!
 //! What it may touch: files under the log directory, nothing else. No network, no async runtime, no
 //! clock (time comes in as `now_ms`, epoch milliseconds); only [`Syncer`], the watchdog of the
@@ -24,6 +24,7 @@
 //! * L-5 every offset below `recovery_point()` was fdatasync'ed.
 //! * L-6 log start offset ≤ high watermark ≤ log end offset.
 //! * L-7 the leader epochs of a log's batches never go back.
+//! * L-8 no journal entry outlives a change of the bytes that it copies.
 
 mod checkpoint;
 mod cleaner;
@@ -35,6 +36,7 @@ mod error;
 mod file;
 mod index;
 mod invariant;
+mod journal;
 mod listing;
 mod meta_properties;
 mod mirror;

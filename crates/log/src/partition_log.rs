@@ -11,6 +11,7 @@ mod append;
 mod clean;
 mod flush;
 mod integrity;
+mod journaled;
 mod maintain;
 mod produce;
 mod read;
@@ -30,6 +31,7 @@ pub use scrub::{Damage, ScrubStep};
 
 pub(crate) use flush::TOGETHER_MIN;
 pub use flush::flush_all;
+pub(crate) use journaled::{checkpoint_journal, commit};
 pub(crate) use maintain::remove_folder;
 pub use produce::{CheckedBatch, PRODUCED_BYTES_MAX};
 
@@ -75,6 +77,7 @@ pub struct PartitionLog {
     dir: PathBuf,
     topic: String,
     partition: i32,
+    topic_id: Option<String>,
     state: Arc<LogDirState>,
     config: ArcSwap<LogConfig>,
     segments: ArcSwap<Vec<Arc<Segment>>>,
@@ -82,9 +85,10 @@ pub struct PartitionLog {
     log_start: AtomicI64,
     high_watermark: AtomicI64,
     recovery_point: AtomicI64,
-    /// Never below the recovery point; above it while a full disk has no space for the epoch
-    /// checkpoint.
+    /// Never below the recovery point; above it for appends in the journal, and while a full disk
+    /// has no space for the epoch checkpoint.
     durable_end: AtomicI64,
+    durable: Mutex<journaled::Durable>,
     /// The cleaner has seen everything below.
     cleaned_to: AtomicI64,
     /// When everything that the last cleaner run left to expire has expired, epoch milliseconds.
@@ -102,8 +106,9 @@ pub struct PartitionLog {
     first_unstable: AtomicI64,
     latest_epoch: AtomicI32,
     unflushed_bytes: AtomicU64,
-    /// The syncer's: the last round it was in, and whether its age is watched.
-    sync_round: AtomicU64,
+    /// The part of the unflushed bytes that is in the journal.
+    journaled_bytes: AtomicU64,
+    /// Whether the syncer watches its age.
     aging: AtomicBool,
     epochs: RwLock<EpochCache>,
     producers: Mutex<Producers>,
@@ -116,7 +121,7 @@ pub struct PartitionLog {
     epochs_file: Mutex<()>,
     /// Itself, for who must find it later.
     me: OnceLock<Weak<PartitionLog>>,
-    /// Called when the recovery point moved.
+    /// Called when the durable end moved.
     durable_news: RwLock<Option<DurableNews>>,
     /// `partition.metadata`; locked behind `writer` where both are.
     metadata: Mutex<side_files::Metadata>,
@@ -131,7 +136,7 @@ struct LogEnd {
 }
 
 /// State only the writer touches.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Writer {
     closed: bool,
     deleted: bool,
@@ -314,11 +319,16 @@ impl PartitionLog {
     pub fn unflushed_bytes(&self) -> u64 {
         self.unflushed_bytes.load(Ordering::Acquire)
     }
-    pub(crate) fn sync_round(&self) -> u64 {
-        self.sync_round.load(Ordering::Relaxed)
+    /// Bytes appended since the last flush that are not in the journal.
+    pub fn unsynced_bytes(&self) -> u64 {
+        let journaled = self.journaled_bytes.load(Ordering::Relaxed);
+        self.unflushed_bytes().saturating_sub(journaled)
     }
-    pub(crate) fn set_sync_round(&self, round: u64) {
-        self.sync_round.store(round, Ordering::Relaxed);
+    fn announce_durable(&self) {
+        let news = self.durable_news.read().clone();
+        if let Some(news) = news {
+            (news.0)();
+        }
     }
     /// Whether a sync by age is to come that covers everything appended before this call.
     pub(crate) fn is_aging(&self) -> bool {

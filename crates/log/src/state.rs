@@ -16,6 +16,7 @@ use tarn_types::{Counter, DurationHistogram};
 use crate::checkpoint;
 use crate::descriptors::is_shortage;
 use crate::error::LogError;
+use crate::journal::Journal;
 use crate::open_files::OpenFiles;
 use crate::partition_log::PartitionLog;
 use crate::stall::{self, Health, Responsiveness};
@@ -43,7 +44,7 @@ type OfflineNews = Box<dyn Fn() + Send + Sync>;
 /// What has happened in a directory since it was opened.
 #[derive(Debug, Default)]
 pub struct DirCounters {
-    /// Calls of fdatasync on files of logs, and of syncfs.
+    /// Commits of the journal, and calls of fdatasync on files of logs and of syncfs.
     pub syncs: DurationHistogram,
     /// Writes that found no space.
     pub no_space: Counter,
@@ -72,6 +73,12 @@ pub struct LogDirState {
     recovery: Option<RecoveryPoints>,
     /// Held while many logs are flushed together.
     pub(crate) flushing_many: Mutex<()>,
+    pub(crate) journal: Mutex<Journal<Weak<PartitionLog>>>,
+    journal_enabled: AtomicBool,
+    /// The journal may have entries of a deleted log.
+    pub(crate) has_stale_entries: AtomicBool,
+    /// Held during a checkpoint of the journal.
+    pub(crate) checkpointing: Mutex<()>,
     /// The directory, opened before anything was written: a sync of its file system tells what
     /// failed since. `None` where the kernel does not.
     file_system: Option<File>,
@@ -105,6 +112,8 @@ pub(crate) struct Faults {
     pub(crate) opens_fail: AtomicBool,
     /// Writes do not come back while this is held.
     pub(crate) frozen: Mutex<()>,
+    /// How many bytes of each written file a power cut would leave.
+    pub(crate) synced_bytes: Mutex<BTreeMap<PathBuf, u64>>,
     /// Syncs do not come back while this is held.
     pub(crate) sync_hangs: Mutex<()>,
 }
@@ -164,6 +173,10 @@ impl LogDirState {
             reserving: reserving_in(dir),
             recovery,
             flushing_many: Mutex::default(),
+            journal: Mutex::new(Journal::new(dir)),
+            journal_enabled: AtomicBool::new(false),
+            has_stale_entries: AtomicBool::new(false),
+            checkpointing: Mutex::default(),
             file_system: syncfs_reports_errors(
                 &rustix::system::uname().release().to_string_lossy(),
             )
@@ -185,6 +198,12 @@ impl LogDirState {
     /// For metrics.
     pub fn counters(&self) -> &DirCounters {
         &self.counters
+    }
+    pub(crate) fn set_journal_enabled(&self, enabled: bool) {
+        self.journal_enabled.store(enabled, Ordering::Release);
+    }
+    pub(crate) fn is_journal_enabled(&self) -> bool {
+        self.journal_enabled.load(Ordering::Acquire)
     }
     /// Runs a sync, and counts how long it took.
     pub(crate) fn timed_sync<T>(&self, sync: impl FnOnce() -> T) -> T {

@@ -1,26 +1,26 @@
-//! Group commit: one fdatasync serves every waiter of a log. Owns its threads and nothing else;
-//! knows no async runtime, completion is a callback.
+//! Group commit. Owns its threads and nothing else; knows no async runtime, completion is a
+//! callback.
 //!
-//! Logs are synced in rounds. A log that was not in the present round, or has much to write, is
-//! synced at once; any other waits for the next round. The more logs are busy, the longer a round
-//! lasts: a sync costs about as much for one append as for ten, and syncs that follow each other as
-//! fast as the disk answers take the processor away from the appends.
+//! One thread commits the small appends that are waited for to the directory's journal, all logs
+//! with one sync. The other threads flush segment files: for large appends, for logs that the
+//! journal cannot serve, and for its checkpoints.
 //!
 //! Appends that nobody waits for are synced by size and age, beside the syncs that somebody waits
 //! for. When many logs are dirty, one sync of their file system serves them all.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 #[cfg(test)]
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tarn_types::driven::{self, Progress};
 
 use crate::error::LogError;
-use crate::partition_log::{PartitionLog, TOGETHER_MIN, flush_all};
+use crate::partition_log::{PartitionLog, TOGETHER_MIN, checkpoint_journal, commit, flush_all};
+use crate::state::LogDirState;
 
 /// Most syncer threads.
 const THREADS_MAX: usize = 64;
@@ -28,23 +28,10 @@ const THREADS_MAX: usize = 64;
 /// whose deadlines pass together would stand in front of every acknowledgement.
 const THREADS_FOR_ONE_KEPT: usize = 4;
 
-/// What each log in a round adds to its length.
-const ROUND_PER_LOG: Duration = Duration::from_micros(200);
-/// The longest round, and so the longest wait of a busy log before its sync begins.
-const ROUND_MAX: Duration = Duration::from_micros(1_500);
-/// A log with at least this many unsynced bytes does not wait for the next round: its sync costs
-/// what writing them costs, and sharing it saves nothing.
-const GATHERED_BYTES_MAX: u64 = 64 << 10;
-
-/// When at least this many waited-for logs are ready, one call for their file system syncs them …
-const READY_TOGETHER_MIN: usize = 256;
-/// … but only as many as have this many unsynced bytes together: larger writes end sooner when all
-/// threads do them side by side.
-const READY_TOGETHER_BYTES_MAX: u64 = 8 << 20;
 /// After a sync of many background logs, the next one waits this many times as long as it took.
 const SWEEP_REST: u32 = 1;
 
-/// Called once, on a syncer thread, with the recovery point reached or the error that took the
+/// Called once, on a syncer thread, with the durable end reached or the error that took the
 /// directory offline. Must not block.
 pub type SyncDone = Box<dyn FnOnce(Result<i64, LogError>) + Send + 'static>;
 
@@ -74,6 +61,8 @@ pub struct Syncer {
     threads: Vec<JoinHandle<()>>,
     /// There are no threads on purpose: [`Syncer::sync_next`] does their work.
     is_driven: bool,
+    /// Something serves the requests for the journal.
+    can_commit: bool,
 }
 
 #[derive(Debug)]
@@ -81,6 +70,7 @@ struct Shared {
     policy: SyncPolicy,
     queue: Mutex<Queue>,
     changed: Condvar,
+    has_commits: Condvar,
 }
 
 /// Logs by the address of their `Arc`, which the entry keeps alive.
@@ -96,13 +86,12 @@ struct Queue {
     background_max: usize,
     /// The log taken last came out of the background.
     background_was_last: bool,
-    /// Logs to sync in the next round.
-    gathering: VecDeque<usize>,
-    round: Round,
-    /// Whoever drives the syncer decides when the next round begins.
-    is_driven: bool,
-    /// Whether a thread waits for the next round to begin.
-    timed: bool,
+    commits: Vec<Commit>,
+    /// The journal thread has taken requests, some of which may come back for a flush.
+    committing: bool,
+    /// The directory whose journal needs a checkpoint, and whether one is running.
+    checkpoint: Option<Arc<LogDirState>>,
+    checkpointing: bool,
     /// Dirty logs in order of their deadline.
     aging: VecDeque<(Instant, usize)>,
     /// A thread syncs many logs; when it was done, the next time for those that nobody waits for.
@@ -111,15 +100,17 @@ struct Queue {
     stopping: bool,
 }
 
-/// The present round.
-#[derive(Debug, Default)]
-struct Round {
-    /// Logs remember it; 0 for none yet.
-    number: u64,
-    logs: usize,
-    /// When the next one may begin.
-    over: Option<Instant>,
-    began: Option<Instant>,
+/// A request for the next commit of the journal.
+struct Commit {
+    log: Arc<PartitionLog>,
+    offset: i64,
+    done: SyncDone,
+}
+
+impl std::fmt::Debug for Commit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Commit").field(&self.log.dir()).finish()
+    }
 }
 
 /// What a syncer thread does next.
@@ -127,6 +118,7 @@ enum Work {
     One(usize, Arc<PartitionLog>),
     /// Many logs, by one sync of their file system.
     Sweep(Vec<(usize, Arc<PartitionLog>)>),
+    Checkpoint(Arc<LogDirState>),
 }
 
 struct Entry {
@@ -158,7 +150,7 @@ impl std::fmt::Debug for Entry {
 }
 
 impl Syncer {
-    /// Starts `threads` (1..=64) threads.
+    /// Starts `threads` (1..=64) flush threads and the journal thread.
     pub fn start(threads: usize, policy: SyncPolicy) -> Arc<Syncer> {
         if driven::is_enabled() {
             let syncer = Self::without_threads(policy);
@@ -178,22 +170,28 @@ impl Syncer {
                 ..Queue::default()
             }),
             changed: Condvar::new(),
+            has_commits: Condvar::new(),
         });
-        let mut handles = Vec::new();
-        for n in 0..threads {
+        let spawn = |name: String, run: fn(&Shared)| {
             let shared = Arc::clone(&shared);
             let spawned = std::thread::Builder::new()
-                .name(format!("log-sync-{n}"))
-                .spawn(move || shared.run());
-            match spawned {
-                Ok(h) => handles.push(h),
-                Err(e) => tracing::error!(error = %e, "cannot start a log flush thread"),
-            }
-        }
+                .name(name)
+                .spawn(move || run(&shared));
+            let failed = |e: &_| tracing::error!(error = %e, "cannot start a log flush thread");
+            spawned.inspect_err(failed).ok()
+        };
+        let flushers = (0..threads).filter_map(|n| spawn(format!("log-sync-{n}"), Shared::run));
+        let mut handles = Vec::from_iter(flushers);
+        let journal =
+            (!handles.is_empty()).then(|| spawn("log-journal".into(), Shared::run_journal));
+        let journal = journal.flatten();
+        let can_commit = journal.is_some();
+        handles.extend(journal);
         Arc::new(Syncer {
             shared,
             threads: handles,
             is_driven: false,
+            can_commit,
         })
     }
 
@@ -202,7 +200,6 @@ impl Syncer {
     pub fn without_threads(policy: SyncPolicy) -> Arc<Syncer> {
         let queue = Queue {
             background_max: 1,
-            is_driven: true,
             ..Queue::default()
         };
         Arc::new(Syncer {
@@ -210,27 +207,30 @@ impl Syncer {
                 policy,
                 queue: Mutex::new(queue),
                 changed: Condvar::new(),
+                has_commits: Condvar::new(),
             }),
             threads: Vec::new(),
             is_driven: true,
+            can_commit: true,
         })
     }
 
-    /// Syncs the next log, as a thread would, whatever its deadline is. False: there is none.
+    /// Does the next commit or flush, whatever its deadline is. False: there is none.
     pub fn sync_next(&self) -> bool {
-        let next = {
-            let mut queue = self.shared.queue.lock();
-            while !queue.aging.is_empty() {
-                queue.expire_first();
-            }
-            queue.next_round(Instant::now());
-            queue.take()
-        };
-        let Some((key, log)) = next else {
-            return false;
-        };
-        self.shared.done(key, &log.flush());
-        true
+        let mut queue = self.shared.queue.lock();
+        while !queue.aging.is_empty() {
+            queue.expire_first();
+        }
+        let commits = queue.take_commits();
+        if !commits.is_empty() {
+            drop(queue);
+            self.shared.commit(commits);
+            return true;
+        }
+        let checkpoint = queue.take_checkpoint();
+        let work = checkpoint.or_else(|| queue.take().map(|(key, log)| Work::One(key, log)));
+        drop(queue);
+        work.map(|work| self.shared.perform(work)).is_some()
     }
 
     /// Calls `done` when every offset below `offset` of `log` is on disk; at once (on this thread)
@@ -244,16 +244,19 @@ impl Syncer {
         if !is_served {
             return done(log.flush());
         }
+        let is_journaled = self.can_commit && log.can_journal();
         let mut queue = self.shared.queue.lock();
         if queue.stopping {
             drop(queue);
             return done(log.flush());
         }
-        let key = queue.entry(log);
-        if let Some(e) = queue.logs.get_mut(&key) {
-            e.waiters.push((offset, done));
-        }
-        if queue.enqueue(key) {
+        let log = Arc::clone(log);
+        let request = Commit { log, offset, done };
+        if is_journaled {
+            queue.commits.push(request);
+            drop(queue);
+            self.shared.has_commits.notify_one();
+        } else if queue.wait_for_flush(request) {
             self.shared.changed.notify_one();
         }
     }
@@ -309,41 +312,17 @@ impl Syncer {
     }
 }
 
-/// How long a round of `logs` logs lasts.
-fn round_time(logs: usize) -> Duration {
-    let logs = u32::try_from(logs).unwrap_or(u32::MAX);
-    ROUND_PER_LOG.saturating_mul(logs).min(ROUND_MAX)
-}
-
 impl Drop for Syncer {
     fn drop(&mut self) {
         self.shared.queue.lock().stopping = true;
         self.shared.changed.notify_all();
+        self.shared.has_commits.notify_all();
         for h in self.threads.drain(..) {
             // A callback may hold the last reference: a thread cannot join itself.
             if h.thread().id() != std::thread::current().id() && h.join().is_err() {
                 tracing::error!("a log flush thread panicked");
             }
         }
-    }
-}
-
-impl Round {
-    fn is_over(&self, now: Instant) -> bool {
-        self.over.is_none_or(|over| over <= now)
-    }
-    fn begin(&mut self, now: Instant) {
-        *self = Round {
-            number: self.number + 1,
-            logs: 0,
-            over: None,
-            began: Some(now),
-        };
-    }
-    fn take(&mut self, log: &PartitionLog) {
-        log.set_sync_round(self.number);
-        self.logs += 1;
-        self.over = self.began.map(|began| began + round_time(self.logs));
     }
 }
 
@@ -361,8 +340,16 @@ impl Queue {
         key
     }
 
-    /// Has a log synced, now or in the next round; gives whether a thread must be woken to see to
-    /// that.
+    /// Has `log` flushed for a waiter; returns whether a thread must be woken.
+    fn wait_for_flush(&mut self, Commit { log, offset, done }: Commit) -> bool {
+        let key = self.entry(&log);
+        if let Some(e) = self.logs.get_mut(&key) {
+            e.waiters.push((offset, done));
+        }
+        self.enqueue(key)
+    }
+
+    /// Has a log flushed; returns whether a thread must be woken.
     fn enqueue(&mut self, key: usize) -> bool {
         let Some(e) = self.logs.get_mut(&key) else {
             return false;
@@ -382,38 +369,8 @@ impl Queue {
         if e.queued.replace(SyncFor::Waiters) == Some(SyncFor::Waiters) {
             return false;
         }
-        let now = Instant::now();
-        let over = self.is_driven || self.round.is_over(now);
-        let waits =
-            e.log.sync_round() == self.round.number && e.log.unflushed_bytes() < GATHERED_BYTES_MAX;
-        if waits && !over {
-            self.gathering.push_back(key);
-            return !self.timed;
-        }
-        if over && self.gathering.is_empty() {
-            self.round.begin(now);
-        }
-        self.round.take(&e.log);
         self.ready.push_back(key);
         true
-    }
-
-    /// Begins the next round when it is time; gives when that will be, if a log waits for it.
-    fn next_round(&mut self, now: Instant) -> Option<Instant> {
-        if self.gathering.is_empty() {
-            return None;
-        }
-        if !self.round.is_over(now) && !self.stopping && !self.is_driven {
-            return self.round.over;
-        }
-        self.round.begin(now);
-        for key in self.gathering.drain(..) {
-            if let Some(e) = self.logs.get(&key) {
-                self.round.take(&e.log);
-            }
-            self.ready.push_back(key);
-        }
-        None
     }
 
     /// Takes the next log to sync; those that are waited for go first.
@@ -430,30 +387,25 @@ impl Queue {
         taken.or_else(|| pop(&mut self.ready, &mut self.logs, SyncFor::Waiters))
     }
 
-    /// Takes the logs of a queue together when they are many.
+    /// Takes the background logs together when they are many.
     fn take_many(&mut self) -> Option<Work> {
-        if self.sweeping {
+        if self.sweeping || self.background.len() < TOGETHER_MIN {
             return None;
         }
-        let (queue, whom, bytes_max) = if self.ready.len() >= READY_TOGETHER_MIN {
-            (&mut self.ready, SyncFor::Waiters, READY_TOGETHER_BYTES_MAX)
-        } else if self.background.len() >= TOGETHER_MIN {
-            (&mut self.background, SyncFor::Background, u64::MAX)
-        } else {
-            return None;
-        };
-        let (mut all, mut bytes) = (Vec::new(), 0_u64);
-        while bytes <= bytes_max
-            && let Some((key, log)) = pop(queue, &mut self.logs, whom)
-        {
-            bytes = bytes.saturating_add(log.unflushed_bytes());
-            all.push((key, log));
-        }
-        if whom == SyncFor::Background {
-            self.background_running += all.len();
-        }
+        let next = || pop(&mut self.background, &mut self.logs, SyncFor::Background);
+        let all = Vec::from_iter(std::iter::from_fn(next));
+        self.background_running += all.len();
         self.sweeping = !all.is_empty();
         self.sweeping.then_some(Work::Sweep(all))
+    }
+    fn take_checkpoint(&mut self) -> Option<Work> {
+        let state = self.checkpoint.take()?;
+        self.checkpointing = true;
+        Some(Work::Checkpoint(state))
+    }
+    fn take_commits(&mut self) -> Vec<Commit> {
+        self.committing = !self.commits.is_empty();
+        std::mem::take(&mut self.commits)
     }
     fn background_may_run(&self) -> bool {
         self.stopping || self.background_running < self.background_max
@@ -491,8 +443,15 @@ impl Queue {
         if let Some(e) = self.logs.get_mut(&key) {
             e.aging = false;
             e.log.set_aging(false);
-            if e.log.unflushed_bytes() > 0 {
-                self.enqueue(key);
+            let offset = e.log.log_end_offset();
+            if !e.log.uses_journal() || self.stopping {
+                if e.log.unflushed_bytes() > 0 {
+                    self.enqueue(key);
+                }
+            } else if e.log.durable_end() < offset {
+                // A flush would write its journaled appends before their checkpoint.
+                let (log, done) = (Arc::clone(&e.log), Box::new(|_| ()));
+                self.commits.push(Commit { log, offset, done });
             }
         }
         self.forget_if_idle(key);
@@ -525,10 +484,61 @@ fn pop(
 impl Shared {
     fn run(&self) {
         while let Some(work) = self.next() {
-            match work {
-                Work::One(key, log) => self.done(key, &log.flush()),
-                Work::Sweep(logs) => self.sweep(logs),
+            self.perform(work);
+        }
+    }
+    fn perform(&self, work: Work) {
+        match work {
+            Work::One(key, log) => self.done(key, &log.flush()),
+            Work::Sweep(logs) => self.sweep(logs),
+            Work::Checkpoint(state) => {
+                // The periodic checkpoint retries it. A full journal leaves appends to flushes.
+                if let Err(error) = checkpoint_journal(&state) {
+                    tracing::warn!(%error, "the checkpoint of the journal failed");
+                }
+                self.queue.lock().checkpointing = false;
             }
+        }
+    }
+    fn run_journal(&self) {
+        let mut queue = self.queue.lock();
+        loop {
+            let commits = queue.take_commits();
+            if !commits.is_empty() {
+                MutexGuard::unlocked(&mut queue, || self.commit(commits));
+            } else if queue.stopping {
+                self.changed.notify_all();
+                return;
+            } else {
+                self.has_commits.wait(&mut queue);
+            }
+        }
+    }
+    /// Serves requests with one commit of the journal, and has the remaining logs flushed.
+    fn commit(&self, mut commits: Vec<Commit>) {
+        let Some(state) = commits.first().map(|it| Arc::clone(it.log.dir_state())) else {
+            return;
+        };
+        let is_open = |it: &Commit| it.log.durable_end() < it.offset;
+        let mut seen = HashSet::new();
+        let open = commits.iter().filter(|it| is_open(it));
+        let distinct = open.filter(|it| seen.insert(Arc::as_ptr(&it.log)));
+        let needs_checkpoint = commit(&state, &Vec::from_iter(distinct.map(|it| &*it.log)));
+        let left = Vec::from_iter(commits.extract_if(.., |it| is_open(it)));
+        for served in commits {
+            (served.done)(Ok(served.log.durable_end()));
+        }
+        let mut queue = self.queue.lock();
+        queue.committing = false;
+        let mut wake = false;
+        for waiter in left {
+            wake |= queue.wait_for_flush(waiter);
+        }
+        if needs_checkpoint && !queue.checkpointing {
+            wake |= queue.checkpoint.replace(state).is_none();
+        }
+        if wake {
+            self.changed.notify_one();
         }
     }
     fn done(&self, key: usize, outcome: &Result<i64, LogError>) {
@@ -553,31 +563,31 @@ impl Shared {
     fn next(&self) -> Option<Work> {
         let mut queue = self.queue.lock();
         loop {
-            let now = Instant::now();
-            let aged = queue.expire(now);
-            let round = queue.next_round(now);
-            let many = queue.take_many();
+            let aged = queue.expire(Instant::now());
+            if !queue.commits.is_empty() {
+                self.has_commits.notify_one();
+            }
+            let many = queue.take_checkpoint().or_else(|| queue.take_many());
             let one = || queue.take().map(|(key, log)| Work::One(key, log));
             if let Some(taken) = many.or_else(one) {
                 // Whoever leaves with work has another one look after the rest.
                 let background = !queue.background.is_empty() && queue.background_may_run();
-                if background || !queue.ready.is_empty() || (round.is_some() && !queue.timed) {
+                if background || !queue.ready.is_empty() {
                     self.changed.notify_one();
                 }
                 return Some(taken);
             }
-            if queue.stopping && !queue.logs.values().any(|e| e.running.is_some()) {
+            if queue.stopping
+                && !queue.committing
+                && queue.commits.is_empty()
+                && !queue.logs.values().any(|e| e.running.is_some())
+            {
                 self.changed.notify_all();
                 return None;
             }
-            let round = round.filter(|_| !queue.timed);
-            queue.timed |= round.is_some();
-            match round.into_iter().chain(aged).min() {
+            match aged {
                 Some(deadline) => _ = self.changed.wait_until(&mut queue, deadline),
                 None => self.changed.wait(&mut queue),
-            }
-            if round.is_some() {
-                queue.timed = false;
             }
         }
     }
@@ -616,7 +626,7 @@ impl Shared {
 mod tests {
     use super::*;
     use crate::config::LogConfig;
-    use crate::tests::{Home, batch, client};
+    use crate::tests::Home;
 
     /// Takes the next log as a thread would, and is done with it.
     fn sync_next(queue: &mut Queue) -> Option<usize> {
@@ -630,34 +640,6 @@ mod tests {
         let e = queue.logs.get_mut(&key).unwrap();
         e.waiters.push((1, Box::new(|_| ())));
         queue.enqueue(key)
-    }
-
-    #[test]
-    fn only_a_log_of_the_present_round_with_little_to_write_waits_for_the_next() {
-        let (one, other) = (Home::new(), Home::new());
-        let log = one.open(&LogConfig::default());
-        let mut queue = Queue::default();
-        let (a, b) = (
-            queue.entry(&log),
-            queue.entry(&other.open(&LogConfig::default())),
-        );
-        assert!(wait_for(&mut queue, a));
-        assert_eq!(sync_next(&mut queue), Some(a));
-        let far = Instant::now() + Duration::from_secs(3600);
-        queue.round.over = Some(far);
-        assert!(wait_for(&mut queue, a));
-        assert_eq!(sync_next(&mut queue), None);
-        assert!(wait_for(&mut queue, b));
-        assert_eq!(sync_next(&mut queue), Some(b), "not synced lately");
-        queue.round.over = Some(far);
-        assert_eq!(queue.next_round(Instant::now()), Some(far));
-        assert_eq!(queue.next_round(far), None);
-        assert_eq!(sync_next(&mut queue), Some(a));
-
-        queue.round.over = Some(far);
-        client(&log, batch(0, 0, 1, GATHERED_BYTES_MAX as usize)).unwrap();
-        assert!(wait_for(&mut queue, a));
-        assert_eq!(sync_next(&mut queue), Some(a), "much to write");
     }
 
     #[test]
@@ -683,17 +665,8 @@ mod tests {
         queue.logs.get_mut(&a).unwrap().running = None;
         queue.background_running = 0;
         assert!(wait_for(&mut queue, d));
-        let over = queue.round.over.unwrap();
-        assert_eq!(queue.next_round(over), None);
         assert_eq!(sync_next(&mut queue), Some(b), "its turn");
         assert_eq!(sync_next(&mut queue), Some(d));
         assert_eq!(sync_next(&mut queue), None, "c was synced already");
-    }
-
-    #[test]
-    fn a_round_of_one_log_hardly_waits_and_a_round_of_many_no_longer_than_the_bound() {
-        assert_eq!(round_time(1), ROUND_PER_LOG);
-        assert_eq!(round_time(4), ROUND_PER_LOG * 4);
-        assert_eq!(round_time(5_000), ROUND_MAX);
     }
 }

@@ -6,6 +6,7 @@ mod append;
 mod cleaning;
 mod directory;
 mod identity;
+mod journal;
 mod mirroring;
 mod model;
 mod recovery;

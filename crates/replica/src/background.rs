@@ -198,6 +198,10 @@ impl ReplicaManager {
         if self.cancel.is_cancelled() {
             return;
         }
+        if let Err(error) = dir.checkpoint_journal() {
+            warn!(dir = %dir.path().display(), %error, "the checkpoint of the journal failed");
+            dir.state().note_activity();
+        }
         let dirty = |p: &Arc<Partition>| p.log().unflushed_bytes() > 0;
         let dirty: Vec<Arc<Partition>> = self.in_dir(dir).into_iter().filter(dirty).collect();
         let logs: Vec<_> = dirty.iter().map(|p| p.log().clone()).collect();

@@ -244,6 +244,7 @@ fn log_code(error: &LogError) -> ErrorCode {
         | LogError::Io { .. }
         | LogError::Damaged { .. }
         | LogError::BadFile { .. }
+        | LogError::InvalidJournal { .. }
         | LogError::Missing { .. }
         | LogError::WrongIndex { .. }
         | LogError::Locked { .. } => ErrorCode::KAFKA_STORAGE_ERROR,

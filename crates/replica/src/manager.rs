@@ -39,8 +39,10 @@ const BLOCKING_JOBS_MAX: usize = 8;
 const JOB_CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// Syncs under way at the same time. They wait for the disk, not for a core, and syncs of several
-/// files share one commit of a journal.
+/// files share one commit of the file system's journal.
 const SYNC_THREADS: usize = 8;
+/// The format that the write-ahead journal needs: earlier releases would not replay it.
+const JOURNAL_FORMAT: i16 = 3;
 
 /// Settings of the manager.
 #[derive(Clone, Debug)]
@@ -345,6 +347,9 @@ impl ReplicaManager {
     pub async fn apply(&self, image: Arc<Image>, delta: &Delta) {
         let _one_at_a_time = self.applying.lock().await;
         let before = self.shared.image.swap(image.clone());
+        if image.allows_format(JOURNAL_FORMAT) {
+            self.dirs.iter().for_each(|dir| dir.enable_journal());
+        }
         health::log_unclean_elections(&before, delta, &image, self.config.node_id);
         let mut to_delete = Vec::new();
         // The first delta of a subscription names what exists, not what was deleted while the logs

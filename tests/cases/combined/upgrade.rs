@@ -4,6 +4,7 @@ mod compaction;
 mod configs;
 mod features;
 pub(crate) mod fixtures;
+mod journal;
 mod quorum_recovery;
 mod quotas;
 mod rolling;

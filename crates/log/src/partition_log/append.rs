@@ -11,6 +11,7 @@ use tarn_records::{
 };
 use tarn_types::{LeaderEpoch, TimeMs};
 
+use super::journaled::Mark;
 use super::produce::PRODUCED_BYTES_MAX;
 use super::{PartitionLog, Writer};
 use crate::config::{LogConfig, TimestampType};
@@ -270,6 +271,7 @@ impl PartitionLog {
         let made = !self.dir.exists();
         if made {
             self.state.begin_log(&self.topic, self.partition)?;
+            self.discard_stale_entries()?;
         }
         let _busy = stall::enter(&self.state);
         private::create_dir_all(&self.dir)
@@ -281,6 +283,9 @@ impl PartitionLog {
         w.mark_dirty(&segment);
         self.set_segments(vec![Arc::clone(&segment)]);
         self.publish_end(&segment, 0, self.log_end_offset());
+        if made {
+            self.mark_durable(w, Mark::NewLog(base_offset));
+        }
         if !self.epochs.read().entries().is_empty() {
             w.epochs_unsynced = true;
             self.write_epochs(false)?;

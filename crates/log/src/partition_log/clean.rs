@@ -359,6 +359,9 @@ impl PartitionLog {
                 let _ = fs::remove_file(&cleaned);
                 return Ok(false);
             }
+            if let Some(last) = old.last() {
+                self.release_segments(&mut w, last)?;
+            }
             if let Some(&marker) = run.filter.expired_markers.last() {
                 // A replay from one of these would leave the marker's transaction open.
                 self.drop_snapshots(&mut w, |offset| offset <= marker);

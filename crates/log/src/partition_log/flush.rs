@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::PartitionLog;
+use super::journaled::Mark;
 use crate::error::LogError;
 use crate::partition_metadata;
 use crate::segment::Segment;
@@ -26,6 +27,8 @@ const TOGETHER_BYTES_MAX: u64 = 32 << 20;
 struct Flushing {
     dirty: Vec<Arc<Segment>>,
     end: i64,
+    /// The position of `end`; `None` without segments.
+    mark: Option<Mark>,
     truncations: u64,
     /// The epoch checkpoint is older than the log.
     epochs: bool,
@@ -47,14 +50,7 @@ pub fn flush_all(logs: &[Arc<PartitionLog>]) -> Vec<Result<i64, LogError>> {
     let mut outcomes: Vec<Option<Result<i64, LogError>>> = vec![None; logs.len()];
     for indices in by_dir.into_values() {
         let of_dir: Vec<&PartitionLog> = indices.iter().map(|&i| &*logs[i]).collect();
-        let state = &of_dir[0].state;
-        let bytes: u64 = of_dir.iter().map(|log| log.unflushed_bytes()).sum();
-        let together = of_dir.len() >= TOGETHER_MIN && bytes <= TOGETHER_BYTES_MAX;
-        let done = if together && state.can_sync_file_system() {
-            flush_together(state, &of_dir)
-        } else {
-            of_dir.iter().map(|log| log.flush()).collect()
-        };
+        let done = flush_in_dir(&of_dir[0].state, &of_dir, TOGETHER_BYTES_MAX);
         for (index, outcome) in indices.into_iter().zip(done) {
             outcomes[index] = Some(outcome);
         }
@@ -63,6 +59,19 @@ pub fn flush_all(logs: &[Arc<PartitionLog>]) -> Vec<Result<i64, LogError>> {
     outcomes
         .map(|(log, outcome)| outcome.unwrap_or_else(|| log.flush()))
         .collect()
+}
+
+/// Flushes logs of one directory, together if they are many and have at most `bytes_max` to write.
+pub(super) fn flush_in_dir(
+    state: &LogDirState,
+    logs: &[&PartitionLog],
+    bytes_max: u64,
+) -> Vec<Result<i64, LogError>> {
+    let bytes: u64 = logs.iter().map(|log| log.unflushed_bytes()).sum();
+    if logs.len() >= TOGETHER_MIN && bytes <= bytes_max && state.can_sync_file_system() {
+        return flush_together(state, logs);
+    }
+    logs.iter().map(|log| log.flush()).collect()
 }
 
 fn flush_together(state: &LogDirState, logs: &[&PartitionLog]) -> Vec<Result<i64, LogError>> {
@@ -156,7 +165,9 @@ impl PartitionLog {
             return Ok(None);
         }
         self.unflushed_bytes.store(0, Ordering::Release);
+        self.journaled_bytes.store(0, Ordering::Relaxed);
         Ok(Some(Flushing {
+            mark: self.active().map(|it| Mark::At(it.base_offset, it.size())),
             dirty: std::mem::take(&mut w.dirty),
             end: self.log_end_offset(),
             truncations: w.truncations,
@@ -196,13 +207,13 @@ impl PartitionLog {
                 self.recovery_point
                     .fetch_max(flushing.end, Ordering::AcqRel);
             }
+            if let Some(mark) = flushing.mark {
+                self.mark_durable(&mut w, mark);
+            }
             self.durable_end.fetch_max(flushing.end, Ordering::AcqRel)
         };
-        let news = self.durable_news.read().clone();
-        if before < flushing.end
-            && let Some(news) = news
-        {
-            (news.0)();
+        if before < flushing.end {
+            self.announce_durable();
         }
         self.durable_end()
     }

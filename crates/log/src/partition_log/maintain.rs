@@ -138,6 +138,7 @@ impl PartitionLog {
     /// Before bytes above `offset` go away: no recovery point, in memory or on disk, may cover them
     /// any longer.
     pub(super) fn forget_synced_above(&self, w: &mut Writer, offset: i64) -> Result<(), LogError> {
+        self.release_journal(w)?;
         self.note_truncation(offset)?;
         w.truncations += 1;
         self.cleaned_to.fetch_min(offset, Ordering::AcqRel);
@@ -160,7 +161,7 @@ impl PartitionLog {
                 return Ok(self.log_start_offset());
             }
             self.start_at_least(&mut w, target)?;
-            self.detach_below_start(&mut w)
+            self.detach_below_start(&mut w)?
         };
         remove_all(&gone)?;
         Ok(self.log_start_offset())
@@ -172,7 +173,7 @@ impl PartitionLog {
         self.change_epochs(w, |c| c.truncate_from_start(offset))
     }
     /// Takes segments wholly below the log start out of the list; the active one always stays.
-    fn detach_below_start(&self, w: &mut Writer) -> Vec<Arc<Segment>> {
+    fn detach_below_start(&self, w: &mut Writer) -> Result<Vec<Arc<Segment>>, LogError> {
         let segments = self.segments.load_full();
         let start = self.log_start_offset();
         let count = segments
@@ -181,16 +182,17 @@ impl PartitionLog {
             .count();
         self.detach(w, count)
     }
-    fn detach(&self, w: &mut Writer, count: usize) -> Vec<Arc<Segment>> {
+    fn detach(&self, w: &mut Writer, count: usize) -> Result<Vec<Arc<Segment>>, LogError> {
         let segments = self.segments.load_full();
         let (gone, kept) = segments.split_at(count);
-        if !gone.is_empty() {
+        if let Some(last) = gone.last() {
+            self.release_segments(w, last)?;
             self.set_segments(kept.to_vec());
             w.dirty.retain(|d| !gone.iter().any(|g| Arc::ptr_eq(g, d)));
             let first = kept.first().map_or(0, |s| s.base_offset);
             self.drop_snapshots(w, |o| o < first);
         }
-        gone.to_vec()
+        Ok(gone.to_vec())
     }
 
     /// Removes old segments by `retention.ms`, `retention.bytes` and log start; never above the
@@ -228,7 +230,7 @@ impl PartitionLog {
             if let Some(s) = self.segments.load().get(count) {
                 self.start_at_least(&mut w, s.base_offset)?;
             }
-            self.detach(&mut w, count)
+            self.detach(&mut w, count)?
         };
         outcome.segments = gone.len();
         outcome.bytes = gone.iter().map(|s| s.size()).sum();
@@ -389,20 +391,24 @@ impl PartitionLog {
         let _no_flush = self.flushing.lock();
         self.close_dirty();
         self.lock_writer().deleted = true;
-        if !self.dir.exists() {
-            return Ok(());
+        let discarded = self.discard_journal();
+        if let Some(parent) = self.dir.parent().filter(|_| self.dir.exists()) {
+            remove_folder(&self.state, parent, &self.topic, self.partition)?;
         }
-        let Some(parent) = self.dir.parent() else {
-            return Ok(());
-        };
-        remove_folder(&self.state, parent, &self.topic, self.partition)
+        // On a full disk, the removal has made room.
+        match discarded.or_else(|_| self.discard_journal()) {
+            Err(LogError::NoSpace { .. }) => Ok(()),
+            done => done,
+        }
     }
 
     /// Closes the log for good and leaves its files, which the caller is about to move.
-    pub(crate) fn abandon(&self) {
+    pub(crate) fn abandon(&self) -> Result<(), LogError> {
         let _no_flush = self.flushing.lock();
         self.close_dirty();
-        self.lock_writer().deleted = true;
+        let mut w = self.lock_writer();
+        w.deleted = true;
+        self.release_journal(&mut w)
     }
 }
 

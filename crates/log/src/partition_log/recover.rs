@@ -19,6 +19,7 @@ use tarn_records::{ControlRecord, ControlType, parse_control_record};
 use tarn_types::{LeaderEpoch, TimeMs};
 
 use super::append::Incoming;
+use super::journaled::Mark;
 use super::salvage;
 use super::{LogEnd, PartitionLog, Writer};
 use crate::checkpoint;
@@ -29,7 +30,6 @@ use crate::epochs::EpochCache;
 use crate::error::LogError;
 use crate::names;
 use crate::producers::Producers;
-use crate::roll::RollBudget;
 use crate::scan::{Found, Scanner, Stop};
 use crate::segment::Segment;
 use crate::txn_index::TxnFiles;
@@ -74,6 +74,7 @@ impl PartitionLog {
             dir: dir.to_path_buf(),
             topic: topic.to_owned(),
             partition,
+            topic_id: options.topic_id.clone(),
             state: Arc::clone(&options.dir_state),
             config: ArcSwap::from_pointee(config),
             segments: ArcSwap::default(),
@@ -86,6 +87,7 @@ impl PartitionLog {
             high_watermark: AtomicI64::new(0),
             recovery_point: AtomicI64::new(0),
             durable_end: AtomicI64::new(0),
+            durable: Mutex::default(),
             cleaned_to: AtomicI64::new(0),
             delete_horizon: AtomicI64::new(i64::MAX),
             tracking: Mutex::default(),
@@ -96,25 +98,11 @@ impl PartitionLog {
             first_unstable: AtomicI64::new(i64::MAX),
             latest_epoch: AtomicI32::new(LeaderEpoch::NONE.0),
             unflushed_bytes: AtomicU64::new(0),
-            sync_round: AtomicU64::new(0),
+            journaled_bytes: AtomicU64::new(0),
             aging: AtomicBool::new(false),
             epochs: RwLock::default(),
             producers: Mutex::default(),
-            writer: Mutex::new(Writer {
-                closed: false,
-                deleted: false,
-                mirror_token: 0,
-                tokens_given: 0,
-                written_to: 0,
-                truncations: 0,
-                dirty: Vec::new(),
-                new_dir: false,
-                new_files: false,
-                epochs_unsynced: false,
-                epochs_behind: false,
-                snapshots: BTreeSet::new(),
-                rolls: RollBudget::default(),
-            }),
+            writer: Mutex::new(Writer::default()),
             flushing: Mutex::new(()),
             rebuilding: Mutex::new(()),
             epochs_file: Mutex::new(()),
@@ -215,6 +203,7 @@ impl PartitionLog {
         *self.producers.lock() = self.replay_producers(w, segments, end)?;
         self.recovery_point.store(end, Ordering::Release);
         self.durable_end.store(end, Ordering::Release);
+        self.mark_durable(w, Mark::At(last.base_offset, last.size()));
         Ok(Some(end))
     }
 

@@ -179,6 +179,7 @@ impl Replacement {
         if live.active().is_some_and(|it| w.written_to > it.size()) {
             return Err(LogError::AppendInProgress);
         }
+        live.release_journal(&mut w)?;
         // Both logs end in the same empty segment, so the log end that readers hold stays valid.
         live.roll_at_end(&mut w, self.now)?;
         let mut metadata = live.metadata.lock();

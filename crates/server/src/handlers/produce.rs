@@ -66,6 +66,8 @@ enum NoTarget {
 struct Outcome {
     topic: usize,
     response: PartitionProduceResponse,
+    /// The partition and its end offset after the append.
+    appended: Option<(Arc<Partition>, i64)>,
     /// What the acknowledgement still waits for; under way already.
     wait: Option<(Arc<Partition>, Wait)>,
 }
@@ -211,6 +213,13 @@ fn append_all(
         outcomes.push(append(node, &call, &asked, part, &mut frame));
     }
     drop(frame);
+    // After all appends, so that one commit of the journal covers the request.
+    for outcome in &mut outcomes {
+        outcome.wait = outcome.appended.take().and_then(|(partition, end)| {
+            let wait: Wait = Box::pin(partition.begin_wait(end, asked.acks)?);
+            Some((partition, wait))
+        });
+    }
     if asked.acks == 0 {
         let failed = outcomes
             .iter()
@@ -322,16 +331,15 @@ fn append(node: &Node, call: &Call, asked: &Asked, part: Part, frame: &mut Bytes
                 error_message: None,
                 ..PartitionProduceResponse::default()
             },
-            wait: partition
-                .begin_wait(info.last_offset + 1, asked.acks)
-                .map(|wait| -> Wait { Box::pin(wait) })
-                .map(|wait| (partition, wait)),
+            appended: Some((partition, info.last_offset + 1)),
+            wait: None,
         },
         Err((code, message, leader)) => {
             let leader = leader.filter(|_| call.version >= LEADER_HINT_FROM);
             Outcome {
                 topic,
                 response: refused(index, code, message, leader),
+                appended: None,
                 wait: None,
             }
         }

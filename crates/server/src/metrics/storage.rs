@@ -69,9 +69,9 @@ const DIRS: &[Metric<Dir>] = &[
     gauge("tarn_log_size_bytes", |dir| dir.bytes.into(), "Total size of all log segments."),
     gauge("tarn_log_segments", |dir| dir.segments.into(), "Number of log segments."),
     gauge("tarn_log_unsynced_bytes", |dir| dir.unsynced_bytes.into(),
-        "Appended bytes whose flush has not started."),
+        "Appended bytes that are not in the journal and whose flush has not started."),
     histogram("tarn_log_sync_duration_seconds", |dir| (&dir.state.counters().syncs).into(),
-        "Duration of each fdatasync of a partition file, and of each syncfs."),
+        "Duration of each journal commit, fdatasync of a partition file and syncfs."),
     counter("tarn_log_no_space_errors_total", |dir| dir.state.counters().no_space.get().into(),
         "Writes that failed because the disk was full."),
     counter("tarn_log_scrub_errors_total", |dir| dir.state.counters().damaged.get().into(),
@@ -107,7 +107,7 @@ pub(super) fn collect(scrape: &mut Scrape, node: &Node, topics_max: usize) {
         let holds_it = |dir: &&mut Dir| Arc::ptr_eq(&dir.state, log.dir_state());
         if let Some(dir) = dirs.iter_mut().find(holds_it) {
             dir.bytes += bytes;
-            dir.unsynced_bytes += log.unflushed_bytes();
+            dir.unsynced_bytes += log.unsynced_bytes();
             dir.segments += log.segment_count();
         }
     }

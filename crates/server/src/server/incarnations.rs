@@ -76,6 +76,17 @@ pub(super) async fn register(
     Ok(registration)
 }
 
+/// Makes a directory stale, also if an operator later removes the reason why it cannot be opened.
+pub(super) fn mark_stale(dir: &Path) {
+    let removed = fs::remove_file(dir.join(FILE)).and_then(|()| File::open(dir)?.sync_all());
+    if let Some(error) = removed
+        .err()
+        .filter(|e| e.kind() != io::ErrorKind::NotFound)
+    {
+        tracing::warn!(dir = %dir.display(), %error, "cannot mark the log directory as stale");
+    }
+}
+
 /// The ids in a directory, newest first. An unreadable file proves nothing, so it has none.
 fn read(dir: &Path) -> Vec<Uuid> {
     let text = fs::read_to_string(dir.join(FILE)).unwrap_or_default();

@@ -459,6 +459,9 @@ async fn open_dirs(paths: Vec<PathBuf>) -> Result<Vec<Arc<LogDir>>, StartError> 
                 Ok(dir) => dirs.push(dir),
                 Err(LogError::Locked { .. }) => return Err(StartError::Locked { path }),
                 Err(error) => {
+                    if matches!(error, LogError::InvalidJournal { .. }) {
+                        super::incarnations::mark_stale(&path);
+                    }
                     tracing::error!(dir = %path.display(), %error, "failed to open the log \
                         directory; skipping it");
                     first_failure.get_or_insert(StartError::LogDir {

@@ -324,7 +324,8 @@ impl Broker {
             let is_synced = |(_, batch): &&(i64, Batch)| batch.next_offset <= log.durable_end();
             let kept = kept.max(all.iter().take_while(is_synced).count());
             let end = all[..kept].last().map_or(0, |(_, batch)| batch.next_offset);
-            logs.push((key(&partition), log.dir().to_owned(), end));
+            let journaled = log.unflushed_bytes() - log.unsynced_bytes();
+            logs.push((key(&partition), log.dir().to_owned(), end, journaled));
             self.synced.insert(key(&partition), all[..kept].to_vec());
         }
         logs.sort_by_key(|(key, ..)| *key);
@@ -336,13 +337,14 @@ impl Broker {
         drop(replicas);
         if how == End::PowerCut {
             logs.iter()
-                .for_each(|(_, dir, end)| cut_power(dir, *end, random));
+                .for_each(|(_, dir, end, journaled)| cut_power(dir, *end, *journaled, random));
         }
     }
 }
 
-/// Takes away what was not synced: all of it, or all but a torn part.
-fn cut_power(dir: &Path, durable_end: i64, random: &mut Random) {
+/// Takes away what was not synced: all of it, or all but a torn part. That includes the last
+/// `journaled` bytes before the durable end, which only the journal has on disk.
+fn cut_power(dir: &Path, durable_end: i64, journaled: u64, random: &mut Random) {
     // A log that never held anything has no folder.
     let Ok(files) = std::fs::read_dir(dir) else {
         return;
@@ -350,18 +352,25 @@ fn cut_power(dir: &Path, durable_end: i64, random: &mut Random) {
     let mut segments: Vec<PathBuf> = files.map(|file| file.expect("lists").path()).collect();
     segments.retain(|path| path.extension().is_some_and(|kind| kind == "log"));
     segments.sort();
+    let read = |path: &PathBuf| std::fs::read(path).expect("can be read");
+    let durable = |bytes: &[u8]| -> usize {
+        tarn_records::batches(bytes)
+            .map_while(Result::ok)
+            .take_while(|batch| batch.header.next_offset() <= durable_end)
+            .map(|batch| batch.bytes.len())
+            .sum()
+    };
+    let all_durable: usize = segments.iter().map(|path| durable(&read(path))).sum();
+    let mut flushed = all_durable - journaled as usize;
     let mut is_torn = false;
     for path in segments {
         if is_torn {
             std::fs::remove_file(&path).expect("can be removed");
             continue;
         }
-        let bytes = std::fs::read(&path).expect("can be read");
-        let synced: usize = tarn_records::batches(&bytes)
-            .map_while(Result::ok)
-            .take_while(|batch| batch.header.next_offset() <= durable_end)
-            .map(|batch| batch.bytes.len())
-            .sum();
+        let bytes = read(&path);
+        let synced = durable(&bytes).min(flushed);
+        flushed -= synced;
         if synced < bytes.len() {
             is_torn = true;
             let left = match random.one_in(2) {

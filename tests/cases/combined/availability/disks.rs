@@ -104,6 +104,31 @@ fn the_last_leader_is_rebuilt_when_its_partition_folder_is_missing() {
 }
 
 #[test]
+fn a_broker_without_its_journal_does_not_start_and_then_does_not_lead_before_it_catches_up() {
+    let mut cluster = separate();
+    for id in [3, 2, 1] {
+        cluster.node(id).kill();
+    }
+    let (node, segment) = (cluster.node(1), "data/t-0/00000000000000000000.log");
+    // A power cut would leave these records only in the journal.
+    File::create(node.dir().join(segment)).unwrap();
+    for name in ["data/journal.0", "data/journal.1"] {
+        fs::remove_file(node.dir().join(name)).unwrap();
+    }
+    node.launch_again();
+    assert!(!node.process().wait(SETTLE_LIMIT).unwrap().success());
+    let output = node.process().output();
+    assert!(output.contains("cannot replay the journal"), "{output}");
+    fs::remove_file(node.dir().join("data/replay-checkpoint")).unwrap();
+    start(&mut cluster, &[1]);
+    let output = cluster.node(1).process().output();
+    assert!(output.contains("before they can lead"), "{output}");
+    start(&mut cluster, &[2, 3]);
+    write(&cluster, 5..10);
+    assert_complete(&mut cluster, 10);
+}
+
+#[test]
 fn a_replica_in_which_the_scrub_finds_corruption_is_rebuilt() {
     let mut cluster = with_topic(TarnCluster::start(&[("log.scrub.interval.ms", "1000")]));
     // First the leader, then a follower.

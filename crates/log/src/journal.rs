@@ -1,0 +1,195 @@
+//! The write-ahead journal of a log directory: one sync makes small appends to many logs durable.
+//!
+//! An entry is a copy of bytes that are already in a segment file, with their position. After a
+//! crash, `replay` writes them there again before any log is opened. A checkpoint starts a new
+//! generation in the other file, syncs the segments that the old one refers to, and frees it.
+//!
+//! This module knows files and names. `partition_log/journaled.rs` decides what is journaled.
+
+mod files;
+mod frame;
+mod replay;
+
+use std::collections::HashMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+pub(crate) use files::{CHECKPOINT, format_checkpoint, remove};
+pub(crate) use frame::{Extent, FrameId};
+pub(crate) use replay::replay;
+
+use files::Files;
+use frame::{BLOCK, FrameBuilder};
+
+/// A generation of this size is due for a checkpoint.
+const CHECKPOINT_BYTES: u64 = 32 << 20;
+/// A generation of this size accepts no more appends, because the checkpoint is behind.
+const GENERATION_BYTES_MAX: u64 = 64 << 20;
+/// Appends leave this much allocated space, so that logs can be released on a full disk.
+const SPARE_BYTES: u64 = 64 << 10;
+
+/// Why a frame is not durable.
+#[derive(Debug)]
+pub(crate) enum JournalError {
+    /// Nothing was committed. The journal remains usable if the cause passes.
+    Write(io::Error),
+    /// The content of the file is unknown.
+    Sync(io::Error),
+}
+
+/// What one generation holds of a log.
+#[derive(Debug, Clone)]
+pub(crate) struct Held<T> {
+    pub(crate) log: T,
+    /// The oldest segment with an entry.
+    pub(crate) first_segment: i64,
+    /// An entry creates the log's directory.
+    pub(crate) creates_log: bool,
+}
+
+type Generation<T> = HashMap<Box<str>, Held<T>>;
+
+/// The writing side of a journal. `T` is the caller's handle of a log.
+pub(crate) struct Journal<T> {
+    dir: PathBuf,
+    /// Created by the first commit.
+    files: Option<Files>,
+    frame: FrameBuilder,
+    current: Generation<T>,
+    /// The generation whose checkpoint is not complete.
+    previous: Option<Generation<T>>,
+}
+
+impl<T: Clone> Journal<T> {
+    pub(crate) fn new(dir: &Path) -> Journal<T> {
+        Journal {
+            dir: dir.to_path_buf(),
+            files: None,
+            frame: FrameBuilder::new(),
+            current: Generation::new(),
+            previous: None,
+        }
+    }
+
+    fn position(&self) -> u64 {
+        self.files.as_ref().map_or(0, |files| files.position)
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.position() >= GENERATION_BYTES_MAX
+    }
+
+    pub(crate) fn needs_checkpoint(&self) -> bool {
+        self.position() >= CHECKPOINT_BYTES && self.previous.is_none()
+    }
+
+    /// Adds an entry to the next commit; `read` provides its bytes. Returns false if the commit is
+    /// full or `read` returns false.
+    pub(crate) fn add(
+        &mut self,
+        (name, topic_id): (&str, &str),
+        log: &T,
+        extent: Extent,
+        read: impl FnOnce(&mut [u8]) -> bool,
+    ) -> bool {
+        if !self.frame.append((name, topic_id), extent, read) {
+            return false;
+        }
+        if !self.current.contains_key(name) {
+            let held = Held {
+                log: log.clone(),
+                first_segment: extent.segment_base,
+                creates_log: extent.creates_log,
+            };
+            self.current.insert(name.into(), held);
+        }
+        true
+    }
+
+    /// Writes and syncs the added entries. On an error they are dropped.
+    pub(crate) fn commit(&mut self) -> Result<(), JournalError> {
+        if self.files.is_none() {
+            match Files::create(&self.dir) {
+                Ok(files) => self.files = Some(files),
+                Err(e) => {
+                    *self = Journal::new(&self.dir);
+                    return Err(JournalError::Write(e));
+                }
+            }
+        }
+        self.write(SPARE_BYTES, |files| (files.next, files.position))
+    }
+
+    fn write(
+        &mut self,
+        spare: u64,
+        place: impl FnOnce(&Files) -> (FrameId, u64),
+    ) -> Result<(), JournalError> {
+        let Some(files) = &mut self.files else {
+            return Ok(());
+        };
+        let (id, position) = place(files);
+        let (file, frame) = (files.file(id), self.frame.finish(id));
+        file.write(position, frame, spare)
+            .map_err(JournalError::Write)?;
+        file.sync().map_err(JournalError::Sync)?;
+        files.advance(id, position + frame.len() as u64);
+        Ok(())
+    }
+
+    /// The oldest entries of a log that a replay would apply.
+    pub(crate) fn held(&self, name: &str) -> Option<Held<T>> {
+        let previous = self.previous.as_ref().and_then(|it| it.get(name));
+        previous.or_else(|| self.current.get(name)).cloned()
+    }
+
+    /// Durably cancels all entries of a log.
+    pub(crate) fn release(&mut self, name: &str) -> Result<(), JournalError> {
+        if self.held(name).is_none() {
+            return Ok(());
+        }
+        self.frame.release(name);
+        self.write(0, |files| (files.next, files.position))?;
+        self.current.remove(name);
+        if let Some(previous) = &mut self.previous {
+            previous.remove(name);
+        }
+        Ok(())
+    }
+
+    /// Whether the current generation has entries and the other data file is free.
+    pub(crate) fn can_switch(&self) -> bool {
+        self.previous.is_none() && self.position() > BLOCK as u64
+    }
+
+    /// Starts a new generation in the other data file.
+    pub(crate) fn switch(&mut self) -> Result<(), JournalError> {
+        self.write(0, |files| {
+            let id = FrameId {
+                generation: files.next.generation + 1,
+                ..files.next
+            };
+            (id, 0)
+        })?;
+        self.previous = Some(std::mem::take(&mut self.current));
+        Ok(())
+    }
+
+    /// The logs to flush after a switch, and the frame that the checkpoint file names afterwards.
+    pub(crate) fn pending_checkpoint(&self) -> Option<(Vec<T>, FrameId)> {
+        let logs = self.previous.as_ref()?.values();
+        let logs = logs.map(|held| held.log.clone()).collect();
+        Some((logs, self.files.as_ref()?.first))
+    }
+
+    /// The checkpoint file is durable, so the other data file can be reused.
+    pub(crate) fn end_checkpoint(&mut self) {
+        self.previous = None;
+    }
+
+    /// Removes the files. Every log must be flushed and closed.
+    pub(crate) fn close(&mut self) -> io::Result<()> {
+        *self = Journal::new(&self.dir);
+        remove(&self.dir)
+    }
+}

@@ -1,0 +1,170 @@
+//! The files of a journal: two data files that generations use in turn, and the checkpoint, which
+//! names the first frame to replay.
+//!
+//! The data files exist only together with the checkpoint or, while they are created or removed,
+//! with its temporary file. Any other combination means that a file was lost.
+
+use std::fs::{self, File};
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, Write};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use tarn_records::crc32c;
+
+use super::frame::{Aligned, BLOCK, FrameBuilder, FrameId};
+use crate::private;
+
+pub(crate) const CHECKPOINT: &str = "replay-checkpoint";
+pub(super) const CHECKPOINT_TEMP: &str = "replay-checkpoint.tmp";
+const VERSION: &str = "0";
+
+/// A file grows by its own size, between these bounds.
+const GROWTH_MIN: u64 = 128 << 10;
+const GROWTH_MAX: u64 = 1 << 20;
+
+pub(super) fn data_file(dir: &Path, generation: u64) -> PathBuf {
+    dir.join(format!("journal.{}", generation % 2))
+}
+
+/// The content of a checkpoint that starts the replay at `first`.
+pub(crate) fn format_checkpoint(first: FrameId) -> String {
+    let text = format!("{VERSION}\n{} {}\n", first.generation, first.sequence);
+    format!("{text}{:08x}\n", crc32c(text.as_bytes()))
+}
+
+pub(super) fn parse_checkpoint(content: &[u8]) -> Option<FrameId> {
+    let text = std::str::from_utf8(content).ok()?;
+    let (generation, sequence) = text.lines().nth(1)?.split_once(' ')?;
+    let first = FrameId {
+        generation: generation.parse().ok().filter(|it| *it < u64::MAX)?,
+        sequence: sequence.parse().ok().filter(|it| *it <= u64::MAX / 2)?,
+    };
+    (format_checkpoint(first) == text).then_some(first)
+}
+
+/// Removes the journal of `dir`, if it has one. Its entries must be in synced segments.
+pub(crate) fn remove(dir: &Path) -> io::Result<()> {
+    let temp = dir.join(CHECKPOINT_TEMP);
+    unless_missing(fs::rename(dir.join(CHECKPOINT), &temp))?;
+    if !temp.try_exists()? {
+        return Ok(());
+    }
+    let dir_file = File::open(dir)?;
+    dir_file.sync_all()?;
+    for generation in 0..2 {
+        unless_missing(fs::remove_file(data_file(dir, generation)))?;
+    }
+    dir_file.sync_all()?;
+    fs::remove_file(temp)
+}
+
+fn unless_missing(done: io::Result<()>) -> io::Result<()> {
+    match done {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
+        done => done,
+    }
+}
+
+/// A data file. Frames overwrite blocks that were written before, so that a sync has no file
+/// system metadata to commit.
+pub(super) struct DataFile {
+    file: File,
+    len: u64,
+}
+
+impl DataFile {
+    /// Uses direct I/O where the file system has it: only a replay reads the file.
+    fn create(path: &Path) -> io::Result<DataFile> {
+        let create = |flags| {
+            let mut options = private::options();
+            options.write(true).create(true).truncate(true);
+            let file = options.custom_flags(flags).open(path)?;
+            let mut created = DataFile { file, len: 0 };
+            created.grow_to(GROWTH_MIN).map(|()| created)
+        };
+        match create(rustix::fs::OFlags::DIRECT.bits() as i32) {
+            Err(e) if e.kind() == io::ErrorKind::InvalidInput => create(0),
+            created => created,
+        }
+    }
+
+    fn grow_to(&mut self, len: u64) -> io::Result<()> {
+        while self.len < len {
+            let step = self.len.clamp(GROWTH_MIN, GROWTH_MAX);
+            let mut zeros = Aligned::zeroed(step as usize);
+            self.file.write_all_at(zeros.bytes(), self.len)?;
+            self.len += step;
+        }
+        Ok(())
+    }
+
+    /// Writes a frame, but only if `spare` bytes remain allocated after it.
+    pub(super) fn write(&mut self, position: u64, frame: &[u8], spare: u64) -> io::Result<()> {
+        self.grow_to(position + frame.len() as u64 + spare)?;
+        self.file.write_all_at(frame, position)
+    }
+
+    pub(super) fn sync(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+}
+
+/// The open data files and the place of the next frame.
+pub(super) struct Files {
+    data: [DataFile; 2],
+    /// The first frame of the current generation. It has no entries.
+    pub(super) first: FrameId,
+    pub(super) next: FrameId,
+    pub(super) position: u64,
+}
+
+impl Files {
+    /// Creates an empty journal. A failure leaves none.
+    pub(super) fn create(dir: &Path) -> io::Result<Files> {
+        Files::try_create(dir).inspect_err(|_| drop(remove(dir)))
+    }
+
+    fn try_create(dir: &Path) -> io::Result<Files> {
+        let first = FrameId {
+            generation: RandomState::new().hash_one(dir) / 2,
+            sequence: 0,
+        };
+        let (dir_file, temp) = (File::open(dir)?, dir.join(CHECKPOINT_TEMP));
+        let mut checkpoint = private::create_file(&temp)?;
+        checkpoint.write_all(format_checkpoint(first).as_bytes())?;
+        checkpoint.sync_all()?;
+        dir_file.sync_all()?;
+        let create = |generation| DataFile::create(&data_file(dir, generation));
+        let mut files = Files {
+            data: [create(0)?, create(1)?],
+            first,
+            next: first,
+            position: 0,
+        };
+        let mut empty = FrameBuilder::new();
+        files.file(first).write(0, empty.finish(first), 0)?;
+        files.advance(first, BLOCK as u64);
+        files.data.iter().try_for_each(DataFile::sync)?;
+        dir_file.sync_all()?;
+        fs::rename(temp, dir.join(CHECKPOINT))?;
+        dir_file.sync_all()?;
+        Ok(files)
+    }
+
+    pub(super) fn file(&mut self, frame: FrameId) -> &mut DataFile {
+        &mut self.data[(frame.generation % 2) as usize]
+    }
+
+    /// The frame `written` is synced and ends at `end`.
+    pub(super) fn advance(&mut self, written: FrameId, end: u64) {
+        if written.generation != self.first.generation {
+            self.first = written;
+        }
+        self.next = FrameId {
+            sequence: written.sequence + 1,
+            ..written
+        };
+        self.position = end;
+    }
+}

@@ -1,0 +1,231 @@
+//! Applies the journal that a crash left to the segment files. The whole journal is validated
+//! before anything is written, and a replay can be interrupted and repeated.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use super::files::{CHECKPOINT, CHECKPOINT_TEMP, data_file, parse_checkpoint};
+use super::frame::{self, BLOCK, Entry, Extent, FRAME_BYTES_MAX, FrameId, Header};
+use crate::error::LogError;
+use crate::partition_metadata::{self, PartitionMetadata};
+use crate::{checkpoint, names, private};
+
+/// The result of a replay.
+#[derive(Debug, Default)]
+pub(crate) struct Replayed {
+    /// Files and directories to sync before the journal is removed.
+    pub(crate) unsynced: Vec<PathBuf>,
+    /// Partitions that lack files or bytes which were synced, with the offset that they reached.
+    pub(crate) incomplete: Vec<((String, i32), i64)>,
+    /// Bytes that the segments lacked.
+    pub(crate) restored_bytes: u64,
+}
+
+/// The entries of one log since its last release.
+#[derive(Debug, Default)]
+struct Appends {
+    topic_id: String,
+    /// Each with its data file, 0 for the older generation, and its position there.
+    extents: Vec<(Extent, usize, u64)>,
+}
+
+type Logs = BTreeMap<(String, i32), Appends>;
+
+/// Replays the journal of `dir`; `None` if there is none. `was_flushed` tells whether a partition
+/// is known to have had a directory.
+pub(crate) fn replay(
+    dir: &Path,
+    was_flushed: impl Fn(&(String, i32)) -> bool,
+) -> Result<Option<Replayed>, LogError> {
+    let Some(mut next) = read_checkpoint(dir)? else {
+        return Ok(None);
+    };
+    let (mut logs, mut files) = (Logs::new(), Vec::new());
+    for index in 0..2 {
+        let path = data_file(dir, next.generation);
+        let file = File::open(&path).map_err(|e| match e.kind() {
+            io::ErrorKind::NotFound => untrusted(&path, "the file is missing"),
+            _ => LogError::reading("cannot read", &path, e),
+        })?;
+        let sequence = read_generation((&file, &path), index, next, &mut logs)?;
+        if index == 0 && sequence == next.sequence {
+            return Err(untrusted(&path, "its first frame is invalid"));
+        }
+        let generation = next.generation + u64::from(index == 0);
+        next = FrameId {
+            generation,
+            sequence,
+        };
+        files.push(file);
+    }
+    let mut replayed = Replayed::default();
+    for (key, appends) in logs {
+        let folder = dir.join(names::partition_dir(&key.0, key.1));
+        let is_complete = apply(&folder, &appends, &files, was_flushed(&key), &mut replayed)
+            .map_err(|e| LogError::reading("cannot replay the journal into", &folder, e))?;
+        if let Some((last, ..)) = appends.extents.last().filter(|_| !is_complete) {
+            replayed.incomplete.push((key, last.end_offset));
+        }
+    }
+    replayed.unsynced.push(dir.to_path_buf());
+    Ok(Some(replayed))
+}
+
+fn untrusted(path: &Path, problem: &str) -> LogError {
+    LogError::InvalidJournal {
+        path: path.to_path_buf(),
+        problem: problem.to_owned(),
+    }
+}
+
+fn read_checkpoint(dir: &Path) -> Result<Option<FrameId>, LogError> {
+    let path = dir.join(CHECKPOINT);
+    match fs::read(&path) {
+        Ok(content) => parse_checkpoint(&content)
+            .map(Some)
+            .ok_or_else(|| untrusted(&path, "the file is corrupt or has an unknown version")),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => {
+            let has_data = (0..2).any(|generation| data_file(dir, generation).exists());
+            match has_data && !dir.join(CHECKPOINT_TEMP).exists() {
+                true => Err(untrusted(&path, "the file is missing")),
+                false => Ok(None),
+            }
+        }
+        Err(e) => Err(LogError::reading("cannot read", &path, e)),
+    }
+}
+
+/// Collects the entries of the frames from `next` on, and returns the next sequence number.
+fn read_generation(
+    (file, path): (&File, &Path),
+    index: usize,
+    mut next: FrameId,
+    logs: &mut Logs,
+) -> Result<u64, LogError> {
+    let failed = |e| LogError::reading("cannot read", path, e);
+    let len = file.metadata().map_err(failed)?.len();
+    let read = |buffer: &mut Vec<u8>, position: u64, bytes: usize| {
+        buffer.resize(len.saturating_sub(position).min(bytes as u64) as usize, 0);
+        file.read_exact_at(buffer, position).map_err(failed)
+    };
+    let (mut buffer, mut position) = (Vec::new(), 0);
+    loop {
+        read(&mut buffer, position, BLOCK)?;
+        let Some(header) = Header::parse(&buffer).filter(|it| it.id == next) else {
+            break;
+        };
+        read(&mut buffer, position, header.bytes.min(FRAME_BYTES_MAX))?;
+        if !header.matches(&buffer) {
+            break;
+        }
+        collect(&buffer, (index, position), logs).ok_or_else(|| {
+            untrusted(path, &format!("the frame at byte {position} is malformed"))
+        })?;
+        position += header.bytes.next_multiple_of(BLOCK) as u64;
+        next.sequence += 1;
+    }
+    // A frame is written only after the previous one is synced. So an invalid frame is a torn
+    // write only if it is the last.
+    let is_later = |id: FrameId| id.generation == next.generation && id.sequence > next.sequence;
+    for from in (position..len).step_by(FRAME_BYTES_MAX) {
+        read(&mut buffer, from, FRAME_BYTES_MAX)?;
+        let mut headers = buffer.chunks(BLOCK).filter_map(Header::parse);
+        if headers.any(|header| is_later(header.id)) {
+            let problem = format!("frame {} is corrupt, and later frames exist", next.sequence);
+            return Err(untrusted(path, &problem));
+        }
+    }
+    Ok(next.sequence)
+}
+
+fn collect(frame: &[u8], (index, position): (usize, u64), logs: &mut Logs) -> Option<()> {
+    let key = |log: &str| {
+        let (topic, partition) = names::parse_partition_dir(log).filter(|_| !log.contains('/'))?;
+        Some((topic.to_owned(), partition))
+    };
+    for entry in frame::entries(frame)? {
+        match entry {
+            Entry::Release { log } => drop(logs.remove(&key(log)?)),
+            Entry::Append {
+                log,
+                topic_id,
+                extent,
+                at,
+            } => {
+                let appends = logs.entry(key(log)?).or_default();
+                topic_id.clone_into(&mut appends.topic_id);
+                appends.extents.push((extent, index, position + at as u64));
+            }
+        }
+    }
+    Some(())
+}
+
+/// Writes what the segments of one log lack. Returns false if bytes before an entry are missing.
+fn apply(
+    folder: &Path,
+    appends: &Appends,
+    files: &[File],
+    was_flushed: bool,
+    replayed: &mut Replayed,
+) -> io::Result<bool> {
+    let found = PartitionMetadata::read(folder).topic_id;
+    let topic_id = Some(&appends.topic_id).filter(|id| !id.is_empty());
+    if found.as_ref().zip(topic_id).is_some_and(|(a, b)| a != b) {
+        tracing::warn!(
+            log = %folder.display(),
+            "the directory belongs to another topic ID than its journal entries; skipping them"
+        );
+        return Ok(true);
+    }
+    // A directory that was flushed and is gone has been moved or lost.
+    let creates_log = appends.extents.first().is_some_and(|it| it.0.creates_log)
+        && (!was_flushed || folder.is_dir());
+    if creates_log {
+        private::create_dir_all(folder)?;
+        let path = folder.join(partition_metadata::FILE);
+        let metadata = PartitionMetadata {
+            topic_id: topic_id.cloned(),
+            ..PartitionMetadata::default()
+        };
+        if let Some(content) = metadata.format() {
+            if found.is_none() {
+                checkpoint::replace(&path, &content, false)?;
+            }
+            replayed.unsynced.push(path);
+        }
+        replayed.unsynced.push(folder.to_path_buf());
+    }
+    let (mut journaled, mut stored) = (Vec::new(), Vec::new());
+    for extents in (appends.extents).chunk_by(|a, b| a.0.segment_base == b.0.segment_base) {
+        let first = extents[0].0;
+        let path = names::segment_file(folder, first.segment_base, names::LOG);
+        let mut options = private::options();
+        options.read(true).write(true).truncate(false);
+        let segment = match options.create(creates_log && first.creates_log).open(&path) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(false),
+            opened => opened?,
+        };
+        let mut len = segment.metadata()?.len();
+        replayed.unsynced.push(path);
+        for &(extent, index, at) in extents {
+            if extent.position > len {
+                return Ok(false);
+            }
+            let bytes = u64::from(extent.bytes);
+            journaled.resize(bytes as usize, 0);
+            files[index].read_exact_at(&mut journaled, at)?;
+            stored.resize(bytes.min(len - extent.position) as usize, 0);
+            segment.read_exact_at(&mut stored, extent.position)?;
+            if stored != journaled {
+                segment.write_all_at(&journaled, extent.position)?;
+                len = len.max(extent.position + bytes);
+                replayed.restored_bytes += bytes;
+            }
+        }
+    }
+    Ok(true)
+}

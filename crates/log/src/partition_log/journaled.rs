@@ -1,0 +1,267 @@
+//! A log's use of the journal of its directory: which appends go there, their commit, the release
+//! that precedes every change of journaled bytes, and the checkpoint.
+//!
+//! Only the end of the active segment is journaled, and only if everything before it is durable.
+//! After a roll, a truncation or a recovery, the log is flushed once.
+//!
+//! Lock order: writer, journal, [`Durable`]. A commit takes no writer lock.
+//!
+//! Guards L-8: no journal entry outlives a change of the bytes that it copies.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use super::flush::flush_in_dir;
+use super::{PartitionLog, Writer};
+use crate::error::LogError;
+use crate::journal::{self, Extent, Journal, JournalError};
+use crate::partition_metadata;
+use crate::segment::Segment;
+use crate::stall;
+use crate::state::LogDirState;
+
+/// Larger appends are flushed instead: writing them twice costs more than a sync of their own.
+pub(crate) const JOURNALED_BYTES_MAX: u32 = 128 << 10;
+
+/// A position in a log's files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Mark {
+    /// The start of this segment, in a directory that is not synced yet.
+    NewLog(i64),
+    /// A segment and a byte position in it.
+    At(i64, u64),
+}
+
+/// How far a log's files are durable. Its lock is never held during I/O.
+#[derive(Debug, Default)]
+pub(super) struct Durable {
+    /// `None` until the next flush.
+    mark: Option<Mark>,
+    /// Incremented by a release, which invalidates the commits in progress.
+    releases: u64,
+}
+
+/// Appended bytes that a commit copies.
+struct Tail<'a> {
+    log: &'a PartitionLog,
+    extent: Extent,
+    releases: u64,
+}
+
+type DirJournal = Journal<Weak<PartitionLog>>;
+
+impl PartitionLog {
+    fn name(&self) -> &str {
+        let name = self.dir.file_name().and_then(|name| name.to_str());
+        name.unwrap_or_default()
+    }
+
+    /// Everything before `mark` is durable. The writer lock keeps a release from intervening.
+    pub(super) fn mark_durable(&self, _: &mut Writer, mark: Mark) {
+        let mut durable = self.durable.lock();
+        durable.mark = durable.mark.max(Some(mark));
+    }
+
+    /// Whether the journal can make the end of this log durable.
+    pub(crate) fn can_journal(&self) -> bool {
+        self.tail().is_some()
+    }
+
+    /// Whether the journal holds bytes that were appended since the last flush.
+    pub(crate) fn uses_journal(&self) -> bool {
+        self.journaled_bytes.load(Ordering::Relaxed) > 0
+    }
+
+    fn tail(&self) -> Option<Tail<'_>> {
+        if !self.state.is_journal_enabled() {
+            return None;
+        }
+        let durable = self.durable.lock();
+        let (segment_base, position, creates_log) = match durable.mark? {
+            Mark::NewLog(base) => (base, 0, true),
+            Mark::At(base, position) => (base, position, false),
+        };
+        let end = self.end.load();
+        let bytes = u32::try_from(end.position.checked_sub(position)?).ok()?;
+        let fits = end.segment_base == segment_base && (1..=JOURNALED_BYTES_MAX).contains(&bytes);
+        fits.then_some(Tail {
+            log: self,
+            extent: Extent {
+                segment_base,
+                position,
+                bytes,
+                end_offset: end.offset,
+                creates_log,
+            },
+            releases: durable.releases,
+        })
+    }
+
+    /// [`Self::release_journal`] before closed segments up to `last` are replaced or removed.
+    pub(super) fn release_segments(&self, w: &mut Writer, last: &Segment) -> Result<(), LogError> {
+        let held = self.wait_for(&self.state.journal).held(self.name());
+        match held {
+            Some(held) if held.first_segment <= last.base_offset => self.release_journal(w),
+            _ => Ok(()),
+        }
+    }
+
+    /// Must precede any change of appended bytes. Syncs what the journal holds of this log and
+    /// cancels those entries, so that a replay cannot undo the change.
+    pub(super) fn release_journal(&self, _: &mut Writer) -> Result<(), LogError> {
+        self.stop_commits();
+        let Some(held) = self.wait_for(&self.state.journal).held(self.name()) else {
+            return Ok(());
+        };
+        let segments = self.segments.load_full();
+        let mut journaled = segments
+            .iter()
+            .filter(|segment| segment.base_offset >= held.first_segment);
+        journaled.try_for_each(|segment| segment.log.sync())?;
+        if held.creates_log && !segments.is_empty() {
+            self.state
+                .sync_file(&self.dir.join(partition_metadata::FILE))?;
+            self.state.sync_dir(&self.dir)?;
+            self.state.sync_dir(self.state.path())?;
+        }
+        self.cancel_entries()
+    }
+
+    /// Cancels the entries of a log that is deleted. Its files need no sync.
+    pub(super) fn discard_journal(&self) -> Result<(), LogError> {
+        self.stop_commits();
+        self.cancel_entries().inspect_err(|_| {
+            self.state.has_stale_entries.store(true, Ordering::Release);
+        })
+    }
+
+    /// Precedes the creation of the log's directory: a full disk may have kept the entries of a
+    /// deleted log with the same name.
+    pub(super) fn discard_stale_entries(&self) -> Result<(), LogError> {
+        match self.state.has_stale_entries.load(Ordering::Acquire) {
+            true => self.cancel_entries(),
+            false => Ok(()),
+        }
+    }
+
+    fn stop_commits(&self) {
+        let mut durable = self.durable.lock();
+        durable.mark = None;
+        durable.releases += 1;
+        self.journaled_bytes.store(0, Ordering::Relaxed);
+    }
+
+    fn cancel_entries(&self) -> Result<(), LogError> {
+        let mut journal = self.wait_for(&self.state.journal);
+        if journal.held(self.name()).is_none() {
+            return Ok(());
+        }
+        sync_journal(&self.state, || journal.release(self.name()))
+    }
+}
+
+impl Tail<'_> {
+    /// Copies the bytes from the page cache into the next commit.
+    fn add_to(&self, journal: &mut DirJournal) -> bool {
+        let (log, extent) = (self.log, self.extent);
+        // A release that starts after this check waits for the journal, and then sees the entry.
+        let is_current = log.durable.lock().releases == self.releases;
+        let active = log.active();
+        let segment = active.filter(|it| is_current && it.base_offset == extent.segment_base);
+        let (Some(segment), Some(me)) = (segment, log.me.get()) else {
+            return false;
+        };
+        let names = (log.name(), log.topic_id.as_deref().unwrap_or_default());
+        journal.add(names, me, extent, |out| {
+            let read = segment.log.read_at(out, extent.position);
+            read.is_ok_and(|bytes| bytes == out.len())
+        })
+    }
+
+    fn committed(&self) {
+        let (log, extent) = (self.log, self.extent);
+        let bytes = u64::from(extent.bytes);
+        let before = {
+            let mut durable = log.durable.lock();
+            if durable.releases != self.releases {
+                return;
+            }
+            let mark = Mark::At(extent.segment_base, extent.position + bytes);
+            durable.mark = durable.mark.max(Some(mark));
+            log.journaled_bytes.fetch_add(bytes, Ordering::Relaxed);
+            log.durable_end
+                .fetch_max(extent.end_offset, Ordering::AcqRel)
+        };
+        if before < extent.end_offset {
+            log.announce_durable();
+        }
+    }
+}
+
+/// Makes the ends of `logs`, which are distinct, durable through the journal of `state`. A log
+/// whose durable end does not move has to be flushed, which also reports any error. Returns whether
+/// a checkpoint is due.
+pub(crate) fn commit(state: &Arc<LogDirState>, logs: &[&PartitionLog]) -> bool {
+    let in_dir = logs.iter().filter(|log| Arc::ptr_eq(&log.state, state));
+    let mut tails = in_dir.filter_map(|log| log.tail()).peekable();
+    let mut added = Vec::new();
+    loop {
+        let mut journal = state.journal.lock();
+        if tails.peek().is_none() || journal.is_full() || !state.is_journal_enabled() {
+            return journal.needs_checkpoint();
+        }
+        while let Some(tail) = tails.next_if(|tail| tail.add_to(&mut journal)) {
+            added.push(tail);
+        }
+        if added.is_empty() {
+            tails.next();
+            continue;
+        }
+        if sync_journal(state, || journal.commit()).is_err() {
+            return false;
+        }
+        drop(journal);
+        added.drain(..).for_each(|tail| tail.committed());
+    }
+}
+
+/// Runs a journal operation that ends with a sync.
+fn sync_journal<T>(
+    state: &LogDirState,
+    operation: impl FnOnce() -> Result<T, JournalError>,
+) -> Result<T, LogError> {
+    state.check_online()?;
+    let _busy = stall::enter_sync(state);
+    let injected = state.injected_sync_fault().map_err(JournalError::Sync);
+    let done = injected.and_then(|()| state.timed_sync(operation));
+    done.map_err(|error| match error {
+        JournalError::Write(e) => state.write_failed("write the journal in", state.path(), &e),
+        JournalError::Sync(e) => state.broken("fdatasync the journal in", state.path(), &e),
+    })
+}
+
+/// Flushes the logs that have entries in the journal, and frees those entries. Blocks on disk.
+pub(crate) fn checkpoint_journal(state: &LogDirState) -> Result<(), LogError> {
+    let _one_at_a_time = state.checkpointing.lock();
+    let (logs, first) = {
+        let mut journal = state.journal.lock();
+        if journal.can_switch() {
+            sync_journal(state, || journal.switch())?;
+        }
+        match journal.pending_checkpoint() {
+            Some(checkpoint) => checkpoint,
+            None => return Ok(()),
+        }
+    };
+    let logs: Vec<Arc<PartitionLog>> = logs.iter().filter_map(Weak::upgrade).collect();
+    let logs: Vec<&PartitionLog> = logs.iter().map(Arc::as_ref).collect();
+    for flushed in flush_in_dir(state, &logs, u64::MAX) {
+        flushed?;
+    }
+    state.check_online()?;
+    let content = journal::format_checkpoint(first);
+    let path = state.path().join(journal::CHECKPOINT);
+    state.replace_file(&path, content.as_bytes(), true)?;
+    state.journal.lock().end_checkpoint();
+    Ok(())
+}

@@ -1,0 +1,38 @@
+//! An earlier release cannot replay a journal, so there is none while a rollback is possible.
+
+use std::fs::File;
+
+use tarn_tests::raw::{self, Topic};
+use tarn_tests::tarn::Tarn;
+
+use super::fixtures::{SECOND, open};
+use super::{features, succeeds};
+use crate::quotas::connect;
+use crate::security::acls::{self, call_until, create_topic};
+
+fn write(node: &Tarn, topic: &str) {
+    let mut admin = connect(node.port(), "admin");
+    create_topic(&mut admin, topic);
+    let request = acls::produce(topic, &raw::batch(raw::PLAIN, &["v"]));
+    call_until(&mut admin, 0, "Produce", 9, request);
+}
+
+#[test]
+fn the_journal_starts_with_finalizing_and_a_clean_shutdown_removes_it() {
+    let mut node = open(SECOND, "source", &[]);
+    let has_journal = |node: &Tarn| node.dir().join("data/replay-checkpoint").exists();
+    write(&node, "before");
+    assert!(!has_journal(&node));
+    succeeds(features(&node, "upgrade"));
+    write(&node, "after");
+    assert!(has_journal(&node));
+    node.kill();
+    let segment = node.partition_dir("after", 0);
+    File::create(segment.join("00000000000000000000.log")).unwrap();
+    node.restart();
+    write(&node, "later");
+    let records = raw::consume(node.port(), &Topic::Name("after".into()), 0, false);
+    assert_eq!(records.unwrap().len(), 1);
+    node.stop();
+    assert!(!has_journal(&node));
+}
