@@ -100,6 +100,18 @@ fn a_full_disk_is_told_and_loses_nothing_acknowledged() {
 /// One flipped byte inside the log must not cost what stands behind it, nor any other partition.
 #[test]
 fn a_flipped_byte_in_the_middle_is_told_and_the_rest_is_kept() {
+    flip_a_byte(false);
+}
+
+#[test]
+fn a_flipped_byte_that_the_journal_covers_is_reported_and_repaired() {
+    assert_eq!(
+        flip_a_byte(true).cluster().consume("hurt", 0, false).len(),
+        20
+    );
+}
+
+fn flip_a_byte(is_journaled: bool) -> Tarn {
     let mut tarn = Tarn::start();
     let here = tarn.cluster();
     for topic in ["hurt", "well"] {
@@ -109,6 +121,10 @@ fn a_flipped_byte_in_the_middle_is_told_and_the_rest_is_kept() {
         }
     }
     tarn.kill();
+    if !is_journaled {
+        tarn.restart();
+        tarn.kill();
+    }
     let dir = tarn.partition_dir("hurt", 0);
     let batches = segments::batches(&dir).unwrap();
     let file = dir.join("00000000000000000000.log");
@@ -133,6 +149,7 @@ fn a_flipped_byte_in_the_middle_is_told_and_the_rest_is_kept() {
         "the batches behind the damage are gone"
     );
     tarn.check_healthy();
+    tarn
 }
 
 fn is_somewhere(dir: &Path, bytes: &[u8]) -> bool {

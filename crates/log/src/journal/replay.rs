@@ -210,7 +210,8 @@ fn apply(
             opened => opened?,
         };
         let mut len = segment.metadata()?.len();
-        replayed.unsynced.push(path);
+        let mut is_corrupt = false;
+        replayed.unsynced.push(path.clone());
         for &(extent, index, at) in extents {
             if extent.position > len {
                 return Ok(false);
@@ -221,10 +222,18 @@ fn apply(
             stored.resize(bytes.min(len - extent.position) as usize, 0);
             segment.read_exact_at(&mut stored, extent.position)?;
             if stored != journaled {
+                // A power failure leaves missing or zeroed bytes.
+                is_corrupt |= stored
+                    .iter()
+                    .zip(&journaled)
+                    .any(|(a, b)| a != b && *a != 0);
                 segment.write_all_at(&journaled, extent.position)?;
                 len = len.max(extent.position + bytes);
                 replayed.restored_bytes += bytes;
             }
+        }
+        if is_corrupt {
+            tracing::warn!(segment = %path.display(), "restored corrupt bytes from the journal");
         }
     }
     Ok(true)
