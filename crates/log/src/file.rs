@@ -4,7 +4,7 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -77,11 +77,8 @@ impl FileHandle {
                 self.state.open_files.uncount();
                 return Err(io::ErrorKind::NotFound.into());
             }
-            match self.state.injected_open_fault().and_then(|()| {
-                let mut options = crate::private::options();
-                options.read(true).write(true).truncate(false);
-                options.create(create).open(&self.path)
-            }) {
+            let opened = self.state.injected_open_fault();
+            match opened.and_then(|()| open_without_atime(&self.path, create)) {
                 Ok(f) => Arc::clone(open.insert(Arc::new(f))),
                 Err(e) => {
                     self.state.open_files.uncount();
@@ -300,6 +297,21 @@ impl FileHandle {
 impl Drop for FileHandle {
     fn drop(&mut self) {
         self.close();
+    }
+}
+
+/// Without this, every read after an append updates the inode. Only a file's owner may ask for it.
+fn open_without_atime(path: &Path, create: bool) -> io::Result<File> {
+    let mut options = crate::private::options();
+    options
+        .read(true)
+        .write(true)
+        .truncate(false)
+        .create(create);
+    let no_atime = rustix::fs::OFlags::NOATIME.bits() as i32;
+    match options.custom_flags(no_atime).open(path) {
+        Err(e) if e.kind() == io::ErrorKind::PermissionDenied => options.custom_flags(0).open(path),
+        opened => opened,
     }
 }
 
