@@ -24,7 +24,7 @@ use crate::journal;
 use crate::meta_properties::MetaProperties;
 use crate::names;
 use crate::partition_log::{
-    PartitionLog, TOGETHER_MIN, checkpoint_journal, remove_folder, snapshot,
+    PartitionLog, TOGETHER_MIN, checkpoint_journal, discard_stale_entries, remove_folder, snapshot,
 };
 use crate::partition_metadata::PartitionMetadata;
 use crate::private;
@@ -270,7 +270,9 @@ impl LogDir {
         if let Some(log) = self.logs.lock().get(&key) {
             return Ok(Arc::clone(log));
         }
-        let path = self.path.join(names::partition_dir(topic, partition));
+        let name = names::partition_dir(topic, partition);
+        discard_stale_entries(&self.state, &name)?;
+        let path = self.path.join(name);
         let found = PartitionMetadata::read(&path).topic_id;
         if let (Some(want), Some(found)) = (topic_id, &found)
             && want != found

@@ -18,15 +18,13 @@ pub(crate) use files::{CHECKPOINT, format_checkpoint, remove};
 pub(crate) use frame::{Extent, FrameId};
 pub(crate) use replay::replay;
 
-use files::Files;
+use files::{Files, SPARE_BYTES};
 use frame::{BLOCK, FrameBuilder};
 
 /// A generation of this size is due for a checkpoint.
 const CHECKPOINT_BYTES: u64 = 32 << 20;
 /// A generation of this size accepts no more appends, because the checkpoint is behind.
 const GENERATION_BYTES_MAX: u64 = 64 << 20;
-/// Appends leave this much allocated space, so that logs can be released on a full disk.
-const SPARE_BYTES: u64 = 64 << 10;
 
 /// Why a frame is not durable.
 #[derive(Debug)]

@@ -31,7 +31,7 @@ pub use scrub::{Damage, ScrubStep};
 
 pub(crate) use flush::TOGETHER_MIN;
 pub use flush::flush_all;
-pub(crate) use journaled::{checkpoint_journal, commit};
+pub(crate) use journaled::{checkpoint_journal, commit, discard_stale_entries};
 pub(crate) use maintain::remove_folder;
 pub use produce::{CheckedBatch, PRODUCED_BYTES_MAX};
 

@@ -317,9 +317,13 @@ impl Drop for Syncer {
         self.shared.queue.lock().stopping = true;
         self.shared.changed.notify_all();
         self.shared.has_commits.notify_all();
+        // A callback may hold the last reference, and the other threads wait for its work to end.
+        let own = std::thread::current().id();
+        if self.threads.iter().any(|h| h.thread().id() == own) {
+            return;
+        }
         for h in self.threads.drain(..) {
-            // A callback may hold the last reference: a thread cannot join itself.
-            if h.thread().id() != std::thread::current().id() && h.join().is_err() {
+            if h.join().is_err() {
                 tracing::error!("a log flush thread panicked");
             }
         }

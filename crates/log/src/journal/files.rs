@@ -1,8 +1,8 @@
 //! The files of a journal: two data files that generations use in turn, and the checkpoint, which
 //! names the first frame to replay.
 //!
-//! The data files exist only together with the checkpoint or, while they are created or removed,
-//! with its temporary file. Any other combination means that a file was lost.
+//! The data files exist only together with the checkpoint, which has another name while they are
+//! created or removed. Any other combination means that a file was lost.
 
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
@@ -16,12 +16,14 @@ use super::frame::{Aligned, BLOCK, FrameBuilder, FrameId};
 use crate::private;
 
 pub(crate) const CHECKPOINT: &str = "replay-checkpoint";
-pub(super) const CHECKPOINT_TEMP: &str = "replay-checkpoint.tmp";
+pub(super) const INACTIVE: &str = "replay-checkpoint.inactive";
 const VERSION: &str = "0";
 
 /// A file grows by its own size, between these bounds.
-const GROWTH_MIN: u64 = 128 << 10;
+pub(super) const GROWTH_MIN: u64 = 128 << 10;
 const GROWTH_MAX: u64 = 1 << 20;
+/// Appends leave this much allocated space, so that logs can be released on a full disk.
+pub(super) const SPARE_BYTES: u64 = 64 << 10;
 
 pub(super) fn data_file(dir: &Path, generation: u64) -> PathBuf {
     dir.join(format!("journal.{}", generation % 2))
@@ -45,9 +47,9 @@ pub(super) fn parse_checkpoint(content: &[u8]) -> Option<FrameId> {
 
 /// Removes the journal of `dir`, if it has one. Its entries must be in synced segments.
 pub(crate) fn remove(dir: &Path) -> io::Result<()> {
-    let temp = dir.join(CHECKPOINT_TEMP);
-    unless_missing(fs::rename(dir.join(CHECKPOINT), &temp))?;
-    if !temp.try_exists()? {
+    let inactive = dir.join(INACTIVE);
+    unless_missing(fs::rename(dir.join(CHECKPOINT), &inactive))?;
+    if !inactive.try_exists()? {
         return Ok(());
     }
     let dir_file = File::open(dir)?;
@@ -55,8 +57,9 @@ pub(crate) fn remove(dir: &Path) -> io::Result<()> {
     for generation in 0..2 {
         unless_missing(fs::remove_file(data_file(dir, generation)))?;
     }
+    unless_missing(fs::remove_file(inactive.with_extension("tmp")))?;
     dir_file.sync_all()?;
-    fs::remove_file(temp)
+    fs::remove_file(inactive)
 }
 
 fn unless_missing(done: io::Result<()>) -> io::Result<()> {
@@ -94,6 +97,8 @@ impl DataFile {
             let step = self.len.clamp(GROWTH_MIN, GROWTH_MAX);
             let mut zeros = Aligned::zeroed(step as usize);
             self.file.write_all_at(zeros.bytes(), self.len)?;
+            // A replay relies on the length to detect a truncated file.
+            self.sync()?;
             self.len += step;
         }
         Ok(())
@@ -130,8 +135,8 @@ impl Files {
             generation: RandomState::new().hash_one(dir) / 2,
             sequence: 0,
         };
-        let (dir_file, temp) = (File::open(dir)?, dir.join(CHECKPOINT_TEMP));
-        let mut checkpoint = private::create_file(&temp)?;
+        let (dir_file, inactive) = (File::open(dir)?, dir.join(INACTIVE));
+        let mut checkpoint = private::create_file(&inactive)?;
         checkpoint.write_all(format_checkpoint(first).as_bytes())?;
         checkpoint.sync_all()?;
         dir_file.sync_all()?;
@@ -145,9 +150,9 @@ impl Files {
         let mut empty = FrameBuilder::new();
         files.file(first).write(0, empty.finish(first), 0)?;
         files.advance(first, BLOCK as u64);
-        files.data.iter().try_for_each(DataFile::sync)?;
+        files.file(first).sync()?;
         dir_file.sync_all()?;
-        fs::rename(temp, dir.join(CHECKPOINT))?;
+        fs::rename(inactive, dir.join(CHECKPOINT))?;
         dir_file.sync_all()?;
         Ok(files)
     }

@@ -7,10 +7,10 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use super::files::{CHECKPOINT, CHECKPOINT_TEMP, data_file, parse_checkpoint};
+use super::files::{CHECKPOINT, GROWTH_MIN, INACTIVE, SPARE_BYTES, data_file, parse_checkpoint};
 use super::frame::{self, BLOCK, Entry, Extent, FRAME_BYTES_MAX, FrameId, Header};
 use crate::error::LogError;
-use crate::partition_metadata::{self, PartitionMetadata};
+use crate::partition_metadata::{self, CompactionState, PartitionMetadata};
 use crate::{checkpoint, names, private};
 
 /// The result of a replay.
@@ -89,7 +89,7 @@ fn read_checkpoint(dir: &Path) -> Result<Option<FrameId>, LogError> {
             .ok_or_else(|| untrusted(&path, "the file is corrupt or has an unknown version")),
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             let has_data = (0..2).any(|generation| data_file(dir, generation).exists());
-            match has_data && !dir.join(CHECKPOINT_TEMP).exists() {
+            match has_data && !dir.join(INACTIVE).exists() {
                 true => Err(untrusted(&path, "the file is missing")),
                 false => Ok(None),
             }
@@ -111,7 +111,7 @@ fn read_generation(
         buffer.resize(len.saturating_sub(position).min(bytes as u64) as usize, 0);
         file.read_exact_at(buffer, position).map_err(failed)
     };
-    let (mut buffer, mut position) = (Vec::new(), 0);
+    let (mut buffer, mut position, mut len_min) = (Vec::new(), 0, GROWTH_MIN);
     loop {
         read(&mut buffer, position, BLOCK)?;
         let Some(header) = Header::parse(&buffer).filter(|it| it.id == next) else {
@@ -121,11 +121,17 @@ fn read_generation(
         if !header.matches(&buffer) {
             break;
         }
-        collect(&buffer, (index, position), logs).ok_or_else(|| {
+        let has_append = collect(&buffer, (index, position), logs).ok_or_else(|| {
             untrusted(path, &format!("the frame at byte {position} is malformed"))
         })?;
         position += header.bytes.next_multiple_of(BLOCK) as u64;
         next.sequence += 1;
+        if has_append {
+            len_min = len_min.max(position + SPARE_BYTES);
+        }
+    }
+    if len < len_min {
+        return Err(untrusted(path, "the file is truncated"));
     }
     // A frame is written only after the previous one is synced. So an invalid frame is a torn
     // write only if it is the last.
@@ -141,7 +147,9 @@ fn read_generation(
     Ok(next.sequence)
 }
 
-fn collect(frame: &[u8], (index, position): (usize, u64), logs: &mut Logs) -> Option<()> {
+/// Returns whether the frame has an append entry; `None` if it is malformed.
+fn collect(frame: &[u8], (index, position): (usize, u64), logs: &mut Logs) -> Option<bool> {
+    let mut has_append = false;
     let key = |log: &str| {
         let (topic, partition) = names::parse_partition_dir(log).filter(|_| !log.contains('/'))?;
         Some((topic.to_owned(), partition))
@@ -156,12 +164,13 @@ fn collect(frame: &[u8], (index, position): (usize, u64), logs: &mut Logs) -> Op
                 at,
             } => {
                 let appends = logs.entry(key(log)?).or_default();
+                has_append = true;
                 topic_id.clone_into(&mut appends.topic_id);
                 appends.extents.push((extent, index, position + at as u64));
             }
         }
     }
-    Some(())
+    Some(has_append)
 }
 
 /// Writes what the segments of one log lack. Returns false if bytes before an entry are missing.
@@ -184,20 +193,12 @@ fn apply(
     // A directory that was flushed and is gone has been moved or lost.
     let creates_log = appends.extents.first().is_some_and(|it| it.0.creates_log)
         && (!was_flushed || folder.is_dir());
+    if !creates_log && !folder.try_exists()? {
+        // Deleted on a full disk, or else its recovery point reveals the loss.
+        return Ok(true);
+    }
     if creates_log {
-        private::create_dir_all(folder)?;
-        let path = folder.join(partition_metadata::FILE);
-        let metadata = PartitionMetadata {
-            topic_id: topic_id.cloned(),
-            ..PartitionMetadata::default()
-        };
-        if let Some(content) = metadata.format() {
-            if found.is_none() {
-                checkpoint::replace(&path, &content, false)?;
-            }
-            replayed.unsynced.push(path);
-        }
-        replayed.unsynced.push(folder.to_path_buf());
+        create_log(folder, topic_id, replayed)?;
     }
     let (mut journaled, mut stored) = (Vec::new(), Vec::new());
     for extents in (appends.extents).chunk_by(|a, b| a.0.segment_base == b.0.segment_base) {
@@ -237,4 +238,24 @@ fn apply(
         }
     }
     Ok(true)
+}
+
+/// Creates what a power failure took of a new log's directory.
+fn create_log(folder: &Path, topic_id: Option<&String>, replayed: &mut Replayed) -> io::Result<()> {
+    private::create_dir_all(folder)?;
+    let metadata = PartitionMetadata {
+        topic_id: topic_id.cloned(),
+        log_start: None,
+        contiguous: true,
+        compaction: CompactionState::EMPTY_LOG,
+    };
+    if let Some(content) = metadata.format() {
+        let path = folder.join(partition_metadata::FILE);
+        if PartitionMetadata::read(folder).topic_id.is_none() {
+            checkpoint::replace(&path, &content, false)?;
+        }
+        replayed.unsynced.push(path);
+    }
+    replayed.unsynced.push(folder.to_path_buf());
+    Ok(())
 }

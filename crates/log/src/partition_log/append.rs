@@ -271,7 +271,6 @@ impl PartitionLog {
         let made = !self.dir.exists();
         if made {
             self.state.begin_log(&self.topic, self.partition)?;
-            self.discard_stale_entries()?;
         }
         let _busy = stall::enter(&self.state);
         private::create_dir_all(&self.dir)

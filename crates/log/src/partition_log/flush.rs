@@ -100,7 +100,7 @@ fn flush_together(state: &LogDirState, logs: &[&PartitionLog]) -> Vec<Result<i64
             log.keep_dirty(&flushing);
             return Err(e.clone());
         }
-        Ok(log.end_flush(&flushing))
+        log.end_flush(&flushing)
     });
     ended.collect()
 }
@@ -120,7 +120,7 @@ impl PartitionLog {
             self.keep_dirty(&flushing);
             return Err(e);
         }
-        Ok(self.end_flush(&flushing))
+        self.end_flush(&flushing)
     }
     fn sync_all(&self, flushing: &mut Flushing) -> Result<(), LogError> {
         let active = self.active();
@@ -187,12 +187,14 @@ impl PartitionLog {
     }
     /// Everything taken over is on disk, the epoch checkpoint perhaps not: moves the durable end,
     /// and gives it.
-    fn end_flush(&self, flushing: &Flushing) -> i64 {
+    fn end_flush(&self, flushing: &Flushing) -> Result<i64, LogError> {
         let before = {
             let mut w = self.lock_writer();
+            // A release of the journal may have taken over the sync of a file, and failed.
+            self.state.check_online()?;
             w.epochs_unsynced |= flushing.epochs;
             if w.truncations != flushing.truncations {
-                return self.durable_end();
+                return Ok(self.durable_end());
             }
             let log_end = self.log_end_offset();
             crate::invariant!(
@@ -215,7 +217,7 @@ impl PartitionLog {
         if before < flushing.end {
             self.announce_durable();
         }
-        self.durable_end()
+        Ok(self.durable_end())
     }
     /// A segment that retention removed meanwhile needs no sync; any other error is told.
     fn unless_removed(&self, e: LogError, s: &Arc<Segment>) -> Result<(), LogError> {

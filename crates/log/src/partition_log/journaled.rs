@@ -124,23 +124,20 @@ impl PartitionLog {
             self.state.sync_dir(&self.dir)?;
             self.state.sync_dir(self.state.path())?;
         }
-        self.cancel_entries()
+        cancel_entries(&self.state, self.name())
     }
 
-    /// Cancels the entries of a log that is deleted. Its files need no sync.
+    /// Cancels the entries of a log that is closed for good. Its files need no sync. On a full disk
+    /// that is left to [`discard_stale_entries`].
     pub(super) fn discard_journal(&self) -> Result<(), LogError> {
         self.stop_commits();
-        self.cancel_entries().inspect_err(|_| {
+        let cancelled = cancel_entries(&self.state, self.name());
+        if cancelled.is_err() {
             self.state.has_stale_entries.store(true, Ordering::Release);
-        })
-    }
-
-    /// Precedes the creation of the log's directory: a full disk may have kept the entries of a
-    /// deleted log with the same name.
-    pub(super) fn discard_stale_entries(&self) -> Result<(), LogError> {
-        match self.state.has_stale_entries.load(Ordering::Acquire) {
-            true => self.cancel_entries(),
-            false => Ok(()),
+        }
+        match cancelled {
+            Err(LogError::NoSpace { .. }) => Ok(()),
+            done => done,
         }
     }
 
@@ -150,14 +147,24 @@ impl PartitionLog {
         durable.releases += 1;
         self.journaled_bytes.store(0, Ordering::Relaxed);
     }
+}
 
-    fn cancel_entries(&self) -> Result<(), LogError> {
-        let mut journal = self.wait_for(&self.state.journal);
-        if journal.held(self.name()).is_none() {
-            return Ok(());
-        }
-        sync_journal(&self.state, || journal.release(self.name()))
+/// Precedes the opening of a log: a full disk may have kept the entries of an earlier log with the
+/// same name.
+pub(crate) fn discard_stale_entries(state: &LogDirState, name: &str) -> Result<(), LogError> {
+    match state.has_stale_entries.load(Ordering::Acquire) {
+        true => cancel_entries(state, name),
+        false => Ok(()),
     }
+}
+
+fn cancel_entries(state: &LogDirState, name: &str) -> Result<(), LogError> {
+    let _busy = stall::enter_sync(state);
+    let mut journal = state.journal.lock();
+    if journal.held(name).is_none() {
+        return Ok(());
+    }
+    sync_journal(state, || journal.release(name))
 }
 
 impl Tail<'_> {

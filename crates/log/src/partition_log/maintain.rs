@@ -391,15 +391,12 @@ impl PartitionLog {
         let _no_flush = self.flushing.lock();
         self.close_dirty();
         self.lock_writer().deleted = true;
-        let discarded = self.discard_journal();
+        self.discard_journal()?;
         if let Some(parent) = self.dir.parent().filter(|_| self.dir.exists()) {
             remove_folder(&self.state, parent, &self.topic, self.partition)?;
         }
-        // On a full disk, the removal has made room.
-        match discarded.or_else(|_| self.discard_journal()) {
-            Err(LogError::NoSpace { .. }) => Ok(()),
-            done => done,
-        }
+        // Again, because on a full disk the removal has made room.
+        self.discard_journal()
     }
 
     /// Closes the log for good and leaves its files, which the caller is about to move.
@@ -408,7 +405,9 @@ impl PartitionLog {
         self.close_dirty();
         let mut w = self.lock_writer();
         w.deleted = true;
-        self.release_journal(&mut w)
+        // The files are kept only for inspection, so a failed sync must not keep the entries.
+        let released = self.release_journal(&mut w);
+        released.or_else(|_| self.discard_journal())
     }
 }
 

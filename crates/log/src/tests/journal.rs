@@ -129,6 +129,15 @@ fn corrupt(path: &Path, position: u64) {
     file.write_all_at(b"\xde\xad\xbe\xef", position).unwrap();
 }
 
+fn truncate(path: &Path, len: u64) {
+    let file = fs::File::options().write(true).open(path).unwrap();
+    file.set_len(len).unwrap();
+}
+
+fn zero(path: &Path) {
+    fs::write(path, vec![0; fs::read(path).unwrap().len()]).unwrap();
+}
+
 fn journal_files(home: &Home) -> Vec<String> {
     let entries = fs::read_dir(home.root()).unwrap();
     let names = entries.map(|it| it.unwrap().file_name().into_string().unwrap());
@@ -160,6 +169,35 @@ fn one_sync_acknowledges_many_new_logs_which_a_replay_creates_again() {
     assert!(found.iter().all(|it| it.topic_id.as_deref() == Some(ID)));
     let contents: Vec<_> = (0..100).map(|it| all_bytes(&broker.log(it))).collect();
     assert_eq!(contents, expected);
+    assert_eq!(broker.log(0).integrity(), Integrity::Intact);
+}
+
+#[test]
+fn a_log_that_is_set_aside_without_its_segment_leaves_no_entries_for_its_successor() {
+    let home = Home::new();
+    let broker = Broker::start(&home);
+    broker.write(&broker.log(0), 300);
+    broker.log(0).active_segment().unwrap().remove().unwrap();
+    let [stray] = &broker.dir.scan().unwrap()[..] else {
+        panic!("one partition");
+    };
+    broker.dir.set_aside(stray).unwrap();
+    broker.write(&broker.log(0), 10);
+    let expected = all_bytes(&broker.log(0));
+    broker.dir.checkpoint_journal().unwrap();
+    broker.cut_power(false);
+    assert_eq!(all_bytes(&Broker::start(&home).log(0)), expected);
+}
+
+#[test]
+fn a_file_that_is_truncated_after_many_frames_is_detected() {
+    let home = Home::new();
+    let broker = Broker::start(&home);
+    (0..4).for_each(|_| broker.write(&broker.log(0), 50_000));
+    broker.cut_power(false);
+    truncate(&data_files(&home)[0], 40 * BLOCK);
+    let error = LogDir::open(home.root()).unwrap_err();
+    assert!(error.to_string().contains("truncated"), "{error}");
 }
 
 #[test]
@@ -201,17 +239,16 @@ fn a_torn_last_frame_is_dropped() {
 #[test]
 fn a_missing_or_corrupt_journal_fails_the_directory_and_changes_no_log() {
     type Fault = fn(&Home);
-    let faults: [(Fault, &str); 8] = [
+    let faults: [(Fault, &str); 10] = [
         (|it| corrupt(&data_files(it)[0], 0), "later frames exist"),
         (|it| corrupt(&data_files(it)[0], BLOCK + 8), "frame 1 is"),
         (
             |it| corrupt(&data_files(it)[0], 2 * BLOCK + 99),
             "frame 2 is",
         ),
-        (
-            |it| fs::write(&data_files(it)[0], b"").unwrap(),
-            "first frame",
-        ),
+        (|it| zero(&data_files(it)[0]), "first frame"),
+        (|it| truncate(&data_files(it)[0], 2 * BLOCK), "truncated"),
+        (|it| truncate(&data_files(it)[1], 0), "truncated"),
         (|it| fs::remove_file(&data_files(it)[0]).unwrap(), "missing"),
         (|it| fs::remove_file(&data_files(it)[1]).unwrap(), "missing"),
         (
@@ -269,7 +306,7 @@ fn an_interrupted_replay_or_removal_is_repeated() {
     crate::journal::replay(home.root(), |_| false).unwrap();
     let [first, _] = data_files(&home);
     let checkpoint = home.root().join("replay-checkpoint");
-    fs::rename(&checkpoint, checkpoint.with_extension("tmp")).unwrap();
+    fs::rename(&checkpoint, checkpoint.with_extension("inactive")).unwrap();
     fs::remove_file(first).unwrap();
     assert_eq!(all_bytes(&Broker::start(&home).log(0)), contents[2]);
     assert_eq!(journal_files(&home), [""; 0]);
@@ -281,6 +318,9 @@ fn a_log_that_lacks_the_bytes_before_its_entries_fails_to_open_and_others_do_not
         let home = Home::new();
         let broker = Broker::start(&home);
         broker.write(&broker.log(0), 200_000);
+        if remove {
+            broker.dir.write_checkpoints().unwrap();
+        }
         broker.write(&broker.log(0), 10);
         broker.write(&broker.log(1), 10);
         broker.cut_power(false);

@@ -23,6 +23,8 @@ use super::registration::{self, Registration};
 use crate::error::StartError;
 
 const FILE: &str = "incarnations";
+/// The content of the file in a directory that may have lost records.
+const STALE: &str = "stale\n";
 /// Earlier ids that are kept: their registrations may still be committed. All fit in one sector.
 const KEPT_MAX: usize = 16;
 
@@ -41,8 +43,10 @@ pub(super) async fn register(
     // Earlier releases do not write the file.
     let last = image.broker(broker).filter(|_| image.allows_format(3));
     let is_stale = |dir: &&Arc<LogDir>| {
+        let is_marked = || fs::read(dir.path().join(FILE)).is_ok_and(|it| it == STALE.as_bytes());
         last.zip(directory_id(dir)).is_some_and(|(last, id)| {
-            last.log_dirs.contains(&id) && !read(dir.path()).contains(&last.incarnation)
+            is_marked()
+                || last.log_dirs.contains(&id) && !read(dir.path()).contains(&last.incarnation)
         })
     };
     let (stale, current): (Vec<_>, Vec<_>) = dirs.iter().partition(is_stale);
@@ -78,11 +82,7 @@ pub(super) async fn register(
 
 /// Makes a directory stale, also if an operator later removes the reason why it cannot be opened.
 pub(super) fn mark_stale(dir: &Path) {
-    let removed = fs::remove_file(dir.join(FILE)).and_then(|()| File::open(dir)?.sync_all());
-    if let Some(error) = removed
-        .err()
-        .filter(|e| e.kind() != io::ErrorKind::NotFound)
-    {
+    if let Err(error) = write(dir, STALE) {
         tracing::warn!(dir = %dir.display(), %error, "cannot mark the log directory as stale");
     }
 }
@@ -93,13 +93,18 @@ fn read(dir: &Path) -> Vec<Uuid> {
     text.lines().filter_map(|line| line.parse().ok()).collect()
 }
 
-/// Adds `own`, and keeps `registered` however old it is. Writes in place, so it needs no space.
+/// Adds `own`, and keeps `registered` however old it is.
 fn add(dir: &Path, own: Uuid, registered: Option<Uuid>) -> io::Result<()> {
     let mut ids = read(dir);
     ids.sort_by_key(|id| Some(*id) != registered);
     ids.truncate(KEPT_MAX);
     ids.insert(0, own);
     let text: String = ids.iter().map(|id| format!("{id}\n")).collect();
+    write(dir, &text)
+}
+
+/// Writes in place, so it needs no space.
+fn write(dir: &Path, text: &str) -> io::Result<()> {
     let mut options = File::options();
     options.write(true).create(true).truncate(false).mode(0o600);
     let mut file = options.open(dir.join(FILE))?;
