@@ -198,6 +198,10 @@ fn a_torn_tail_is_cut_at_the_last_whole_batch() {
         .unwrap()
         .bytes
         .len();
+    fs::write(&file, &bytes[..bytes.len() - 1]).unwrap();
+    tarn.restart();
+    assert_eq!(here.consume("t", 0, false).len(), 5, "from the journal");
+    tarn.kill();
     for cut in [1, last / 2, last - 1] {
         fs::write(&file, &bytes[..bytes.len() - cut]).unwrap();
         tarn.restart();
