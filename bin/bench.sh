@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Benchmarks Tarn against Apache Kafka and MirrorMaker 2, and regenerates docs/performance.md.
 #   bin/bench.sh SCENARIO...|all [OPTIONS]   run scenarios; --help lists the options
+#   bin/bench.sh published [OPTIONS]         run the scenarios of the page, the most important first
 #   bin/bench.sh list                        list the scenarios
 #   bin/bench.sh report                      only regenerate the page
 #   bin/bench.sh settings [SCENARIO...]      compare default and tuned configs of Kafka and MirrorMaker 2
@@ -13,6 +14,20 @@ command -v cargo >/dev/null || { echo "bench.sh: Rust is missing: install it wit
 [ $# -gt 0 ] || set -- --help
 [ "$1" != recovery ] || exec bench/recovery.sh "${@:2}"
 target=${CARGO_TARGET_DIR:-$PWD/target}
+
+build_previous_release() {
+  local commit tree
+  commit=$(sed -n 's/^previous_release=//p' bin/test.sh)
+  tree=$target/released/$commit
+  # The harness stores the binary's name with the results.
+  export TARN_PREVIOUS_BIN=$tree/tarn-$commit
+  [ ! -x "$TARN_PREVIOUS_BIN" ] || return 0
+  mkdir -p "$tree"
+  git archive "$commit" | tar -xC "$tree"
+  (cd "$tree" && cargo build --release -q -p tarn-cli --target-dir target)
+  cp "$tree/target/release/tarn" "$TARN_PREVIOUS_BIN"
+}
+
 # The harness's dependencies switch on features in crates that tarn uses too. Built together with it,
 # tarn would be another program than users run; so each is built by a command of its own, tarn by the
 # same as in bin/test.sh and bin/tarn.
@@ -24,7 +39,11 @@ case " $* " in
     # The harness says in a sentence what is missing when a scenario that is asked for needs it.
     if command -v java >/dev/null; then bin/fetch-kafka.sh 4.3.1 mirrormaker-4.3.1 >&2 || true; fi
     case " $* " in
-      *" wan "* | *" X8 "* | *" all "*)
+      *" mirror-release "* | *" X13 "* | *" published "* | *" all "*)
+        [ -n "${TARN_PREVIOUS_BIN:-}" ] || build_previous_release ;;
+    esac
+    case " $* " in
+      *" wan "* | *" X8 "* | *" published "* | *" all "*)
         # The WAN link is made with `ip`.
         if ! command -v ip >/dev/null && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
           apt-get install -y -q iproute2 >&2 || true

@@ -1,6 +1,6 @@
 // The loads of the coordination scenario, with stock Java clients at their defaults.
-// Argument: the bootstrap address. Reads one command per line (a load, a topic, a count and one more
-// parameter) and prints one line of figures for each.
+// Reads one command per line (a load, a topic, a count, one more parameter and the bootstrap address)
+// and prints one line of figures for each.
 
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
@@ -79,11 +79,11 @@ public class Coordination {
             e.printStackTrace();
             Runtime.getRuntime().halt(1);
         });
-        bootstrap = args[0];
         var commands = new BufferedReader(new InputStreamReader(System.in));
         for (String line; (line = commands.readLine()) != null; ) {
             String[] words = line.split(" ");
             String topic = words[1];
+            bootstrap = words[4];
             int count = Integer.parseInt(words[2]);
             System.out.println(switch (words[0]) {
                 case "transactions" -> transactions(topic, count, new Period(count, words[3]));
@@ -162,8 +162,9 @@ public class Coordination {
         AtomicLong start = new AtomicLong();
         AtomicLong took = new AtomicLong();
         CyclicBarrier ready = new CyclicBarrier(members, () -> start.set(System.nanoTime()));
+        String group = "rebalance-" + System.nanoTime();
         inParallel(members, number -> {
-            var config = config("group.id", protocol, "group.protocol", protocol);
+            var config = config("group.id", group, "group.protocol", protocol);
             try (var consumer = new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
                 ready.await();
                 consumer.subscribe(List.of(topic));
@@ -180,7 +181,8 @@ public class Coordination {
     }
 
     /** Reads and accepts all records of the topic in a new share group. */
-    private static String share(String topic, int records, String group) throws Exception {
+    private static String share(String topic, int records, String prefix) throws Exception {
+        String group = prefix + "-" + System.nanoTime();
         try (Admin admin = Admin.create(config())) {
             var earliest = new AlterConfigOp(new ConfigEntry("share.auto.offset.reset", "earliest"), AlterConfigOp.OpType.SET);
             admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.GROUP, group), List.of(earliest))).all().get();

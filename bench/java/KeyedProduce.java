@@ -1,8 +1,9 @@
 // The load of the keyed-produce scenarios: the Java producer with random keys.
-// Argument: a file of client properties. Reads one command per line and prints one line for each:
-//   open TOPIC [KEY=VALUE...]   replaces the producer, and writes a record to every partition
-//   send RATE MILLIS            sends RATE records per second, or unthrottled if RATE is 0;
-//                               prints the value bytes, the seconds and the p99 latency in ms
+// Reads one command per line and prints one line for each:
+//   open FILE TOPIC [KEY=VALUE...]   replaces the producer with one that has the properties in
+//                                    FILE, and writes a record to every partition
+//   send RATE MILLIS                 sends RATE records per second, or unthrottled if RATE is 0;
+//                                    prints the value bytes, the seconds and the p99 latency in ms
 
 import java.io.BufferedReader;
 import java.io.FileReader;
@@ -28,26 +29,26 @@ public class KeyedProduce {
         for (String line; (line = commands.readLine()) != null; ) {
             String[] words = line.split(" ");
             System.out.println(switch (words[0]) {
-                case "open" -> open(args[0], words);
+                case "open" -> open(words);
                 case "send" -> send(Long.parseLong(words[1]), Long.parseLong(words[2]) * 1_000_000);
                 default -> throw new IllegalArgumentException(line);
             });
         }
     }
 
-    private static String open(String file, String[] words) throws Exception {
+    private static String open(String[] words) throws Exception {
         if (producer != null) {
             producer.close();
         }
         var config = new Properties();
-        try (var reader = new FileReader(file)) {
+        try (var reader = new FileReader(words[1])) {
             config.load(reader);
         }
-        for (int i = 2; i < words.length; i++) {
+        for (int i = 3; i < words.length; i++) {
             String[] pair = words[i].split("=");
             config.put(pair[0], pair[1]);
         }
-        topic = words[1];
+        topic = words[2];
         producer = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer());
         for (var partition : producer.partitionsFor(topic)) {
             producer.send(new ProducerRecord<>(topic, partition.partition(), null, VALUE), (metadata, error) -> exitOn(error));

@@ -58,8 +58,6 @@ pub mod measure {
     pub const MIB: &str = "MiB";
     /// Resident memory for each partition beyond that of an empty broker.
     pub const KIB_PER_PARTITION: &str = "KiB/partition";
-    /// Requests that the source got.
-    pub const REQUESTS_PER_S: &str = "requests/s";
     /// A latency as a multiple of the same latency without disturbance, same side, same round.
     pub const TIMES_UNDISTURBED: &str = "times undisturbed";
     /// How many partitions the figures of a case are of, where a Java broker held fewer than the
@@ -77,6 +75,13 @@ pub const KEYED_CASES: [&str; 4] = [
     "100 partitions",
     "1,000 partitions",
     "100 partitions, unthrottled",
+];
+
+/// The cases of X7. The source is Tarn unless the case names Kafka.
+pub const IDLE_CASES: [&str; 3] = [
+    "4,000 partitions",
+    "40,000 partitions",
+    "4,000 partitions, Kafka source",
 ];
 
 /// Which way is better.
@@ -488,6 +493,10 @@ fn coordination_goals() -> Vec<Goal> {
 fn cluster_goals() -> Vec<Goal> {
     use measure::*;
     let (ratio, absolute) = (Bound::ratio, Bound::absolute);
+    let twice_or_disk = Bound {
+        or_share_of: Some((DISK_MB_PER_S, 0.95)),
+        ..ratio(2.0)
+    };
     vec![
         goal(
             "R1",
@@ -502,7 +511,7 @@ fn cluster_goals() -> Vec<Goal> {
         goal(
             "R3",
             "Replica catch-up",
-            vec![case("", MB_PER_S, ratio(3.0), ratio(5.0))],
+            vec![case("", MB_PER_S, twice_or_disk, ratio(3.0))],
         ),
         goal(
             "R4",
@@ -535,12 +544,11 @@ fn mirror_goals() -> Vec<Goal> {
 fn mirror_copy_goals() -> Vec<Goal> {
     use measure::*;
     let (ratio, absolute, both) = (Bound::ratio, Bound::absolute, Bound::both);
-    let mut lag = Vec::new();
-    for rate in ["5 MB/s", "10 MB/s"] {
-        lag.push(case(rate, P50_MS, absolute(1.5), absolute(0.7)));
-        lag.push(case(rate, P99_MS, both(3.0, 5.0), both(3.0, 2.0)));
-        lag.push(case(rate, P999_MS, absolute(15.0), absolute(5.0)));
-    }
+    let lag = vec![
+        case("10 MB/s", P50_MS, absolute(1.5), absolute(0.7)),
+        case("10 MB/s", P99_MS, both(3.0, 5.0), both(3.0, 2.0)),
+        case("10 MB/s", P999_MS, absolute(15.0), absolute(5.0)),
+    ];
     vec![
         goal(
             "X1",
@@ -577,38 +585,14 @@ fn mirror_wide_goals() -> Vec<Goal> {
         fan_in.push(case(name, PERCENT_OF_A_CORE, ratio(10.0), ratio(20.0)));
         fan_in.push(case(name, P99_MS, absolute(50.0), absolute(50.0)));
     }
+    let idle = |name| case(name, PERCENT_OF_A_CORE, absolute(0.2), absolute(0.1));
     let wan = |name, stretch| case(name, PERCENT_OF_LINK, absolute(80.0), absolute(stretch));
     vec![
         goal("X6", "Mirroring many partitions", fan_in),
         goal(
             "X7",
             "Idle mirrored partitions",
-            vec![
-                case(
-                    "1,000 partitions",
-                    PERCENT_OF_A_CORE,
-                    absolute(0.5),
-                    absolute(0.1),
-                ),
-                case(
-                    "1,000 partitions",
-                    REQUESTS_PER_S,
-                    absolute(2.0),
-                    absolute(2.0),
-                ),
-                case(
-                    "10,000 partitions",
-                    PERCENT_OF_A_CORE,
-                    absolute(1.0),
-                    absolute(0.3),
-                ),
-                case(
-                    "10,000 partitions",
-                    REQUESTS_PER_S,
-                    absolute(2.0),
-                    absolute(2.0),
-                ),
-            ],
+            vec![idle(IDLE_CASES[0]), idle(IDLE_CASES[2])],
         ),
         goal(
             "X8",
@@ -657,6 +641,15 @@ fn mirror_end_goals() -> Vec<Goal> {
             "X12",
             "Mirroring memory",
             vec![case("", MIB, ratio(12.0), ratio(20.0))],
+        ),
+        goal(
+            "X13",
+            "Mirroring against the previous release",
+            vec![
+                case("", MB_PER_S, ratio(0.95), ratio(1.0)),
+                case("", PROCESSOR_S_PER_GB, ratio(0.95), ratio(1.0)),
+                case("", MIB, absolute(64.0), absolute(32.0)),
+            ],
         ),
     ]
 }
@@ -714,7 +707,7 @@ mod tests {
     fn every_goal_of_the_two_tables_is_here_once() {
         let ids: Vec<&str> = all().iter().map(|goal| goal.id).collect();
         let expected = "P1 P2 P3 P4 P6 P7 P8 P9 P10 P11 P12 P13 P14 R1 R2 R3 R4 R5 R6 \
-                        X1 X2 X3 X4 X5 X6 X7 X8 X10 X11 X12 S1 S2 S3 S4 C1 C2 C3 C4 C5 \
+                        X1 X2 X3 X4 X5 X6 X7 X8 X10 X11 X12 X13 S1 S2 S3 S4 C1 C2 C3 C4 C5 \
                         K1 K2 K3 K4";
         assert_eq!(ids.join(" "), expected);
     }

@@ -10,7 +10,7 @@ use tarn_bench::load;
 use tarn_bench::runner::{self, Options, ROUNDS_MAX};
 use tarn_bench::scenario::{Ctx, Scenario, Side};
 use tarn_bench::store::{Record, Store};
-use tarn_bench::{goals, machine, report, scenarios, settings, table, warm_cache};
+use tarn_bench::{goals, machine, report, scenarios, settings, table};
 
 /// Benchmarks Tarn against Apache Kafka and MirrorMaker 2 in alternating rounds, and regenerates
 /// docs/performance.md from the results.
@@ -20,14 +20,14 @@ use tarn_bench::{goals, machine, report, scenarios, settings, table, warm_cache}
 #[derive(Parser, Debug)]
 #[command(name = "bench.sh")]
 struct Arguments {
-    /// Scenario names or "all"; "list" shows them; "report" only regenerates the page;
+    /// Scenario names, "published" or "all"; "list" shows them; "report" only regenerates the page;
     /// "settings [SCENARIO...]" compares default and tuned configs of Kafka and MirrorMaker 2
     #[arg(required = true, value_name = "SCENARIO")]
     what: Vec<String>,
-    /// Systems to compare with: a comma-separated list of kafka and mm2, or none
-    #[arg(long, default_value = "kafka,mm2")]
+    /// Systems to compare with: a comma-separated list of kafka, mm2 and previous, or none
+    #[arg(long, default_value = "kafka,mm2,previous")]
     against: String,
-    /// Rounds per system (default: 5)
+    /// Rounds per system (default: 3)
     #[arg(long)]
     rounds: Option<u32>,
     /// Also write the results of this run to one file
@@ -115,7 +115,6 @@ fn run(arguments: &Arguments) -> Result<bool> {
             report::write(&repository)?;
         }
     }
-    warm_cache::release();
     if tries_settings {
         println!("{}", settings::table(store.folder())?.unwrap_or_default());
         report::write(&repository)?;
@@ -142,8 +141,9 @@ fn options(arguments: &Arguments) -> Result<Options> {
         match name {
             "kafka" => against.push(Side::Kafka),
             "mm2" => against.push(Side::Mm2),
+            "previous" => against.push(Side::Previous),
             "none" => {}
-            other => bail!("--against knows kafka, mm2 and none, not {other:?}"),
+            other => bail!("--against knows kafka, mm2, previous and none, not {other:?}"),
         }
     }
     let smoke = arguments.scale < 1.0 || arguments.profile;
@@ -169,6 +169,7 @@ fn choose(what: &[String]) -> Result<Vec<&'static dyn Scenario>> {
     let all = scenarios::all();
     let is = |scenario: &dyn Scenario, name: &str| {
         name == "all"
+            || (name == "published" && scenarios::is_published(scenario))
             || name == scenario.name()
             || scenario
                 .goals()
@@ -179,7 +180,7 @@ fn choose(what: &[String]) -> Result<Vec<&'static dyn Scenario>> {
         if !all.iter().any(|scenario| is(*scenario, name)) {
             let known: Vec<&str> = all.iter().map(|s| s.name()).collect();
             bail!(
-                "unknown scenario {name:?}; choose from: all, {}",
+                "unknown scenario {name:?}; choose from: published, all, {}",
                 known.join(", ")
             );
         }
@@ -261,7 +262,7 @@ mod tests {
         let said = choose(&["P99".to_owned()]).err().unwrap().to_string();
         assert!(
             said.starts_with(
-                "unknown scenario \"P99\"; choose from: all, machine-limits, broker-throughput"
+                "unknown scenario \"P99\"; choose from: published, all, keyed-produce,"
             ),
             "{said}"
         );

@@ -42,7 +42,9 @@ pub fn build(repository: &Path) -> Result<Files> {
         .with_context(|| format!("cannot read {}", template.display()))?;
     let results = repository.join("bench/results");
     let mut records = Store::at(&results).load_all()?;
-    records.extend(settings::default_config_records(&results)?);
+    if template.contains("+defaults:") {
+        records.extend(settings::default_config_records(&results)?);
+    }
     render(&template, records)
 }
 

@@ -1,6 +1,7 @@
 //! Runs scenarios: which rounds are left, in which order, whether the machine is quiet enough, what
 //! becomes of a disturbed or failed round.
 
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::thread;
@@ -12,7 +13,6 @@ use crate::busy::{Others, PERCENT_MAX, Snapshot};
 use crate::machine::{self, Machine};
 use crate::scenario::{Ctx, ROUNDS, Rounds, Sample, Scenario, Side};
 use crate::store::{Record, Round, Store};
-use crate::warm_cache;
 
 /// How long the machine is watched before each round.
 const WATCH: Duration = Duration::from_millis(1_500);
@@ -73,10 +73,12 @@ pub fn run(
             record.counted().count()
         ));
     }
+    ctx.set_rounds(rounds);
     check(scenario, ctx)?;
     quiet_machine(ctx, options)?;
     ctx.set_rival_settings(scenario.rival_settings());
     let mut setup = guarded(|| scenario.setup(ctx))?;
+    let mut failed = prepare(setup.as_mut(), ctx, &plan);
     record.remarks = ctx.take_remarks();
     record.machine = Machine::read();
     let run = Run {
@@ -85,7 +87,6 @@ pub fn run(
         store,
         commit: machine::commit(repository),
     };
-    let mut failed: Vec<(Side, String)> = Vec::new();
     for (number, side) in plan {
         if failed.iter().any(|(out, _)| *out == side) {
             continue;
@@ -105,6 +106,21 @@ pub fn run(
         None => Ok(record),
         Some((_, said)) => Err(anyhow!(said)),
     }
+}
+
+/// Prepares each side that has rounds left, the rival first. Returns those that failed, and why.
+fn prepare(setup: &mut dyn Rounds, ctx: &Ctx, plan: &[(u32, Side)]) -> Vec<(Side, String)> {
+    let sides: BTreeSet<Side> = plan.iter().map(|(_, side)| *side).collect();
+    let mut failed = Vec::new();
+    for side in sides.into_iter().rev() {
+        ctx.progress(format!("preparing {}", side.title()));
+        if let Err(error) = guarded(|| setup.prepare(ctx, side)) {
+            let said = format!("preparing {} failed: {error:#}", side.title());
+            ctx.remark(for_the_report(&said));
+            failed.push((side, said));
+        }
+    }
+    failed
 }
 
 /// What the rounds of a scenario have in common.
@@ -154,7 +170,7 @@ impl Run<'_> {
 
 /// What is kept of what was said: its first line, as the rest is the log of a process, and of paths
 /// of this machine only their last part.
-fn for_the_report(said: &str) -> String {
+pub(crate) fn for_the_report(said: &str) -> String {
     let words = said.lines().next().unwrap_or_default().split(' ');
     let shortened = words.map(|word| {
         let path = word.find('/').filter(|&at| word[at + 1..].contains('/'));
@@ -244,9 +260,6 @@ pub(crate) fn one_round(
     others_before: Others,
     commit: &str,
 ) -> Result<Round> {
-    if ctx.scale() == 1.0 && rounds.needs_warm_cache() {
-        warm_cache::warm(ctx)?;
-    }
     let (before, started_unix_s) = (Snapshot::take(), unix_s());
     let load_average = load_average();
     let samples = guarded(|| rounds.round(ctx, side))?;

@@ -6,6 +6,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
@@ -18,18 +19,17 @@ use crate::profile::Recording;
 use crate::warm_cache;
 
 /// Rounds of each side unless the caller says otherwise.
-pub const ROUNDS: u32 = 5;
+pub const ROUNDS: u32 = 3;
 
 /// A phase that appends less than this is not worth a warming.
 const WARM_BYTES_MIN: u64 = 50_000_000;
 
 /// The tests look at their sources more often than a broker does by default, which would be paid
 /// for in every figure about mirrors.
-const DEFAULTS_THAT_TESTS_CHANGE: &[(&str, &str)] =
+pub(crate) const DEFAULTS_THAT_TESTS_CHANGE: &[(&str, &str)] =
     &[("mirror.metadata.refresh.interval.ms", "30000")];
 
-/// One system under test: Tarn alone, a real Kafka, or MirrorMaker 2 with a real Kafka as its
-/// destination.
+/// One system under test.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Side {
@@ -39,6 +39,8 @@ pub enum Side {
     Kafka,
     /// MirrorMaker 2 and the Kafka that it writes to.
     Mm2,
+    /// The previous release of Tarn.
+    Previous,
 }
 
 impl Side {
@@ -49,6 +51,7 @@ impl Side {
             Self::Tarn => "Tarn",
             Self::Kafka => "Kafka",
             Self::Mm2 => "MirrorMaker 2",
+            Self::Previous => "Previous Tarn",
         }
     }
 }
@@ -146,17 +149,20 @@ pub trait Scenario: Sync {
 
 /// A scenario that was set up. Dropping it ends everything it started.
 pub trait Rounds {
-    /// One round with a fresh system under test.
+    /// Starts and warms up what all rounds of `side` share. It runs before the first round, for the
+    /// rival first.
+    ///
+    /// # Errors
+    /// The side gets no rounds.
+    fn prepare(&mut self, _ctx: &Ctx, _side: Side) -> Result<()> {
+        Ok(())
+    }
+
+    /// One round of `side`.
     ///
     /// # Errors
     /// The round gave no valid figures; nothing of it is kept.
     fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>>;
-
-    /// Whether the runner fills the page cache before each round ([`warm_cache`]). That can take
-    /// most of a minute, and matters only where the cost of large appends is measured.
-    fn needs_warm_cache(&self) -> bool {
-        true
-    }
 }
 
 /// What a scenario may ask of its surroundings.
@@ -166,6 +172,8 @@ pub struct Ctx {
     say: Box<dyn Fn(&str)>,
     profiles: Option<PathBuf>,
     rival_settings: Cell<RivalSettings>,
+    rounds: Cell<u32>,
+    warm_memory: Cell<Option<File>>,
 }
 
 impl fmt::Debug for Ctx {
@@ -186,6 +194,8 @@ impl Ctx {
             say: Box::new(say),
             profiles: None,
             rival_settings: Cell::new(RivalSettings::Default),
+            rounds: Cell::new(ROUNDS),
+            warm_memory: Cell::new(None),
         }
     }
 
@@ -207,6 +217,17 @@ impl Ctx {
     #[must_use]
     pub fn rival_settings(&self) -> RivalSettings {
         self.rival_settings.get()
+    }
+
+    /// Sets the rounds of each side.
+    pub fn set_rounds(&self, rounds: u32) {
+        self.rounds.set(rounds);
+    }
+
+    /// The rounds of each side, for scenarios whose data grows with them.
+    #[must_use]
+    pub fn rounds(&self) -> u64 {
+        self.rounds.get().into()
     }
 
     /// 1.0 in a real run; smaller in a smoke run, whose figures are never published. A scenario
@@ -249,17 +270,20 @@ impl Ctx {
         Scratch::new(name)
     }
 
-    /// Fills the page cache for a phase that appends `bytes` ([`warm_cache::warm`]
-    /// says why). The runner does it before each round; a scenario does it again when it deleted
-    /// much since, right before the measured part and alike for all sides.
+    /// Prepares free memory for a phase that appends `bytes` ([`warm_cache`] says why). A scenario
+    /// does it right before the measured part, alike for all sides.
     ///
     /// # Errors
-    /// The temporary folder takes no sparse file.
+    /// The memory cannot be allocated.
     pub fn warm_cache(&self, bytes: u64) -> Result<()> {
-        if self.scale < 1.0 || bytes < WARM_BYTES_MIN {
-            return Ok(());
+        if bytes >= WARM_BYTES_MIN {
+            // Released first, so that its memory is reused.
+            self.warm_memory.set(None);
+            // A quarter more, for indexes, buffers and clients.
+            self.warm_memory
+                .set(Some(warm_cache::warm(bytes + bytes / 4)?));
         }
-        warm_cache::warm(self)
+        Ok(())
     }
 
     /// Runs `phase`, the measured part of a round of Tarn whose process is `pid` (`None`: a rival's

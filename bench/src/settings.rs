@@ -18,11 +18,10 @@ use crate::scenarios;
 use crate::stats::{Spread, figure};
 use crate::store::{Record, Round};
 use crate::table::measure_text;
-use crate::warm_cache;
 
 /// What decides: the scenario that runs, and the figures of the rival that are compared. A scenario
 /// runs once for all its lines.
-const DECIDING: [Deciding; 17] = [
+const DECIDING: [Deciding; 16] = [
     deciding("broker-throughput", "P1", "", measure::PROCESSOR_S_PER_GB),
     deciding("broker-throughput", "P3", "", measure::PROCESSOR_S_PER_GB),
     deciding("broker-throughput", "P4", "", measure::MB_PER_S),
@@ -51,7 +50,6 @@ const DECIDING: [Deciding; 17] = [
         "lz4",
         measure::PROCESSOR_S_PER_GB,
     ),
-    deciding("mirror-lag", "X5", "5 MB/s", measure::P99_MS),
     deciding("mirror-lag", "X5", "10 MB/s", measure::P99_MS),
     deciding(
         "mirror-fanin",
@@ -137,6 +135,7 @@ pub fn run(
         for settings in order {
             ctx.progress(format!("{} with {}", rival.title(), settings.title()));
             ctx.set_rival_settings(settings);
+            runner::guarded(|| setup.prepare(ctx, rival))?;
             let before = runner::quiet_machine(ctx, options)?;
             let round = runner::one_round(setup.as_mut(), ctx, (number, rival), before, &commit)?;
             fresh.push(Trial {
@@ -147,7 +146,6 @@ pub fn run(
         }
     }
     drop(setup);
-    warm_cache::release();
     let mut all = load(folder)?.unwrap_or_default();
     all.machine = Machine::read();
     all.trials.retain(|t| t.scenario != scenario.name());

@@ -74,7 +74,9 @@ fn line(
 ) -> Line {
     let spread = |side| record.and_then(|record| record.spread(side, id, case, measure));
     let own = spread(Side::Tarn);
-    let rival = spread(Side::Kafka).or_else(|| spread(Side::Mm2));
+    let rival = [Side::Kafka, Side::Mm2, Side::Previous]
+        .into_iter()
+        .find_map(spread);
     let ratio = match (better, own, rival) {
         (Some(better), Some(own), Some(rival)) => {
             Some(goals::ratio(better, own.median, rival.median))
@@ -165,8 +167,8 @@ mod tests {
 
     #[test]
     fn a_goal_that_was_not_measured_says_so() {
-        let lines = lines(None, "X7");
-        assert_eq!(lines.len(), 4);
+        let lines = lines(None, "X11");
+        assert_eq!(lines.len(), 3);
         assert!(
             lines
                 .iter()

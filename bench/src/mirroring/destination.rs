@@ -12,6 +12,7 @@ use tarn_tests::{pki, segments};
 use super::source::Source;
 use super::wire::{self, Topic};
 use crate::mm2::{Mm2, Tuning};
+use crate::previous;
 use crate::process::Usage;
 use crate::scenario::{Ctx, Side};
 
@@ -45,8 +46,12 @@ impl Destination {
         settings: &[(&str, &str)],
     ) -> Result<Self> {
         match side {
-            Side::Tarn => {
-                let tarn = ctx.tarn(settings);
+            Side::Tarn | Side::Previous => {
+                let tarn = if side == Side::Tarn {
+                    ctx.tarn(settings)
+                } else {
+                    previous::start()?
+                };
                 tarn.create_mirror(
                     MIRROR,
                     &source.bootstrap(),

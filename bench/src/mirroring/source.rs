@@ -9,8 +9,8 @@ use tarn_tests::raw::RawClient;
 
 use super::fill::{self, Payload};
 use super::wire::{self, Topic, partitions_of};
-use crate::machine;
 use crate::scenario::Ctx;
+use crate::{log_files, machine};
 
 const ARRIVE_LIMIT: Duration = Duration::from_secs(60);
 /// After this time no further partitions are made for a goal that wants thousands.
@@ -138,6 +138,15 @@ impl Source {
             );
             std::thread::sleep(LOOK);
         }
+    }
+
+    /// Reads the last `tail` bytes of each segment of `topic` into the page cache.
+    ///
+    /// # Errors
+    /// A segment cannot be read.
+    pub fn preload(&self, topic: &Topic, tail: u64) -> Result<()> {
+        let mut dirs = (0..topic.partitions).map(|p| self.kafka.partition_dir(&topic.name, p));
+        dirs.try_for_each(|dir| log_files::preload(&dir, tail))
     }
 
     /// Log ends of all partitions of `topics`.

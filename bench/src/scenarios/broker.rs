@@ -9,6 +9,7 @@ use tarn_tests::tarn::Tarn;
 
 use crate::goals::measure;
 use crate::load::{Choice, Cluster, Latencies, Produce, Shape, Topic};
+use crate::log_files;
 use crate::process::Meter;
 use crate::scenario::{Ctx, RivalSettings, Sample, Side};
 
@@ -64,8 +65,8 @@ pub(crate) struct Broker {
 
 #[derive(Debug)]
 enum System {
-    Tarn(#[expect(dead_code, reason = "ends with its owner")] Tarn),
-    Kafka(#[expect(dead_code, reason = "ends with its owner")] Kafka),
+    Tarn(Tarn),
+    Kafka(Kafka),
 }
 
 impl Broker {
@@ -87,7 +88,7 @@ impl Broker {
                 let (bootstrap, pid) = (tarn.bootstrap(), tarn.process().id());
                 (System::Tarn(tarn), bootstrap, pid)
             }
-            Side::Kafka | Side::Mm2 => {
+            Side::Kafka | Side::Mm2 | Side::Previous => {
                 let kafka = ctx.kafka(&[kafka_settings(ctx), both].concat());
                 let (bootstrap, pid) = (kafka.bootstrap(), kafka.process().id());
                 (System::Kafka(kafka), bootstrap, pid)
@@ -117,6 +118,15 @@ impl Broker {
 
     pub(crate) fn meter(&self) -> Meter {
         Meter::start(&[self.pid])
+    }
+
+    /// Reads a topic of [`PARTITIONS`] partitions into the page cache.
+    pub(crate) fn preload(&self, topic: &str) -> Result<()> {
+        let dir = |partition| match &self.system {
+            System::Tarn(tarn) => tarn.partition_dir(topic, partition),
+            System::Kafka(kafka) => kafka.partition_dir(topic, partition),
+        };
+        (0..PARTITIONS).try_for_each(|partition| log_files::preload(&dir(partition), u64::MAX))
     }
 
     /// `full` of a warm-up for a Kafka, `brief` for Tarn.

@@ -1,6 +1,7 @@
 //! What the scenarios of three nodes share: a fresh cluster of either side, its nodes to end and to
 //! start again, and who leads. What is measured is said by the `cluster_*` files.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
@@ -34,11 +35,15 @@ impl Nodes {
     /// Starts fresh ones. Tarn runs with its defaults: a record is on the disk of every replica in
     /// sync before it is acknowledged.
     pub(crate) fn start(ctx: &Ctx, side: Side) -> Self {
+        Self::start_with(ctx, side, &[])
+    }
+
+    /// As [`Nodes::start`], with more settings for Kafka.
+    pub(crate) fn start_with(ctx: &Ctx, side: Side, kafka: &[(&str, &str)]) -> Self {
         match side {
             Side::Tarn => Self::Tarn(TarnCluster::start(&[IN_SYNC])),
-            Side::Kafka | Side::Mm2 => {
-                let mut settings = KAFKA_CLUSTER.to_vec();
-                settings.extend_from_slice(kafka_settings(ctx));
+            Side::Kafka | Side::Mm2 | Side::Previous => {
+                let settings = [KAFKA_CLUSTER, kafka_settings(ctx), kafka].concat();
                 Self::Kafka(Kafka::start_cluster_measured(NODES, &settings))
             }
         }
@@ -88,6 +93,13 @@ impl Nodes {
 
     pub(crate) fn meter(&mut self) -> Meter {
         Meter::start(&self.pids())
+    }
+
+    pub(crate) fn partition_dir(&self, id: i32, topic: &str, partition: i32) -> PathBuf {
+        match self {
+            Self::Tarn(cluster) => cluster.partition_dir(id, topic, partition),
+            Self::Kafka(nodes) => nodes[place(id)].partition_dir(topic, partition),
+        }
     }
 
     /// Ends a node the hard way; ids count from 1.

@@ -83,6 +83,8 @@ impl Rounds for Mirrors {
         let mut to = Destination::start(ctx, side, &self.source)?;
         self.copy(&mut to, &self.warm)?;
         ctx.progress(format!("{}: copy", side.title()));
+        self.source.preload(&self.copied.0, u64::MAX)?;
+        ctx.warm_cache((NODES as f64 * self.copied.1 * 1e9) as u64)?;
         let before = Usage::of(&to.pids());
         self.copy(&mut to, &self.copied.0)?;
         let per_gb = Usage::of(&to.pids()).since(&before) / self.copied.1;

@@ -1,5 +1,4 @@
-//! R1, R2 and R3: what three replicas of everything cost, how long a produce takes, and how fast a
-//! node that was away catches up.
+//! R1 and R2: what three replicas of everything cost, and how long a produce takes.
 
 use anyhow::Result;
 
@@ -14,8 +13,6 @@ const BYTES: u64 = 2_000_000_000;
 const BYTES_LEAST: u64 = 20_000_000;
 const KAFKA_WARM_BYTES: u64 = 1_000_000_000;
 const TARN_WARM_BYTES: u64 = 200_000_000;
-/// What a node misses while it is away, for R3.
-const MISSED_BYTES: u64 = 10_000_000_000;
 const MEASURED_S: u64 = 10;
 const KAFKA_WARM_S: u64 = 10;
 const TARN_WARM_S: u64 = 2;
@@ -30,7 +27,7 @@ impl Scenario for ClusterProduce {
     }
 
     fn goals(&self) -> &'static [&'static str] {
-        &["R1", "R2", "R3"]
+        &["R1", "R2"]
     }
 
     fn rival(&self) -> Option<Side> {
@@ -46,13 +43,11 @@ impl Scenario for ClusterProduce {
          three replicas and min.insync.replicas=2; acks=all. Tarn acknowledges what is on the disk \
          of every replica in sync, Kafka what is in their page caches. R1: 2 GB of 1,000-byte \
          records in batches of 256 KiB over 8 connections, as fast as answers come; processor time \
-         is that of all three nodes. R2: 50 keyed producers send 20 MB/s together, as for P6. R3: \
-         one node is ended in order, 10 GB are produced, and the node is started again; the time \
-         runs from its first answer to a client until every replica is in sync."
+         is that of all three nodes. R2: 50 keyed producers send 20 MB/s together, as for P6."
     }
 
     fn disk_bytes(&self, ctx: &Ctx) -> u64 {
-        NODES as u64 * ctx.scaled(BYTES + KAFKA_WARM_BYTES + MISSED_BYTES, 4 * BYTES_LEAST)
+        NODES as u64 * ctx.scaled(BYTES + KAFKA_WARM_BYTES, 2 * BYTES_LEAST)
     }
 
     fn setup(&self, _ctx: &Ctx) -> Result<Box<dyn Rounds + '_>> {
@@ -67,7 +62,6 @@ impl Rounds for Replicated {
         let mut nodes = Nodes::start(ctx, side);
         let mut samples = vec![flooded(ctx, &mut nodes)?];
         samples.extend(keyed(ctx, &mut nodes)?);
-        samples.push(caught_up(ctx, &mut nodes)?);
         Ok(samples)
     }
 }
@@ -109,16 +103,4 @@ fn keyed(ctx: &Ctx, nodes: &mut Nodes) -> Result<Vec<Sample>> {
     broker::keyed(&topic, warm).run(&cluster)?;
     let produced = broker::keyed(&topic, broker::seconds(ctx, MEASURED_S)).run(&cluster)?;
     Ok(broker::latency_samples("R2", "", &produced.latency))
-}
-
-fn caught_up(ctx: &Ctx, nodes: &mut Nodes) -> Result<Sample> {
-    ctx.progress("three replicas: a node catches up");
-    nodes.create_topic("missed", PARTITIONS)?;
-    let away = nodes.leader("missed")?;
-    nodes.stop(away);
-    let gigabytes = flood(nodes, "missed", ctx.scaled(MISSED_BYTES, BYTES_LEAST))?;
-    nodes.restart(away);
-    let time = nodes.await_in_sync("missed")?;
-    let speed = gigabytes * 1e3 / time.as_secs_f64();
-    Ok(Sample::new("R3", "", measure::MB_PER_S, speed))
 }

@@ -1,4 +1,4 @@
-//! Runs a program of `bench/java` for a whole round, so that its JVM starts and warms up only once.
+//! Runs a program of `bench/java` for a whole scenario, so that its JVM warms up only once.
 //! The program reads one command per line and prints one line of numbers for each.
 
 use std::fs::{self, File};
@@ -25,13 +25,12 @@ pub(super) struct JavaClient {
 }
 
 impl JavaClient {
-    pub(super) fn start(source_file: &str, argument: &str) -> Result<Self> {
+    pub(super) fn start(source_file: &str) -> Result<Self> {
         let scratch = Scratch::new("java-client");
         let logging = Logging::write(scratch.path(), "WARN");
         let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("java");
         let mut child = jars::java_full(KAFKA_CURRENT, TOOL_HEAP_MB, &logging)
             .arg(sources.join(source_file))
-            .arg(argument)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(File::create(scratch.path().join(LOG))?)

@@ -10,6 +10,7 @@ use anyhow::Result;
 use self::brokers::Brokers;
 pub use self::brokers::Variant;
 use super::java_client::JavaClient;
+use super::running::Running;
 use crate::disk;
 use crate::goals::{KEYED_CASES, measure};
 use crate::process::{Meter, jit_cpu_s};
@@ -20,22 +21,26 @@ const RATE: u64 = 5_000;
 const UNTHROTTLED: u64 = 0;
 /// The partitions and rate of each of [`KEYED_CASES`].
 const ROWS: [(i32, u64); 4] = [(8, RATE), (100, RATE), (1_000, RATE), (100, UNTHROTTLED)];
-const MEASURED_MS: u64 = 8_000;
-/// Load before each row, for its new producer and connections.
-const SETTLE_MS: u64 = 500;
+const PACED_MS: u64 = 8_000;
+const UNTHROTTLED_MS: u64 = 6_000;
+/// Load before each row, for its new producer and connections. It also touches the index of every
+/// partition, which the kernel may have evicted while the broker was idle.
+const SETTLE_MS: u64 = 1_000;
 /// The JIT compiles a method after a number of calls, so the warm-up starts with many requests.
 const SMALL_REQUESTS: &str = "linger.ms=0 batch.size=0";
-const DISK_BYTES_PER_NODE: u64 = 6_000_000_000;
+/// An estimate of what the brokers of one side append in a round, or in their warm-up.
+const ROUND_BYTES: u64 = 2_500_000_000;
 
 macro_rules! about {
     ($brokers:literal) => {
         concat!(
             $brokers,
             " Defaults on all sides, so Tarn syncs before it acknowledges and Kafka does not. One \
-             Java producer 4.3.1 sends 1,000-byte values with random 16-byte keys for 8 s per row: \
-             5,000 records/s to 8, 100 and 1,000 partitions, then unthrottled to 100. Warm-up: \
-             single-record batches without linger for 16 s per node (Tarn: 4 s in all), then \
-             every row for 7 s per node (Tarn: 3 s in all). \
+             Java producer 4.3.1 sends 1,000-byte values with random 16-byte keys: 5,000 records/s \
+             to 8, 100 and 1,000 partitions for 8 s each, then unthrottled to 100 for 6 s. The \
+             brokers and the client's JVM run for all rounds. Warm-up: single-record batches \
+             without linger for 16 s per node, then every row for 7 s per node; Tarn follows with \
+             the warm client, for 1 s each. \
              Bytes are value bytes. Paced latency counts from the scheduled send \
              time; unthrottled latency is mostly time in the producer's buffer. Disk bytes are \
              counted at the block device, between a sync of the file system before the row and one \
@@ -77,42 +82,69 @@ impl Scenario for Variant {
     }
 
     fn disk_bytes(&self, ctx: &Ctx) -> u64 {
-        self.nodes() as u64 * ctx.scaled(DISK_BYTES_PER_NODE, 1_000_000_000)
+        // Nothing is deleted between rounds. Half as much again is a margin for faster machines.
+        3 * (1 + ctx.rounds()) * ctx.scaled(ROUND_BYTES, 200_000_000)
     }
 
     fn setup(&self, _ctx: &Ctx) -> Result<Box<dyn Rounds + '_>> {
         // Fails before any broker starts if the device's writes cannot be counted.
         disk::written_bytes()?;
-        Ok(Box::new(*self))
+        Ok(Box::new(Keyed {
+            variant: *self,
+            client: JavaClient::start("KeyedProduce.java")?,
+            sides: Running::new(),
+        }))
     }
 }
 
-impl Rounds for Variant {
-    fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
-        let mut brokers = Brokers::start(ctx, side, *self)?;
-        let mut client = JavaClient::start("KeyedProduce.java", &brokers.client_config)?;
+struct Keyed {
+    variant: Variant,
+    /// Shared by both sides, so both get an equally warm client.
+    client: JavaClient,
+    sides: Running<Brokers>,
+}
+
+impl Rounds for Keyed {
+    fn prepare(&mut self, ctx: &Ctx, side: Side) -> Result<()> {
+        let mut brokers = Brokers::start(ctx, side, self.variant)?;
         for (partitions, _) in ROWS.into_iter().filter(|(_, rate)| *rate == RATE) {
             brokers.create_topic(&topic(partitions), ctx.scaled(partitions as u64, 8) as i32)?;
         }
-        warm_up(ctx, side, self.nodes() as u64, &mut client)?;
+        // Kafka nodes share the CPUs, so the time to compile grows with their number. Tarn has no
+        // JIT, but warms up the client if Kafka has not.
+        let nodes = self.variant.nodes() as u64;
+        let millis = match side {
+            Side::Tarn if self.sides.is_empty() => (4_000, 3_000),
+            Side::Tarn => (1_000, 1_000),
+            _ => (nodes * 16_000, nodes * 7_000),
+        };
+        warm_up(ctx, &brokers, &mut self.client, millis)?;
+        self.sides.insert(side, brokers.pids.clone(), brokers);
+        Ok(())
+    }
 
-        let goal = self.goals()[0];
-        let mut samples = Vec::new();
-        let mut first_syncs_per_s = None;
-        for (row, case) in ROWS.into_iter().zip(KEYED_CASES) {
-            ctx.progress(case);
-            let profile = format!("{}-{}-{}", self.name(), row.0, row.1);
-            let pid = (side == Side::Tarn).then_some(brokers.pids[0]);
-            let figures = ctx.profiled(pid, &profile, || run_row(ctx, &brokers, &mut client, row));
-            for (name, value) in figures? {
-                samples.push(Sample::new(goal, case, name, value));
-                if name == measure::SYNCS_PER_S && row.1 == RATE {
-                    let growth = value / *first_syncs_per_s.get_or_insert(value);
-                    samples.push(Sample::new(goal, case, measure::SYNC_GROWTH, growth));
+    fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
+        let (variant, client) = (self.variant, &mut self.client);
+        self.sides.round(ctx, side, |brokers| {
+            ctx.warm_cache(ctx.scaled(ROUND_BYTES, 0))?;
+            let goal = variant.goals()[0];
+            let mut samples = Vec::new();
+            let mut first_syncs_per_s = None;
+            for (row, case) in ROWS.into_iter().zip(KEYED_CASES) {
+                ctx.progress(case);
+                let profile = format!("{}-{}-{}", variant.name(), row.0, row.1);
+                let pid = (side == Side::Tarn).then_some(brokers.pids[0]);
+                let figures = ctx.profiled(pid, &profile, || run_row(ctx, brokers, client, row));
+                for (name, value) in figures? {
+                    samples.push(Sample::new(goal, case, name, value));
+                    if name == measure::SYNCS_PER_S && row.1 == RATE {
+                        let growth = value / *first_syncs_per_s.get_or_insert(value);
+                        samples.push(Sample::new(goal, case, measure::SYNC_GROWTH, growth));
+                    }
                 }
             }
-        }
-        Ok(samples)
+            Ok(samples)
+        })
     }
 }
 
@@ -120,22 +152,28 @@ fn topic(partitions: i32) -> String {
     format!("keyed-{partitions}")
 }
 
-/// Tarn has no JIT; its shorter warm-up is for the client's. Kafka nodes share the CPUs, so the
-/// time to compile grows with their number.
-fn warm_up(ctx: &Ctx, side: Side, nodes: u64, client: &mut JavaClient) -> Result<()> {
+/// Replaces the client's producer with one for the topic of so many partitions.
+fn open(client: &mut JavaClient, brokers: &Brokers, partitions: i32, configs: &str) -> Result<()> {
+    let (file, topic) = (&brokers.client_config, topic(partitions));
+    let [] = client.run(&format!("open {file} {topic} {configs}"))?;
+    Ok(())
+}
+
+fn warm_up(
+    ctx: &Ctx,
+    brokers: &Brokers,
+    client: &mut JavaClient,
+    (small_requests_ms, row_ms): (u64, u64),
+) -> Result<()> {
     ctx.progress("warm-up");
-    let (small_requests_ms, row_ms) = match side {
-        Side::Tarn => (4_000, 3_000),
-        Side::Kafka | Side::Mm2 => (nodes * 16_000, nodes * 7_000),
-    };
-    let [] = client.run(&format!("open {} {SMALL_REQUESTS}", topic(ROWS[0].0)))?;
+    open(client, brokers, ROWS[0].0, SMALL_REQUESTS)?;
     // Short runs, because each ends only when the producer's buffer is empty.
     let started = Instant::now();
     while started.elapsed().as_millis() < ctx.scaled(small_requests_ms, 200).into() {
         send(ctx, client, 4 * RATE, 200)?;
     }
     for (partitions, rate) in ROWS.into_iter().rev() {
-        let [] = client.run(&format!("open {}", topic(partitions)))?;
+        open(client, brokers, partitions, "")?;
         send(ctx, client, rate, row_ms)?;
     }
     Ok(())
@@ -153,11 +191,16 @@ fn run_row(
     client: &mut JavaClient,
     (partitions, rate): (i32, u64),
 ) -> Result<Vec<(&'static str, f64)>> {
-    let [] = client.run(&format!("open {}", topic(partitions)))?;
+    open(client, brokers, partitions, "")?;
     send(ctx, client, rate, SETTLE_MS)?;
+    let millis = if rate == RATE {
+        PACED_MS
+    } else {
+        UNTHROTTLED_MS
+    };
     let (written_before, syncs_before) = (disk::written_bytes()?, brokers.syncs()?);
     let (jit_before, meter) = (jit_cpu_s(&brokers.pids), Meter::start(&brokers.pids));
-    let [bytes, seconds, p99] = send(ctx, client, rate, MEASURED_MS)?;
+    let [bytes, seconds, p99] = send(ctx, client, rate, millis)?;
     let (cpu_s, jit_s) = (meter.read().0, jit_cpu_s(&brokers.pids) - jit_before);
     let syncs = brokers.syncs()?.zip(syncs_before);
     let written = (disk::written_bytes()? - written_before) as f64;

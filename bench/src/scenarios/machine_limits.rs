@@ -153,7 +153,7 @@ fn repeat(span: Duration, mut step: impl FnMut() -> usize) -> f64 {
 }
 
 /// MB a second of appending `bytes` to an emptied file, synced at the end at the latest.
-fn append(file: &mut File, bytes: u64, piece: &[u8], sync_each: bool) -> Result<f64> {
+pub(super) fn append(file: &mut File, bytes: u64, piece: &[u8], sync_each: bool) -> Result<f64> {
     file.set_len(0)?;
     file.rewind()?;
     let started = Instant::now();

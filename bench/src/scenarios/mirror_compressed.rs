@@ -93,9 +93,9 @@ impl Rounds for Copies {
         let mut samples = Vec::new();
         for (name, warm, filled) in &self.codecs {
             ctx.progress(format!("{}: {name}", side.title()));
-            copy(&mut to, &self.source, warm)?;
+            copy(ctx, &mut to, &self.source, warm)?;
             std::thread::sleep(PAUSE);
-            let copied = copy(&mut to, &self.source, filled)?;
+            let copied = copy(ctx, &mut to, &self.source, filled)?;
             let cost = copied.processor_s_per_gb;
             samples.push(Sample::new("X2", *name, measure::PROCESSOR_S_PER_GB, cost));
             samples.push(Sample::new("X2", *name, measure::MB_PER_S, copied.mb_per_s));

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
+use crate::disk;
 use crate::goals::measure;
 use crate::mirroring::destination::Destination;
 use crate::mirroring::fill::Payload;
@@ -60,9 +61,7 @@ impl Scenario for MirrorCopy {
          MirrorMaker 2 that is running and warm. GB are bytes of record values. Processor time and \
          memory are those of all processes of the side; what their logs can take of the page cache \
          is named apart. The round ends with a comparison of all batches, byte for byte, for Tarn, \
-         and of the record counts for MirrorMaker 2. Tarn runs with its defaults \
-         (log.ack.durability=disk), and once more with page-cache; mirrored records are \
-         acknowledged to nobody, so that the two should not differ."
+         and of the record counts for MirrorMaker 2. Tarn runs with its defaults."
     }
 
     fn disk_bytes(&self, ctx: &Ctx) -> u64 {
@@ -110,7 +109,16 @@ pub(super) struct Copied {
 }
 
 /// Adds a topic and waits for lag 0.
-pub(super) fn copy(to: &mut Destination, source: &Source, what: &Filled) -> Result<Copied> {
+pub(super) fn copy(
+    ctx: &Ctx,
+    to: &mut Destination,
+    source: &Source,
+    what: &Filled,
+) -> Result<Copied> {
+    // Earlier copies are written back first, so that they do not compete with this one.
+    disk::sync()?;
+    source.preload(&what.topic, u64::MAX)?;
+    ctx.warm_cache((what.gb * 1e9) as u64)?;
     let topics = std::slice::from_ref(&what.topic);
     let ends = source.ends(topics)?;
     let all: i64 = ends.iter().sum();
@@ -141,28 +149,18 @@ struct Copies {
 
 impl Rounds for Copies {
     fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
-        let mut samples = self.default_settings(ctx, side)?;
-        if side == Side::Tarn {
-            samples.extend(self.page_cache(ctx)?);
-        }
-        Ok(samples)
-    }
-}
-
-impl Copies {
-    fn default_settings(&self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
         let source = &self.source;
         ctx.progress(format!("{}: start and warm-up", side.title()));
-        let started = Instant::now();
         let mut to = Destination::start(ctx, side, source, mm2::for_throughput(ctx), &[])?;
-        copy(&mut to, source, &self.warm)?;
-        let cold_s = started.elapsed().as_secs_f64();
+        copy(ctx, &mut to, source, &self.warm)?;
         let cold = to.usage().processor_s / self.warm.gb;
         ctx.progress(format!("{}: copies", side.title()));
         let pid = to.profiled_pid();
-        let eight = ctx.profiled(pid, "mirror-copy", || copy(&mut to, source, &self.copy))?;
-        let one = copy(&mut to, source, &self.one)?;
-        let gib = copy(&mut to, source, &self.gib)?;
+        let eight = ctx.profiled(pid, "mirror-copy", || {
+            copy(ctx, &mut to, source, &self.copy)
+        })?;
+        let one = copy(ctx, &mut to, source, &self.one)?;
+        let gib = copy(ctx, &mut to, source, &self.gib)?;
         let usage = to.usage();
         use measure::*;
         let per_gb = PROCESSOR_S_PER_GB;
@@ -174,7 +172,6 @@ impl Copies {
             Sample::new("X3", "", MB_PER_S, eight.mb_per_s),
             Sample::new("X3", "1 partition", MB_PER_S, one.mb_per_s),
             Sample::new("X4", "", SECONDS, gib.whole_s),
-            Sample::new("X4", "1.5 GB from process start", SECONDS, cold_s),
             Sample::new("X12", "", MIB, usage.rss_peak_bytes as f64 / BYTES_PER_MIB),
             Sample::new("X12", "", PROCESSES, to.pids().len() as f64),
         ];
@@ -189,29 +186,6 @@ impl Copies {
         let topics = [&self.warm, &self.copy, &self.one, &self.gib].map(|f| f.topic.clone());
         to.prove(source, &topics)?;
         Ok(samples)
-    }
-
-    fn page_cache(&self, ctx: &Ctx) -> Result<Vec<Sample>> {
-        ctx.progress("Tarn with log.ack.durability=page-cache");
-        let settings = [("log.ack.durability", "page-cache")];
-        let tuning = mm2::for_throughput(ctx);
-        let mut to = Destination::start(ctx, Side::Tarn, &self.source, tuning, &settings)?;
-        copy(&mut to, &self.source, &self.gib)?;
-        let copied = copy(&mut to, &self.source, &self.copy)?;
-        to.prove(
-            &self.source,
-            &[self.gib.topic.clone(), self.copy.topic.clone()],
-        )?;
-        let case = "page-cache mode";
-        Ok(vec![
-            Sample::new(
-                "X1",
-                case,
-                measure::PROCESSOR_S_PER_GB,
-                copied.processor_s_per_gb,
-            ),
-            Sample::new("X3", case, measure::MB_PER_S, copied.mb_per_s),
-        ])
     }
 }
 

@@ -4,19 +4,22 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
+use super::running::Running;
 use crate::goals::measure;
 use crate::mirroring::destination::Destination;
 use crate::mirroring::observe::{Lags, Reader, Schedule, Writer};
 use crate::mirroring::source::Source;
 use crate::mirroring::wire::{self, Topic};
 use crate::mm2;
-use crate::scenario::{Ctx, ROUNDS, RivalSettings, Rounds, Sample, Scenario, Side};
+use crate::scenario::{Ctx, RivalSettings, Rounds, Sample, Scenario, Side};
 use tarn_tests::raw::RawClient;
 
-const RATES: [(&str, u64); 2] = [("5 MB/s", 5_000_000), ("10 MB/s", 10_000_000)];
-/// Of the same stream, before anything counts; Tarn has nothing to compile.
-const WARM_S: u64 = 10;
-const TARN_WARM_S: u64 = 4;
+const CASE: &str = "10 MB/s";
+const BYTES_PER_S: u64 = 10_000_000;
+/// The stream that warms up MirrorMaker 2 and the source before the first round.
+const WARM_S: u64 = 35;
+/// Of each stream, before anything counts.
+const SETTLE_S: u64 = 3;
 const MEASURED_S: u64 = 15;
 const LEAST_S: u64 = 2;
 const LIMIT: Duration = Duration::from_secs(60);
@@ -46,29 +49,50 @@ impl Scenario for MirrorLag {
         "A writer sends records of 1,000 bytes to one partition of the source, a batch each \
          millisecond on a fixed schedule, stamped with the moment at which it was due. A reader \
          follows the partition at the destination with long polls, and takes the time at which an \
-         answer has been received. Both are threads of one process with one clock. 10 s of warm-up \
-         (Tarn: 4 s), then 15 s are counted, for each rate. The same reader at the source itself \
-         gives what the source alone takes, with nobody mirroring (7 s). MirrorMaker 2 runs with \
-         linger 0. The round ends with the comparison of the copies."
+         answer has been received. Both are threads of one process with one clock. Each side runs \
+         for all rounds, after 35 s of warm-up (Tarn: 3 s). A round streams 10 MB/s to a new topic \
+         and counts 15 s after the first 4 s. MirrorMaker 2 runs with linger 0. The round ends \
+         with the comparison of the copies."
     }
 
-    fn disk_bytes(&self, _ctx: &Ctx) -> u64 {
-        let rate: u64 = RATES.iter().map(|(_, rate)| rate).sum();
-        // The source keeps the topics of all rounds of both sides.
-        rate * (WARM_S + MEASURED_S) * u64::from(ROUNDS * 2 + 1)
+    fn disk_bytes(&self, ctx: &Ctx) -> u64 {
+        // The source and a destination keep every stream.
+        4 * BYTES_PER_S * (WARM_S + (SETTLE_S + MEASURED_S) * ctx.rounds())
     }
 
     fn setup(&self, ctx: &Ctx) -> Result<Box<dyn Rounds + '_>> {
-        let mut streams = Streams {
-            source: Source::start(ctx),
-            topics: 0,
-        };
-        ctx.progress("warming the source");
-        for (_, bytes_per_s) in RATES {
-            let topic = streams.fresh_topic()?;
-            streams.stream(ctx, &topic, bytes_per_s, None)?;
-        }
-        Ok(Box::new(streams))
+        Ok(Box::new(Mirrors {
+            destinations: Running::new(),
+            streams: Streams {
+                source: Source::start(ctx),
+                topics: 0,
+            },
+        }))
+    }
+}
+
+struct Mirrors {
+    destinations: Running<Destination>,
+    streams: Streams,
+}
+
+impl Rounds for Mirrors {
+    fn prepare(&mut self, ctx: &Ctx, side: Side) -> Result<()> {
+        let mut to = Destination::start(ctx, side, &self.streams.source, mm2::for_lag(ctx), &[])?;
+        // The first side also warms up the source.
+        let is_cold = side != Side::Tarn || self.destinations.is_empty();
+        let seconds = if is_cold { WARM_S } else { SETTLE_S };
+        self.streams.stream(ctx, &mut to, seconds)?;
+        self.destinations.insert(side, to.pids(), to);
+        Ok(())
+    }
+
+    fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
+        self.destinations.round(ctx, side, |to| {
+            let lags = self.streams.stream(ctx, to, MEASURED_S)?;
+            ensure!(lags.count() > 0, "the reader saw no record");
+            Ok(figures(&lags))
+        })
     }
 }
 
@@ -78,84 +102,36 @@ struct Streams {
     topics: u32,
 }
 
-impl Rounds for Streams {
-    fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
-        let mut samples = Vec::new();
-        if side == Side::Tarn {
-            let (rate, bytes_per_s) = RATES[0];
-            let case = format!("{rate}, the source alone");
-            ctx.progress(&case);
-            let topic = self.fresh_topic()?;
-            let lags = self.stream(ctx, &topic, bytes_per_s, None)?;
-            samples.extend(figures(&case, &lags));
-        }
-        let mut to = Destination::start(ctx, side, &self.source, mm2::for_lag(ctx), &[])?;
-        for (rate, bytes_per_s) in RATES {
-            ctx.progress(format!("{}: {rate}", side.title()));
-            let topic = self.fresh_topic()?;
-            to.add(&topic.name)?;
-            let lags = self.stream(ctx, &topic, bytes_per_s, Some(&mut to))?;
-            samples.extend(figures(rate, &lags));
-            to.prove(&self.source, std::slice::from_ref(&topic))?;
-        }
-        Ok(samples)
-    }
-}
-
 impl Streams {
-    fn fresh_topic(&mut self) -> Result<Topic> {
+    /// Lags of a stream of `seconds` as a reader at `to` sees them.
+    fn stream(&mut self, ctx: &Ctx, to: &mut Destination, seconds: u64) -> Result<Lags> {
         self.topics += 1;
         let topic = Topic::new(format!("stream-{}", self.topics), 1);
-        self.source.create(std::slice::from_ref(&topic))?;
-        Ok(topic)
-    }
-
-    /// Lags of a stream as a reader at `to` sees them; without `to`, at the source.
-    fn stream(
-        &self,
-        ctx: &Ctx,
-        topic: &Topic,
-        bytes_per_s: u64,
-        mut to: Option<&mut Destination>,
-    ) -> Result<Lags> {
-        let clock = Instant::now();
-        let source_port = self.source.kafka().port();
-        let writer = Writer::start(source_port, Schedule::stream(topic, bytes_per_s), clock)?;
-        // The source alone is warm since the set-up, and only a reference: half the time does.
-        let (warm_s, measured_s) = match &to {
-            Some(Destination::Mm2(_)) => (WARM_S, MEASURED_S),
-            Some(Destination::Tarn(_)) => (TARN_WARM_S, MEASURED_S),
-            None => (TARN_WARM_S, MEASURED_S / 2),
-        };
-        let warm = Duration::from_secs(ctx.scaled(warm_s, LEAST_S));
-        let topics = std::slice::from_ref(topic);
-        let port = match &mut to {
-            Some(to) => {
-                // The stream runs: the first record here ends the start-up of the mirror.
-                to.await_share(topics, &[1], 1.0, LIMIT)?;
-                to.port()
-            }
-            None => source_port,
-        };
-        std::thread::sleep(warm);
-        let end = wire::log_ends(&mut RawClient::connect(port)?, topics)?[0];
-        let reader = Reader::start(port, vec![(topic.name.clone(), 0, end)], clock)?;
-        std::thread::sleep(Duration::from_secs(1).min(warm));
+        let topics = std::slice::from_ref(&topic);
+        self.source.create(topics)?;
+        to.add(&topic.name)?;
+        ctx.warm_cache(2 * BYTES_PER_S * (2 * SETTLE_S + seconds))?;
+        let (clock, schedule) = (Instant::now(), Schedule::stream(&topic, BYTES_PER_S));
+        let writer = Writer::start(self.source.kafka().port(), schedule, clock)?;
+        // The stream runs: the first record here ends the start-up of the mirror.
+        to.await_share(topics, &[1], 1.0, LIMIT)?;
+        std::thread::sleep(Duration::from_secs(ctx.scaled(SETTLE_S, 1)));
+        let end = wire::log_ends(&mut RawClient::connect(to.port())?, topics)?[0];
+        let reader = Reader::start(to.port(), vec![(topic.name.clone(), 0, end)], clock)?;
+        std::thread::sleep(Duration::from_secs(1));
         let from = clock.elapsed();
-        std::thread::sleep(Duration::from_secs(ctx.scaled(measured_s, LEAST_S)));
+        std::thread::sleep(Duration::from_secs(ctx.scaled(seconds, LEAST_S)));
         let window = from..clock.elapsed();
         let sent = writer.stop()?;
         self.source.await_records(topics, sent)?;
-        if let Some(to) = to {
-            to.await_caught_up(&self.source, topics, LIMIT)?;
-        }
+        to.await_caught_up(&self.source, topics, LIMIT)?;
         let lags = reader.stop(&window)?;
-        ensure!(lags.count() > 0, "the reader saw no record");
+        to.prove(&self.source, topics)?;
         Ok(lags)
     }
 }
 
-fn figures(case: &str, lags: &Lags) -> Vec<Sample> {
+fn figures(lags: &Lags) -> Vec<Sample> {
     let quantiles = [
         (measure::P50_MS, 0.5),
         (measure::P90_MS, 0.9),
@@ -165,6 +141,6 @@ fn figures(case: &str, lags: &Lags) -> Vec<Sample> {
     ];
     quantiles
         .into_iter()
-        .map(|(measure, q)| Sample::new("X5", case, measure, lags.quantile_ms(q)))
+        .map(|(measure, q)| Sample::new("X5", CASE, measure, lags.quantile_ms(q)))
         .collect()
 }

@@ -15,7 +15,6 @@ use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::{self, RawClient};
 use tarn_tests::tarn::Tarn;
 
-use crate::machine;
 use crate::scenario::{Ctx, Side};
 
 /// Descriptors that a broker with 10,000 partitions may need.
@@ -25,6 +24,8 @@ const MAPPINGS: u64 = 262_144;
 const MAPPINGS_FILE: &str = "/proc/sys/vm/max_map_count";
 /// How often a producer that was refused tries again.
 const TRY_AGAIN: Duration = Duration::from_micros(500);
+/// Memory that a broker touches while it starts.
+pub(super) const START_BYTES: u64 = 1_500_000_000;
 /// Longest wait for one answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 /// Shortest wait for one, however little time is left.
@@ -48,7 +49,7 @@ impl Broker {
         match side {
             Side::Tarn => Ok(Self::Tarn(ctx.tarn(&[]))),
             Side::Kafka => Ok(Self::Kafka(ctx.kafka(&[]))),
-            Side::Mm2 => bail!("this scenario has no round for MirrorMaker 2"),
+            other => bail!("this scenario has no round for {}", other.title()),
         }
     }
 
@@ -210,32 +211,6 @@ pub(super) fn create_while_held(
 pub(super) fn create_in_steps(port: u16, topics: &[Wanted], partitions_at_once: i32) -> Result<()> {
     let mut steps = steps(topics, partitions_at_once).into_iter();
     steps.try_for_each(|step| create(port, step))
-}
-
-/// The first of `topics` that a Java broker with `open` partitions can hold beside them; remarks it
-/// when those are not all.
-pub(super) fn fitting<'a>(ctx: &Ctx, topics: &'a [Wanted], open: i32) -> &'a [Wanted] {
-    let most = machine::java_partitions_max();
-    let fit = fitting_in(most, topics, open);
-    if fit < topics.len() {
-        ctx.remark(format!(
-            "the limit of descriptors lets a Java broker hold {most} partitions: {} of the {} that \
-             were wanted here",
-            count(&topics[..fit]),
-            count(topics)
-        ));
-    }
-    &topics[..fit]
-}
-
-/// How many of `topics` fit where `most` partitions do and `open` are there.
-fn fitting_in(most: u64, topics: &[Wanted], open: i32) -> usize {
-    let mut partitions = i64::from(open);
-    let fits = |topic: &&Wanted| {
-        partitions += i64::from(topic.partitions);
-        u64::try_from(partitions).is_ok_and(|partitions| partitions <= most)
-    };
-    topics.iter().take_while(fits).count()
 }
 
 /// How many partitions `topics` have together.
@@ -441,14 +416,6 @@ mod tests {
         assert_eq!(sizes(10), [100, 100, 50]);
         assert_eq!(sizes(1_000), [250]);
         assert!(steps(&[], 10).is_empty());
-    }
-
-    #[test]
-    fn a_java_broker_gets_no_more_partitions_than_it_has_descriptors() {
-        let made = topics("t", 1_000, 100);
-        assert_eq!(fitting_in(18_000, &made, 0), 10);
-        assert_eq!(fitting_in(18_000, &made, 17_500), 5);
-        assert_eq!(fitting_in(0, &made, 0), 0);
     }
 
     #[test]

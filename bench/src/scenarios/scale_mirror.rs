@@ -7,152 +7,77 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use serde_json::Value;
-use tarn_tests::kafka::Kafka;
-use tarn_tests::ports::free_port;
-use tarn_tests::proxy::{self, Frames};
 use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
 
 use super::scale::{
-    Wanted, count, create_while_held, everywhere, fitting, produce_until_accepted, raise_limits,
+    Broker, Wanted, count, create_in_steps, everywhere, last, produce_until_accepted, raise_limits,
     topics,
 };
-use crate::goals::measure;
-use crate::process::Meter;
+use crate::disk;
+use crate::goals::{IDLE_CASES, measure};
+use crate::process::{Meter, Usage};
+use crate::runner::{for_the_report, guarded};
 use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
 
 /// Partitions of a topic at the source; the smallest case has one topic of one.
 const PARTITIONS_PER_TOPIC: u64 = 100;
 /// Partitions made by one request at the source.
 const CREATED_AT_ONCE: i32 = 1_000;
-/// Left alone after everything is mirrored, milliseconds.
-const SETTLE_MS: u64 = 5_000;
+/// The source and partitions of each of [`IDLE_CASES`].
+const IDLE_SIZES: [(Side, u64); 3] = [
+    (Side::Tarn, 4_000),
+    (Side::Tarn, 40_000),
+    (Side::Kafka, 4_000),
+];
+const FAILOVER_SIZES: [(&str, u64); 3] = [
+    ("1 partition", 1),
+    ("1,000 partitions", 1_000),
+    ("10,000 partitions", 10_000),
+];
 const SETTLE_MS_MAX: u64 = 40_000;
 const SETTLE_LOOK: Duration = Duration::from_secs(2);
-/// Share of a core below which nothing is left over: the goal for 10,000 partitions.
-const SETTLED_SHARE: f64 = 0.01;
+/// Share of a core below which nothing is left over.
+const SETTLED_SHARE: f64 = 0.05;
+/// The interval of a mirror's metadata refresh, so that every window has one.
 const IDLE_MS: u64 = 30_000;
-/// Until the source has made the partitions of one case and holds a record in each; what it has
-/// not by then it does not hold.
-const SOURCE_LIMIT: Duration = Duration::from_secs(150);
-const MIRROR_LIMIT: Duration = Duration::from_secs(90);
+const SOURCE_LIMIT: Duration = Duration::from_secs(240);
+const MIRROR_LIMIT: Duration = Duration::from_secs(120);
 const REMOVE_LIMIT: Duration = Duration::from_secs(60);
 
-/// The size of one case: how many partitions, the prefix of their topics, their mirror.
-struct Size {
-    case: &'static str,
-    partitions: u64,
-    name: &'static str,
-}
-
-const ONE: Size = Size {
-    case: "1 partition",
-    partitions: 1,
-    name: "one",
-};
-const THOUSAND: Size = Size {
-    case: "1,000 partitions",
-    partitions: 1_000,
-    name: "thousand",
-};
-const TEN_THOUSAND: Size = Size {
-    case: "10,000 partitions",
-    partitions: 10_000,
-    name: "tenthousand",
-};
-
-impl Size {
-    fn topics(&self, ctx: &Ctx) -> Vec<Wanted> {
-        let least = self.partitions.min(20);
-        topics(
-            self.name,
-            ctx.scaled(self.partitions, least),
-            PARTITIONS_PER_TOPIC,
-        )
-    }
-}
-
-/// A case with the topics that the source holds of it.
+/// The topics of one case at its source, with one record in every partition.
 struct Held {
-    size: Size,
+    case: &'static str,
+    /// The prefix of the topics, and the name of their mirror.
+    name: String,
     topics: Vec<Wanted>,
-    /// Whether those are fewer than the case's name says.
-    is_less: bool,
 }
 
 impl Held {
-    /// Says in the case how many partitions it is about, when its name does not.
-    fn samples(&self, goal: &'static str) -> Option<Sample> {
-        let partitions = f64::from(count(&self.topics));
-        self.is_less
-            .then(|| Sample::new(goal, self.size.case, measure::PARTITIONS_HELD, partitions))
-    }
-}
-
-/// A real Kafka behind a relay that sees every request, with one record in every partition of all
-/// cases.
-struct SourceCluster {
-    kafka: Kafka,
-    frames: Frames,
-    /// Where the mirrors connect.
-    port: u16,
-    sizes: Vec<Held>,
-}
-
-impl SourceCluster {
-    fn start(ctx: &Ctx, sizes: Vec<Size>) -> Result<Self> {
-        raise_limits(ctx);
-        let port = free_port();
-        let advertised = format!("PLAINTEXT://127.0.0.1:{port}");
-        let kafka = ctx.kafka(&[("advertised.listeners", &advertised)]);
-        let frames = proxy::relay(port, kafka.port());
-        let mut held = Vec::new();
-        for size in sizes {
-            let open: i32 = held.iter().map(|held: &Held| count(&held.topics)).sum();
-            held.push(Self::make(ctx, kafka.port(), size, open)?);
-        }
-        Ok(Self {
-            kafka,
-            frames,
-            port,
-            sizes: held,
-        })
+    fn create(ctx: &Ctx, source: &Broker, case: &'static str, partitions: u64) -> Result<Self> {
+        let name = format!("of{partitions}");
+        let partitions = ctx.scaled(partitions, partitions.min(20));
+        ctx.progress(format!("creating {partitions} partitions at the source"));
+        let (port, topics) = (
+            source.port(),
+            topics(&name, partitions, PARTITIONS_PER_TOPIC),
+        );
+        create_in_steps(port, &topics, CREATED_AT_ONCE)?;
+        let all = everywhere(&topics);
+        produce_until_accepted(port, &topics, all, Instant::now(), SOURCE_LIMIT)?;
+        Ok(Self { case, name, topics })
     }
 
-    /// Makes the partitions of a case, as many as the source holds beside those that are `open`
-    /// already.
-    fn make(ctx: &Ctx, port: u16, size: Size, open: i32) -> Result<Held> {
-        let wanted = size.topics(ctx);
+    /// Mirrors the topics and waits until every partition has its record.
+    fn mirror(&self, ctx: &Ctx, source: &Broker, tarn: &Tarn) -> Result<()> {
+        let name = &self.name;
+        let wanted = usize::try_from(count(&self.topics))?;
         let started = Instant::now();
-        let fit = fitting(ctx, &wanted, open);
-        ctx.progress(format!("making {} partitions at the source", count(fit)));
-        let held = create_while_held(ctx, port, fit, CREATED_AT_ONCE, SOURCE_LIMIT, |step| {
-            let limit = SOURCE_LIMIT.saturating_sub(started.elapsed());
-            produce_until_accepted(port, step, everywhere(step), Instant::now(), limit).map(|_| ())
-        })?;
-        Ok(Held {
-            is_less: held < wanted.len(),
-            topics: fit[..held].to_vec(),
-            size,
-        })
-    }
-
-    fn bootstrap(&self) -> String {
-        format!("127.0.0.1:{}", self.port)
-    }
-
-    /// Mirrors what the source holds of a case and waits until every partition has its record
-    /// here.
-    fn mirror(&self, ctx: &Ctx, tarn: &Tarn, held: &Held) -> Result<()> {
-        let (name, topics) = (held.size.name, &held.topics);
-        let wanted = usize::try_from(count(topics))?;
-        let started = Instant::now();
-        tarn.create_mirror(name, &self.bootstrap(), &[]);
-        // The topics of a step that failed may be there, without records; they have the highest
-        // numbers.
-        let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-        tarn.mirrors_ok(&["--add", "--mirror", name, "--topic", &names.join("|")]);
+        tarn.create_mirror(name, &format!("127.0.0.1:{}", source.port()), &[]);
+        tarn.mirrors_ok(&["--add", "--mirror", name, "--topic", &format!("{name}-.*")]);
         wait::until(MIRROR_LIMIT, "every partition is mirrored", || {
+            // Each question costs the broker something.
+            thread::sleep(Duration::from_millis(200 + wanted as u64 / 20));
             // A broker that is busy with thousands of new partitions may let the tool wait too
             // long.
             let partitions = partitions_of(tarn, name)?;
@@ -160,8 +85,6 @@ impl SourceCluster {
                 .iter()
                 .filter(|p| p["state"] == "MIRRORING" && p["lag"] == 0)
                 .count();
-            // Each question costs the broker something.
-            thread::sleep(Duration::from_millis(200));
             if done == wanted {
                 Ok(())
             } else {
@@ -203,59 +126,76 @@ impl Scenario for IdleMirror {
     }
 
     fn about(&self) -> &'static str {
-        "A real Kafka with 11,000 partitions in topics of 100, one record in each (or as many as \
-         it holds within its descriptors and 150 s; then the case says how many). Tarn mirrors \
-         1,000 of them, then a fresh Tarn 10,000. When every record has arrived, both are left \
-         alone for 5 s, and up to 40 s until what the new partitions left to be synced is done \
-         (less than 1 % of a core in 2 s); then processor time of Tarn and the requests that it \
-         sends are taken over 30 s. A relay in front of the source counts the requests, of every \
-         kind."
+        "Three Tarn processes each mirror their own source, in topics of 100 partitions with one \
+         record in each: 4,000 and 40,000 partitions of a Tarn, and 4,000 of a Kafka. When every \
+         record has arrived, they are left alone until they use less than 5% of a core together, \
+         for at most 40 s. Each round is a window of 30 s on the same processes, which contains \
+         one metadata refresh. CPU and resident memory are those of the destination."
     }
 
     fn setup(&self, ctx: &Ctx) -> Result<Box<dyn Rounds + '_>> {
-        Ok(Box::new(Idle(SourceCluster::start(
-            ctx,
-            vec![THOUSAND, TEN_THOUSAND],
-        )?)))
+        raise_limits(ctx);
+        let mut pairs = Vec::new();
+        for (case, (side, partitions)) in IDLE_CASES.into_iter().zip(IDLE_SIZES) {
+            match guarded(|| Pair::start(ctx, case, side, partitions)) {
+                Ok(pair) => pairs.push(pair),
+                // The other cases are still worth measuring.
+                Err(error) => ctx.remark(for_the_report(&format!("{case} failed: {error:#}"))),
+            }
+        }
+        ensure!(!pairs.is_empty(), "no case could be set up");
+        disk::sync()?;
+        settle(ctx, &Vec::from_iter(pairs.iter().map(|pair| pair.pid)));
+        Ok(Box::new(Idle(pairs)))
     }
 }
 
-struct Idle(SourceCluster);
+struct Pair {
+    case: &'static str,
+    pid: u32,
+    tarn: Tarn,
+    _source: Broker,
+}
+
+impl Pair {
+    fn start(ctx: &Ctx, case: &'static str, side: Side, partitions: u64) -> Result<Self> {
+        let (source, mut tarn) = (Broker::start(ctx, side)?, ctx.tarn(&[]));
+        Held::create(ctx, &source, case, partitions)?.mirror(ctx, &source, &tarn)?;
+        Ok(Self {
+            case,
+            pid: tarn.process().id(),
+            tarn,
+            _source: source,
+        })
+    }
+}
+
+struct Idle(Vec<Pair>);
 
 impl Rounds for Idle {
-    fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
-        ensure!(side == Side::Tarn, "this scenario measures Tarn only");
+    fn round(&mut self, ctx: &Ctx, _side: Side) -> Result<Vec<Sample>> {
+        let meters = Vec::from_iter(self.0.iter().map(|pair| Meter::start(&[pair.pid])));
+        thread::sleep(Duration::from_millis(ctx.scaled(IDLE_MS, 1_000)));
         let mut samples = Vec::new();
-        for held in &self.0.sizes {
-            let case = held.size.case;
-            let mut tarn = ctx.tarn(&[]);
-            self.0.mirror(ctx, &tarn, held)?;
-            settle(ctx, tarn.process().id());
-            let meter = Meter::start(&[tarn.process().id()]);
-            drop(self.0.frames.take());
-            thread::sleep(Duration::from_millis(ctx.scaled(IDLE_MS, 1_000)));
+        for (pair, meter) in self.0.iter_mut().zip(meters) {
             let (processor_s, wall_s) = meter.read();
-            let requests = self.0.frames.take();
-            ctx.progress(format!("{case}: {}", by_key(&requests)));
             let percent = 100.0 * processor_s / wall_s;
-            let rate = requests.len() as f64 / wall_s;
-            samples.push(Sample::new("X7", case, measure::PERCENT_OF_A_CORE, percent));
-            samples.push(Sample::new("X7", case, measure::REQUESTS_PER_S, rate));
-            samples.extend(held.samples("X7"));
+            let mebibytes = Usage::of(&[pair.pid]).rss_bytes as f64 / f64::from(1 << 20);
+            pair.tarn.check_healthy();
+            let sample = |measure, value| Sample::new("X7", pair.case, measure, value);
+            samples.push(sample(measure::PERCENT_OF_A_CORE, percent));
+            samples.push(sample(measure::MIB, mebibytes));
         }
         Ok(samples)
     }
 }
 
-/// Leaves a process alone for a while, and until what its new partitions left to be synced is done:
-/// until it uses little, but not for long. What it uses all the time is in the measured window in
-/// any case.
-fn settle(ctx: &Ctx, pid: u32) {
+/// Waits, but not for long, until the processes have synced their new partitions and use little.
+fn settle(ctx: &Ctx, pids: &[u32]) {
     let started = Instant::now();
-    thread::sleep(Duration::from_millis(ctx.scaled(SETTLE_MS, 200)));
     let limit = Duration::from_millis(ctx.scaled(SETTLE_MS_MAX, 200));
     while started.elapsed() < limit {
-        let meter = Meter::start(&[pid]);
+        let meter = Meter::start(pids);
         thread::sleep(SETTLE_LOOK);
         let (processor_s, wall_s) = meter.read();
         if processor_s / wall_s < SETTLED_SHARE {
@@ -264,15 +204,6 @@ fn settle(ctx: &Ctx, pid: u32) {
     }
     let waited_s = started.elapsed().as_secs_f64();
     ctx.progress(format!("settled for {waited_s:.0} s"));
-}
-
-/// How many requests of each API key.
-fn by_key(frames: &[Vec<u8>]) -> String {
-    let mut counts = std::collections::BTreeMap::<i16, u32>::new();
-    for key in frames.iter().filter_map(|frame| frame.first_chunk::<2>()) {
-        *counts.entry(i16::from_be_bytes(*key)).or_default() += 1;
-    }
-    format!("requests by API key {counts:?}")
 }
 
 /// Failover with the source dead.
@@ -293,9 +224,8 @@ impl Scenario for Failover {
     }
 
     fn about(&self) -> &'static str {
-        "Tarn mirrors 1, 1,000 and 10,000 partitions of a real Kafka, one record in each, in \
-         three mirrors (where the source holds fewer within its descriptors and 150 s, the case \
-         says how many). The source is killed with SIGKILL. Then each mirror in turn is removed \
+        "Tarn mirrors 1, 1,000 and 10,000 partitions of another Tarn, one record in each, in \
+         three mirrors. The source is killed with SIGKILL. Then each mirror in turn is removed \
          with the command line tool, and a raw client tries to produce to every one of its \
          partitions all the time. The figure runs from the start of the tool's process to the \
          accepted produce in the partition that came last, which is harder than the goal's \
@@ -303,38 +233,45 @@ impl Scenario for Failover {
     }
 
     fn setup(&self, ctx: &Ctx) -> Result<Box<dyn Rounds + '_>> {
+        raise_limits(ctx);
+        let source = Broker::start(ctx, Side::Tarn)?;
+        let create = |(case, partitions)| Held::create(ctx, &source, case, partitions);
         Ok(Box::new(Failovers {
-            source: SourceCluster::start(ctx, vec![ONE, THOUSAND, TEN_THOUSAND])?,
+            sizes: FAILOVER_SIZES
+                .into_iter()
+                .map(create)
+                .collect::<Result<_>>()?,
+            source,
             is_dead: false,
         }))
     }
 }
 
 struct Failovers {
-    source: SourceCluster,
+    source: Broker,
+    sizes: Vec<Held>,
     is_dead: bool,
 }
 
 impl Rounds for Failovers {
-    fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
-        ensure!(side == Side::Tarn, "this scenario measures Tarn only");
+    fn round(&mut self, ctx: &Ctx, _side: Side) -> Result<Vec<Sample>> {
         if std::mem::replace(&mut self.is_dead, true) {
             ctx.progress("starting the source again");
-            self.source.kafka.restart();
+            self.source.launch_again();
+            let (port, topics) = (self.source.port(), &self.sizes[0].topics);
+            produce_until_accepted(port, topics, last(topics), Instant::now(), SOURCE_LIMIT)?;
         }
         let tarn = ctx.tarn(&[]);
-        for held in &self.source.sizes {
-            self.source.mirror(ctx, &tarn, held)?;
+        for held in &self.sizes {
+            held.mirror(ctx, &self.source, &tarn)?;
         }
-        self.source.kafka.kill();
+        self.source.kill();
         let mut samples = Vec::new();
-        for held in &self.source.sizes {
+        for held in &self.sizes {
             let (first, all) = remove(&tarn, held)?;
-            let case = held.size.case;
-            samples.push(Sample::new("X11", case, measure::SECONDS, all));
-            let first_case = format!("{case}, first of all");
+            samples.push(Sample::new("X11", held.case, measure::SECONDS, all));
+            let first_case = format!("{}, first of all", held.case);
             samples.push(Sample::new("X11", first_case, measure::SECONDS, first));
-            samples.extend(held.samples("X11"));
         }
         Ok(samples)
     }
@@ -342,7 +279,7 @@ impl Rounds for Failovers {
 
 /// Removes a mirror's topics; seconds until the first and until every partition accepted a record.
 fn remove(tarn: &Tarn, held: &Held) -> Result<(f64, f64)> {
-    let (name, topics) = (held.size.name, &held.topics);
+    let (name, topics) = (&held.name, &held.topics);
     let (bootstrap, dir): (String, &Path) = (tarn.bootstrap(), tarn.dir());
     let started = Instant::now();
     let (accepted, tool) = thread::scope(|scope| {

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use super::scale::{
-    Broker, create_in_steps, everywhere, fill, produce_until_accepted, raise_limits, topics,
+    Broker, START_BYTES, create_in_steps, everywhere, fill, produce_until_accepted, raise_limits,
+    topics,
 };
 use crate::goals::measure;
 use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
@@ -80,6 +81,7 @@ impl Rounds for Restarts {
                 fill(broker.port(), &topics[0], bytes)?;
             }
             broker.kill();
+            ctx.warm_cache(START_BYTES)?;
             ctx.progress(format!("killed with {case}; starting again"));
             let started = Instant::now();
             broker.launch_again();

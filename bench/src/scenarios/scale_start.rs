@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use super::scale::{Broker, create, last, produce_until_accepted, topics};
+use super::scale::{Broker, START_BYTES, create, last, produce_until_accepted, topics};
 use crate::goals::measure;
 use crate::process::Usage;
 use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
@@ -59,6 +59,7 @@ impl Rounds for Starts {
             START_LIMIT,
         )?;
         broker.stop();
+        ctx.warm_cache(START_BYTES)?;
         ctx.progress("starting again");
         let started = Instant::now();
         broker.launch_again();

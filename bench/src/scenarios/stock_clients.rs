@@ -11,6 +11,7 @@ use tarn_tests::jars::{self, KAFKA_CURRENT, Logging};
 use tarn_tests::process;
 
 use super::broker::{Broker, PARTITIONS, VALUE_BYTES};
+use super::running::Running;
 use crate::disk;
 use crate::goals::measure;
 use crate::process::jit_cpu_s;
@@ -22,7 +23,7 @@ const RECORDS_LEAST: u64 = 20_000;
 /// Sent before anything is measured: a JVM broker compiles its hot paths with it.
 const KAFKA_WARM_RECORDS: u64 = 4_000_000;
 const TARN_WARM_RECORDS: u64 = 200_000;
-/// Reads of the measured topic before the measured read, each with small and with default fetches.
+/// Reads before the first round, each with small and with default fetches.
 /// A default read makes too few requests for the JIT to compile the fetch path.
 const KAFKA_WARM_READS: u64 = 3;
 const SMALL_FETCHES: [&str; 2] = ["--fetch-size", "16384"];
@@ -52,74 +53,92 @@ impl Scenario for StockClients {
          no property but acks=all and the address: 1,000,000 records of 1,000 bytes without a rate \
          into 8 partitions, then read by one consumer. Tarn runs with its defaults \
          (log.ack.durability=disk: a sync before each acknowledgement), Kafka with its own \
-         (acknowledged from the page cache). Warm-up of the producer: 4,000,000 records to Kafka \
-         and 200,000 to Tarn, to another topic. Warm-up of the consumer: the topic is read with \
-         16 KiB fetches and with default ones, three times each from Kafka and once from Tarn. \
+         (acknowledged from the page cache). The brokers run for all rounds, and each round has a \
+         new topic. Kafka's warm-up: 4,000,000 records are produced, and 1,000,000 are read with \
+         16 KiB fetches and with default ones, three times each. Tarn's: 200,000 records, once. \
          Latency is the producer tool's own, from send to acknowledgement, \
          most of it spent in its own queue. All of it shares two processors with the tool."
     }
 
     fn disk_bytes(&self, ctx: &Ctx) -> u64 {
-        ctx.scaled(2 * (RECORDS + KAFKA_WARM_RECORDS), 2 * RECORDS_LEAST) * VALUE_BYTES as u64
+        let records = KAFKA_WARM_RECORDS + (2 * ctx.rounds() + 1) * RECORDS;
+        ctx.scaled(records, 4 * RECORDS_LEAST) * VALUE_BYTES as u64
     }
 
     fn setup(&self, _ctx: &Ctx) -> Result<Box<dyn Rounds + '_>> {
-        Ok(Box::new(Stock))
+        Ok(Box::new(Stock {
+            sides: Running::new(),
+            topics: 0,
+        }))
     }
 }
 
-struct Stock;
+struct Stock {
+    sides: Running<Broker>,
+    topics: u32,
+}
 
 impl Rounds for Stock {
-    fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
+    fn prepare(&mut self, ctx: &Ctx, side: Side) -> Result<()> {
         let broker = Broker::start(ctx, side, &[])?;
         let to = ["--bootstrap-server", broker.bootstrap()];
-        ctx.progress("warm-up");
         broker.cluster.create_topic("warm-up", PARTITIONS, &[])?;
         let warm = broker.warm_up(KAFKA_WARM_RECORDS, TARN_WARM_RECORDS);
         produce(&to, "warm-up", ctx.scaled(warm, RECORDS_LEAST))?;
-        broker.cluster.create_topic("load", PARTITIONS, &[])?;
-        let records = ctx.scaled(RECORDS, RECORDS_LEAST);
-        disk::sync()?;
-        ctx.warm_cache(records * VALUE_BYTES as u64)?;
-        let gigabytes = (records * VALUE_BYTES as u64) as f64 / 1e9;
-
-        ctx.progress("the stock producer");
-        let jit_per_gb = || jit_cpu_s(&[broker.pid()]) / gigabytes;
-        let jit_sample = |goal, before: f64| {
-            let sample = Sample::new(goal, "", measure::JIT_S_PER_GB, jit_per_gb() - before);
-            broker.is_kafka().then_some(sample)
-        };
-        let (jit_before, meter) = (jit_per_gb(), broker.meter());
-        let produced = broker.profiled(ctx, "stock-produce", || produce(&to, "load", records))?;
-        let (used_s, _) = meter.read();
-        let mut samples = vec![
-            Sample::new("P13", "", measure::PROCESSOR_S_PER_GB, used_s / gigabytes),
-            Sample::new("P13", "", measure::MB_PER_S, produced.megabytes_per_s),
-            Sample::new("P13", "", measure::P50_MS, produced.p50_ms),
-            Sample::new("P13", "", measure::P99_MS, produced.p99_ms),
-            Sample::new("P13", "", measure::P999_MS, produced.p999_ms),
-        ];
-        samples.extend(jit_sample("P13", jit_before));
-
-        ctx.progress("warm-up");
+        let records = ctx.scaled(warm.min(RECORDS), RECORDS_LEAST);
         for _ in 0..ctx.scaled(broker.warm_up(KAFKA_WARM_READS, 1), 1) {
-            consume(&[to, SMALL_FETCHES].concat(), "load", records)?;
-            consume(&to, "load", records)?;
+            consume(&[to, SMALL_FETCHES].concat(), "warm-up", records)?;
+            consume(&to, "warm-up", records)?;
         }
-
-        ctx.progress("the stock consumer");
-        let (jit_before, meter) = (jit_per_gb(), broker.meter());
-        let megabytes_per_s =
-            broker.profiled(ctx, "stock-consume", || consume(&to, "load", records))?;
-        let (used_s, _) = meter.read();
-        samples.extend([
-            Sample::new("P14", "", measure::PROCESSOR_S_PER_GB, used_s / gigabytes),
-            Sample::new("P14", "", measure::MB_PER_S, megabytes_per_s),
-        ]);
-        samples.extend(jit_sample("P14", jit_before));
-        Ok(samples)
+        self.sides.insert(side, vec![broker.pid()], broker);
+        Ok(())
     }
+
+    fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
+        self.topics += 1;
+        let topic = format!("load-{}", self.topics);
+        self.sides
+            .round(ctx, side, |broker| run(ctx, broker, &topic))
+    }
+}
+
+fn run(ctx: &Ctx, broker: &Broker, topic: &str) -> Result<Vec<Sample>> {
+    let to = ["--bootstrap-server", broker.bootstrap()];
+    broker.cluster.create_topic(topic, PARTITIONS, &[])?;
+    let records = ctx.scaled(RECORDS, RECORDS_LEAST);
+    ctx.warm_cache(records * VALUE_BYTES as u64)?;
+    let gigabytes = (records * VALUE_BYTES as u64) as f64 / 1e9;
+
+    ctx.progress("the stock producer");
+    let jit_per_gb = || jit_cpu_s(&[broker.pid()]) / gigabytes;
+    let jit_sample = |goal, before: f64| {
+        let sample = Sample::new(goal, "", measure::JIT_S_PER_GB, jit_per_gb() - before);
+        broker.is_kafka().then_some(sample)
+    };
+    let (jit_before, meter) = (jit_per_gb(), broker.meter());
+    let produced = broker.profiled(ctx, "stock-produce", || produce(&to, topic, records))?;
+    let (used_s, _) = meter.read();
+    let mut samples = vec![
+        Sample::new("P13", "", measure::PROCESSOR_S_PER_GB, used_s / gigabytes),
+        Sample::new("P13", "", measure::MB_PER_S, produced.megabytes_per_s),
+        Sample::new("P13", "", measure::P50_MS, produced.p50_ms),
+        Sample::new("P13", "", measure::P99_MS, produced.p99_ms),
+        Sample::new("P13", "", measure::P999_MS, produced.p999_ms),
+    ];
+    samples.extend(jit_sample("P13", jit_before));
+
+    disk::sync()?;
+    broker.preload(topic)?;
+    ctx.progress("the stock consumer");
+    let (jit_before, meter) = (jit_per_gb(), broker.meter());
+    let megabytes_per_s = broker.profiled(ctx, "stock-consume", || consume(&to, topic, records))?;
+    let (used_s, _) = meter.read();
+    samples.extend([
+        Sample::new("P14", "", measure::PROCESSOR_S_PER_GB, used_s / gigabytes),
+        Sample::new("P14", "", measure::MB_PER_S, megabytes_per_s),
+    ]);
+    samples.extend(jit_sample("P14", jit_before));
+    Ok(samples)
 }
 
 /// What the producer tool says at its end.

@@ -8,6 +8,7 @@ use tarn_tests::settings::{Settings, with_settings};
 
 use super::broker::{Broker, PARTITIONS, VALUE_BYTES};
 use super::mirror_copy::{Filled, copy};
+use super::running::Running;
 use super::stock_clients::{consume, produce};
 use crate::goals::measure;
 use crate::mirroring::destination::Destination;
@@ -89,55 +90,73 @@ impl Scenario for TlsBroker {
         "As P13 and P14, over TLS 1.3 with TLS_AES_256_GCM_SHA384 and one P-256 certificate: \
          Kafka's own producer and consumer tools at their defaults, 1 GB of 1,000-byte records in \
          8 partitions, acks=all; Tarn syncs before it acknowledges, Kafka does not. S3: 3,000 \
-         connections, one after the other, that make a full handshake (X25519) and close. Kafka \
-         does all of it once before it is measured, Tarn a fifth of it."
+         connections, one after the other, that make a full handshake (X25519) and close. The \
+         brokers run for all rounds. Kafka does all of it once before the first, Tarn a fifth."
     }
 
     fn disk_bytes(&self, ctx: &Ctx) -> u64 {
-        3 * ctx.scaled(BYTES, BYTES_LEAST)
+        2 * (1 + ctx.rounds()) * ctx.scaled(BYTES, BYTES_LEAST)
     }
 
     fn setup(&self, _ctx: &Ctx) -> Result<Box<dyn Rounds + '_>> {
-        Ok(Box::new(Tls::new()))
+        Ok(Box::new(Brokers {
+            sides: Running::new(),
+            topics: 0,
+        }))
     }
 }
 
-impl Rounds for Tls {
-    fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
-        let broker = Broker::start_with(ctx, side, &[], &self.listener.pairs())?;
-        let (scratch, address) = (ctx.scratch("tls"), self.listener.bootstrap(LISTENER));
-        let file = scratch
-            .path()
-            .join("client.properties")
-            .display()
-            .to_string();
-        std::fs::write(
-            &file,
-            with_settings(String::new(), &pki::pairs(&self.client)),
-        )?;
-        let to = ["--bootstrap-server", &address, "--command-config", &file];
-        let pass = |topic: &str, part: u64| {
-            ctx.progress(format!("{}: {topic}", side.title()));
-            let bytes = ctx.scaled(BYTES / part, BYTES_LEAST);
-            let (records, gb) = (bytes / VALUE_BYTES as u64, bytes as f64 / 1e9);
-            let handshakes = ctx.scaled(HANDSHAKES / part, HANDSHAKES_LEAST);
-            broker.cluster.create_topic(topic, PARTITIONS, &[])?;
-            ctx.warm_cache(bytes)?;
-            let (produced, produce_s) = metered(&broker, || produce(&to, topic, records))?;
-            let (consumed, consume_s) = metered(&broker, || consume(&to, topic, records))?;
-            let ((), handshakes_s) = metered(&broker, || self.shake_hands(handshakes))?;
-            let rate = handshakes as f64 / handshakes_s;
-            Ok(vec![
-                Sample::new("S1", "", measure::PROCESSOR_S_PER_GB, produce_s / gb),
-                Sample::new("S1", "", measure::MB_PER_S, produced.megabytes_per_s),
-                Sample::new("S2", "", measure::PROCESSOR_S_PER_GB, consume_s / gb),
-                Sample::new("S2", "", measure::MB_PER_S, consumed),
-                Sample::new("S3", "", measure::HANDSHAKES_PER_PROCESSOR_S, rate),
-            ])
-        };
-        pass("warm-up", broker.warm_up(1, 5))?;
-        pass("load", 1)
+struct Brokers {
+    sides: Running<(Tls, Broker)>,
+    topics: u32,
+}
+
+impl Rounds for Brokers {
+    fn prepare(&mut self, ctx: &Ctx, side: Side) -> Result<()> {
+        let tls = Tls::new();
+        let broker = Broker::start_with(ctx, side, &[], &tls.listener.pairs())?;
+        pass(ctx, &tls, &broker, "warm-up", broker.warm_up(1, 5))?;
+        self.sides.insert(side, vec![broker.pid()], (tls, broker));
+        Ok(())
     }
+
+    fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
+        self.topics += 1;
+        let topic = format!("load-{}", self.topics);
+        self.sides
+            .round(ctx, side, |(tls, broker)| pass(ctx, tls, broker, &topic, 1))
+    }
+}
+
+/// Produces, consumes and shakes hands, with the full load divided by `part`.
+fn pass(ctx: &Ctx, tls: &Tls, broker: &Broker, topic: &str, part: u64) -> Result<Vec<Sample>> {
+    let (scratch, address) = (ctx.scratch("tls"), tls.listener.bootstrap(LISTENER));
+    let file = scratch
+        .path()
+        .join("client.properties")
+        .display()
+        .to_string();
+    std::fs::write(
+        &file,
+        with_settings(String::new(), &pki::pairs(&tls.client)),
+    )?;
+    let to = ["--bootstrap-server", &address, "--command-config", &file];
+    let bytes = ctx.scaled(BYTES / part, BYTES_LEAST);
+    let (records, gb) = (bytes / VALUE_BYTES as u64, bytes as f64 / 1e9);
+    let handshakes = ctx.scaled(HANDSHAKES / part, HANDSHAKES_LEAST);
+    broker.cluster.create_topic(topic, PARTITIONS, &[])?;
+    ctx.warm_cache(bytes)?;
+    let (produced, produce_s) = metered(broker, || produce(&to, topic, records))?;
+    let (consumed, consume_s) = metered(broker, || consume(&to, topic, records))?;
+    let ((), handshakes_s) = metered(broker, || tls.shake_hands(handshakes))?;
+    let rate = handshakes as f64 / handshakes_s;
+    Ok(vec![
+        Sample::new("S1", "", measure::PROCESSOR_S_PER_GB, produce_s / gb),
+        Sample::new("S1", "", measure::MB_PER_S, produced.megabytes_per_s),
+        Sample::new("S2", "", measure::PROCESSOR_S_PER_GB, consume_s / gb),
+        Sample::new("S2", "", measure::MB_PER_S, consumed),
+        Sample::new("S3", "", measure::HANDSHAKES_PER_PROCESSOR_S, rate),
+    ])
 }
 
 /// What `work` gives, and the processor seconds of the broker meanwhile.
@@ -203,8 +222,8 @@ impl Rounds for Copies {
     fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
         let source = &self.source;
         let mut to = Destination::start(ctx, side, source, mm2::for_throughput(ctx), &[])?;
-        copy(&mut to, source, &self.warm)?;
-        let copied = copy(&mut to, source, &self.measured)?;
+        copy(ctx, &mut to, source, &self.warm)?;
+        let copied = copy(ctx, &mut to, source, &self.measured)?;
         to.prove(source, std::slice::from_ref(&self.measured.topic))?;
         let per_gb = measure::PROCESSOR_S_PER_GB;
         Ok(vec![

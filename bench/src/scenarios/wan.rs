@@ -13,6 +13,7 @@ use tarn_tests::tarn::Tarn;
 use tarn_tests::tools;
 
 use crate::goals::measure;
+use crate::log_files;
 use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
 use crate::wan::{Shape, Wan};
 
@@ -197,7 +198,9 @@ impl Line {
 
     fn source_bytes(&self, case: Case) -> u64 {
         let dir = |p| self.source.partition_dir(case.topic, p);
-        (0..case.partitions).map(|p| log_bytes(&dir(p))).sum()
+        (0..case.partitions)
+            .map(|p| log_files::bytes(&dir(p)))
+            .sum()
     }
 
     /// What was copied so far must be the begin of what the source has.
@@ -205,11 +208,13 @@ impl Line {
         for partition in 0..case.partitions {
             let ours = tarn.partition_dir(case.topic, partition);
             let theirs = self.source.partition_dir(case.topic, partition);
-            for name in log_files(&ours) {
+            for file in log_files::list(&ours) {
+                let name = file.strip_prefix(&ours)?;
                 ensure!(
-                    is_begin_of(&ours.join(&name), &theirs.join(&name))?,
-                    "{}-{partition}: {name} differs from the source's",
-                    case.topic
+                    is_begin_of(&file, &theirs.join(name))?,
+                    "{}-{partition}: {} differs from the source's",
+                    case.topic,
+                    name.display()
                 );
             }
         }
@@ -219,21 +224,8 @@ impl Line {
 
 fn copied(tarn: &Tarn, case: Case) -> u64 {
     (0..case.partitions)
-        .map(|p| log_bytes(&tarn.partition_dir(case.topic, p)))
+        .map(|p| log_files::bytes(&tarn.partition_dir(case.topic, p)))
         .sum()
-}
-
-fn log_files(dir: &Path) -> Vec<String> {
-    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    entries
-        .filter_map(|e| e.file_name().into_string().ok())
-        .filter(|name| name.ends_with(".log"))
-        .collect()
-}
-
-fn log_bytes(dir: &Path) -> u64 {
-    let length = |name: &String| std::fs::metadata(dir.join(name)).map_or(0, |m| m.len());
-    log_files(dir).iter().map(length).sum()
 }
 
 fn is_begin_of(part: &Path, whole: &Path) -> Result<bool> {

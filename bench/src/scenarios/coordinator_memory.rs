@@ -1,5 +1,5 @@
-//! Fills a single broker with groups and transactional ids. It sends the requests itself, because
-//! the admin client looks up a coordinator for each one and takes several times as long.
+//! C4: the memory of a broker with many groups and transactional ids. It sends the requests itself,
+//! because the admin client looks up a coordinator for each one and takes several times as long.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,6 +17,13 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use tarn_tests::raw::RawClient;
 
+use super::broker::{Broker, PARTITIONS};
+use crate::goals::measure;
+use crate::process::Usage;
+use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
+
+const GROUPS: u64 = 10_000;
+const TRANSACTIONAL_IDS: u64 = 100_000;
 const CONNECTIONS: usize = 50;
 const GROUP_KEY_TYPE: i8 = 0;
 const TRANSACTION_KEY_TYPE: i8 = 1;
@@ -24,8 +31,46 @@ const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
 const RETRY_LIMIT: Duration = Duration::from_secs(60);
 const RETRY_BACKOFF: Duration = Duration::from_millis(10);
 
+/// The scenario.
+#[derive(Debug)]
+pub struct CoordinatorMemory;
+
+impl Scenario for CoordinatorMemory {
+    fn name(&self) -> &'static str {
+        "coordinator-memory"
+    }
+
+    fn goals(&self) -> &'static [&'static str] {
+        &["C4"]
+    }
+
+    fn rival(&self) -> Option<Side> {
+        Some(Side::Kafka)
+    }
+
+    fn about(&self) -> &'static str {
+        "Resident memory of a fresh broker with its defaults, after the harness has created 10,000 \
+         groups with one offset and no members, and 100,000 transactional ids."
+    }
+
+    fn setup(&self, _ctx: &Ctx) -> Result<Box<dyn Rounds + '_>> {
+        Ok(Box::new(Self))
+    }
+}
+
+impl Rounds for CoordinatorMemory {
+    fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
+        let broker = Broker::start(ctx, side, &[])?;
+        broker.cluster.create_topic("ledger", PARTITIONS, &[])?;
+        let (groups, ids) = (ctx.scaled(GROUPS, 10), ctx.scaled(TRANSACTIONAL_IDS, 10));
+        populate(broker.bootstrap(), "ledger", groups, ids)?;
+        let mebibytes = Usage::of(&[broker.pid()]).rss_bytes as f64 / f64::from(1 << 20);
+        Ok(vec![Sample::new("C4", "", measure::MIB, mebibytes)])
+    }
+}
+
 /// Commits one offset of `topic` for each group, and initializes each transactional id.
-pub(super) fn populate(bootstrap: &str, topic: &'static str, groups: u64, ids: u64) -> Result<()> {
+fn populate(bootstrap: &str, topic: &'static str, groups: u64, ids: u64) -> Result<()> {
     let address = bootstrap.parse()?;
     // These create the internal topics.
     let mut client = RawClient::connect_to(address)?;
