@@ -8,17 +8,20 @@
 mod login;
 mod throttle;
 
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tarn_wire::{Frame, Segment};
 
 use tarn_transport::{Incoming, ReadHalf, SocketOptions, Transport, WriteHalf};
+use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
 
@@ -114,7 +117,7 @@ pub(crate) async fn serve(
         answers
     ));
     let writing = pin!(async {
-        while let Some(outstanding) = receiver.recv().await {
+        while let Some(outstanding) = poll_fn(|_| take_queued(&mut receiver)).await {
             let frame = match outstanding.answer {
                 Answer::Ready(frame) => Some(frame),
                 Answer::Later(pending) => match pending.await {
@@ -137,18 +140,36 @@ pub(crate) async fn serve(
     tracing::debug!(%peer, listener = %settings.listener.name, reason, "connection closed");
 }
 
+/// Registers no waker, because [`both_sides`] polls the writing side after the reading side. A task
+/// that wakes itself is rescheduled, and that wakes another worker thread.
+fn take_queued<T>(queue: &mut mpsc::Receiver<T>) -> Poll<Option<T>> {
+    match queue.try_recv() {
+        Ok(next) => Poll::Ready(Some(next)),
+        Err(TryRecvError::Empty) => Poll::Pending,
+        Err(TryRecvError::Disconnected) => Poll::Ready(None),
+    }
+}
+
 /// Runs both sides of a connection until nothing is left to do, or until its peer has hung up and
 /// had its grace; gives the reason.
 async fn both_sides(
     mut reading: Pin<&mut impl Future<Output = End>>,
     mut writing: Pin<&mut impl Future<Output = io::Result<()>>>,
 ) -> String {
-    let end = tokio::select! {
-        written = &mut writing => {
-            return written.err().map_or_else(|| "nothing left to write".to_owned(),
-                |e| e.to_string());
+    let first_to_end = poll_fn(|cx| {
+        // Also before the reading side, which could use up the task's budget.
+        if let Poll::Ready(written) = writing.as_mut().poll(cx) {
+            return Poll::Ready(Err(written));
         }
-        end = &mut reading => end,
+        match reading.as_mut().poll(cx) {
+            Poll::Ready(end) => Poll::Ready(Ok(end)),
+            Poll::Pending => writing.as_mut().poll(cx).map(Err),
+        }
+    });
+    let end = match first_to_end.await {
+        Ok(end) => end,
+        Err(Ok(())) => return "nothing left to write".to_owned(),
+        Err(Err(error)) => return error.to_string(),
     };
     let written = if end.by_peer {
         match tokio::time::timeout(HANGUP_GRACE, writing).await {
