@@ -14,7 +14,8 @@ use tarn_tests::{librdkafka, wait};
 
 use crate::fixture::SOON;
 
-const SETTINGS: [(&str, &str); 5] = [
+const SETTINGS: [(&str, &str); 6] = [
+    ("log.write.buffer.min.rate", "0"),
     ("group.consumer.heartbeat.interval.ms", "500"),
     ("group.consumer.min.heartbeat.interval.ms", "500"),
     (

@@ -30,6 +30,9 @@ pub struct LogConfig {
     /// of ten; 0 for no limit. A roll that is only due waits; one that cannot wait (offsets that do
     /// not fit) is refused.
     pub roll_interval_ms: i64,
+    /// `log.write.buffer.min.rate`: appends per second to the log directory from which they are
+    /// buffered.
+    pub write_buffer_min_rate: u32,
     /// `segment.index.bytes`: roll when an index would grow above this.
     pub segment_index_bytes: u32,
     /// `index.interval.bytes`: one index entry per this many bytes of log.
@@ -76,6 +79,7 @@ impl Default for LogConfig {
             segment_bytes: defaults::SEGMENT_BYTES,
             segment_ms: defaults::SEGMENT_MS,
             roll_interval_ms: defaults::LOG_ROLL_MIN_INTERVAL_MS,
+            write_buffer_min_rate: defaults::LOG_WRITE_BUFFER_MIN_RATE,
             segment_index_bytes: defaults::SEGMENT_INDEX_BYTES,
             index_interval_bytes: defaults::INDEX_INTERVAL_BYTES,
             retention_ms: defaults::RETENTION_MS,

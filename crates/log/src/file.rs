@@ -4,18 +4,20 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 
 use crate::error::LogError;
 use crate::open_files::{Idle, Purpose, Touched};
 use crate::partition_log::snapshot::copy_synced;
 use crate::stall;
 use crate::state::LogDirState;
+use crate::write_buffer::{Buffered, WriteBuffer};
 
 /// Unit in which the system counts the blocks of a file, whatever the file system's is.
 const STAT_BLOCK_BYTES: u64 = 512;
@@ -32,6 +34,9 @@ pub(crate) struct FileHandle {
     dirty: AtomicBool,
     /// Another file takes this name: it is not opened any more.
     retired: AtomicBool,
+    /// Reads see these bytes, but a sync does not cover them. The upgradable lock is held during
+    /// I/O, and the exclusive one is not.
+    buffer: RwLock<WriteBuffer>,
 }
 
 impl FileHandle {
@@ -43,6 +48,7 @@ impl FileHandle {
             touched: Touched::default(),
             dirty: AtomicBool::new(false),
             retired: AtomicBool::new(false),
+            buffer: RwLock::default(),
         })
     }
     pub(crate) fn path(&self) -> &Path {
@@ -152,24 +158,78 @@ impl FileHandle {
     /// Writes all of `bytes` at `position`, creating the file when needed. On error the bytes there
     /// are undefined.
     pub(crate) fn write_at(self: &Arc<Self>, bytes: &[u8], position: u64) -> Result<(), LogError> {
+        self.write_buffer()?;
+        self.checked_write(|| self.try_write(bytes, position))
+    }
+    fn checked_write(&self, write: impl Fn() -> io::Result<()>) -> Result<(), LogError> {
         self.state.check_online()?;
         let _busy = stall::enter(&self.state);
-        self.dirty.store(true, Ordering::Release);
-        #[cfg(test)]
-        self.note_synced(|synced| synced.min(position));
-        let done = self.state.with_room(|| {
-            self.state.injected_write_fault(bytes.len())?;
-            let file = self.get_with(Purpose::Write, true)?;
-            file.write_all_at(bytes, position)
-        });
-        self.dirty.store(true, Ordering::Release);
+        let done = self.state.with_room(write);
         done.map_err(|e| self.state.write_failed("write", &self.path, &e))?;
         // A write that came back after its directory was given up did not happen for anybody.
         self.state.check_online()
     }
+    fn try_write(self: &Arc<Self>, bytes: &[u8], position: u64) -> io::Result<()> {
+        self.dirty.store(true, Ordering::Release);
+        #[cfg(test)]
+        self.note_synced(|synced| synced.min(position));
+        self.state.injected_write_fault(bytes.len())?;
+        let file = self.get_with(Purpose::Write, true)?;
+        let done = file.write_all_at(bytes, position);
+        self.dirty.store(true, Ordering::Release);
+        done
+    }
+    /// As [`Self::write_at`] for whole batches at the end of the file, which may stay in memory.
+    pub(crate) fn append_buffered(
+        self: &Arc<Self>,
+        bytes: &[u8],
+        position: u64,
+    ) -> Result<(), LogError> {
+        let _busy = stall::enter(&self.state);
+        let mut buffer = self.buffer.upgradable_read();
+        if !buffer.has_room(position, bytes.len()) {
+            RwLockUpgradableReadGuard::unlocked(&mut buffer, || self.write_buffer())?;
+        }
+        let (all, owner) = (&self.state.write_buffers, || Arc::downgrade(self) as _);
+        if RwLockUpgradableReadGuard::upgrade(buffer).push(bytes, position, all, owner) {
+            return Ok(());
+        }
+        self.write_at(bytes, position)
+    }
+    /// Writes the buffered bytes to the file. On error they stay buffered.
+    pub(crate) fn write_buffer(self: &Arc<Self>) -> Result<(), LogError> {
+        if self.buffer.read().content().is_none() {
+            return Ok(());
+        }
+        // The lock is free between attempts, when a full disk makes logs truncate their files.
+        self.checked_write(|| {
+            let buffer = self.buffer.upgradable_read();
+            if let Some((position, bytes)) = buffer.content() {
+                self.try_write(bytes, position)?;
+                RwLockUpgradableReadGuard::upgrade(buffer).truncate(0);
+            }
+            Ok(())
+        })
+    }
+    /// Drops the buffered bytes, because the file goes away.
+    pub(crate) fn discard_buffer(&self) {
+        let _busy = stall::enter(&self.state);
+        let mut buffer = self.buffer.write();
+        if buffer.content().is_some() {
+            // A reader must find no file, rather than one that looks truncated.
+            self.retire();
+        }
+        buffer.free(&self.state.write_buffers);
+    }
+    /// Where the buffered bytes start, if `range` includes some. Readers of the file itself must
+    /// not go past it.
+    pub(crate) fn buffered_from(&self, range: &Range<u64>) -> Option<u64> {
+        let start = self.buffer.read().content()?.0;
+        (start < range.end).then_some(start)
+    }
     /// Reserves blocks for `range` without changing the length. Nobody depends on it, so its errors
     /// are harmless.
-    pub(crate) fn reserve(self: &Arc<Self>, range: std::ops::Range<u64>) -> io::Result<()> {
+    pub(crate) fn reserve(self: &Arc<Self>, range: Range<u64>) -> io::Result<()> {
         let _busy = stall::enter(&self.state);
         let len = range.end.saturating_sub(range.start);
         self.state.injected_reserve_fault(len)?;
@@ -202,9 +262,12 @@ impl FileHandle {
         self.state.check_online()?;
         let _busy = stall::enter(&self.state);
         self.dirty.store(true, Ordering::Release);
+        let buffer = self.buffer.upgradable_read();
+        let file_len = buffer.content().map_or(len, |(start, _)| start.min(len));
         let done = self
             .get_with(Purpose::Write, true)
-            .and_then(|f| f.set_len(len));
+            .and_then(|f| f.set_len(file_len));
+        RwLockUpgradableReadGuard::upgrade(buffer).truncate(len);
         self.dirty.store(true, Ordering::Release);
         done.map_err(|e| self.state.fatal("truncate", &self.path, &e))
     }
@@ -237,7 +300,7 @@ impl FileHandle {
     pub(crate) fn mark_unsynced(&self) {
         self.dirty.store(true, Ordering::Release);
     }
-    /// Instead of [`Self::sync`], when a sync of the whole file system follows.
+    /// Instead of [`Self::sync`], when a sync of the whole file system covers it.
     pub(crate) fn synced_with_others(&self) {
         #[cfg(test)]
         self.note_synced(|_| u64::MAX);
@@ -254,6 +317,7 @@ impl FileHandle {
     }
     /// Removes the file; already gone is fine.
     pub(crate) fn remove(&self) -> Result<(), LogError> {
+        self.discard_buffer();
         self.close();
         let _busy = stall::enter(&self.state);
         match std::fs::remove_file(&self.path) {
@@ -289,13 +353,38 @@ impl FileHandle {
         position: u64,
     ) -> Result<usize, LogError> {
         let _busy = stall::enter(&self.state);
+        let (in_file, in_memory) = self.buffer.read().read_at(buf, position);
+        if in_file == 0 {
+            return Ok(in_memory);
+        }
         let file = self.get().map_err(|e| self.read_failed(e))?;
-        read_full(&file, buf, position).map_err(|e| self.read_failed(e))
+        let read = read_full(&file, &mut buf[..in_file], position);
+        let read = read.map_err(|e| self.read_failed(e))?;
+        Ok(if read == in_file {
+            read + in_memory
+        } else {
+            read
+        })
+    }
+}
+
+impl Buffered for FileHandle {
+    fn write_or_unlist(self: Arc<Self>) -> bool {
+        let buffer = self.buffer.upgradable_read();
+        if buffer.content().is_none() {
+            RwLockUpgradableReadGuard::upgrade(buffer).unlist(&self.state.write_buffers);
+            return false;
+        }
+        drop(buffer);
+        // The next call retries, and a flush reports the error.
+        let _ = self.write_buffer();
+        true
     }
 }
 
 impl Drop for FileHandle {
     fn drop(&mut self) {
+        self.buffer.get_mut().free(&self.state.write_buffers);
         self.close();
     }
 }

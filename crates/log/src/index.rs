@@ -4,6 +4,7 @@
 //! New entries sit in memory until [`EntryFile::spill`]; older ones are in the file and are read
 //! with pread. Readers take a lock that is never held over I/O of the writer.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -17,6 +18,9 @@ use crate::state::LogDirState;
 /// Entries held in memory before they are written out (8 KiB of log per KiB of index at most is at
 /// stake in a crash, and recovery rebuilds it).
 const PENDING_MAX: usize = 512;
+
+/// A search that is down to this many entries reads them all at once.
+const SEARCH_BLOCK: usize = 512;
 
 /// An append-only file of fixed-size entries.
 #[derive(Debug)]
@@ -70,6 +74,17 @@ impl<const N: usize> EntryFile<N> {
         let mut buf = [0u8; N];
         let n = self.file.read_at(&mut buf, (at * N) as u64)?;
         Ok((n == N).then_some(buf))
+    }
+    /// The entries of `range` that are in the file.
+    fn read_block(&self, range: Range<usize>) -> Result<Vec<[u8; N]>, LogError> {
+        let end = range.end.min(self.inner.read().in_file);
+        let mut block = vec![[0; N]; end.saturating_sub(range.start)];
+        if !block.is_empty() {
+            let position = (range.start * N) as u64;
+            let bytes = self.file.read_at(block.as_flattened_mut(), position)?;
+            block.truncate(bytes / N);
+        }
+        Ok(block)
     }
     fn last(&self) -> Result<Option<[u8; N]>, LogError> {
         if let Some(last) = self.inner.read().last {
@@ -139,9 +154,20 @@ impl<const N: usize> EntryFile<N> {
     /// Number of entries for which `before` holds; they must stand in front.
     fn partition_point(&self, before: impl Fn(&[u8; N]) -> bool) -> Result<usize, LogError> {
         let (mut low, mut high) = (0, self.len());
+        // Most readers are at the end of the log, and need no entry from the file.
+        let entries = self.inner.read();
+        if entries.pending.first().is_some_and(&before) {
+            return Ok(entries.in_file + entries.pending.partition_point(before));
+        }
+        drop(entries);
+        let mut block = None;
         while low < high {
+            if block.is_none() && high - low <= SEARCH_BLOCK {
+                block = Some((low, self.read_block(low..high)?));
+            }
             let mid = low + (high - low) / 2;
-            match self.get(mid)? {
+            let read = block.as_ref().and_then(|(first, it)| it.get(mid - first));
+            match read.map_or_else(|| self.get(mid), |e| Ok(Some(*e)))? {
                 Some(e) if before(&e) => low = mid + 1,
                 _ => high = mid,
             }
@@ -309,5 +335,26 @@ impl TimeIndex {
             .entries
             .partition_point(|e| self.decode(e).1 < offset)?;
         self.entries.truncate(kept)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lookup_finds_every_entry_in_the_file_and_in_memory() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = LogDirState::detached(dir.path());
+        let index = OffsetIndex::new(dir.path().join("0.index"), 0, &state);
+        let count = (3 * PENDING_MAX + 100) as i64;
+        for n in 1..=count {
+            index.push(2 * n, 10 * n as u64).unwrap();
+        }
+        for offset in 0..2 * count + 2 {
+            let n = offset / 2;
+            let expected = (n > 0).then_some((2 * n, 10 * n as u64));
+            assert_eq!(index.lookup(offset).unwrap(), expected);
+        }
     }
 }

@@ -14,7 +14,7 @@
 //! Invariants (docs/invariants.md):
 //! * L-1 the log end offset only moves forward, except by truncation; it moves by whole, checked
 //!   batches only.
-//! * L-2 readers never wait for a writer: they take a snapshot of the segment list and of the log
+//! * L-2 readers never take the writer lock: they take a snapshot of the segment list and of the log
 //!   end.
 //! * L-3 a file never holds bytes past the log end when the writer lock is free, except those of a
 //!   live [`MirrorAppend`].
@@ -57,6 +57,7 @@ mod sync;
 mod tests;
 mod txn_index;
 mod types;
+mod write_buffer;
 
 pub use config::{LogConfig, OpenOptions, TimestampType};
 pub use descriptors::{DescriptorShares, is_shortage, raise_descriptor_limit};
@@ -75,7 +76,7 @@ pub use partition_log::{
 pub use partition_metadata::Integrity;
 pub use stall::{OFFLINE_AFTER, Responsiveness, WaitPermit, WorkerGroup};
 pub use state::{DirCounters, LogDirState};
-pub use sync::{SyncDone, SyncPolicy, Syncer};
+pub use sync::{AllSynced, SyncDone, SyncFailures, SyncPolicy, Syncer};
 pub use types::{
     AbortedTxn, ActiveProducer, AppendInfo, AppendOrigin, CleanOutcome, EpochEndOffset, EpochEntry,
     OpenTransaction, RetentionOutcome, RetentionRule, Slice, TimestampAndOffset,

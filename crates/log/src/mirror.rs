@@ -83,6 +83,7 @@ pub struct MirrorAppend {
     token: u64,
     now_ms: i64,
     over: bool,
+    is_awaited: bool,
     bounds: MirrorBounds,
     /// The header of the batch that begins, while it is not whole.
     head: ArrivingHeader,
@@ -151,6 +152,7 @@ impl PartitionLog {
             token,
             now_ms: now.0,
             over: false,
+            is_awaited: false,
             bounds: MirrorBounds::NONE,
             head: ArrivingHeader::default(),
             batch: None,
@@ -175,6 +177,11 @@ impl MirrorAppend {
     /// Takes no batch beyond what its sender claims.
     pub fn set_bounds(&mut self, bounds: MirrorBounds) {
         self.bounds = bounds;
+    }
+
+    /// Promises that nobody relies on these batches before a sync, which the caller requests.
+    pub fn set_awaited(&mut self) {
+        self.is_awaited = true;
     }
 
     /// Takes the next bytes, cut anywhere. On error nothing of the bad batch is kept, the batches
@@ -393,7 +400,12 @@ impl MirrorAppend {
     /// Writes a run and takes its whole batches into the log; the log end moves.
     fn write(&mut self, w: &mut Writer, run: Option<Run>, piece: &[u8]) -> Result<(), LogError> {
         let Some(mut run) = run else { return Ok(()) };
-        run.write_out(&self.log, w, piece)?;
+        if self.is_awaited && run.is_whole() && self.log.should_buffer(self.now_ms) {
+            self.log.mark_unpublished(w, &run.segment, run.end());
+            run.segment.write_buffered(&piece[run.unwritten.clone()])?;
+        } else {
+            run.write_out(&self.log, w, piece)?;
+        }
         let Some((last, position)) = run.done.last() else {
             return Ok(());
         };
@@ -493,6 +505,12 @@ impl Run {
     /// Where the run ends in the file once everything is written.
     fn end(&self) -> u64 {
         self.position + self.unwritten.len() as u64
+    }
+    /// Whether the unwritten bytes are whole batches that follow the published ones.
+    fn is_whole(&self) -> bool {
+        let last = self.done.last();
+        let end = last.map(|(batch, position)| position + batch.header.size() as u64);
+        self.position == self.segment.size() && end == Some(self.end())
     }
     /// Adds bytes of the piece, which follow the unwritten ones.
     fn extend(&mut self, bytes: Range<usize>) {

@@ -9,6 +9,7 @@
 mod aborted;
 mod append;
 mod clean;
+mod end;
 mod flush;
 mod integrity;
 mod journaled;
@@ -47,6 +48,7 @@ use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tarn_types::LeaderEpoch;
 
+use self::end::{LogEnd, SharedEnd};
 use crate::checkpoint;
 use crate::config::LogConfig;
 use crate::epochs::EpochCache;
@@ -81,7 +83,7 @@ pub struct PartitionLog {
     state: Arc<LogDirState>,
     config: ArcSwap<LogConfig>,
     segments: ArcSwap<Vec<Arc<Segment>>>,
-    end: ArcSwap<LogEnd>,
+    end: SharedEnd,
     log_start: AtomicI64,
     high_watermark: AtomicI64,
     recovery_point: AtomicI64,
@@ -113,8 +115,9 @@ pub struct PartitionLog {
     epochs: RwLock<EpochCache>,
     producers: Mutex<Producers>,
     writer: Mutex<Writer>,
-    /// One flush at a time: a second one must not report what the first has not synced yet.
-    flushing: Mutex<()>,
+    /// One flush at a time: a second one must not report what the first has not synced yet. Holds
+    /// what is left to a running syncfs.
+    flushing: Mutex<Option<flush::Flushing>>,
     /// One rebuilding of transaction indexes at a time.
     rebuilding: Mutex<()>,
     /// Held while the epoch checkpoint is written: writer and flush both do.
@@ -125,14 +128,6 @@ pub struct PartitionLog {
     durable_news: RwLock<Option<DurableNews>>,
     /// `partition.metadata`; locked behind `writer` where both are.
     metadata: Mutex<side_files::Metadata>,
-}
-
-/// The log end as readers see it: an offset and the position that belongs to it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct LogEnd {
-    offset: i64,
-    segment_base: i64,
-    position: u64,
 }
 
 /// State only the writer touches.
@@ -180,7 +175,7 @@ impl PartitionLog {
     }
     /// Offset after the last record.
     pub fn log_end_offset(&self) -> i64 {
-        self.end.load().offset
+        self.end.offset()
     }
     /// First offset that can be read.
     pub fn log_start_offset(&self) -> i64 {
@@ -434,7 +429,7 @@ impl PartitionLog {
             segment_base: segment.base_offset,
             position,
         };
-        self.end.swap(Arc::new(end)).offset
+        self.end.store(end)
     }
 }
 

@@ -444,7 +444,15 @@ impl Segment {
     }
     /// Writes bytes of batches; a segment that grew large has blocks reserved ahead of them.
     pub(crate) fn write(&self, bytes: &[u8], position: u64) -> Result<(), LogError> {
-        let end = position + bytes.len() as u64;
+        self.reserve_for(position + bytes.len() as u64);
+        self.log.write_at(bytes, position)
+    }
+    /// As [`Self::write`] for whole batches at the published size, which may stay in memory.
+    pub(crate) fn write_buffered(&self, bytes: &[u8]) -> Result<(), LogError> {
+        self.reserve_for(self.size() + bytes.len() as u64);
+        self.log.append_buffered(bytes, self.size())
+    }
+    fn reserve_for(&self, end: u64) {
         let ahead = self.reserve.lock().ahead_of(end);
         if let Some(range) = ahead {
             match self.log.reserve(range) {
@@ -459,7 +467,6 @@ impl Segment {
                 }
             }
         }
-        self.log.write_at(bytes, position)
     }
     /// Gives reserved blocks behind the end back: nothing will be appended soon.
     pub(crate) fn give_back(&self) -> Result<(), LogError> {
@@ -500,6 +507,7 @@ impl Segment {
 
     /// Writes out the indexes for good: no more appends will come (roll, close).
     pub(crate) fn seal(&self) -> Result<(), LogError> {
+        self.log.write_buffer()?;
         let (timestamp, offset) = self.largest_timestamp()?;
         self.times.push_if_above(TimeMs(timestamp), offset)?;
         self.txns.seal(self.size())?;
@@ -509,6 +517,7 @@ impl Segment {
     /// Syncs the data, and for sealed segments the indexes, which recovery will not rebuild any
     /// more.
     pub(crate) fn sync(&self, sealed: bool) -> Result<(), LogError> {
+        self.log.write_buffer()?;
         self.log.sync_if_dirty()?;
         if sealed {
             self.offsets.sync()?;
@@ -517,7 +526,7 @@ impl Segment {
         }
         Ok(())
     }
-    /// Instead of [`Self::sync`], when a sync of the whole file system follows.
+    /// Instead of [`Self::sync`], when a sync of the whole file system has covered it.
     pub(crate) fn synced_with_others(&self, sealed: bool) {
         self.log.synced_with_others();
         if sealed {
@@ -535,7 +544,11 @@ impl Segment {
         Ok(())
     }
     /// When the file was last written, epoch milliseconds (stands in for records without time).
+    /// `None` while a write is still to come.
     pub(crate) fn modified_ms(&self) -> Result<Option<i64>, LogError> {
+        if self.log.buffered_from(&(0..u64::MAX)).is_some() {
+            return Ok(None);
+        }
         let modified = std::fs::metadata(self.log.path()).and_then(|m| m.modified());
         let modified = modified.map_err(|e| self.log.read_failed(e))?;
         Ok(modified

@@ -20,6 +20,7 @@ use crate::journal::Journal;
 use crate::open_files::OpenFiles;
 use crate::partition_log::PartitionLog;
 use crate::stall::{self, Health, Responsiveness};
+use crate::write_buffer::WriteBuffers;
 
 /// Logs of a directory that may hold reserved blocks.
 type Reserving = Mutex<Vec<Weak<PartitionLog>>>;
@@ -75,6 +76,7 @@ pub struct LogDirState {
     pub(crate) flushing_many: Mutex<()>,
     pub(crate) journal: Mutex<Journal<Weak<PartitionLog>>>,
     journal_enabled: AtomicBool,
+    pub(crate) write_buffers: WriteBuffers,
     /// The journal may have entries of a deleted log.
     pub(crate) has_stale_entries: AtomicBool,
     /// Held during a checkpoint of the journal.
@@ -116,6 +118,8 @@ pub(crate) struct Faults {
     pub(crate) synced_bytes: Mutex<BTreeMap<PathBuf, u64>>,
     /// Syncs do not come back while this is held.
     pub(crate) sync_hangs: Mutex<()>,
+    /// The same for syncfs alone.
+    pub(crate) syncfs_hangs: Mutex<()>,
 }
 
 impl std::fmt::Debug for LogDirState {
@@ -175,6 +179,7 @@ impl LogDirState {
             flushing_many: Mutex::default(),
             journal: Mutex::new(Journal::new(dir)),
             journal_enabled: AtomicBool::new(false),
+            write_buffers: WriteBuffers::default(),
             has_stale_entries: AtomicBool::new(false),
             checkpointing: Mutex::default(),
             file_system: syncfs_reports_errors(
@@ -376,6 +381,8 @@ impl LogDirState {
             return Err(self.fatal("syncfs", &self.dir, &e));
         };
         let _busy = stall::enter_sync(self);
+        #[cfg(test)]
+        drop(self.faults.syncfs_hangs.lock());
         self.injected_sync_fault()
             .and_then(|()| Ok(self.timed_sync(|| rustix::fs::syncfs(dir))?))
             .map_err(|e| self.broken("syncfs", &self.dir, &e))

@@ -8,7 +8,9 @@
 //! Appends that nobody waits for are synced by size and age, beside the syncs that somebody waits
 //! for. When many logs are dirty, one sync of their file system serves them all.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+mod waiter;
+
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 #[cfg(test)]
 use std::sync::mpsc;
@@ -18,6 +20,8 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tarn_types::driven::{self, Progress};
 
+pub use self::waiter::{AllSynced, SyncDone, SyncFailures};
+use self::waiter::{Group, Waiter, address};
 use crate::error::LogError;
 use crate::partition_log::{PartitionLog, TOGETHER_MIN, checkpoint_journal, commit, flush_all};
 use crate::state::LogDirState;
@@ -31,9 +35,8 @@ const THREADS_FOR_ONE_KEPT: usize = 4;
 /// After a sync of many background logs, the next one waits this many times as long as it took.
 const SWEEP_REST: u32 = 1;
 
-/// Called once, on a syncer thread, with the durable end reached or the error that took the
-/// directory offline. Must not block.
-pub type SyncDone = Box<dyn FnOnce(Result<i64, LogError>) + Send + 'static>;
+/// Buffered appends are written to their segments this often.
+const WRITE_BUFFERS_EVERY: Duration = Duration::from_secs(1);
 
 /// When appends nobody waits for (mirrored ones) are synced.
 #[derive(Debug, Clone, Copy)]
@@ -92,6 +95,8 @@ struct Queue {
     /// The directory whose journal needs a checkpoint, and whether one is running.
     checkpoint: Option<Arc<LogDirState>>,
     checkpointing: bool,
+    /// The directory that has write buffers, and when they are due.
+    buffers: Option<(Instant, Arc<LogDirState>)>,
     /// Dirty logs in order of their deadline.
     aging: VecDeque<(Instant, usize)>,
     /// A thread syncs many logs; when it was done, the next time for those that nobody waits for.
@@ -104,7 +109,7 @@ struct Queue {
 struct Commit {
     log: Arc<PartitionLog>,
     offset: i64,
-    done: SyncDone,
+    done: Waiter,
 }
 
 impl std::fmt::Debug for Commit {
@@ -117,13 +122,14 @@ impl std::fmt::Debug for Commit {
 enum Work {
     One(usize, Arc<PartitionLog>),
     /// Many logs, by one sync of their file system.
-    Sweep(Vec<(usize, Arc<PartitionLog>)>),
+    Sweep(Vec<Arc<PartitionLog>>),
     Checkpoint(Arc<LogDirState>),
+    WriteBuffers(Arc<LogDirState>),
 }
 
 struct Entry {
     log: Arc<PartitionLog>,
-    waiters: Vec<(i64, SyncDone)>,
+    waiters: Vec<(i64, Waiter)>,
     queued: Option<SyncFor>,
     running: Option<SyncFor>,
     /// Asked for again while it ran.
@@ -236,28 +242,57 @@ impl Syncer {
     /// Calls `done` when every offset below `offset` of `log` is on disk; at once (on this thread)
     /// when it already is.
     pub fn sync_upto(&self, log: &Arc<PartitionLog>, offset: i64, done: SyncDone) {
-        let end = log.durable_end();
-        let is_served = self.is_driven || !self.threads.is_empty();
-        if end >= offset && is_served {
-            return done(Ok(end));
+        let (log, done) = (Arc::clone(log), Waiter::One(done));
+        self.submit(vec![Commit { log, offset, done }]);
+    }
+
+    /// As [`Self::sync_upto`] for many logs, each with the syncer of its directory. The small
+    /// appends of one directory share a commit.
+    pub fn sync_all(mut requests: Vec<(&Syncer, &Arc<PartitionLog>, i64)>, done: AllSynced) {
+        if requests.is_empty() {
+            return done(SyncFailures::default());
         }
-        if !is_served {
-            return done(log.flush());
+        let group = Group::shared(requests.len(), done);
+        requests.sort_by_key(|(syncer, ..)| std::ptr::from_ref(*syncer));
+        for of_dir in requests.chunk_by(|a, b| std::ptr::eq(a.0, b.0)) {
+            let commits = of_dir.iter().map(|&(_, log, offset)| Commit {
+                log: Arc::clone(log),
+                offset,
+                done: Waiter::Group(Arc::clone(&group), address(log)),
+            });
+            of_dir[0].0.submit(commits.collect());
         }
-        let is_journaled = self.can_commit && log.can_journal();
-        let mut queue = self.shared.queue.lock();
-        if queue.stopping {
-            drop(queue);
-            return done(log.flush());
+    }
+
+    fn submit(&self, mut requests: Vec<Commit>) {
+        if self.is_driven || !self.threads.is_empty() {
+            for served in requests.extract_if(.., |it| it.log.durable_end() >= it.offset) {
+                served.done.complete(Ok(served.log.durable_end()));
+            }
+            if requests.is_empty() {
+                return;
+            }
+            let needs_flush = |it: &mut Commit| !self.can_commit || !it.log.can_journal();
+            let mut flushes = Vec::from_iter(requests.extract_if(.., needs_flush));
+            let mut queue = self.shared.queue.lock();
+            if !queue.stopping {
+                for request in flushes {
+                    if queue.wait_for_flush(request) {
+                        self.shared.changed.notify_one();
+                    }
+                }
+                let has_commits = !requests.is_empty();
+                queue.commits.append(&mut requests);
+                drop(queue);
+                if has_commits {
+                    self.shared.has_commits.notify_one();
+                }
+                return;
+            }
+            requests.append(&mut flushes);
         }
-        let log = Arc::clone(log);
-        let request = Commit { log, offset, done };
-        if is_journaled {
-            queue.commits.push(request);
-            drop(queue);
-            self.shared.has_commits.notify_one();
-        } else if queue.wait_for_flush(request) {
-            self.shared.changed.notify_one();
+        for request in requests {
+            request.done.complete(request.log.flush());
         }
     }
 
@@ -391,14 +426,19 @@ impl Queue {
         taken.or_else(|| pop(&mut self.ready, &mut self.logs, SyncFor::Waiters))
     }
 
-    /// Takes the background logs together when they are many.
+    /// Takes the background logs together when they are many. They do not count as running, so a
+    /// log that gets a waiter is flushed at once, not after the sweep.
     fn take_many(&mut self) -> Option<Work> {
         if self.sweeping || self.background.len() < TOGETHER_MIN {
             return None;
         }
-        let next = || pop(&mut self.background, &mut self.logs, SyncFor::Background);
-        let all = Vec::from_iter(std::iter::from_fn(next));
-        self.background_running += all.len();
+        let mut all = Vec::new();
+        while let Some((key, log)) = pop(&mut self.background, &mut self.logs, SyncFor::Background)
+        {
+            self.logs.entry(key).and_modify(|e| e.running = None);
+            self.forget_if_idle(key);
+            all.push(log);
+        }
         self.sweeping = !all.is_empty();
         self.sweeping.then_some(Work::Sweep(all))
     }
@@ -407,12 +447,27 @@ impl Queue {
         self.checkpointing = true;
         Some(Work::Checkpoint(state))
     }
+    /// Returns whether a thread must be woken to learn of the deadline.
+    fn schedule_buffers(&mut self, state: &Arc<LogDirState>) -> bool {
+        let is_due = self.buffers.is_none()
+            && !self.stopping
+            && state.write_buffers.is_in_use()
+            && state.check_online().is_ok();
+        if is_due {
+            self.buffers = Some((Instant::now() + WRITE_BUFFERS_EVERY, Arc::clone(state)));
+        }
+        is_due
+    }
+    fn take_buffers(&mut self, now: Instant) -> Option<Work> {
+        let (_, state) = self.buffers.take_if(|(deadline, _)| *deadline <= now)?;
+        Some(Work::WriteBuffers(state))
+    }
     fn take_commits(&mut self) -> Vec<Commit> {
         self.committing = !self.commits.is_empty();
         std::mem::take(&mut self.commits)
     }
     fn background_may_run(&self) -> bool {
-        self.stopping || self.background_running < self.background_max
+        self.stopping || (!self.sweeping && self.background_running < self.background_max)
     }
 
     /// Has logs synced whose deadline expired; gives the next deadline. When many are dirty, those
@@ -454,7 +509,7 @@ impl Queue {
                 }
             } else if e.log.durable_end() < offset {
                 // A flush would write its journaled appends before their checkpoint.
-                let (log, done) = (Arc::clone(&e.log), Box::new(|_| ()));
+                let (log, done) = (Arc::clone(&e.log), Waiter::Nobody);
                 self.commits.push(Commit { log, offset, done });
             }
         }
@@ -494,13 +549,17 @@ impl Shared {
     fn perform(&self, work: Work) {
         match work {
             Work::One(key, log) => self.done(key, &log.flush()),
-            Work::Sweep(logs) => self.sweep(logs),
+            Work::Sweep(logs) => self.sweep(&logs),
             Work::Checkpoint(state) => {
                 // The periodic checkpoint retries it. A full journal leaves appends to flushes.
                 if let Err(error) = checkpoint_journal(&state) {
                     tracing::warn!(%error, "the checkpoint of the journal failed");
                 }
                 self.queue.lock().checkpointing = false;
+            }
+            Work::WriteBuffers(state) => {
+                state.write_buffers.write_all();
+                self.queue.lock().schedule_buffers(&state);
             }
         }
     }
@@ -524,17 +583,17 @@ impl Shared {
             return;
         };
         let is_open = |it: &Commit| it.log.durable_end() < it.offset;
-        let mut seen = HashSet::new();
-        let open = commits.iter().filter(|it| is_open(it));
-        let distinct = open.filter(|it| seen.insert(Arc::as_ptr(&it.log)));
-        let needs_checkpoint = commit(&state, &Vec::from_iter(distinct.map(|it| &*it.log)));
+        let mut logs = Vec::from_iter(commits.iter().filter(|it| is_open(it)).map(|it| &*it.log));
+        logs.sort_unstable_by_key(|log| address(log));
+        logs.dedup_by_key(|log| address(log));
+        let needs_checkpoint = commit(&state, &logs);
         let left = Vec::from_iter(commits.extract_if(.., |it| is_open(it)));
         for served in commits {
-            (served.done)(Ok(served.log.durable_end()));
+            served.done.complete(Ok(served.log.durable_end()));
         }
         let mut queue = self.queue.lock();
         queue.committing = false;
-        let mut wake = false;
+        let mut wake = queue.schedule_buffers(&state);
         for waiter in left {
             wake |= queue.wait_for_flush(waiter);
         }
@@ -547,15 +606,13 @@ impl Shared {
     }
     fn done(&self, key: usize, outcome: &Result<i64, LogError>) {
         for done in self.finish(key, outcome) {
-            done(outcome.clone());
+            done.complete(outcome.clone());
         }
     }
-    fn sweep(&self, logs: Vec<(usize, Arc<PartitionLog>)>) {
+    fn sweep(&self, logs: &[Arc<PartitionLog>]) {
         let begun = Instant::now();
-        let (keys, logs): (Vec<usize>, Vec<_>) = logs.into_iter().unzip();
-        for (key, outcome) in keys.into_iter().zip(flush_all(&logs)) {
-            self.done(key, &outcome);
-        }
+        // A failure takes the directory offline, or leaves the log to its next flush.
+        flush_all(logs);
         let mut queue = self.queue.lock();
         queue.sweeping = false;
         queue.swept = Some(Instant::now() + begun.elapsed() * SWEEP_REST);
@@ -567,11 +624,13 @@ impl Shared {
     fn next(&self) -> Option<Work> {
         let mut queue = self.queue.lock();
         loop {
-            let aged = queue.expire(Instant::now());
+            let now = Instant::now();
+            let aged = queue.expire(now);
             if !queue.commits.is_empty() {
                 self.has_commits.notify_one();
             }
             let many = queue.take_checkpoint().or_else(|| queue.take_many());
+            let many = many.or_else(|| queue.take_buffers(now));
             let one = || queue.take().map(|(key, log)| Work::One(key, log));
             if let Some(taken) = many.or_else(one) {
                 // Whoever leaves with work has another one look after the rest.
@@ -589,7 +648,8 @@ impl Shared {
                 self.changed.notify_all();
                 return None;
             }
-            match aged {
+            let buffers = queue.buffers.as_ref().map(|(deadline, _)| *deadline);
+            match aged.into_iter().chain(buffers).min() {
                 Some(deadline) => _ = self.changed.wait_until(&mut queue, deadline),
                 None => self.changed.wait(&mut queue),
             }
@@ -597,7 +657,7 @@ impl Shared {
     }
 
     /// Takes out the waiters this flush served; the others make the log ready again.
-    fn finish(&self, key: usize, outcome: &Result<i64, LogError>) -> Vec<SyncDone> {
+    fn finish(&self, key: usize, outcome: &Result<i64, LogError>) -> Vec<Waiter> {
         let mut queue = self.queue.lock();
         let mut served = Vec::new();
         let (mut again, mut background) = (false, false);
@@ -642,7 +702,7 @@ mod tests {
     }
     fn wait_for(queue: &mut Queue, key: usize) -> bool {
         let e = queue.logs.get_mut(&key).unwrap();
-        e.waiters.push((1, Box::new(|_| ())));
+        e.waiters.push((1, Waiter::Nobody));
         queue.enqueue(key)
     }
 

@@ -3,6 +3,7 @@
 
 mod aborted;
 mod append;
+mod buffering;
 mod cleaning;
 mod directory;
 mod identity;

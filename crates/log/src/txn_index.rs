@@ -283,7 +283,7 @@ impl TxnIndex {
         }
         Ok(())
     }
-    /// Instead of [`Self::sync`], when a sync of the whole file system follows.
+    /// Instead of [`Self::sync`], when a sync of the whole file system has covered it.
     pub(crate) fn synced_with_others(&self) {
         self.file.synced_with_others();
         self.crc_unsynced.store(false, Ordering::Release);

@@ -64,6 +64,8 @@ pub struct AppendInfo {
 pub struct Slice {
     /// The segment's file.
     pub file: Arc<File>,
+    /// The bytes, if the file may lack them. Only [`crate::PartitionLog::read_or_copy`] sets it.
+    pub copy: Option<Bytes>,
     /// First byte.
     pub position: u64,
     /// Number of bytes; may end inside a batch, except that the first batch is whole when `min_one`
@@ -81,6 +83,9 @@ pub struct Slice {
 impl Slice {
     /// Reads the range into memory (coordinators, TLS path, tests).
     pub fn read(&self) -> Result<Bytes, LogError> {
+        if let Some(copy) = &self.copy {
+            return Ok(copy.clone());
+        }
         let mut buf = vec![0u8; usize::try_from(self.len).unwrap_or(usize::MAX)];
         let n = crate::file::read_full(&self.file, &mut buf, self.position).map_err(|e| {
             LogError::Io {

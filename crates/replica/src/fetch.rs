@@ -1,7 +1,7 @@
 //! Reading for Fetch: epoch and offset checks, KIP-74 limits, isolation, and the long poll.
 //!
 //! Does not know sessions, topic names or response versions (the server does). A read finds file
-//! ranges only; bytes go from the file to the socket later.
+//! ranges, whose bytes go to the socket later, or copies the newest records from memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,6 +86,8 @@ pub struct FetchParams {
     pub max_bytes: i32,
     /// Up to where to read.
     pub isolation: Isolation,
+    /// Whether records may be returned in memory instead of as a range of a file.
+    pub may_copy: bool,
 }
 
 /// One partition to read.
@@ -307,6 +309,14 @@ const BOUNDS_NEWS_AFTER: Duration = Duration::from_millis(20);
 /// of look-ups.
 const PARTITIONS_PER_TURN: usize = 512;
 
+/// One answer holds at most one in this many of the log files that may be open …
+const ANSWERS_PER_FILE_BUDGET: usize = 4;
+/// … and at most this many.
+const ANSWER_FILES_MAX: usize = 4096;
+/// An answer opens no more files after this many attempts found no descriptor. Each of them has
+/// searched all open files.
+const SHORTAGES_MAX: usize = 8;
+
 async fn let_others_run(at: usize) {
     if at % PARTITIONS_PER_TURN == PARTITIONS_PER_TURN - 1 {
         tokio::task::yield_now().await;
@@ -355,7 +365,7 @@ fn is_enough(params: &FetchParams, answer: &[FetchData]) -> bool {
 
 /// Bytes a read of this partition would give; `None` = answer now, whatever there is.
 fn bytes_available(params: &FetchParams, read: &FetchRead) -> Option<u64> {
-    let data = read_one(params, read, u64::MAX, true);
+    let data = read_one(params, read, u64::MAX, true).ok()?;
     let len = data.len();
     let urgent = data.is_urgent()
         || (len > 0
@@ -396,42 +406,77 @@ async fn read_all(params: &FetchParams, reads: &[FetchRead]) -> Vec<FetchData> {
 struct Limits {
     left: u64,
     nothing_yet: bool,
+    /// Each range of a file keeps that file open until the answer is sent.
+    files_left: usize,
+    shortages_left: usize,
 }
 
 impl Limits {
     fn new(params: &FetchParams) -> Limits {
+        let (_, files_max) = tarn_log::open_files();
         Limits {
             left: params.max_bytes.max(0) as u64,
             nothing_yet: true,
+            files_left: (files_max / ANSWERS_PER_FILE_BUDGET).clamp(1, ANSWER_FILES_MAX),
+            shortages_left: SHORTAGES_MAX,
         }
     }
 
     fn read(&mut self, params: &FetchParams, read: &FetchRead) -> FetchData {
-        let data = read_one(params, read, self.left, self.nothing_yet);
+        let mut found = read_one(params, read, self.left, self.nothing_yet);
+        if matches!(found, Err(ReplicaError::Log(LogError::Shortage { .. }))) {
+            self.shortages_left = self.shortages_left.saturating_sub(1);
+            if !self.nothing_yet {
+                // Others hold the descriptors; what is in the answer already is worth sending.
+                found = read_one(params, read, 0, false);
+            }
+        }
+        let data = found.unwrap_or_else(|error| FetchData::refused(&read.partition, &error));
         self.left = self.left.saturating_sub(data.len());
         self.nothing_yet &= data.is_empty();
+        self.files_left -= usize::from(matches!(data.records, Records::File(_)));
+        if self.files_left == 0 || self.shortages_left == 0 {
+            (self.left, self.nothing_yet) = (0, false);
+        }
         data
     }
 }
 
+/// A response copies records from write buffers only while it is smaller than this.
+const COPIED_BYTES_MAX: u64 = 1 << 20;
+
+/// What one partition may add to a response.
+#[derive(Clone, Copy)]
+struct Room {
+    left: u64,
+    min_one: bool,
+    may_copy: bool,
+}
+
 /// Reads one partition. `left` is what the request's limit still allows; `min_one` gives a first
 /// batch larger than the limits.
-fn read_one(params: &FetchParams, read: &FetchRead, left: u64, min_one: bool) -> FetchData {
-    let done = match params.reader {
-        Reader::Consumer => read_for_consumer(params, read, left, min_one),
-        Reader::Replica(replica) => read_for_replica(replica, read, left, min_one),
+fn read_one(
+    params: &FetchParams,
+    read: &FetchRead,
+    left: u64,
+    min_one: bool,
+) -> Result<FetchData, ReplicaError> {
+    let taken = (params.max_bytes.max(0) as u64).saturating_sub(left);
+    let room = Room {
+        left,
+        min_one,
+        may_copy: params.may_copy && taken < COPIED_BYTES_MAX,
     };
-    match done {
-        Ok(data) => data,
-        Err(error) => FetchData::refused(&read.partition, &error),
+    match params.reader {
+        Reader::Consumer => read_for_consumer(params, read, room),
+        Reader::Replica(replica) => read_for_replica(replica, read, room),
     }
 }
 
 fn read_for_consumer(
     params: &FetchParams,
     read: &FetchRead,
-    left: u64,
-    min_one: bool,
+    room: Room,
 ) -> Result<FetchData, ReplicaError> {
     let isolation = params.isolation;
     let partition = &read.partition;
@@ -482,7 +527,7 @@ fn read_for_consumer(
         Isolation::ReadUncommitted => high_watermark,
         Isolation::ReadCommitted => last_stable_offset,
     };
-    let Some(slice) = find(read, upper, left, min_one)? else {
+    let Some(slice) = find(read, upper, room)? else {
         return Ok(data);
     };
     if isolation == Isolation::ReadCommitted {
@@ -499,8 +544,7 @@ fn read_for_consumer(
 fn read_for_replica(
     replica: ReplicaReader,
     read: &FetchRead,
-    left: u64,
-    min_one: bool,
+    room: Room,
 ) -> Result<FetchData, ReplicaError> {
     let partition = &read.partition;
     let standing = partition.check_replica(replica, read)?;
@@ -523,7 +567,7 @@ fn read_for_replica(
     }
     if data.diverging_epoch.is_none()
         && !partition.holds_back(replica.id)
-        && let Some(slice) = find(read, log.log_end_offset(), left, min_one)?
+        && let Some(slice) = find(read, log.log_end_offset(), room)?
     {
         data.records = records(slice);
     }
@@ -531,26 +575,30 @@ fn read_for_replica(
 }
 
 /// Finds the bytes of a read below `upper`.
-fn find(
-    read: &FetchRead,
-    upper: i64,
-    left: u64,
-    min_one: bool,
-) -> Result<Option<Slice>, ReplicaError> {
+fn find(read: &FetchRead, upper: i64, room: Room) -> Result<Option<Slice>, ReplicaError> {
+    let min_one = room.min_one;
     let log = read.partition.log();
-    let max_bytes = (read.max_bytes.max(0) as u64).min(left);
-    let found = || {
-        log.read(read.fetch_offset, max_bytes, upper, min_one)
-            .map_err(|error| read.partition.failed(error))
-    };
-    match disk::run_again(log, found) {
-        // Others hold the descriptors; what is in the answer already is worth sending.
-        Err(ReplicaError::Log(LogError::Shortage { .. })) if !min_one => Ok(None),
-        found => found,
-    }
+    let max_bytes = (read.max_bytes.max(0) as u64).min(room.left);
+    // A full answer only checks that the offset is in range, which opens no file.
+    let is_full = max_bytes == 0 && !min_one;
+    let upper = if is_full { read.fetch_offset } else { upper };
+    disk::run_again(log, || {
+        let found = match room.may_copy {
+            true => log.read_or_copy(read.fetch_offset, max_bytes, upper, min_one),
+            false => log.read(read.fetch_offset, max_bytes, upper, min_one),
+        };
+        match found {
+            // The records are in a write buffer. A later fetch copies them or finds space.
+            Err(LogError::NoSpace { .. }) => Ok(None),
+            found => found.map_err(|error| read.partition.failed(error)),
+        }
+    })
 }
 
 fn records(slice: Slice) -> Records {
+    if let Some(copy) = slice.copy {
+        return Records::Bytes(copy);
+    }
     Records::File(FileRange {
         file: slice.file,
         offset: slice.position,

@@ -66,7 +66,8 @@ pub use offsets::{
     LATEST_TIERED_TIMESTAMP, LATEST_TIMESTAMP, ListedOffset, MAX_TIMESTAMP, must_look_up,
 };
 pub use partition::{
-    Assignment, FollowerStatus, Marker, Partition, Producer, Replicas, VerificationGuard,
+    Assignment, CommitWait, FollowerStatus, Marker, NotCommitted, Partition, Producer, Replicas,
+    VerificationGuard,
 };
 pub use replication::{FollowerPolicy, ReplicationConfig};
 pub use tarn_log::AppendOrigin;

@@ -25,8 +25,10 @@ use tarn_metadata::{DesiredState, Membership};
 use tarn_records::{Unpaced, batches};
 use tarn_types::{LeaderEpoch, NodeId, topics};
 use tarn_wire::{Str, Uuid};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+mod commit_wait;
 mod committed;
 mod fault;
 mod follower;
@@ -34,6 +36,7 @@ mod leader;
 mod mirrored;
 mod transactional;
 
+pub use commit_wait::{CommitWait, NotCommitted};
 pub(crate) use fault::Fault;
 pub(crate) use follower::ReplicaAppend;
 pub(crate) use leader::Standing;
@@ -127,6 +130,9 @@ struct State {
     /// not exist.
     deleted: bool,
 }
+
+/// Resolves when several syncs are complete.
+pub(crate) type Synced = oneshot::Receiver<tarn_log::SyncFailures>;
 
 impl Partition {
     pub(crate) fn new(
@@ -226,13 +232,19 @@ impl Partition {
         })
     }
 
-    /// Has the whole log brought to the disk.
-    pub(crate) fn sync_all(
-        &self,
-    ) -> impl Future<Output = Result<(), ReplicaError>> + Send + use<'_> {
-        let end = self.log.log_end_offset();
-        let synced = self.shared.sync_upto(&self.syncer, &self.log, end);
-        async move { synced.await.map_err(|error| self.failed(error)) }
+    /// Requests the syncs of many partitions, each up to an offset. `None` if there are none.
+    pub(crate) fn sync_together<'a>(
+        ends: impl Iterator<Item = (&'a Partition, i64)>,
+    ) -> Option<Synced> {
+        let mut requests = Vec::with_capacity(ends.size_hint().1.unwrap_or(0));
+        requests.extend(ends.map(|(it, end)| (&*it.syncer, &it.log, end)));
+        if requests.is_empty() {
+            return None;
+        }
+        let (sender, receiver) = oneshot::channel();
+        // A waiter that gave up needs no response.
+        Syncer::sync_all(requests, Box::new(move |outcome| _ = sender.send(outcome)));
+        Some(receiver)
     }
 
     /// Has the log brought to the disk when enough has come together; nobody waits for it.
@@ -614,6 +626,17 @@ impl Partition {
         &self,
         expected: Option<LeaderEpoch>,
         origin: AppendOrigin,
+        append: impl FnMut(&PartitionLog, LeaderEpoch) -> Result<AppendInfo, LogError>,
+    ) -> Result<AppendInfo, ReplicaError> {
+        self.append_awaited_by(expected, origin, false, append)
+    }
+
+    /// As [`Partition::append_by`]. `is_awaited`: the caller begins a [`CommitWait`] afterwards.
+    pub(crate) fn append_awaited_by(
+        &self,
+        expected: Option<LeaderEpoch>,
+        origin: AppendOrigin,
+        is_awaited: bool,
         mut append: impl FnMut(&PartitionLog, LeaderEpoch) -> Result<AppendInfo, LogError>,
     ) -> Result<AppendInfo, ReplicaError> {
         let info = disk::run_again(&self.log, || {
@@ -626,7 +649,7 @@ impl Partition {
         })?;
         if !info.duplicate {
             self.shared.note_bytes(info.bytes);
-            self.appended();
+            self.appended(is_awaited);
         }
         Ok(info)
     }

@@ -39,16 +39,20 @@ impl Partition {
         recompressed.map_err(|error| self.failed(error))
     }
 
-    /// Appends a checked batch as the leader, as [`Partition::append`] does.
+    /// Appends a checked batch as the leader, as [`Partition::append`] does. The append of an
+    /// [awaited](CheckedBatch::awaited) batch must be followed by a [`crate::CommitWait`].
     pub fn append_produced(
         &self,
         bytes: &mut [u8],
         checked: &CheckedBatch,
         now_ms: i64,
     ) -> Result<AppendInfo, ReplicaError> {
-        self.append_by(None, AppendOrigin::Client, |_, epoch| {
-            self.append_checked(bytes, checked, epoch, now_ms)
-        })
+        self.append_awaited_by(
+            None,
+            AppendOrigin::Client,
+            checked.is_awaited(),
+            |_, epoch| self.append_checked(bytes, checked, epoch, now_ms),
+        )
     }
 
     /// Must run under the append lock.

@@ -62,6 +62,10 @@ impl TopicConfig {
                     .broker_value("log.roll.min.interval.ms")
                     .and_then(|text| text.parse().ok())
                     .unwrap_or(defaults.roll_interval_ms),
+                write_buffer_min_rate: lookup
+                    .broker_value("log.write.buffer.min.rate")
+                    .and_then(|text| text.parse().ok())
+                    .unwrap_or(defaults.write_buffer_min_rate),
                 segment_index_bytes: lookup.number("segment.index.bytes") as u32,
                 index_interval_bytes: lookup.number("index.interval.bytes") as u32,
                 retention_ms: lookup.number("retention.ms"),

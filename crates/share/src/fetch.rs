@@ -87,6 +87,7 @@ impl ShareManager {
                 min_bytes: request.min_bytes.min(request.max_bytes),
                 max_bytes: request.max_bytes,
                 isolation: Isolation::from_wire(settings.read_committed.into()),
+                may_copy: false,
             },
             sources: Vec::new(),
             acknowledgements: self.apply(caller, &member, settings, parsed),

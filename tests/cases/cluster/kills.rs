@@ -60,7 +60,7 @@ fn victims(cluster: &TarnCluster, victim: Victim, round: usize) -> Vec<i32> {
 /// Takes a few seconds a kill: an election, a start, and every second time a catch-up.
 #[test]
 fn kills_in_turn_lose_double_and_reorder_nothing() {
-    let mut cluster = TarnCluster::start(&[]);
+    let mut cluster = TarnCluster::start(&[("log.write.buffer.min.rate", "0")]);
     let load = load(&cluster, "killed", PARTITIONS);
     for round in 0..number_of("TARN_TEST_KILLS", KILLS) {
         let victim = ROUNDS[round % ROUNDS.len()];

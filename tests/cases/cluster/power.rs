@@ -120,6 +120,7 @@ fn power_cuts_lose_and_change_nothing_that_was_acknowledged() {
         ("log.segment.bytes", SEGMENT_BYTES),
         // A start reads what came since, which is little in the long form, too.
         ("log.flush.offset.checkpoint.interval.ms", "1000"),
+        ("log.write.buffer.min.rate", "0"),
     ];
     let mut cluster = TarnCluster::start_at(placements(3), &settings, |placement, dir| {
         symlink(disk(placement.id).path(), dir.join("data")).unwrap();

@@ -42,6 +42,14 @@ pub(crate) enum Time {
     Append(i64),
 }
 
+/// How a leader appends checked batches.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Appending {
+    pub(super) origin: AppendOrigin,
+    pub(super) time: Time,
+    pub(super) is_buffered: bool,
+}
+
 impl PartitionLog {
     /// Appends whole batches: assigns offsets and `leader_epoch` (and the time, for LogAppendTime)
     /// in place in `bytes`, then one write. Duplicates of an idempotent producer answer with their
@@ -64,32 +72,37 @@ impl PartitionLog {
             return self.append_produced(bytes, &checked, leader_epoch, now_ms);
         }
         let config = self.config();
-        let incoming = check_batches(bytes, &config, origin)?;
+        let mut incoming = check_batches(bytes, &config, origin)?;
         let time = match config.timestamp_type {
             TimestampType::LogAppendTime => Time::Append(now_ms),
             TimestampType::CreateTime => Time::Kept,
         };
-        self.append_incoming(bytes, incoming, leader_epoch, origin, time, now_ms)
+        let how = Appending {
+            origin,
+            time,
+            is_buffered: false,
+        };
+        self.append_incoming(bytes, &mut incoming, leader_epoch, how, now_ms)
     }
 
     /// Appends checked batches that fill `bytes`.
     pub(super) fn append_incoming(
         &self,
         bytes: &mut [u8],
-        mut incoming: Vec<Incoming>,
+        incoming: &mut [Incoming],
         leader_epoch: LeaderEpoch,
-        origin: AppendOrigin,
-        time: Time,
+        how: Appending,
         now_ms: i64,
     ) -> Result<AppendInfo, LogError> {
+        let (origin, time) = (how.origin, how.time);
         let mut w = self.lock_writer();
         self.check_writable(&w)?;
         self.supersede_mirror(&mut w)?;
-        if let Some(answer) = self.check_producers(&incoming, origin)? {
+        if let Some(answer) = self.check_producers(incoming, origin)? {
             return Ok(answer);
         }
         let first_offset = self.log_end_offset();
-        let next_offset = stamp(bytes, &mut incoming, first_offset, leader_epoch, time)?;
+        let next_offset = stamp(bytes, incoming, first_offset, leader_epoch, time)?;
         let max_timestamp = incoming
             .iter()
             .map(|i| i.header.max_timestamp)
@@ -104,16 +117,21 @@ impl PartitionLog {
         let segment = self.segment_for(&mut w, span, now_ms)?;
         let start = segment.size();
         self.mark_unpublished(&mut w, &segment, start + span.bytes);
-        if let Err(e) = segment.write(bytes, start) {
+        let written = match how.is_buffered {
+            true => segment.write_buffered(bytes),
+            false => segment.write(bytes, start),
+        };
+        if let Err(e) = written {
             self.cut_unpublished(&mut w)?;
             return Err(e);
         }
         let mut position = start;
-        for i in &incoming {
+        for i in incoming {
             self.take_in(&mut w, &segment, i, position)?;
             position += i.header.size() as u64;
         }
         self.publish_appended(&segment, position, next_offset, span.bytes);
+        w.written_to = 0;
         Ok(AppendInfo {
             first_offset,
             last_offset: next_offset - 1,
@@ -167,7 +185,9 @@ impl PartitionLog {
     }
     pub(crate) fn cut_unpublished(&self, w: &mut Writer) -> Result<(), LogError> {
         // Only when there is something to cut: cutting takes the blocks reserved ahead with it.
-        if let Some(active) = self.active().filter(|a| w.written_to > a.size()) {
+        if w.written_to > 0
+            && let Some(active) = self.active().filter(|a| w.written_to > a.size())
+        {
             active.cut_unpublished()?;
         }
         w.written_to = 0;

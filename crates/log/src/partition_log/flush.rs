@@ -24,7 +24,8 @@ pub(crate) const TOGETHER_MIN: usize = 64;
 const TOGETHER_BYTES_MAX: u64 = 32 << 20;
 
 /// What a flush is about to bring to the disk.
-struct Flushing {
+#[derive(Debug)]
+pub(super) struct Flushing {
     dirty: Vec<Arc<Segment>>,
     end: i64,
     /// The position of `end`; `None` without segments.
@@ -32,6 +33,8 @@ struct Flushing {
     truncations: u64,
     /// The epoch checkpoint is older than the log.
     epochs: bool,
+    /// The epoch checkpoint was replaced without a sync of its own.
+    epochs_unsynced: bool,
     new_dir: bool,
     new_files: bool,
 }
@@ -74,43 +77,27 @@ pub(super) fn flush_in_dir(
     logs.iter().map(|log| log.flush()).collect()
 }
 
+/// Holds no lock of a log during the syncfs, whose duration depends on every writer to the file
+/// system. A flush of one log meanwhile takes that log's part back.
 fn flush_together(state: &LogDirState, logs: &[&PartitionLog]) -> Vec<Result<i64, LogError>> {
-    // Nobody else holds one log's flush while waiting for another's.
     let _one_at_a_time = state.flushing_many.lock();
-    let _flushes: Vec<_> = logs.iter().map(|log| log.flushing.lock()).collect();
-    let begun: Vec<Result<Option<Flushing>, LogError>> = logs
-        .iter()
-        .map(|log| {
-            let mut flushing = log.begin_flush()?;
-            if let Some(flushing) = &mut flushing
-                && let Err(e) = log.write_behind(flushing)
-            {
-                log.keep_dirty(flushing);
-                return Err(e);
-            }
-            Ok(flushing)
-        })
-        .collect();
+    let begun: Vec<_> = logs.iter().map(|log| log.before_syncfs()).collect();
     let synced = state.sync_file_system();
-    let ended = logs.iter().zip(begun).map(|(log, begun)| {
-        let Some(flushing) = begun? else {
-            return Ok(log.log_end_offset());
-        };
-        if let Err(e) = &synced {
-            log.keep_dirty(&flushing);
-            return Err(e.clone());
-        }
-        log.end_flush(&flushing)
-    });
-    ended.collect()
+    let ended = logs.iter().zip(begun);
+    ended
+        .map(|(log, begun)| begun.and_then(|()| log.after_syncfs(&synced)))
+        .collect()
 }
 
 impl PartitionLog {
     /// fdatasync of everything up to the log end at the time of the call; gives the new durable
     /// end. A failure takes the directory offline. Does not hold the writer lock while it waits for
-    /// the disk.
+    /// the disk, and does not wait for a syncfs that includes this log.
     pub fn flush(&self) -> Result<i64, LogError> {
-        let _one_at_a_time = self.flushing.lock();
+        let mut left_to_syncfs = self.flushing.lock();
+        if let Some(flushing) = left_to_syncfs.take() {
+            self.keep_dirty(&flushing);
+        }
         let Some(mut flushing) = self.begin_flush()? else {
             // Nothing is left to be durable; whoever waits is let go.
             return Ok(self.log_end_offset());
@@ -172,18 +159,52 @@ impl PartitionLog {
             end: self.log_end_offset(),
             truncations: w.truncations,
             epochs: std::mem::take(&mut w.epochs_unsynced),
+            epochs_unsynced: false,
             new_dir: std::mem::take(&mut w.new_dir),
             new_files: std::mem::take(&mut w.new_files),
         }))
     }
     /// Hands everything to the file system, for a sync of all of it.
-    fn write_behind(&self, flushing: &mut Flushing) -> Result<(), LogError> {
-        let active = self.active();
-        for s in &flushing.dirty {
-            let sealed = !active.as_ref().is_some_and(|a| Arc::ptr_eq(a, s));
-            s.synced_with_others(sealed);
+    fn before_syncfs(&self) -> Result<(), LogError> {
+        let mut left_to_syncfs = self.flushing.lock();
+        let Some(mut flushing) = self.begin_flush()? else {
+            return Ok(());
+        };
+        flushing.epochs_unsynced = flushing.epochs;
+        let written = flushing.dirty.iter().try_for_each(|s| s.log.write_buffer());
+        if let Err(e) = written.and_then(|()| self.write_epochs_of(&mut flushing, false)) {
+            self.keep_dirty(&flushing);
+            return Err(e);
         }
-        self.write_epochs_of(flushing, false)
+        *left_to_syncfs = Some(flushing);
+        Ok(())
+    }
+    /// Ends the flush that [`Self::before_syncfs`] began, unless another flush took it back.
+    fn after_syncfs(&self, synced: &Result<(), LogError>) -> Result<i64, LogError> {
+        let mut left_to_syncfs = self.flushing.lock();
+        let flushing = left_to_syncfs.take();
+        let w = self.lock_writer();
+        if w.deleted {
+            return Ok(self.log_end_offset());
+        }
+        let Some(flushing) = flushing else {
+            return synced.clone().map(|()| self.durable_end());
+        };
+        if let Err(e) = synced {
+            drop(w);
+            self.keep_dirty(&flushing);
+            return Err(e.clone());
+        }
+        // Files that changed during the syncfs stay unsynced.
+        if w.truncations == flushing.truncations {
+            for s in &flushing.dirty {
+                if !w.dirty.iter().any(|again| Arc::ptr_eq(again, s)) {
+                    s.synced_with_others(!self.active().is_some_and(|a| Arc::ptr_eq(&a, s)));
+                }
+            }
+        }
+        drop(w);
+        self.end_flush(&flushing)
     }
     /// Everything taken over is on disk, the epoch checkpoint perhaps not: moves the durable end,
     /// and gives it.
@@ -229,7 +250,7 @@ impl PartitionLog {
     fn keep_dirty(&self, flushing: &Flushing) {
         let mut w = self.lock_writer();
         flushing.dirty.iter().for_each(|d| w.mark_dirty(d));
-        w.epochs_unsynced |= flushing.epochs;
+        w.epochs_unsynced |= flushing.epochs || flushing.epochs_unsynced;
         w.new_dir |= flushing.new_dir;
         w.new_files |= flushing.new_files;
     }

@@ -72,6 +72,18 @@ impl PartitionLog {
         self.journaled_bytes.load(Ordering::Relaxed) > 0
     }
 
+    /// Whether an append that is synced before its acknowledgement should be buffered.
+    pub(crate) fn should_buffer(&self, now_ms: i64) -> bool {
+        let (state, rate_min) = (&self.state, self.config.load().write_buffer_min_rate);
+        let disk = || {
+            let _busy = stall::enter(state);
+            let disk = rustix::fs::statvfs(state.path()).ok()?;
+            let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+            Some((bytes(disk.f_bavail), bytes(disk.f_blocks)))
+        };
+        state.is_journal_enabled() && state.write_buffers.admits(now_ms, rate_min, disk)
+    }
+
     fn tail(&self) -> Option<Tail<'_>> {
         if !self.state.is_journal_enabled() {
             return None;
@@ -106,9 +118,29 @@ impl PartitionLog {
         }
     }
 
+    /// [`Self::release_segments`] for the oldest segments. Returns how many of them can be removed:
+    /// on a full disk, only those without entries.
+    pub(super) fn release_for_removal(
+        &self,
+        w: &mut Writer,
+        oldest: &[Arc<Segment>],
+    ) -> Result<usize, LogError> {
+        let released = oldest.last().map(|last| self.release_segments(w, last));
+        let Some(Err(error)) = released else {
+            return Ok(oldest.len());
+        };
+        let held = self.wait_for(&self.state.journal).held(self.name());
+        let first = held.map_or(i64::MIN, |held| held.first_segment);
+        match oldest.partition_point(|segment| segment.base_offset < first) {
+            count if count > 0 && matches!(error, LogError::NoSpace { .. }) => Ok(count),
+            _ => Err(error),
+        }
+    }
+
     /// Must precede any change of appended bytes. Syncs what the journal holds of this log and
     /// cancels those entries, so that a replay cannot undo the change.
     pub(super) fn release_journal(&self, _: &mut Writer) -> Result<(), LogError> {
+        self.active().map_or(Ok(()), |it| it.log.write_buffer())?;
         self.stop_commits();
         let Some(held) = self.wait_for(&self.state.journal).held(self.name()) else {
             return Ok(());
@@ -130,6 +162,7 @@ impl PartitionLog {
     /// Cancels the entries of a log that is closed for good. Its files need no sync. On a full disk
     /// that is left to [`discard_stale_entries`].
     pub(super) fn discard_journal(&self) -> Result<(), LogError> {
+        self.active().inspect(|it| it.log.discard_buffer());
         self.stop_commits();
         let cancelled = cancel_entries(&self.state, self.name());
         if cancelled.is_err() {
@@ -168,7 +201,7 @@ fn cancel_entries(state: &LogDirState, name: &str) -> Result<(), LogError> {
 }
 
 impl Tail<'_> {
-    /// Copies the bytes from the page cache into the next commit.
+    /// Copies the bytes from the write buffer or the page cache into the next commit.
     fn add_to(&self, journal: &mut DirJournal) -> bool {
         let (log, extent) = (self.log, self.extent);
         // A release that starts after this check waits for the journal, and then sees the entry.

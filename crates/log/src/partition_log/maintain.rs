@@ -62,11 +62,11 @@ impl PartitionLog {
         w.new_files = true;
         self.set_segments(segments[..=at].to_vec());
         // Readers must not follow the old end into bytes that go away.
-        self.end.store(Arc::new(LogEnd {
+        self.end.store(LogEnd {
             offset: end,
             segment_base: segment.base_offset,
             position,
-        }));
+        });
         for later in segments[at + 1..].iter().rev() {
             later.remove()?;
         }
@@ -111,11 +111,11 @@ impl PartitionLog {
         self.forget_synced_above(w, 0)?;
         self.begin_at(offset)?;
         self.set_segments(Vec::new());
-        self.end.store(Arc::new(LogEnd {
+        self.end.store(LogEnd {
             offset,
             segment_base: offset,
             position: 0,
-        }));
+        });
         self.high_watermark.store(offset, Ordering::Release);
         // Newest first: a crash in between leaves a shorter log, not one with a hole.
         for s in segments.iter().rev() {
@@ -184,9 +184,8 @@ impl PartitionLog {
     }
     fn detach(&self, w: &mut Writer, count: usize) -> Result<Vec<Arc<Segment>>, LogError> {
         let segments = self.segments.load_full();
-        let (gone, kept) = segments.split_at(count);
-        if let Some(last) = gone.last() {
-            self.release_segments(w, last)?;
+        let (gone, kept) = segments.split_at(self.release_for_removal(w, &segments[..count])?);
+        if !gone.is_empty() {
             self.set_segments(kept.to_vec());
             w.dirty.retain(|d| !gone.iter().any(|g| Arc::ptr_eq(g, d)));
             let first = kept.first().map_or(0, |s| s.base_offset);

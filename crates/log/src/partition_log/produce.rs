@@ -9,7 +9,7 @@ use tarn_records::{
 use tarn_types::LeaderEpoch;
 
 use super::PartitionLog;
-use super::append::{Incoming, Time};
+use super::append::{Appending, Incoming, Time};
 use crate::config::{LogConfig, TimestampType};
 use crate::error::LogError;
 use crate::types::{AppendInfo, AppendOrigin};
@@ -24,6 +24,25 @@ pub const PRODUCED_BYTES_MAX: usize = 1 << 30;
 pub struct CheckedBatch {
     header: BatchHeader,
     time: Time,
+    is_awaited: bool,
+}
+
+impl CheckedBatch {
+    /// Promises that the caller requests a sync after the append, and that the batch is neither
+    /// acknowledged nor shown to consumers before it completes. Until then, the batch need not
+    /// survive the process.
+    #[must_use]
+    pub fn awaited(self) -> CheckedBatch {
+        CheckedBatch {
+            is_awaited: true,
+            ..self
+        }
+    }
+
+    /// See [`Self::awaited`].
+    pub fn is_awaited(&self) -> bool {
+        self.is_awaited
+    }
 }
 
 impl PartitionLog {
@@ -57,7 +76,11 @@ impl PartitionLog {
             }
             true => Time::Kept,
         };
-        Ok(CheckedBatch { header: h, time })
+        Ok(CheckedBatch {
+            header: h,
+            time,
+            is_awaited: false,
+        })
     }
 
     /// The codec that producers' batches are brought into before they are appended, when one is
@@ -90,8 +113,7 @@ impl PartitionLog {
             error => refusal(error),
         })?;
         let header = BatchHeader::parse(&bytes)?;
-        let time = checked.time;
-        Ok((bytes, CheckedBatch { header, time }))
+        Ok((bytes, CheckedBatch { header, ..*checked }))
     }
 
     /// Lets this batch skip sequence numbers if it is its producer's first since `offset`. Returns
@@ -119,14 +141,12 @@ impl PartitionLog {
             header: checked.header,
             control: None,
         };
-        self.append_incoming(
-            batch,
-            vec![incoming],
-            leader_epoch,
-            AppendOrigin::Client,
-            checked.time,
-            now_ms,
-        )
+        let how = Appending {
+            origin: AppendOrigin::Client,
+            time: checked.time,
+            is_buffered: checked.is_awaited && self.should_buffer(now_ms),
+        };
+        self.append_incoming(batch, &mut [incoming], leader_epoch, how, now_ms)
     }
 }
 

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use tarn_records::{BatchView, NO_TIMESTAMP, StreamPace};
 use tarn_types::LeaderEpoch;
 
 use super::PartitionLog;
 use super::produce::PRODUCED_BYTES_MAX;
 use crate::error::LogError;
+use crate::file::FileHandle;
 use crate::scan::{Found, Scanner};
 use crate::segment::Segment;
 use crate::types::{Slice, TimestampAndOffset};
@@ -30,6 +32,33 @@ impl PartitionLog {
         upper_offset: i64,
         min_one: bool,
     ) -> Result<Option<Slice>, LogError> {
+        self.read_slice(offset, max_bytes, upper_offset, min_one, false)
+    }
+
+    /// As [`Self::read`], but a range in the write buffer is returned as [`Slice::copy`] instead of
+    /// being written to the file first.
+    pub fn read_or_copy(
+        &self,
+        offset: i64,
+        max_bytes: u64,
+        upper_offset: i64,
+        min_one: bool,
+    ) -> Result<Option<Slice>, LogError> {
+        self.read_slice(offset, max_bytes, upper_offset, min_one, true)
+    }
+
+    fn read_slice(
+        &self,
+        offset: i64,
+        max_bytes: u64,
+        upper_offset: i64,
+        min_one: bool,
+        may_copy: bool,
+    ) -> Result<Option<Slice>, LogError> {
+        // The usual case for most partitions of a fetch session.
+        if offset == self.log_end_offset() && offset >= self.log_start_offset() {
+            return Ok(None);
+        }
         let replaced = self.replaced.load(Ordering::Acquire);
         self.with_snapshot(|segments, end| {
             let (log_start, log_end) = (self.log_start_offset(), end.offset);
@@ -52,11 +81,14 @@ impl PartitionLog {
             if first.position + first_size > bound || (first_size > max_bytes && !min_one) {
                 return Ok(None);
             }
-            let segment = &segments[at];
+            let file = &segments[at].log;
+            let len = (bound - first.position).min(max_bytes.max(first_size));
+            let (len, copy) = make_readable(file, first.position, len, may_copy)?;
             Ok(Some(Slice {
-                file: segment.log.get().map_err(|e| segment.log.read_failed(e))?,
+                file: file.get().map_err(|e| file.read_failed(e))?,
+                copy,
                 position: first.position,
-                len: (bound - first.position).min(max_bytes.max(first_size)),
+                len,
                 first_batch_base_offset: first.header.base_offset,
                 first_batch_size: first_size,
                 replaced,
@@ -157,7 +189,7 @@ impl PartitionLog {
         let mut tries = 0;
         loop {
             // The end first: a segment list taken later can only know more.
-            let end = self.end.load_full();
+            let end = self.end.load();
             let segments = self.segments.load_full();
             match op(&segments, &end) {
                 Err(LogError::Io { source, .. })
@@ -170,6 +202,29 @@ impl PartitionLog {
                 done => return done,
             }
         }
+    }
+}
+
+/// Returns how many of `len` bytes at `position` can be read, and their copy if the file lacks them.
+fn make_readable(
+    file: &Arc<FileHandle>,
+    position: u64,
+    len: u64,
+    may_copy: bool,
+) -> Result<(u64, Option<Bytes>), LogError> {
+    let Some(buffered) = file.buffered_from(&(position..position + len)) else {
+        return Ok((len, None));
+    };
+    if may_copy && buffered <= position {
+        let mut copy = vec![0; len as usize];
+        let read = file.read_at(&mut copy, position)?;
+        copy.truncate(read);
+        return Ok((read as u64, Some(copy.into())));
+    }
+    match file.write_buffer() {
+        Ok(()) => Ok((len, None)),
+        Err(e) if e.is_shortage() && position < buffered => Ok((buffered - position, None)),
+        Err(e) => Err(e),
     }
 }
 

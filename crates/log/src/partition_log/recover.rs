@@ -78,11 +78,7 @@ impl PartitionLog {
             state: Arc::clone(&options.dir_state),
             config: ArcSwap::from_pointee(config),
             segments: ArcSwap::default(),
-            end: ArcSwap::from_pointee(LogEnd {
-                offset: 0,
-                segment_base: 0,
-                position: 0,
-            }),
+            end: Default::default(),
             log_start: AtomicI64::new(0),
             high_watermark: AtomicI64::new(0),
             recovery_point: AtomicI64::new(0),
@@ -103,7 +99,7 @@ impl PartitionLog {
             epochs: RwLock::default(),
             producers: Mutex::default(),
             writer: Mutex::new(Writer::default()),
-            flushing: Mutex::new(()),
+            flushing: Mutex::new(None),
             rebuilding: Mutex::new(()),
             epochs_file: Mutex::new(()),
             me: OnceLock::new(),
@@ -373,11 +369,11 @@ impl PartitionLog {
                 "log end offset is below the log start offset; continuing from the log start \
                  offset"
             );
-            self.end.store(Arc::new(LogEnd {
+            self.end.store(LogEnd {
                 offset: start,
                 segment_base: last.base_offset,
                 position: last.size(),
-            }));
+            });
             self.roll(w, start, TimeMs(options.now_ms))?;
             end = start;
         }

@@ -213,6 +213,7 @@ impl PartitionLog {
             }
         }
         let size = last.size();
+        last.log.write_buffer()?;
         let below = last.locate(end, size)?.map_or(size, |next| next.position);
         info.copied_bytes += copy(last, names::LOG, below)?;
         info.copied_bytes += copy(last, names::SNAPSHOT, u64::MAX)?;

@@ -434,6 +434,45 @@ fn many_dirty_logs_are_swept_together_and_those_that_are_waited_for_too() {
 }
 
 #[test]
+fn a_waiter_overtakes_the_sweep_that_includes_its_log() {
+    let home = Home::new();
+    let (dir, logs) = many(&home, 100);
+    if !dir.state().can_sync_file_system() {
+        return;
+    }
+    let policy = SyncPolicy {
+        dirty_age_max: Duration::from_millis(500),
+        ..SyncPolicy::default()
+    };
+    let syncer = Syncer::start(2, policy);
+    let hangs = dir.state().faults.syncfs_hangs.lock();
+    logs.iter().for_each(|log| syncer.note_append(log));
+    let until = |what: &str, is_done: &dyn Fn(&PartitionLog) -> bool| {
+        let deadline = std::time::Instant::now() + Duration::from_secs(20);
+        while !logs.iter().all(|log| is_done(log)) {
+            assert!(std::time::Instant::now() < deadline, "{what}");
+            std::thread::sleep(Duration::from_millis(2));
+        }
+    };
+    until("the sweep begins", &|log| log.unflushed_bytes() == 0);
+    let syncs = || dir.state().counters().syncs.count();
+    let before = syncs();
+    let (tx, rx) = mpsc::channel();
+    syncer.sync_upto(&logs[0], 1, Box::new(move |r| tx.send(r).unwrap()));
+    let outcome = rx.recv_timeout(Duration::from_secs(20));
+    assert_eq!(outcome.unwrap().unwrap(), 1);
+    assert_eq!(syncs(), before + 1, "its segment was synced");
+    assert_eq!((logs[0].recovery_point(), logs[1].durable_end()), (1, 0));
+    client(&logs[1], batch(0, 0, 1, 10)).unwrap();
+    drop(hangs);
+    until("the sweep ends", &|log| log.recovery_point() == 1);
+    assert_eq!(logs[2].flush().unwrap(), 1);
+    assert_eq!(syncs(), before + 2, "the syncfs covered it");
+    assert_eq!(logs[1].flush().unwrap(), 2);
+    assert_eq!(syncs(), before + 3, "it changed during the syncfs");
+}
+
+#[test]
 fn what_is_flushed_together_fails_together_and_stays_dirty() {
     let home = Home::new();
     let (dir, logs) = many(&home, 100);

@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 
+use tarn_records::Unpaced;
 use tarn_types::TimeMs;
 
 use super::cleaning::Dice;
@@ -16,14 +17,14 @@ const OTHER_ID: &str = "QUFBQUFBQUFBQUFBQUFBQQ";
 const BLOCK: u64 = 4096;
 
 /// A log directory with a journal, whose syncs the test drives.
-struct Broker {
-    dir: Arc<LogDir>,
-    syncer: Arc<Syncer>,
-    config: LogConfig,
+pub(super) struct Broker {
+    pub(super) dir: Arc<LogDir>,
+    pub(super) syncer: Arc<Syncer>,
+    pub(super) config: LogConfig,
 }
 
 impl Broker {
-    fn start(home: &Home) -> Broker {
+    pub(super) fn start(home: &Home) -> Broker {
         let dir = LogDir::open(home.root()).unwrap();
         dir.begin_recovery_points().unwrap();
         dir.enable_journal();
@@ -39,7 +40,7 @@ impl Broker {
         self.dir.open_log("t", partition, Some(id), config, NOW)
     }
 
-    fn log(&self, partition: i32) -> Arc<PartitionLog> {
+    pub(super) fn log(&self, partition: i32) -> Arc<PartitionLog> {
         self.try_log(partition, ID).unwrap()
     }
 
@@ -59,13 +60,13 @@ impl Broker {
     }
 
     /// Appends one batch and waits for its acknowledgement.
-    fn write(&self, log: &Arc<PartitionLog>, value_bytes: usize) {
+    pub(super) fn write(&self, log: &Arc<PartitionLog>, value_bytes: usize) {
         append(log, value_bytes);
         self.try_acknowledge(std::slice::from_ref(log)).unwrap();
         log.set_high_watermark(i64::MAX);
     }
 
-    fn syncs(&self) -> u64 {
+    pub(super) fn syncs(&self) -> u64 {
         self.dir.state().counters().syncs.count()
     }
 
@@ -92,11 +93,18 @@ impl Broker {
 }
 
 /// Appends a batch that differs from those of other offsets and partitions.
-fn append(log: &PartitionLog, value_bytes: usize) {
+pub(super) fn append(log: &PartitionLog, value_bytes: usize) {
     let (end, mut batch) = (log.log_end_offset(), BatchBuilder::new());
     let value = vec![(end as u8) ^ (log.partition() as u8); value_bytes];
     batch.add(NOW + end, Some(&[(end % 5) as u8]), Some(&value), &[]);
-    client(log, batch.build().unwrap()).unwrap();
+    append_awaited(log, batch.build().unwrap());
+}
+
+pub(super) fn append_awaited(log: &PartitionLog, mut bytes: Vec<u8>) {
+    let checked = log.check_produced(&bytes, NOW, PRODUCED_BYTES_MAX, &mut Unpaced);
+    let checked = checked.unwrap().awaited();
+    log.append_produced(&mut bytes, &checked, LeaderEpoch(1), NOW)
+        .unwrap();
 }
 
 /// A crashed directory with three commits of one block each. Returns the content after each.
@@ -409,7 +417,11 @@ fn power_cuts_between_all_kinds_of_changes_leave_exactly_what_was_acknowledged()
         ..LogConfig::default()
     };
     let mut lost = 0;
-    for seed in 0..sized(12, 1) as u64 {
+    for seed in 0..sized(24, 2) as u64 {
+        let config = LogConfig {
+            write_buffer_min_rate: (seed % 2) as u32,
+            ..config.clone()
+        };
         let (home, mut dice) = (Home::new(), Dice(seed));
         let start = || Broker {
             config: config.clone(),
@@ -452,8 +464,14 @@ fn power_cuts_between_all_kinds_of_changes_leave_exactly_what_was_acknowledged()
 
 #[test]
 fn commits_that_race_truncations_and_checkpoints_lose_and_revive_nothing() {
+    race(1);
+    race(0);
+}
+
+fn race(write_buffer_min_rate: u32) {
     let home = Home::new();
-    let broker = Broker::start(&home);
+    let mut broker = Broker::start(&home);
+    broker.config.write_buffer_min_rate = write_buffer_min_rate;
     let syncer = Syncer::start(2, SyncPolicy::default());
     let logs: Vec<_> = (0..3).map(|partition| broker.log(partition)).collect();
     std::thread::scope(|scope| {
@@ -468,6 +486,7 @@ fn commits_that_race_truncations_and_checkpoints_lose_and_revive_nothing() {
                     match dice.roll(20) {
                         0..=2 => _ = log.truncate_to(end - 1).unwrap(),
                         3 => dir.checkpoint_journal().unwrap(),
+                        4 => dir.state().write_buffers.write_all(),
                         _ => _ = syncer.sync_upto_blocking(log, end + 1).unwrap(),
                     }
                 }

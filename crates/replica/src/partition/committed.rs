@@ -19,10 +19,20 @@ use crate::role::{Leading, Role};
 use crate::visibility;
 
 /// The wait of one append for the other replicas.
-enum Ack {
+pub(super) enum Ack {
     /// It is over already.
     Over(AckResult),
     Waiting(oneshot::Receiver<AckResult>),
+}
+
+impl Ack {
+    pub(super) async fn wait(self, partition: &Partition) -> AckResult {
+        match self {
+            Ack::Over(outcome) => outcome,
+            // Leadership is told with an answer; without one the partition is gone.
+            Ack::Waiting(ack) => ack.await.unwrap_or_else(|_| Err(partition.moved())),
+        }
+    }
 }
 
 impl Partition {
@@ -83,21 +93,8 @@ impl Partition {
         offset: i64,
         acks: i16,
     ) -> Option<impl Future<Output = Result<(), ReplicaError>> + Send + use<>> {
-        // Not `has_followers`: a leadership that was lost since the append has none either.
-        let ack = if acks == -1 && !self.is_alone.load(Ordering::Acquire) {
-            self.wait_for_followers(offset)
-        } else {
-            None
-        };
-        let must_sync = self.internal || (acks == -1 && self.shared.durability == Durability::Disk);
-        let synced = if !must_sync || self.log.durable_end() >= offset {
-            if !self.watchers.is_empty() {
-                self.sync_for_readers();
-            }
-            None
-        } else {
-            Some(self.shared.sync_upto(&self.syncer, &self.log, offset))
-        };
+        let (must_sync, ack) = self.needed_for_commit(offset, acks);
+        let synced = must_sync.then(|| self.shared.sync_upto(&self.syncer, &self.log, offset));
         if ack.is_none() && synced.is_none() {
             return None;
         }
@@ -108,11 +105,29 @@ impl Partition {
             }
             match ack {
                 None => Ok(()),
-                Some(Ack::Over(outcome)) => outcome,
-                // Leadership is told with an answer; without one the partition is gone.
-                Some(Ack::Waiting(ack)) => ack.await.unwrap_or_else(|_| Err(partition.moved())),
+                Some(ack) => ack.wait(&partition).await,
             }
         })
+    }
+
+    /// Whether `offset` needs a sync, which the caller must request, and the wait for followers.
+    pub(super) fn needed_for_commit(&self, offset: i64, acks: i16) -> (bool, Option<Ack>) {
+        // Not `has_followers`: a leadership that was lost since the append has none either.
+        let ack = if acks == -1 && !self.is_alone.load(Ordering::Acquire) {
+            self.wait_for_followers(offset)
+        } else {
+            None
+        };
+        let must_sync = self.syncs_before_ack(acks) && self.log.durable_end() < offset;
+        if !must_sync && !self.watchers.is_empty() {
+            self.sync_for_readers();
+        }
+        (must_sync, ack)
+    }
+
+    /// Whether the wait for an append with these `acks` includes a sync.
+    pub fn syncs_before_ack(&self, acks: i16) -> bool {
+        self.internal || (acks == -1 && self.shared.durability == Durability::Disk)
     }
 
     /// `None` = all in-sync replicas have everything below `offset`.
@@ -143,15 +158,16 @@ impl Partition {
 
     /// What follows an append, local or mirrored: followers fetch it, the high watermark moves,
     /// waiting fetches look again; where readers see only what is on disk, that happens after the
-    /// sync.
-    pub(crate) fn appended(&self) {
+    /// sync. `is_awaited`: [`super::CommitWait`] requests that sync and wakes the followers.
+    pub(crate) fn appended(&self, is_awaited: bool) {
+        let syncs_later = !self.internal && !is_awaited;
         self.log.dir_state().note_activity();
         let has_followers = self.has_followers();
-        if has_followers {
+        if has_followers && !is_awaited {
             self.follower_watchers.signal();
         }
         if self.is_durable_only() {
-            if !self.internal {
+            if syncs_later {
                 self.syncer.note_append(&self.log);
             }
             return;
@@ -160,14 +176,14 @@ impl Partition {
         if moved || !has_followers {
             self.watchers.signal();
         }
-        if !self.internal {
+        if syncs_later {
             self.shared.note_append(&self.syncer, &self.log);
         }
     }
 
     /// As [`Partition::appended`], for a mirrored append, which nobody acknowledges.
     pub(crate) fn mirrored(&self) {
-        self.appended();
+        self.appended(false);
         if self.is_durable_only() && !self.watchers.is_empty() {
             self.sync_for_readers();
         }

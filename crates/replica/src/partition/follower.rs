@@ -15,6 +15,7 @@ use tracing::{info, warn};
 
 use super::Partition;
 use crate::disk;
+use crate::durability::Durability;
 use crate::error::ReplicaError;
 use crate::guard::MirrorGuard;
 use crate::offsets::EpochEnd;
@@ -71,6 +72,9 @@ impl Partition {
                 leader_epoch_max: epoch,
                 ..MirrorBounds::NONE
             });
+            if self.shared.durability == Durability::Disk {
+                append.set_awaited();
+            }
         }
         Ok(ReplicaAppend {
             partition: self.clone(),

@@ -123,10 +123,15 @@ impl Partition {
         now_ms: i64,
     ) -> Result<AppendInfo, ReplicaError> {
         let expected = Some(guard.leader_epoch);
-        self.append_by(expected, AppendOrigin::Client, |_, epoch| {
-            guard.check()?;
-            self.append_checked(bytes, checked, epoch, now_ms)
-        })
+        self.append_awaited_by(
+            expected,
+            AppendOrigin::Client,
+            checked.is_awaited(),
+            |_, epoch| {
+                guard.check()?;
+                self.append_checked(bytes, checked, epoch, now_ms)
+            },
+        )
     }
 
     /// As [`Partition::append_verified`], for batches that a coordinator built.

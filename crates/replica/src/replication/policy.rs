@@ -220,13 +220,17 @@ impl FetchPolicy for FollowerPolicy {
                 if partition.claims_nothing() {
                     partition.sync_later();
                 } else {
-                    syncs.push((partition, partition.sync_all()));
+                    syncs.push((&**partition, partition.log().log_end_offset()));
                 }
             }
         }
-        for (partition, sync) in syncs {
-            if let Err(error) = sync.await {
-                self.block(partition, &error);
+        if let Some(synced) = Partition::sync_together(syncs.iter().copied())
+            && let Ok(failures) = synced.await
+        {
+            for (partition, _) in syncs {
+                if let Some(error) = failures.of(partition.log()) {
+                    self.block(partition, &partition.failed(error));
+                }
             }
         }
         for partition in touched() {

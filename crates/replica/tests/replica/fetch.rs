@@ -319,3 +319,28 @@ async fn a_reader_whose_log_left_ours_is_told_where() {
     );
     assert_eq!(ask(9, 6).await.error, ErrorCode::OFFSET_OUT_OF_RANGE);
 }
+
+#[tokio::test]
+async fn an_answer_holds_a_part_of_the_open_files_and_the_next_one_has_the_rest() {
+    let most = (tarn_log::open_files().1 / 4).min(4096);
+    let count = most as i32 + 3;
+    let mut world = World::new().await;
+    world.apply(&topic_records("t", count)).await;
+    let mut reads = Vec::new();
+    for index in 0..count {
+        let partition = world.replicas.partition("t", index).expect("is open");
+        produce(&partition, batch(1));
+        reads.push(read(&partition, 0));
+    }
+    reads[most + 2].fetch_offset = 2;
+    let answers = fetch(&params(0, 1), &reads).await;
+    assert!(answers[..most].iter().all(|it| !it.is_empty()));
+    for left_out in &answers[most..most + 2] {
+        assert!(left_out.is_empty() && left_out.error.is_none());
+        assert_eq!(left_out.high_watermark, 1);
+    }
+    assert_eq!(answers[most + 2].error, ErrorCode::OFFSET_OUT_OF_RANGE);
+    reads[..most].iter_mut().for_each(|it| it.fetch_offset = 1);
+    let answers = fetch(&params(0, 1), &reads).await;
+    assert!(answers[most..most + 2].iter().all(|it| !it.is_empty()));
+}

@@ -245,6 +245,7 @@ pub(crate) fn params(max_wait_ms: i32, min_bytes: i32) -> FetchParams {
         min_bytes,
         max_bytes: 1 << 20,
         isolation: Isolation::ReadUncommitted,
+        may_copy: true,
         reader: Reader::Consumer,
         rack: None,
     }

@@ -577,6 +577,7 @@ async fn fetch(replicas: &ReplicaManager, request: &m::FetchRequest) -> m::Fetch
         min_bytes: request.min_bytes,
         max_bytes: request.max_bytes,
         isolation: Isolation::ReadUncommitted,
+        may_copy: true,
         reader: Reader::from_wire(state.replica_id, state.replica_epoch),
         rack: None,
     };
@@ -673,6 +674,7 @@ pub(crate) async fn fetch_in(partition: &Arc<Partition>, rack: &str, offset: i64
         min_bytes: 1,
         max_bytes: 1 << 20,
         isolation: Isolation::ReadUncommitted,
+        may_copy: true,
         reader: Reader::Consumer,
         rack: Some(Str::from(rack)),
     };
@@ -694,6 +696,7 @@ pub(crate) async fn fetch_as(partition: &Arc<Partition>, id: i32, epoch: i64) ->
         min_bytes: 1,
         max_bytes: 1 << 20,
         isolation: Isolation::ReadUncommitted,
+        may_copy: true,
         reader: Reader::from_wire(id, epoch),
         rack: None,
     };

@@ -216,6 +216,7 @@ fn params(node: &Node, call: &Call, request: &FetchRequest) -> Result<FetchParam
         min_bytes: request.min_bytes,
         max_bytes: request.max_bytes.min(node.live.fetch_bytes_max()),
         isolation: Isolation::from_wire(request.isolation_level),
+        may_copy: true,
         reader,
         rack: (call.version >= RACK_FROM).then(|| request.rack_id.clone()),
     })

@@ -12,9 +12,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tarn_log::{AppendInfo, CheckedBatch, PRODUCED_BYTES_MAX};
 use tarn_records::{BatchHeader, Compression, Compressor, StreamPace, Unpaced};
-use tarn_replica::{Partition, ReplicaError, VerificationGuard};
+use tarn_replica::{CommitWait, NotCommitted, Partition, ReplicaError, VerificationGuard};
 use tarn_security::acl::{Operation, Resource, Rights};
-use tarn_types::{BoxFuture, LeaderEpoch, NodeId, now_ms, topics};
+use tarn_types::{LeaderEpoch, NodeId, now_ms, topics};
 use tarn_wire::messages::produce_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, TopicProduceResponse,
 };
@@ -68,11 +68,7 @@ struct Outcome {
     response: PartitionProduceResponse,
     /// The partition and its end offset after the append.
     appended: Option<(Arc<Partition>, i64)>,
-    /// What the acknowledgement still waits for; under way already.
-    wait: Option<(Arc<Partition>, Wait)>,
 }
-
-type Wait = BoxFuture<'static, Result<(), ReplicaError>>;
 
 pub(crate) fn handle(
     node: &Arc<Node>,
@@ -214,12 +210,11 @@ fn append_all(
     }
     drop(frame);
     // After all appends, so that one commit of the journal covers the request.
-    for outcome in &mut outcomes {
-        outcome.wait = outcome.appended.take().and_then(|(partition, end)| {
-            let wait: Wait = Box::pin(partition.begin_wait(end, asked.acks)?);
-            Some((partition, wait))
-        });
-    }
+    let appended = outcomes.iter_mut().enumerate().filter_map(|(at, outcome)| {
+        let (partition, end) = outcome.appended.take()?;
+        Some((at, partition, end))
+    });
+    let commits = CommitWait::begin(appended, asked.acks);
     if asked.acks == 0 {
         let failed = outcomes
             .iter()
@@ -233,15 +228,15 @@ fn append_all(
         };
     }
     let topics = asked.topics;
-    if outcomes.iter().all(|outcome| outcome.wait.is_none()) {
+    let Some(commits) = commits else {
         return call
             .encode(&response(node, &call, topics, outcomes))
             .map(Answer::Ready);
-    }
+    };
     let node = node.clone();
     let deadline = tokio::time::Instant::now() + asked.timeout;
     Ok(Answer::Later(Box::pin(async move {
-        wait(deadline, call.version, &mut outcomes).await;
+        wait(commits, deadline, call.version, &mut outcomes).await;
         let response = response(&node, &call, topics, outcomes);
         call.encode(&response)
             .map(Some)
@@ -332,7 +327,6 @@ fn append(node: &Node, call: &Call, asked: &Asked, part: Part, frame: &mut Bytes
                 ..PartitionProduceResponse::default()
             },
             appended: Some((partition, info.last_offset + 1)),
-            wait: None,
         },
         Err((code, message, leader)) => {
             let leader = leader.filter(|_| call.version >= LEADER_HINT_FROM);
@@ -340,7 +334,6 @@ fn append(node: &Node, call: &Call, asked: &Asked, part: Part, frame: &mut Bytes
                 topic,
                 response: refused(index, code, message, leader),
                 appended: None,
-                wait: None,
             }
         }
     }
@@ -430,7 +423,8 @@ fn try_append(
     } else {
         Ok(())
     };
-    let appended = in_sync.and_then(|()| append_batch(&partition, batches, part.checked, guard));
+    let appended =
+        in_sync.and_then(|()| append_batch(&partition, batches, part.checked, guard, acks));
     match appended {
         Ok(info) => Ok((partition, info)),
         Err(error) => Err(append_refusal(node, call, &partition, &error)),
@@ -443,6 +437,7 @@ fn append_batch(
     batch: &mut [u8],
     prepared: Option<Result<Prepared, ReplicaError>>,
     guard: Option<VerificationGuard>,
+    acks: i16,
 ) -> Result<AppendInfo, ReplicaError> {
     let now = now_ms();
     let mut prepared = match prepared {
@@ -454,6 +449,9 @@ fn append_batch(
             &mut Unpaced,
         )?),
     };
+    if partition.syncs_before_ack(acks) {
+        prepared.checked = prepared.checked.awaited();
+    }
     let bytes = prepared.recompressed.as_deref_mut().unwrap_or(batch);
     match guard {
         None => partition.append_produced(bytes, &prepared.checked, now),
@@ -519,15 +517,17 @@ fn refused(
 }
 
 /// Waits for all partitions together; what is not done in time is answered with REQUEST_TIMED_OUT.
-async fn wait(deadline: tokio::time::Instant, version: i16, outcomes: &mut [Outcome]) {
-    for outcome in outcomes {
-        let Some((partition, wait)) = outcome.wait.take() else {
-            continue;
-        };
-        let error = match tokio::time::timeout_at(deadline, wait).await {
-            Ok(Ok(())) => continue,
-            Ok(Err(error)) => (error.code(), error.to_string()),
-            Err(_) => (
+async fn wait(
+    commits: CommitWait<usize>,
+    deadline: tokio::time::Instant,
+    version: i16,
+    outcomes: &mut [Outcome],
+) {
+    for (at, partition, failure) in commits.failures(deadline).await {
+        let outcome = &mut outcomes[at];
+        let error = match failure {
+            NotCommitted::Failed(error) => (error.code(), error.to_string()),
+            NotCommitted::TimedOut => (
                 ErrorCode::REQUEST_TIMED_OUT,
                 "the records were appended, but the request timed out before they were \
                  acknowledged"

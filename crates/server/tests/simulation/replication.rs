@@ -107,6 +107,7 @@ pub(crate) async fn serve(replicas: Arc<ReplicaManager>, from: NodeId, fetch: Fe
         min_bytes: 1,
         max_bytes: 16 * BYTES_MAX,
         isolation: Isolation::ReadUncommitted,
+        may_copy: true,
         reader: Reader::from_wire(from.0, fetch.broker_epoch),
         rack: None,
     };

@@ -38,6 +38,7 @@ mirror.fetch.backoff.ms=200
 mirror.truncation.backoff.ms=500
 mirror.failed.retry.max.backoff.ms=2000
 log.roll.min.interval.ms=0
+log.write.buffer.min.rate=0
 socket.listen.backlog.size=4096
 ";
 
