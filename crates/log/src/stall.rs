@@ -13,8 +13,9 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
@@ -37,7 +38,7 @@ const SYNCING: u32 = 1 << 31;
 const WAITING_MAX: usize = 16;
 /// How often the watchdog scans while there are calls …
 const SCAN_EVERY: Duration = Duration::from_millis(25);
-/// … and while there are none.
+/// … and while there are none. After a whole such pause without a call, it waits for the next one.
 const SCAN_IDLE_EVERY: Duration = Duration::from_millis(250);
 /// A scan that came later than so many intervals counts as this many: the process itself was
 /// stopped or starved.
@@ -182,6 +183,9 @@ fn enter_as(id: u32) -> InCall {
             NESTED.set(false);
             return InCall(false);
         }
+        if IS_UNUSED.load(Ordering::Relaxed) {
+            wake_watchdog();
+        }
     }
     InCall(outer)
 }
@@ -276,6 +280,17 @@ fn watchdog() -> &'static Watchdog {
     WATCHDOG.get_or_init(Watchdog::default)
 }
 
+/// No call began since the watchdog set this. A call that misses it is found by the scan a pause
+/// later.
+static IS_UNUSED: AtomicBool = AtomicBool::new(false);
+static WATCHDOG_THREAD: OnceLock<Thread> = OnceLock::new();
+
+#[cold]
+fn wake_watchdog() {
+    IS_UNUSED.store(false, Ordering::SeqCst);
+    WATCHDOG_THREAD.get().inspect(|thread| thread.unpark());
+}
+
 /// Has the watchdog watch a directory from now on.
 pub(crate) fn watch(state: &Arc<LogDirState>) {
     static STARTED: OnceLock<()> = OnceLock::new();
@@ -296,6 +311,7 @@ struct Seen {
 }
 
 fn run(dog: &Watchdog) {
+    WATCHDOG_THREAD.get_or_init(std::thread::current);
     let mut seen: HashMap<usize, Seen> = HashMap::new();
     let (mut last, mut pause) = (Instant::now(), SCAN_IDLE_EVERY);
     loop {
@@ -303,6 +319,12 @@ fn run(dog: &Watchdog) {
         let elapsed = last.elapsed().min(pause * LATE_SCANS_MAX);
         last = Instant::now();
         pause = if scan(dog, &mut seen, elapsed) {
+            SCAN_EVERY
+        } else if IS_UNUSED.swap(true, Ordering::SeqCst) {
+            while IS_UNUSED.load(Ordering::SeqCst) {
+                std::thread::park();
+            }
+            last = Instant::now();
             SCAN_EVERY
         } else {
             SCAN_IDLE_EVERY

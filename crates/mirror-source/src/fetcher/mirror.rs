@@ -49,6 +49,13 @@ const BEYOND_TIMES_MAX: u32 = 3;
 /// quiet Fetches. A fetcher takes note of partitions without news every 5 s at the latest.
 const SILENCE_MS_MAX: i64 = 8_000;
 
+/// The shortest time between two passes of the fetcher manager for refreshes that changed nothing:
+/// a minute for each thousand partitions, five at most. Such a pass only makes up for a missed
+/// event, and it has every fetch request rebuilt.
+fn idle_pass_pause(partitions: usize) -> Duration {
+    Duration::from_secs(60) * (partitions / 1_000).min(5) as u32
+}
+
 /// A partition that the control plane has assigned.
 pub(super) struct AssignedPartition {
     pub(super) assignment: PartitionAssignment,
@@ -70,6 +77,8 @@ pub(super) struct MirrorPlane {
     wrong_cluster: Mutex<Option<(Str, Instant)>>,
     /// The refresh has come by: log ends that no Fetch has told shall be asked for.
     log_ends_due: AtomicBool,
+    /// When a refresh last asked for a pass.
+    refresh_pass_at: Mutex<Instant>,
     /// Asks for a round of [`super::ends`].
     pub(super) ends_wanted: Notify,
     /// A throttle or the order of catch-up has kept partitions waiting since the last such round.
@@ -117,6 +126,7 @@ impl MirrorPlane {
             trackers: Mutex::default(),
             wrong_cluster: Mutex::default(),
             log_ends_due: AtomicBool::new(false),
+            refresh_pass_at: Mutex::new(Instant::now()),
             ends_wanted: Notify::new(),
             partitions_wait: AtomicBool::new(false),
             follower_failed_at: Mutex::default(),
@@ -332,14 +342,20 @@ impl MirrorPlane {
     pub(super) fn learn_leaders(&self, topics: &[SourceTopic]) {
         self.clear_wrong_cluster();
         let by_name: HashMap<&str, &SourceTopic> = topics.iter().map(|t| (&*t.name, t)).collect();
-        let mut moved = !self.log_ends_due.swap(true, Ordering::AcqRel);
-        for partition in self.partitions() {
+        let (partitions, mut moved) = (self.partitions(), false);
+        let pause = idle_pass_pause(partitions.len());
+        for partition in partitions {
             if let Some(topic) = by_name.get(&*partition.name().topic) {
                 moved |= self.learn_leader(&partition, topic);
             }
         }
-        if moved {
+        let mut pass_at = self.refresh_pass_at.lock();
+        if moved || pass_at.elapsed() >= pause {
+            *pass_at = Instant::now();
+            self.log_ends_due.store(true, Ordering::Release);
             self.wake();
+        } else {
+            self.ends_wanted.notify_one();
         }
     }
 

@@ -307,3 +307,25 @@ async fn progress_outlives_its_assignment_until_it_is_forgotten() {
     mirror.forget(key);
     assert!(mirror.progress(key).is_none());
 }
+
+#[tokio::test]
+async fn a_refresh_of_a_large_mirror_asks_for_a_pass_only_if_a_leader_moved() {
+    let world = World::new().await;
+    let (mirror, _, partition) = mirror(&world);
+    let id = partition.assignment.source_topic_id.expect("it has one");
+    let asks_for_pass = |leader, epoch| {
+        mirror.learn_leaders(&[topic(id, NodeId(leader), epoch)]);
+        mirror.take_log_ends_due()
+    };
+    assert!(asks_for_pass(8, 5) && asks_for_pass(8, 5));
+    for index in 1..1_000 {
+        let assigned = AssignedPartition {
+            assignment: partition.assignment.clone(),
+            partition: Some(partition.clone()),
+        };
+        let key = TopicIdPartition::new(id, index);
+        mirror.assigned.lock().insert(key, assigned);
+    }
+    assert!(!asks_for_pass(8, 5));
+    assert!(asks_for_pass(9, 6));
+}
