@@ -27,8 +27,10 @@ const INTERVAL: &str = "log.scrub.interval.ms";
 const FIRST_AFTER: Duration = Duration::from_secs(600);
 /// Bytes read at once.
 const STEP_BYTES_MAX: u64 = 1 << 20;
-/// Shortest pause between two steps.
-const STEP_PAUSE: Duration = Duration::from_millis(10);
+/// Reads in one step. Small partitions share a step, because waking threads costs more than they do.
+const STEP_READS_MAX: u32 = 100;
+/// Shortest pause after a step, for each of its reads.
+const READ_PAUSE: Duration = Duration::from_millis(10);
 /// How often the task checks whether it is wanted at all, and whether an index is to be rebuilt.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How often progress is logged.
@@ -38,6 +40,10 @@ const GIVE_BACK: Duration = Duration::from_secs(60);
 /// What one pass over a directory read and found.
 #[derive(Debug, Default)]
 struct Pass {
+    /// Partitions that are not finished; the last one is being read.
+    left: Vec<Arc<Partition>>,
+    /// Where its next read begins; `None` at its log start.
+    next_offset: Option<i64>,
     bytes: u64,
     /// Pieces of records that are not what was written.
     damaged: usize,
@@ -114,18 +120,38 @@ impl ReplicaManager {
 
     /// One pass over a directory.
     async fn scrub_dir(self: &Arc<Self>, dir: &Arc<LogDir>) {
-        let partitions = self.in_dir(dir);
+        let mut pass = Pass {
+            left: self.in_dir(dir),
+            ..Pass::default()
+        };
         let path = dir.path().display().to_string();
-        let (total, mut told) = (partitions.len(), Instant::now());
+        let (total, mut told) = (pass.left.len(), Instant::now());
         debug!(dir = path, partitions = total, "log scrub started");
-        let mut pass = Pass::default();
-        for (done, partition) in partitions.into_iter().enumerate() {
-            self.scrub_partition(dir, &partition, &mut pass).await;
+        let mut limiter = RateLimiter::empty(1.0, Duration::ZERO, Instant::now());
+        while !pass.left.is_empty() {
+            let rate = self.scrub_number(RATE, defaults::LOG_SCRUB_BYTES_PER_SECOND);
+            if rate == 0 || dir.state().responsiveness() != Responsiveness::Quick {
+                tokio::time::sleep(CHECK_EVERY).await;
+                continue;
+            }
+            if dir.state().offline_reason().is_some() {
+                break;
+            }
+            let before = pass.bytes;
+            let step = move || (pass.step(STEP_BYTES_MAX.min(rate)), pass);
+            let reads;
+            (reads, pass) = match tokio::task::spawn_blocking(step).await {
+                Ok(done) => done,
+                Err(error) => return error!(%error, "the log scrub task failed"),
+            };
+            limiter.set_rate(rate as f64);
+            let pause = limiter.record(pass.bytes - before, Instant::now());
+            tokio::time::sleep(pause.max(READ_PAUSE * reads)).await;
             if told.elapsed() >= LOG_EVERY {
                 told = Instant::now();
                 info!(
                     dir = path,
-                    partitions = done + 1,
+                    partitions = total - pass.left.len(),
                     of = total,
                     bytes = pass.bytes,
                     "log scrub in progress"
@@ -140,43 +166,31 @@ impl ReplicaManager {
             "log scrub finished"
         );
     }
-
-    async fn scrub_partition(
-        self: &Arc<Self>,
-        dir: &LogDir,
-        partition: &Arc<Partition>,
-        pass: &mut Pass,
-    ) {
-        let mut next = Some(partition.log().log_start_offset());
-        let mut limiter = RateLimiter::empty(1.0, Duration::ZERO, Instant::now());
-        while let Some(from) = next {
-            let rate = self.scrub_number(RATE, defaults::LOG_SCRUB_BYTES_PER_SECOND);
-            if rate == 0 || dir.state().responsiveness() != Responsiveness::Quick {
-                tokio::time::sleep(CHECK_EVERY).await;
-                continue;
-            }
-            if dir.state().offline_reason().is_some() {
-                return;
-            }
-            let log = partition.log().clone();
-            let step =
-                tokio::task::spawn_blocking(move || log.scrub(from, STEP_BYTES_MAX.min(rate)));
-            let step = match step.await {
-                Ok(Ok(step)) => step,
-                Ok(Err(error)) => {
-                    return debug!(?partition, %error, "skipped scrubbing the partition");
-                }
-                Err(error) => return error!(%error, "the log scrub task failed"),
-            };
-            limiter.set_rate(rate as f64);
-            let pause = limiter.record(step.bytes, Instant::now());
-            next = pass.take(partition, step);
-            tokio::time::sleep(pause.max(STEP_PAUSE)).await;
-        }
-    }
 }
 
 impl Pass {
+    /// Checks about `bytes_max` bytes, and gives the number of reads. Blocks on disk.
+    fn step(&mut self, bytes_max: u64) -> u32 {
+        let (until, mut reads) = (self.bytes + bytes_max, 0);
+        while self.bytes < until
+            && reads < STEP_READS_MAX
+            && let Some(partition) = self.left.pop()
+        {
+            let log = partition.log();
+            reads += u32::from(log.segment_count() > 0);
+            let from = self.next_offset.take();
+            let from = from.unwrap_or_else(|| log.log_start_offset());
+            match log.scrub(from, until - self.bytes) {
+                Ok(step) => self.next_offset = self.take(&partition, step),
+                Err(error) => debug!(?partition, %error, "skipped scrubbing the partition"),
+            }
+            if self.next_offset.is_some() {
+                self.left.push(partition);
+            }
+        }
+        reads
+    }
+
     /// Counts a step, tells what was found; gives where the next one begins.
     fn take(&mut self, partition: &Partition, step: ScrubStep) -> Option<i64> {
         self.bytes += step.bytes;
