@@ -14,8 +14,8 @@
 //! Invariants (docs/invariants.md):
 //! * L-1 the log end offset only moves forward, except by truncation; it moves by whole, checked
 //!   batches only.
-//! * L-2 readers never take the writer lock: they take a snapshot of the segment list and of the log
-//!   end.
+//! * L-2 readers never take the writer lock: they take a snapshot of the segment list and of the
+//!   log end.
 //! * L-3 a file never holds bytes past the log end when the writer lock is free, except those of a
 //!   live [`MirrorAppend`].
 //! * L-4 a failed write (other than for want of space, descriptors or memory) or a failed fsync

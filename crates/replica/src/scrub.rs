@@ -27,7 +27,7 @@ const INTERVAL: &str = "log.scrub.interval.ms";
 const FIRST_AFTER: Duration = Duration::from_secs(600);
 /// Bytes read at once.
 const STEP_BYTES_MAX: u64 = 1 << 20;
-/// Reads in one step. Small partitions share a step, because waking threads costs more than they do.
+/// Reads in one step. Small partitions share a step, which saves waking a thread for each.
 const STEP_READS_MAX: u32 = 100;
 /// Shortest pause after a step, for each of its reads.
 const READ_PAUSE: Duration = Duration::from_millis(10);

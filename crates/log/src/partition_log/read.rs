@@ -1,5 +1,6 @@
 //! Reading: slices for fetches and look-ups by timestamp. Nothing here takes the writer lock.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -83,7 +84,7 @@ impl PartitionLog {
             }
             let file = &segments[at].log;
             let len = (bound - first.position).min(max_bytes.max(first_size));
-            let (len, copy) = make_readable(file, first.position, len, may_copy)?;
+            let (len, copy) = make_readable(file, first.position..first.position + len, may_copy)?;
             Ok(Some(Slice {
                 file: file.get().map_err(|e| file.read_failed(e))?,
                 copy,
@@ -157,7 +158,7 @@ impl PartitionLog {
 
     /// CRC check of every batch in these offsets. Error `Damaged` names the position.
     #[cfg(test)]
-    pub(crate) fn verify(&self, offsets: std::ops::Range<i64>) -> Result<(), LogError> {
+    pub(crate) fn verify(&self, offsets: Range<i64>) -> Result<(), LogError> {
         let (from, to) = (offsets.start, offsets.end);
         self.with_snapshot(|segments, end| {
             for (at, s) in segments.iter().enumerate().skip(floor(segments, from)) {
@@ -205,14 +206,14 @@ impl PartitionLog {
     }
 }
 
-/// Returns how many of `len` bytes at `position` can be read, and their copy if the file lacks them.
+/// Returns how many bytes of `range` can be read, and their copy if the file lacks them.
 fn make_readable(
     file: &Arc<FileHandle>,
-    position: u64,
-    len: u64,
+    range: Range<u64>,
     may_copy: bool,
 ) -> Result<(u64, Option<Bytes>), LogError> {
-    let Some(buffered) = file.buffered_from(&(position..position + len)) else {
+    let (position, len) = (range.start, range.end - range.start);
+    let Some(buffered) = file.buffered_from(&range) else {
         return Ok((len, None));
     };
     if may_copy && buffered <= position {
