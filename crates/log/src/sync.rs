@@ -161,11 +161,7 @@ impl Syncer {
         if driven::is_enabled() {
             let syncer = Self::without_threads(policy);
             let weak = Arc::downgrade(&syncer);
-            driven::spawn(move || match weak.upgrade().map(|it| it.sync_next()) {
-                Some(true) => Progress::Worked,
-                Some(false) => Progress::Idle(None),
-                None => Progress::Ended,
-            });
+            driven::spawn(move || weak.upgrade().map_or(Progress::Ended, |it| it.drive()));
             return syncer;
         }
         let threads = threads.clamp(1, THREADS_MAX);
@@ -219,6 +215,19 @@ impl Syncer {
             is_driven: true,
             can_commit: true,
         })
+    }
+
+    fn drive(&self) -> Progress {
+        if self.sync_next() {
+            return Progress::Worked;
+        }
+        let mut queue = self.shared.queue.lock();
+        let Some(work) = queue.take_buffers(Instant::now()) else {
+            return Progress::Idle(queue.buffers.as_ref().map(|(deadline, _)| *deadline));
+        };
+        drop(queue);
+        self.shared.perform(work);
+        Progress::Worked
     }
 
     /// Does the next commit or flush, whatever its deadline is. False: there is none.
