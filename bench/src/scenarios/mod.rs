@@ -67,15 +67,15 @@ const PUBLISHED: &[&dyn Scenario] = &[
     &mirror_release::MirrorRelease,
     &mirror_copy::MirrorCopy,
     &scale_mirror::Failover,
+    &scale_start::Start,
+];
+
+const UNPUBLISHED: &[&dyn Scenario] = &[
     &mirror_lag::MirrorLag,
     &mirror_compressed::MirrorCompressed,
     &wan::WanLink,
     &scale_restart::Restart,
-    &scale_start::Start,
     &coordinator_memory::CoordinatorMemory,
-];
-
-const UNPUBLISHED: &[&dyn Scenario] = &[
     &machine_limits::MachineLimits,
     &broker_throughput::BrokerThroughput,
     &broker_requests::BrokerRequests,
