@@ -14,7 +14,7 @@ pub enum Event {
     Progress(ProgressUpdate),
     /// The current step has ended, successfully or not.
     StepEnded,
-    /// A phase of a promote or a drill has ended.
+    /// A phase of a promote, a drill or a failback has ended.
     Phase(PhaseReport),
     /// A problem that does not stop the workflow.
     Warning(String),
@@ -107,7 +107,7 @@ impl Drop for Progress {
     }
 }
 
-/// Stops a promote or a drill. Any other workflow is stopped by dropping its future.
+/// Stops a promote, a drill or a failback. Any other workflow is stopped by dropping its future.
 #[derive(Debug, Clone, Default)]
 pub struct Cancellation {
     abort: CancellationToken,

@@ -1,4 +1,4 @@
-//! The phases that a promote and a drill report when they complete.
+//! The phases that a promote, a drill and a failback report when they complete.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -95,6 +95,14 @@ pub enum Phase {
         #[serde(skip)]
         prefix: String,
     },
+    /// A failback has created topics or partitions on Kafka.
+    Created { topics: Vec<String> },
+    /// Kafka has every committed record of a failback.
+    Copied { records: i64, partitions: usize },
+    /// Groups have their translated offsets on Kafka.
+    GroupsTranslated { groups: usize },
+    /// The topics of a failback are mirrored again.
+    Resumed { topics: BTreeSet<String> },
 }
 
 /// Offsets that were written at the source after a promote was committed.
@@ -132,14 +140,18 @@ impl Phase {
             Phase::CatchUp { .. } => "catch-up",
             Phase::Fence { .. } => "fence",
             Phase::Quiet { .. } => "quiet",
-            Phase::GroupsSynced { .. } | Phase::GroupsCopied { .. } => "groups",
+            Phase::GroupsSynced { .. }
+            | Phase::GroupsCopied { .. }
+            | Phase::GroupsTranslated { .. } => "groups",
             Phase::Commit { .. } => "commit",
             Phase::Abort { .. } => "abort",
             Phase::Writable { .. } => "writable",
             Phase::Verify { .. } => "verify",
             Phase::Lift {} => "lift",
             Phase::Snapshot { .. } => "snapshot",
-            Phase::Topics { .. } => "topics",
+            Phase::Topics { .. } | Phase::Created { .. } => "topics",
+            Phase::Copied { .. } => "copy",
+            Phase::Resumed { .. } => "resume",
             Phase::Run { .. } => "run",
             Phase::Delete { .. } => "delete",
         };
@@ -219,6 +231,10 @@ impl fmt::Display for Phase {
             } => {
                 format!("{topics} topic(s) and {groups} group(s) under {prefix}")
             }
+            Created { topics } => format!("{} topic(s) created or extended on Kafka", topics.len()),
+            Copied { records, .. } => format!("{records} record(s) copied and read back"),
+            GroupsTranslated { groups } => format!("{groups} group(s) have their offsets on Kafka"),
+            Resumed { topics } => format!("{} topic(s) are mirrored again", topics.len()),
         })
     }
 }

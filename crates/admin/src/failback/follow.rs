@@ -1,0 +1,141 @@
+//! Copies until Tarn's producers and consumers have stopped.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use super::brokers::{Bound, Brokers, Key, Result, label};
+use super::groups::Groups;
+use super::lanes::{Lanes, Meter};
+use crate::events::Events;
+use crate::retry::POLL;
+
+/// After this time beyond the quiet period, a warning says what the command is waiting for.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(10);
+
+pub(super) struct Follow<'a> {
+    pub(super) tarn: &'a Brokers,
+    pub(super) kafka: &'a Brokers,
+    pub(super) lanes: &'a Lanes,
+    pub(super) groups: &'a Groups,
+    pub(super) events: &'a Events,
+    pub(super) quiet_period: Duration,
+    /// When the survey had read Kafka's logs to their ends.
+    pub(super) surveyed_at: Instant,
+    /// What keeps the copy from ending.
+    pub(super) waiting_for: &'a parking_lot::Mutex<String>,
+}
+
+impl Follow<'_> {
+    pub(super) async fn run(&self) -> Result<()> {
+        let meter = Arc::new(Meter {
+            progress: self.events.progress("offsets copied and verified"),
+            done: 0.into(),
+        });
+        let keys = Vec::from_iter(self.lanes.map(|_| ()).await.into_keys());
+        let mut last = self.tarn.offsets(&keys, Bound::HighWatermark).await?;
+        let (mut moved_at, mut moved) = (Instant::now(), None);
+        let (mut has_copied, mut explain_at) = (false, None);
+        loop {
+            let listed_at = Instant::now();
+            let stable = self.tarn.offsets(&keys, Bound::LastStable).await?;
+            let ends = self.tarn.offsets(&keys, Bound::HighWatermark).await?;
+            if let Some(key) = first_difference(&keys, &ends, &last) {
+                (moved_at, moved) = (Instant::now(), Some(label(key)));
+            }
+            let remaining = self.set_ends(&keys, &stable).await;
+            if remaining > 0 {
+                let done = meter.done.load(Ordering::Relaxed);
+                meter.progress.of(done + remaining).set(done);
+                if !has_copied {
+                    self.before_first_write(&meter).await?;
+                }
+                has_copied = true;
+                self.copy(&meter).await?;
+            }
+            let is_quiet = listed_at >= moved_at + self.quiet_period;
+            let reason = match (first_difference(&keys, &stable, &ends), &moved) {
+                (_, Some(name)) if !is_quiet => format!("producers to stop writing to {name}"),
+                (Some(key), _) => format!("the open transaction of {}", label(key)),
+                _ if !is_quiet => "the quiet period".into(),
+                _ => match self.active_group().await? {
+                    Some(group) => format!("the consumers of group {group} to stop"),
+                    None if has_copied => return self.check_only_writer().await,
+                    None => return Ok(()),
+                },
+            };
+            let due = Instant::now() + self.quiet_period + EXPLAIN_AFTER;
+            if explain_at
+                .get_or_insert(Some(due))
+                .take_if(|at| *at <= listed_at)
+                .is_some()
+            {
+                self.events.warn(format!("waiting for {reason} on Tarn"));
+            }
+            self.wait_for(&meter, format!("{reason} on Tarn"));
+            last = ends;
+            if remaining == 0 {
+                tokio::time::sleep(POLL.min(self.quiet_period.max(POLL / 4))).await;
+            }
+        }
+    }
+
+    /// Whether Tarn has appended anything that is not copied.
+    pub(super) async fn has_new_records(&self) -> Result<bool> {
+        let copied = self.lanes.map(|it| it.state.next.offset).await;
+        let keys = Vec::from_iter(copied.keys().cloned());
+        let ends = self.tarn.offsets(&keys, Bound::HighWatermark).await?;
+        Ok(copied.into_values().zip(ends).any(|(next, end)| next < end))
+    }
+
+    fn wait_for(&self, meter: &Meter, what: String) {
+        meter.progress.detail(format!("(waiting for {what})"));
+        *self.waiting_for.lock() = what;
+    }
+
+    /// Returns the number of offsets to copy.
+    async fn set_ends(&self, keys: &[Key], ends: &[i64]) -> u64 {
+        let remaining = self.lanes.map(|it| {
+            it.end = keys.binary_search(&it.key).map_or(it.end, |at| ends[at]);
+            u64::try_from(it.end - it.state.next.offset).unwrap_or(0)
+        });
+        remaining.await.into_values().sum()
+    }
+
+    async fn before_first_write(&self, meter: &Meter) -> Result<()> {
+        self.wait_for(meter, "the quiet period on Kafka".into());
+        tokio::time::sleep(self.quiet_period.saturating_sub(self.surveyed_at.elapsed())).await;
+        let clusters = (self.tarn, self.kafka);
+        self.check_only_writer().await?;
+        self.groups.lower_to_log_end(clusters, self.lanes).await
+    }
+
+    async fn check_only_writer(&self) -> Result<()> {
+        let check = self.lanes.each(|mut lane| async move {
+            lane.read_new().await?;
+            lane.check_only_writer()
+        });
+        check.await.map(drop)
+    }
+
+    async fn copy(&self, meter: &Arc<Meter>) -> Result<()> {
+        self.check_only_writer().await?;
+        *self.waiting_for.lock() = "the copy".into();
+        meter.progress.detail("");
+        let copy = self.lanes.each(|mut lane| {
+            let meter = meter.clone();
+            async move { lane.copy(&meter).await }
+        });
+        copy.await.map(drop)
+    }
+
+    async fn active_group(&self) -> Result<Option<String>> {
+        let active = self.groups.read(self.tarn, |it| it.has_members).await?;
+        Ok(active.first().map(|it| it.0.id.to_string()))
+    }
+}
+
+fn first_difference<'a>(keys: &'a [Key], a: &[i64], b: &[i64]) -> Option<&'a Key> {
+    let index = a.iter().zip(b).position(|(a, b)| a != b)?;
+    keys.get(index)
+}

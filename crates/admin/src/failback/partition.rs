@@ -1,0 +1,219 @@
+//! The copy of one partition. Its checkpoint advances only by reading Kafka's log.
+
+use std::ops::Range;
+
+use tarn_records::RecordsError;
+
+use super::batches::{Batch, Digest, TopicRules};
+use super::brokers::{Brokers, Fetched, Key, Result, label};
+use super::checkpoint::{Checkpoint, Intent, Position};
+use crate::error::AdminError;
+
+/// The fetch size of a scan.
+pub(super) const SCAN_BYTES: i32 = 1 << 20;
+
+/// A sign of another producer on Kafka.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OtherWriter {
+    Appended(i64),
+    OpenTransaction(i64),
+}
+
+pub(super) struct Partition {
+    pub(super) key: Key,
+    pub(super) rules: TopicRules,
+    pub(super) state: Checkpoint,
+    /// Tarn's last stable offset when it was last listed.
+    pub(super) end: i64,
+    pub(super) other_writer: Option<OtherWriter>,
+}
+
+impl Partition {
+    pub(super) fn is_behind(&self) -> bool {
+        self.state.next.offset < self.end
+    }
+
+    pub(super) fn unreadable(&self, error: RecordsError) -> AdminError {
+        AdminError::Failed(format!("Cannot read {}: {error}", label(&self.key)))
+    }
+
+    /// Fails if another producer has been seen on Kafka.
+    pub(super) fn check_only_writer(&self) -> Result<()> {
+        let what = match self.other_writer {
+            None => return Ok(()),
+            Some(OtherWriter::Appended(offset)) => format!("a new record at offset {offset}"),
+            Some(OtherWriter::OpenTransaction(offset)) => {
+                format!("an open transaction at offset {offset}")
+            }
+        };
+        Err(AdminError::Precondition(format!(
+            "Another producer is writing to Kafka: {} has {what}. Stop it, let its transactions \
+             end, and run the command again",
+            label(&self.key)
+        )))
+    }
+
+    /// Takes the next part of Kafka's log. Returns whether more can be read below `end`.
+    pub(super) async fn read_back(
+        &mut self,
+        fetched: Fetched,
+        end: &mut Option<i64>,
+        tarn: &Brokers,
+    ) -> Result<bool> {
+        if let Some(log_start) = fetched.deleted_to {
+            self.state.kafka_next = log_start;
+            // Kafka may have deleted the batch, yet remember its sequence numbers.
+            if self.state.intent.take().is_some() {
+                self.state.producer_id += 1;
+                self.state.sequence = 0;
+            }
+            return Ok(true);
+        }
+        for batch in &fetched.batches {
+            let header = &batch.header;
+            if header.producer_id == self.state.producer_id {
+                let copied = self.verify(batch, tarn).await?;
+                self.state.advance(copied, header.base_offset);
+            } else if !header.is_control() {
+                let writer = OtherWriter::Appended(header.base_offset);
+                self.other_writer.get_or_insert(writer);
+                if batch.is_visible {
+                    self.state.kafka_only.add(header);
+                }
+            }
+            self.state.kafka_next = header.next_offset();
+        }
+        let end = *end.get_or_insert(fetched.high_watermark);
+        if (fetched.last_stable..fetched.high_watermark).contains(&self.state.kafka_next) {
+            self.other_writer = Some(OtherWriter::OpenTransaction(fetched.last_stable));
+            return Ok(false);
+        }
+        Ok(self.state.kafka_next < end)
+    }
+
+    /// Proves that a batch on Kafka has exactly the records that follow the checkpoint on Tarn.
+    async fn verify(&self, batch: &Batch, tarn: &Brokers) -> Result<Intent> {
+        let header = &batch.header;
+        let records = header.last_offset_delta.saturating_add(1);
+        if header.base_sequence == self.state.sequence {
+            let digest = batch.digest(&self.rules).map_err(|e| self.unreadable(e))?;
+            let was_compacted = header.record_count < records;
+            let matches =
+                |it: &Intent| it.records == records && (it.digest == digest || was_compacted);
+            if let Some(intent) = self.state.intent.filter(matches) {
+                return Ok(intent);
+            }
+            if let Some(found) = self.digest_next(records, tarn).await?.filter(matches) {
+                return Ok(found);
+            }
+        }
+        Err(AdminError::Differs(format!(
+            "{}: the copied records at offset {} on Kafka are not those at offset {} on Tarn. \
+             Nothing was truncated",
+            label(&self.key),
+            header.base_offset,
+            self.state.next.offset
+        )))
+    }
+
+    /// Reads the next `records` committed records from Tarn, if it has them.
+    async fn digest_next(&self, records: i32, tarn: &Brokers) -> Result<Option<Intent>> {
+        let (mut digest, mut count) = (Digest::new(&self.rules), 0);
+        let mut offset = self.state.next.offset;
+        loop {
+            let batches = tarn.read(&self.key, offset, SCAN_BYTES).await?.batches;
+            for batch in batches.iter().filter(|it| it.is_visible) {
+                for record in batch.records().map_err(|e| self.unreadable(e))? {
+                    let record = record.map_err(|e| self.unreadable(e))?;
+                    if record.offset >= offset {
+                        digest.add(&record);
+                        count += 1;
+                    }
+                    if count == records {
+                        let (offset, epoch) = (record.offset + 1, batch.header.leader_epoch);
+                        return Ok(Some(Intent {
+                            end: Position { offset, epoch },
+                            records,
+                            digest: digest.finish(),
+                        }));
+                    }
+                }
+            }
+            match batches.last() {
+                Some(last) => offset = last.header.next_offset(),
+                None => return Ok(None),
+            }
+        }
+    }
+
+    /// Passes the batches of `range` to `visit`. Returns the first offset that was not deleted.
+    pub(super) async fn scan(
+        &self,
+        brokers: &Brokers,
+        range: Range<i64>,
+        mut visit: impl FnMut(&Batch) -> std::result::Result<(), RecordsError>,
+    ) -> Result<i64> {
+        let (mut first, mut offset) = (range.start, range.start);
+        while offset < range.end {
+            let fetched = brokers.read(&self.key, offset, SCAN_BYTES).await?;
+            for batch in &fetched.batches {
+                if batch.header.base_offset < range.end {
+                    visit(batch).map_err(|e| self.unreadable(e))?;
+                }
+            }
+            match (fetched.deleted_to, fetched.batches.last()) {
+                (Some(log_start), _) => (first, offset) = (log_start, log_start),
+                (_, Some(last)) => offset = last.header.next_offset(),
+                _ => {
+                    let (partition, name) = (label(&self.key), brokers.name);
+                    return Err(AdminError::Retriable(format!(
+                        "{partition} is not readable at offset {offset} on {name}. If a \
+                         transaction is open there, let it end"
+                    )));
+                }
+            }
+        }
+        Ok(first)
+    }
+
+    /// The offset on Kafka for each of `offsets`, and whether it is exact. One that is not exact
+    /// is too low.
+    pub(super) async fn translate(
+        &self,
+        offsets: &[i64],
+        tarn: &Brokers,
+    ) -> Result<Vec<(i64, bool)>> {
+        let (state, end) = (&self.state, self.state.next.offset);
+        let inside = offsets
+            .iter()
+            .filter(|it| (state.start + 1..end).contains(it));
+        // Only a count of the whole copy shows what compaction has removed since.
+        let from = match inside.min() {
+            Some(_) if self.rules.is_compacted => state.start,
+            lowest => lowest.copied().unwrap_or(end),
+        };
+        let (mut total, mut unread) = (0, vec![0; offsets.len()]);
+        let count = |batch: &Batch| {
+            total += batch.count_from(from)?;
+            for (offset, unread) in offsets.iter().zip(&mut unread) {
+                *unread += batch.count_from(*offset)?;
+            }
+            Ok(())
+        };
+        let log_start = self.scan(tarn, from..end, count).await?;
+        let translate = |(offset, unread): (&i64, i64)| {
+            // Records that were copied, may be at or above the offset, and are gone from Tarn.
+            let removed = match *offset {
+                offset if offset <= state.start || offset >= end => 0,
+                offset if self.rules.is_compacted && (unread > 0 || offset < log_start) => {
+                    (state.records - total).max(0)
+                }
+                offset => (log_start - offset).max(0),
+            };
+            let at_most = (unread + removed).min((end - offset).max(0));
+            let (translated, is_exact) = state.translate(*offset, at_most);
+            (translated, is_exact && at_most == unread)
+        };
+        Ok(offsets.iter().zip(unread).map(translate).collect())
+    }
+}

@@ -1,0 +1,124 @@
+//! What a failback has done, or has found before it starts.
+
+use serde::Serialize;
+
+use super::partition::Partition;
+
+/// The state of a failback.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct FailbackReport {
+    /// Kafka's bootstrap servers.
+    pub target: String,
+    /// `None` if there was nothing to copy, so that Kafka was not contacted.
+    pub target_cluster_id: Option<String>,
+    /// The topics that have failed over.
+    pub topics: Vec<String>,
+    /// Topics that an interrupted failback was adding to the mirror again.
+    pub resuming: Vec<String>,
+    /// Topics that are being mirrored, and need no failback.
+    pub unchanged: Vec<String>,
+    /// Topics whose whole log is copied, because Kafka no longer has the topic that was mirrored.
+    pub rebuilt: Vec<String>,
+    /// Topics that are created on Kafka, or get more partitions there.
+    pub created: Vec<String>,
+    /// Sorted by topic and partition.
+    pub partitions: Vec<PartitionFailback>,
+    /// Sorted by group, topic and partition. Empty until the copy is complete.
+    pub groups: Vec<GroupTranslation>,
+    /// Whether every committed record has been read back from Kafka and compared.
+    pub verified: bool,
+    /// Whether the topics are mirrored again.
+    pub resumed: bool,
+}
+
+/// The copy of one partition.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PartitionFailback {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// The offset on Tarn at which the copy starts.
+    pub start_offset: i64,
+    /// The offset on Tarn up to which it is verified.
+    pub next_offset: i64,
+    /// Tarn's last stable offset.
+    pub end_offset: i64,
+    /// The records that all runs have copied and verified.
+    pub copied_records: i64,
+    /// Offsets that Tarn deleted before they were copied.
+    pub expired_offsets: i64,
+    /// The offset on Kafka of the first copied record.
+    pub kafka_first_offset: Option<i64>,
+    /// The offset on Kafka after the last copied record.
+    pub kafka_end_offset: Option<i64>,
+    /// Committed records that Kafka has and Tarn does not.
+    pub kafka_only_records: i64,
+    /// The offset on Kafka of the first of them.
+    pub kafka_only_from: Option<i64>,
+    /// The offset after the last of them.
+    pub kafka_only_to: Option<i64>,
+}
+
+impl PartitionFailback {
+    pub(super) fn of(partition: &Partition) -> PartitionFailback {
+        let (state, only) = (&partition.state, partition.state.kafka_only);
+        PartitionFailback {
+            topic: partition.key.0.to_string(),
+            partition: partition.key.1,
+            start_offset: state.start,
+            next_offset: state.next.offset,
+            end_offset: partition.end.max(state.next.offset),
+            copied_records: state.records,
+            expired_offsets: state.expired,
+            kafka_first_offset: state.copy.map(|it| it.0),
+            kafka_end_offset: state.copy.map(|it| it.1),
+            kafka_only_records: only.records,
+            kafka_only_from: (only.records > 0).then_some(only.from),
+            kafka_only_to: (only.records > 0).then_some(only.to),
+        }
+    }
+
+    /// The offsets that remain to be copied, including markers and aborted records.
+    pub fn remaining(&self) -> i64 {
+        self.end_offset - self.next_offset
+    }
+}
+
+/// The offset of one group in one partition.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct GroupTranslation {
+    /// The group.
+    pub group: String,
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// The offset on Tarn.
+    pub tarn_offset: i64,
+    /// The offset that the group has on Kafka, or should have.
+    pub kafka_offset: i64,
+    /// If false, the group may receive some records again.
+    pub exact: bool,
+    /// Whether the offset is beyond records that only Kafka has and the group has not read.
+    pub passes_kafka_only: bool,
+    /// What was done.
+    pub outcome: GroupOutcome,
+}
+
+/// What was done with a translated offset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum GroupOutcome {
+    /// It was committed on Kafka.
+    Committed,
+    /// The group is there already, or further.
+    Unchanged,
+    /// It was not committed, because the group has members on Kafka.
+    ActiveOnKafka,
+    /// It was not committed, because it is the start offset of a share group.
+    ShareGroup,
+}

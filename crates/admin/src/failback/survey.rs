@@ -1,0 +1,312 @@
+//! Finds out where the copy of each partition starts, and how far earlier runs have got. Changes
+//! nothing.
+
+use std::collections::BTreeMap;
+
+use tarn_mirror_model::state::MirrorState;
+use tarn_records::BatchHeader;
+use tarn_wire::Str;
+
+use super::brokers::{Bound, Brokers, Key, Result, label};
+use super::checkpoint::{self, Checkpoint, KafkaOnly, Position};
+use super::lanes::Lane;
+use super::partition::{OtherWriter, Partition};
+use super::target::{TargetTopics, Topic};
+use crate::client::Admin;
+use crate::error::AdminError;
+use crate::loss::LossState;
+
+/// The latest failover of a partition.
+#[derive(Clone, Copy)]
+pub(super) struct Failover {
+    /// The first offset that was not mirrored. `None` for a partition that was added later.
+    offset: Option<i64>,
+    at_ms: i64,
+    /// The last leader epoch that was mirrored, or -1.
+    epoch: i32,
+}
+
+pub(super) type Failovers = BTreeMap<Key, Failover>;
+
+/// Fails with a retriable error until every partition of `topics` is STOPPED and has a leader.
+pub(super) async fn failovers(admin: &Admin, mirror: &str, topics: &[String]) -> Result<Failovers> {
+    let mut rows = admin.describe(Some(mirror)).await?.rows;
+    rows.retain(|it| topics.binary_search(&it.topic).is_ok());
+    let loss = admin.current_loss(mirror, topics).await;
+    let losses = BTreeMap::from_iter(loss.partitions().map(|it| ((&it.topic, it.partition), it)));
+    let mut failovers = Failovers::new();
+    for rows in rows.chunk_by(|a, b| a.topic == b.topic) {
+        let of = |partition| losses.get(&(&rows[0].topic, partition));
+        for row in rows {
+            let key = (Str::from(row.topic.as_str()), row.partition);
+            let stopped = Some(LossState::Present(MirrorState::Stopped));
+            let loss = of(row.partition).filter(|it| it.state == stopped);
+            let at_ms = loss.and_then(|it| it.failed_over_at_ms.or(of(0)?.failed_over_at_ms));
+            let is_known = |offset: Option<i64>| offset.is_some() || row.last_mirror_epoch < 0;
+            let (Some(loss), Some(at_ms)) = (loss.filter(|it| is_known(it.local_end)), at_ms)
+            else {
+                return Err(unknown_failover(&key));
+            };
+            let failover = Failover {
+                offset: loss.local_end,
+                at_ms,
+                epoch: row.last_mirror_epoch,
+            };
+            failovers.insert(key, failover);
+        }
+    }
+    Ok(failovers)
+}
+
+fn unknown_failover(key: &Key) -> AdminError {
+    AdminError::Retriable(format!(
+        "Tarn has not reported the offset at which {} failed over",
+        label(key)
+    ))
+}
+
+/// Every partition as if nothing had been copied, with `start` at its failover offset.
+pub(super) async fn partitions(
+    (tarn, kafka): (&Brokers, &Brokers),
+    topics: &TargetTopics,
+    failovers: &Failovers,
+) -> Result<Vec<Partition>> {
+    let keys = topics.iter();
+    let keys = keys.flat_map(|(name, it)| (0..it.partitions).map(|index| (name.clone(), index)));
+    let keys = Vec::from_iter(keys);
+    let ends = tarn.offsets(&keys, Bound::LastStable).await?;
+    let clusters = [tarn, kafka].map(|it| it.cluster.view().cluster_id.unwrap_or_default());
+    let mut partitions = Vec::new();
+    for (key, end) in keys.into_iter().zip(ends) {
+        let topic = &topics[&key.0];
+        let failover = failovers.get(&key).ok_or_else(|| unknown_failover(&key))?;
+        partitions.push(Partition {
+            state: initial(&clusters.each_ref().map(Str::as_str), &key, topic, failover),
+            key,
+            rules: topic.rules,
+            end,
+            other_writer: None,
+        });
+    }
+    Ok(partitions)
+}
+
+fn initial(clusters: &[&str; 2], key: &Key, topic: &Topic, failover: &Failover) -> Checkpoint {
+    let start = failover.offset.filter(|_| !topic.is_new).unwrap_or(0);
+    let (clusters, id) = (clusters.join(":"), topic.kafka_id);
+    let target = tarn_records::crc32c(format!("{clusters}:{id}:{}:{start}", label(key)).as_bytes());
+    Checkpoint {
+        target,
+        failed_over_at_ms: failover.at_ms,
+        producer_id: checkpoint::producer_id(target, failover.at_ms),
+        sequence: 0,
+        start,
+        next: Position {
+            offset: start,
+            epoch: -1,
+        },
+        records: 0,
+        expired: 0,
+        copy: None,
+        kafka_next: start,
+        kafka_only: KafkaOnly::default(),
+        intent: None,
+        is_resuming: false,
+    }
+}
+
+/// What the lanes need to know for a survey.
+pub(super) struct Known {
+    pub(super) topics: TargetTopics,
+    pub(super) failovers: Failovers,
+    pub(super) checkpoints: BTreeMap<Key, Checkpoint>,
+}
+
+/// Gives each partition its stored checkpoint, or else the offset at which the logs diverge.
+/// Returns whether stored checkpoints show that everything has been copied.
+pub(super) async fn restore(lane: &mut Lane, known: &Known) -> Result<bool> {
+    let keys = lane.keys();
+    let kafka_ends = lane.kafka.offsets(&keys, Bound::HighWatermark).await?;
+    let kafka_starts = lane.kafka.offsets(&keys, Bound::LogStart).await?;
+    let tarn_starts = lane.tarn.offsets(&keys, Bound::LogStart).await?;
+    let mut stored = current_checkpoints(lane, known).await?;
+    let diverged = divergences(lane, known).await?;
+    let (tarn, kafka, mut is_complete) = (&lane.tarn, &lane.kafka, true);
+    for (index, partition) in lane.partitions.iter_mut().enumerate() {
+        let (key, kafka_end) = (&keys[index], kafka_ends[index]);
+        if let Some(state) = stored.remove(key)
+            && is_on_kafka(&state, key, kafka_end, kafka).await?
+        {
+            partition.state = Checkpoint {
+                is_resuming: false,
+                ..state
+            };
+            is_complete &= !partition.is_behind();
+            continue;
+        }
+        is_complete = false;
+        let mut start = partition.state.start.min(kafka_end);
+        if let Some(offset) = diverged.get(key).filter(|it| **it < start)
+            && is_same_batch(key, start - 1, tarn, kafka).await? != Some(true)
+        {
+            start = *offset;
+        }
+        let is_new = known.topics[&key.0].is_new;
+        let common_start = tarn_starts[index].max(kafka_starts[index]);
+        if known.failovers[key].offset.is_none() && !is_new {
+            // An offset that is merely unknown must not cause mirrored records to be copied.
+            if common_start < partition.end.min(kafka_end)
+                && is_same_batch(key, common_start, tarn, kafka).await? == Some(true)
+            {
+                return Err(unknown_failover(key));
+            }
+        } else if start > common_start {
+            check_common_prefix(partition, start, tarn, kafka).await?;
+        }
+        let state = &mut partition.state;
+        (state.start, state.kafka_next) = (start, start.max(kafka_starts[index]));
+        state.next.offset = if is_new { tarn_starts[index] } else { start };
+        if start > 0 {
+            count_torn_transactions(partition, tarn, kafka).await?;
+        }
+    }
+    Ok(is_complete)
+}
+
+/// The checkpoints of this failover: those whose position is still part of Tarn's log.
+async fn current_checkpoints(lane: &Lane, known: &Known) -> Result<BTreeMap<Key, Checkpoint>> {
+    let (mut stored, mut epochs) = (BTreeMap::new(), BTreeMap::new());
+    for it in &lane.partitions {
+        let state = known.checkpoints.get(&it.key);
+        if let Some(state) = state.filter(|state| state.target == it.state.target) {
+            let epoch = state.furthest().epoch;
+            if epoch >= 0 {
+                epochs.insert(it.key.clone(), epoch);
+            }
+            if epoch >= 0 || state.failed_over_at_ms == it.state.failed_over_at_ms {
+                stored.insert(it.key.clone(), state.clone());
+            }
+        }
+    }
+    let ends = lane.tarn.epoch_ends(&epochs).await?;
+    stored.retain(|key, state| {
+        let Position { offset, epoch } = state.furthest();
+        let is_current = |(found, end): &(i32, i64)| *found == epoch && *end >= offset;
+        epoch < 0 || ends.get(key).is_none_or(is_current)
+    });
+    Ok(stored)
+}
+
+/// Whether Kafka still has what the checkpoint says. It can lose records in a crash.
+async fn is_on_kafka(state: &Checkpoint, key: &Key, end: i64, kafka: &Brokers) -> Result<bool> {
+    match state.copy {
+        _ if end < state.kafka_next => Ok(false),
+        None => Ok(true),
+        Some((_, copy_end)) => {
+            let last = batch_at(kafka, key, copy_end - 1).await?;
+            Ok(last.is_none_or(|it| it.producer_id == state.producer_id))
+        }
+    }
+}
+
+/// Where leader epochs show that Kafka has lost records that were mirrored.
+async fn divergences(lane: &Lane, known: &Known) -> Result<BTreeMap<Key, i64>> {
+    let mut epochs = BTreeMap::new();
+    for it in lane.partitions.iter().filter(|it| it.state.start > 0) {
+        let epoch = known.failovers[&it.key].epoch;
+        epochs.extend((epoch >= 0).then(|| (it.key.clone(), epoch)));
+    }
+    let mut offsets = BTreeMap::new();
+    // As a follower does: each side answers with an epoch that is not higher, until they agree.
+    for brokers in [&lane.kafka, &lane.tarn].into_iter().cycle() {
+        if epochs.is_empty() {
+            break;
+        }
+        let asked = std::mem::take(&mut epochs);
+        for (key, (epoch, end)) in brokers.epoch_ends(&asked).await? {
+            let offset = offsets.entry(key.clone()).or_insert(end);
+            *offset = end.min(*offset);
+            if asked.get(&key).is_some_and(|it| epoch < *it) {
+                epochs.insert(key, epoch);
+            }
+        }
+    }
+    Ok(offsets)
+}
+
+/// The header of the batch that spans `offset`, unless it was deleted or is not stable.
+async fn batch_at(brokers: &Brokers, key: &Key, offset: i64) -> Result<Option<BatchHeader>> {
+    let batches = brokers.read(key, offset, 1).await?.batches;
+    let first = batches.first().map(|it| it.header);
+    Ok(first.filter(|it| it.base_offset <= offset))
+}
+
+/// `None` if one of the clusters has no batch at `offset`.
+async fn is_same_batch(
+    key: &Key,
+    offset: i64,
+    tarn: &Brokers,
+    kafka: &Brokers,
+) -> Result<Option<bool>> {
+    let here = batch_at(tarn, key, offset).await?;
+    let there = batch_at(kafka, key, offset).await?;
+    Ok(here.zip(there).map(|(here, there)| {
+        // Compaction keeps the range and the producer of a batch, and sets a delete horizon.
+        let origin = |it: &BatchHeader| (it.base_offset, it.last_offset_delta, it.producer_id);
+        let is_whole =
+            |it: &BatchHeader| it.record_count > it.last_offset_delta && !it.has_delete_horizon();
+        origin(&here) == origin(&there)
+            && (here.crc == there.crc || !is_whole(&here) || !is_whole(&there))
+    }))
+}
+
+async fn check_common_prefix(
+    partition: &Partition,
+    end: i64,
+    tarn: &Brokers,
+    kafka: &Brokers,
+) -> Result<()> {
+    match is_same_batch(&partition.key, end - 1, tarn, kafka).await? {
+        Some(false) => Err(AdminError::Differs(format!(
+            "{} on Kafka is not the log that was mirrored: offset {} differs from Tarn's. Nothing \
+             was copied",
+            label(&partition.key),
+            end - 1
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Counts the mirrored records of transactions that the failover aborted and Kafka committed.
+async fn count_torn_transactions(
+    partition: &mut Partition,
+    tarn: &Brokers,
+    kafka: &Brokers,
+) -> Result<()> {
+    let start = partition.state.start;
+    if start >= partition.end {
+        return Ok(());
+    }
+    let mut torn = tarn.read(&partition.key, start, 1).await?.aborted;
+    torn.retain(|(_, first_offset)| *first_offset < start);
+    let Some(from) = torn.iter().map(|it| it.1).min() else {
+        return Ok(());
+    };
+    let stable = kafka.read(&partition.key, start, 1).await?;
+    if stable.deleted_to.is_none() && stable.last_stable < start {
+        partition.other_writer = Some(OtherWriter::OpenTransaction(stable.last_stable));
+        return partition.check_only_writer();
+    }
+    let mut found = KafkaOnly::default();
+    let count = |batch: &super::batches::Batch| {
+        let header = &batch.header;
+        let is_torn = |it: &(i64, i64)| it.0 == header.producer_id && it.1 <= header.base_offset;
+        if batch.is_visible && torn.iter().any(is_torn) {
+            found.add(header);
+        }
+        Ok(())
+    };
+    partition.scan(kafka, from..start, count).await?;
+    partition.state.kafka_only = found;
+    Ok(())
+}

@@ -1,0 +1,182 @@
+//! The report of `failback` as text.
+
+use std::collections::BTreeSet;
+
+use tarn_admin::failback::{FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback};
+
+use super::table::{Layout, number};
+
+/// What a failback would do.
+pub(crate) fn plan(report: &FailbackReport, resumes: bool, layout: Layout) -> String {
+    let mut text = unchanged(report) + &list("Finish resuming", &report.resuming);
+    if report.topics.is_empty() {
+        return text;
+    }
+    text += &format!(
+        "Copy up to {} record(s) of {} topic(s) to Kafka at {} (cluster {}).\n",
+        sum(report, PartitionFailback::remaining),
+        report.topics.len(),
+        report.target,
+        report.target_cluster_id.as_deref().unwrap_or("-")
+    );
+    text += &list("Create topics or partitions on Kafka", &report.created);
+    text += &list("New on Kafka, so the whole log is copied", &report.rebuilt);
+    if resumes {
+        text += "Then truncate the copied records on Tarn, and mirror the topics again.\n";
+    }
+    text + &kafka_only(report) + "\n" + &partitions(report, layout)
+}
+
+/// What a failback has done.
+pub(crate) fn result(report: &FailbackReport, mirror: &str, is_ok: bool, layout: Layout) -> String {
+    let mut text = unchanged(report);
+    if !report.topics.is_empty() {
+        text += &format!(
+            "Copied and verified {} record(s) of {} topic(s) to Kafka at {}.\n",
+            sum(report, |it| it.copied_records),
+            report.topics.len(),
+            report.target
+        );
+        text += &(kafka_only(report) + "\n" + &partitions(report, layout));
+    }
+    if !report.groups.is_empty() {
+        text += &format!("\n{}", groups(&report.groups, layout));
+    }
+    text += &layout.lines("Warning: ", warnings(report));
+    if report.resumed {
+        let topics = [report.resuming.as_slice(), &report.topics].concat();
+        text += &list("Mirroring again", &topics);
+    } else if is_ok && !report.topics.is_empty() {
+        text += &next_steps(report, mirror);
+    }
+    text
+}
+
+fn list(title: &str, topics: &[String]) -> String {
+    match topics {
+        [] => String::new(),
+        _ => format!("{title}: {}\n", topics.join(", ")),
+    }
+}
+
+fn unchanged(report: &FailbackReport) -> String {
+    list("Not failed over, so nothing to copy", &report.unchanged)
+}
+
+fn sum(report: &FailbackReport, figure: fn(&PartitionFailback) -> i64) -> i64 {
+    report.partitions.iter().map(figure).sum()
+}
+
+fn kafka_only(report: &FailbackReport) -> String {
+    match sum(report, |it| it.kafka_only_records) {
+        0 => String::new(),
+        records => format!("Kafka has {records} record(s) that Tarn does not. They stay.\n"),
+    }
+}
+
+fn partitions(report: &FailbackReport, layout: Layout) -> String {
+    let heads = [
+        "TOPIC",
+        "PARTITION",
+        "START",
+        "END",
+        "COPIED",
+        "REMAINING",
+        "KAFKA-OFFSETS",
+        "KAFKA-ONLY",
+    ];
+    let range = |from: Option<i64>, to: Option<i64>| Some(format!("{}-{}", from?, to? - 1));
+    let urgency = |it: &&PartitionFailback| (it.kafka_only_records, it.remaining());
+    layout.table(heads, &report.partitions, urgency, |it| {
+        let only = range(it.kafka_only_from, it.kafka_only_to);
+        [
+            it.topic.clone(),
+            it.partition.to_string(),
+            number(it.start_offset),
+            number(it.end_offset),
+            number(it.copied_records),
+            number(it.remaining()),
+            range(it.kafka_first_offset, it.kafka_end_offset).unwrap_or("-".into()),
+            only.map_or("0".into(), |at| {
+                format!("{} in {at}", it.kafka_only_records)
+            }),
+        ]
+    })
+}
+
+fn groups(rows: &[GroupTranslation], layout: Layout) -> String {
+    let heads = [
+        "GROUP",
+        "TOPIC",
+        "PARTITION",
+        "TARN-OFFSET",
+        "KAFKA-OFFSET",
+        "RESULT",
+    ];
+    let urgency = |it: &&GroupTranslation| {
+        let is_done = matches!(
+            it.outcome,
+            GroupOutcome::Committed | GroupOutcome::Unchanged
+        );
+        (!is_done, it.passes_kafka_only, !it.exact)
+    };
+    layout.table(heads, rows, urgency, |it| {
+        let result = match it.outcome {
+            GroupOutcome::Committed => "committed",
+            GroupOutcome::Unchanged => "unchanged",
+            GroupOutcome::ActiveOnKafka => "not set: members on Kafka",
+            GroupOutcome::ShareGroup => "not set: share group",
+        };
+        [
+            it.group.clone(),
+            it.topic.clone(),
+            it.partition.to_string(),
+            number(it.tarn_offset),
+            number(it.kafka_offset),
+            result.into(),
+        ]
+    })
+}
+
+fn warnings(report: &FailbackReport) -> Vec<String> {
+    let warning = |applies: fn(&GroupTranslation) -> bool, text: &str| {
+        let rows = report.groups.iter().filter(|it| applies(it));
+        let names = Vec::from_iter(BTreeSet::from_iter(rows.map(|it| it.group.as_str())));
+        (!names.is_empty()).then(|| format!("{text}: {}", names.join(", ")))
+    };
+    let expired = sum(report, |it| it.expired_offsets);
+    let warnings = [
+        (expired > 0).then(|| format!("Tarn deleted {expired} offset(s) before they were copied")),
+        warning(
+            |it| it.passes_kafka_only,
+            "these groups continue after records that only Kafka has, without having read them",
+        ),
+        warning(
+            |it| !it.exact,
+            "these groups may receive some records again",
+        ),
+        warning(
+            |it| it.outcome == GroupOutcome::ShareGroup,
+            "set the start offsets of these share groups with kafka-share-groups.sh",
+        ),
+    ];
+    warnings.into_iter().flatten().collect()
+}
+
+fn next_steps(report: &FailbackReport, mirror: &str) -> String {
+    if report.rebuilt.is_empty() {
+        return "\nStart the applications on Kafka. To mirror the topics again, repeat the command \
+                with --resume-mirroring.\n"
+            .into();
+    }
+    format!(
+        "\nStart the applications on Kafka. A new topic has another ID and other offsets, so Tarn \
+         must mirror it from the start:\n  \
+         1. Delete these topics on Tarn with kafka-topics.sh: {topics}\n  \
+         2. If Kafka is a new cluster: tarn mirror delete {mirror}, then tarn mirror create \
+         {mirror} --source {} with its former configs\n  \
+         3. tarn mirror add {mirror} {topics}\n",
+        report.target,
+        topics = report.rebuilt.join(" ")
+    )
+}
