@@ -171,6 +171,32 @@ groups:
           description: >-
             `tarn mirror verify {{ $labels.mirror }}` prints the first difference in each partition.
 
+      - alert: TarnMirrorNotReady
+        expr: |
+          tarn_mirror_check_status{status="fail"} == 1
+          unless on (job, mirror) tarn_mirror_source_reachable == 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            Mirror {{ $labels.mirror }} is not ready for a failover: {{ $labels.item }} fails
+          description: >-
+            A failover now would lose something or break applications. `tarn mirror check
+            {{ $labels.mirror }}` shows the details and a remedy.
+
+      - alert: TarnMirrorReadinessUnknown
+        expr: |
+          tarn_mirror_check_status{status="unknown"} == 1
+          unless on (job, mirror) tarn_mirror_source_reachable == 0
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The readiness item {{ $labels.item }} of mirror {{ $labels.mirror }} cannot be checked
+          description: >-
+            `tarn mirror check {{ $labels.mirror }}` shows the cause, such as a permission that the
+            mirror lacks at the source.
+
   - name: tarn-nodes
     rules:
       - alert: TarnNodeDown

@@ -103,6 +103,14 @@ impl HistoryLog {
             let (mirror, value) = event.to_record(self.broker.id());
             records.push((Bytes::copy_from_slice(mirror.as_bytes()), encode(&value)?));
         }
+        self.write_records(records).await
+    }
+
+    /// Writes keys and values durably, on whichever broker leads the topic.
+    pub(crate) async fn write_records(
+        &self,
+        records: Vec<(Bytes, Bytes)>,
+    ) -> Result<(), MirrorError> {
         self.topics
             .write(MIRROR_HISTORY, records, |it| self.append(it))
             .await
@@ -121,7 +129,7 @@ impl HistoryLog {
     }
 
     /// The history on this broker. The store refuses every call unless this broker leads it.
-    fn local_replica(&self) -> Result<(Arc<ReplicaStore>, LedPartition), MirrorError> {
+    pub(crate) fn local_replica(&self) -> Result<(Arc<ReplicaStore>, LedPartition), MirrorError> {
         let found = self
             .broker
             .replicas

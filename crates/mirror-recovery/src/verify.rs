@@ -16,11 +16,12 @@ mod keys;
 mod offline;
 mod pass;
 mod rebatched;
+pub(crate) mod results;
 #[cfg(test)]
 mod tests;
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -38,10 +39,13 @@ use tarn_wire::messages::verify_mirror_response::{BatchDifference, VerifiedParti
 use tarn_wire::messages::{VerifyMirrorRequest, VerifyMirrorResponse};
 use tarn_wire::{ErrorCode, Str, Uuid};
 use tokio::sync::{mpsc, oneshot};
+use tracing::warn;
 
 pub use self::continuous::Verification;
 pub use self::offline::{ComparedLogs, Directories, LogExtent};
 use self::pass::Pass;
+use self::results::{Outcomes, Results, is_from_start};
+use crate::history::HistoryLog;
 
 /// Passes of callers on one broker at a time.
 const PASSES_MAX: usize = 8;
@@ -62,6 +66,7 @@ pub struct Verifier {
     /// By mirror and id.
     passes: Mutex<HashMap<(Str, Uuid), Steps>>,
     continuous: Mutex<HashMap<Str, continuous::Running>>,
+    results: OnceLock<Arc<Results>>,
 }
 
 impl Verifier {
@@ -81,7 +86,23 @@ impl Verifier {
             data,
             passes: Mutex::default(),
             continuous: Mutex::default(),
+            results: OnceLock::new(),
         })
+    }
+
+    /// Stores the results of all later passes in `history`.
+    pub(crate) fn store_results(&self, history: Arc<HistoryLog>) -> Arc<Results> {
+        self.results.get_or_init(|| Results::new(history)).clone()
+    }
+
+    /// Returns whether it succeeded. After a failure the check reports an older verification.
+    async fn store(&self, outcomes: &Outcomes) -> bool {
+        let Some(results) = self.results.get() else {
+            return false;
+        };
+        let written = results.write(outcomes, self.broker.now_ms()).await;
+        let log = |error: &MirrorError| warn!(%error, "cannot store the result of a verification");
+        written.inspect_err(log).is_ok()
     }
 
     fn begin(self: &Arc<Self>, scope: VerifyMirrorRequest) -> Result<Steps, MirrorError> {
@@ -105,16 +126,26 @@ impl Verifier {
             });
         }
         let mirror = scope.mirror_name.detach();
-        let mut pass = Pass::new(self, scope);
+        let (from_start, is_tail) = (is_from_start(&scope), scope.tail_offsets >= 0);
+        let (own, mut pass) = (self.clone(), Pass::new(self, scope));
         let (steps, mut asked): (Steps, _) = mpsc::channel(1);
         passes.insert((mirror, pass.id()), steps.clone());
         let serve = async move {
+            let mut outcomes = Outcomes::default();
             while let Ok(Some(caller)) = tokio::time::timeout(IDLE_MAX, asked.recv()).await {
                 let response = pass.step().await;
+                outcomes.add(&own.broker.image(), &response.partitions, from_start);
+                // A check that follows must see the result. A promote, which compares tails, must
+                // not wait for the history.
+                if pass.id().is_zero() && !is_tail {
+                    own.store(&std::mem::take(&mut outcomes)).await;
+                }
                 if caller.send(response).is_err() || pass.id().is_zero() {
-                    return;
+                    break;
                 }
             }
+            drop((asked, pass));
+            own.store(&outcomes).await;
         };
 
         self.broker.tasks.spawn_on(&self.data.threads(), serve);

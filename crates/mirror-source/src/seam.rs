@@ -15,7 +15,7 @@
 
 pub mod groups;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tarn_metadata::QuotaKey;
@@ -178,6 +178,9 @@ pub const TRACE_MS_MAX: i32 = 4_000;
 /// High watermarks by topic and partition.
 pub type LogEndsByPartition = BTreeMap<(Str, i32), i64>;
 
+/// The SCRAM mechanisms of each user, by their numbers on the wire.
+pub type ScramMechanisms = BTreeMap<Str, BTreeSet<i8>>;
+
 /// A source cluster of one mirror. Cheap to clone behind its `Arc`; connects when first asked.
 pub trait Source: Send + Sync + 'static {
     /// Asks who the source is. Fresh, never cached.
@@ -235,6 +238,18 @@ pub trait Source: Send + Sync + 'static {
     }
     /// Its ACLs. A source without an authorizer gives an error, not an empty list.
     fn acls(&self) -> BoxFuture<'_, Result<SourceAcls, SourceError>>;
+    /// The ids of its live brokers.
+    fn broker_ids(&self) -> BoxFuture<'_, Result<BTreeSet<NodeId>, SourceError>> {
+        Box::pin(async { Err(SourceError::Unsupported("listing brokers".into())) })
+    }
+    /// Its SCRAM users.
+    fn scram_users(&self) -> BoxFuture<'_, Result<ScramMechanisms, SourceError>> {
+        Box::pin(async { Err(SourceError::Unsupported("listing SCRAM users".into())) })
+    }
+    /// Whether it has a transactional id that the mirror may describe.
+    fn has_transactional_ids(&self) -> BoxFuture<'_, Result<bool, SourceError>> {
+        Box::pin(async { Err(SourceError::Unsupported("ListTransactions".into())) })
+    }
     /// Where the source has these topics from. Empty when it is no Tarn.
     fn trace(
         &self,

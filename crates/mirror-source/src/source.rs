@@ -13,6 +13,7 @@ mod ends;
 mod epoch_ends;
 mod group_configs;
 mod groups;
+mod inventory;
 pub(crate) mod lookup;
 mod offsets;
 mod quotas;
@@ -20,7 +21,7 @@ mod reader;
 mod topics;
 mod trace;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ use tarn_fetch::NoOffset;
 use tarn_metadata::QuotaKey;
 use tarn_metadata::acl::Acl;
 use tarn_mirror_model::config::{ConnectionSettings, SourceSettings};
-use tarn_types::{BoxFuture, LeaderEpoch, now_ms};
+use tarn_types::{BoxFuture, LeaderEpoch, NodeId, now_ms};
 use tarn_wire::messages::trace_mirror_topics_response::MirrorPath;
 use tarn_wire::messages::{MetadataResponse, TraceMirrorTopicsRequest};
 use tarn_wire::{ErrorCode, Str, Uuid};
@@ -41,8 +42,8 @@ use self::lookup::Lookups;
 use crate::claims::OFFSET_END_MAX;
 use crate::seam::groups::{GroupConfigQuery, GroupQuery, SourceGroupConfigs, SourceGroups};
 use crate::seam::{
-    Reachability, Source, SourceAcls, SourceCluster, SourceError, SourceMirror, SourceTopic,
-    SourceTopicConfigs, StableEnd, TopicAnswer,
+    Reachability, ScramMechanisms, Source, SourceAcls, SourceCluster, SourceError, SourceMirror,
+    SourceTopic, SourceTopicConfigs, StableEnd, TopicAnswer,
 };
 pub use content::REMOTE_READ_WAIT_MS;
 pub(crate) use content::{Finding, Subject, batch_from, compare_all};
@@ -410,6 +411,18 @@ impl Source for SourceClient {
 
     fn acls(&self) -> BoxFuture<'_, Result<SourceAcls, SourceError>> {
         Box::pin(acls::all(self))
+    }
+
+    fn broker_ids(&self) -> BoxFuture<'_, Result<BTreeSet<NodeId>, SourceError>> {
+        Box::pin(inventory::broker_ids(self))
+    }
+
+    fn scram_users(&self) -> BoxFuture<'_, Result<ScramMechanisms, SourceError>> {
+        Box::pin(inventory::scram_users(self))
+    }
+
+    fn has_transactional_ids(&self) -> BoxFuture<'_, Result<bool, SourceError>> {
+        Box::pin(inventory::has_transactional_ids(self))
     }
 
     fn trace(

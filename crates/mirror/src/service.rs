@@ -38,6 +38,7 @@ use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::config::{BrokerSettings, DescribedKey, MirrorConfig};
 use tarn_mirror_model::task::{Task, Tasks};
 use tarn_mirror_recovery::Recovery;
+use tarn_mirror_recovery::check::LocalNode;
 use tarn_mirror_recovery::groups::LocalGroups;
 use tarn_mirror_recovery::verify::Verification;
 use tarn_mirror_source::seam::{DataPlane, FetchEvents};
@@ -48,6 +49,8 @@ use tarn_types::{Clock, system_clock};
 use tarn_wire::{ApiKey, ProtocolRevision, Str};
 use tokio::runtime::Handle;
 use tracing::warn;
+
+pub use tarn_mirror_recovery::check;
 
 pub use self::reply::{Body, MirrorReply};
 use self::requests::{MirrorRequest, Parsed, Proof};
@@ -87,6 +90,8 @@ pub struct Seams {
     pub clock: Option<Clock>,
     /// The group coordinator of this broker; `None` = group offsets are not synced.
     pub groups: Option<Arc<dyn LocalGroups>>,
+    /// The disks, listeners and authorizer of this broker; `None` = checks find none.
+    pub node: Option<Arc<dyn LocalNode>>,
 }
 
 impl MirrorService {
@@ -137,6 +142,9 @@ impl MirrorService {
         });
         bind(life.clone());
         let recovery = Recovery::start(&describer, &history, creator, seams.groups);
+        if let Some(node) = seams.node {
+            recovery.checks.set_node(node);
+        }
         let service = Arc::new(MirrorService {
             callers: CallerRevisions::new(broker.settings.callers_max),
             wanted: Mutex::default(),
@@ -203,6 +211,7 @@ impl MirrorService {
                 let compiled = self.prepare_patterns(&image).await;
                 self.wanted.lock().keep(compiled);
                 self.recovery.verifier.apply(&image);
+                self.recovery.checks.mirrors_changed();
             }
             self.refresher.apply(&image);
             for change in delta

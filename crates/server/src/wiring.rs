@@ -27,6 +27,7 @@ use crate::storage::Identity;
 
 mod group_offsets;
 mod internal_topics;
+mod local_node;
 mod mirror;
 mod replication;
 mod share_state;

@@ -22,6 +22,7 @@ use watched::Watched;
 
 const MINUTE_MS: u64 = 200;
 const SCRAPE_INTERVAL_MS: u64 = 1_000;
+const CHECK_INTERVAL: &str = "mirror.check.interval.ms";
 
 /// Alerts whose faults are made of numbers only: series, and their values for `promtool`.
 #[rustfmt::skip]
@@ -34,6 +35,7 @@ const SYNTHETIC: &[(&str, &[(&str, &str)])] = &[
     ("TarnMirrorSplitBrain", &[("tarn_mirror_split_brain_partitions", "1x30")]),
     ("TarnMirrorGroupsSkipped", &[("tarn_mirror_skipped_groups", "1x30")]),
     ("TarnMirrorNotVerified", &[("tarn_mirror_verify_incomplete_partitions", "1x30")]),
+    ("TarnMirrorReadinessUnknown", &[(r#"tarn_mirror_check_status{status="unknown"}"#, "1x30")]),
     ("TarnLogsOffline", &[("tarn_log_dir_offline", "1x30")]),
     ("TarnDiskAlmostFull",
         &[("tarn_disk_available_bytes", "9x30"), ("tarn_disk_size_bytes", "100x30")]),
@@ -78,12 +80,14 @@ fn planned_faults_fire_their_alerts_and_no_others() {
     }
     let long = number_from("TARN_TEST_ALERT_MINUTE_MS");
     let rules = scaled(long.unwrap_or(MINUTE_MS));
-    let scrub = [("log.scrub.interval.ms", "1000")];
-    let mut watched = Watched::start(&rules, Duration::from_millis(SCRAPE_INTERVAL_MS), &scrub);
+    // Most faults would also fail a readiness check, so it runs only in a step of its own.
+    let extra = [("log.scrub.interval.ms", "1000"), (CHECK_INTERVAL, "0")];
+    let mut watched = Watched::start(&rules, Duration::from_millis(SCRAPE_INTERVAL_MS), &extra);
     watched.is_strict = long.is_some();
     println!("| fault | begins to fire | settled after | others on the way |\n|---|---|---|---|");
     watched.expect("none", &[]);
     faults_of_listeners(&mut watched);
+    fault_of_readiness(&mut watched);
     faults_that_pass(&mut watched);
     let damaged = faults_that_stay(&mut watched);
     faults_of_nodes(&mut watched, damaged);
@@ -119,6 +123,17 @@ fn faults_of_listeners(watched: &mut Watched) {
             raw::produce(client, &local, 0, batch.clone().into(), 1, 9).unwrap();
         }
     });
+}
+
+fn fault_of_readiness(watched: &mut Watched) {
+    watched.mirrors("--alter --add-config mirror.topics.exclude=_.*");
+    watched.mirrors(&format!("--alter --add-config {CHECK_INTERVAL}=1000"));
+    watched.await_true("tarn_mirror_ready == 1");
+    let source = watched.source.cluster();
+    source.create_topic("_schemas", 1, json!({}));
+    watched.expect("the schemas are not mirrored", &["MirrorNotReady"]);
+    watched.mirrors(&format!("--alter --add-config {CHECK_INTERVAL}=0"));
+    watched.expect("none: the check is disabled", &[]);
 }
 
 /// Allows everybody an operation on `idle`. The first ACL of a topic forbids all others.

@@ -19,6 +19,7 @@ use tarn_wire::messages::verify_mirror_request::VerifyTopic;
 use tarn_wire::{ErrorCode, Str};
 
 use super::pass::Pass;
+use super::results::Outcomes;
 use super::{SIDES, Totals, VerifiedPartition, Verifier, difference_text};
 
 /// How often a broker that leads nothing of the mirror looks again.
@@ -56,6 +57,8 @@ struct Findings {
     summary: Option<String>,
     /// Different and incomplete partitions in the last event of a round, and its time.
     recorded: Option<((u64, u64), i64)>,
+    /// The outcomes that were last stored for the readiness check, and when.
+    stored: (Outcomes, i64),
 }
 
 /// The task of one mirror.
@@ -194,10 +197,25 @@ impl Rounds {
                 }
             }
         }
+        self.store(&results).await;
         self.conclude(&results);
         match results.iter().all(|it| it.error_code != 0) {
             true => RETRY_PAUSE_MAX,
             false => Duration::MAX,
+        }
+    }
+
+    /// Unchanged outcomes are stored only as often as the readiness check needs them.
+    async fn store(&self, results: &[VerifiedPartition]) {
+        let (broker, mut outcomes) = (&self.verifier.broker, Outcomes::default());
+        outcomes.add(&broker.image(), results, true);
+        let settings = broker.config(&self.mirror).check_settings();
+        let pause_ms = SAME_EVENT_MS_MIN.min(settings.verify_age_ms_max / 4);
+        let is_due = |(last, at_ms): &(Outcomes, i64)| {
+            *last != outcomes || broker.now_ms() - at_ms >= pause_ms
+        };
+        if is_due(&self.findings.lock().stored) && self.verifier.store(&outcomes).await {
+            self.findings.lock().stored = (outcomes, broker.now_ms());
         }
     }
 

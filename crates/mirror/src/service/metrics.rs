@@ -11,6 +11,7 @@ use tarn_mirror_control::replicas::led_by;
 use tarn_mirror_model::counters::{FetchCounters, RefreshCounters};
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::task::TaskState;
+use tarn_mirror_recovery::check::LastCheck;
 use tarn_mirror_recovery::groups::GroupSyncStats;
 use tarn_mirror_source::seam::{FetchProgress, Reachability};
 use tarn_types::TopicIdPartition;
@@ -89,6 +90,8 @@ pub struct MirrorMetrics {
     pub refresh: Arc<RefreshCounters>,
     /// `None` unless this broker syncs the groups.
     pub groups: Option<GroupSyncStats>,
+    /// `None` unless this broker has run the readiness check as the mirror's coordinator.
+    pub check: Option<LastCheck>,
 }
 
 /// Mirroring on this broker.
@@ -139,6 +142,7 @@ impl MirrorService {
             fetch: self.data.counters(name).unwrap_or_default(),
             refresh: self.refresher.counters(name).unwrap_or_default(),
             groups: self.recovery.groups.stats(name),
+            check: self.recovery.checks.last(name),
             split_brain: self.recovery.losses.split_brain_partitions(name),
             ..MirrorMetrics::default()
         };

@@ -84,7 +84,7 @@ pub(crate) async fn handle(
 }
 
 /// Bytes of the file system and bytes left for us; −1 = unknown.
-fn space(dir: &str) -> (i64, i64) {
+pub(crate) fn space(dir: &str) -> (i64, i64) {
     match rustix::fs::statvfs(dir) {
         Ok(stat) => {
             let bytes = |blocks: u64| {

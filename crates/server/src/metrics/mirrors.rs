@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use tarn_mirror::GroupSyncStats;
 use tarn_mirror::service::MirrorService;
+use tarn_mirror::service::check::{CheckStatus, LastCheck};
 use tarn_mirror::service::metrics::{Lag, MirrorMetrics, MirroringMetrics};
 use tarn_mirror::verify::Verification;
 
@@ -130,6 +131,20 @@ const VERIFY: &[Metric<Verification>] = &[
 ];
 
 #[rustfmt::skip]
+const CHECK: &[Metric<LastCheck>] = &[
+    gauge("tarn_mirror_ready", |c| c.items.iter().all(|it| it.1 <= CheckStatus::Warn).into(),
+        "1 if no item of the last readiness check failed or was unknown."),
+    gauge("tarn_mirror_last_check_timestamp_seconds", |c| seconds(c.at_ms).into(),
+        "Time of the last readiness check."),
+];
+
+#[rustfmt::skip]
+const CHECK_ITEMS: &[Metric<bool>] = &[
+    gauge("tarn_mirror_check_status", |is_current| (*is_current).into(),
+        "1 for the status of each item in the last readiness check: pass, warn, fail or unknown."),
+];
+
+#[rustfmt::skip]
 const BROKER: &[Metric<MirroringMetrics>] = &[
     counter("tarn_mirror_epoch_bumps_total", |all| all.epoch_bumps.into(),
         "Leader epoch bump requests that the controller accepted."),
@@ -150,6 +165,30 @@ const TASKS: &[Metric<usize>] = &[
 /// An unknown lag is not left out: a sum over brokers would then take it for 0.
 fn or_nan(known: Option<impl Into<Value>>) -> Value {
     known.map_or(Value::Number(f64::NAN), Into::into)
+}
+
+fn collect_checks(scrape: &mut Scrape, mirrors: &[MirrorMetrics]) {
+    let checks = || {
+        mirrors
+            .iter()
+            .filter_map(|m| Some((&m.name, m.check.as_ref()?)))
+    };
+    scrape.add(
+        CHECK,
+        checks().map(|(name, c)| (labels([("mirror", name)]), c)),
+    );
+    let items = checks().flat_map(|(name, c)| c.items.iter().map(move |item| (name, item)));
+    let statuses = items.flat_map(|(name, (item, current))| {
+        CheckStatus::ALL.map(|status| {
+            let pairs = [
+                ("mirror", &**name),
+                ("item", item),
+                ("status", status.name()),
+            ];
+            (labels(pairs), status == *current)
+        })
+    });
+    scrape.add(CHECK_ITEMS, statuses);
 }
 
 pub(super) fn collect(scrape: &mut Scrape, service: &MirrorService, topics_max: usize) {
@@ -181,6 +220,7 @@ pub(super) fn collect(scrape: &mut Scrape, service: &MirrorService, topics_max: 
     });
     scrape.add(PROBLEMS, problems);
     scrape.add(GROUPS, mirrors().filter_map(|m| Some((of(m), m.groups?))));
+    collect_checks(scrape, &all.mirrors);
     let verified = service.verifications().into_iter();
     scrape.add(
         VERIFY,

@@ -201,7 +201,9 @@ impl Assembly {
         let (security, id) = (&self.between_nodes.brokers, &self.cluster_id);
         let shares = wiring::share_state(config, security, id, &replicas, controller);
         let groups = wiring::groups(settings::groups(config), &replicas, &shares, controller);
-        let mirror = wiring::mirror(config, security, id, &replicas, controller, &groups);
+        let mirror = wiring::mirror(
+            config, security, id, &replicas, controller, &groups, &self.tls,
+        );
         Ok(self.assemble(replicas, shares, groups, mirror, registration))
     }
 

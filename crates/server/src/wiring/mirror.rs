@@ -17,8 +17,10 @@ use tarn_security::ClientSecurity;
 use tarn_wire::Str;
 
 use super::group_offsets::GroupOffsets;
+use super::local_node::ThisNode;
 use crate::config::Config;
 use crate::config::keys::{self, Key};
+use crate::tls::TlsListeners;
 
 /// Handle to everything of mirroring.
 pub(crate) struct Mirroring {
@@ -52,6 +54,7 @@ pub(crate) fn mirror(
     replicas: &Arc<ReplicaManager>,
     controller: &Controller,
     groups: &Arc<GroupCoordinator>,
+    tls: &Arc<TlsListeners>,
 ) -> Option<Mirroring> {
     if !config.flag(keys::MIRROR_ENABLE) || !config.is_broker {
         return None;
@@ -64,6 +67,11 @@ pub(crate) fn mirror(
     };
     let seams = Seams {
         groups: Some(Arc::new(GroupOffsets(groups.clone()))),
+        node: Some(Arc::new(ThisNode {
+            config: config.clone(),
+            replicas: replicas.clone(),
+            tls: tls.clone(),
+        })),
         ..Seams::default()
     };
     let service = MirrorService::start(

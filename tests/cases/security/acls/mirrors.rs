@@ -372,6 +372,77 @@ fn history_and_loss_need_describe_and_only_brokers_write_them() {
 }
 
 #[test]
+fn a_check_needs_describe_and_hides_the_names_that_its_caller_may_not_describe() {
+    let mut world = World::new();
+    world.tarn.add_topics("m", "team-a");
+    let check = |mirror: &str| json!({"MirrorName": mirror});
+    for mirror in ["m", "absent"] {
+        assert_eq!(world.code("CheckMirror", check(mirror)), APRIL_DENIED);
+    }
+    world.grant(&["allow describe mirror m", "allow describe topic team-b"]);
+    let as_broker = json!({"MirrorName": "m", "LocalOnly": true});
+    assert_eq!(world.code("CheckMirror", as_broker), CLUSTER_DENIED);
+    let item = |response: &Value, id: &str| {
+        let mut items = response["Items"].as_array().unwrap().iter();
+        items.find(|it| it["Id"] == id).unwrap().clone()
+    };
+    let (of_ann, of_admin) = (
+        world.call("CheckMirror", check("m")),
+        call(&mut world.admin, "CheckMirror", 0, check("m")),
+    );
+    for name in ["payroll", "team-a", world.tarn.dir().to_str().unwrap()] {
+        assert!(of_admin.to_string().contains(name), "{name}: {of_admin}");
+        assert!(!of_ann.to_string().contains(name), "{name}: {of_ann}");
+    }
+    for id in ["topics", "acls", "verify"] {
+        assert_eq!(item(&of_ann, id)["Summary"], item(&of_admin, id)["Summary"]);
+        assert_eq!(item(&of_ann, id)["OmittedDetails"], 1, "{id}");
+    }
+    let shown = json!(["team-b is not mirrored"]);
+    assert_eq!(item(&of_ann, "topics")["Details"], shown);
+}
+
+#[test]
+fn a_consistent_failover_needs_what_a_failover_needs_and_only_brokers_store_its_point() {
+    let mut world = World::new();
+    world.tarn.add_topics("m", "team-.*");
+    assert_eq!(
+        world.code("ExchangeMirrorCheckpoint", json!({"MirrorName": "m"})),
+        CLUSTER_DENIED
+    );
+    let code = |world: &World, action: i8, topics: &[&str]| {
+        let request = json!({"MirrorName": "m", "Action": action, "Topics": topics});
+        world.code("ConsistentMirrorFailover", request)
+    };
+    assert_eq!([0, 1, 2].map(|it| code(&world, it, &[])), [APRIL_DENIED; 3]);
+    world.grant(&["allow describe mirror m"]);
+    assert_eq!(
+        [0, 1, 2].map(|it| code(&world, it, &[])),
+        [0, 0, APRIL_DENIED]
+    );
+    world.grant(&["allow alter mirror m", "allow alter_configs topic team-a"]);
+    for topics in [&[][..], &["team-b"], &["team-a", "team-b"]] {
+        assert_eq!(code(&world, 2, topics), TOPIC_DENIED, "{topics:?}");
+    }
+    let rows = world.tarn.describe("m");
+    assert!(
+        rows.iter().all(|row| row["state"] == "MIRRORING"),
+        "{rows:?}"
+    );
+    wait::until(LIMIT, "her topic fails over", || {
+        match code(&world, 2, &["team-a"]) {
+            0 => Ok(()),
+            code => Err(format!("error {code}")),
+        }
+    });
+    for (topic, state) in [("team-a", "STOPPED"), ("team-b", "MIRRORING")] {
+        world
+            .tarn
+            .await_state("m", state, LIMIT, |row| row["topic"] == topic);
+    }
+}
+
+#[test]
 fn a_user_fails_over_her_own_topics_and_no_others() {
     let mut world = World::new();
     let mut source = RawClient::connect(world.source.port()).unwrap();

@@ -1,0 +1,200 @@
+//! The readiness check: whether a failover of a mirror would work now. The mirror's coordinator
+//! runs it; docs/readiness.md describes the items.
+
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+use tarn_types::NodeId;
+use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
+use tarn_wire::messages::{CheckMirrorRequest, CheckMirrorResponse};
+
+use crate::client::Admin;
+use crate::error::{AdminError, ErrorKind};
+use crate::format::known;
+use crate::retry::POLL;
+
+/// How long a check is retried while the mirror's coordinator moves.
+const RETRY_LIMIT: Duration = Duration::from_secs(20);
+
+/// Limits that replace those in the mirror's configs for one check.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct CheckOptions {
+    /// Replaces `mirror.check.max.rpo.ms`.
+    pub max_rpo: Option<Duration>,
+    /// Replaces `mirror.check.max.verify.age.ms`.
+    pub max_verify_age: Option<Duration>,
+}
+
+/// The result of an item or a report, from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum CheckStatus {
+    /// Nothing needs attention.
+    Pass,
+    /// A failover would work, with a risk.
+    Warn,
+    /// It could not be checked.
+    Unknown,
+    /// A failover would lose something or break applications.
+    Fail,
+}
+
+/// One subject of a check.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CheckItem {
+    /// A stable name, such as `rpo`. Later releases may add items.
+    pub id: String,
+    /// Its result.
+    pub status: CheckStatus,
+    /// What was found, in one line.
+    pub summary: String,
+    /// What to do about it.
+    pub remedy: Option<String>,
+    /// The RPO, or the age of the consistent point or of the oldest verification.
+    pub value_ms: Option<i64>,
+    /// The topics, groups, principals or brokers concerned, worst first.
+    pub details: Vec<String>,
+    /// Details that were left out because of the size limit or the caller's permissions.
+    pub omitted_details: usize,
+}
+
+/// The result of a check.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CheckReport {
+    /// The name of the mirror.
+    pub mirror: String,
+    /// The worst status of any item.
+    pub status: CheckStatus,
+    /// When the check ran, in epoch ms.
+    pub checked_at_ms: i64,
+    /// Every item.
+    pub items: Vec<CheckItem>,
+}
+
+impl From<MirrorCheckItem> for CheckItem {
+    fn from(item: MirrorCheckItem) -> CheckItem {
+        CheckItem {
+            id: item.id.to_string(),
+            status: match item.status {
+                0 => CheckStatus::Pass,
+                1 => CheckStatus::Warn,
+                2 => CheckStatus::Fail,
+                _ => CheckStatus::Unknown,
+            },
+            summary: item.summary.to_string(),
+            remedy: item.remedy.map(|it| it.to_string()),
+            value_ms: known(item.value),
+            details: item.details.iter().map(|it| it.to_string()).collect(),
+            omitted_details: usize::try_from(item.omitted_details).unwrap_or(0),
+        }
+    }
+}
+
+impl CheckReport {
+    /// The ids of the items that have `status`.
+    pub fn ids(&self, status: CheckStatus) -> Vec<&str> {
+        let items = self.items.iter().filter(|it| it.status == status);
+        items.map(|it| it.id.as_str()).collect()
+    }
+
+    /// Why the mirror does not count as ready, if it does not. With `strict`, warnings fail.
+    pub fn objection(&self, strict: bool) -> Option<(ErrorKind, String)> {
+        let (mirror, mut failed) = (&self.mirror, self.ids(CheckStatus::Fail));
+        if strict {
+            failed.extend(self.ids(CheckStatus::Warn));
+        }
+        if !failed.is_empty() {
+            let text = format!("Mirror {mirror} is not ready: {}", failed.join(", "));
+            return Some((ErrorKind::NotReady, text));
+        }
+        (self.status == CheckStatus::Unknown).then(|| {
+            let unknown = self.ids(CheckStatus::Unknown).join(", ");
+            let text = format!("The readiness of mirror {mirror} is unknown: {unknown}");
+            (ErrorKind::Undetermined, text)
+        })
+    }
+}
+
+impl Admin {
+    /// Checks whether a failover of `mirror` would work now. Changes nothing.
+    pub async fn check_readiness(
+        &self,
+        mirror: &str,
+        options: CheckOptions,
+    ) -> Result<CheckReport, AdminError> {
+        let ms = |limit: Option<Duration>| {
+            limit.map_or(-1, |it| it.as_millis().try_into().unwrap_or(i64::MAX))
+        };
+        let request = CheckMirrorRequest {
+            mirror_name: mirror.into(),
+            max_rpo_ms: ms(options.max_rpo),
+            max_verify_age_ms: ms(options.max_verify_age),
+            ..Default::default()
+        };
+        let began = Instant::now();
+        let response = loop {
+            match self.check_at_coordinator(&request).await {
+                Err(error) if error.is_retriable() && began.elapsed() < RETRY_LIMIT => {
+                    tokio::time::sleep(POLL).await;
+                }
+                response => break response?,
+            }
+        };
+        let items = Vec::from_iter(response.items.into_iter().map(CheckItem::from));
+        let worst = items.iter().map(|it| it.status).max();
+        Ok(CheckReport {
+            mirror: mirror.to_owned(),
+            status: worst.ok_or_else(|| AdminError::failed("The broker returned no items"))?,
+            checked_at_ms: response.checked_at_ms,
+            items,
+        })
+    }
+
+    async fn check_at_coordinator(
+        &self,
+        request: &CheckMirrorRequest,
+    ) -> Result<CheckMirrorResponse, AdminError> {
+        let mut response = self.call_own(request).await?;
+        if let Some(coordinator) = NodeId(response.coordinator_id).known() {
+            self.brokers().await?;
+            response = self.call_own_at(coordinator, request).await?;
+        }
+        match response.coordinator_id {
+            ..0 => Ok(response),
+            _ => Err(AdminError::Retriable(
+                "The mirror's coordinator is moving".into(),
+            )),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_outranks_an_unknown_item_and_strict_makes_a_warning_one() {
+        let kind = |codes: &[i8], strict| {
+            let item = |status: &i8| {
+                CheckItem::from(MirrorCheckItem {
+                    status: *status,
+                    ..Default::default()
+                })
+            };
+            let items = Vec::from_iter(codes.iter().map(item));
+            let report = CheckReport {
+                mirror: "m".into(),
+                status: items.iter().map(|it| it.status).max().unwrap(),
+                checked_at_ms: 0,
+                items,
+            };
+            report.objection(strict).map(|it| it.0)
+        };
+        assert_eq!((kind(&[0, 1], false), kind(&[0], true)), (None, None));
+        assert_eq!(kind(&[1, 99], false), Some(ErrorKind::Undetermined));
+        assert_eq!(kind(&[1, 3], true), Some(ErrorKind::NotReady));
+        assert_eq!(kind(&[2, 3], false), Some(ErrorKind::NotReady));
+    }
+}

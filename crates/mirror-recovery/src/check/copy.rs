@@ -1,0 +1,123 @@
+//! The items about the copy itself: `source`, `partitions` and `rpo`.
+
+use tarn_metadata::DesiredState;
+use tarn_mirror_control::describe::DescribedPartition;
+use tarn_mirror_model::state::MirrorState;
+use tarn_security::acl::Resource;
+
+use super::facts::Facts;
+use super::report::Item::{Partitions, Rpo, Source};
+use super::report::{Problem, Report, span};
+
+const UNREACHABLE: Problem = Source.warn(
+    "The source cannot be reached",
+    "A failover does not need the source. If it is up, check the network and the mirror's \
+     bootstrap.servers and credentials.",
+);
+const SEE_STATUS: &str = "tarn mirror status shows the cause.";
+const EMPTY: Problem = Partitions.fail(
+    "The mirror has no topic to fail over",
+    "Add topics with tarn mirror add.",
+);
+const FAILED: Problem = Partitions.fail(
+    "Failed partitions:",
+    "Resolve the error, and then run tarn mirror resume.",
+);
+const PAUSED: Problem = Partitions.warn("Paused topics:", "Run tarn mirror resume.");
+const FAILED_OVER: Problem = Partitions.warn(
+    "Topics that have already failed over:",
+    "Fail them back, or add them to mirror.check.ignore.names.",
+);
+const NOT_FETCHING: Problem = Partitions.warn("Partitions that are not mirroring:", SEE_STATUS);
+const NO_STATE: Problem = Partitions.unknown("Partitions in an unknown state:", SEE_STATUS);
+const BEHIND: Problem = Rpo.fail(
+    "Partitions that lag by more than the RPO limit:",
+    "Let the mirror catch up. tarn mirror status shows errors and throttles.",
+);
+const SILENT: Problem = Rpo.fail(
+    "Partitions without a fetch within the RPO limit:",
+    "Restore mirroring. If the source is lost, tarn mirror failover --dry-run shows the known \
+     loss.",
+);
+const NO_LAG: Problem = Rpo.unknown("Partitions whose lag is unknown:", SEE_STATUS);
+
+pub(super) fn source(facts: &Facts, report: &mut Report) {
+    report.passing(Source, "The source responds");
+    if let Some(error) = &facts.survey.broker_ids.error {
+        report.add(UNREACHABLE, &[], error);
+    }
+}
+
+pub(super) fn partitions(facts: &Facts, report: &mut Report) {
+    let mut count = 0;
+    if facts.mirrored.is_empty() {
+        let text = "No topic of the mirror is being mirrored or paused";
+        report.add(EMPTY, &[], text);
+    }
+    for topic in &facts.described {
+        let (name, named) = (&topic.name, &[Resource::topic(&topic.name)]);
+        match facts.image.membership(name).map(|it| it.desired) {
+            Some(DesiredState::Mirroring) => {}
+            Some(DesiredState::Paused) => {
+                report.add(PAUSED, named, format_args!("{name} is paused"));
+                continue;
+            }
+            Some(DesiredState::Stopped) if !facts.ignored.matches(name) => {
+                report.add(FAILED_OVER, named, format_args!("{name} has failed over"));
+                continue;
+            }
+            _ => continue,
+        }
+        count += topic.partitions.len();
+        for it in &topic.partitions {
+            let problem = match it.state {
+                MirrorState::Failed => FAILED,
+                MirrorState::Unknown => NO_STATE,
+                state if state.is_fetching() => continue,
+                _ => NOT_FETCHING,
+            };
+            let error = it.error.as_ref().map(|error| format!(": {error}"));
+            let (index, state, error) = (it.partition, it.state, error.unwrap_or_default());
+            let text = format_args!("{name}-{index} is {}{error}", state.name());
+            report.add(problem, named, text);
+        }
+    }
+    let topics = facts.mirrored.len();
+    let summary = format!("{count} partition(s) of {topics} topic(s) are mirroring");
+    report.passing(Partitions, summary);
+}
+
+/// The age of the oldest record that a failover could lose. While the source's end offset is
+/// unknown, that includes everything since it was last known.
+fn rpo_ms(partition: &DescribedPartition, now_ms: i64) -> Option<i64> {
+    match partition.lag_detail.unknown_since_ms {
+        Some(since_ms) => Some(partition.lag_ms.max(now_ms - since_ms).max(0)),
+        None => (partition.lag_ms >= 0).then_some(partition.lag_ms),
+    }
+}
+
+pub(super) fn rpo(facts: &Facts, report: &mut Report) {
+    let (limit_ms, mut worst_ms) = (facts.settings.rpo_ms_max, Some(0));
+    let topics = facts.described.iter();
+    for topic in topics.filter(|it| facts.mirrored.contains(&it.name)) {
+        let (name, named) = (&topic.name, &[Resource::topic(&topic.name)]);
+        for it in &topic.partitions {
+            let (index, rpo_ms) = (it.partition, rpo_ms(it, facts.now_ms));
+            worst_ms = worst_ms.zip(rpo_ms).map(|(a, b)| a.max(b));
+            let (problem, text) = match rpo_ms {
+                None => (NO_LAG, "has an unknown lag".to_owned()),
+                Some(ms) if ms <= limit_ms => continue,
+                Some(ms) if it.lag_detail.unknown_since_ms.is_some() => {
+                    (SILENT, format!("may be up to {} behind", span(ms)))
+                }
+                Some(ms) => (BEHIND, format!("is {} behind", span(ms))),
+            };
+            report.add(problem, named, format_args!("{name}-{index} {text}"));
+        }
+    }
+    if let Some(ms) = worst_ms {
+        report.set_value(Rpo, ms);
+        let summary = format!("The RPO is {}; the limit is {}", span(ms), span(limit_ms));
+        report.passing(Rpo, summary);
+    }
+}

@@ -1,0 +1,163 @@
+//! What each broker checks about itself, and reports to the mirror's coordinator.
+
+use std::collections::BTreeSet;
+
+use tarn_metadata::TopicImage;
+use tarn_mirror_control::broker::Broker;
+use tarn_mirror_control::replicas::led_by;
+use tarn_mirror_model::config::check::CheckSettings;
+use tarn_security::acl::Authorizer;
+use tarn_types::NodeId;
+use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
+
+use super::facts::mirrored_topics;
+use super::report::Item::{Certificates, ConsistentPoint, Disk};
+use super::report::{Problem, span};
+
+/// With less free space than this, a log directory cannot take the writes of a failover.
+const FREE_BYTES_MIN: u64 = 256 << 20;
+
+const ADD_SPACE: &str = "Add disk space, or lower the retention of topics.";
+const OFFLINE: Problem = Disk.fail(
+    "Offline log directories:",
+    "Repair or replace the disk, and restart the broker.",
+);
+const FULL: Problem = Disk.fail("Full log directories:", ADD_SPACE);
+const LOW: Problem = Disk.warn(
+    "Log directories below mirror.check.min.disk.free.percent:",
+    ADD_SPACE,
+);
+const UNMEASURED: Problem = Disk.unknown(
+    "Log directories of unknown size:",
+    "Check that the directory is mounted.",
+);
+const RENEW: &str = "Renew the certificate; no restart is needed.";
+const EXPIRED: Problem = Certificates.fail("Expired certificates:", RENEW);
+const EXPIRING: Problem = Certificates.warn("Certificates that expire soon:", RENEW);
+
+/// A log directory of this broker.
+pub struct LogDirSpace {
+    /// Its path.
+    pub path: String,
+    /// Why it is offline, if it is.
+    pub offline: Option<String>,
+    /// The free and the total bytes of its file system, if they are known.
+    pub bytes: Option<(u64, u64)>,
+}
+
+/// How clients can authenticate to this broker.
+#[derive(Default)]
+pub struct Logins {
+    /// The enabled SCRAM mechanisms, by their numbers on the wire.
+    pub scram_mechanisms: BTreeSet<i8>,
+    /// The users of PLAIN.
+    pub plain_users: BTreeSet<String>,
+    /// Whether a listener accepts tokens or client certificates, whose owners cannot be listed.
+    pub has_external: bool,
+}
+
+/// What only the server knows about this broker. Every method may block.
+pub trait LocalNode: Send + Sync + 'static {
+    /// Its log directories.
+    fn log_dirs(&self) -> Vec<LogDirSpace>;
+    /// The name of each TLS listener, and when its certificate expires in epoch seconds.
+    fn certificates(&self) -> Vec<(String, u64)>;
+    /// The logins of its client listeners.
+    fn logins(&self) -> Logins;
+    /// Its authorizer.
+    fn authorizer(&self) -> Option<&Authorizer>;
+}
+
+pub(super) fn disks(
+    broker: NodeId,
+    dirs: Vec<LogDirSpace>,
+    settings: &CheckSettings,
+) -> Vec<MirrorCheckItem> {
+    let percent_min = u128::from(settings.disk_free_percent_min.unsigned_abs());
+    let check = |dir: LogDirSpace| {
+        let (problem, text) = match (dir.offline, dir.bytes) {
+            (Some(reason), _) => (OFFLINE, format!("is offline: {reason}")),
+            (None, None) => (UNMEASURED, "cannot be measured".to_owned()),
+            (None, Some((free, total))) => {
+                let percent = u128::from(free) * 100 / u128::from(total.max(1));
+                let problem = match free {
+                    ..FREE_BYTES_MIN => FULL,
+                    _ if percent < percent_min => LOW,
+                    _ => Disk.note(),
+                };
+                (problem, format!("has {} MiB free ({percent}%)", free >> 20))
+            }
+        };
+        problem.to_wire(None, format!("{} of broker {broker} {text}", dir.path))
+    };
+    dirs.into_iter().map(check).collect()
+}
+
+/// Measures whether a mirrored partition that this broker leads has a transactional producer.
+pub(super) fn transactions(broker: &Broker, mirror: &str) -> MirrorCheckItem {
+    let image = broker.image();
+    let has_transactions = |topic: &TopicImage| {
+        let partitions = led_by(topic, broker.id());
+        let mut partitions =
+            partitions.filter_map(|index| broker.replicas.partition_by_id(&topic.id, index).ok());
+        partitions.any(|partition| {
+            let mut producers = partition.log().active_producers().into_iter();
+            producers.any(|it| it.coordinator_epoch >= 0 || it.current_txn_start_offset.is_some())
+        })
+    };
+    let names = mirrored_topics(&image, mirror);
+    let mut topics = names.iter().filter_map(|name| image.topic(name));
+    ConsistentPoint.measurement(topics.any(|it| has_transactions(it)).into())
+}
+
+/// Checks the certificate of `owner`, which expires `at_secs`.
+pub(super) fn certificate(
+    (owner, at_secs): (String, u64),
+    settings: &CheckSettings,
+    now_ms: i64,
+) -> MirrorCheckItem {
+    let at_ms = i64::try_from(at_secs.saturating_mul(1_000)).unwrap_or(i64::MAX);
+    let (problem, text) = match at_ms - now_ms {
+        left_ms @ ..=0 => (EXPIRED, format!("expired {} ago", span(-left_ms))),
+        left_ms if left_ms < settings.certificate_validity_ms_min => {
+            (EXPIRING, format!("expires in {}", span(left_ms)))
+        }
+        left_ms => (
+            Certificates.note(),
+            format!("is valid for {}", span(left_ms)),
+        ),
+    };
+    problem.to_wire(None, format!("The certificate of {owner} {text}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_mirror_model::config::MirrorConfig;
+
+    use super::*;
+
+    #[test]
+    fn disks_and_certificates_pass_warn_and_fail_at_their_limits() {
+        let settings = MirrorConfig::default().check_settings();
+        let dir = |(offline, bytes): (Option<&str>, _)| LogDirSpace {
+            path: "/data".into(),
+            offline: offline.map(str::to_owned),
+            bytes,
+        };
+        let dirs = [
+            (None, Some((10 << 30, 100 << 30))),
+            (None, Some((9 << 30, 100 << 30))),
+            (None, Some((FREE_BYTES_MIN - 1, 1 << 30))),
+            (Some("EIO"), Some((1 << 40, 1 << 40))),
+            (None, None),
+        ];
+        let found = disks(NodeId(1), dirs.map(dir).into(), &settings);
+        let statuses = Vec::from_iter(found.iter().map(|it| it.status));
+        assert_eq!(statuses, [0, 1, 2, 2, 3]);
+        let status = |days: u64| {
+            let expiry = (String::new(), days.saturating_mul(86_400));
+            certificate(expiry, &settings, 86_400_000).status
+        };
+        assert_eq!([u64::MAX, 15, 14, 1, 0].map(status), [0, 0, 1, 2, 2]);
+    }
+}

@@ -1,0 +1,315 @@
+//! Collects the problems that a check finds into one bounded item for each subject. Pure.
+
+use std::cmp::Reverse;
+use std::fmt::Display;
+
+use tarn_client::text_cut;
+use tarn_mirror_model::config::check::ITEM_IDS;
+use tarn_security::acl::Operation::Describe;
+use tarn_security::acl::{Resource, Rights};
+use tarn_wire::Str;
+use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
+
+/// Maximum number of details of one problem.
+const DETAILS_MAX: usize = 50;
+
+/// The items, in the order of [`ITEM_IDS`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Item {
+    Source,
+    Partitions,
+    Rpo,
+    Topics,
+    RelatedTopics,
+    Groups,
+    ConsistentPoint,
+    Features,
+    Credentials,
+    Acls,
+    Configs,
+    Brokers,
+    Replication,
+    Disk,
+    Certificates,
+    Verify,
+    Fences,
+    NodeIds,
+}
+
+/// The result of an item, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CheckStatus {
+    /// Nothing needs attention.
+    Pass,
+    /// A failover would work, with a risk.
+    Warn,
+    /// The item could not be checked.
+    Unknown,
+    /// A failover would lose something or break applications.
+    Fail,
+}
+
+impl CheckStatus {
+    /// Every status, at the index that is its number on the wire.
+    pub const ALL: [CheckStatus; 4] = [Self::Pass, Self::Warn, Self::Fail, Self::Unknown];
+
+    /// The label in metrics.
+    pub fn name(self) -> &'static str {
+        ["pass", "warn", "fail", "unknown"][self.code() as usize]
+    }
+
+    fn code(self) -> i8 {
+        Self::ALL.iter().position(|it| *it == self).unwrap_or(0) as i8
+    }
+
+    pub(super) fn of(item: &MirrorCheckItem) -> CheckStatus {
+        let known = usize::try_from(item.status).ok();
+        known.map_or(Self::Unknown, |at| {
+            *Self::ALL.get(at).unwrap_or(&Self::Unknown)
+        })
+    }
+}
+
+/// One kind of problem. Its texts contain no names, because every caller sees them.
+#[derive(Clone, Copy)]
+pub(super) struct Problem {
+    item: Item,
+    status: CheckStatus,
+    /// If it ends with a colon, the number of occurrences is appended.
+    summary: &'static str,
+    remedy: &'static str,
+}
+
+impl Item {
+    const fn problem(
+        self,
+        status: CheckStatus,
+        summary: &'static str,
+        remedy: &'static str,
+    ) -> Problem {
+        Problem {
+            item: self,
+            status,
+            summary,
+            remedy,
+        }
+    }
+
+    pub(super) const fn fail(self, summary: &'static str, remedy: &'static str) -> Problem {
+        self.problem(CheckStatus::Fail, summary, remedy)
+    }
+
+    pub(super) const fn warn(self, summary: &'static str, remedy: &'static str) -> Problem {
+        self.problem(CheckStatus::Warn, summary, remedy)
+    }
+
+    pub(super) const fn unknown(self, summary: &'static str, remedy: &'static str) -> Problem {
+        self.problem(CheckStatus::Unknown, summary, remedy)
+    }
+
+    /// A number that a broker reports to the mirror's coordinator. It has no details.
+    pub(super) fn measurement(self, value: i64) -> MirrorCheckItem {
+        MirrorCheckItem {
+            id: Str::from_static(self.id()),
+            value,
+            ..Default::default()
+        }
+    }
+
+    pub(super) fn id(self) -> &'static str {
+        ITEM_IDS[self as usize]
+    }
+
+    /// A detail that does not affect the status.
+    pub(super) const fn note(self) -> Problem {
+        self.problem(CheckStatus::Pass, "", "")
+    }
+}
+
+impl Problem {
+    /// One occurrence, as a broker reports it to the mirror's coordinator. The second detail names
+    /// the topic that a caller must be allowed to describe; without it, that is the cluster.
+    pub(super) fn to_wire(self, topic: Option<&Str>, detail: String) -> MirrorCheckItem {
+        let details = [Str::from(detail)].into_iter().chain(topic.cloned());
+        MirrorCheckItem {
+            id: Str::from_static(self.item.id()),
+            status: self.status.code(),
+            summary: Str::from_static(self.summary),
+            remedy: Some(Str::from_static(self.remedy)),
+            details: details.collect(),
+            ..Default::default()
+        }
+    }
+}
+
+/// The occurrences of one problem.
+struct Found {
+    status: CheckStatus,
+    summary: String,
+    remedy: String,
+    count: usize,
+    details: Vec<Str>,
+}
+
+#[derive(Default)]
+struct Entry {
+    found: Vec<Found>,
+    passing: String,
+    value: Option<i64>,
+}
+
+/// The report for one caller. Only its details depend on the caller's permissions.
+pub(super) struct Report {
+    rights: Rights,
+    entries: [Entry; ITEM_IDS.len()],
+}
+
+impl Report {
+    pub(super) fn new(rights: Rights) -> Report {
+        Report {
+            rights,
+            entries: Default::default(),
+        }
+    }
+
+    /// Sets the summary that the item has if no problem is found.
+    pub(super) fn passing(&mut self, item: Item, summary: impl Into<String>) {
+        self.entries[item as usize].passing = summary.into();
+    }
+
+    pub(super) fn set_value(&mut self, item: Item, value: i64) {
+        self.entries[item as usize].value = Some(value);
+    }
+
+    /// Adds an occurrence. Its `detail` is shown to callers that may describe everything `named`.
+    pub(super) fn add(&mut self, problem: Problem, named: &[Resource<'_>], detail: impl Display) {
+        let texts = (problem.summary, problem.remedy);
+        self.push(problem.item as usize, problem.status, texts, named, &detail);
+    }
+
+    /// Adds what [`Problem::to_wire`] returned on any broker.
+    pub(super) fn merge(&mut self, item: &MirrorCheckItem) {
+        let index = ITEM_IDS.iter().position(|id| *id == item.id.as_str());
+        let (Some(index), Some(detail)) = (index, item.details.first()) else {
+            return;
+        };
+        let topic = item.details.get(1);
+        let named = topic.map_or(Resource::CLUSTER, |it| Resource::topic(it));
+        let texts = (&*item.summary, item.remedy.as_deref().unwrap_or_default());
+        let status = CheckStatus::of(item);
+        let found = self.push(index, status, texts, &[named], detail);
+        found.count += usize::try_from(item.omitted_details).unwrap_or(0);
+    }
+
+    fn push(
+        &mut self,
+        index: usize,
+        status: CheckStatus,
+        (summary, remedy): (&str, &str),
+        named: &[Resource<'_>],
+        detail: &dyn Display,
+    ) -> &mut Found {
+        let all = &mut self.entries[index].found;
+        let at = all.iter().position(|it| it.summary == summary);
+        let at = at.unwrap_or_else(|| {
+            all.push(Found {
+                status,
+                summary: summary.into(),
+                remedy: remedy.into(),
+                count: 0,
+                details: Vec::new(),
+            });
+            all.len() - 1
+        });
+        let found = &mut all[at];
+        found.count += 1;
+        let is_visible = || named.iter().all(|it| self.rights.may(Describe, *it));
+        if found.details.len() < DETAILS_MAX && is_visible() {
+            let text = text_cut(&detail.to_string()).replace(char::is_control, " ");
+            found.details.push(text.into());
+        }
+        found
+    }
+
+    /// The items of the response. Those that are `ignored` pass.
+    pub(super) fn finish(self, ignored: &[String]) -> Vec<MirrorCheckItem> {
+        let entries = ITEM_IDS.into_iter().zip(self.entries);
+        let items = entries.map(|(id, entry)| {
+            let mut item = entry.into_item(id);
+            if item.status != CheckStatus::Pass.code() && ignored.iter().any(|it| it == id) {
+                item.status = CheckStatus::Pass.code();
+                item.summary = format!("Ignored: {}", item.summary).into();
+            }
+            item
+        });
+        items.collect()
+    }
+}
+
+impl Entry {
+    fn into_item(mut self, id: &'static str) -> MirrorCheckItem {
+        self.found.sort_by_key(|it| Reverse(it.status));
+        let status = self.found.first().map_or(CheckStatus::Pass, |it| it.status);
+        let (mut summaries, mut remedies) = (Vec::new(), Vec::new());
+        for it in self.found.iter().filter(|it| it.status > CheckStatus::Pass) {
+            summaries.push(match it.summary.ends_with(':') {
+                true => format!("{} {}", it.summary, it.count),
+                false => it.summary.clone(),
+            });
+            if !remedies.contains(&it.remedy.as_str()) {
+                remedies.push(&it.remedy);
+            }
+        }
+        let remedy = (!remedies.is_empty()).then(|| remedies.join(" ").into());
+        if summaries.is_empty() {
+            summaries.push(self.passing);
+        }
+        let count: usize = self.found.iter().map(|it| it.count).sum();
+        let details = Vec::from_iter(self.found.into_iter().flat_map(|it| it.details));
+        MirrorCheckItem {
+            id: Str::from_static(id),
+            status: status.code(),
+            summary: summaries.join(". ").into(),
+            remedy,
+            value: self.value.unwrap_or(-1),
+            omitted_details: i32::try_from(count - details.len()).unwrap_or(i32::MAX),
+            details,
+            ..Default::default()
+        }
+    }
+}
+
+/// A duration in its largest unit that gives at least 2.
+pub(super) fn span(ms: i64) -> String {
+    let units = [("days", 86_400_000), ("h", 3_600_000), ("min", 60_000)];
+    let mut units = units.into_iter().chain([("s", 1_000)]);
+    let (unit, size) = units.find(|it| ms >= 2 * it.1).unwrap_or(("ms", 1));
+    format!("{} {unit}", ms / size)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FULL: Problem = Item::Disk.warn("Full:", "Free it.");
+    const BROKEN: Problem = Item::Disk.fail("Broken", "Replace it.");
+
+    #[test]
+    fn the_worst_problem_comes_first_and_details_are_bounded() {
+        let mut report = Report::new(Rights::ALL);
+        (0..1_000).for_each(|_| report.add(FULL, &[], "a\n".repeat(5_000)));
+        report.merge(&BROKEN.to_wire(None, "b".into()));
+        let item = report.finish(&[]).swap_remove(Item::Disk as usize);
+        assert_eq!((&*item.id, item.status), ("disk", 2));
+        assert_eq!(item.summary, "Broken. Full: 1000");
+        assert_eq!(item.remedy.unwrap(), "Replace it. Free it.");
+        assert_eq!((item.details.len(), item.omitted_details), (51, 950));
+        let is_line = |it: &Str| it.len() <= 1_024 && !it.contains('\n');
+        assert!(item.details[0] == "b" && item.details.iter().all(is_line));
+    }
+
+    #[test]
+    fn the_last_item_has_the_last_id() {
+        assert_eq!(ITEM_IDS[Item::NodeIds as usize..], ["node-ids"]);
+    }
+}

@@ -1,0 +1,65 @@
+//! The `verify` item. The leader of the history checks it, because it has the results.
+
+use std::collections::HashMap;
+
+use tarn_metadata::{DesiredState, Image};
+use tarn_types::TopicIdPartition;
+use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
+
+use super::report::Item::Verify;
+use super::report::{Problem, span};
+use crate::verify::results::Verified;
+
+/// Maximum number of topics of one problem that are reported to the coordinator.
+const TOPICS_MAX: usize = 200;
+
+const RUN: &str = "Run tarn mirror verify, or set mirror.verify.continuous=true.";
+const DIFFERENT: Problem = Verify.fail(
+    "Topics that differ from the source:",
+    "Run tarn mirror verify to see the differences. Copy those topics again, and verify them in \
+     full.",
+);
+const NEVER: Problem = Verify.warn("Topics that were never verified:", RUN);
+const OLD: Problem = Verify.warn("Topics that were not verified recently:", RUN);
+pub(super) const UNREAD: Problem = Verify.unknown(
+    "The verification results cannot be read",
+    "Check again when the leader of __mirror_history is available.",
+);
+
+/// The problems, and a measurement of the age of the oldest verification.
+pub(super) fn check(
+    image: &Image,
+    mirror: &str,
+    results: &HashMap<TopicIdPartition, Verified>,
+    age_ms_max: i64,
+    now_ms: i64,
+) -> Vec<MirrorCheckItem> {
+    let mut found: [Vec<MirrorCheckItem>; 3] = Default::default();
+    let mut oldest_ms = Some(0);
+    let members = image.members_of(mirror);
+    let members = members.filter(|it| it.1.desired != DesiredState::Stopped);
+    for topic in members.filter_map(|it| image.topic_by_id(&it.1.topic_id)) {
+        let (name, count) = (&topic.name, topic.partition_count());
+        let of = |index| results.get(&TopicIdPartition::new(topic.id, index));
+        let known = Vec::from_iter((0..count).filter_map(of));
+        let different = known.iter().filter(|it| it.differs).count();
+        let missing = count as usize - known.len();
+        let age_ms = known.iter().map(|it| now_ms - it.at_ms).fold(0, i64::max);
+        oldest_ms = oldest_ms.filter(|_| missing == 0).map(|it| age_ms.max(it));
+        let (at, problem, text) = if different > 0 {
+            (0, DIFFERENT, format!("{different} partition(s) differ"))
+        } else if missing > 0 {
+            (1, NEVER, format!("{missing} partition(s) never verified"))
+        } else if age_ms > age_ms_max {
+            (2, OLD, format!("last verified {} ago", span(age_ms)))
+        } else {
+            continue;
+        };
+        match found[at].get_mut(TOPICS_MAX - 1) {
+            Some(last) => last.omitted_details += 1,
+            None => found[at].push(problem.to_wire(Some(name), format!("{name}: {text}"))),
+        }
+    }
+    let age = Verify.measurement(oldest_ms.unwrap_or(-1));
+    found.into_iter().flatten().chain([age]).collect()
+}

@@ -1,0 +1,192 @@
+//! The latest verification of each partition, manual or continuous, for the readiness check.
+//!
+//! Results are records in `__mirror_history`, so they survive restarts and leader changes. Their
+//! key is not UTF-8, so no reader of a mirror's events, of any release, takes them for events.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tarn_coordinator::{LedPartition, Store};
+use tarn_metadata::Image;
+use tarn_mirror_control::error::{MirrorError, unavailable};
+use tarn_mirror_model::task::blocking;
+use tarn_types::TopicIdPartition;
+use tarn_wire::Uuid;
+use tarn_wire::messages::VerifyMirrorRequest;
+
+use super::VerifiedPartition;
+use crate::history::HistoryLog;
+
+/// A change of the value's format needs a new key.
+const KEY: &[u8] = b"\xffverified-1";
+/// Maximum number of partitions in one record.
+const PARTITIONS_PER_RECORD_MAX: usize = 20_000;
+/// How long a read waits for another one.
+const INDEX_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Bytes of one read.
+const READ_BYTES: usize = 1 << 20;
+
+/// What one pass found in a partition. Stored by position: only append variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Outcome {
+    /// The whole log matches.
+    Equal,
+    /// A range or a sample matches, which does not disprove an earlier difference.
+    PartlyEqual,
+    Different,
+}
+
+/// The time of a pass, and its outcomes by topic id.
+#[derive(Serialize, Deserialize)]
+struct Record {
+    at_ms: i64,
+    topics: BTreeMap<[u8; 16], Vec<(i32, Outcome)>>,
+}
+
+/// The outcomes of a pass.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) struct Outcomes(BTreeMap<TopicIdPartition, Outcome>);
+
+/// Whether a pass begins at the log start offset.
+pub(super) fn is_from_start(scope: &VerifyMirrorRequest) -> bool {
+    scope.from_offset <= 0 && scope.from_timestamp_ms < 0 && scope.tail_offsets < 0
+}
+
+impl Outcomes {
+    /// A partition that could not be compared has no outcome.
+    pub(super) fn add(&mut self, image: &Image, results: &[VerifiedPartition], from_start: bool) {
+        self.0.extend(results.iter().filter_map(|it| {
+            let outcome = match it.error_code {
+                _ if !it.differences.is_empty() => Outcome::Different,
+                0 if from_start && it.unsampled_offsets == 0 => Outcome::Equal,
+                0 => Outcome::PartlyEqual,
+                _ => return None,
+            };
+            let topic_id = image.topic(&it.topic)?.id;
+            Some((TopicIdPartition::new(topic_id, it.partition_index), outcome))
+        }));
+    }
+}
+
+/// What is known about one partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Verified {
+    /// When it was last compared, in epoch ms.
+    pub at_ms: i64,
+    /// Whether a difference was found, and no complete comparison has matched since.
+    pub differs: bool,
+}
+
+/// The records up to `next_offset`, as read under one leadership.
+#[derive(Default)]
+struct Index {
+    led: Option<LedPartition>,
+    next_offset: i64,
+    partitions: HashMap<TopicIdPartition, Verified>,
+}
+
+impl Index {
+    fn apply(&mut self, record: Record) {
+        for (topic_id, outcomes) in record.topics {
+            for (partition, outcome) in outcomes {
+                let key = TopicIdPartition::new(Uuid(topic_id), partition);
+                let known = self.partitions.entry(key).or_default();
+                known.at_ms = record.at_ms;
+                known.differs = match outcome {
+                    Outcome::PartlyEqual => known.differs,
+                    _ => outcome == Outcome::Different,
+                };
+            }
+        }
+    }
+
+    /// Blocks on disk.
+    fn catch_up(&mut self, store: &dyn Store, led: LedPartition) -> Result<(), MirrorError> {
+        if self.led != Some(led) {
+            *self = Index::default();
+            self.led = Some(led);
+        }
+        let (start, end) = store.bounds(led)?;
+        self.next_offset = self.next_offset.max(start);
+        while self.next_offset < end {
+            let chunk = store.read(led, self.next_offset, READ_BYTES)?;
+            let records = chunk.records.iter().filter(|it| it.key == KEY);
+            for value in records.filter_map(|it| it.value.as_ref()) {
+                if let Ok(record) = postcard::from_bytes(value) {
+                    self.apply(record);
+                }
+            }
+            self.next_offset = chunk.next_offset.max(self.next_offset + 1);
+        }
+        Ok(())
+    }
+}
+
+/// Writes results from any broker, and reads them on the leader of the history.
+pub(crate) struct Results {
+    history: Arc<HistoryLog>,
+    index: Mutex<Index>,
+}
+
+impl Results {
+    pub(crate) fn new(history: Arc<HistoryLog>) -> Arc<Results> {
+        let index = Mutex::default();
+        Arc::new(Results { history, index })
+    }
+
+    pub(super) async fn write(&self, outcomes: &Outcomes, at_ms: i64) -> Result<(), MirrorError> {
+        for chunk in Vec::from_iter(&outcomes.0).chunks(PARTITIONS_PER_RECORD_MAX) {
+            let mut topics = BTreeMap::<_, Vec<_>>::new();
+            for (key, outcome) in chunk {
+                let of_topic = topics.entry(key.topic_id.0).or_default();
+                of_topic.push((key.partition, **outcome));
+            }
+            let value = postcard::to_allocvec(&Record { at_ms, topics }).map_err(unavailable)?;
+            let record = (Bytes::from_static(KEY), value.into());
+            self.history.write_records(vec![record]).await?;
+        }
+        Ok(())
+    }
+
+    /// The partitions of existing topics. Fails unless this broker leads the history.
+    pub(crate) async fn read(
+        self: &Arc<Self>,
+        image: Arc<Image>,
+    ) -> Result<HashMap<TopicIdPartition, Verified>, MirrorError> {
+        let ((store, led), own) = (self.history.local_replica()?, self.clone());
+        blocking(move || {
+            let index = own.index.try_lock_for(INDEX_WAIT_MAX);
+            let mut index = index.ok_or_else(|| unavailable("the history is being loaded"))?;
+            index.catch_up(&*store, led)?;
+            let exists = |key: &TopicIdPartition| image.topic_by_id(&key.topic_id).is_some();
+            index.partitions.retain(|key, _| exists(key));
+            Ok(index.partitions.clone())
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_complete_comparison_clears_a_difference() {
+        let mut index = Index::default();
+        let mut after = |at_ms, outcome| {
+            let topics = [([7; 16], vec![(0, outcome)])].into();
+            let stored = postcard::to_allocvec(&Record { at_ms, topics }).unwrap();
+            index.apply(postcard::from_bytes(&stored).unwrap());
+            let known = index.partitions[&TopicIdPartition::new(Uuid([7; 16]), 0)];
+            (known.at_ms, known.differs)
+        };
+        assert_eq!(after(1, Outcome::PartlyEqual), (1, false));
+        assert_eq!(after(2, Outcome::Different), (2, true));
+        assert_eq!(after(3, Outcome::PartlyEqual), (3, true));
+        assert_eq!(after(4, Outcome::Equal), (4, false));
+    }
+}

@@ -1,0 +1,89 @@
+//! What the readiness check asks a source: its brokers, its users and its transactional ids.
+
+use std::collections::BTreeSet;
+
+use tarn_client::{MetadataTopics, text_cut};
+use tarn_mirror_model::task::join_all;
+use tarn_types::NodeId;
+use tarn_wire::messages::{
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+    ListTransactionsRequest,
+};
+use tarn_wire::{ErrorCode, Message, Str};
+
+use super::{SourceClient, is_denial, source_error};
+use crate::seam::{ScramMechanisms, SourceError};
+
+/// Maximum number of SCRAM users of a source.
+const USERS_MAX: usize = 100_000;
+
+fn accepted(api: &str, code: i16) -> Result<(), SourceError> {
+    let text = || format!("{api} returned {}", ErrorCode(code).name());
+    match ErrorCode(code) {
+        ErrorCode::NONE => Ok(()),
+        code if is_denial(code) => Err(SourceError::Denied(text())),
+        _ => Err(SourceError::Other(text())),
+    }
+}
+
+pub(super) async fn broker_ids(client: &SourceClient) -> Result<BTreeSet<NodeId>, SourceError> {
+    let brokers = client.metadata(&MetadataTopics::None).await?.brokers;
+    Ok(brokers.iter().map(|it| NodeId(it.node_id)).collect())
+}
+
+pub(super) async fn scram_users(client: &SourceClient) -> Result<ScramMechanisms, SourceError> {
+    let request = DescribeUserScramCredentialsRequest {
+        users: None,
+        ..Default::default()
+    };
+    let versions = DescribeUserScramCredentialsRequest::VERSIONS;
+    users_of(&client.note(client.cluster()?.ask_any(&request, versions).await)?)
+}
+
+fn users_of(
+    response: &DescribeUserScramCredentialsResponse,
+) -> Result<ScramMechanisms, SourceError> {
+    accepted("DescribeUserScramCredentials", response.error_code)?;
+    if response.results.len() > USERS_MAX {
+        let text = format!("the source has more than {USERS_MAX} SCRAM users");
+        return Err(SourceError::Other(text));
+    }
+    let users = response.results.iter().filter(|it| it.error_code == 0);
+    let users = users.map(|it| {
+        let mechanisms = it.credential_infos.iter().map(|it| it.mechanism);
+        (Str::from(text_cut(&it.user)), mechanisms.collect())
+    });
+    Ok(users.collect())
+}
+
+/// One id is proof, whatever the other brokers return.
+pub(super) async fn has_transactional_ids(client: &SourceClient) -> Result<bool, SourceError> {
+    let (cluster, request) = (client.cluster()?, &ListTransactionsRequest::default());
+    let ask = |node| async move {
+        let response = cluster.call_broker(node, request).await;
+        let response = response.map_err(|error| source_error(&error))?;
+        accepted("ListTransactions", response.error_code)?;
+        Ok(!response.transaction_states.is_empty())
+    };
+    let asked = Vec::from_iter(broker_ids(client).await?.into_iter().map(ask));
+    let responses: Vec<Result<bool, SourceError>> = join_all(asked).await;
+    if responses.contains(&Ok(true)) {
+        return Ok(true);
+    }
+    responses.into_iter().try_fold(false, |_, it| it)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_or_too_many_users_is_not_an_empty_list() {
+        let mut response = DescribeUserScramCredentialsResponse::default();
+        assert_eq!(users_of(&response), Ok(ScramMechanisms::new()));
+        response.results = vec![Default::default(); USERS_MAX + 1];
+        assert!(matches!(users_of(&response), Err(SourceError::Other(_))));
+        response.error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
+        assert!(matches!(users_of(&response), Err(SourceError::Denied(_))));
+    }
+}

@@ -1,0 +1,71 @@
+//! What the readiness check of a mirror needs to know about this broker.
+
+use std::sync::Arc;
+
+use tarn_mirror::service::check::{LocalNode, LogDirSpace, Logins};
+use tarn_replica::ReplicaManager;
+use tarn_security::acl::Authorizer;
+use tarn_security::sasl::{Authenticator, Mechanism, jaas_options};
+
+use crate::config::Config;
+use crate::handlers::describe_log_dirs::space;
+use crate::tls::TlsListeners;
+
+pub(super) struct ThisNode {
+    pub(super) config: Config,
+    pub(super) replicas: Arc<ReplicaManager>,
+    pub(super) tls: Arc<TlsListeners>,
+}
+
+impl LocalNode for ThisNode {
+    fn log_dirs(&self) -> Vec<LogDirSpace> {
+        let dirs = self.replicas.describe_log_dirs().into_iter().map(|dir| {
+            // A call to an offline disk may never return.
+            let bytes = dir.offline.is_none().then(|| space(&dir.path));
+            let known = |(total, free)| u64::try_from(free).ok().zip(u64::try_from(total).ok());
+            LogDirSpace {
+                bytes: bytes.and_then(known),
+                offline: dir.offline.map(|it| it.to_string()),
+                path: dir.path,
+            }
+        });
+        dirs.collect()
+    }
+
+    fn certificates(&self) -> Vec<(String, u64)> {
+        let listeners = self.tls.handshakes();
+        listeners
+            .filter_map(|(name, own)| Some((name.to_owned(), own.tls.expires_at_secs()?)))
+            .collect()
+    }
+
+    fn logins(&self) -> Logins {
+        let (config, mut logins) = (&self.config, Logins::default());
+        let listeners = config.listeners.iter();
+        for listener in listeners.filter(|it| !config.is_for_nodes_only(it)) {
+            let properties = config.listener_properties(&listener.name);
+            if !listener.protocol.has_sasl() {
+                let client_auth = properties.get("ssl.client.auth").unwrap_or("none");
+                logins.has_external |=
+                    listener.protocol.has_tls() && !client_auth.eq_ignore_ascii_case("none");
+                continue;
+            }
+            for (mechanism, own) in Authenticator::enabled(&properties).unwrap_or_default() {
+                match mechanism {
+                    Mechanism::Scram(hash) => logins.scram_mechanisms.extend([hash as i8]),
+                    Mechanism::Plain => {
+                        let options = jaas_options(&own, mechanism).unwrap_or_default();
+                        let users = options.iter().filter_map(|it| it.0.strip_prefix("user_"));
+                        logins.plain_users.extend(users.map(str::to_owned));
+                    }
+                    Mechanism::OAuthBearer | Mechanism::AwsMskIam => logins.has_external = true,
+                }
+            }
+        }
+        logins
+    }
+
+    fn authorizer(&self) -> Option<&Authorizer> {
+        self.config.authorizer.as_ref()
+    }
+}
