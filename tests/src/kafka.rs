@@ -172,7 +172,7 @@ impl Kafka {
     /// When one does not come up.
     #[must_use]
     pub fn start_cluster(nodes: usize, settings: &[(&str, &str)]) -> Vec<Self> {
-        Self::start_cluster_as(Jvm::Fast, nodes, settings)
+        Self::start_each(&vec![settings.to_vec(); nodes])
     }
 
     /// As [`Kafka::start_cluster`], every node as [`Kafka::start_measured`] starts it.
@@ -181,12 +181,21 @@ impl Kafka {
     /// When one does not come up.
     #[must_use]
     pub fn start_cluster_measured(nodes: usize, settings: &[(&str, &str)]) -> Vec<Self> {
-        Self::start_cluster_as(Jvm::Measured, nodes, settings)
+        Self::start_cluster_as(Jvm::Measured, &vec![settings.to_vec(); nodes])
     }
 
-    fn start_cluster_as(jvm: Jvm, nodes: usize, settings: &[(&str, &str)]) -> Vec<Self> {
+    /// As [`Kafka::start_cluster`], with one node for each element of `settings`.
+    ///
+    /// # Panics
+    /// When one does not come up.
+    #[must_use]
+    pub fn start_each(settings: &[Vec<(&str, &str)>]) -> Vec<Self> {
+        Self::start_cluster_as(Jvm::Fast, settings)
+    }
+
+    fn start_cluster_as(jvm: Jvm, settings: &[Vec<(&str, &str)>]) -> Vec<Self> {
         let cluster_id = random_id();
-        let start = |placement: &Placement| {
+        let start = |(placement, settings): (&Placement, &Vec<(&str, &str)>)| {
             let scratch = Scratch::new(&format!("kafka-node-{}", placement.id));
             let dir = scratch.path();
             let logging = Logging::write(dir, "WARN");
@@ -204,7 +213,8 @@ impl Kafka {
                 elsewhere: None,
             }
         };
-        let mut all: Vec<Self> = placements(nodes).iter().map(start).collect();
+        let placements = placements(settings.len());
+        let mut all: Vec<Self> = placements.iter().zip(settings).map(start).collect();
         all.iter_mut().for_each(Self::await_ready);
         all
     }

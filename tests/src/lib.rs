@@ -15,6 +15,7 @@ pub mod jars;
 pub mod kafka;
 pub mod kafka_cluster;
 pub mod librdkafka;
+pub mod link;
 pub mod load;
 pub mod network;
 pub mod not_run;

@@ -1,0 +1,79 @@
+//! Makes mirrors fall behind unevenly.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use tarn_model::Random;
+use tarn_tests::wait;
+
+use super::admin::LIMIT;
+use super::load::{CREDITS, LATEST, REPARTITION, TOTALS};
+use super::plan::Lag;
+use super::snapshot::{Isolation, partitions};
+use super::source::{COMPACTION_LAG, Source};
+use super::standby::Standby;
+
+pub(super) fn cause(lag: Lag, source: &Source, standbys: [&Standby; 2], random: &mut Random) {
+    // The source would compact records of `latest` before a lagging mirror has copied them.
+    let topics = Vec::from_iter(source.topics().into_iter().filter(|it| *it != LATEST));
+    let run = |line: String| standbys.iter().for_each(|it| drop(it.run_ok(&line)));
+    if matches!(lag, Lag::SlowLinks | Lag::SlowLinksAndPausedTopic) {
+        source.slow_links(random);
+    }
+    let mut any_topic = || topics[random.below(topics.len())];
+    match lag {
+        Lag::None | Lag::SlowLinks => {}
+        Lag::PausedTopic | Lag::SlowLinksAndPausedTopic => {
+            run(format!("mirror pause m {}", any_topic()));
+        }
+        Lag::ThrottledTopics => {
+            for (topic, rate) in [(any_topic(), "200"), (any_topic(), "1000")] {
+                for standby in standbys {
+                    (standby.admin).set_config(topic, "mirror.topic.throttled.rate", rate);
+                }
+            }
+        }
+        Lag::PausedWhileCleaning => {
+            let latest = || standbys[0].read(&[LATEST], Isolation::Committed);
+            let offsets = || Vec::from_iter(latest().records(LATEST).map(|it| it.1.offset));
+            // Only Tarn's own cleaner can remove records that it has already copied.
+            let copied = offsets();
+            sleep(Duration::from_secs(1));
+            run(format!("mirror pause m {CREDITS}"));
+            source.await_commits();
+            purge(source, &standbys);
+            sleep(COMPACTION_LAG + Duration::from_secs(1));
+            wait::until(LIMIT, "Tarn compacts below the consistent point", || {
+                let left = offsets();
+                let is_compacted = copied.iter().any(|it| !left.contains(it));
+                is_compacted.then_some(()).ok_or(format!("{left:?}"))
+            });
+        }
+        Lag::PurgedBeforeCopied if source.has_streams => {
+            run(format!("mirror pause m {REPARTITION}"));
+            source.await_commits();
+            source.await_commits();
+            purge(source, &[]);
+            run(format!("mirror resume m {REPARTITION}"));
+        }
+        Lag::PurgedBeforeCopied => {}
+    }
+}
+
+/// Deletes the consumed repartition records as Streams does, once `standbys` have copied them.
+fn purge(source: &Source, standbys: &[&Standby]) {
+    if !source.has_streams {
+        return;
+    }
+    let offsets = source.admin.offsets(TOTALS, false);
+    for partition in partitions(REPARTITION) {
+        let consumed = offsets[&partition];
+        for standby in standbys {
+            wait::until(LIMIT, "the consumed records are copied", || {
+                let end = standby.admin.high_watermark(&partition);
+                (end >= consumed).then_some(()).ok_or(end.to_string())
+            });
+        }
+        source.admin.delete_records(&partition, consumed);
+    }
+}

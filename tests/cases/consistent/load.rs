@@ -1,0 +1,270 @@
+//! The load on the source: librdkafka workers (protocol V1) here, Java workers (V2 where the source
+//! has it) in `tests/java/Bank.java`.
+//!
+//! * A teller writes each transfer to `debits`, `credits` and the compacted `latest` in one
+//!   transaction. Every fifth aborts. A crashing teller also abandons some, and is then fenced.
+//! * `orders` is written without transactions.
+//! * A copier reads two topics and writes `statements`, with its offsets in the transaction. It
+//!   alternates between two transactional ids, and aborts some transactions.
+//! * The Streams application `totals` repartitions `debits` by account and sums them.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+use tarn_tests::jars::{self, KAFKA_CURRENT, Logging};
+use tarn_tests::process::{Process, Scratch};
+
+pub(super) const PARTITIONS: i32 = 2;
+pub(super) const DEBITS: &str = "debits";
+pub(super) const CREDITS: &str = "credits";
+pub(super) const LATEST: &str = "latest";
+pub(super) const ORDERS: &str = "orders";
+pub(super) const STATEMENTS: &str = "statements";
+/// The Streams application, its group and its output topic.
+pub(super) const TOTALS: &str = "totals";
+pub(super) const REPARTITION: &str = "totals-accounts-repartition";
+pub(super) const CHANGELOG: &str = "totals-accounts-changelog";
+
+pub(super) const TELLERS: [&str; 4] = ["rd", "rd-crashing", "java", "java-crashing"];
+/// The groups of the copiers, and their inputs.
+pub(super) const COPIERS: [(&str, [&str; 2]); 2] = [
+    ("copier-rd", [DEBITS, ORDERS]),
+    ("copier-java", [CREDITS, ORDERS]),
+];
+
+const CALL_LIMIT: Duration = Duration::from_secs(15);
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Java workers with an empty state directory.
+pub(super) struct Jvm {
+    process: Process,
+    _scratch: Scratch,
+}
+
+impl Jvm {
+    pub(super) fn start(bootstrap: &str, workers: &[&str]) -> Jvm {
+        let scratch = Scratch::new("bank");
+        let dir = scratch.path();
+        let logging = Logging::write(dir, "WARN");
+        let mut command = jars::java(&format!("streams-{KAFKA_CURRENT}"), 384, &logging);
+        command
+            .arg(format!("-Djava.io.tmpdir={}", dir.display()))
+            .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("java/Bank.java"))
+            .arg(bootstrap)
+            .arg(dir.join("state"))
+            .args(workers);
+        Jvm {
+            process: Process::spawn("bank", command, &dir.join("bank.log")).unwrap(),
+            _scratch: scratch,
+        }
+    }
+}
+
+/// All workers. They stop when it is dropped.
+pub(super) struct Load {
+    stop: Arc<AtomicBool>,
+    jvm: Jvm,
+}
+
+impl Load {
+    pub(super) fn start(bootstrap: &str, with_streams: bool) -> Load {
+        let stop = Arc::new(AtomicBool::new(false));
+        let sessions: [(&str, Session); 4] = [
+            (TELLERS[0], Worker::transfer),
+            (TELLERS[1], Worker::transfer),
+            (COPIERS[0].0, Worker::copy),
+            (ORDERS, Worker::order),
+        ];
+        for (name, session) in sessions {
+            let worker = Worker {
+                name,
+                bootstrap: bootstrap.to_owned(),
+                stop: stop.clone(),
+                attempt: 0,
+                last_committed: 0,
+            };
+            thread::spawn(move || worker.run(session));
+        }
+        let mut workers = vec![TELLERS[2], TELLERS[3], COPIERS[1].0];
+        workers.extend(with_streams.then_some(TOTALS));
+        let jvm = Jvm::start(bootstrap, &workers);
+        Load { stop, jvm }
+    }
+
+    /// Workers that are waiting for a dead source stop after their timeout.
+    pub(super) fn stop(&mut self) {
+        self.stop.store(true, Relaxed);
+        self.jvm.process.kill();
+    }
+}
+
+impl Drop for Load {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+pub(super) fn client_config(bootstrap: &str) -> ClientConfig {
+    let mut config = ClientConfig::new();
+    config
+        .set("bootstrap.servers", bootstrap)
+        .set("broker.address.family", "v4")
+        .set("reconnect.backoff.max.ms", "500")
+        .set("log_level", "0");
+    config
+}
+
+fn send(producer: &BaseProducer, topic: &str, spread: i32, key: &str, value: &str) -> Result<()> {
+    let record = BaseRecord::to(topic).partition(spread % PARTITIONS);
+    let sent = producer.send(record.key(key).payload(value));
+    Ok(sent.map_err(|(error, _)| error)?)
+}
+
+/// Runs until the load stops or a call fails.
+type Session = fn(&mut Worker) -> Result<()>;
+
+struct Worker {
+    name: &'static str,
+    bootstrap: String,
+    stop: Arc<AtomicBool>,
+    attempt: i32,
+    last_committed: i32,
+}
+
+impl Worker {
+    fn run(mut self, session: Session) {
+        while self.is_running() {
+            if let (Err(error), true) = (session(&mut self), self.is_running()) {
+                println!("{} restarts: {error}", self.name);
+                thread::sleep(PAUSE);
+            }
+        }
+    }
+
+    fn is_running(&self) -> bool {
+        !self.stop.load(Relaxed)
+    }
+
+    fn producer(&self, id: &str) -> Result<BaseProducer> {
+        let mut config = client_config(&self.bootstrap);
+        config.set("transactional.id", id).set("linger.ms", "80");
+        let producer: BaseProducer = config.set("transaction.timeout.ms", "30000").create()?;
+        producer.init_transactions(CALL_LIMIT)?;
+        Ok(producer)
+    }
+
+    fn transfer(&mut self) -> Result<()> {
+        let (name, producer) = (self.name, self.producer(self.name)?);
+        while self.is_running() {
+            self.attempt += 1;
+            let (attempt, previous) = (self.attempt, self.last_committed);
+            let crashes = name.ends_with("crashing") && attempt % 23 == 0;
+            let commits = !crashes && attempt % 5 != 0;
+            let end = if commits { "commit" } else { "abort" };
+            let value = format!("{name} {attempt} {previous} {end} {}", 1 + attempt % 97);
+            // These abort when the partitions are added and the records still linger, which leaves
+            // markers without data. The previous transaction must be complete for that.
+            let aborts_early = attempt % 15 == 0;
+            if aborts_early {
+                thread::sleep(3 * PAUSE);
+            }
+            producer.begin_transaction()?;
+            for (topic, spread) in [(DEBITS, attempt), (CREDITS, attempt / 3), (LATEST, 0)] {
+                send(&producer, topic, spread, name, &value)?;
+            }
+            if commits {
+                producer.commit_transaction(CALL_LIMIT)?;
+                self.last_committed = attempt;
+                continue;
+            }
+            if aborts_early {
+                thread::sleep(Duration::from_millis(70));
+            } else {
+                producer.flush(CALL_LIMIT)?;
+            }
+            if crashes {
+                break;
+            }
+            abort(&producer)?;
+        }
+        Ok(())
+    }
+
+    fn order(&mut self) -> Result<()> {
+        let producer: BaseProducer = client_config(&self.bootstrap).create()?;
+        while self.is_running() {
+            self.attempt += 1;
+            let value = self.attempt.to_string();
+            send(&producer, ORDERS, self.attempt, ORDERS, &value)?;
+            producer.poll(Duration::ZERO);
+            thread::sleep(PAUSE);
+        }
+        Ok(())
+    }
+
+    fn copy(&mut self) -> Result<()> {
+        let open = |number| self.producer(&format!("{}-{number}", self.name));
+        let producers = [open(0)?, open(1)?];
+        let consumer: BaseConsumer = client_config(&self.bootstrap)
+            .set("group.id", self.name)
+            .set("enable.auto.commit", "false")
+            .set("auto.offset.reset", "earliest")
+            .create()?;
+        let mut inputs = TopicPartitionList::new();
+        for topic in COPIERS[0].1 {
+            inputs.add_partition_range(topic, 0, PARTITIONS - 1);
+        }
+        consumer.assign(&inputs)?;
+        let group = consumer.group_metadata().context("no group")?;
+        let (mut values, mut offsets) = (Vec::new(), TopicPartitionList::new());
+        while self.is_running() {
+            // The consumer recovers from its errors.
+            while let Some(Ok(message)) = consumer.poll(Duration::from_millis(5)) {
+                let (topic, partition) = (message.topic(), message.partition());
+                let value = String::from_utf8_lossy(message.payload().unwrap_or_default());
+                values.push(format!("{topic}-{partition}@{} {value}", message.offset()));
+                if offsets.find_partition(topic, partition).is_none() {
+                    offsets.add_partition(topic, partition);
+                }
+                let next = Offset::Offset(message.offset() + 1);
+                offsets.set_partition_offset(topic, partition, next)?;
+            }
+            if values.is_empty() {
+                continue;
+            }
+            self.attempt += 1;
+            let producer = &producers[self.attempt as usize / 3 % 2];
+            producer.begin_transaction()?;
+            for value in &values {
+                send(producer, STATEMENTS, self.attempt, self.name, value)?;
+            }
+            producer.send_offsets_to_transaction(&offsets, &group, CALL_LIMIT)?;
+            if self.attempt % 7 == 0 {
+                producer.flush(CALL_LIMIT)?;
+                abort(producer)?;
+            } else {
+                producer.commit_transaction(CALL_LIMIT)?;
+                (values, offsets) = (Vec::new(), TopicPartitionList::new());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// An abort waits until another thread has polled the delivery reports of the records it drops.
+fn abort(producer: &BaseProducer) -> Result<()> {
+    thread::scope(|scope| {
+        let aborting = scope.spawn(|| producer.abort_transaction(CALL_LIMIT));
+        while !aborting.is_finished() {
+            producer.poll(Duration::from_millis(10));
+        }
+        Ok(aborting.join().unwrap()?)
+    })
+}

@@ -1,0 +1,119 @@
+//! A new Tarn cluster that mirrors the source, and the commands that an operator runs on it.
+
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::Value;
+use tarn_tests::cluster::TarnCluster;
+use tarn_tests::process::{self, Output};
+use tarn_tests::{tarn, wait};
+
+use super::admin::{Admin, LIMIT};
+use super::snapshot::{Isolation, Snapshot};
+use super::source::Source;
+
+pub(super) const DRY_RUN: &str = "mirror failover m --all --consistent --dry-run --json";
+pub(super) const FAILOVER: &str = "mirror failover m --all --consistent --yes --json";
+pub(super) const SCRIPT: &str = "mirrors --remove --mirror m --topic .* --consistent --wait";
+const STATE_PARTITIONS: i32 = 3;
+
+pub(super) struct Standby {
+    pub(super) nodes: TarnCluster,
+    pub(super) admin: Admin,
+    topics: Vec<&'static str>,
+    groups: Vec<&'static str>,
+}
+
+/// Runs `tarn` with the words of `line`.
+pub(super) fn run(bootstrap: &str, line: &str) -> Output {
+    let mut command = Command::new(tarn::program());
+    command.args(line.split(' '));
+    command.args(["--bootstrap-server", bootstrap]);
+    process::run(command, LIMIT + Duration::from_secs(30)).unwrap()
+}
+
+pub(super) fn json(output: &Output) -> Value {
+    serde_json::from_str(&output.stdout).unwrap_or_else(|_| panic!("no JSON: {output:?}"))
+}
+
+/// The reason, if the command has found no consistent point.
+pub(super) fn unknown_because(output: &Output) -> Option<String> {
+    let report: Value = serde_json::from_str(&output.stdout).ok()?;
+    let consistency = &report["consistency"];
+    (consistency["available"] == false).then(|| {
+        assert_eq!(output.code, 1, "{output:?}");
+        let reason = consistency["unknownBecause"].as_str();
+        reason.expect("a reason").to_owned()
+    })
+}
+
+impl Standby {
+    pub(super) fn start(source: &Source, count: usize) -> Standby {
+        let (replicas, in_sync) = (count.to_string(), count.min(2).to_string());
+        let partitions = STATE_PARTITIONS.to_string();
+        let settings = [
+            ("default.replication.factor", &*replicas),
+            ("offsets.topic.replication.factor", &replicas),
+            ("min.insync.replicas", &in_sync),
+            ("mirror.state.topic.num.partitions", &partitions),
+            ("offsets.topic.num.partitions", "3"),
+            ("transaction.state.log.num.partitions", "3"),
+            ("broker.session.timeout.ms", "3000"),
+            ("broker.heartbeat.interval.ms", "500"),
+            ("log.cleaner.backoff.ms", "100"),
+        ];
+        let mut nodes = TarnCluster::start_of(count, &settings);
+        let standby = Standby {
+            admin: Admin(nodes.ids().map(|id| nodes.node(id).port()).collect()),
+            nodes,
+            topics: source.topics(),
+            groups: source.groups(),
+        };
+        let bootstrap = source.mirror_bootstrap();
+        standby.run_ok(&format!("mirror create m --source {bootstrap}"));
+        standby.run_ok(&format!("mirror add m {}", standby.topics.join(" ")));
+        standby
+    }
+
+    pub(super) fn run(&self, line: &str) -> Output {
+        run(&self.nodes.bootstrap(), line)
+    }
+
+    pub(super) fn run_ok(&self, line: &str) -> Output {
+        let output = self.run(line);
+        assert_eq!(output.code, 0, "{line}: {output:?}");
+        output
+    }
+
+    /// Waits for a consistent point whose report is accepted.
+    pub(super) fn await_point(&self, accepts: impl Fn(&Value) -> bool) {
+        wait::until(LIMIT, "a consistent point", || {
+            let output = self.run(DRY_RUN);
+            if output.code == 0 && accepts(&json(&output)["consistency"]) {
+                return Ok(());
+            }
+            std::thread::sleep(Duration::from_millis(150));
+            Err(format!("{output:?}"))
+        });
+    }
+
+    pub(super) fn mirror_coordinator(&self) -> i32 {
+        let partition = i32::from(b'm') % STATE_PARTITIONS;
+        self.nodes.leader("__mirror_state", partition)
+    }
+
+    pub(super) fn read(&self, topics: &[&str], isolation: Isolation) -> Snapshot {
+        Snapshot::take(&self.admin, topics, &[], isolation)
+    }
+
+    /// All records, also those of open and aborted transactions.
+    pub(super) fn read_all(&self) -> Snapshot {
+        self.read(&self.topics, Isolation::Uncommitted)
+    }
+
+    /// What the applications find.
+    pub(super) fn snapshot(&self) -> Snapshot {
+        let (topics, groups) = (&self.topics, &self.groups);
+        Snapshot::take(&self.admin, topics, groups, Isolation::Committed)
+    }
+}
