@@ -70,8 +70,8 @@ pub use mirror::{MirrorAppend, MirrorAppendInfo, MirrorBounds};
 pub use open_files::{open_files, set_open_files_max};
 pub use partition_log::snapshot::{SnapshotInfo, SnapshotOptions};
 pub use partition_log::{
-    CheckedBatch, CleanOptions, CleanerPause, Damage, Generation, PRODUCED_BYTES_MAX, PartitionLog,
-    Replacement, ScrubStep, flush_all,
+    CheckedBatch, CleanOptions, CleanerPause, Damage, Generation, Marker, PRODUCED_BYTES_MAX,
+    PartitionLog, Replacement, ScannedTransaction, ScrubStep, TransactionScan, flush_all,
 };
 pub use partition_metadata::Integrity;
 pub use stall::{OFFLINE_AFTER, Responsiveness, WaitPermit, WorkerGroup};

@@ -23,12 +23,14 @@ mod scrub;
 mod side_files;
 pub(crate) mod snapshot;
 mod table;
+mod transactions;
 
 pub use clean::{CleanOptions, CleanerPause};
 pub(crate) use integrity::CopyPoint;
 pub use integrity::Generation;
 pub use replace::Replacement;
 pub use scrub::{Damage, ScrubStep};
+pub use transactions::{Marker, ScannedTransaction, TransactionScan};
 
 pub(crate) use flush::TOGETHER_MIN;
 pub use flush::flush_all;
@@ -93,6 +95,10 @@ pub struct PartitionLog {
     durable: Mutex<journaled::Durable>,
     /// The cleaner has seen everything below.
     cleaned_to: AtomicI64,
+    /// The cleaner leaves everything at or above alone.
+    clean_limit: AtomicI64,
+    /// See [`PartitionLog::transactional_end`].
+    transactional_end: AtomicI64,
     /// When everything that the last cleaner run left to expire has expired, epoch milliseconds.
     delete_horizon: AtomicI64,
     tracking: Mutex<integrity::Tracking>,

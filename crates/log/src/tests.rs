@@ -17,6 +17,7 @@ mod rot;
 mod shortage;
 mod snapshots;
 mod stalling;
+mod transactions;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use tarn_log::{MirrorAppend, MirrorAppendInfo, MirrorBounds};
 use tarn_types::TimeMs;
+use tokio::time::Instant;
 
 use crate::disk;
 use crate::error::ReplicaError;
@@ -24,7 +25,29 @@ pub struct PartitionMirrorAppend {
     end_offset: i64,
 }
 
+/// What a mirror partition must keep, so that a failover can still go back to a consistent point.
+#[derive(Clone, Copy, Debug)]
+pub struct MirrorHold {
+    /// Only records below this offset are compacted.
+    pub compact_below: i64,
+    /// The log start offset does not pass this offset.
+    pub delete_below: i64,
+    /// The hold ends by itself unless it is renewed.
+    pub until: Instant,
+}
+
 impl Partition {
+    /// Replaces the hold of this replica.
+    pub fn set_mirror_hold(&self, hold: Option<MirrorHold>) {
+        *self.mirror_hold.lock() = hold;
+    }
+
+    pub(crate) fn mirror_hold(&self) -> Option<MirrorHold> {
+        let hold = (*self.mirror_hold.lock())?;
+        let is_mirrored = self.membership().is_some_and(|it| !it.stopped);
+        (is_mirrored && Instant::now() < hold.until).then_some(hold)
+    }
+
     /// Begins a verbatim append at the log end, which must be `expected_offset`.
     pub fn mirror_append(
         self: &Arc<Self>,
@@ -72,8 +95,10 @@ impl Partition {
     }
 
     /// Follows the source's log start offset; gives the resulting one. Never beyond the high
-    /// watermark. Blocks on disk when it moves.
+    /// watermark or a [`MirrorHold`]. Blocks on disk when it moves.
     pub fn mirror_advance_log_start(&self, offset: i64) -> Result<i64, ReplicaError> {
+        let hold = self.mirror_hold();
+        let offset = hold.map_or(offset, |it| offset.min(it.delete_below));
         if offset <= self.log().log_start_offset() {
             return Ok(self.log().log_start_offset());
         }

@@ -47,6 +47,7 @@ use crate::disk;
 use crate::durability::Durability;
 use crate::error::ReplicaError;
 use crate::guard::{self, DatedGuard, MirrorGuard};
+use crate::mirror_append::MirrorHold;
 use crate::purgatory::WatchList;
 use crate::role::Role;
 use crate::shared::Shared;
@@ -111,6 +112,7 @@ pub struct Partition {
     /// Followers that wait for the log end or for news of the high watermark.
     follower_watchers: WatchList,
     verifications: transactional::Verifications,
+    pub(crate) mirror_hold: Mutex<Option<MirrorHold>>,
 }
 
 #[derive(Debug)]
@@ -177,6 +179,7 @@ impl Partition {
             watchers: WatchList::default(),
             follower_watchers: WatchList::default(),
             verifications: Default::default(),
+            mirror_hold: Mutex::default(),
         });
         partition.store_config(config);
         {

@@ -379,6 +379,9 @@ impl PartitionLog {
         if !h.has_producer_id() && batch.control.is_none() {
             return Ok(());
         }
+        if h.is_transactional() {
+            self.note_transactional(h.next_offset());
+        }
         let aborted = {
             let mut producers = self.producers.lock();
             let aborted = producers.apply(h, batch.control.as_ref());

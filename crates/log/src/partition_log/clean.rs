@@ -114,6 +114,11 @@ impl PartitionLog {
         CleanerPause(self)
     }
 
+    /// Later runs of the cleaner neither change the records from `offset` on nor use their keys.
+    pub fn limit_cleaner(&self, offset: i64) {
+        self.clean_limit.store(offset, Ordering::Release);
+    }
+
     fn is_cleaner_paused(&self) -> bool {
         self.tracking.lock().cleaner_pauses > 0
     }
@@ -241,7 +246,10 @@ impl PartitionLog {
         let bounds = Bounds {
             has_expired,
             first_dirty: self.first_dirty(),
-            stable: self.last_stable_offset().min(self.recovery_point()),
+            stable: self
+                .last_stable_offset()
+                .min(self.recovery_point())
+                .min(self.clean_limit.load(Ordering::Acquire)),
             newest_timestamp: match self.config.load().min_compaction_lag_ms {
                 0 => i64::MAX,
                 lag => now_ms.saturating_sub(lag),

@@ -110,6 +110,7 @@ impl PartitionLog {
         // Not `offset`: nothing is there yet that bears it out.
         self.forget_synced_above(w, 0)?;
         self.begin_at(offset)?;
+        self.note_transactional(offset);
         self.set_segments(Vec::new());
         self.end.store(LogEnd {
             offset,

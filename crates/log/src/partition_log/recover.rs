@@ -85,6 +85,8 @@ impl PartitionLog {
             durable_end: AtomicI64::new(0),
             durable: Mutex::default(),
             cleaned_to: AtomicI64::new(0),
+            clean_limit: AtomicI64::new(i64::MAX),
+            transactional_end: AtomicI64::new(0),
             delete_horizon: AtomicI64::new(i64::MAX),
             tracking: Mutex::default(),
             swapping: Mutex::new(()),
@@ -107,6 +109,7 @@ impl PartitionLog {
             metadata: Mutex::default(),
         };
         log.load(&options)?;
+        log.note_transactional(log.log_end_offset());
         let log = Arc::new(log);
         let _ = log.me.set(Arc::downgrade(&log));
         Ok(log)
