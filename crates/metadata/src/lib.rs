@@ -40,7 +40,9 @@ pub use image::{
     METADATA_VERSION, MIRROR_VERSION, Membership, PartitionImage, PatternAcls, ProducerIds,
     QuotaKey, ResourceType, ScramCredential, ScramUsers, TopicImage, Topics,
 };
-pub use image::{Failover, MIRROR_PARTITION_FORMAT, MirrorPartitionImage, StaleReplicas};
+pub use image::{
+    ConsistentPoint, Failover, MIRROR_PARTITION_FORMAT, MirrorPartitionImage, StaleReplicas,
+};
 pub use image::{LogEnd, ReplicaCondition, ReplicaReport, ReportedLogEnd};
 pub use names::{TopicNameProblem, check_topic_name, collision_key, names_collide};
 pub use record::Record;

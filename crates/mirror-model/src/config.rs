@@ -8,11 +8,13 @@
 
 pub mod acl_rules;
 pub mod broker;
+pub mod check;
 pub mod compiled;
 pub mod exclusions;
 mod groups;
 mod keys;
 mod look_around;
+pub mod output_rules;
 pub mod patterns;
 mod security;
 mod source;

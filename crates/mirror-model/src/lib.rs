@@ -3,6 +3,7 @@
 //! of all background work. It has no access to logs, sources or the controller.
 
 pub mod config;
+pub mod consistent;
 pub mod counters;
 pub mod drill;
 pub mod findings;

@@ -21,6 +21,7 @@ mod scram;
 mod tests;
 
 pub use authenticator::{Authenticator, Identity, Rejection, ServerExchange, ServerStep};
+pub use jaas::options as jaas_options;
 pub use login::{ClientExchange, Login, LoginError};
 pub use mechanism::Mechanism;
 pub use rules::LoginRules;

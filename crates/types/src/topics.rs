@@ -13,6 +13,8 @@ pub const MIRROR_STATE: &str = "__mirror_state";
 pub const MIRROR_HISTORY: &str = "__mirror_history";
 /// Where the logs of mirrored partitions last ended at their sources.
 pub const MIRROR_SOURCE_ENDS: &str = "__mirror_source_ends";
+/// The consistent point of each mirror.
+pub const MIRROR_CHECKPOINTS: &str = "__mirror_checkpoints";
 /// The metadata log, which is no topic of clients: it has one partition, and no record of it names
 /// it as a topic.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
@@ -21,13 +23,14 @@ pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 pub const CLUSTER_METADATA_DIR: &str = "__cluster_metadata-0";
 
 /// All of them.
-const INTERNAL: [&str; 7] = [
+const INTERNAL: [&str; 8] = [
     CONSUMER_OFFSETS,
     TRANSACTION_STATE,
     SHARE_GROUP_STATE,
     MIRROR_STATE,
     MIRROR_HISTORY,
     MIRROR_SOURCE_ENDS,
+    MIRROR_CHECKPOINTS,
     CLUSTER_METADATA,
 ];
 

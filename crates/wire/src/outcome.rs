@@ -45,4 +45,7 @@ outcomes! {
     ReadMirrorCutResponse
     DeleteMirrorCutsResponse
     TraceMirrorTopicsResponse
+    ConsistentMirrorFailoverResponse
+    ExchangeMirrorCheckpointResponse
+    CheckMirrorResponse
 }

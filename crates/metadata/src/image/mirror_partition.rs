@@ -30,6 +30,17 @@ pub struct StaleReplicas {
     pub truncate_to: i64,
 }
 
+/// Where a consistent failover ends a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsistentPoint {
+    /// It applies only while the topic's membership has this change offset.
+    pub change_offset: i64,
+    /// The log is truncated at the first mirrored COMMIT marker at or after this offset.
+    pub offset: i64,
+    /// The producers whose transactions are open there and must be committed.
+    pub commits: Vec<i64>,
+}
+
 /// The mirror-specific part of a partition's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MirrorPartitionImage {
@@ -37,6 +48,8 @@ pub struct MirrorPartitionImage {
     pub failover: Option<Failover>,
     /// Replicas that have yet to truncate.
     pub stale: Option<StaleReplicas>,
+    /// The latest consistent failover.
+    pub consistent: Option<Box<ConsistentPoint>>,
 }
 
 impl MirrorPartitionImage {
@@ -94,6 +107,13 @@ impl MirrorPartitionImage {
                 replicas: NodeId::from_numbers(&record.stale_replicas),
                 truncate_to: record.truncate_to,
             }),
+            consistent: (record.consistent_change_offset >= 0).then(|| {
+                Box::new(ConsistentPoint {
+                    change_offset: record.consistent_change_offset,
+                    offset: record.consistent_offset,
+                    commits: record.commit_producer_ids.clone(),
+                })
+            }),
         }
     }
 
@@ -112,6 +132,11 @@ impl MirrorPartitionImage {
         if let Some(stale) = &self.stale {
             record.stale_replicas = NodeId::numbers(&stale.replicas);
             record.truncate_to = stale.truncate_to;
+        }
+        if let Some(point) = &self.consistent {
+            record.consistent_change_offset = point.change_offset;
+            record.consistent_offset = point.offset;
+            record.commit_producer_ids = point.commits.clone();
         }
         record
     }

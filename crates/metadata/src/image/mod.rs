@@ -26,7 +26,7 @@ pub use acls::{Acls, PatternAcls};
 pub use cluster::{BrokerEndpoint, BrokerFeature, BrokerImage, ProducerIds};
 pub use membership::{DesiredState, Membership};
 pub use mirror_partition::{
-    Failover, MIRROR_PARTITION_FORMAT, MirrorPartitionImage, StaleReplicas,
+    ConsistentPoint, Failover, MIRROR_PARTITION_FORMAT, MirrorPartitionImage, StaleReplicas,
 };
 pub use replicas::{LogEnd, ReplicaCondition, ReplicaReport, ReportedLogEnd};
 pub use scram::{ScramCredential, ScramUsers};

@@ -20,6 +20,26 @@ impl MirrorConfig {
         Duration::from_millis(ms.unsigned_abs())
     }
 
+    /// `mirror.groups.outputs`, as written.
+    pub fn group_outputs(&self) -> Vec<String> {
+        self.list("mirror.groups.outputs")
+    }
+
+    /// `mirror.groups.follow.enable`.
+    pub fn follows_groups(&self) -> bool {
+        self.flag("mirror.groups.follow.enable")
+    }
+
+    /// `mirror.transactions.tracking.enable`.
+    pub fn tracks_transactions(&self) -> bool {
+        self.flag("mirror.transactions.tracking.enable")
+    }
+
+    /// `mirror.transactions.max.wait.ms`.
+    pub fn transaction_wait_max_ms(&self) -> i64 {
+        self.number("mirror.transactions.max.wait.ms")
+    }
+
     /// `mirror.groups.final.sync.timeout.ms`.
     pub fn final_group_sync_timeout(&self) -> Duration {
         let ms = self.number("mirror.groups.final.sync.timeout.ms");

@@ -12,6 +12,8 @@ use tarn_security::SecurityProtocol;
 use tarn_types::defaults::text;
 
 use super::acl_rules::AclRules;
+use super::check::ITEM_IDS;
+use super::output_rules::OutputRules;
 use super::patterns::Patterns;
 
 /// Longest `bootstrap.servers`, in entries.
@@ -55,6 +57,13 @@ fn group_regexes(value: &ConfigValue) -> Result<(), String> {
     checked.map_err(|e| e.to_string())
 }
 
+fn output_rules(value: &ConfigValue) -> Result<(), String> {
+    match value {
+        ConfigValue::List(list) => OutputRules::new(list).map(drop),
+        _ => Err("must be a list of rules".into()),
+    }
+}
+
 fn acl_rules(value: &ConfigValue) -> Result<(), String> {
     match value {
         ConfigValue::List(list) => AclRules::new(list).map(|_| ()),
@@ -66,6 +75,14 @@ fn topic_configs(value: &ConfigValue) -> Result<(), String> {
     let names = value.clone().into_list().unwrap_or_default();
     match names.iter().find(|name| topic::find(name).is_none()) {
         Some(name) => Err(format!("'{name}' is not a topic config")),
+        None => Ok(()),
+    }
+}
+
+fn check_items(value: &ConfigValue) -> Result<(), String> {
+    let ids = value.clone().into_list().unwrap_or_default();
+    match ids.iter().find(|id| !ITEM_IDS.contains(&id.as_str())) {
+        Some(id) => Err(format!("'{id}' is not one of {}", ITEM_IDS.join(", "))),
         None => Ok(()),
     }
 }
@@ -90,8 +107,10 @@ fn short_name(value: &ConfigValue) -> Result<(), String> {
 const SHORT_NAME: Validator = Rule(short_name, "must be at most 1024 bytes");
 const ACL_RULES: Validator = Rule(acl_rules, "must be a list of rules");
 const TOPIC_CONFIG_NAMES: Validator = Rule(topic_configs, "must be a list of topic config names");
+const CHECK_ITEMS: Validator = Rule(check_items, "must be a list of items of the check");
 const ADDRESSES: Validator = Rule(addresses, "must be a list of host:port");
 const REGEXES: Validator = Rule(regexes, "must be a list of names or regular expressions");
+const OUTPUT_RULES: Validator = Rule(output_rules, "must be a list of group;topic rules");
 const GROUP_REGEXES: Validator = Rule(
     group_regexes,
     "must be a list of names or regular expressions",
@@ -207,6 +226,18 @@ pub static KEYS: &[ConfigDef] = &[
     key("mirror.groups.final.sync.timeout.ms", Int, Some("1000"), Between(0, 60_000),
         "How long a failover waits for a last sync of group offsets, unless the source is known to \
          be down; 0 skips the sync."),
+    key("mirror.groups.follow.enable", Boolean, Some("true"), Any,
+        "Whether offsets are synced as they are committed, if the source's __consumer_offsets is \
+         readable."),
+    key("mirror.groups.outputs", List, Some(""), OUTPUT_RULES,
+        "The topics that groups write to, as rules of the form group;topic. A group's offsets wait \
+         until those topics are copied. Without a rule they wait for all other topics."),
+    key("mirror.transactions.tracking.enable", Boolean, Some("true"), Any,
+        "Whether the source's transactions are tracked for a consistent failover, if its internal \
+         topics are readable."),
+    key("mirror.transactions.max.wait.ms", Int, Some("21600000"), AtLeast(1_000),
+        "How long the consistent point waits for a transaction to be copied. After that, it is \
+         unknown until the copy has caught up."),
     key("mirror.acl.include", List, Some("*"), ACL_RULES,
         "ACLs to sync, as rules of the form resourceType;name;operation;permissionType;principal."),
     key("mirror.acl.sync.enable", Boolean, Some("false"), Any,
@@ -253,6 +284,21 @@ pub static KEYS: &[ConfigDef] = &[
          the limit."),
     key("mirror.verify.sample.ratio", Double, Some("1.0"), Fraction(0.000_001, 1.0),
         "Fraction of the offsets that a round of continuous verification compares."),
+    key("mirror.check.interval.ms", Long, Some("300000"), ExactOrBetween(0, 1_000, 86_400_000),
+        "Interval between the readiness checks that update the metrics; 0 disables them."),
+    key("mirror.check.max.rpo.ms", Long, Some("60000"), AtLeast(0),
+        "The readiness check fails if a failover could lose records older than this."),
+    key("mirror.check.max.verify.age.ms", Long, Some("604800000"), AtLeast(0),
+        "The readiness check warns if the last verification is older than this."),
+    key("mirror.check.min.disk.free.percent", Int, Some("10"), Between(0, 100),
+        "The readiness check warns if a log directory has less free space than this."),
+    key("mirror.check.min.certificate.validity.ms", Long, Some("1209600000"), AtLeast(0),
+        "The readiness check warns if a certificate expires within this time."),
+    key("mirror.check.ignore.items", List, Some(""), CHECK_ITEMS,
+        "Items of the readiness check that pass whatever they find."),
+    key("mirror.check.ignore.names", List, Some(""), GROUP_REGEXES,
+        "Source topics, groups and principals that the readiness check does not expect on the \
+         destination."),
     key("mirror.lme.lookup.timeout.ms", Long, Some("60000"), AtLeast(0),
         "How long a failback waits for a source that tracks the last mirrored epoch but cannot \
          report it yet."),

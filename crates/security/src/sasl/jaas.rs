@@ -40,10 +40,7 @@ pub(super) fn module_of(mechanism: Mechanism) -> &'static str {
 }
 
 /// The options of the module; none when the key is not set.
-pub(crate) fn options(
-    properties: &Properties,
-    mechanism: Mechanism,
-) -> Result<Properties, InvalidKey> {
+pub fn options(properties: &Properties, mechanism: Mechanism) -> Result<Properties, InvalidKey> {
     let Some(text) = properties.get(KEY) else {
         return Ok(Properties::default());
     };

@@ -17,7 +17,7 @@ use crate::node::Node;
 
 /// Internal topics, each with the keys that set its replication factor: one that is set is obeyed
 /// and nothing grows.
-const GROWING: [(&str, &[&str]); 6] = [
+const GROWING: [(&str, &[&str]); 7] = [
     (
         topics::CONSUMER_OFFSETS,
         &[keys::OFFSETS_TOPIC_REPLICATION_FACTOR.name()],
@@ -33,6 +33,7 @@ const GROWING: [(&str, &[&str]); 6] = [
     (topics::MIRROR_STATE, MIRROR_KEYS),
     (topics::MIRROR_HISTORY, MIRROR_KEYS),
     (topics::MIRROR_SOURCE_ENDS, MIRROR_KEYS),
+    (topics::MIRROR_CHECKPOINTS, MIRROR_KEYS),
 ];
 
 const MIRROR_KEYS: &[&str] = &[

@@ -11,3 +11,9 @@ fields
 # Replicas that must truncate to TruncateTo before they fetch.
   StaleReplicas []int32 0+
   TruncateTo int64 0+ default=-1
+# A consistent failover. It applies while the topic's membership has this change offset.
+  ConsistentChangeOffset int64 0+ tag=0 default=-1
+# The log is truncated at the first COMMIT marker at or after this offset.
+  ConsistentOffset int64 0+ tag=1 default=-1
+# The producers whose transactions are open there and must be committed.
+  CommitProducerIds []int64 0+ tag=2

@@ -4,3 +4,17 @@ flexible 0+
 listeners broker
 fields
   MirrorName string 0+
+# The partitions whose transactions are wanted, if this broker leads them.
+  Scans []RequestedScan 0+ tag=0
+    TopicId uuid 0+
+    Partition int32 0+
+    FromOffset int64 0+
+# The leader epoch of the record before FromOffset; -1 if it is unknown.
+    LeaderEpoch int32 0+ default=-1
+# Holds replaces all earlier holds of the mirror on this broker.
+  SetsHolds bool 0+ tag=1
+  Holds []PartitionHold 0+ tag=2
+    TopicId uuid 0+
+    Partition int32 0+
+    CompactBelow int64 0+
+    DeleteBelow int64 0+

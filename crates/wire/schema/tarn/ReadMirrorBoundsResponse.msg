@@ -16,3 +16,29 @@ fields
 # Leader epochs of the first and of the last record below the high watermark; -1 = no record.
     FirstEpoch int32 0+ default=-1
     LastEpoch int32 0+ default=-1
+# The last stable offset of the copied records; -1 unless the log is a prefix of the source's.
+    StableOffset int64 0+ tag=0 default=-1
+  Scans []ScannedLog 0+ tag=0
+    TopicId uuid 0+
+    Partition int32 0+
+# Offsets are missing from FromOffset on, or the log has been truncated below it.
+    HasGap bool 0+
+    NextOffset int64 0+
+    LeaderEpoch int32 0+ default=-1
+    LogStartOffset int64 0+
+# The end of the copied records, and whether a failover has made it final.
+    EndOffset int64 0+
+    IsFinal bool 0+
+    CompactedTo int64 0+
+    SourceLogStartOffset int64 0+ default=-1
+# In the order of their markers, followed by the open ones.
+    Transactions []ScannedTransaction 0+
+      ProducerId int64 0+
+      ProducerEpoch int16 0+
+# Of its records in the scanned range; -1 if there are none.
+      FirstOffset int64 0+ default=-1
+      LastOffset int64 0+ default=-1
+# -1 if it is still open.
+      MarkerOffset int64 0+ default=-1
+      Committed bool 0+
+      TimestampMs int64 0+

@@ -1,0 +1,10 @@
+message ConsistentMirrorFailoverRequest request 10020
+versions 0
+flexible 0+
+listeners broker
+fields
+  MirrorName string 0+
+# 0 describe the last known state, 1 update it first, 2 fail over.
+  Action int8 0+
+# Empty means all topics of the mirror.
+  Topics []string 0+

@@ -1,0 +1,39 @@
+message ConsistentMirrorFailoverResponse response 10020
+versions 0
+flexible 0+
+fields
+  ErrorCode int16 0+
+  ErrorMessage string 0+ null=0+ default=null
+# If not -1, nothing was done and the request must go to this broker.
+  CoordinatorId int32 0+ default=-1
+# Why there is no consistent point for the topics; null if there is one.
+  UnknownBecause string 0+ null=0+ default=null
+# The topics have failed over at the consistent point.
+  Committed bool 0+
+# The partitions that are truncated at the consistent point.
+  Partitions []ConsistentPartition 0+
+    Topic string 0+
+    Partition int32 0+
+    Offset int64 0+
+    EndOffset int64 0+
+# Of the first and of the last COMMIT marker that is truncated.
+    TimestampMs int64 0+
+    EndTimestampMs int64 0+
+# Transactions that a plain failover tears, or has torn. -1 if they are not tracked.
+  TornCount int32 0+ default=-1
+# Up to 100 of them.
+  Torn []TornTransaction 0+
+# Null if the caller may not describe it.
+    TransactionalId string 0+ null=0+ default=null
+    ProducerId int64 0+
+    ProducerEpoch int16 0+
+# Up to 20 partitions each, as TOPIC-PARTITION.
+    CommittedIn []string 0+
+    MissingIn []string 0+
+# Copied COMMIT markers whose transaction is not known. Each may be torn too.
+  UnmatchedCommits int32 0+
+# A failover of some of the topics is still in progress, so Torn can change.
+  IsStopping bool 0+
+  HeldGroups []HeldMirrorGroup 0+
+    GroupId string 0+
+    Reason string 0+
