@@ -7,6 +7,7 @@
 
 mod carried;
 mod change;
+pub mod consistent;
 mod definition;
 pub mod drill;
 pub(crate) mod group_configs;
@@ -54,7 +55,8 @@ pub struct TopicResult {
 }
 
 impl TopicResult {
-    pub(crate) fn done(name: &Str) -> TopicResult {
+    /// The result of an accepted topic.
+    pub fn done(name: &Str) -> TopicResult {
         TopicResult {
             name: name.clone(),
             error: None,

@@ -7,6 +7,7 @@
 //! * Nothing depends on having seen an event: every scan starts from the image and these states.
 //! * No lock is held over an await.
 
+mod consistent;
 mod jobs;
 mod partition_state;
 mod reconciler;
@@ -430,11 +431,11 @@ impl FetchEvents for LifeCycle {
         planned: PlannedCut,
         intent: Option<PersistIntent>,
     ) -> BoxFuture<'static, Result<i64, CutError>> {
-        Box::pin(
-            self.truncations
-                .clone()
-                .cut(partition.clone(), planned, intent),
-        )
+        Box::pin(self.truncations.clone().cut(
+            partition.clone(),
+            (planned, DesiredState::Mirroring),
+            intent,
+        ))
     }
 
     fn refresh_wanted(&self, mirror: &Str, topic: &Str) {

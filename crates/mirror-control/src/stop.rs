@@ -1,4 +1,4 @@
-//! The stop sequence of one partition (docs/mirror-internals.md, steps 3 to 6): epoch, ABORT
+//! The stop sequence of one partition (docs/mirror-internals.md, steps 3 to 6): epoch,
 //! markers, producer reset, sync. The steps before (end of fetching, sync point) and after
 //! (STOPPED) belong to the life cycle.
 //!
@@ -39,6 +39,8 @@ pub(crate) struct StopRequest {
     pub last_mirror_epoch: Option<i32>,
     /// What the new leader epoch must exceed.
     pub epochs: EpochsBeforeFailover,
+    /// The producers whose open transactions a consistent failover keeps.
+    pub commits: Vec<i64>,
     /// Who watches what is written.
     pub writes: DurableWrites,
 }
@@ -79,7 +81,7 @@ pub(crate) async fn finish(
 ) -> Result<(), String> {
     // Of one leadership: the next leader finds what is done, and does the rest.
     let epoch = partition.leader_epoch();
-    abort_open_transactions(partition, (epoch, &request.writes), now_ms())?;
+    end_open_transactions(partition, (epoch, request), now_ms())?;
     if needs_reset(partition, image) && !reset_is_last(partition, request.last_mirror_epoch)? {
         let mut reset =
             mirror_pid_reset(&request.source_cluster_id, now_ms()).map_err(|e| e.to_string())?;
@@ -145,24 +147,29 @@ pub(crate) async fn cut_unusable_tail(partition: &Arc<Partition>) -> Result<(), 
 
 /// The batch that ends a transaction which the source left open.
 pub fn abort_marker(open: &OpenTransaction, now_ms: i64) -> Result<Vec<u8>, RecordsError> {
+    marker(open, false, now_ms)
+}
+
+fn marker(open: &OpenTransaction, committed: bool, now_ms: i64) -> Result<Vec<u8>, RecordsError> {
     let marker = EndTxnMarker {
-        committed: false,
+        committed,
         coordinator_epoch: open.coordinator_epoch.max(0),
     };
     end_transaction_marker(marker, open.producer_id, open.producer_epoch, now_ms)
 }
 
-fn abort_open_transactions(
+fn end_open_transactions(
     partition: &Partition,
-    (epoch, writes): (LeaderEpoch, &DurableWrites),
+    (epoch, request): (LeaderEpoch, &StopRequest),
     now_ms: i64,
 ) -> Result<(), String> {
     let passes = |moment| {
-        let passed = writes.passes(durable::ABORT_TRANSACTION, moment);
+        let passed = request.writes.passes(durable::ABORT_TRANSACTION, moment);
         passed.map_err(|e| e.to_string())
     };
     for open in partition.log().open_transactions() {
-        let mut batch = abort_marker(&open, now_ms).map_err(|e| e.to_string())?;
+        let committed = request.commits.contains(&open.producer_id);
+        let mut batch = marker(&open, committed, now_ms).map_err(|e| e.to_string())?;
         passes(Moment::Before)?;
         partition
             .append_in(epoch, &mut batch, AppendOrigin::MirrorStop, now_ms)

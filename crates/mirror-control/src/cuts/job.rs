@@ -19,11 +19,12 @@ use crate::history::{Event, EventKind};
 
 impl Truncations {
     /// See `FetchEvents::cut`. Room comes before the intent: a stored intent is carried
-    /// out without a question, and after a long wait the source or the consent may be gone.
+    /// out without a question, and after a long wait the source or the consent may be gone. It
+    /// is made only while the topic has the `desired` state.
     pub async fn cut(
         self: Arc<Self>,
         name: MirrorPartition,
-        planned: PlannedCut,
+        (planned, desired): (PlannedCut, DesiredState),
         intent: Option<PersistIntent>,
     ) -> Result<i64, CutError> {
         let local = self
@@ -38,6 +39,7 @@ impl Truncations {
             end: local.log().log_end_offset(),
             local,
             planned,
+            desired,
             bytes_max: CutBytesMax(config.cut_bytes_max()),
             given_up: CancellationToken::new(),
         });
@@ -62,6 +64,7 @@ struct CutJob {
     /// The log end before the cut.
     end: i64,
     planned: PlannedCut,
+    desired: DesiredState,
     bytes_max: CutBytesMax,
     given_up: CancellationToken,
 }
@@ -147,7 +150,7 @@ impl CutJob {
         let is_wanted = self
             .local
             .membership()
-            .is_some_and(|it| it.desired == DesiredState::Mirroring);
+            .is_some_and(|it| it.desired == self.desired);
         let start = log.log_start_offset();
         let made = if is_wanted && !self.given_up.is_cancelled() && log.log_end_offset() == self.end
         {

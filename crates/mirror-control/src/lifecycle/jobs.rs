@@ -16,6 +16,7 @@ use tracing::debug;
 
 use super::partition_state::JobKind;
 use super::{LifeCycle, LifeCycleHooks, PREPARATIONS_MAX};
+use crate::commands::consistent;
 use crate::epochs::EpochsBeforeFailover;
 use crate::replicas;
 use crate::stop::{self, StopRequest};
@@ -150,6 +151,7 @@ impl LifeCycle {
             .partition_by_id(&partition.topic_id, partition.partition)
             .map_err(|e| e.to_string())?;
         stop::cut_unusable_tail(&found).await?;
+        self.truncate_to_point(partition, &found).await?;
         // What waits for a higher leader epoch is not below the high watermark either.
         self.ask_for_epoch(partition);
         let log = found.log();
@@ -243,6 +245,9 @@ impl LifeCycle {
                     .and_then(|it| it.source_leader_epoch)
                     .unwrap_or_default(),
             },
+            commits: consistent::point(&image, key)
+                .map(|it| it.commits.clone())
+                .unwrap_or_default(),
             writes: self.broker.writes.clone(),
         };
 
