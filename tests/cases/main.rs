@@ -3,9 +3,11 @@
 
 mod applications;
 mod broker;
+mod check;
 mod clients;
 mod cluster;
 mod combined;
+mod consistent;
 mod consumer_groups;
 mod crash;
 mod damage;
@@ -18,6 +20,7 @@ mod garbage;
 mod group_configs;
 mod harness;
 mod history;
+mod kafka_failback;
 mod life;
 mod quorum;
 mod quotas;

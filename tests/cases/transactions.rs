@@ -3,6 +3,7 @@
 mod auditors;
 mod bank;
 mod clients;
+mod failover;
 mod mirroring;
 mod producer;
 mod protocol;

@@ -7,12 +7,15 @@
 
 mod action;
 mod change;
+pub mod check;
 mod client;
+mod consistent;
 mod describe;
 mod drill;
 mod error;
 mod error_codes;
 mod events;
+pub mod failback;
 mod findings;
 mod format;
 mod groups;
@@ -36,6 +39,7 @@ mod wait;
 
 pub use action::{Action, TopicChange};
 pub use client::{Admin, ConfigChange, cluster_client};
+pub use consistent::{Consistency, TornTransaction, TruncatedPartition};
 pub use describe::{
     ConfigRow, Description, MirrorRow, NoticeKind, NoticeRow, PartitionRow, TarnFields, Throttle,
 };
@@ -47,7 +51,7 @@ pub use format::{span, utc};
 pub use groups::{GroupOffset, GroupOffsets, MirrorGroups};
 pub use history::{EVENT_KINDS, History, HistoryEvent, HistoryQuery, RecordedLoss};
 pub use lag::Lag;
-pub use loss::{Loss, LossState, PartitionLoss};
+pub use loss::{Loss, LossState, PartitionLoss, report_wait};
 pub use mirrors::DeletePlan;
 pub use patterns::{check_pattern, comma_list};
 pub use phases::{LateRange, Phase, PhaseReport};

@@ -30,6 +30,14 @@ const QUICK_WAIT: Duration = Duration::from_millis(300);
 /// Pauses between questions while partitions are still fetched. Few: they cost the brokers time.
 const PAUSES_MS: [u64; 4] = [10, 30, 60, 120];
 
+/// How much longer its report may make a failover command.
+pub fn report_wait(has_waited: bool) -> Duration {
+    match has_waited {
+        true => AFTER_WAITING_WAIT,
+        false => AFTER_FAILOVER_WAIT,
+    }
+}
+
 fn request(mirror: &str, topics: &[String], source_wait_ms: i32) -> DescribeMirrorLossRequest {
     DescribeMirrorLossRequest {
         mirror_name: mirror.into(),
@@ -122,10 +130,7 @@ impl Admin {
         known: BTreeSet<Finding>,
         has_waited: bool,
     ) -> Loss {
-        let wait = match has_waited {
-            true => AFTER_WAITING_WAIT,
-            false => AFTER_FAILOVER_WAIT,
-        };
+        let wait = report_wait(has_waited);
         let (request, until) = (request(&change.mirror, topics, 0), Instant::now() + wait);
         let mut loss = Loss::default();
         let mut problems = gather(self, &request, until, &mut loss).await;

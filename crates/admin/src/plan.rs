@@ -5,16 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Serialize;
+use tarn_mirror_model::consistent::ConsistentAction;
+use tarn_mirror_model::findings::Finding;
 use tarn_mirror_model::state::MirrorState;
 
 use crate::action::{Action, TopicChange};
 use crate::client::Admin;
+use crate::consistent::Consistency;
 use crate::describe::PartitionRow;
 use crate::error::AdminError;
-use crate::loss::Loss;
+use crate::loss::{Loss, report_wait};
 use crate::patterns;
 use crate::topic_results::TopicResult;
 use crate::topics::Topics;
+use crate::wait::EarlierFailures;
 
 /// How long a failover waits to learn which topics have failed over already.
 const FAILOVER_DESCRIBE_LIMIT: Duration = Duration::from_secs(2);
@@ -42,6 +46,9 @@ pub struct ChangeReport {
     /// What a failover has lost.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub loss: Option<Loss>,
+    /// What a failover does to transactions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub consistency: Option<Consistency>,
     /// Why the change stopped, or the new state was not reached.
     #[serde(skip)]
     error: Option<AdminError>,
@@ -76,6 +83,17 @@ pub struct ChangePlan {
     pub expected: ChangeReport,
     /// Topics of a failover that have no partitions to wait for.
     absent: BTreeSet<String>,
+}
+
+impl ChangePlan {
+    /// The topics of a consistent failover. If all have failed over already, the command reports
+    /// whether that was consistent.
+    pub fn consistent_topics(&self) -> &[String] {
+        match self.expected.topics.is_empty() {
+            true => &self.expected.unchanged,
+            false => &self.expected.topics,
+        }
+    }
 }
 
 /// The desired state of a topic, and whether one of its partitions is FAILED.
@@ -212,12 +230,7 @@ impl Admin {
     /// Changes the topics of the plan, and waits up to `wait` for their new state. See
     /// [`ChangeReport::outcome`] for errors.
     pub async fn apply(&self, plan: &ChangePlan, wait: Option<Duration>) -> ChangeReport {
-        let ChangePlan {
-            change,
-            expected,
-            absent,
-        } = plan;
-        let (mirror, topics) = (change.mirror.as_str(), &change.topics);
+        let (change, expected) = (&plan.change, &plan.expected);
         let is_failover = change.action == Action::Failover;
         let mut report = ChangeReport {
             unchanged: expected.unchanged.clone(),
@@ -225,7 +238,7 @@ impl Admin {
             ..ChangeReport::default()
         };
         let findings = match is_failover {
-            true => self.quick_findings(mirror, topics).await,
+            true => self.quick_findings(&change.mirror, &change.topics).await,
             false => BTreeSet::new(),
         };
         let earlier = match wait {
@@ -238,6 +251,46 @@ impl Admin {
                 return report;
             }
         }
+        self.settle(plan, report, (findings, earlier), wait).await
+    }
+
+    /// Fails the topics of the plan over at a consistent point, all or none, and waits as
+    /// [`Admin::apply`] does. An unavailable cluster is retried for `limit`.
+    pub async fn apply_consistent(
+        &self,
+        plan: &ChangePlan,
+        wait: Option<Duration>,
+        limit: Duration,
+    ) -> Result<ChangeReport, AdminError> {
+        let (change, expected) = (&plan.change, &plan.expected);
+        let findings = self.quick_findings(&change.mirror, &change.topics).await;
+        let target = (change.mirror.as_str(), plan.consistent_topics());
+        let point = self
+            .consistent(target, ConsistentAction::FailOver, limit)
+            .await?;
+        let mut report = ChangeReport {
+            unchanged: expected.unchanged.clone(),
+            error: point.outcome().err(),
+            consistency: Some(point),
+            ..ChangeReport::default()
+        };
+        if report.error.is_some() {
+            return Ok(report);
+        }
+        report.topics.clone_from(&expected.topics);
+        Ok(self.settle(plan, report, (findings, None), wait).await)
+    }
+
+    /// Waits for the topics of the report, and adds what a failover has lost.
+    async fn settle(
+        &self,
+        ChangePlan { change, absent, .. }: &ChangePlan,
+        mut report: ChangeReport,
+        (findings, earlier): (BTreeSet<Finding>, Option<EarlierFailures>),
+        wait: Option<Duration>,
+    ) -> ChangeReport {
+        let (mirror, topics) = (change.mirror.as_str(), &change.topics);
+        let is_failover = change.action == Action::Failover;
         if is_failover && !report.topics.is_empty() {
             self.remove_stored_patterns(mirror, topics, false).await;
         }
@@ -258,7 +311,14 @@ impl Admin {
                 settled.retain(|it| report.topics.binary_search(it).is_ok());
             }
             let loss = self.loss_after_failover(change, &settled, findings, wait.is_some());
-            report.loss = Some(loss.await);
+            let plain = if report.consistency.is_none() {
+                &settled[..]
+            } else {
+                &[]
+            };
+            let torn = self.torn_transactions(mirror, plain, report_wait(wait.is_some()));
+            let (loss, torn) = tokio::join!(loss, torn);
+            (report.loss, report.consistency) = (Some(loss), report.consistency.or(torn));
         } else if change.action == Action::Add {
             self.warn_of_unknown_retention(mirror, topics).await;
         }

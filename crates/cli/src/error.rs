@@ -52,6 +52,8 @@ impl CliError {
         match self.kind() {
             ErrorKind::NotReached => 2,
             ErrorKind::Different => 3,
+            ErrorKind::NotReady => 4,
+            ErrorKind::Undetermined => 5,
             _ => 1,
         }
     }

@@ -1,9 +1,12 @@
-//! `tarn mirror`: the subcommands for operators. `arguments` defines them, `console` prints and
+//! `tarn mirror`: the subcommands for operators. `command` defines them, `console` prints and
 //! asks, and the other modules call the admin crate.
 
 mod arguments;
 mod changes;
+mod check;
+mod command;
 mod console;
+mod failback;
 mod manage;
 mod recovery;
 mod session;
@@ -13,8 +16,8 @@ use std::process::ExitCode;
 use clap::Parser;
 use tarn_admin::{Action, ErrorKind};
 
-use self::arguments::Command;
-pub(crate) use self::arguments::MirrorArguments;
+use self::command::Command;
+pub(crate) use self::command::MirrorArguments;
 use self::console::Console;
 use self::session::Session;
 use crate::error::CliError;
@@ -61,6 +64,8 @@ async fn run(arguments: &MirrorArguments, console: &Console) -> Result<(), CliEr
         Command::Resume(it) => connect().await?.pause_or_resume(it, Action::Resume).await,
         Command::Failover(it) => connect().await?.failover(it).await,
         Command::Promote(it) => connect().await?.promote(it).await,
+        Command::Check(it) => connect().await?.check(it).await,
+        Command::Failback(it) => connect().await?.failback(it).await,
         Command::Unfence(it) => connect().await?.unfence(it).await,
         Command::Verify(it) => connect().await?.verify(it).await,
         Command::Drill(it) => connect().await?.drill(it).await,

@@ -4,6 +4,9 @@
 //! [`options`] parses, [`verbs`] calls the admin crate and prints, and [`report`] has Kafka's
 //! tables.
 
+mod check;
+mod consistent;
+mod failback;
 mod lag;
 mod options;
 mod recovery;

@@ -1,11 +1,15 @@
 //! The admin reports as text, for both mirror front ends. Kafka's fixed-width tables are in
 //! `mirrors::report`.
 
+pub(crate) mod check;
+mod consistency;
+pub(crate) mod failback;
 mod history;
 mod recovery;
 mod status;
 mod table;
 
+pub(crate) use consistency::{consistent_point, torn_transactions};
 pub(crate) use history::{history, history_notes};
 pub(crate) use recovery::{
     drills, late_ranges, loss, phase, truncation_preview, truncations, verify, verify_summary,

@@ -5,20 +5,32 @@
 //! may run a round at any time. And a round never overwrites a commit made after a failover: it
 //! read the offsets before a leader told it that the partition is still mirrored.
 //!
-//! What a round remembers of the source is in the offset's own record; nothing in memory decides.
+//! An offset waits until its output is copied ([`barrier`]). The mirror's coordinator also follows
+//! the source's commits between rounds, and tracks its transactions ([`cycle`]).
+//!
+//! What a round remembers of the source is in the offset's own record.
 //! Not here: groups and their records, which belong to the group coordinator ([`LocalGroups`]).
 //!
 //! Guards M-11: no sync overwrites a group with members here, or a commit after the failover.
 
+mod barrier;
 mod bounds;
+mod checkpoint;
+mod consistent;
 mod coordinators;
+mod cycle;
 mod failovers;
+mod follower;
+mod gate;
 mod plan;
 pub mod promotion;
 mod protocols;
 mod requests;
 mod round;
+mod scans;
 mod schedule;
+mod source_logs;
+pub mod status;
 mod truncations;
 
 use std::collections::BTreeMap;
@@ -27,6 +39,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tarn_metadata::{GroupType, Image};
 use tarn_mirror_control::broker::Broker;
+use tarn_mirror_control::describe::Describer;
 use tarn_mirror_control::history::History;
 use tarn_mirror_control::lifecycle::LifeCycle;
 use tarn_mirror_control::refresh::Refresher;
@@ -34,18 +47,22 @@ use tarn_mirror_control::store::StateStore;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::notice::Notice;
 use tarn_mirror_model::task::Task;
+use tarn_mirror_source::seam::DataPlane;
 use tarn_types::TopicIdPartition;
 use tarn_wire::messages::read_group_offsets_response::StoredGroup;
 use tarn_wire::{Str, Uuid};
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Semaphore, mpsc, watch};
 
+pub use self::checkpoint::Checkpoints;
 use self::coordinators::Coordinators;
 pub use self::coordinators::LocalGroups;
 use self::failovers::Failovers;
 use self::round::Round;
 pub use self::schedule::GroupSyncStats;
+use self::status::SyncStatus;
 use self::truncations::Truncations;
+use crate::topics::RecordTopics;
 
 /// Rounds at a time that callers have asked for; each holds all offsets of a mirror.
 const REQUESTED_ROUNDS_MAX: usize = 2;
@@ -57,6 +74,9 @@ pub struct GroupSync {
     history: History,
     life: Arc<LifeCycle>,
     refresher: Arc<Refresher>,
+    data: Arc<dyn DataPlane>,
+    /// The stored consistent points.
+    pub checkpoints: Checkpoints,
     /// `None`: this process has no group coordinator, and nothing is synced.
     local: Option<Arc<dyn LocalGroups>>,
     mirrors: Mutex<BTreeMap<Str, Arc<MirrorGroups>>>,
@@ -68,13 +88,14 @@ pub struct GroupSync {
 struct MirrorGroups {
     /// The configuration, and the newest change offset of the topics.
     applied: Mutex<(MirrorConfig, Option<i64>)>,
-    changed: Notify,
+    changed: watch::Sender<()>,
     stats: Mutex<Option<GroupSyncStats>>,
     /// How many groups of each type had offsets at the source.
     types: Mutex<BTreeMap<GroupType, usize>>,
+    cycle: Mutex<cycle::Shared>,
     failovers: Failovers,
     truncations: Truncations,
-    task: OnceLock<Task>,
+    tasks: OnceLock<[Task; 2]>,
 }
 
 /// What groups had committed at the source when they were last synced.
@@ -89,19 +110,19 @@ pub(crate) struct LastKnown {
 impl GroupSync {
     /// Without a `local` group coordinator nothing is synced.
     pub fn new(
-        broker: Arc<Broker>,
-        store: StateStore,
+        describer: &Describer,
         history: History,
-        life: Arc<LifeCycle>,
-        refresher: Arc<Refresher>,
+        topics: RecordTopics,
         local: Option<Arc<dyn LocalGroups>>,
     ) -> Arc<GroupSync> {
         Arc::new(GroupSync {
-            broker,
-            store,
+            broker: describer.broker.clone(),
+            store: describer.store.clone(),
             history,
-            life,
-            refresher,
+            life: describer.life.clone(),
+            refresher: describer.refresher.clone(),
+            data: describer.data.clone(),
+            checkpoints: Checkpoints::new(topics),
             local,
             mirrors: Mutex::default(),
             requested: Semaphore::new(REQUESTED_ROUNDS_MAX),
@@ -111,11 +132,15 @@ impl GroupSync {
     /// Brings the tasks in line with the mirrors of the image. Contacts nobody.
     pub fn apply(self: &Arc<Self>, image: &Image) {
         let Some(local) = &self.local else { return };
+        self.checkpoints.apply(image);
         let mut mirrors = self.mirrors.lock();
         mirrors.retain(|name, groups| {
             let exists = image.mirror(name).is_some();
-            if let Some(task) = groups.task.get().filter(|_| !exists) {
-                task.stop();
+            if let Some(tasks) = groups.tasks.get().filter(|_| !exists) {
+                tasks.iter().for_each(Task::stop);
+                let (sync, name) = (self.clone(), name.clone());
+                let delete = async move { sync.checkpoints.delete(&name).await };
+                self.broker.tasks.spawn(delete);
             }
             exists
         });
@@ -127,7 +152,7 @@ impl GroupSync {
             let (now, mut applied) = ((config, changes.max()), groups.applied.lock());
             if *applied != now {
                 *applied = now;
-                groups.changed.notify_one();
+                groups.changed.send_replace(());
             }
         }
     }
@@ -135,22 +160,35 @@ impl GroupSync {
     fn start(self: &Arc<Self>, local: Arc<dyn LocalGroups>, mirror: Str) -> Arc<MirrorGroups> {
         let groups = Arc::new(MirrorGroups::default());
         let shared = (self.clone(), local, mirror.clone(), groups.clone());
-        let run = move |task| {
-            let (sync, local, mirror, groups) = shared.clone();
+        let own = shared.clone();
+        let sync = move |task| {
+            let (sync, local, mirror, groups) = own.clone();
             async move {
                 let round = Round::new(&sync, &local, &mirror);
+                let ((polls, mut polled), changes) = (mpsc::channel(1), groups.changed.subscribe());
                 tokio::select! {
-                    () = schedule::run(&round, &groups, &task) => {}
-                    () = groups.failovers.serve(&round) => {}
-                    () = groups.truncations.serve(&round) => {}
+                    () = schedule::run(&round, &groups, &task, polls) => {}
+                    () = cycle::run(&round, &groups.cycle, &mut polled, changes) => {}
                 }
             }
         };
-        let task = self
-            .broker
-            .tasks
-            .start("group-sync", Some(mirror), &Handle::current(), run);
-        groups.task.get_or_init(|| task);
+        let adjust = move |task: Task| {
+            let (sync, local, mirror, groups) = shared.clone();
+            async move {
+                let round = Round::new(&sync, &local, &mirror);
+                let (failovers, truncations) = (&groups.failovers, &groups.truncations);
+                task.idle(async {
+                    tokio::join!(failovers.serve(&round), truncations.serve(&round))
+                })
+                .await;
+            }
+        };
+        let (tasks, name) = (&self.broker.tasks, Some(mirror));
+        let started = [
+            tasks.start("group-sync", name.clone(), &self.data.threads(), sync),
+            tasks.start("group-final-sync", name, &Handle::current(), adjust),
+        ];
+        groups.tasks.get_or_init(|| started);
         groups
     }
 
@@ -163,11 +201,20 @@ impl GroupSync {
         *self.of(mirror)?.stats.lock()
     }
 
-    /// Warns of source groups whose protocol is disabled here, if this broker runs the rounds.
+    /// Held offsets and the consistent point; `None` unless this broker coordinates the mirror.
+    pub fn status(&self, mirror: &str) -> Option<SyncStatus> {
+        self.of(mirror)?.cycle.lock().status.clone()
+    }
+
+    /// Warns of held groups and disabled group protocols, if this broker runs the rounds.
     pub fn notices(&self, mirror: &str) -> Vec<Notice> {
         let types = self.of(mirror).map(|groups| groups.types.lock().clone());
         let notice = |(kind, count)| protocols::notice(&self.broker, kind, count);
-        types.into_iter().flatten().filter_map(notice).collect()
+        let held = self
+            .status(mirror)
+            .map(|it| it.notices(self.broker.now_ms()));
+        let protocols = types.into_iter().flatten().filter_map(notice);
+        protocols.chain(held.into_iter().flatten()).collect()
     }
 
     /// The groups of this cluster with offsets on these topics, or why some cannot be read.

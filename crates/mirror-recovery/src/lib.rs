@@ -3,6 +3,7 @@
 //! receives the parts that it uses and serves its own requests. No failover depends on any of them
 //! succeeding.
 
+pub mod check;
 mod drill;
 pub mod groups;
 mod history;
@@ -12,6 +13,7 @@ mod promotion;
 mod readiness;
 pub mod repair;
 mod topics;
+mod tracker;
 pub mod verify;
 
 use std::sync::Arc;
@@ -25,6 +27,7 @@ use tarn_mirror_control::revision::Caller;
 use tarn_types::topics::{MIRROR_HISTORY, MIRROR_SOURCE_ENDS};
 use tarn_wire::messages::{WriteMirrorRecordsRequest, WriteMirrorRecordsResponse};
 
+use self::check::Checks;
 pub use self::drill::Drills;
 use self::groups::{GroupSync, LocalGroups};
 pub use self::history::HistoryLog;
@@ -52,6 +55,8 @@ pub struct Recovery {
     pub verifier: Arc<Verifier>,
     /// Notices and findings.
     pub readiness: Arc<Readiness>,
+    /// Readiness checks.
+    pub checks: Arc<Checks>,
     /// Switchovers.
     pub promotions: Arc<Promotions>,
     /// Drills.
@@ -78,14 +83,7 @@ impl Recovery {
             creator,
         };
         let history = HistoryLog::start(topics.clone(), events.clone(), &data.threads());
-        let groups = GroupSync::new(
-            broker.clone(),
-            store.clone(),
-            events.clone(),
-            life.clone(),
-            refresher.clone(),
-            local_groups,
-        );
+        let groups = GroupSync::new(describer, events.clone(), topics.clone(), local_groups);
         let losses = Losses::start(
             describer.clone(),
             groups.clone(),
@@ -112,14 +110,16 @@ impl Recovery {
             groups: groups.clone(),
             losses: losses.clone(),
         }));
+        let promotions = Promotions::start(
+            store.clone(),
+            events.clone(),
+            refresher.clone(),
+            groups.clone(),
+            readiness.clone(),
+        );
         Recovery {
-            promotions: Promotions::start(
-                store.clone(),
-                events.clone(),
-                refresher.clone(),
-                groups.clone(),
-                readiness.clone(),
-            ),
+            checks: Checks::start(readiness.clone(), promotions.clone(), history.clone()),
+            promotions,
             drills: Drills::start(broker.clone(), events.clone(), groups.clone()),
             topics,
             history,

@@ -20,6 +20,7 @@ use tarn_coordinator::{ReplicaStore, Runtime, RuntimeConfig};
 use tarn_log::PartitionLog;
 use tarn_metadata::{Image, Membership};
 use tarn_mirror_control::broker::Broker;
+use tarn_mirror_control::commands::consistent;
 use tarn_mirror_control::describe::{DescribedPartition, Describer};
 use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_control::store::table::StateKey;
@@ -233,12 +234,14 @@ impl Losses {
         };
         take_progress(self, partition);
         let last_mirror_offset = last_mirror_offset.unwrap_or(-1);
+        let image = self.broker.image();
+        let commits = consistent::point(&image, partition.key()).map_or(0, |it| it.commits.len());
         let news = Known {
             change_offset,
             failed_over_at_ms: self.broker.now_ms(),
             last_mirror_offset,
             aborted_transactions: match log.log_end_offset() == last_mirror_offset {
-                true => log.open_transactions().len() as i32,
+                true => log.open_transactions().len().saturating_sub(commits) as i32,
                 // An earlier run may have aborted some.
                 false => -1,
             },

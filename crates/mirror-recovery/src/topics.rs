@@ -1,6 +1,6 @@
-//! `__mirror_history` and `__mirror_source_ends`: their creation, and the way of records to their
-//! leaders. They are apart from `__mirror_state`, so that a failover never waits behind their
-//! writes or their loading. Not here: what the records mean.
+//! Creates `__mirror_history`, `__mirror_source_ends` and `__mirror_checkpoints`, and routes records
+//! to their leaders. They are separate from `__mirror_state`, so that a plain failover never waits
+//! for their writes or their loading.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::config::BrokerSettings;
 use tarn_types::NodeId;
-use tarn_types::topics::{MIRROR_HISTORY, MIRROR_SOURCE_ENDS};
+use tarn_types::topics::{MIRROR_CHECKPOINTS, MIRROR_HISTORY, MIRROR_SOURCE_ENDS};
 use tarn_wire::messages::WriteMirrorRecordsRequest;
 use tarn_wire::messages::write_mirror_records_request::WrittenMirrorRecord;
 use tarn_wire::{Message, Str, decode_exact, encode_body};
@@ -27,19 +27,28 @@ const HISTORY_CONFIGS: &[(&str, &str)] = &[
     ("retention.ms", "7776000000"),
     ("retention.bytes", "268435456"),
     ("segment.ms", "604800000"),
+    ("max.message.bytes", "2097152"),
 ];
-const SOURCE_ENDS_CONFIGS: &[(&str, &str)] = &[("cleanup.policy", "compact")];
+const SOURCE_ENDS_CONFIGS: &[(&str, &str)] = &[
+    ("cleanup.policy", "compact"),
+    ("max.message.bytes", "2097152"),
+];
+/// A checkpoint is one record.
+const CHECKPOINTS_CONFIGS: &[(&str, &str)] = &[
+    ("cleanup.policy", "compact"),
+    ("max.message.bytes", "8388608"),
+];
 /// The newest segment is never compacted, and a new leader reads all of it.
 const COMMON_CONFIGS: &[(&str, &str)] = &[
     ("segment.bytes", "8388608"),
     ("compression.type", "producer"),
-    ("max.message.bytes", "2097152"),
 ];
 
-/// One of the two topics, as it is created.
+/// One of the topics, as it is created.
 pub(crate) fn definition(settings: &BrokerSettings, topic: &str) -> InternalTopic {
     let own = match topic {
         MIRROR_HISTORY => HISTORY_CONFIGS,
+        MIRROR_CHECKPOINTS => CHECKPOINTS_CONFIGS,
         _ => SOURCE_ENDS_CONFIGS,
     };
     let configs = own.iter().chain(COMMON_CONFIGS);
@@ -76,7 +85,7 @@ pub(crate) fn decode<M: Message>(bytes: &Bytes) -> Option<M> {
     decode_exact(bytes.clone(), 0).ok()
 }
 
-/// Creates the two topics and routes writes to their leaders.
+/// Creates the topics and routes writes to their leaders.
 #[derive(Clone)]
 pub struct RecordTopics {
     /// This broker.
@@ -86,12 +95,12 @@ pub struct RecordTopics {
 }
 
 impl RecordTopics {
-    /// Creates both topics. A mirror works without them, and each write retries the creation.
+    /// Creates the topics that every mirror uses. It works without them, and each write retries.
     pub async fn create(&self) {
         let _ = tokio::join!(self.ensure(MIRROR_HISTORY), self.ensure(MIRROR_SOURCE_ENDS));
     }
 
-    async fn ensure(&self, topic: &str) -> Result<(), MirrorError> {
+    pub(crate) async fn ensure(&self, topic: &str) -> Result<(), MirrorError> {
         if self.broker.image().topic(topic).is_some() {
             return Ok(());
         }

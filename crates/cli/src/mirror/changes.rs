@@ -2,8 +2,8 @@
 
 use serde_json::json;
 use tarn_admin::{
-    Action, AdminError, ChangePlan, ErrorKind, Loss, PromoteOptions, TopicChange, Topics,
-    TruncationPreview, finding_lines,
+    Action, AdminError, ChangePlan, ChangeReport, ErrorKind, Loss, PromoteOptions, TopicChange,
+    Topics, TruncationPreview, finding_lines, report_wait,
 };
 
 use super::arguments::{Add, Failover, Promote, Reversible, Target, Unfence};
@@ -62,15 +62,26 @@ impl Session<'_> {
     }
 
     async fn apply(&self, plan: &ChangePlan, no_wait: bool) -> Result<(), CliError> {
-        let (action, wait) = (plan.change.action, (!no_wait).then(|| self.step_limit()));
+        let wait = (!no_wait).then(|| self.step_limit());
         let apply = async { Ok(self.admin.apply(plan, wait).await) };
         // The wait has its own limit and a better message, so this one must not end it.
         let limit = self
             .step_limit()
             .saturating_mul(2)
             .saturating_add(LOSS_REPORT_TIME);
-        let report = within(Some(limit), apply).await?;
-        let mut text = self.summary(plan, words(action)[1], &report.topics);
+        self.report_change(plan, &within(Some(limit), apply).await?, String::new())
+    }
+
+    /// `details` follow the summary of the topics.
+    fn report_change(
+        &self,
+        plan: &ChangePlan,
+        report: &ChangeReport,
+        details: String,
+    ) -> Result<(), CliError> {
+        let (action, torn) = (plan.change.action, report.consistency.as_ref());
+        let mut text = self.summary(plan, words(action)[1], &report.topics) + &details;
+        text += &render::torn_transactions(torn, self.console.layout);
         if let Some(loss) = &report.loss {
             text += &render::loss(loss, self.console.layout);
             if loss.is_partial {
@@ -80,7 +91,7 @@ impl Session<'_> {
                 );
             }
         }
-        self.console.report(&report, &text);
+        self.console.report(report, &text);
         Ok(report.outcome(action)?)
     }
 
@@ -147,19 +158,23 @@ impl Session<'_> {
 
     /// A rejected topic does not hold up the others, and neither does an incomplete loss report.
     pub(super) async fn failover(&self, it: &Failover) -> Result<(), CliError> {
+        if it.consistent {
+            return self.consistent_failover(it).await;
+        }
         self.begin_change(&it.target.mirror, it.confirm.dry_run);
         let mut plan = self
             .step(self.admin.plan(change(&it.target, Action::Failover)?))
             .await?;
         // With --yes the preview would only add the wait for a dead source to the RTO.
         if it.confirm.dry_run || !(it.confirm.yes || plan.expected.topics.is_empty()) {
-            let loss = self
-                .admin
-                .preview_loss(&plan.change, &plan.expected.topics)
-                .await;
-            let text = self.plan_text(&plan) + &render::loss(&loss, self.console.layout);
+            let (admin, topics) = (&self.admin, &plan.expected.topics);
+            let torn = admin.torn_transactions(&it.target.mirror, topics, report_wait(true));
+            let (loss, torn) = tokio::join!(admin.preview_loss(&plan.change, topics), torn);
+            let text = self.plan_text(&plan)
+                + &render::torn_transactions(torn.as_ref(), self.console.layout)
+                + &render::loss(&loss, self.console.layout);
             let is_partial = loss.is_partial;
-            plan.expected.loss = Some(loss);
+            (plan.expected.loss, plan.expected.consistency) = (Some(loss), torn);
             if !self.console.approve(&it.confirm, &plan.expected, &text)? {
                 plan.expected.outcome(Action::Failover)?;
                 let message = "The loss report is incomplete: a partition leader did not respond";
@@ -170,6 +185,38 @@ impl Session<'_> {
             }
         }
         self.apply(&plan, it.no_wait).await
+    }
+
+    async fn consistent_failover(&self, it: &Failover) -> Result<(), CliError> {
+        let change = change(&it.target, Action::Failover)?;
+        let mut plan = self.plan_all(change, it.confirm.dry_run).await?;
+        let (admin, layout, limit) = (&self.admin, self.console.layout, self.step_limit());
+        if it.confirm.dry_run || !(it.confirm.yes || plan.expected.topics.is_empty()) {
+            let (loss, point) = tokio::join!(
+                admin.preview_loss(&plan.change, &plan.expected.topics),
+                admin.preview_consistent(&it.target.mirror, plan.consistent_topics(), limit)
+            );
+            let point = point?;
+            self.console.record(json!({"consistency": point}));
+            point.outcome()?;
+            let text = self.plan_text(&plan)
+                + &render::consistent_point(&point, layout)
+                + &render::loss(&loss, layout);
+            (plan.expected.loss, plan.expected.consistency) = (Some(loss), Some(point));
+            if !self.console.approve(&it.confirm, &plan.expected, &text)? {
+                return Ok(());
+            }
+        }
+        let report = admin.apply_consistent(&plan, (!it.no_wait).then_some(limit), limit);
+        let report = report.await?;
+        let point = report.consistency.as_ref();
+        if let Some(unknown) = point.filter(|it| !it.available) {
+            self.console.record(&report);
+            unknown.outcome()?;
+        }
+        let point = point.filter(|_| !report.topics.is_empty());
+        let details = point.map(|it| render::consistent_point(it, layout));
+        self.report_change(&plan, &report, details.unwrap_or_default())
     }
 
     pub(super) async fn promote(&self, it: &Promote) -> Result<(), CliError> {

@@ -40,6 +40,8 @@ pub(crate) enum Verb {
     Drill,
     History,
     Cut,
+    Check,
+    Failback,
 }
 
 impl Verb {
@@ -61,6 +63,8 @@ impl Verb {
             Verb::Drill => "drill",
             Verb::History => "history",
             Verb::Cut => "cut",
+            Verb::Check => "check",
+            Verb::Failback => "failback",
         }
     }
 
@@ -82,9 +86,10 @@ impl Verb {
 
     /// Whether only Tarn has the verb. These limit their own waits.
     pub(crate) fn is_own(self) -> bool {
+        use Verb::{Check, Cut, Drill, Failback, History, Promote, Verify};
         matches!(
             self,
-            Verb::Verify | Verb::Promote | Verb::Drill | Verb::History | Verb::Cut
+            Verify | Promote | Drill | History | Cut | Check | Failback
         )
     }
 }
@@ -186,7 +191,7 @@ const FLAGS: [&str; 9] = [
 ];
 
 /// Options that name the verb, each verb with its names in both tools.
-const VERBS: [(&str, Verb); 17] = [
+const VERBS: [(&str, Verb); 19] = [
     ("create", Verb::Create),
     ("alter", Verb::Alter),
     ("add", Verb::Add),
@@ -204,6 +209,8 @@ const VERBS: [(&str, Verb); 17] = [
     ("drill", Verb::Drill),
     ("history", Verb::History),
     ("cut", Verb::Cut),
+    ("check", Verb::Check),
+    ("failback", Verb::Failback),
 ];
 
 /// The command line as it was given, before any check.
@@ -343,6 +350,9 @@ fn check(style: ToolStyle, verb: Verb, given: &Given) -> Result<(), CliError> {
     }
     let all_topics = given.has("all-topics");
     let named = has("topic") || has("topics");
+    if verb == Verb::Failback && !named && !all_topics {
+        return Err(CliError::failed("--failback needs --topic or --all-topics"));
+    }
     let needs_topics = verb.takes_topics() && verb != Verb::Recover;
     if needs_topics && !named && (verb == Verb::Add || !all_topics) {
         return Err(CliError::failed(style.topics_missing(verb)));
@@ -378,7 +388,8 @@ fn check(style: ToolStyle, verb: Verb, given: &Given) -> Result<(), CliError> {
         ));
     }
     for flag in ["wait", "dry-run"] {
-        if given.has(flag) && !verb.takes_topics() {
+        let previews_failback = flag == "dry-run" && verb == Verb::Failback;
+        if given.has(flag) && !verb.takes_topics() && !previews_failback {
             return Err(CliError::failed(format!(
                 "--{flag} is only valid with --add, --remove, --pause, or --resume"
             )));

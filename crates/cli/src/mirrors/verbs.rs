@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use serde_json::json;
 use tarn_admin::{
     Action, Admin, AdminError, ConfigChange, Description, MirrorState, PhaseReport, TopicChange,
-    TopicResult,
+    TopicResult, report_wait,
 };
 use tarn_types::now_ms;
 
 use super::options::{Options, Verb};
 use super::tool_style::ToolStyle;
-use super::{lag, recovery, report, verify};
+use super::{check, consistent, failback, lag, recovery, report, verify};
 use crate::render::{self, Layout};
 use crate::{CliError, properties, terminal};
 
@@ -30,6 +30,9 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
     let revision = style.revision(options.verb);
     let admin = &Admin::connect(&options.bootstrap, &security, revision, events).await?;
     let mirror = options.mirror.as_deref().unwrap_or_default();
+    if options.own.has("consistent") {
+        return consistent::run(style, options, admin, mirror).await;
+    }
     if let Some(action) = options.verb.action() {
         return change_topics(style, options, admin, action).await;
     }
@@ -61,6 +64,8 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
         }
         Verb::Verify => verify::run(options, admin, mirror).await?,
         Verb::Promote => recovery::promote(options, admin, mirror).await?,
+        Verb::Check => check::run(options, admin, mirror).await?,
+        Verb::Failback => failback::run(options, admin, mirror).await?,
         Verb::Drill => recovery::drill(options, admin, mirror).await?,
         Verb::History => recovery::history(options, admin, mirror).await?,
         Verb::Cut => recovery::truncated(options, admin).await?,
@@ -204,7 +209,13 @@ async fn change_topics(
         };
         if is_failover && reports_loss {
             let loss = admin.loss_after_failover(change, &done, known, options.wait.is_some());
-            print_final_loss(mirror, &loss.await);
+            let torn = admin.torn_transactions(mirror, &done, report_wait(options.wait.is_some()));
+            let (loss, torn) = tokio::join!(loss, torn);
+            print_final_loss(mirror, &loss);
+            eprint!(
+                "{}",
+                render::torn_transactions(torn.as_ref(), Layout::Script)
+            );
         } else if admin.is_tarn() && action == Action::Add {
             admin.warn_of_unknown_retention(mirror, topics).await;
         }
@@ -233,12 +244,19 @@ async fn preview(
     let names = Layout::Script.lines("", topics);
     match change.action {
         Action::Failover if reports_loss => {
-            let loss = admin.preview_loss(change, topics).await;
+            let torn = admin.torn_transactions(&change.mirror, topics, report_wait(true));
+            let (loss, torn) = tokio::join!(admin.preview_loss(change, topics), torn);
             if options.json {
-                println!("{:#}", json!(loss));
+                let mut report = json!(loss);
+                report["consistency"] = json!(torn);
+                println!("{report:#}");
             } else {
                 print!("{names}");
                 eprint!("{}", render::loss(&loss, Layout::Script));
+                eprint!(
+                    "{}",
+                    render::torn_transactions(torn.as_ref(), Layout::Script)
+                );
             }
             if loss.is_partial {
                 return Err(CliError::Partly);

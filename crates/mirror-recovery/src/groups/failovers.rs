@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_control::broker::Broker;
+use tarn_mirror_control::commands::consistent;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::state::MirrorState;
@@ -24,6 +25,7 @@ use tokio::sync::{Notify, OnceCell, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use super::gate::Gate;
 use super::round::{BothSides, Pair, Round, Selection, Summary};
 use super::{GroupSync, bounds, plan};
 
@@ -39,7 +41,7 @@ struct Failover {
     /// It is of the topics whose desired state is STOPPED in this image.
     image: Arc<Image>,
     source_deadline: Instant,
-    source: OnceCell<Arc<SourceGroups>>,
+    source: OnceCell<Gate>,
     /// The source has told nothing, so the rest of its time is not waited for.
     without_source: CancellationToken,
 }
@@ -65,6 +67,7 @@ pub(super) struct Failovers {
 /// A final sync under way, as one partition sees it.
 pub(crate) struct FinalSync {
     began: Instant,
+    coordinators_wait: Duration,
     /// The failover whose question to the source it waits for, if any.
     asking: Option<Arc<Failover>>,
     released: oneshot::Receiver<()>,
@@ -82,7 +85,7 @@ impl FinalSync {
                     from = from.max(deadline);
                 }
             }
-            sleep_until(from + COORDINATORS_WAIT_MAX).await;
+            sleep_until(from + self.coordinators_wait).await;
         };
         tokio::select! {
             _ = self.released => {}
@@ -100,10 +103,21 @@ impl GroupSync {
         record: &PartitionRecord,
     ) -> Option<FinalSync> {
         let (broker, groups) = (&*self.broker, self.of(&partition.mirror)?);
+        // The offsets of a consistent failover are set already, except those beyond its point.
+        let is_consistent = consistent::point(&broker.image(), partition.key()).is_some();
         // Such a log is not known to be the source's, and it may just have been cut.
-        if let MirrorState::Preparing | MirrorState::UleRecovery = record.previous {
+        let is_unproven = matches!(
+            record.previous,
+            MirrorState::Preparing | MirrorState::UleRecovery
+        );
+        if is_consistent || is_unproven {
             return Some(FinalSync {
                 began: Instant::now(),
+                coordinators_wait: if is_consistent {
+                    RETRY_LIMIT
+                } else {
+                    COORDINATORS_WAIT_MAX
+                },
                 asking: None,
                 released: groups.truncations.push(broker, partition.key(), true)?,
             });
@@ -130,6 +144,7 @@ impl GroupSync {
         Some(FinalSync {
             asking: asks.then_some(failover),
             began: Instant::now(),
+            coordinators_wait: COORDINATORS_WAIT_MAX,
             released,
         })
     }
@@ -162,20 +177,19 @@ impl Failovers {
     ) -> Result<(), String> {
         let selection = &round.selection().await?;
         let ask = || ask_source(round, selection, failover);
-        let source = &match batch.values().any(|it| it.log.mirroring) {
-            true => failover.source.get_or_init(ask).await.clone(),
-            false => Arc::default(),
+        let gate = match batch.values().any(|it| it.log.mirroring) {
+            true => failover.source.get_or_init(ask).await,
+            false => &Gate::default(),
         };
         // A silent broker must hold up neither the groups of the others, nor partitions that come
         // later.
         let at = |node| async move {
+            let ids = topic_ids(batch);
+            let here = round.coordinators.read_at(&ids, |it| it == node).await;
             let sides = BothSides {
                 selection: selection.clone(),
-                source: source.clone(),
-                here: round
-                    .coordinators
-                    .read_at(&topic_ids(batch), |it| it == node)
-                    .await,
+                source: Arc::new(gate.open(&here, Duration::ZERO)),
+                here,
             };
             write(round, failover, batch, sides).await
         };
@@ -245,11 +259,7 @@ pub(super) fn topic_ids<T>(batch: &BTreeMap<TopicIdPartition, T>) -> Vec<Uuid> {
     ids
 }
 
-async fn ask_source(
-    round: &Round<'_>,
-    selection: &Selection,
-    failover: &Failover,
-) -> Arc<SourceGroups> {
+async fn ask_source(round: &Round<'_>, selection: &Selection, failover: &Failover) -> Gate {
     let stopping = round.topics(&failover.image, |member| {
         member.desired == DesiredState::Stopped && !member.stopped
     });
@@ -260,10 +270,10 @@ async fn ask_source(
                 .ask_source(selection, stopping, Vec::new(), deadline)
                 .await
         }
-        false => Arc::new(SourceGroups {
+        false => SourceGroups {
             problems: ["no time is left to query the source".to_owned()].into(),
             ..Default::default()
-        }),
+        },
     };
     if let Some(problem) = source.problems.first() {
         round.record(format!(
@@ -273,7 +283,8 @@ async fn ask_source(
     if source.groups.is_empty() {
         failover.without_source.cancel();
     }
-    source
+    let gate = Gate::new(round, &failover.image, source, deadline).await;
+    gate.unwrap_or_default()
 }
 
 /// Writes the offsets of the groups whose coordinators have just been read.

@@ -17,7 +17,7 @@ use super::requests::{in_turn, round};
 use super::round::{BothSides, SOURCE_LIMIT, Summary};
 use super::{GroupSync, plan};
 
-const NO_GROUPS: &str = "No group with offsets on these topics is visible at the source. If there \
+pub(crate) const NO_GROUPS: &str = "No group with offsets on these topics is visible at the source. If there \
                          are any, check mirror.groups.include and the mirror's DESCRIBE permission";
 
 /// Reports the groups that cannot be synced. Writes the others only if `is_final`.

@@ -1,7 +1,7 @@
 //! The requests about group offsets: their rights, and the description. Any broker serves those of
 //! tools, by a round of its own. Not here: what a round does (`round`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -98,7 +98,21 @@ impl GroupSync {
             let (sides, bounds) = gathered.await?;
             Some(blocking(move || describe(&image, &sides, &bounds)).await)
         };
-        let mut groups = in_turn(self, described).await?.unwrap_or_default();
+        let (groups, held) = tokio::join!(in_turn(self, described), self.held_groups(round.mirror));
+        let mut groups = groups?.unwrap_or_default();
+        let held = BTreeMap::from_iter(held.into_iter().map(|it| (it.group_id, it.reason)));
+        for group in &mut groups {
+            let Some(reason) = held.get(&group.group_id) else {
+                continue;
+            };
+            let behind = group
+                .offsets
+                .iter_mut()
+                .filter(|it| it.offset < it.source_offset);
+            for it in behind.filter(|it| it.skipped_because.is_none()) {
+                it.skipped_because = Some(format!("its output may not be copied: {reason}").into());
+            }
+        }
         groups.retain(|group| rights.may(Describe, Resource::group(&group.group_id)));
         Ok(m::DescribeMirrorGroupsResponse {
             problems: problems.into_iter().map(Str::from).collect(),
@@ -195,9 +209,6 @@ impl GroupSync {
         request: m::ReadMirrorBoundsRequest,
     ) -> Result<m::ReadMirrorBoundsResponse, MirrorError> {
         need_broker::<m::ReadMirrorBoundsRequest>(caller)?;
-        Ok(m::ReadMirrorBoundsResponse {
-            partitions: bounds::led_here(self, &request.mirror_name),
-            ..Default::default()
-        })
+        Ok(bounds::led_here(self, request).await)
     }
 }

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_metadata::{DesiredState, GroupType, Image, Membership, SHARE_VERSION};
+use tarn_metadata::{GroupType, Image, Membership, SHARE_VERSION};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::config::output_rules::OutputRules;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::seam::Reachability;
@@ -39,6 +40,10 @@ pub(super) struct Selection {
 }
 
 impl Selection {
+    pub(super) fn selects_any(&self) -> bool {
+        !self.include.is_empty()
+    }
+
     /// Why a group is not among them.
     pub(super) fn rejects(&self, group: &str) -> Option<&'static str> {
         if !self.local.accepts_id(group) {
@@ -206,6 +211,15 @@ pub(super) struct Summary {
     pub problems: BTreeSet<String>,
 }
 
+impl Summary {
+    pub(super) fn failed(problem: String) -> Summary {
+        Summary {
+            problems: [problem].into(),
+            ..Summary::default()
+        }
+    }
+}
+
 /// What the rounds of one mirror work with.
 pub(super) struct Round<'a> {
     pub sync: &'a GroupSync,
@@ -248,6 +262,15 @@ impl<'a> Round<'a> {
         })
     }
 
+    pub(super) async fn output_rules(&self) -> Result<OutputRules, String> {
+        let list = self.config().group_outputs();
+        if list.is_empty() {
+            return Ok(OutputRules::default());
+        }
+        let rules = blocking(move || OutputRules::new(&list)).await;
+        rules.map_err(|why| format!("mirror.groups.outputs: {why}"))
+    }
+
     /// The topics of the mirror that exist here and are `wanted`.
     pub(super) fn topics(&self, image: &Image, wanted: impl Fn(&Membership) -> bool) -> Topics {
         image
@@ -264,9 +287,9 @@ impl<'a> Round<'a> {
         topics: Topics,
         expected: Vec<Str>,
         deadline: Instant,
-    ) -> Arc<SourceGroups> {
+    ) -> SourceGroups {
         if topics.is_empty() || selection.include.is_empty() {
-            return Arc::default();
+            return SourceGroups::default();
         }
         let source = self.sync.refresher.source(self.mirror);
         let why = match source.map(|source| (source.reachability(), source)) {
@@ -282,13 +305,13 @@ impl<'a> Round<'a> {
                     expected,
                     deadline,
                 };
-                return Arc::new(source.groups(query).await);
+                return source.groups(query).await;
             }
         };
-        Arc::new(SourceGroups {
+        SourceGroups {
             problems: [why].into(),
             ..Default::default()
-        })
+        }
     }
 
     /// Whether the refresh runs on this broker; elsewhere a verdict about the source may be old.
@@ -321,7 +344,7 @@ impl<'a> Round<'a> {
         problems.extend(here.problems.iter().chain(&source.problems).cloned());
         let sides = BothSides {
             selection,
-            source,
+            source: Arc::new(source),
             here,
         };
         if sides.ids().is_empty()
@@ -334,29 +357,22 @@ impl<'a> Round<'a> {
         Some((sides, bounds))
     }
 
-    /// Syncs the offsets of the topics that are being mirrored; of all unless `only` names some.
-    pub(super) async fn sync(&self, only: &BTreeSet<Str>, source_limit: Duration) -> Summary {
-        let image = self.broker.image();
-        let topics = self.topics(&image, |member| {
-            member.desired == DesiredState::Mirroring
-                && (only.is_empty() || only.contains(&member.topic))
-        });
-        let mut summary = Summary::default();
-        let gathered = self.gather(topics, source_limit, &mut summary.problems);
-        let Some((sides, bounds)) = gathered.await else {
-            return summary;
-        };
-        let planned = blocking(move || (regular_writes(&sides, &bounds, &mut summary), summary));
-        let (groups, mut summary) = planned.await;
+    /// Writes what differs between the sides, unless a topic has changed since `image`.
+    pub(super) async fn write(
+        &self,
+        image: &Image,
+        sides: &BothSides,
+        bounds: &Bounds,
+        summary: &mut Summary,
+    ) {
         let request = WriteGroupOffsetsRequest {
             metadata_offset: image.offset(),
-            groups,
+            groups: regular_writes(sides, bounds, summary),
             ..Default::default()
         };
         let written = self.coordinators.write(request).await;
         summary.offsets_written = written.offsets;
         summary.problems.extend(written.problems);
-        summary
     }
 }
 

@@ -1,16 +1,19 @@
 //! The regular rounds of one mirror: when they run, what is counted and what is told of them. The
 //! broker that coordinates the mirror's name runs them. Not here: what a round does (`round`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tarn_metadata::DesiredState;
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_model::task::Task;
 use tarn_wire::Str;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
 
 use super::MirrorGroups;
+use super::cycle::Poll;
 use super::round::{Round, SOURCE_LIMIT, Summary};
 
 /// Shortest pause between two rounds. After an incomplete round the next one follows sooner than
@@ -105,11 +108,39 @@ impl Round<'_> {
     }
 }
 
+/// Asks the source for all its groups, and has the loop sync them.
+async fn poll(round: &Round<'_>, limit: Duration, polls: &mpsc::Sender<Poll>) -> Summary {
+    let selection = match round.selection().await {
+        Ok(selection) => selection,
+        Err(problem) => return Summary::failed(problem),
+    };
+    let topics = round.topics(&round.broker.image(), |it| {
+        it.desired == DesiredState::Mirroring
+    });
+    let (began, (done, summary)) = (Instant::now(), oneshot::channel());
+    let source = round.ask_source(&selection, topics, Vec::new(), began + limit);
+    let source = source.await;
+    let _ = polls
+        .send(Poll {
+            began,
+            source,
+            done,
+        })
+        .await;
+    let moved = |_| Summary::failed("the mirror's coordinator is moving".into());
+    summary.await.unwrap_or_else(moved)
+}
+
 /// Never ends.
-pub(super) async fn run(round: &Round<'_>, groups: &MirrorGroups, task: &Task) {
+pub(super) async fn run(
+    round: &Round<'_>,
+    groups: &MirrorGroups,
+    task: &Task,
+    polls: mpsc::Sender<Poll>,
+) {
     let broker = round.broker;
     let mut activations = round.sync.store.runtime().activations();
-    let mut told = Told::default();
+    let (mut told, mut changes) = (Told::default(), groups.changed.subscribe());
     loop {
         sleep(PAUSE_MIN).await;
         let interval = round.config().group_sync_interval(&broker.settings);
@@ -117,7 +148,9 @@ pub(super) async fn run(round: &Round<'_>, groups: &MirrorGroups, task: &Task) {
         let is_coordinator = round.sync.store.is_name_coordinator(round.mirror);
         if is_coordinator {
             let limit = interval.clamp(SOURCE_LIMIT, SOURCE_LIMIT_MAX);
-            let summary = round.sync(&BTreeSet::new(), limit).await;
+            changes.borrow_and_update();
+            let mut summary = poll(round, limit, &polls).await;
+            summary.offsets_written += std::mem::take(&mut groups.cycle.lock().offsets_written);
             let mut stats = groups.stats.lock().unwrap_or_default();
             stats.count(&summary, began.elapsed(), broker.now_ms());
             *groups.stats.lock() = Some(stats);
@@ -139,9 +172,9 @@ pub(super) async fn run(round: &Round<'_>, groups: &MirrorGroups, task: &Task) {
         }
         let due = async {
             tokio::select! {
-                            () = groups.changed.notified() => {}
-                        Ok(()) = activations.changed(), if !is_coordinator => {}
-                        () = sleep(pause.saturating_sub(began.elapsed() + PAUSE_MIN)) => {}
+                Ok(()) = changes.changed() => {}
+                Ok(()) = activations.changed(), if !is_coordinator => {}
+                () = sleep(pause.saturating_sub(began.elapsed() + PAUSE_MIN)) => {}
             }
         };
         task.idle(due).await;

@@ -36,10 +36,13 @@ macro_rules! routes {
 }
 
 routes! {
+    CheckMirrorRequest => recovery.checks.serve,
+    ConsistentMirrorFailoverRequest => recovery.groups.fail_over,
     DeleteMirrorCutsRequest => truncations.delete,
     DescribeMirrorGroupsRequest => recovery.groups.describe,
     DescribeMirrorLossRequest => recovery.readiness.describe_loss,
     DrillMirrorTopicsRequest => recovery.drills.serve,
+    ExchangeMirrorCheckpointRequest => recovery.groups.checkpoints.serve,
     ListMirrorCutsRequest => truncations.list,
     ListSourceEndsRequest => recovery.promotions.list_source_ends,
     PreviewMirrorCutsRequest => truncations.preview,

@@ -5,7 +5,7 @@ use super::{Given, comma_list};
 use crate::CliError;
 
 const WITH_TOPICS: &[Verb] = &[
-    Add, Remove, Pause, Resume, Recover, Describe, Verify, Promote, Drill, History, Cut,
+    Add, Remove, Pause, Resume, Recover, Describe, Verify, Promote, Drill, History, Cut, Failback,
 ];
 
 /// Options and the verbs that obey them.

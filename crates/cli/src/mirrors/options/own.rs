@@ -40,8 +40,8 @@ pub(crate) const OWN: &[(&str, Takes, &[Verb])] = &[
     ("continuous", Takes::Word(&["on", "off"]), &[Verb::Verify]),
     ("interval", VALUE, &[Verb::Verify]),
     // The planned switch and drills.
-    ("deadline", VALUE, &[Verb::Promote]),
-    ("quiet-period", VALUE, &[Verb::Promote]),
+    ("deadline", VALUE, &[Verb::Promote, Verb::Failback]),
+    ("quiet-period", VALUE, &[Verb::Promote, Verb::Failback]),
     ("lease", VALUE, &[Verb::Promote]),
     ("force", NOTHING, &[Verb::Promote, Verb::Drill]),
     ("no-fence", NOTHING, &[Verb::Promote]),
@@ -53,6 +53,12 @@ pub(crate) const OWN: &[(&str, Takes, &[Verb])] = &[
     ),
     ("prefix", VALUE, &[Verb::Drill]),
     ("run", VALUE, &[Verb::Drill]),
+    // Failover, readiness and failback.
+    ("consistent", NOTHING, &[Verb::Remove]),
+    ("max-rpo", VALUE, &[Verb::Check]),
+    ("max-verify-age", VALUE, &[Verb::Check]),
+    ("strict", NOTHING, &[Verb::Check]),
+    ("resume-mirroring", NOTHING, &[Verb::Failback]),
     // History.
     ("no-table", NOTHING, &[Verb::Remove]),
     ("since", VALUE, &[Verb::History]),
@@ -67,8 +73,8 @@ pub(crate) const OWN: &[(&str, Takes, &[Verb])] = &[
     ),
     ("id", VALUE, &[Verb::Cut]),
     ("to-topic", VALUE, &[Verb::Cut]),
-    ("to-bootstrap-server", VALUE, &[Verb::Cut]),
-    ("to-command-config", VALUE, &[Verb::Cut]),
+    ("to-bootstrap-server", VALUE, &[Verb::Cut, Verb::Failback]),
+    ("to-command-config", VALUE, &[Verb::Cut, Verb::Failback]),
 ];
 
 /// The options of [`OWN`] that were given, with their values.

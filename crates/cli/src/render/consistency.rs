@@ -1,0 +1,66 @@
+//! The consistent point, and the transactions that a plain failover tears.
+
+use tarn_admin::{Consistency, TruncatedPartition, span, utc};
+
+use super::Layout;
+
+/// How far a consistent failover goes back.
+pub(crate) fn consistent_point(it: &Consistency, layout: Layout) -> String {
+    let Some((time_ms, back_ms)) = it.point_time_ms.zip(it.goes_back_ms) else {
+        return "Consistent point: the end of the copy. Every copied commit is kept.\n".into();
+    };
+    let length = |it: &&TruncatedPartition| it.end_offset.saturating_sub(it.offset);
+    let heads = [
+        "TOPIC",
+        "PARTITION",
+        "TRUNCATE-TO",
+        "COPIED-TO",
+        "FIRST-LOST-COMMIT",
+    ];
+    let table = layout.table(heads, &it.partitions, length, |it| {
+        [
+            it.topic.clone(),
+            it.partition.to_string(),
+            it.offset.to_string(),
+            it.end_offset.to_string(),
+            utc(it.time_ms),
+        ]
+    });
+    format!(
+        "Consistent point: {}, {} before the newest copied commit.\nIt truncates {} offset(s) in \
+         {} partition(s). They are saved: see 'tarn mirror truncated'.\n\n{table}\n",
+        utc(time_ms),
+        span(back_ms),
+        it.truncated_offsets,
+        it.partitions.len()
+    )
+}
+
+/// Warnings about a plain failover; nothing if it tears no transaction.
+pub(crate) fn torn_transactions(it: Option<&Consistency>, layout: Layout) -> String {
+    let Some(it) = it else { return String::new() };
+    let mut text = String::new();
+    if let Some(count @ 1..) = it.torn_count {
+        let lines = it.torn.iter().map(|it| {
+            let id = it.transactional_id.as_deref().unwrap_or("(hidden)");
+            format!(
+                "{id} (producer {}): committed in {}; missing in {}",
+                it.producer_id,
+                it.committed_in.join(", "),
+                it.missing_in.join(", ")
+            )
+        });
+        text += &format!("Warning: a plain failover tears {count} transaction(s):\n");
+        text += &layout.lines("  ", lines);
+    }
+    if it.unmatched_commits > 0 {
+        text += &format!(
+            "Warning: the transactions of {} copied commit marker(s) are unknown and may be torn.\n",
+            it.unmatched_commits
+        );
+    }
+    if !text.is_empty() && it.available {
+        text += "With --consistent, every transaction is kept whole or not at all.\n";
+    }
+    text
+}

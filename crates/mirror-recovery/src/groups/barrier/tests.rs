@@ -1,0 +1,119 @@
+use tarn_wire::messages::read_group_offsets_response::StoredGroup;
+
+use super::*;
+
+const IN: TopicIdPartition = TopicIdPartition {
+    topic_id: Uuid([1; 16]),
+    partition: 0,
+};
+const OUT: TopicIdPartition = TopicIdPartition {
+    topic_id: Uuid([2; 16]),
+    partition: 0,
+};
+
+fn barrier() -> Barrier {
+    let mut barrier = Barrier::default();
+    barrier.set_topics(&[("in".into(), IN.topic_id), ("out".into(), OUT.topic_id)].into());
+    barrier
+}
+
+/// Group `g` commits `offset`, and then `out` ends at `out_end`.
+fn commit(barrier: &mut Barrier, offset: i64, out_end: i64) {
+    let offset = GroupOffset {
+        offset,
+        leader_epoch: 0,
+        metadata: Str::EMPTY,
+    };
+    barrier.offer(&"g".into(), IN, offset);
+    assert!(barrier.needs_source());
+    let ends = [[Some(1_000)], [Some(out_end)]];
+    barrier.observe(|topic| Some(&ends[usize::from(topic == "out")]));
+    assert!(!barrier.needs_source());
+}
+
+fn release(barrier: &mut Barrier, rules: &[&str], synced: Option<i64>) -> Option<i64> {
+    let rules = OutputRules::new(&Vec::from_iter(rules.iter().map(|it| it.to_string())));
+    let offsets = synced.map(|offset| StoredOffset {
+        topic_id: IN.topic_id,
+        offset,
+        source_offset: offset,
+        mirrored: true,
+        ..Default::default()
+    });
+    let mut here = GroupsHere::default();
+    let group = StoredGroup {
+        offsets: Vec::from_iter(offsets),
+        ..Default::default()
+    };
+    here.groups.insert("g".into(), group);
+    let released = barrier.release(&rules.unwrap(), &here, Duration::ZERO);
+    released.get("g").map(|it| it[&IN].offset)
+}
+
+#[test]
+fn offsets_follow_the_copy_of_their_output() {
+    let mut barrier = barrier();
+    commit(&mut barrier, 10, 100);
+    commit(&mut barrier, 20, 200);
+    assert_eq!(release(&mut barrier, &[], None), Some(0));
+    barrier.copied(OUT, 99);
+    assert_eq!(release(&mut barrier, &[], Some(0)), None);
+    assert_eq!(barrier.held()["g"].0, "out");
+    barrier.copied(OUT, 199);
+    assert_eq!(release(&mut barrier, &[], Some(0)), Some(10));
+    barrier.copied(OUT, 200);
+    assert_eq!(release(&mut barrier, &[], Some(10)), Some(20));
+    assert!(barrier.is_empty() && barrier.held().is_empty());
+}
+
+#[test]
+fn rules_name_the_outputs() {
+    for (rule, released) in [
+        ("g;", Some(10)),
+        ("g;x", Some(10)),
+        ("g;in", None),
+        ("h;", None),
+    ] {
+        let mut barrier = barrier();
+        commit(&mut barrier, 10, 100);
+        assert_eq!(release(&mut barrier, &[rule], Some(0)), released, "{rule}");
+    }
+}
+
+#[test]
+fn a_reset_applies_at_once_and_cancels_higher_offsets() {
+    let mut barrier = barrier();
+    commit(&mut barrier, 50, 100);
+    commit(&mut barrier, 5, 200);
+    assert_eq!(release(&mut barrier, &[], Some(20)), Some(5));
+    assert!(barrier.is_empty());
+}
+
+#[test]
+fn a_waiting_offset_never_replaces_a_newer_sync() {
+    let mut barrier = barrier();
+    commit(&mut barrier, 10, 100);
+    assert_eq!(release(&mut barrier, &[], Some(0)), None);
+    barrier.copied(OUT, 100);
+    assert_eq!(release(&mut barrier, &[], Some(30)), None);
+}
+
+#[test]
+fn a_failover_of_the_output_drops_what_waited_for_it() {
+    let mut barrier = barrier();
+    commit(&mut barrier, 10, 100);
+    barrier.set_topics(&[("in".into(), IN.topic_id)].into());
+    assert_eq!(release(&mut barrier, &[], Some(0)), None);
+}
+
+#[test]
+fn a_long_lag_takes_bounded_memory_and_still_makes_progress() {
+    let (mut barrier, mut synced) = (barrier(), 0);
+    for step in 1..5_000 {
+        commit(&mut barrier, step, step);
+        barrier.copied(OUT, step - 500);
+        synced = release(&mut barrier, &[], Some(synced)).unwrap_or(synced);
+        assert!(synced <= (step - 500).max(0) && barrier.len() <= QUEUE_MAX);
+        assert!(synced > step - 1_500, "{synced} at {step}");
+    }
+}

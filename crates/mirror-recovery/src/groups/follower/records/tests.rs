@@ -1,0 +1,165 @@
+use tarn_records::{BatchBuilder, EndTxnMarker, end_transaction_marker};
+use tarn_wire::Writer;
+use tarn_wire::messages::transaction_log_value::PartitionsSchema;
+
+use super::*;
+
+fn prefixed_bytes(prefix: i16, message: &impl Message, version: i16) -> Vec<u8> {
+    let mut writer = Writer::new();
+    writer.i16(prefix);
+    message.encode(&mut writer, version).unwrap();
+    writer.finish().to_bytes().unwrap().to_vec()
+}
+
+fn offset_record(version: i16) -> [Vec<u8>; 2] {
+    let key = OffsetCommitKey {
+        group: "g".into(),
+        topic: "t".into(),
+        ..Default::default()
+    };
+    let value = OffsetCommitValue {
+        offset: 7,
+        metadata: "m".into(),
+        ..Default::default()
+    };
+    [
+        prefixed_bytes(1, &key, 0),
+        prefixed_bytes(version, &value, version),
+    ]
+}
+
+fn prepare_record() -> [Vec<u8>; 2] {
+    let key = TransactionLogKey {
+        transactional_id: "id".into(),
+        ..Default::default()
+    };
+    let partitions = PartitionsSchema {
+        topic: "t".into(),
+        partition_ids: vec![0, 1],
+        ..Default::default()
+    };
+    let value = TransactionLogValue {
+        transaction_status: PREPARE_COMMIT,
+        transaction_partitions: Some(vec![partitions]),
+        ..Default::default()
+    };
+    [prefixed_bytes(0, &key, 0), prefixed_bytes(1, &value, 1)]
+}
+
+fn batch(mut builder: BatchBuilder, [key, value]: &[Vec<u8>; 2]) -> Vec<u8> {
+    builder.add(0, Some(key), Some(value), &[]).build().unwrap()
+}
+
+fn read(tracker: &mut Tracker, topic: Internal, bytes: &[u8]) -> Result<(Read, Progress), Broken> {
+    let mut progress = Progress::default();
+    let mut reader = Reader {
+        tracker,
+        topic,
+        partition: 0,
+        now_ms: 0,
+        progress: &mut progress,
+    };
+    Ok((reader.read(bytes, 0)?, progress))
+}
+
+#[test]
+fn offsets_of_every_version_are_read_and_a_gap_is_noticed() {
+    for version in 0..=4 {
+        let bytes = batch(
+            BatchBuilder::new().base_offset(version.into()),
+            &offset_record(version),
+        );
+        let partial = [&bytes[..], &bytes[..20]].concat();
+        let (read, progress) = read(&mut Tracker::default(), Internal::Offsets, &partial).unwrap();
+        assert_eq!(
+            (read.next_offset, read.has_gap),
+            (i64::from(version) + 1, version > 0)
+        );
+        assert_eq!(progress.plain[0].offset.offset, 7);
+    }
+}
+
+#[test]
+fn an_unknown_version_is_an_error_and_an_unknown_key_is_skipped() {
+    let [key, mut value] = offset_record(4);
+    value[1] = 99;
+    let outcome = |record| {
+        read(
+            &mut Tracker::default(),
+            Internal::Offsets,
+            &batch(BatchBuilder::new(), &record),
+        )
+    };
+    assert!(matches!(
+        outcome([key, value.clone()]),
+        Err(Broken::Unreadable(..))
+    ));
+    assert!(outcome([vec![0, 99], value]).unwrap().1.plain.is_empty());
+}
+
+#[test]
+fn a_transactional_offset_counts_from_its_commit_until_a_plain_one() {
+    let mut tracker = Tracker::default();
+    let input = tracker.log_id("t", 0);
+    let pending = batch(
+        BatchBuilder::new().producer(5, 0, 0).transactional(),
+        &offset_record(3),
+    );
+    let marker = |committed| {
+        end_transaction_marker(
+            EndTxnMarker {
+                committed,
+                coordinator_epoch: 0,
+            },
+            5,
+            0,
+            0,
+        )
+        .unwrap()
+    };
+    let plain = batch(BatchBuilder::new(), &offset_record(3));
+    for (bytes, is_kept) in [
+        (&pending, false),
+        (&marker(false), false),
+        (&marker(true), false),
+        (&pending, false),
+        (&marker(true), true),
+        (&plain, false),
+    ] {
+        read(&mut tracker, Internal::Offsets, bytes).unwrap();
+        assert_eq!(tracker.kept_offset("g", input).is_some(), is_kept);
+    }
+}
+
+#[test]
+fn mutated_records_cause_no_panic() {
+    let (mut seed, mut accepted) = (1_u64, 0);
+    let mut random = |limit: usize| {
+        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (seed >> 33) as usize % limit
+    };
+    let mut tracker = Tracker::default();
+    tracker.start();
+    for round in 0..20_000 {
+        let (topic, mut record) = match round % 2 {
+            0 => (Internal::State, prepare_record()),
+            _ => (Internal::Offsets, offset_record(random(5) as i16)),
+        };
+        let part = &mut record[random(2)];
+        let at = random(part.len());
+        part[at] = random(256) as u8;
+        part.truncate(part.len() - usize::from(random(10) == 0));
+        let mut bytes = batch(
+            BatchBuilder::new().producer(1, 0, 0).transactional(),
+            &record,
+        );
+        if random(4) == 0 {
+            let at = random(bytes.len());
+            bytes[at] = random(256) as u8;
+        }
+        accepted += usize::from(read(&mut tracker, topic, &bytes).is_ok());
+    }
+    tracker.observe(|_, _| Some(i64::MAX));
+    tracker.advance(0);
+    assert!((1_000..19_000).contains(&accepted), "{accepted}");
+}

@@ -1,0 +1,682 @@
+//! Finds the consistent point of a mirror (docs/mirror-internals.md). Pure.
+//!
+//! The inputs are the commits in the source's `__transaction_state`, the offsets and markers in its
+//! `__consumer_offsets`, the markers in the copied logs, and the source's high watermarks. [`align`]
+//! matches markers to transactions, [`solve`] decides which transactions are kept, and [`point`]
+//! reports the result. A kept transaction is final and is forgotten, so only those in flight use
+//! memory.
+//!
+//! The serialized form of these types is stored: see `groups/checkpoint.rs`.
+
+mod align;
+mod log;
+pub(crate) mod point;
+mod solve;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use tarn_types::topics::CONSUMER_OFFSETS;
+use tarn_wire::messages::read_mirror_bounds_response::ScannedLog;
+
+pub(crate) use self::log::Marker;
+use self::log::{Commit, Log, Owner, PendingOffset, Phase};
+
+/// Above this many transactions, partitions of transactions, markers and offsets, only the logs
+/// that are behind are read.
+const WINDOW_MAX: usize = 100_000;
+/// The most topic names, ties and kept offsets, together.
+const REMEMBERED_MAX: usize = 500_000;
+/// How long markers may remain ambiguous while the source responds.
+const AMBIGUOUS_MS_MAX: i64 = 60_000;
+/// Two contradictions within this time delay the next point by as much.
+const DISTRUST_MS: i64 = 60_000;
+/// How long topics stay tied after their last common transaction.
+const TIE_MS: i64 = 7 * 24 * 3_600_000;
+
+/// A partition at the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) struct LogId {
+    /// An index into [`Tracker::names`].
+    topic: u32,
+    pub partition: i32,
+}
+
+impl LogId {
+    const OFFSETS_TOPIC: u32 = 0;
+
+    /// A partition of `__consumer_offsets`.
+    pub(crate) fn offsets(partition: i32) -> LogId {
+        let topic = LogId::OFFSETS_TOPIC;
+        LogId { topic, partition }
+    }
+
+    fn is_offsets(self) -> bool {
+        self.topic == LogId::OFFSETS_TOPIC
+    }
+}
+
+/// The producer id and epoch of a marker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Producer {
+    pub id: i64,
+    pub epoch: i16,
+}
+
+/// What a group has committed for one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Committed {
+    pub offset: i64,
+    pub leader_epoch: i32,
+    pub metadata: String,
+    /// The offset of its record in `__consumer_offsets`. The later record wins.
+    pub position: i64,
+}
+
+/// The latest offset of a kept transaction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeptOffset {
+    pub committed: Committed,
+    /// The output of this and all earlier transactions is known to be copied.
+    pub is_proven: bool,
+}
+
+/// A PrepareCommit record.
+#[derive(Clone, Debug)]
+pub(crate) struct Prepared {
+    pub producer: Producer,
+    /// With KIP-890, no other transaction has markers with this producer epoch.
+    pub has_own_epoch: bool,
+    pub partitions: Vec<LogId>,
+    pub time_ms: i64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Match {
+    /// The transaction began before the partition was tracked, so its marker is below the floor.
+    Joining,
+    Waiting,
+    /// Its records end at or before `records_end`, and are kept only together with transaction
+    /// `with`, which is itself unless markers were ambiguous.
+    Found {
+        records_end: i64,
+        with: u64,
+    },
+}
+
+/// One partition of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Listing {
+    log: LogId,
+    /// Its marker is in `after..before`.
+    after: i64,
+    before: i64,
+    state: Match,
+}
+
+/// A commit that is not kept yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Transaction {
+    id: String,
+    producer: Producer,
+    has_own_epoch: bool,
+    /// All its markers are written at the source.
+    is_complete: bool,
+    /// By the source's clock, and by this cluster's.
+    time_ms: i64,
+    seen_ms: i64,
+    listings: Vec<Listing>,
+}
+
+/// A topic of the mirror.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MirroredTopic<'a> {
+    pub name: &'a str,
+    pub id: [u8; 16],
+    pub partitions: i32,
+    /// It has failed over at the ends of its logs.
+    pub is_stopped: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct TrackedTopic {
+    id: [u8; 16],
+    is_stopped: bool,
+}
+
+/// Why tracking started again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub(crate) enum Restart {
+    #[error("the markers of a partition contradict the source's transaction log")]
+    Contradiction,
+    #[error("a producer's markers could not be matched to its transactions for a minute")]
+    Ambiguous,
+    #[error("a transaction was not copied within mirror.transactions.max.wait.ms")]
+    TooOld,
+}
+
+/// The transactions in flight between a source and its mirror.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Tracker {
+    /// Until [`Tracker::start`], every commit counts as kept.
+    is_started: bool,
+    names: Vec<String>,
+    indexes: BTreeMap<String, u32>,
+    topics: BTreeMap<u32, TrackedTopic>,
+    logs: BTreeMap<LogId, Log>,
+    /// By sequence number, which orders the commits of one transactional id.
+    transactions: BTreeMap<u64, Transaction>,
+    next_sequence: u64,
+    /// The commits whose markers the source may still be writing, by transactional id.
+    incomplete: BTreeMap<String, u64>,
+    /// By group. A group is here from its first transactional offset on.
+    offsets: BTreeMap<String, BTreeMap<LogId, KeptOffset>>,
+    /// When two topics last had a transaction in common.
+    ties: BTreeMap<(u32, u32), i64>,
+    restart: Option<(Restart, i64)>,
+    distrusted_until_ms: i64,
+    #[serde(skip)]
+    changed_offsets: BTreeSet<(String, LogId)>,
+    /// The log that each transaction is waiting for.
+    #[serde(skip)]
+    blocked: BTreeMap<u64, LogId>,
+    /// The point has moved since [`Tracker::take_moved`].
+    #[serde(skip)]
+    has_moved: bool,
+}
+
+impl Default for Tracker {
+    fn default() -> Tracker {
+        Tracker {
+            is_started: false,
+            names: vec![CONSUMER_OFFSETS.to_owned()],
+            indexes: [(CONSUMER_OFFSETS.to_owned(), LogId::OFFSETS_TOPIC)].into(),
+            topics: BTreeMap::new(),
+            logs: BTreeMap::new(),
+            transactions: BTreeMap::new(),
+            next_sequence: 0,
+            incomplete: BTreeMap::new(),
+            offsets: BTreeMap::new(),
+            ties: BTreeMap::new(),
+            restart: None,
+            distrusted_until_ms: 0,
+            changed_offsets: BTreeSet::new(),
+            blocked: BTreeMap::new(),
+            has_moved: false,
+        }
+    }
+}
+
+/// The topics and the life cycle.
+impl Tracker {
+    pub(crate) fn log_id(&mut self, topic: &str, partition: i32) -> LogId {
+        self.find(topic, partition).unwrap_or_else(|| {
+            let index = self.names.len() as u32;
+            self.names.push(topic.to_owned());
+            self.indexes.insert(topic.to_owned(), index);
+            LogId {
+                topic: index,
+                partition,
+            }
+        })
+    }
+
+    pub(crate) fn find(&self, topic: &str, partition: i32) -> Option<LogId> {
+        let topic = *self.indexes.get(topic)?;
+        Some(LogId { topic, partition })
+    }
+
+    pub(crate) fn topic_of(&self, log: LogId) -> &str {
+        self.names.get(log.topic as usize).map_or("", |it| it)
+    }
+
+    /// Begins to match markers. Both internal topics must have been read to their ends once.
+    pub(crate) fn start(&mut self) {
+        (self.is_started, self.has_moved) = (true, true);
+    }
+
+    pub(crate) fn is_started(&self) -> bool {
+        self.is_started
+    }
+
+    /// A topic that has failed over stays only if it was tracked before.
+    pub(crate) fn set_topics(&mut self, topics: &[MirroredTopic<'_>]) {
+        let (before, mut joined) = (std::mem::take(&mut self.topics), BTreeSet::new());
+        for it in topics {
+            let first = self.log_id(it.name, 0);
+            let known = before.get(&first.topic).filter(|known| known.id == it.id);
+            let continues = known.is_some_and(|known| it.is_stopped || !known.is_stopped);
+            if it.is_stopped && !continues {
+                continue;
+            }
+            let (id, is_stopped) = (it.id, it.is_stopped);
+            self.topics
+                .insert(first.topic, TrackedTopic { id, is_stopped });
+            let logs = (0..it.partitions).map(|partition| LogId { partition, ..first });
+            let is_new = |id: &LogId| !continues || !(is_stopped || self.logs.contains_key(id));
+            joined.extend(logs.filter(is_new));
+        }
+        let topics = &self.topics;
+        self.logs
+            .retain(|id, _| id.is_offsets() || topics.contains_key(&id.topic));
+        self.has_moved |= self.topics != before;
+        self.rejoin(&joined);
+    }
+
+    /// Tracks these data partitions from the source's current end.
+    fn rejoin(&mut self, logs: &BTreeSet<LogId>) {
+        if logs.is_empty() {
+            return;
+        }
+        for id in logs {
+            let log = self.logs.entry(*id).or_default();
+            *log = log.rejoined();
+        }
+        let listings = self.transactions.values_mut();
+        for listing in listings.flat_map(|it| &mut it.listings) {
+            if logs.contains(&listing.log) {
+                listing.state = Match::Joining;
+            }
+        }
+        for kept in self.offsets.values_mut().flat_map(|it| it.values_mut()) {
+            kept.is_proven = false;
+        }
+        self.has_moved = true;
+    }
+
+    /// Gives up the point. Everything that is committed so far must be below the next one.
+    fn restart(&mut self, reason: Restart, now_ms: i64) {
+        let last = self.restart.replace((reason, now_ms));
+        if last.is_some_and(|(last, at_ms)| last == reason && now_ms - at_ms < DISTRUST_MS) {
+            self.distrusted_until_ms = now_ms + DISTRUST_MS;
+        }
+        self.transactions.clear();
+        self.blocked.clear();
+        self.topics.retain(|_, it| !it.is_stopped);
+        let (topics, mut assumed) = (&self.topics, Vec::new());
+        self.logs
+            .retain(|id, _| id.is_offsets() || topics.contains_key(&id.topic));
+        for (_, log) in self.logs.iter_mut().filter(|it| it.0.is_offsets()) {
+            assumed.extend(log.commits.drain(..).flat_map(|it| it.offsets));
+            (log.phase, log.floor) = (Phase::Scanning, i64::MAX);
+        }
+        self.keep_offsets(assumed, false);
+        let data = self.logs.keys().filter(|id| !id.is_offsets());
+        self.rejoin(&data.copied().collect());
+        self.has_moved = true;
+    }
+
+    /// Restarts if the point is stuck. Call it only while the source responds, because the point of
+    /// a dead source must last.
+    pub(crate) fn expire(&mut self, wait_ms_max: i64, now_ms: i64) -> Option<Restart> {
+        let is_ambiguous = |log: &mut Log| log.ambiguous_for(now_ms) > AMBIGUOUS_MS_MAX;
+        let reason = match self.logs.values_mut().map(is_ambiguous).max() {
+            Some(true) => Restart::Ambiguous,
+            _ if self.waited_ms(now_ms) > wait_ms_max => Restart::TooOld,
+            _ => return None,
+        };
+        self.restart(reason, now_ms);
+        Some(reason)
+    }
+
+    /// Forgets old ties and empty groups. Returns false if too much remains.
+    pub(crate) fn tidy(&mut self, now_ms: i64) -> bool {
+        self.ties.retain(|_, at_ms| now_ms - *at_ms < TIE_MS);
+        let pending = self.logs.values().flat_map(Log::pending_offsets);
+        let pending = BTreeSet::from_iter(pending.map(|it| &it.group));
+        self.offsets
+            .retain(|group, kept| !kept.is_empty() || pending.contains(group));
+        let offsets: usize = self.offsets.values().map(BTreeMap::len).sum();
+        self.names.len() + self.ties.len() + offsets <= REMEMBERED_MAX
+    }
+
+    /// Whether the point has moved since the last call.
+    pub(crate) fn take_moved(&mut self) -> bool {
+        std::mem::take(&mut self.has_moved)
+    }
+}
+
+/// The source's internal topics.
+impl Tracker {
+    /// Takes a record of `__transaction_state`. Any record completes the previous commit of its id.
+    pub(crate) fn state_changed(&mut self, id: &str, prepared: Option<Prepared>, now_ms: i64) {
+        if let Some(previous) = self.incomplete.get(id).copied() {
+            let transaction = self.transactions.get_mut(&previous);
+            // A new coordinator can write the record of a pending commit again.
+            if prepared.is_some() {
+                return;
+            }
+            transaction.into_iter().for_each(|it| it.is_complete = true);
+            self.incomplete.remove(id);
+        }
+        let Some(prepared) = prepared else { return };
+        let sequence = self.next_sequence;
+        self.next_sequence += 1;
+        self.incomplete.insert(id.to_owned(), sequence);
+        let data = prepared.partitions.iter().filter(|it| !it.is_offsets());
+        self.tie(data.map(|it| it.topic).collect(), now_ms);
+        if !self.is_started {
+            return;
+        }
+        let listing = |id: &LogId| {
+            let log = self.logs.get(id).filter(|it| it.phase.is_listed());
+            Listing {
+                log: *id,
+                after: log.map_or(0, |it| it.horizon),
+                before: i64::MAX,
+                state: log.map_or(Match::Joining, |_| Match::Waiting),
+            }
+        };
+        let transaction = Transaction {
+            id: id.to_owned(),
+            producer: prepared.producer,
+            has_own_epoch: prepared.has_own_epoch,
+            is_complete: false,
+            time_ms: prepared.time_ms,
+            seen_ms: now_ms,
+            listings: prepared.partitions.iter().map(listing).collect(),
+        };
+        self.transactions.insert(sequence, transaction);
+    }
+
+    fn tie(&mut self, topics: BTreeSet<u32>, now_ms: i64) {
+        if let Some(first) = topics.first() {
+            self.ties
+                .extend(topics.iter().map(|it| ((*first, *it), now_ms)));
+        }
+    }
+
+    fn offsets_log(&mut self, partition: i32) -> &mut Log {
+        let new = || Log {
+            phase: Phase::Scanning,
+            copied: i64::MAX,
+            ..Log::default()
+        };
+        let log = self.logs.entry(LogId::offsets(partition));
+        log.or_insert_with(new)
+    }
+
+    /// A partition of `__consumer_offsets` has been read up to `position`.
+    pub(crate) fn offsets_read(&mut self, partition: i32, position: i64) {
+        self.offsets_log(partition).scanned = position;
+    }
+
+    /// An offset in an open transaction.
+    pub(crate) fn offset_added(
+        &mut self,
+        (partition, producer_id): (i32, i64),
+        (group, input): (&str, LogId),
+        committed: Committed,
+    ) {
+        if !self.offsets.contains_key(group) {
+            self.offsets.insert(group.to_owned(), BTreeMap::new());
+        }
+        let records = committed.position..committed.position + 1;
+        let open = self.offsets_log(partition).add_open(producer_id, records);
+        open.offsets.push(PendingOffset {
+            group: group.to_owned(),
+            input,
+            read_to: committed.offset,
+            committed,
+        });
+    }
+
+    /// A marker in `__consumer_offsets`.
+    pub(crate) fn offsets_ended(&mut self, partition: i32, marker: Marker) {
+        let is_started = self.is_started;
+        let log = self.offsets_log(partition);
+        log.end(marker);
+        if !is_started {
+            let offsets = log.commits.drain(..).flat_map(|it| it.offsets).collect();
+            self.keep_offsets(offsets, false);
+        }
+    }
+
+    /// A plain commit or a tombstone, which replaces all earlier offsets of the group.
+    pub(crate) fn offset_replaced(&mut self, partition: i32, group: &str, input: Option<LogId>) {
+        let (Some(kept), Some(input)) = (self.offsets.get_mut(group), input) else {
+            return;
+        };
+        self.has_moved |= kept.remove(&input).is_some();
+        let log = self.offsets_log(partition);
+        let open = log.open.values_mut().map(|it| &mut it.offsets);
+        for offsets in open.chain(log.commits.iter_mut().map(|it| &mut it.offsets)) {
+            offsets.retain(|it| it.input != input || it.group != group);
+        }
+    }
+
+    fn keep_offsets(&mut self, offsets: Vec<PendingOffset>, is_proven: bool) {
+        for it in offsets {
+            let kept = self.offsets.entry(it.group.clone()).or_default();
+            let (committed, previous) = (it.committed, kept.get(&it.input));
+            if previous.is_none_or(|previous| previous.committed.position < committed.position) {
+                let offset = KeptOffset {
+                    committed,
+                    is_proven,
+                };
+                kept.insert(it.input, offset);
+                self.changed_offsets.insert((it.group, it.input));
+            }
+        }
+    }
+
+    /// All of `__consumer_offsets` has been read since the last scan.
+    pub(crate) fn offsets_caught_up(&mut self) {
+        for log in self.logs.values_mut() {
+            log.deletable_to = log.source_start;
+        }
+    }
+
+    /// All of `__transaction_state` has been read since the last [`Tracker::observe`].
+    pub(crate) fn state_caught_up(&mut self) {
+        for log in self.logs.values_mut() {
+            log.horizon = log.horizon.max(log.observed);
+            if log.phase == Phase::Scanning && self.is_started {
+                let since = self.next_sequence;
+                log.phase = Phase::Listed { since };
+            }
+        }
+    }
+}
+
+/// The source's offsets and the copied logs.
+impl Tracker {
+    /// The topics with a partition that waits for [`Tracker::start_at`].
+    pub(crate) fn unstarted_topics(&self) -> BTreeSet<&str> {
+        let new = self.logs.iter().filter(|it| it.1.phase == Phase::New);
+        new.map(|it| self.topic_of(*it.0)).collect()
+    }
+
+    /// Scans a new partition from the source's last stable offset, so that the first record of
+    /// every later commit is seen.
+    pub(crate) fn start_at(&mut self, last_stable_offset: impl Fn(&str, i32) -> Option<i64>) {
+        for (id, log) in self.logs.iter_mut().filter(|it| it.1.phase == Phase::New) {
+            if let Some(offset) = last_stable_offset(&self.names[id.topic as usize], id.partition) {
+                (log.phase, log.scanned) = (Phase::Scanning, offset);
+            }
+        }
+    }
+
+    /// Takes high watermarks that were requested after everything that has been read so far.
+    pub(crate) fn observe(&mut self, high_watermark: impl Fn(&str, i32) -> Option<i64>) {
+        let names = &self.names;
+        let end = |id: LogId| high_watermark(names.get(id.topic as usize)?, id.partition);
+        let oldest_incomplete = self.incomplete.values().min().copied();
+        for (id, log) in &mut self.logs {
+            for it in log.commits.iter_mut().flat_map(|it| &mut it.offsets) {
+                it.read_to = it.read_to.min(end(it.input).unwrap_or(i64::MAX));
+            }
+            let Some(end) = end(*id) else { continue };
+            log.observed = end;
+            if let Phase::Listed { since } = log.phase
+                && oldest_incomplete.is_none_or(|oldest| oldest >= since)
+            {
+                (log.phase, log.floor) = (Phase::CatchingUp, end);
+            }
+        }
+        let complete = self.transactions.values_mut().filter(|it| it.is_complete);
+        for listing in complete.flat_map(|it| &mut it.listings) {
+            if listing.state == Match::Waiting && listing.before == i64::MAX {
+                listing.before = end(listing.log).unwrap_or(i64::MAX);
+            }
+        }
+    }
+
+    /// The number of entries that wait to be kept.
+    pub(crate) fn window_len(&self) -> usize {
+        let transactions = self.transactions.values().map(|it| 1 + it.listings.len());
+        let commits = self.logs.values().flat_map(|it| &it.commits);
+        transactions
+            .chain(commits.map(|it| 1 + it.offsets.len()))
+            .sum()
+    }
+
+    /// While the window is full, a log that has been read past this time must wait.
+    pub(crate) fn frontier_ms(&self) -> Option<i64> {
+        if self.window_len() < WINDOW_MAX {
+            return None;
+        }
+        let commits = self.logs.values().flat_map(|it| &it.commits);
+        let mut times = Vec::from_iter(commits.map(|it| it.time_ms));
+        times.extend(self.transactions.values().map(|it| it.time_ms));
+        let middle = times.len() / 2;
+        Some(*times.select_nth_unstable(middle).1)
+    }
+
+    /// The partitions to scan: topic id, partition, offset, and the leader epoch before it.
+    pub(crate) fn scans(&self) -> impl Iterator<Item = ([u8; 16], i32, i64, i32)> {
+        let frontier = self.frontier_ms().unwrap_or(i64::MAX);
+        self.logs.iter().filter_map(move |(id, log)| {
+            let topic = self.topics.get(&id.topic)?;
+            let is_ahead = log.commits.last().is_some_and(|it| it.time_ms > frontier);
+            let is_due = log.phase != Phase::New && !is_ahead && !log.is_drained();
+            is_due.then_some((topic.id, id.partition, log.scanned, log.scanned_epoch))
+        })
+    }
+
+    /// Takes the results of [`Tracker::scans`].
+    pub(crate) fn scanned(&mut self, scans: &[ScannedLog]) {
+        let by_id = self.topics.iter().map(|(index, it)| (it.id, *index));
+        let (by_id, mut gaps) = (BTreeMap::from_iter(by_id), BTreeSet::new());
+        for scan in scans {
+            let Some(&topic) = by_id.get(&scan.topic_id.0) else {
+                continue;
+            };
+            let partition = scan.partition;
+            let id = LogId { topic, partition };
+            match self.logs.get_mut(&id) {
+                Some(_) if scan.has_gap => _ = gaps.insert(id),
+                Some(log) => log.add_scan(scan),
+                None => {}
+            }
+        }
+        self.rejoin(&gaps);
+    }
+
+    /// Moves the point as far as the evidence allows.
+    pub(crate) fn advance(&mut self, now_ms: i64) -> Option<Restart> {
+        if self.match_markers().is_err() {
+            self.restart(Restart::Contradiction, now_ms);
+            return Some(Restart::Contradiction);
+        }
+        self.blocked = self.solve();
+        self.keep_unblocked(now_ms);
+        if now_ms >= self.distrusted_until_ms {
+            self.establish();
+        }
+        None
+    }
+
+    fn keep_unblocked(&mut self, now_ms: i64) {
+        let is_proven = self
+            .logs
+            .iter()
+            .all(|(id, log)| log.phase == Phase::Established || self.is_stopped(*id));
+        let blocked = &self.blocked;
+        let kept = self
+            .transactions
+            .extract_if(.., |it, _| !blocked.contains_key(it));
+        let data_topics = |it: Transaction| {
+            let logs = it.listings.into_iter().map(|it| it.log);
+            BTreeSet::from_iter(logs.filter(|it| !it.is_offsets()).map(|it| it.topic))
+        };
+        let mut kept = BTreeMap::from_iter(kept.map(|(at, it)| (at, data_topics(it))));
+        let mut offsets = Vec::new();
+        for (id, log) in self.logs.iter_mut().filter(|it| !it.1.commits.is_empty()) {
+            for commit in &mut log.commits {
+                if let Owner::Transaction(sequence) = commit.owner
+                    && let Some(topics) = kept.get_mut(&sequence)
+                {
+                    topics.extend(commit.offsets.iter().map(|it| it.input.topic));
+                    commit.owner = Owner::Kept;
+                }
+                if commit.owner == Owner::Kept {
+                    offsets.append(&mut commit.offsets);
+                }
+            }
+            // A kept commit at or after the cut needs a new marker at a failover.
+            let cut = if id.is_offsets() { i64::MAX } else { log.cut() };
+            let is_done = |it: &Commit| it.owner == Owner::Kept && it.marker < cut;
+            log.commits.retain(|it| !is_done(it));
+        }
+        self.has_moved |= !kept.is_empty() || !offsets.is_empty();
+        self.keep_offsets(offsets, is_proven);
+        for topics in kept.into_values() {
+            self.tie(topics, now_ms);
+        }
+    }
+
+    fn establish(&mut self) {
+        let listings = self.transactions.values().flat_map(|it| &it.listings);
+        let joining = listings.filter(|it| it.state == Match::Joining);
+        let joining = BTreeSet::from_iter(joining.map(|it| it.log));
+        for (id, log) in &mut self.logs {
+            if log.phase == Phase::CatchingUp
+                && log.cut() >= log.floor
+                && log.stable() >= log.released_to
+                && !joining.contains(id)
+            {
+                (log.phase, self.has_moved) = (Phase::Established, true);
+            }
+        }
+    }
+
+    fn is_stopped(&self, log: LogId) -> bool {
+        self.topics.get(&log.topic).is_some_and(|it| it.is_stopped)
+    }
+
+    /// The offset below which output counts as copied, given the copy's last stable offset. A later
+    /// point is never below it.
+    pub(crate) fn copied_to(&mut self, topic: &str, partition: i32, stable_offset: i64) -> i64 {
+        let id = self.find(topic, partition);
+        match id.and_then(|id| self.logs.get_mut(&id)) {
+            Some(log) if log.phase == Phase::Established => log.stable().min(stable_offset),
+            Some(log) => {
+                log.released_to = stable_offset;
+                stable_offset
+            }
+            None => stable_offset,
+        }
+    }
+
+    /// Whether new high watermarks would help.
+    pub(crate) fn needs_source(&self) -> bool {
+        self.logs.iter().any(|(id, log)| {
+            let is_unmatched = |it: &Commit| it.owner == Owner::Unmatched;
+            (log.floor == i64::MAX && self.is_started && !self.is_stopped(*id))
+                || log.commits.iter().any(is_unmatched)
+        })
+    }
+
+    /// Whether the point can move when the copy does.
+    pub(crate) fn needs_scan(&self) -> bool {
+        let is_busy = |(id, log): (&LogId, &Log)| match self.is_stopped(*id) {
+            true => !log.is_drained() && log.phase != Phase::New,
+            false => log.phase != Phase::Established || log.is_behind(),
+        };
+        self.is_started && (!self.transactions.is_empty() || self.logs.iter().any(is_busy))
+    }
+}
+
+#[cfg(test)]
+mod tests;

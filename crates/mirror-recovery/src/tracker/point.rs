@@ -1,0 +1,303 @@
+//! What follows from the tracker's state: the consistent point, the transactions that a plain
+//! failover tears, the offsets to sync and the records to retain.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::log::{Log, Owner, Phase};
+use super::{KeptOffset, LogId, Match, Producer, Restart, Tracker};
+
+/// Why some topics have no consistent point.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Unproven {
+    #[error("the source's internal topics are still being read")]
+    Loading,
+    #[error("{0} has not caught up with the source since tracking began")]
+    CatchingUp(String),
+    #[error("{0} has not caught up with the source since tracking restarted, because {1}")]
+    Restarted(String, Restart),
+    #[error("topic {0} has transactions in common with topic {1}; fail both over together")]
+    Tied(String, String),
+    #[error("topic {0} has already failed over with part of a transaction")]
+    AlreadyTorn(String),
+    #[error("{0} has been compacted beyond the point")]
+    Compacted(String),
+    #[error("input that must be processed again has been deleted from {0}")]
+    Deleted(String),
+}
+
+/// Where one partition ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PartitionPoint<'a> {
+    pub topic: &'a str,
+    pub partition: i32,
+    /// The log is truncated at the first COMMIT marker at or after it.
+    pub offset: i64,
+    /// The times of the first and the last commit that is truncated, if one is known.
+    pub truncated_ms: Option<(i64, i64)>,
+    /// Producers with a kept transaction whose marker is truncated.
+    pub commits: Vec<i64>,
+}
+
+/// A transaction with a marker in only some of its partitions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Torn<'a> {
+    pub id: &'a str,
+    pub producer: Producer,
+    pub committed_in: Vec<LogId>,
+    pub missing_in: Vec<LogId>,
+}
+
+/// What a partition must retain for the point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Hold {
+    pub topic_id: [u8; 16],
+    pub partition: i32,
+    pub compact_below: i64,
+    pub delete_below: i64,
+}
+
+impl Tracker {
+    /// `TOPIC-PARTITION`.
+    pub(crate) fn name_of(&self, log: LogId) -> String {
+        format!("{}-{}", self.topic_of(log), log.partition)
+    }
+
+    fn data_logs(&self) -> impl Iterator<Item = (LogId, &Log)> {
+        let logs = self.logs.iter().map(|(id, log)| (*id, log));
+        logs.filter(|it| !it.0.is_offsets())
+    }
+
+    /// Checks that the mirrored topics that are `selected` have a point.
+    pub(crate) fn check(&self, selected: &impl Fn(&str) -> bool) -> Result<(), Unproven> {
+        if !self.is_started {
+            return Err(Unproven::Loading);
+        }
+        let is_active = |id: LogId| self.topics.contains_key(&id.topic) && !self.is_stopped(id);
+        let is_selected = |id: LogId| is_active(id) && selected(self.topic_of(id));
+        let mut needed = self.logs.iter().rev();
+        if let Some((id, _)) = needed.find(|(id, log)| {
+            log.phase != Phase::Established && (id.is_offsets() || is_selected(**id))
+        }) {
+            return Err(match self.restart {
+                Some((reason, _)) => Unproven::Restarted(self.name_of(*id), reason),
+                None => Unproven::CatchingUp(self.name_of(*id)),
+            });
+        }
+        for topics in self.tied() {
+            let firsts = topics.into_iter().map(|topic| LogId {
+                topic,
+                partition: 0,
+            });
+            let (inside, outside): (Vec<_>, Vec<_>) = firsts
+                .filter(|id| is_active(*id))
+                .partition(|id| is_selected(*id));
+            if let (Some(a), Some(b)) = (inside.first(), outside.first()) {
+                let [a, b] = [a, b].map(|id| self.topic_of(*id).to_owned());
+                return Err(Unproven::Tied(a, b));
+            }
+        }
+        for it in self.transactions.values() {
+            let mut found = it.listings.iter().filter(|it| it.state != Match::Waiting);
+            if let Some(stopped) = found.find(|it| self.is_stopped(it.log))
+                && it.listings.iter().any(|it| is_selected(it.log))
+            {
+                return Err(Unproven::AlreadyTorn(self.topic_of(stopped.log).to_owned()));
+            }
+        }
+        let resume_offsets = self.resume_offsets();
+        for (id, log) in self.data_logs().filter(|it| is_selected(it.0)) {
+            let mut unkept = log.unkept().flat_map(|it| &it.records);
+            if unkept.any(|it| it.start < log.compacted_to) {
+                return Err(Unproven::Compacted(self.name_of(id)));
+            }
+            if resume_offsets
+                .get(&id)
+                .is_some_and(|it| *it < log.log_start)
+            {
+                return Err(Unproven::Deleted(self.name_of(id)));
+            }
+        }
+        Ok(())
+    }
+
+    /// The point in each partition of the `selected` topics. See [`Tracker::check`].
+    pub(crate) fn point(&self, selected: &impl Fn(&str) -> bool) -> Vec<PartitionPoint<'_>> {
+        let logs = self.data_logs();
+        let logs = logs.filter(|it| !self.is_stopped(it.0) && selected(self.topic_of(it.0)));
+        let point = |(id, log): (LogId, &Log)| {
+            let (offset, times) = (log.cut(), || log.unkept().map(|it| it.time_ms));
+            let kept = log.commits.iter().filter(|it| it.owner == Owner::Kept);
+            let open = kept.filter(|it| it.records.is_some() && it.marker >= offset);
+            PartitionPoint {
+                topic: self.topic_of(id),
+                partition: id.partition,
+                offset,
+                truncated_ms: times().next().zip(times().last()),
+                commits: open.map(|it| it.producer.id).collect(),
+            }
+        };
+        logs.map(point).collect()
+    }
+
+    /// For each input of a commit that is not kept, the lowest offset at which a group resumes.
+    fn resume_offsets(&self) -> BTreeMap<LogId, i64> {
+        let mut lowest = BTreeMap::new();
+        for it in self.logs.values().flat_map(Log::pending_offsets) {
+            let Some(log) = self.logs.get(&it.input) else {
+                continue;
+            };
+            let kept = self.kept_offset(&it.group, it.input);
+            let offset = kept.map_or(log.log_start, |it| it.committed.offset);
+            let entry = lowest.entry(it.input).or_insert(offset);
+            *entry = offset.min(*entry);
+        }
+        lowest
+    }
+
+    pub(crate) fn holds(&self) -> Vec<Hold> {
+        let resume_offsets = self.resume_offsets();
+        let hold = |(id, log): (LogId, &Log)| {
+            let (topic, resume) = (self.topics.get(&id.topic)?, resume_offsets.get(&id));
+            let is_needed = log.has_transactions || resume.is_some();
+            (is_needed && !topic.is_stopped && log.phase != Phase::New).then(|| Hold {
+                topic_id: topic.id,
+                partition: id.partition,
+                compact_below: log.stable(),
+                delete_below: resume
+                    .into_iter()
+                    .fold(log.stable().min(log.deletable_to), |lowest, it| {
+                        lowest.min(*it)
+                    }),
+            })
+        };
+        self.data_logs().filter_map(hold).collect()
+    }
+
+    pub(crate) fn kept_offset(&self, group: &str, input: LogId) -> Option<&KeptOffset> {
+        self.offsets.get(group)?.get(&input)
+    }
+
+    /// The offsets of all kept transactions, by group and input.
+    pub(crate) fn kept_offsets(&self) -> impl Iterator<Item = (&str, LogId, &KeptOffset)> {
+        let groups = self.offsets.iter();
+        groups.flat_map(|(group, all)| all.iter().map(move |(id, it)| (&**group, *id, it)))
+    }
+
+    /// The groups and inputs whose kept offset has changed since the last call.
+    pub(crate) fn take_changed_offsets(&mut self) -> BTreeSet<(String, LogId)> {
+        std::mem::take(&mut self.changed_offsets)
+    }
+
+    /// The transactions that a failover of the `selected` topics at their ends tears, and the number
+    /// of markers whose transaction is unknown.
+    pub(crate) fn torn(&self, selected: &impl Fn(&str) -> bool) -> (Vec<Torn<'_>>, usize) {
+        let (mut unmatched, mut ambiguous) = (0, BTreeSet::new());
+        for (id, log) in self.data_logs() {
+            for it in log.unkept().filter(|it| it.owner == Owner::Unmatched) {
+                unmatched += usize::from(selected(self.topic_of(id)));
+                ambiguous.insert((id, it.producer));
+            }
+        }
+        let mut all = Vec::new();
+        for transaction in self.transactions.values() {
+            let mut torn = Torn {
+                id: &transaction.id,
+                producer: transaction.producer,
+                committed_in: Vec::new(),
+                missing_in: Vec::new(),
+            };
+            let listings = transaction.listings.iter();
+            for it in listings.filter(|it| self.topics.contains_key(&it.log.topic)) {
+                match it.state {
+                    Match::Found { records_end, .. } if records_end >= 0 => {
+                        torn.committed_in.push(it.log);
+                    }
+                    Match::Waiting
+                        if selected(self.topic_of(it.log))
+                            && !ambiguous.contains(&(it.log, transaction.producer)) =>
+                    {
+                        torn.missing_in.push(it.log);
+                    }
+                    _ => {}
+                }
+            }
+            if !torn.committed_in.is_empty() && !torn.missing_in.is_empty() {
+                all.push(torn);
+            }
+        }
+        (all, unmatched)
+    }
+
+    /// The topics that have failed over, and whether all of them are scanned to their final ends.
+    pub(crate) fn stopped_topics(&self) -> (BTreeSet<&str>, bool) {
+        let stopped = || self.data_logs().filter(|it| self.is_stopped(it.0));
+        let is_drained = stopped().all(|(_, log)| log.is_drained() || log.phase == Phase::New);
+        (
+            stopped().map(|it| self.topic_of(it.0)).collect(),
+            is_drained,
+        )
+    }
+
+    /// For how long the oldest transaction that is not kept has been known.
+    pub(crate) fn waited_ms(&self, now_ms: i64) -> i64 {
+        let oldest = self.transactions.values().next();
+        oldest.map_or(0, |it| (now_ms - it.seen_ms).max(0))
+    }
+
+    /// For each group with a commit that is not kept: the log that it waits for, and since when.
+    pub(crate) fn blocked_groups(&self) -> BTreeMap<&str, (LogId, i64)> {
+        let mut groups = BTreeMap::new();
+        for commit in self.logs.values().flat_map(|it| &it.commits) {
+            let Owner::Transaction(sequence) = commit.owner else {
+                continue;
+            };
+            let blocked = self.blocked.get(&sequence);
+            if let Some((cause, transaction)) = blocked.zip(self.transactions.get(&sequence)) {
+                let mirrored = commit.offsets.iter();
+                for it in mirrored.filter(|it| self.topics.contains_key(&it.input.topic)) {
+                    let since = (*cause, transaction.seen_ms);
+                    groups.entry(&*it.group).or_insert(since);
+                }
+            }
+        }
+        groups
+    }
+
+    fn tied(&self) -> Vec<BTreeSet<u32>> {
+        let mut parents = Vec::from_iter(0..self.names.len() as u32);
+        let root = |parents: &mut [u32], mut at: u32| {
+            while parents[at as usize] != at {
+                parents[at as usize] = parents[parents[at as usize] as usize];
+                at = parents[at as usize];
+            }
+            at
+        };
+        for &(a, b) in self.ties.keys() {
+            let (a, b) = (root(&mut parents, a), root(&mut parents, b));
+            parents[a as usize] = b;
+        }
+        let mut sets = BTreeMap::<_, BTreeSet<_>>::new();
+        for &(a, b) in self.ties.keys() {
+            let set = sets.entry(root(&mut parents, a)).or_default();
+            set.extend([a, b]);
+        }
+        sets.into_values().collect()
+    }
+
+    /// The sets of topics that transactions connect, including sets of one.
+    pub(crate) fn tied_topics(&self) -> impl Iterator<Item = impl Iterator<Item = &str>> {
+        let name = |topic: u32| self.names[topic as usize].as_str();
+        let sets = self.tied().into_iter();
+        sets.map(move |set| set.into_iter().map(name))
+    }
+
+    /// Whether a group has committed offsets in a transaction.
+    pub(crate) fn has_groups(&self) -> bool {
+        !self.offsets.is_empty()
+    }
+
+    /// Whether a marker or a transactional record has been seen in a mirrored partition.
+    pub(crate) fn has_markers(&self) -> bool {
+        self.data_logs().any(|it| it.1.has_transactions)
+    }
+}

@@ -1,0 +1,305 @@
+//! Offsets never run ahead of their output, and what the two kinds of failover do to transactions.
+//! `consistent` has the same under load.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tarn_tests::kafka::Kafka;
+use tarn_tests::tarn::Tarn;
+use tarn_tests::wait;
+
+use super::producer::{Client, Producer};
+use crate::fixture::{SOON, sample_topic, unique};
+use crate::recovery::groups::client::Groups;
+
+/// Only following `__consumer_offsets` can sync an offset within a test.
+const RARE_POLLS: (&str, &str) = ("mirror.groups.sync.interval.ms", "3600000");
+const NOT_FOLLOWING: [(&str, &str); 2] = [
+    ("mirror.groups.follow.enable", "false"),
+    ("mirror.transactions.tracking.enable", "false"),
+];
+
+/// An application of the shared Kafka with 100 inputs and two outputs, and its mirror.
+struct App {
+    tarn: Tarn,
+    input: String,
+    outputs: [String; 2],
+    group: String,
+}
+
+impl App {
+    fn mirrored(configs: &[(&str, &str)]) -> App {
+        let (source, tarn) = (Kafka::shared(), Tarn::start());
+        let input = sample_topic(source, "held-in", 1, 100);
+        let outputs = ["debit", "credit"].map(|stem| sample_topic(source, stem, 1, 0));
+        tarn.create_mirror("m", &source.bootstrap(), configs);
+        tarn.add_topics("m", &[&*input, &outputs[0], &outputs[1]].join("|"));
+        tarn.await_caught_up(&source.cluster(), &input, 1, SOON);
+        App {
+            tarn,
+            input,
+            outputs,
+            group: unique("held"),
+        }
+    }
+
+    fn tracked() -> App {
+        let app = App::mirrored(&[RARE_POLLS]);
+        app.await_point(|it| it["available"] == true);
+        app
+    }
+
+    fn await_point(&self, is_it: impl Fn(&Value) -> bool) -> Value {
+        wait::until(SOON, "the consistent point", || {
+            let words = [
+                "--remove",
+                "--mirror",
+                "m",
+                "--all-topics",
+                "--dry-run",
+                "--json",
+            ];
+            let report: Value = serde_json::from_str(&self.tarn.mirrors_ok(&words)).unwrap();
+            let point = &report["consistency"];
+            is_it(point).then(|| point.clone()).ok_or(point.to_string())
+        })
+    }
+
+    fn change(&self, verb: &str, topic: &str) {
+        self.tarn
+            .mirrors_ok(&[verb, "--mirror", "m", "--topic", topic, "--wait"]);
+    }
+
+    fn producer(&self, client: Client, id: &str) -> Producer {
+        let id = format!("{}-{id}", self.group);
+        Producer::open(client, &Kafka::shared().bootstrap(), &id, 60_000).unwrap()
+    }
+
+    /// Commits one record to each of `outputs`, and the input offset.
+    fn process(&self, producer: &Producer, outputs: &[String], group: &str, offset: i64) {
+        let value = offset.to_string();
+        producer.begin(&outputs[0], &[(0, &value)]).unwrap();
+        for output in &outputs[1..] {
+            producer.send(output, &[(0, &value)]).unwrap();
+        }
+        producer.send_offset(group, &self.input, offset).unwrap();
+        producer.end(true).unwrap();
+    }
+
+    fn groups(&self) -> [Groups; 2] {
+        [Kafka::shared().port(), self.tarn.port()].map(|port| Groups::at(port, &self.input))
+    }
+
+    fn await_copy(&self, topic: &str) {
+        let source = Kafka::shared().cluster();
+        super::await_stable(&source, topic, 0);
+        self.tarn.await_caught_up(&source, topic, 1, SOON);
+    }
+
+    fn await_held(&self, group: &str, topic: &str) {
+        let reason = format!("its output may not be copied: topic {topic} is paused");
+        wait::until(SOON, &reason, || {
+            let table = self.tarn.mirrors_ok(&["--describe", "--groups"]);
+            let is_it = |line: &str| line.contains(group) && line.ends_with(&reason);
+            table.lines().any(is_it).then_some(()).ok_or(table)
+        });
+        let notices = self.tarn.mirrors_ok(&["--describe", "--notices"]);
+        assert!(notices.contains("mirror.groups.outputs"), "{notices}");
+    }
+
+    fn fail_over(&self, more: &[&str]) -> (i32, String) {
+        let words = [&["--remove", "--mirror", "m", "--wait"], more].concat();
+        let output = self.tarn.mirrors(&words);
+        (output.code, output.stderr)
+    }
+
+    fn visible(&self) -> [usize; 2] {
+        let cluster = self.tarn.cluster();
+        [0, 1].map(|at| cluster.consume(&self.outputs[at], 0, true).len())
+    }
+}
+
+#[test]
+fn a_failover_never_skips_input_whose_output_is_paused() {
+    for configs in [&[RARE_POLLS][..], &NOT_FOLLOWING] {
+        let app = App::mirrored(configs);
+        let ([mut there, mut here], output) = (app.groups(), &app.outputs[1..]);
+        let (producer, plain) = (app.producer(Client::Java, "a"), unique("plain"));
+        app.process(&producer, output, &app.group, 5);
+        there.commit(&plain, 5);
+        here.await_offset(&app.group, 5);
+        here.await_offset(&plain, 5);
+
+        app.change("--pause", &output[0]);
+        app.process(&producer, output, &app.group, 10);
+        let late = unique("late");
+        for group in [&plain, &late] {
+            there.commit(group, 10);
+        }
+        app.await_held(&app.group, &output[0]);
+        app.await_held(&plain, &output[0]);
+        here.sync("m");
+        assert_eq!(app.fail_over(&["--all-topics"]).0, 0);
+        assert_eq!(
+            [&app.group, &plain, &late].map(|it| here.offset(it)),
+            [5, 5, 0]
+        );
+        assert_eq!(app.visible(), [0, 1]);
+    }
+}
+
+#[test]
+fn a_paused_topic_holds_back_only_the_groups_that_may_write_to_it() {
+    let app = App::tracked();
+    let ([mut there, mut here], [debit, credit]) = (app.groups(), &app.outputs);
+    let [scoped, unscoped] = ["scoped", "unscoped"].map(unique);
+    let rule = format!("mirror.groups.outputs={scoped};{debit}");
+    app.tarn
+        .mirrors_ok(&["--alter", "--mirror", "m", "--add-config", &rule]);
+    app.change("--pause", credit);
+    Kafka::shared()
+        .cluster()
+        .produce_many(credit, 1, 10, 10, json!({}));
+    let producer = app.producer(Client::Librdkafka, "a");
+    for offset in [10, 20] {
+        there.commit(&unscoped, offset);
+        there.commit(&scoped, offset);
+        app.process(&producer, &app.outputs[..1], &app.group, offset);
+        here.await_offset(&scoped, offset);
+        here.await_offset(&app.group, offset);
+    }
+    here.await_offset(&unscoped, 0);
+    app.change("--resume", credit);
+    here.await_offset(&unscoped, 20);
+}
+
+/// Transfer 1 is copied, transfer 2 lacks its credit, and between them lies a deposit.
+fn with_torn_transfer(client: Client) -> App {
+    let app = App::tracked();
+    let (transfers, deposits) = (
+        app.producer(client, "transfers"),
+        app.producer(client, "deposits"),
+    );
+    app.process(&transfers, &app.outputs, &app.group, 1);
+    app.await_copy(&app.outputs[1]);
+    app.change("--pause", &app.outputs[1]);
+    deposits.begin(&app.outputs[0], &[(0, "deposit")]).unwrap();
+    app.process(&transfers, &app.outputs, &app.group, 2);
+    let (source, debit) = (Kafka::shared().cluster(), &app.outputs[0]);
+    wait::until(SOON, "the marker", || {
+        (source.end_offset(debit, 0) == 5)
+            .then_some(())
+            .ok_or(String::new())
+    });
+    deposits.end(true).unwrap();
+    app.await_copy(debit);
+    app.await_point(|it| it["tornCount"] == 1 && it["unmatchedCommits"] == 0);
+    app
+}
+
+#[test]
+fn a_consistent_failover_keeps_whole_transactions_and_saves_the_rest() {
+    for client in [Client::Java, Client::Librdkafka] {
+        let mut app = with_torn_transfer(client);
+        let (code, text) = app.fail_over(&["--consistent", "--topic", &app.outputs[0]]);
+        assert!(
+            code == 1 && text.contains("fail both over together"),
+            "{text}"
+        );
+        // The point must not depend on what is in memory.
+        app.tarn.kill();
+        app.tarn.restart();
+        let (code, text) = app.fail_over(&["--consistent", "--all-topics", "--dry-run"]);
+        assert!(
+            code == 0 && text.contains("truncates 2 offset(s)"),
+            "{text}"
+        );
+        for _ in 0..2 {
+            let (code, text) = app.fail_over(&["--consistent", "--all-topics"]);
+            assert_eq!(code, 0, "{text}");
+            // The deposit's marker is truncated, and is written again.
+            assert_eq!(
+                (app.visible(), app.groups()[1].offset(&app.group)),
+                ([2, 1], 1)
+            );
+        }
+        let saved = app.tarn.mirrors_ok(&["--cut", "export"]);
+        assert_eq!(saved.matches("\"commit\"").count(), 2, "{saved}");
+
+        // Mirroring again replaces the new markers, and a plain failover ignores the old point.
+        app.tarn.add_topics(
+            "m",
+            &[&*app.input, &app.outputs[0], &app.outputs[1]].join("|"),
+        );
+        app.outputs.iter().for_each(|it| app.await_copy(it));
+        app.groups()[1].await_offset(&app.group, 2);
+        app.await_point(|it| it["available"] == true);
+        assert_eq!(
+            (app.fail_over(&["--all-topics"]).0, app.visible()),
+            (0, [3, 2])
+        );
+        app.tarn.check_healthy();
+    }
+}
+
+#[test]
+fn a_plain_failover_names_what_it_tears() {
+    let app = with_torn_transfer(Client::Librdkafka);
+    let (code, text) = app.fail_over(&["--all-topics"]);
+    let [debit, credit] = &app.outputs;
+    let partitions = format!("committed in {debit}-0; missing in {credit}-0");
+    let is_named = text.contains(&format!("{}-transfers", app.group)) && text.contains(&partitions);
+    assert!(code == 0 && is_named, "{text}");
+    assert_eq!(
+        (app.visible(), app.groups()[1].offset(&app.group)),
+        ([3, 1], 1)
+    );
+    wait::until(SOON, "the history", || {
+        let history = app
+            .tarn
+            .mirrors_ok(&["--history", "--mirror", "m", "--kind", "failover"]);
+        history
+            .contains("torn 1 transaction(s)")
+            .then_some(())
+            .ok_or(history)
+    });
+    let (code, text) = app.fail_over(&["--consistent", "--all-topics"]);
+    assert!(code == 1 && text.contains("already failed over"), "{text}");
+}
+
+#[test]
+fn without_tracking_a_consistent_failover_changes_nothing() {
+    let app = App::mirrored(&NOT_FOLLOWING);
+    let (code, text) = app.fail_over(&["--consistent", "--all-topics"]);
+    assert!(
+        code == 1 && text.contains("tracking.enable is false"),
+        "{text}"
+    );
+    assert!(
+        app.tarn
+            .describe("m")
+            .iter()
+            .all(|it| it["state"] != "STOPPED")
+    );
+}
+
+#[test]
+fn deleted_input_is_retained_until_its_output_is_copied() {
+    let app = App::tracked();
+    let (source, here) = (Kafka::shared().cluster(), app.tarn.cluster());
+    let producer = app.producer(Client::Java, "a");
+    app.process(&producer, &app.outputs, &app.group, 10);
+    app.groups()[1].await_offset(&app.group, 10);
+    app.change("--pause", &app.outputs[1]);
+    app.process(&producer, &app.outputs, &app.group, 60);
+    app.await_held(&app.group, &app.outputs[1]);
+    source.call("delete_records", json!({"topic": app.input, "before": 60}));
+    let starts_at = |offset| {
+        let start = here.start_offset(&app.input, 0);
+        (start == offset).then_some(()).ok_or(start.to_string())
+    };
+    wait::until(SOON, "the deletion up to the point", || starts_at(10));
+    wait::stays(Duration::from_secs(2), "the hold", || starts_at(10));
+    app.change("--resume", &app.outputs[1]);
+    wait::until(SOON, "the rest of the deletion", || starts_at(60));
+}
