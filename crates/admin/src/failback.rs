@@ -13,6 +13,7 @@ mod lanes;
 mod offsets;
 mod partition;
 mod plan;
+mod records;
 mod report;
 mod resume;
 mod survey;

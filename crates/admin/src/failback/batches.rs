@@ -8,7 +8,7 @@ use tarn_records::{
     RecordIter, RecordsError, crc32c,
 };
 
-use super::checkpoint::{Intent, Position, next_sequence};
+use super::checkpoint::{Intent, Position};
 
 /// Batches are merged up to about this size, because a request holds one batch per partition.
 const BATCH_BYTES: usize = 1 << 20;
@@ -261,12 +261,12 @@ impl Packer<'_> {
     }
 
     fn push(&mut self, bytes: Vec<u8>, records: i32, digest: u32, end: Position) {
-        self.producer.1 = next_sequence(self.producer.1, records);
         let intent = Intent {
             end,
             records,
             digest,
         };
+        self.producer.1 = intent.next_sequence(self.producer.1);
         let bytes = bytes.into();
         self.packed.push_back(Outgoing { bytes, intent });
     }
@@ -285,4 +285,184 @@ fn with_producer(batch: &Batch, codec: Compression, (id, sequence): Producer) ->
     let crc = crc32c(&bytes[BatchHeader::CRC_FROM..]);
     bytes[17..BatchHeader::CRC_FROM].copy_from_slice(&crc.to_be_bytes());
     bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_records::{BatchView, Header, end_transaction_marker};
+
+    use super::*;
+
+    const CODECS: [Compression; 5] = [
+        Compression::None,
+        Compression::Gzip,
+        Compression::Snappy,
+        Compression::Lz4,
+        Compression::Zstd,
+    ];
+
+    struct Random(u64);
+
+    impl Random {
+        fn below(&mut self, bound: usize) -> usize {
+            self.0 = self
+                .0
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1);
+            (self.0 >> 33) as usize % bound
+        }
+
+        fn field(&mut self, len_max: usize) -> Option<Bytes> {
+            let len = self.below(len_max).checked_sub(1)?;
+            Some((0..len).map(|_| self.below(256) as u8).collect())
+        }
+    }
+
+    fn random_batch(random: &mut Random, base_offset: i64, producer: Option<i64>) -> Vec<u8> {
+        let codec = CODECS[random.below(CODECS.len())];
+        let mut builder = BatchBuilder::new()
+            .base_offset(base_offset)
+            .compression(codec);
+        if let Some(id) = producer {
+            builder = builder.producer(id, 3, 7).transactional();
+        }
+        if random.below(5) == 0 {
+            builder = builder.log_append_time(99);
+        }
+        let step = 1 + random.below(4) / 3;
+        for delta in (0..=random.below(40)).step_by(step) {
+            let header = Header {
+                key: "h".into(),
+                value: random.field(3),
+            };
+            let (key, value) = (random.field(4), random.field(200));
+            let (time, headers) = (random.below(1000) as i64, vec![header; random.below(3)]);
+            builder.add_at(
+                delta as i32,
+                time,
+                key.as_deref(),
+                value.as_deref(),
+                &headers,
+            );
+        }
+        builder.build().unwrap()
+    }
+
+    /// A log of plain batches and transactions, its aborted transactions and its visible records.
+    fn random_log(random: &mut Random) -> (Bytes, Vec<(i64, i64)>, Vec<Record>) {
+        let (mut log, mut aborted, mut visible, mut end) = (Vec::new(), Vec::new(), Vec::new(), 0);
+        for _ in 0..12 {
+            let outcome = [None, Some(true), Some(false)][random.below(3)];
+            let batch = Bytes::from(random_batch(random, end, outcome.map(|_| 1)));
+            match outcome {
+                Some(false) => aborted.push((1, end)),
+                _ => visible.extend(tarn_records::records(&batch, 1 << 20).unwrap().flatten()),
+            }
+            end = BatchView::first(&batch).unwrap().header.next_offset();
+            log.extend_from_slice(&batch);
+            if let Some(committed) = outcome {
+                let marker = tarn_records::EndTxnMarker {
+                    committed,
+                    coordinator_epoch: 0,
+                };
+                let mut marker = end_transaction_marker(marker, 1, 3, 0).unwrap();
+                tarn_records::patch_base_offset_and_leader_epoch(&mut marker, end, 0).unwrap();
+                log.extend(marker);
+                end += 1;
+            }
+        }
+        (log.into(), aborted, visible)
+    }
+
+    fn rules(max_batch_bytes: usize) -> TopicRules {
+        TopicRules {
+            max_batch_bytes,
+            keeps_timestamps: true,
+            keeps_compression: true,
+            is_compacted: false,
+        }
+    }
+
+    #[test]
+    fn packed_batches_have_the_visible_records_and_consecutive_sequences() {
+        for seed in 0..60 {
+            let random = &mut Random(seed);
+            let (log, aborted, mut expected) = random_log(random);
+            let (from, rules) = (random.below(30) as i64, rules(1000 << random.below(5)));
+            expected.retain(|it| it.offset >= from);
+            let (mut expected, mut sequence) = (expected.into_iter(), i32::MAX - 50);
+            let fetched = parse(&log, &aborted).unwrap();
+            for it in pack(&fetched, from, (9, sequence), &rules).unwrap() {
+                let batch = parse(&it.bytes, &[]).unwrap().remove(0);
+                let header = batch.header;
+                assert!(header.size() <= rules.max_batch_bytes, "seed {seed}");
+                assert_eq!((header.producer_id, header.base_sequence), (9, sequence));
+                assert_eq!((header.attributes & !7, header.producer_epoch), (0, 0));
+                assert_eq!(header.last_offset_delta + 1, it.intent.records);
+                assert_eq!(batch.digest(&rules).unwrap(), it.intent.digest);
+                let mut end = 0;
+                for (record, offset) in batch.records().unwrap().zip(0..) {
+                    let original = expected.next().unwrap();
+                    end = original.offset + 1;
+                    assert_eq!(
+                        record.unwrap(),
+                        Record { offset, ..original },
+                        "seed {seed}"
+                    );
+                }
+                assert_eq!(it.intent.end.offset, end);
+                sequence = header.last_sequence().wrapping_add(1) & i32::MAX;
+            }
+            assert_eq!(expected.next(), None, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_damaged_log_is_an_error_or_a_prefix() {
+        let random = &mut Random(1);
+        let (log, aborted, _) = random_log(random);
+        let whole = parse(&log, &aborted).unwrap();
+        for _ in 0..500 {
+            let mut damaged = log[..random.below(log.len()) + 1].to_vec();
+            let at = random.below(damaged.len());
+            damaged[at] ^= 1 << random.below(8);
+            let batches = parse(&damaged.into(), &aborted).unwrap_or_default();
+            for (found, original) in batches.iter().zip(&whole) {
+                let covered = BatchHeader::CRC_FROM;
+                assert_eq!(found.bytes[covered..], original.bytes[covered..]);
+            }
+        }
+    }
+
+    #[test]
+    fn the_digest_covers_every_part_of_a_record() {
+        let digest = |change: fn(&mut Record)| {
+            let mut record = Record {
+                offset: 0,
+                timestamp: 1,
+                attributes: 0,
+                key: None,
+                value: Some("v".into()),
+                headers: Vec::new(),
+            };
+            change(&mut record);
+            let mut digest = Digest::new(&rules(1000));
+            digest.add(&record);
+            digest.finish()
+        };
+        let digests = [
+            digest(|_| ()),
+            digest(|it| it.timestamp = 2),
+            digest(|it| it.key = Some(Bytes::new())),
+            digest(|it| it.key = it.value.take()),
+            digest(|it| {
+                it.headers.push(Header {
+                    key: "h".into(),
+                    value: None,
+                })
+            }),
+        ];
+        assert_eq!(BTreeSet::from(digests).len(), digests.len());
+        assert_eq!(digest(|it| it.offset = 5), digests[0]);
+    }
 }

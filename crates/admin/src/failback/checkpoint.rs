@@ -19,11 +19,6 @@ pub(super) fn producer_id(target: u32, failed_over_at_ms: i64) -> i64 {
     (0x7461_726e << 32) | i64::from(tarn_records::crc32c(identity.as_bytes()))
 }
 
-/// Sequence numbers wrap around to 0.
-pub(super) fn next_sequence(sequence: i32, records: i32) -> i32 {
-    sequence.wrapping_add(records) & i32::MAX
-}
-
 /// An offset on Tarn, with the leader epoch of the batch before it or -1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Position {
@@ -39,6 +34,13 @@ pub(super) struct Intent {
     pub(super) end: Position,
     pub(super) records: i32,
     pub(super) digest: u32,
+}
+
+impl Intent {
+    /// The sequence number after the batch, if it starts at `sequence`. They wrap around to 0.
+    pub(super) fn next_sequence(&self, sequence: i32) -> i32 {
+        sequence.wrapping_add(self.records) & i32::MAX
+    }
 }
 
 /// Committed records that only Kafka has, and the range of offsets that contains them.
@@ -112,14 +114,15 @@ impl Checkpoint {
         self.kafka_next = base_offset + i64::from(copied.records);
         let first = self.copy.map_or(base_offset, |it| it.0);
         self.copy = Some((first, self.kafka_next));
-        self.sequence = next_sequence(self.sequence, copied.records);
+        self.sequence = copied.next_sequence(self.sequence);
         self.records += i64::from(copied.records);
         (self.next, self.intent) = (copied.end, None);
     }
 
-    /// The offset on Kafka for a consumer at `offset` on Tarn, of which at most `unread` copied
-    /// records are at or above it. Also whether it is exact if `unread` is.
-    pub(super) fn translate(&self, offset: i64, unread: i64) -> (i64, bool) {
+    /// The offset on Kafka for a consumer at `offset` on Tarn that has at most `unread` copied
+    /// records left. Also whether it is exact, provided that `unread` is.
+    pub(super) fn translate(&self, offset: i64, unread: u64) -> (i64, bool) {
+        let unread = i64::try_from(unread).unwrap_or(i64::MAX);
         match self.copy {
             Some((_, end)) if unread == 0 && offset > self.start => (end, true),
             Some((first, end)) if unread < self.records && offset > self.start => {
@@ -128,5 +131,54 @@ impl Checkpoint {
             }
             _ => (offset.min(self.start), true),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As a release stores it: 10 records from offset 100 on, copied to offset 120.
+    const STORED: &str = r#"{"target":1,"failedOverAtMs":2,"producerId":3,"sequence":10,
+        "start":100,"next":{"offset":112,"epoch":4},"records":10,"expired":0,"copy":[120,130],
+        "kafkaNext":130,"kafkaOnly":{"records":20,"from":100,"to":120},"intent":null,
+        "isResuming":false}"#;
+
+    fn stored() -> Checkpoint {
+        let offsets = [(0, (112, STORED.into())), (1, (0, "{}".into()))];
+        let mut parsed = Checkpoint::parse_all(offsets.into());
+        assert_eq!(parsed.len(), 1);
+        parsed.remove(&0).unwrap()
+    }
+
+    /// Another ID would make a newer tool copy everything again after a checkpoint has expired.
+    #[test]
+    fn the_producer_id_never_changes() {
+        assert_eq!(producer_id(1, 2), 0x7461_726e_7f04_6f09);
+    }
+
+    #[test]
+    fn a_group_that_read_nothing_new_stays_before_the_records_that_only_kafka_has() {
+        let state = stored();
+        assert_eq!(state.translate(40, 10), (40, true));
+        assert_eq!(state.translate(101, 10), (100, true));
+        assert_eq!(state.translate(102, 9), (121, true));
+        assert_eq!(state.translate(112, 0), (130, true));
+    }
+
+    #[test]
+    fn foreign_records_inside_the_copy_make_an_offset_too_low() {
+        let mut state = stored();
+        let intent = Intent {
+            end: Position {
+                offset: 117,
+                epoch: 4,
+            },
+            records: 5,
+            digest: 0,
+        };
+        state.advance(intent, 133);
+        assert_eq!(state.translate(113, 4), (131, false));
+        assert_eq!(state.translate(117, 0), (138, true));
     }
 }

@@ -13,10 +13,11 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinSet;
 
 use super::batches::{Outgoing, pack};
-use super::brokers::{Bound, Brokers, Key, Read, Result, Retry, label};
+use super::brokers::{Bound, Brokers, Key, Result, Retry, label};
 use super::checkpoint::Position;
 use super::offsets::Offsets;
 use super::partition::{Partition, SCAN_BYTES};
+use super::records::Read;
 use crate::error::AdminError;
 use crate::events::Progress;
 

@@ -5,8 +5,9 @@ use std::ops::Range;
 use tarn_records::RecordsError;
 
 use super::batches::{Batch, Digest, TopicRules};
-use super::brokers::{Brokers, Fetched, Key, Result, label};
+use super::brokers::{Brokers, Key, Result, label};
 use super::checkpoint::{Checkpoint, Intent, Position};
+use super::records::Fetched;
 use crate::error::AdminError;
 
 /// The fetch size of a scan.
@@ -211,7 +212,7 @@ impl Partition {
                 offset => (log_start - offset).max(0),
             };
             let at_most = (unread + removed).min((end - offset).max(0));
-            let (translated, is_exact) = state.translate(*offset, at_most);
+            let (translated, is_exact) = state.translate(*offset, at_most.unsigned_abs());
             (translated, is_exact && at_most == unread)
         };
         Ok(offsets.iter().zip(unread).map(translate).collect())

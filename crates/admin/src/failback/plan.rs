@@ -115,7 +115,8 @@ impl Failback<'_> {
         let id = cluster.options().cluster_id.as_ref().map(Str::to_string);
         let names = Vec::from_iter(report.topics.iter().map(Str::from));
         let kafka = Brokers::new("Kafka", cluster, names.clone(), options.retry_limit);
-        let config = MirrorConfig::new(self.admin.mirror_config(&self.mirror.mirror).await?);
+        let config = || self.admin.mirror_config(&self.mirror.mirror);
+        let config = MirrorConfig::new(self.tarn.retrying(config).await?);
         self.report.target_cluster_id = id;
         let known = self.compare(&kafka).await?;
         for (name, topic) in &known.topics {
@@ -165,7 +166,8 @@ impl Failback<'_> {
     async fn check_preconditions(&self, config: &MirrorConfig) -> Result<()> {
         let (mirror, report) = (&self.mirror.mirror, &self.report);
         let topics = Topics::Names(report.topics.clone());
-        let mut fenced = self.admin.fenced_topics(mirror, &topics).await?;
+        let fenced = || self.admin.fenced_topics(mirror, &topics);
+        let mut fenced = self.tarn.retrying(fenced).await?;
         fenced.retain(|it| !report.rebuilt.contains(it));
         let resumes = self.options.resume_mirroring;
         Err(AdminError::Precondition(if !fenced.is_empty() {

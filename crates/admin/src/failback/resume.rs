@@ -11,9 +11,11 @@ use super::brokers::{Brokers, Key, Result, label};
 use super::checkpoint::{self, Checkpoint};
 use crate::action::{Action, TopicChange};
 use crate::client::{Admin, ConfigChange};
+use crate::describe::PartitionRow;
 use crate::error::AdminError;
 use crate::events::Cancellation;
 use crate::topics::Topics;
+use crate::truncated::Truncation;
 
 const CONSENT: &str = "mirror.allow.full.truncation";
 
@@ -32,7 +34,7 @@ impl Resume<'_> {
     ) -> Result<()> {
         let mut names = Vec::from_iter(verified.keys().map(|it| it.0.to_string()));
         names.dedup();
-        let add = self.tarn.retrying(|| self.add(&names));
+        let add = self.tarn.retrying(|| self.add(&names, verified));
         let added = cancellation.unless_aborted(add).await;
         let withdrawn = cancellation.unless_abandoned(self.withdraw_consent()).await;
         if withdrawn.is_err() {
@@ -67,10 +69,10 @@ impl Resume<'_> {
         self.tarn.retrying(alter).await
     }
 
-    async fn add(&self, names: &[String]) -> Result<()> {
+    async fn add(&self, names: &[String], verified: &BTreeMap<Key, Checkpoint>) -> Result<()> {
         let (admin, topics) = (self.admin, Topics::Names(names.to_vec()));
         let rows = admin.partitions_of(self.mirror, &topics).await?;
-        let is_done = |it: &crate::PartitionRow| it.state == MirrorState::Mirroring;
+        let is_done = |it: &PartitionRow| it.state == MirrorState::Mirroring;
         if rows.iter().all(is_done) {
             return Ok(());
         }
@@ -78,11 +80,46 @@ impl Resume<'_> {
         admin
             .alter_config(self.mirror, vec![consent], false)
             .await?;
+        let writable = rows.iter().filter(|it| it.is_removed());
+        let mut writable = Vec::from_iter(writable.map(|it| it.topic.clone()));
+        writable.dedup();
+        self.check_truncation(&writable, verified).await?;
         let change = TopicChange::new(self.mirror, Action::Add, topics);
         let plan = admin.plan(change).await?;
         plan.expected.outcome(Action::Add)?;
         let report = admin.apply(&plan, Some(self.tarn.retry_limit)).await;
         report.outcome(Action::Add)
+    }
+
+    /// Fails if the brokers would truncate a record that was not verified, or could not save one.
+    /// A partition without a preview is left to the check that the add makes itself.
+    async fn check_truncation(
+        &self,
+        topics: &[String],
+        verified: &BTreeMap<Key, Checkpoint>,
+    ) -> Result<()> {
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let preview = self.admin.preview_truncation(self.mirror, topics).await?;
+        for it in preview.partitions {
+            let key = (it.topic.into(), it.partition);
+            let copied = verified
+                .get(&key)
+                .map_or(0..0, |it| it.start..it.next.offset);
+            let is_unverified = it.records > Some(0)
+                && (it.first_offset < Some(copied.start) || it.end_offset > Some(copied.end));
+            let reason = it.obstacle.or_else(|| {
+                is_unverified.then(|| "that would truncate records that were not copied".into())
+            });
+            if let Some(reason) = reason {
+                return Err(AdminError::NotReached(format!(
+                    "Mirroring of {} was not resumed, and it stays writable: {reason}",
+                    label(&key)
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// A line for each truncation that saved records beyond the verified ones.
@@ -95,16 +132,13 @@ impl Resume<'_> {
         let saved = self.admin.truncations(Some(self.mirror), &topics, &[]);
         let saved = saved.await?;
         saved.outcome().map_err(AdminError::into_retriable)?;
-        let line = |it: &crate::Truncation| {
+        let line = |it: &Truncation| {
             let key = (it.topic.as_str().into(), it.partition);
             let state = verified.get(&key)?;
             let (first, last) = (state.next.offset, it.end_offset - 1);
             (it.time_ms >= state.failed_over_at_ms && first <= last).then(|| {
-                format!(
-                    "{}: offsets {first} to {last} were not copied; they are saved in truncation {}",
-                    label(&key),
-                    it.id
-                )
+                let (partition, id) = (label(&key), &it.id);
+                format!("{partition}: offsets {first} to {last} are only in truncation {id}")
             })
         };
         Ok(saved.truncations.iter().filter_map(line).collect())

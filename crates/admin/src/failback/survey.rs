@@ -7,6 +7,7 @@ use tarn_mirror_model::state::MirrorState;
 use tarn_records::BatchHeader;
 use tarn_wire::Str;
 
+use super::batches::Batch;
 use super::brokers::{Bound, Brokers, Key, Result, label};
 use super::checkpoint::{self, Checkpoint, KafkaOnly, Position};
 use super::lanes::Lane;
@@ -217,7 +218,7 @@ async fn divergences(lane: &Lane, known: &Known) -> Result<BTreeMap<Key, i64>> {
         epochs.extend((epoch >= 0).then(|| (it.key.clone(), epoch)));
     }
     let mut offsets = BTreeMap::new();
-    // As a follower does: each side answers with an epoch that is not higher, until they agree.
+    // As a follower does: each side responds with an epoch that is not higher, until they agree.
     for brokers in [&lane.kafka, &lane.tarn].into_iter().cycle() {
         if epochs.is_empty() {
             break;
@@ -298,7 +299,7 @@ async fn count_torn_transactions(
         return partition.check_only_writer();
     }
     let mut found = KafkaOnly::default();
-    let count = |batch: &super::batches::Batch| {
+    let count = |batch: &Batch| {
         let header = &batch.header;
         let is_torn = |it: &(i64, i64)| it.0 == header.producer_id && it.1 <= header.base_offset;
         if batch.is_visible && torn.iter().any(is_torn) {

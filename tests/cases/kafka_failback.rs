@@ -1,0 +1,129 @@
+//! The failback to Apache Kafka. Results are read with Kafka's own consumer and admin client.
+
+mod guards;
+mod kills;
+mod logs;
+mod round_trip;
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tarn_tests::driver::Cluster;
+use tarn_tests::process::{self, Process};
+use tarn_tests::tarn::{Tarn, program};
+use tarn_tests::wait;
+
+use crate::fixture::{SOON, unique};
+
+/// The group that holds the checkpoints of mirror `m`.
+const CHECKPOINTS: &str = "tarn-failback-m";
+const CONSENT: &str = "mirror.allow.full.truncation";
+
+/// Whether to run the long form: every Kafka version, and every victim in every phase.
+fn is_full() -> bool {
+    std::env::var_os("TARN_TEST_FAILBACK_FULL").is_some()
+}
+
+/// `tarn mirror LINE`.
+fn command(bootstrap: &str, line: &str) -> Command {
+    let mut command = Command::new(program());
+    command
+        .args(["mirror", "--bootstrap-server", bootstrap])
+        .args(line.split_whitespace())
+        .env_remove("TARN_COMMAND_CONFIG");
+    command
+}
+
+/// The JSON output of `tarn mirror LINE`, which must exit with `code`.
+#[track_caller]
+fn run_at(bootstrap: &str, line: &str, code: i32) -> Value {
+    let output = process::run(command(bootstrap, &format!("{line} --json")), SOON * 6).unwrap();
+    assert_eq!(output.code, code, "{line}: {output:?}");
+    serde_json::from_str(&output.stdout).expect(&output.stderr)
+}
+
+#[track_caller]
+fn run(tarn: &Tarn, line: &str) -> Value {
+    run_at(&tarn.bootstrap(), line, 0)
+}
+
+fn failback_line(arguments: &str) -> String {
+    let quiet = match arguments.contains("--quiet-period") {
+        true => "",
+        false => "--quiet-period 0s",
+    };
+    format!("failback m {arguments} {quiet} --yes")
+}
+
+#[track_caller]
+fn failback(tarn: &Tarn, arguments: &str) -> Value {
+    run(tarn, &failback_line(arguments))
+}
+
+/// A failback that must exit with `code`, and an error that contains `words`.
+#[track_caller]
+fn rejected(tarn: &Tarn, arguments: &str, code: i32, words: &str) -> Value {
+    let report = run_at(&tarn.bootstrap(), &failback_line(arguments), code);
+    let message = report["error"]["message"].as_str().unwrap_or_default();
+    assert!(message.contains(words), "{report:#}");
+    report
+}
+
+fn start_failback(tarn: &Tarn, arguments: &str) -> Process {
+    let log = tarn.dir().join(unique("failback.log"));
+    let command = command(&tarn.bootstrap(), &failback_line(arguments));
+    Process::spawn("failback", command, &log).unwrap()
+}
+
+/// Mirrors a topic until it has caught up, and fails it over.
+fn mirror_and_fail_over(source: &Cluster, tarn: &Tarn, topic: &str, partitions: i32) {
+    tarn.add_topics("m", topic);
+    tarn.await_caught_up(source, topic, partitions, SOON);
+    run(tarn, &format!("failover m {topic} --yes"));
+}
+
+/// The offsets of a partition's records, and their timestamps, keys, values and headers.
+fn read(cluster: &Cluster, topic: &str, partition: i32, committed: bool) -> Vec<(i64, String)> {
+    let parse = |line: String| {
+        let fields = Vec::from_iter(line.splitn(3, ':'));
+        (fields[1].parse().unwrap(), fields[2].to_owned())
+    };
+    let lines = cluster.consume(topic, partition, committed);
+    lines.into_iter().map(parse).collect()
+}
+
+/// The content of the records from `offset` on.
+fn content(records: &[(i64, String)], offset: i64) -> Vec<&str> {
+    let records = records.iter().filter(|it| it.0 >= offset);
+    records.map(|it| it.1.as_str()).collect()
+}
+
+#[track_caller]
+fn assert_same_content(actual: &[&str], expected: &[&str], what: &str) {
+    let first = actual.iter().zip(expected).position(|(a, b)| a != b);
+    assert_eq!((first, actual.len()), (None, expected.len()), "{what}");
+}
+
+fn commit(cluster: &Cluster, group: &str, (topic, partition): (&str, i32), offset: i64) {
+    let fields = json!({"group": group, "topic": topic, "partition": partition, "offset": offset});
+    cluster.call("commit_offset", fields);
+}
+
+fn committed(cluster: &Cluster, group: &str, (topic, partition): (&str, i32)) -> i64 {
+    let fields = json!({"group": group, "topic": topic, "partition": partition});
+    let offset = cluster.call("group_offset", fields)["offset"].as_i64();
+    offset.unwrap()
+}
+
+fn has_consent(tarn: &Tarn) -> bool {
+    let config = run(tarn, "config m");
+    let mut rows = config["configs"].as_array().unwrap().iter();
+    rows.any(|it| it["key"] == CONSENT && it["value"] == "true")
+}
+
+fn await_end(cluster: &Cluster, topic: &str, at_least: i64) {
+    wait::until(SOON, "the copy advances", || {
+        let end = cluster.end_offset(topic, 0);
+        (end >= at_least).then_some(()).ok_or(end.to_string())
+    });
+}

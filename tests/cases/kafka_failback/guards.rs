@@ -1,0 +1,207 @@
+//! What a failback waits for, what it rejects, and the permissions it needs.
+
+use rdkafka::ClientConfig;
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use serde_json::json;
+use tarn_tests::jars::KAFKA_CURRENT;
+use tarn_tests::kafka::Kafka;
+use tarn_tests::raw::RawClient;
+
+use super::*;
+use crate::fixture::{leave_open, mirrored, sample_topic};
+use crate::security::acls::{PASSWORD, grant, guarded};
+
+/// A topic with 10 mirrored records, and 10 more on Tarn.
+fn failed_over(kafka: &Kafka) -> (Tarn, String) {
+    let topic = sample_topic(kafka, "guarded", 1, 10);
+    let tarn = mirrored(kafka, &[(&topic, 1)]);
+    run(&tarn, "failover m --all --yes");
+    tarn.cluster().produce_many(&topic, 1, 10, 20, json!({}));
+    (tarn, topic)
+}
+
+/// A member of `group` that reads and commits nothing more.
+fn member(bootstrap: &str, group: &str, topic: &str) -> BaseConsumer {
+    let consumer: BaseConsumer = ClientConfig::new()
+        .set("bootstrap.servers", bootstrap)
+        .set("group.id", group)
+        .set("enable.auto.commit", "false")
+        .create()
+        .unwrap();
+    consumer.subscribe(&[topic]).unwrap();
+    wait::until(SOON, "the assignment", || {
+        consumer.poll(std::time::Duration::from_millis(100));
+        let count = consumer.assignment().unwrap().count();
+        (count > 0).then_some(()).ok_or("none yet".into())
+    });
+    consumer
+}
+
+#[test]
+fn another_writer_on_kafka_stops_the_copy_until_it_is_gone() {
+    let kafka = Kafka::shared();
+    let ((tarn, topic), target) = (failed_over(kafka), kafka.cluster());
+    let (dr, writer, open) = (tarn.cluster(), unique("writer"), unique("open"));
+    target.call(
+        "load_start",
+        json!({"name": writer, "topics": [topic], "rate": 100}),
+    );
+    await_end(&target, &topic, 11);
+    let report = rejected(&tarn, "--all --quiet-period 3s", 1, "Another producer");
+    assert_eq!(report["partitions"][0]["copiedRecords"], 0);
+    target.call("load_stop", json!({"name": writer}));
+    leave_open(&target, &topic, &writer, 1);
+    rejected(&tarn, "--all", 1, "an open transaction");
+    let before = target.end_offset(&topic, 0) + 1;
+    target.call("txn_abort", json!({"name": writer}));
+    target.call("producer_close", json!({"name": writer}));
+    await_end(&target, &topic, before);
+
+    // An open transaction on Tarn keeps the command following.
+    leave_open(&dr, &topic, &open, 4);
+    let mut running = start_failback(&tarn, "--all");
+    await_end(&target, &topic, before + 10);
+    target.produce(&topic, json!([{"value": "foreign"}]), json!({}));
+    dr.call("txn_commit", json!({"name": open}));
+    dr.call("producer_close", json!({"name": open}));
+    assert_eq!(running.wait(SOON).unwrap().code(), Some(1));
+    assert!(running.output().contains("Another producer"));
+
+    let report = failback(&tarn, "--all");
+    assert_eq!(report["partitions"][0]["kafkaOnlyTo"], before + 11);
+    let (here, mut there) = (read(&dr, &topic, 0, true), read(&target, &topic, 0, true));
+    there.retain(|it| it.0 != before + 10);
+    assert_same_content(&content(&there, before), &content(&here, 10), &topic);
+}
+
+#[test]
+fn the_command_follows_producers_and_waits_for_consumers() {
+    let kafka = Kafka::shared();
+    let ((tarn, topic), target) = (failed_over(kafka), kafka.cluster());
+    let (dr, first) = (tarn.cluster(), (topic.as_str(), 0));
+    commit(&dr, &topic, first, 15);
+    let consumer = member(&tarn.bootstrap(), &topic, &topic);
+    rejected(
+        &tarn,
+        "--all --deadline 3s --resume-mirroring",
+        2,
+        "deadline",
+    );
+    assert_eq!(committed(&target, &topic, first), -1);
+
+    let on_kafka = member(&kafka.bootstrap(), &topic, &topic);
+    dr.call(
+        "load_start",
+        json!({"name": topic, "topics": [topic], "rate": 500}),
+    );
+    let mut running = start_failback(&tarn, "--all --quiet-period 1s --resume-mirroring");
+    await_end(&target, &topic, 1000);
+    dr.call("load_stop", json!({"name": topic}));
+    drop(consumer);
+    assert_eq!(running.wait(SOON).unwrap().code(), Some(2));
+    assert!(running.output().contains("have members on Kafka"));
+    let [here, there] = [&dr, &target].map(|it| read(it, &topic, 0, false));
+    assert_same_content(&content(&there, 0), &content(&here, 0), &topic);
+
+    drop(on_kafka);
+    assert_eq!(failback(&tarn, "--all")["verified"], true);
+    assert_eq!(committed(&target, &topic, first), 15);
+}
+
+#[test]
+fn records_written_after_the_verification_are_reported() {
+    let (tarn, topic) = failed_over(Kafka::shared());
+    run(&tarn, "config m --set mirror.cut.max.bytes=0");
+    rejected(&tarn, "--all --resume-mirroring", 1, "mirror.cut.max.bytes");
+    // No room to save the records: the command stops just before the topic is added.
+    run(&tarn, "config m --set mirror.cut.max.bytes=1");
+    let report = rejected(&tarn, "--all --resume-mirroring", 2, "stays writable");
+    assert_eq!([&report["verified"], &report["resumed"]], [true, false]);
+    assert!(!has_consent(&tarn));
+
+    // As if a producer had been just in time, and the command was killed after the add.
+    tarn.cluster().produce_many(&topic, 1, 2, 20, json!({}));
+    run(
+        &tarn,
+        &format!("config m --unset mirror.cut.max.bytes --set {CONSENT}=true"),
+    );
+    run(&tarn, &format!("add m {topic} --yes"));
+    rejected(&tarn, "--all", 3, "after the verification");
+    assert!(!has_consent(&tarn));
+    failback(&tarn, "--all");
+}
+
+/// The permissions are those in docs/failback.md.
+#[test]
+fn the_documented_permissions_are_enough() {
+    let (source, standby) = (guarded(&["operator"]), guarded(&["operator"]));
+    let kafka = Kafka::start_with(KAFKA_CURRENT, &source.pairs());
+    let (tarn, topic) = (
+        Tarn::start_with(&standby.pairs()),
+        sample_topic(&kafka, "t", 1, 10),
+    );
+    tarn.create_mirror("m", &kafka.bootstrap(), &[]);
+    tarn.add_topics("m", &topic);
+    // A promote fences only topics that have an ACL.
+    let acl = ["allow read topic t*"];
+    grant(
+        &mut RawClient::connect(kafka.port()).unwrap(),
+        "reader",
+        &acl,
+    );
+    run(&tarn, "promote m --all --quiet-period 100ms --yes");
+    tarn.cluster().produce_many(&topic, 1, 10, 20, json!({}));
+    commit(&tarn.cluster(), "app", (&topic, 0), 15);
+    rejected(&tarn, "--all", 1, "tarn mirror unfence m");
+    run(&tarn, "unfence m --all");
+
+    let file = tarn.dir().join("operator.properties");
+    let properties = format!(
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=org.apache.\
+         kafka.common.security.plain.PlainLoginModule required username=\"operator\" \
+         password=\"{PASSWORD}\";\n"
+    );
+    std::fs::write(&file, properties).unwrap();
+    let (file, to) = (file.display(), source.bootstrap("USERS"));
+    let line = failback_line(&format!(
+        "--all --command-config {file} --to-command-config {file} --to-bootstrap-server {to}"
+    ));
+    let allow = |port, acls: &[&str]| {
+        let acls = Vec::from_iter(acls.iter().map(|it| format!("allow {it}")));
+        grant(&mut RawClient::connect(port).unwrap(), "operator", &acls);
+    };
+    // Brokers apply ACLs a moment after they are created.
+    let await_output = |line: &str, code, words: &str| {
+        wait::until(SOON, words, || {
+            let output = process::run(command(&standby.bootstrap("USERS"), line), SOON).unwrap();
+            let text = output.stdout + &output.stderr;
+            assert!(!text.contains(PASSWORD));
+            (output.code == code && text.contains(words))
+                .then_some(())
+                .ok_or(text)
+        });
+    };
+    let on_topics = ["read topic t*", "describe_configs topic t*"];
+    allow(tarn.port(), &on_topics);
+    allow(
+        tarn.port(),
+        &["describe mirror m", "describe_configs mirror m"],
+    );
+    allow(
+        tarn.port(),
+        &["read group tarn-failback-m", "describe group *"],
+    );
+    allow(kafka.port(), &on_topics);
+    allow(kafka.port(), &["read group app"]);
+    await_output(&line, 1, "on Kafka: TOPIC_AUTHORIZATION_FAILED");
+    allow(kafka.port(), &["write topic t*"]);
+    await_output(&line, 0, "Copied and verified 10 record(s)");
+    assert_eq!(committed(&kafka.cluster(), "app", (&topic, 0)), 15);
+    allow(tarn.port(), &["alter mirror m", "alter_configs mirror m"]);
+    allow(
+        tarn.port(),
+        &["alter_configs topic t*", "delete group tarn-failback-m"],
+    );
+    await_output(&format!("{line} --resume-mirroring"), 0, "Mirroring again");
+    assert_eq!(kafka.cluster().end_offset(&topic, 0), 20);
+}

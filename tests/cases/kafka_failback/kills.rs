@@ -1,0 +1,144 @@
+//! The command, Tarn and Kafka are killed in each phase of a failback.
+
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+use tarn_tests::jars::KAFKA_CURRENT;
+use tarn_tests::kafka::Kafka;
+
+use super::*;
+use crate::fixture::{assert_same_bytes, three_transactions};
+
+const PARTITIONS: i32 = 3;
+const RECORDS: u32 = 3_000;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Victim {
+    Command,
+    Tarn,
+    Kafka,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Phase {
+    /// Waiting to see whether anybody writes to Kafka.
+    Check,
+    /// Producing and reading back.
+    Copy,
+    Groups,
+    Resume,
+}
+
+/// Polls quickly, because a phase may take only milliseconds.
+fn await_phase(phase: Phase, running: &mut Process, kafka: &Kafka, topic: &str) {
+    let log = kafka
+        .partition_dir(topic, 0)
+        .join("00000000000000000000.log");
+    let size = || std::fs::metadata(&log).map_or(0, |it| it.len());
+    let (began, size_before) = (Instant::now(), size());
+    loop {
+        let has_ended = running.check_running().is_err();
+        let has_begun = match phase {
+            Phase::Check => began.elapsed() > Duration::from_millis(200),
+            Phase::Copy => size() > size_before + 10_000,
+            Phase::Groups => running.output().contains("copy:"),
+            Phase::Resume => running.output().contains("groups:"),
+        };
+        if has_begun {
+            return;
+        }
+        assert!(
+            !has_ended && began.elapsed() < SOON * 2,
+            "{}",
+            running.output()
+        );
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+/// One failback that suffers each of `kills`, and is started again whenever it has ended.
+fn survive(kafka: &mut Kafka, tarn: &mut Tarn, kills: &[(Victim, Phase)]) {
+    let (topic, target, dr) = (unique("killed"), kafka.cluster(), tarn.cluster());
+    // Small batches make the copy take many requests.
+    target.create_topic(&topic, PARTITIONS, json!({"max.message.bytes": "2000"}));
+    let small = json!({"batch.size": "1000"});
+    target.produce_many(&topic, PARTITIONS, 30, 100, small.clone());
+    mirror_and_fail_over(&target, tarn, &topic, PARTITIONS);
+    target.produce_many(&topic, PARTITIONS, 6, 10, json!({}));
+    three_transactions(&dr, &topic, &topic);
+    dr.produce_many(&topic, PARTITIONS, RECORDS, 200, small);
+    let written = Vec::from_iter((0..PARTITIONS).map(|it| read(&dr, &topic, it, true)));
+    let offset = |partition: i32| 300 * i64::from(partition + 1);
+    (0..PARTITIONS).for_each(|it| commit(&dr, &topic, (&topic, it), offset(it)));
+
+    let arguments = format!("{topic} --resume-mirroring --quiet-period 300ms");
+    for (victim, phase) in kills {
+        let mut running = start_failback(tarn, &arguments);
+        await_phase(*phase, &mut running, kafka, &topic);
+        match victim {
+            Victim::Command => running.kill(),
+            Victim::Tarn => {
+                tarn.kill();
+                tarn.restart();
+            }
+            Victim::Kafka => {
+                kafka.kill();
+                kafka.restart();
+            }
+        }
+        if *victim != Victim::Command {
+            let status = running.wait(SOON * 4).unwrap();
+            // The first connection and a rejected add are not retried; the next run continues.
+            let may_fail =
+                matches!(phase, Phase::Check | Phase::Resume) && status.code() != Some(3);
+            assert!(
+                status.success() || may_fail,
+                "{kills:?}: {}",
+                running.output()
+            );
+        }
+    }
+    failback(tarn, &arguments);
+
+    assert!(!has_consent(tarn));
+    tarn.await_caught_up(&target, &topic, PARTITIONS, SOON);
+    for (partition, here) in (0..).zip(&written) {
+        let (there, what) = (
+            read(&target, &topic, partition, false),
+            format!("{kills:?}"),
+        );
+        assert_same_content(&content(&there, 12), &content(here, 10), &what);
+        let unread = content(&there, committed(&target, &topic, (&topic, partition)));
+        assert_same_content(&unread, &content(here, offset(partition)), &what);
+        assert_same_bytes(kafka, tarn, &topic, partition);
+    }
+}
+
+#[test]
+fn kills_lose_and_duplicate_nothing() {
+    use Phase::{Check, Copy, Groups, Resume};
+    let versions = match is_full() {
+        true => vec!["2.8.2", "3.9.1", KAFKA_CURRENT],
+        false => vec![KAFKA_CURRENT],
+    };
+    for version in versions {
+        let (mut kafka, mut tarn) = (Kafka::start_with(version, &[]), Tarn::start());
+        tarn.create_mirror("m", &kafka.bootstrap(), &[]);
+        // A run that is killed after the translation may have resumed, so that kill is the last.
+        for last in [Groups, Resume] {
+            let kills = [Check, Copy, Copy, Copy, last].map(|it| (Victim::Command, it));
+            survive(&mut kafka, &mut tarn, &kills);
+        }
+        let phases = if is_full() {
+            &[Check, Copy, Groups, Resume][..]
+        } else {
+            &[Copy]
+        };
+        for phase in phases {
+            for victim in [Victim::Tarn, Victim::Kafka] {
+                survive(&mut kafka, &mut tarn, &[(victim, *phase)]);
+            }
+        }
+        super::logs::kafka_loses_records(&mut kafka, &tarn);
+    }
+}

@@ -1,0 +1,154 @@
+//! Logs and checkpoints that change under a failback, and topic configs that affect it.
+
+use serde_json::json;
+use tarn_tests::kafka::Kafka;
+use tarn_tests::segments;
+
+use super::*;
+use crate::fixture::{mirrored, three_transactions};
+
+fn failed_over(kafka: &Kafka, configs: Value) -> (Tarn, String) {
+    let topic = unique("logs");
+    kafka.cluster().create_topic(&topic, 1, configs);
+    let tarn = mirrored(kafka, &[(&topic, 1)]);
+    run(&tarn, "failover m --all --yes");
+    (tarn, topic)
+}
+
+/// Kafka crashes and loses the end of its log: first mirrored records, then copied ones.
+pub(super) fn kafka_loses_records(kafka: &mut Kafka, tarn: &Tarn) {
+    let (topic, target, dr) = (unique("lost"), kafka.cluster(), tarn.cluster());
+    let crash = |kafka: &mut Kafka, end: i64| {
+        kafka.kill();
+        let dir = kafka.partition_dir(&topic, 0);
+        let mut kept = segments::batches(&dir).unwrap();
+        kept.retain(|it| it.base_offset < end);
+        let bytes = Vec::from_iter(kept.into_iter().flat_map(|it| it.bytes));
+        std::fs::write(dir.join("00000000000000000000.log"), bytes).unwrap();
+        kafka.restart();
+    };
+    target.create_topic(&topic, 1, json!({}));
+    for size in [10, 11] {
+        target.produce_many(&topic, 1, 10, size, json!({}));
+    }
+    mirror_and_fail_over(&target, tarn, &topic, 1);
+    dr.produce_many(&topic, 1, 3, 12, json!({}));
+    commit(&target, &topic, (&topic, 0), 20);
+    commit(&dr, &topic, (&topic, 0), 15);
+    crash(kafka, 10);
+    let assert_whole = || {
+        assert_eq!(failback(tarn, &topic)["partitions"][0]["startOffset"], 10);
+        assert_eq!(read(&target, &topic, 0, false), read(&dr, &topic, 0, false));
+    };
+    assert_whole();
+    assert_eq!(committed(&target, &topic, (&topic, 0)), 15);
+    if is_full() {
+        dr.produce_many(&topic, 1, 5, 13, json!({}));
+        assert_whole();
+        crash(kafka, 23);
+        assert_whole();
+    }
+    failback(tarn, &format!("{topic} --resume-mirroring"));
+    tarn.await_caught_up(&target, &topic, 1, SOON);
+}
+
+#[test]
+fn progress_is_rebuilt_from_the_logs_and_two_commands_may_run_at_once() {
+    let kafka = Kafka::shared();
+    let (tarn, topic) = failed_over(kafka, json!({"max.message.bytes": "2000"}));
+    let (target, dr) = (kafka.cluster(), tarn.cluster());
+    for round in 0..2 {
+        three_transactions(&dr, &topic, &format!("{topic}-{round}"));
+        dr.produce_many(&topic, 1, 1000, 100 + round, json!({"batch.size": "1000"}));
+        for mut running in [(); 2].map(|()| start_failback(&tarn, "--all")) {
+            assert!(
+                running.wait(SOON * 2).unwrap().success(),
+                "{}",
+                running.output()
+            );
+        }
+        // As if the checkpoint had expired.
+        commit(&dr, CHECKPOINTS, (&topic, 0), 0);
+    }
+    let (here, there) = (read(&dr, &topic, 0, true), read(&target, &topic, 0, false));
+    assert_same_content(&content(&there, 0), &content(&here, 0), &topic);
+
+    // With neither a checkpoint nor the records to compare, nothing is proven.
+    dr.call("delete_records", json!({"topic": topic, "before": 500}));
+    rejected(
+        &tarn,
+        "--all --resume-mirroring",
+        3,
+        "Nothing was truncated",
+    );
+    assert_eq!(read(&target, &topic, 0, false), there);
+}
+
+#[test]
+fn compaction_on_tarn_makes_no_group_skip_a_record() {
+    let kafka = Kafka::shared();
+    let configs = json!({"cleanup.policy": "compact"});
+    let (topic, target) = (unique("compacted"), kafka.cluster());
+    target.create_topic(&topic, 1, configs);
+    let tarn = Tarn::start_with(&[("log.cleaner.backoff.ms", "100")]);
+    tarn.create_mirror("m", &kafka.bootstrap(), &[]);
+    mirror_and_fail_over(&target, &tarn, &topic, 1);
+    let (dr, first) = (tarn.cluster(), (topic.as_str(), 0));
+    let write = |keys: &[u32]| {
+        let record = |key| json!({"key": format!("{key}"), "value": unique("value")});
+        let records = Value::from_iter(keys.iter().map(record));
+        dr.produce(&topic, records, json!({"linger.ms": "100"}));
+    };
+    write(&[0, 1, 2, 3, 4, 5]);
+    failback(&tarn, "--all");
+    let copied = read(&dr, &topic, 0, true);
+
+    // Removes copied records, and leaves a gap in a batch that is not copied yet.
+    write(&[1, 4, 6, 6, 7]);
+    write(&[9]);
+    let set = json!({"segment.ms": "100", "min.cleanable.dirty.ratio": "0.001"});
+    dr.call("alter_topic", json!({"topic": topic, "set": set}));
+    std::thread::sleep(std::time::Duration::from_millis(200));
+    write(&[8]);
+    let here = wait::until(SOON, "Tarn compacts", || {
+        let here = read(&dr, &topic, 0, true);
+        (here.len() == 10)
+            .then(|| here.clone())
+            .ok_or(format!("{here:?}"))
+    });
+    commit(&dr, &topic, first, 3);
+    let report = failback(&tarn, "--all");
+    let there = read(&target, &topic, 0, false);
+    let expected = [content(&copied, 0), content(&here, 6)].concat();
+    assert_same_content(&content(&there, 0), &expected, &topic);
+    assert_eq!(committed(&target, &topic, first), 3, "{report:#}");
+}
+
+#[test]
+fn kafkas_limits_stop_the_copy_with_a_remedy_and_its_conversions_do_not() {
+    let kafka = Kafka::shared();
+    let (tarn, topic) = failed_over(kafka, json!({}));
+    let (target, dr) = (kafka.cluster(), tarn.cluster());
+    let alter = |set: Value| {
+        target.call("alter_topic", json!({"topic": topic, "set": set}));
+        wait::until(SOON, "the broker has the config", || {
+            let found = target.call("topic_config", json!({"topic": topic}));
+            let mut set = set.as_object().unwrap().iter();
+            let is_set = set.all(|(key, value)| found["configs"][key] == *value);
+            is_set.then_some(()).ok_or(found.to_string())
+        });
+    };
+    let records = json!([{"size": 5000}, {"value": "old", "timestamp": 1000}]);
+    dr.produce(&topic, records, json!({}));
+    alter(json!({"max.message.bytes": "2000", "message.timestamp.before.max.ms": "3600000"}));
+    rejected(&tarn, "--all", 1, "Raise max.message.bytes");
+    alter(json!({"max.message.bytes": "9000", "compression.type": "zstd"}));
+    rejected(&tarn, "--all", 1, "message.timestamp");
+    alter(json!({"message.timestamp.type": "LogAppendTime"}));
+    failback(&tarn, "--all");
+    let without_time = |cluster| {
+        let records = read(cluster, &topic, 0, false).into_iter();
+        Vec::from_iter(records.map(|it| it.1.split_once(':').unwrap().1.to_owned()))
+    };
+    assert_eq!(without_time(&target), without_time(&dr));
+}
