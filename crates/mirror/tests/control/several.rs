@@ -158,7 +158,8 @@ async fn a_failover_goes_on_under_the_next_leader() {
     let cluster = Cluster::start(dir.path(), BROKERS).await;
     cluster.source_topic("t", 1);
     add(&cluster, 1, "t").await;
-    cluster.until("t", 0, "MIRRORING").await;
+    // MIRRORING is shown before it is stored, and records are fetched only after that.
+    only_the_leader_fetches(&cluster, "t", 0).await;
     let (from, to) = (cluster.leader("t", 0), cluster.follower("t", 0));
     let partition = cluster.broker(from).partition("t", 0);
     let mut append = partition
