@@ -41,12 +41,14 @@ pub use self::report::CheckStatus;
 use self::report::Report;
 use self::survey::Survey;
 use crate::verify::results::Results;
-use crate::{HistoryLog, Promotions, Readiness};
+use crate::{HistoryLog, Readiness};
 
 /// How long the source has for its responses, unless the request says otherwise.
 const SOURCE_WAIT: Duration = Duration::from_secs(10);
 /// The longest wait that a request can ask for. Background checks use it.
 const SOURCE_WAIT_MAX: Duration = Duration::from_secs(20);
+/// How often a mirror without background checks is looked at, because a broker default can change.
+const DISABLED_POLL: Duration = Duration::from_secs(300);
 /// Requested checks at a time; each holds the source's ACLs and group offsets.
 const REQUESTED_MAX: usize = 2;
 /// How long a request waits for its turn.
@@ -80,11 +82,7 @@ pub struct Checks {
 }
 
 impl Checks {
-    pub(crate) fn start(
-        readiness: Arc<Readiness>,
-        _: Arc<Promotions>,
-        history: Arc<HistoryLog>,
-    ) -> Arc<Checks> {
+    pub(crate) fn start(readiness: Arc<Readiness>, history: Arc<HistoryLog>) -> Arc<Checks> {
         let checks = Arc::new(Checks {
             broker: readiness.broker.clone(),
             results: readiness.verifier.store_results(history),
@@ -221,18 +219,16 @@ impl Checks {
     async fn run_periodically(self: Arc<Self>, task: Task) {
         let mut last_runs = BTreeMap::<Str, Instant>::new();
         loop {
-            let (image, mut next) = (self.broker.image(), None);
+            let (image, mut next, mut error) = (self.broker.image(), None, None);
             last_runs.retain(|name, _| image.mirror(name).is_some());
             for (mirror, _) in image.mirrors() {
                 let settings = self.broker.config(mirror).check_settings();
                 let last_run = last_runs.entry(mirror.clone()).or_insert_with(Instant::now);
-                let Some(interval) = settings.interval else {
-                    continue;
-                };
+                let interval = settings.interval.unwrap_or(DISABLED_POLL);
                 if last_run.elapsed() >= interval {
                     if self.is_monitored(mirror) {
                         let checked = self.run(mirror, &Rights::ALL, settings, SOURCE_WAIT_MAX);
-                        task.report(checked.await.err());
+                        error = checked.await.err().or(error);
                     } else if let Some(remembered) = self.mirrors.lock().get_mut(mirror) {
                         remembered.last = None;
                     }
@@ -241,6 +237,7 @@ impl Checks {
                 next = next.into_iter().chain([*last_run + interval]).min();
             }
             drop(image);
+            task.report(error);
             let due = async {
                 tokio::select! {
                     () = self.configs_changed.notified() => {}

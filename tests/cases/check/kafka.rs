@@ -10,7 +10,7 @@ use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::pki::{Authority, Identity, Store};
 use tarn_tests::raw::RawClient;
-use tarn_tests::sasl::{SCRAM_MODULE, set_scram_user};
+use tarn_tests::sasl::{PLAIN_MODULE, SCRAM_MODULE, set_scram_user};
 use tarn_tests::settings::Settings;
 use tarn_tests::tarn::Tarn;
 
@@ -45,11 +45,15 @@ fn secured() -> Settings {
 }
 
 impl World {
-    /// Ann's group `app` reads `orders`. The mirror's own user exists only at the source.
+    /// Ann's group `app` reads `orders`, and Pat uses PLAIN. The mirror's own user exists only at
+    /// the source.
     fn start() -> World {
         let authority = Authority::new("ca");
         let (identity, of_source) = (authority.issue("node"), secured());
+        let plain = format!("{PLAIN_MODULE} required user_pat=\"{PASSWORD}\";");
         let settings = secured()
+            .set("sasl.enabled.mechanisms", "SCRAM-SHA-512,PLAIN")
+            .set("listener.name.users.plain.sasl.jaas.config", plain)
             .listener("TLS", "SSL")
             .with("listener.name.tls.", identity.keystore(Store::Pem));
         let kafka = Kafka::start_with(KAFKA_CURRENT, &of_source.pairs());
@@ -73,7 +77,9 @@ impl World {
             set_scram_user(port, "ann", PASSWORD);
             grant(&mut RawClient::connect(port).unwrap(), "ann", &ANN_ACLS);
         }
-        grant(&mut world.here, "ann", &["allow read topic *"]);
+        for admin in [&mut world.at_source, &mut world.here] {
+            grant(admin, "pat", &["allow read topic *"]);
+        }
         world.create(&["orders"]);
         world.source.produce_many("orders", 1, 10, 100, json!({}));
         world.commit("app", "orders", 3);
@@ -194,16 +200,22 @@ fn missing_topics(world: &World) {
     tool.set("mirror.check.ignore.names=stray,side,app-.*,_schemas,connect-offsets");
     tool.expect("");
 
-    // Without a refresh, the destination does not learn of a new partition.
-    tool.set("mirror.metadata.refresh.interval.ms=3600000");
+    world.tarn.cluster().create_topic("taken", 1, json!({}));
+    world.create(&["taken"]);
+    tool.set("mirror.topics.include=taken");
+    tool.expect_details("topics=fail", &[("topics", "taken: ")]);
+    tool.set("mirror.topics.exclude=taken");
     tool.expect("");
+
+    // A paused topic does not get new partitions.
+    tool.ok("pause m orders");
     let grown = json!({"topic": "orders", "count": 2});
     world.source.call("create_partitions", grown);
     tool.expect_details(
-        "topics=fail",
+        "partitions=warn topics=fail",
         &[("topics", "2 partitions at the source, 1 here")],
     );
-    tool.ok("config m --unset mirror.metadata.refresh.interval.ms");
+    tool.ok("resume m orders");
     tool.expect("verify=warn");
     tool.ok("verify m");
     tool.expect("");
@@ -255,6 +267,14 @@ fn principals(world: &mut World) {
         &[("fences", "all writes to orders")],
     );
     revoke(&mut world.here, "*");
+    grant(&mut world.at_source, "*", &["deny describe cluster"]);
+    let report = tool.expect("credentials=unknown acls=unknown fences=unknown");
+    assert!(
+        report.item("acls")["remedy"]
+            .to_string()
+            .contains("DESCRIBE")
+    );
+    revoke(&mut world.at_source, "*");
     tool.expect("");
 }
 
@@ -338,7 +358,7 @@ fn fences(world: &mut World) {
         "partitions=warn fences=warn",
         &[("fences", "slow: a promotion")],
     );
-    tool.ok("unfence m slow --yes");
+    tool.ok("unfence m slow");
     tool.expect_details("partitions=warn", &[("partitions", "slow has failed over")]);
 }
 
@@ -346,6 +366,8 @@ fn a_dead_source(world: &mut World) {
     let tool = &world.tool;
     tool.set("mirror.check.ignore.names=slow,stray,side,app-.*,connect-offsets");
     tool.expect("related-topics=fail");
+    world.kafka.process().freeze(true);
+    assert!(tool.check("").has("source", "no response within"));
     world.kafka.kill();
     let unknown = "topics groups credentials acls configs fences";
     let unknown = String::from_iter(unknown.split(' ').map(|id| format!(" {id}=unknown")));

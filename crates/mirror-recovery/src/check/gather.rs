@@ -182,10 +182,7 @@ impl Checks {
             _ => None,
         };
         if let Some(results) = results {
-            let age_ms_max = settings.verify_age_ms_max;
-            items.extend(verified::check(
-                &image, mirror, &results, age_ms_max, now_ms,
-            ));
+            items.extend(verified::check(&image, mirror, &results, settings, now_ms));
         }
         items
     }

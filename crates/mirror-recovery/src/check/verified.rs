@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use tarn_metadata::{DesiredState, Image};
+use tarn_mirror_model::config::check::CheckSettings;
 use tarn_types::TopicIdPartition;
 use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 
@@ -31,7 +32,7 @@ pub(super) fn check(
     image: &Image,
     mirror: &str,
     results: &HashMap<TopicIdPartition, Verified>,
-    age_ms_max: i64,
+    settings: &CheckSettings,
     now_ms: i64,
 ) -> Vec<MirrorCheckItem> {
     let mut found: [Vec<MirrorCheckItem>; 3] = Default::default();
@@ -50,7 +51,7 @@ pub(super) fn check(
             (0, DIFFERENT, format!("{different} partition(s) differ"))
         } else if missing > 0 {
             (1, NEVER, format!("{missing} partition(s) never verified"))
-        } else if age_ms > age_ms_max {
+        } else if age_ms > settings.verify_age_ms_max {
             (2, OLD, format!("last verified {} ago", span(age_ms)))
         } else {
             continue;

@@ -32,8 +32,10 @@ pub(super) async fn broker_ids(client: &SourceClient) -> Result<BTreeSet<NodeId>
 }
 
 pub(super) async fn scram_users(client: &SourceClient) -> Result<ScramMechanisms, SourceError> {
+    // Both null and an empty list mean all users. But if Kafka denies the request with null, it
+    // throws an exception and never responds, which blocks the connection.
     let request = DescribeUserScramCredentialsRequest {
-        users: None,
+        users: Some(Vec::new()),
         ..Default::default()
     };
     let versions = DescribeUserScramCredentialsRequest::VERSIONS;
