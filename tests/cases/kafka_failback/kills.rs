@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
+use tarn_tests::kafka_cluster::KafkaCluster;
 
 use super::*;
 use crate::fixture::{assert_same_bytes, three_transactions};
@@ -114,31 +115,63 @@ fn survive(kafka: &mut Kafka, tarn: &mut Tarn, kills: &[(Victim, Phase)]) {
     }
 }
 
+fn survive_all(version: &str) {
+    use Phase::{Check, Copy, Groups, Resume};
+    let (mut kafka, mut tarn) = (Kafka::start_with(version, &[]), Tarn::start());
+    tarn.create_mirror("m", &kafka.bootstrap(), &[]);
+    // A run that is killed after the copy may have resumed already, so that kill is the last.
+    for last in [Groups, Resume] {
+        let kills = [Check, Copy, Copy, Copy, last].map(|it| (Victim::Command, it));
+        survive(&mut kafka, &mut tarn, &kills);
+    }
+    let phases = [Copy, Check, Groups, Resume];
+    for phase in &phases[..if is_full() { 4 } else { 1 }] {
+        for victim in [Victim::Tarn, Victim::Kafka] {
+            survive(&mut kafka, &mut tarn, &[(victim, *phase)]);
+        }
+    }
+    super::logs::kafka_loses_records(&mut kafka, &tarn);
+}
+
 #[test]
 fn kills_lose_and_duplicate_nothing() {
-    use Phase::{Check, Copy, Groups, Resume};
-    let versions = match is_full() {
-        true => vec!["2.8.2", "3.9.1", KAFKA_CURRENT],
-        false => vec![KAFKA_CURRENT],
-    };
-    for version in versions {
-        let (mut kafka, mut tarn) = (Kafka::start_with(version, &[]), Tarn::start());
-        tarn.create_mirror("m", &kafka.bootstrap(), &[]);
-        // A run that is killed after the translation may have resumed, so that kill is the last.
-        for last in [Groups, Resume] {
-            let kills = [Check, Copy, Copy, Copy, last].map(|it| (Victim::Command, it));
-            survive(&mut kafka, &mut tarn, &kills);
+    let versions = [KAFKA_CURRENT, "3.9.1", "2.8.2"];
+    // Most of the time is spent waiting for Kafka to restart.
+    std::thread::scope(|scope| {
+        for version in &versions[..if is_full() { 3 } else { 1 }] {
+            scope.spawn(|| survive_all(version));
         }
-        let phases = if is_full() {
-            &[Check, Copy, Groups, Resume][..]
-        } else {
-            &[Copy]
-        };
-        for phase in phases {
-            for victim in [Victim::Tarn, Victim::Kafka] {
-                survive(&mut kafka, &mut tarn, &[(victim, *phase)]);
-            }
-        }
-        super::logs::kafka_loses_records(&mut kafka, &tarn);
+    });
+}
+
+#[test]
+#[ignore = "starts three Kafka brokers; a soak test"]
+fn the_copy_continues_at_a_new_leader() {
+    let (mut kafka, tarn, topic) = (KafkaCluster::start(), Tarn::start(), unique("moved"));
+    let (target, dr) = (kafka.cluster(), tarn.cluster());
+    let configs = json!({"max.message.bytes": "2000", "min.insync.replicas": "2"});
+    let fields = json!({"topic": topic, "partitions": PARTITIONS, "rf": 3, "configs": configs});
+    target.call("create_topic", fields);
+    tarn.create_mirror("m", &kafka.bootstrap(), &[]);
+    mirror_and_fail_over(&target, &tarn, &topic, PARTITIONS);
+    dr.produce_many(
+        &topic,
+        PARTITIONS,
+        3 * RECORDS,
+        200,
+        json!({"batch.size": "1000"}),
+    );
+    let mut running = start_failback(&tarn, "--all");
+    let leader = kafka.leader(&topic, 0);
+    await_phase(Phase::Copy, &mut running, kafka.node(leader), &topic);
+    kafka.node(leader).kill();
+    assert!(
+        running.wait(SOON * 4).unwrap().success(),
+        "{}",
+        running.output()
+    );
+    for partition in 0..PARTITIONS {
+        let [here, there] = [&dr, &target].map(|it| read(it, &topic, partition, false));
+        assert_same_content(&content(&there, 0), &content(&here, 0), &topic);
     }
 }

@@ -2,10 +2,12 @@
 
 use serde_json::json;
 use tarn_tests::kafka::Kafka;
+use tarn_tests::raw::RawClient;
 use tarn_tests::segments;
 
 use super::*;
 use crate::fixture::{mirrored, three_transactions};
+use crate::security::acls::call_until;
 
 fn failed_over(kafka: &Kafka, configs: Value) -> (Tarn, String) {
     let topic = unique("logs");
@@ -121,7 +123,9 @@ fn compaction_on_tarn_makes_no_group_skip_a_record() {
     let there = read(&target, &topic, 0, false);
     let expected = [content(&copied, 0), content(&here, 6)].concat();
     assert_same_content(&content(&there, 0), &expected, &topic);
-    assert_eq!(committed(&target, &topic, first), 3, "{report:#}");
+    // Offset 3 would be exact, but nothing shows on which side of it the removed records were.
+    assert_eq!(committed(&target, &topic, first), 2, "{report:#}");
+    assert_eq!(report["groups"][0]["exact"], false);
 }
 
 #[test]
@@ -151,4 +155,67 @@ fn kafkas_limits_stop_the_copy_with_a_remedy_and_its_conversions_do_not() {
         Vec::from_iter(records.map(|it| it.1.split_once(':').unwrap().1.to_owned()))
     };
     assert_eq!(without_time(&target), without_time(&dr));
+}
+
+#[test]
+fn expired_offsets_and_share_groups_are_reported() {
+    let kafka = Kafka::shared();
+    let (tarn, topic) = failed_over(kafka, json!({}));
+    let (target, dr) = (kafka.cluster(), tarn.cluster());
+    dr.produce_many(&topic, 1, 10, 10, json!({"linger.ms": "100"}));
+    dr.call("delete_records", json!({"topic": topic, "before": 4}));
+    let partitions = json!([{"PartitionIndex": 0, "StartOffset": 7}]);
+    let request =
+        json!({"GroupId": topic, "Topics": [{"TopicName": topic, "Partitions": partitions}]});
+    let mut client = RawClient::connect(tarn.port()).unwrap();
+    // The first lookup creates the offsets topic.
+    committed(&dr, CHECKPOINTS, (&topic, 0));
+    call_until(&mut client, 0, "AlterShareGroupOffsets", 0, request);
+
+    let report = failback(&tarn, "--all");
+    assert_eq!(report["partitions"][0]["expiredOffsets"], 4);
+    let [here, there] = [&dr, &target].map(|it| read(it, &topic, 0, false));
+    assert_same_content(&content(&there, 0), &content(&here, 4), &topic);
+    assert_eq!(report["groups"][0]["outcome"], "shareGroup");
+    assert_eq!(report["groups"][0]["kafkaOffset"], 3);
+}
+
+#[test]
+fn memory_does_not_grow_with_partitions_or_records() {
+    let (partitions, records) = if is_full() {
+        (2_000, 300_000)
+    } else {
+        (100, 20_000)
+    };
+    let (kafka, topic) = (Kafka::shared(), unique("wide"));
+    let target = kafka.cluster();
+    target.create_topic(&topic, partitions, json!({}));
+    let tarn = Tarn::start();
+    tarn.create_mirror("m", &kafka.bootstrap(), &[]);
+    run(&tarn, &format!("add m {topic}"));
+    run(&tarn, "failover m --all --yes");
+    // Half of the records are in a few partitions, which fills every fetch.
+    for spread in [partitions, 12] {
+        let props = json!({"linger.ms": "50"});
+        tarn.cluster()
+            .produce_many(&topic, spread, records / 2, 1_000, props);
+    }
+    let (mut running, mut peak) = (start_failback(&tarn, "--all --quiet-period 2s"), 0);
+    // The peak can be read only while the process runs.
+    let status = format!("/proc/{}/status", running.id());
+    wait::until(SOON * 10, "the command ends", || {
+        let text = std::fs::read_to_string(&status).unwrap_or_default();
+        let line = text.lines().find_map(|it| it.strip_prefix("VmHWM:"));
+        let kib = line.and_then(|it| it.trim_end_matches("kB").trim().parse().ok());
+        peak = peak.max(kib.unwrap_or(0u64));
+        running
+            .check_running()
+            .err()
+            .map(drop)
+            .ok_or("it runs".into())
+    });
+    let output = running.output();
+    println!("peak {peak} KiB\n{output}");
+    assert!(output.contains(&format!("Copied and verified {records} record(s)")));
+    assert!((1..128 << 10).contains(&peak));
 }

@@ -7,8 +7,8 @@ use tarn_tests::tarn::Tarn;
 
 use super::*;
 use crate::fixture::{
-    all_codecs, assert_same_bytes, headers_and_nulls, leave_open, mirrored, sample_topic,
-    three_transactions,
+    all_codecs, assert_same_bytes, headers_and_nulls, leave_open, mirrored, open_transactional,
+    sample_topic, three_transactions,
 };
 
 /// Kafka has 10 mirrored records in partition 0, then 3 of a transaction that the failover tears,
@@ -213,4 +213,55 @@ fn a_rebuilt_kafka_gets_the_topics_and_their_whole_logs() {
     run(&tarn, &format!("create m --source {}", kafka.bootstrap()));
     run(&tarn, &format!("add m {topic}"));
     tarn.await_caught_up(&target, &topic, 2, SOON);
+}
+
+#[test]
+fn what_a_consistent_failover_truncated_counts_as_records_that_only_kafka_has() {
+    let kafka = Kafka::shared();
+    let [ahead, behind] = ["ahead", "behind"].map(|it| sample_topic(kafka, it, 1, 0));
+    let (tarn, target) = (
+        mirrored(kafka, &[(&ahead, 1), (&behind, 1)]),
+        kafka.cluster(),
+    );
+    open_transactional(&target, &ahead);
+    let transfer = |end| {
+        target.call("txn_begin", json!({"name": ahead}));
+        for topic in [&ahead, &behind] {
+            target.call(
+                "produce",
+                json!({"topic": topic, "name": ahead, "count": 2}),
+            );
+        }
+        target.call("txn_commit", json!({"name": ahead}));
+        for topic in [&ahead, &behind] {
+            await_end(&target, topic, end);
+        }
+        tarn.await_caught_up(&target, &ahead, 1, SOON);
+    };
+    transfer(3);
+    tarn.await_caught_up(&target, &behind, 1, SOON);
+    run(&tarn, &format!("pause m {behind}"));
+    transfer(6);
+    target.call("producer_close", json!({"name": ahead}));
+    let line = "failover m --all --consistent --yes";
+    wait::until(SOON, "a consistent point", || {
+        let dry_run = command(&tarn.bootstrap(), &format!("{line} --dry-run"));
+        let output = process::run(dry_run, SOON).unwrap();
+        (output.code == 0).then_some(()).ok_or(output.stderr)
+    });
+    run(&tarn, line);
+    let dr = tarn.cluster();
+    let kept = read(&dr, &ahead, 0, true).len();
+    assert!(kept <= 2, "the second transfer is not on Tarn");
+    dr.produce_many(&ahead, 1, 10, 20, json!({}));
+    let here = read(&dr, &ahead, 0, true);
+
+    let report = failback(&tarn, "--all --resume-mirroring");
+    for row in report["partitions"].as_array().unwrap() {
+        assert_eq!(row["kafkaOnlyRecords"], 4 - kept, "{report:#}");
+    }
+    let there = read(&target, &ahead, 0, false);
+    assert_same_content(&content(&there, 6), &content(&here[kept..], 0), &ahead);
+    tarn.await_caught_up(&target, &ahead, 1, SOON);
+    assert_same_bytes(kafka, &tarn, &ahead, 0);
 }

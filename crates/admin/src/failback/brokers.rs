@@ -171,10 +171,14 @@ impl Brokers {
         self.retrying(|| self.metadata()).await
     }
 
-    async fn metadata(&self) -> Result<BTreeMap<Str, TopicInfo>> {
+    pub(super) async fn metadata(&self) -> Result<BTreeMap<Str, TopicInfo>> {
         let names = MetadataTopics::Names(self.topics.clone());
+        let response = self.cluster.metadata(&names).await?;
+        if response.brokers.is_empty() {
+            return Err(AdminError::Retriable(format!("{} is starting", self.name)));
+        }
         let mut topics = BTreeMap::new();
-        for topic in self.cluster.metadata(&names).await?.topics {
+        for topic in response.topics {
             let name = topic.name.unwrap_or_default().detach();
             if topic.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0 {
                 continue;

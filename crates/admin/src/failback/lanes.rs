@@ -57,16 +57,27 @@ impl Lanes {
         kafka: &Brokers,
         group: &Str,
     ) -> Lanes {
-        let mut lanes = Vec::from_iter((0..LANES.min(partitions.len())).map(|_| Lane {
+        let mut lanes = Vec::from_iter((0..LANES).map(|_| Lane {
             tarn: tarn.with_own_connections(),
             kafka: kafka.with_own_connections(),
             group: group.clone(),
             partitions: Vec::new(),
         }));
         partitions.sort_by_key(|it| it.state.next.offset - it.end);
-        for (index, partition) in partitions.into_iter().enumerate() {
-            lanes[index % LANES].partitions.push(partition);
+        // Every connection keeps a buffer, so a lane uses as few of Kafka's brokers as it can.
+        let mut by_leader: BTreeMap<_, Vec<Partition>> = BTreeMap::new();
+        for it in partitions {
+            let leader = kafka.leader(&it.key).ok();
+            by_leader.entry(leader).or_default().push(it);
         }
+        let each = LANES.div_ceil(by_leader.len().max(1));
+        for (leader, led) in by_leader.into_values().enumerate() {
+            for (index, partition) in led.into_iter().enumerate() {
+                let lane = (leader * each + index % each) % LANES;
+                lanes[lane].partitions.push(partition);
+            }
+        }
+        lanes.retain(|it| !it.partitions.is_empty());
         for lane in &mut lanes {
             lane.partitions.sort_by(|a, b| a.key.cmp(&b.key));
         }

@@ -13,7 +13,7 @@ use super::brokers::{Bound, Brokers, Key, Result, by_topic, label};
 use crate::error::AdminError;
 
 /// The size of a fetch response, unless its first batch is larger.
-const FETCH_BYTES: i32 = 2 << 20;
+const FETCH_BYTES: i32 = 1 << 20;
 const PRODUCE_TIMEOUT_MS: i32 = 15_000;
 /// Later versions identify topics by ID.
 const FETCH_VERSIONS: VersionRange = VersionRange::new(4..=12);

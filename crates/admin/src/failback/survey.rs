@@ -94,7 +94,7 @@ pub(super) async fn partitions(
 
 fn initial(clusters: &[&str; 2], key: &Key, topic: &Topic, failover: &Failover) -> Checkpoint {
     let start = failover.offset.filter(|_| !topic.is_new).unwrap_or(0);
-    let (clusters, id) = (clusters.join(":"), topic.kafka_id);
+    let (clusters, id) = (clusters.join(":"), topic.id);
     let target = tarn_records::crc32c(format!("{clusters}:{id}:{}:{start}", label(key)).as_bytes());
     Checkpoint {
         target,

@@ -9,7 +9,7 @@ use tarn_wire::messages as m;
 use tarn_wire::{ApiKey, ErrorCode, Str, Uuid};
 
 use super::batches::TopicRules;
-use super::brokers::{Brokers, Result};
+use super::brokers::{Brokers, Result, TopicInfo};
 use crate::client::cluster_client;
 use crate::describe::MirrorRow;
 use crate::error::AdminError;
@@ -82,7 +82,8 @@ pub(super) struct Topic {
     configs: Vec<(Str, Str)>,
     /// 0 if Kafka does not have the topic.
     pub(super) kafka_partitions: i32,
-    pub(super) kafka_id: Uuid,
+    /// The ID on Kafka if the topic is new there, and otherwise on Tarn.
+    pub(super) id: Uuid,
     /// Kafka does not have the topic that was mirrored, so the whole log is copied.
     pub(super) is_new: bool,
     pub(super) rules: TopicRules,
@@ -97,7 +98,8 @@ pub(super) async fn compare(
     kafka: &Brokers,
     is_same_cluster: bool,
 ) -> Result<TargetTopics> {
-    let (here, there) = (tarn.topics().await?, kafka.topics().await?);
+    let here = tarn.topics().await?;
+    let there = kafka.retrying(|| existing(kafka, &here)).await?;
     let local = configs(tarn, here.keys().cloned().collect()).await?;
     let remote = configs(kafka, there.keys().cloned().collect()).await?;
     let mut topics = TargetTopics::new();
@@ -111,18 +113,51 @@ pub(super) async fn compare(
         let is_portable = |key: &Str| !LOCAL_CONFIGS.iter().any(|it| key.starts_with(it));
         let set = local.iter().filter(|(key, it)| it.1 && is_portable(key));
         let is_same = on_kafka.is_some_and(|it| it.id == info.id || it.id.is_zero());
+        let is_new = !(is_same && is_same_cluster);
         let topic = Topic {
             partitions: info.partitions,
             replicas: info.replicas,
             configs: set.map(|(key, it)| (key.clone(), it.0.clone())).collect(),
             kafka_partitions: on_kafka.map_or(0, |it| it.partitions),
-            kafka_id: on_kafka.map_or(Uuid::ZERO, |it| it.id),
-            is_new: !(is_same && is_same_cluster),
+            id: on_kafka.filter(|_| is_new).map_or(info.id, |it| it.id),
+            is_new,
             rules: rules(local, remote),
         };
         topics.insert(name, topic);
     }
     Ok(topics)
+}
+
+/// Kafka's topics. A broker's metadata can lag, so the controller must confirm a missing one.
+async fn existing(
+    kafka: &Brokers,
+    wanted: &BTreeMap<Str, TopicInfo>,
+) -> Result<BTreeMap<Str, TopicInfo>> {
+    let found = kafka.metadata().await?;
+    let missing = wanted.keys().filter(|it| !found.contains_key(*it));
+    let topics = missing.map(|name| m::create_topics_request::CreatableTopic {
+        name: name.clone(),
+        num_partitions: 1,
+        replication_factor: -1,
+        ..Default::default()
+    });
+    let request = m::CreateTopicsRequest {
+        topics: topics.collect(),
+        validate_only: true,
+        ..Default::default()
+    };
+    if request.topics.is_empty() {
+        return Ok(found);
+    }
+    let controller = kafka.cluster.controller().await?;
+    for it in controller.call(&request).await?.topics {
+        let code = ErrorCode(it.error_code);
+        if code == ErrorCode::TOPIC_ALREADY_EXISTS || code.is_retriable() {
+            let error = format!("Kafka does not list topic {} yet", it.name);
+            return Err(AdminError::Retriable(error));
+        }
+    }
+    Ok(found)
 }
 
 fn rules(tarn: &Configs, kafka: &Configs) -> TopicRules {
