@@ -1,4 +1,4 @@
-//! One mirror of a secured Apache Kafka, with one fault after the other.
+//! Mirrors of Apache Kafka, with one fault after the other.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -433,4 +433,28 @@ fn transactions_need_their_partners_and_a_consistent_point() {
     tool.set("mirror.transactions.tracking.enable=false");
     tool.expect("consistent-point=warn");
     source.call("producer_close", json!({"name": name}));
+}
+
+/// Old releases lack some of the requests that a check sends.
+#[test]
+fn a_healthy_mirror_of_an_old_kafka_has_no_warning() {
+    let versions = std::env::var("TARN_TEST_CHECK_VERSIONS").unwrap_or("2.1.1".into());
+    for version in versions.split(',') {
+        let kafka = Kafka::start_with(version, &[("offsets.topic.num.partitions", "2")]);
+        let (source, mut tarn) = (kafka.cluster(), Tarn::start());
+        source.create_topic("orders", 1, json!({}));
+        source.produce_many("orders", 1, 10, 100, json!({}));
+        source.call(
+            "commit_offset",
+            json!({"group": "app", "topic": "orders", "offset": 3}),
+        );
+        tarn.create_mirror("m", &kafka.bootstrap(), &[ANY_DISK]);
+        tarn.add_topics("m", "orders");
+        let tool = Tool(tarn.bootstrap());
+        tool.ok("verify m");
+        tool.expect("");
+        source.create_topic("app-store-changelog", 1, json!({}));
+        tool.expect("related-topics=fail");
+        tarn.check_healthy();
+    }
 }
