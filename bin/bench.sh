@@ -31,7 +31,8 @@ build_previous_release() {
 # The harness's dependencies switch on features in crates that tarn uses too. Built together with it,
 # tarn would be another program than users run; so each is built by a command of its own, tarn by the
 # same as in bin/test.sh and bin/tarn.
-cargo build --release -q -p tarn-bench
+[ -n "${TARN_BENCH_BIN:-}" ] || cargo build --release -q -p tarn-bench
+harness=${TARN_BENCH_BIN:-$target/release/tarn-bench}
 case " $* " in
   *" list "* | *" report "* | *" --help "* | *" -h "*) ;;
   *)
@@ -68,8 +69,8 @@ fi
 # sides alike. So everything runs in a network namespace of its own with reno. The WAN link makes namespaces of its own in it. The second address
 # is for librdkafka, which looks up no address at all where a machine has none but 127.0.0.1.
 if [ "$(id -u)" = 0 ] && command -v ip >/dev/null && unshare --net true 2>/dev/null; then
-  unshare --net -- bash -c 'ip link set lo up && ip addr add 192.0.2.1/32 dev lo && echo reno > /proc/sys/net/ipv4/tcp_congestion_control && exec "$@"' bench "$target/release/tarn-bench" "$@"
+  unshare --net -- bash -c 'ip link set lo up && ip addr add 192.0.2.1/32 dev lo && echo reno > /proc/sys/net/ipv4/tcp_congestion_control && exec "$@"' bench "$harness" "$@"
 else
   echo "bench: no network namespace of its own (needs root, ip and unshare): loopback keeps the congestion control of this machine" >&2
-  "$target/release/tarn-bench" "$@"
+  "$harness" "$@"
 fi

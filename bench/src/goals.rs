@@ -63,6 +63,18 @@ pub mod measure {
     /// How many partitions the figures of a case are of, where a Java broker held fewer than the
     /// case's name says.
     pub const PARTITIONS_HELD: &str = "partitions held";
+    /// A mirror's CPU as a multiple of that of a mirror beside it that tracks nothing.
+    pub const TIMES_UNTRACKED: &str = "times untracked";
+    /// Transactions committed since the start of the load.
+    pub const TRANSACTIONS: &str = "transactions";
+    /// Transactions that a failover left committed in part.
+    pub const TORN: &str = "torn transactions";
+    /// From the oldest commit that a failover lost to the source's last append.
+    pub const POINT_AGE_S: &str = "s from the point";
+    /// From the oldest batch that was not copied to the source's last append.
+    pub const SLOWEST_AGE_S: &str = "s from the slowest partition";
+    /// By how much [`POINT_AGE_S`] exceeds [`SLOWEST_AGE_S`].
+    pub const BEHIND_SLOWEST_S: &str = "s behind the slowest partition";
     /// How many processes do the job.
     pub const PROCESSES: &str = "processes";
     /// What the disk of this machine took in the same round, appended and synced.
@@ -266,8 +278,8 @@ pub fn find(id: &str) -> Option<Goal> {
     all().into_iter().find(|goal| goal.id == id)
 }
 
-/// Every goal: those of the broker, of three nodes, of the mirror, of TLS, of the coordinators and
-/// of keyed producers.
+/// Every goal: those of the broker, of three nodes, of the mirror, of TLS, of the coordinators, of
+/// keyed producers, and of failover and failback.
 #[must_use]
 pub fn all() -> Vec<Goal> {
     let mut goals = broker_goals();
@@ -276,6 +288,7 @@ pub fn all() -> Vec<Goal> {
     goals.extend(tls_goals());
     goals.extend(coordination_goals());
     goals.extend(keyed_goals());
+    goals.extend(recovery_goals());
     goals
 }
 
@@ -458,6 +471,45 @@ fn keyed_goals() -> Vec<Goal> {
         goal("K2", "Keyed producer, three replicas", all.clone()),
         goal("K3", "Keyed producer over TLS", all),
         goal("K4", "Keyed producer, 2 ms added to each sync", disk),
+    ]
+}
+
+fn recovery_goals() -> Vec<Goal> {
+    use measure::*;
+    let (ratio, absolute) = (Bound::ratio, Bound::absolute);
+    let consistent = |measure, target, stretch| {
+        let names = ["consistent", "consistent, one topic behind"];
+        Vec::from(names.map(|name| case(name, measure, absolute(target), absolute(stretch))))
+    };
+    let age = |name| case(name, MAX_MS, absolute(1000.0), absolute(500.0));
+    let faster = |name| case(name, MB_PER_S, ratio(3.0), ratio(5.0));
+    let memory = case("", MIB, absolute(128.0), absolute(64.0));
+    vec![
+        goal(
+            "F1",
+            "The consistent point",
+            consistent(BEHIND_SLOWEST_S, 1.0, 0.5),
+        ),
+        goal(
+            "F2",
+            "Consistent failover of 1,000 partitions",
+            consistent(SECONDS, 3.0, 1.0),
+        ),
+        goal(
+            "F3",
+            "Cost of tracking transactions",
+            vec![case("", TIMES_UNTRACKED, absolute(1.1), absolute(1.05))],
+        ),
+        goal(
+            "F4",
+            "Age of synced offsets",
+            vec![age("plain"), age("transactional")],
+        ),
+        goal(
+            "F5",
+            "Failback to Kafka",
+            vec![faster("copy"), faster("whole command"), memory],
+        ),
     ]
 }
 
@@ -708,7 +760,7 @@ mod tests {
         let ids: Vec<&str> = all().iter().map(|goal| goal.id).collect();
         let expected = "P1 P2 P3 P4 P6 P7 P8 P9 P10 P11 P12 P13 P14 R1 R2 R3 R4 R5 R6 \
                         X1 X2 X3 X4 X5 X6 X7 X8 X10 X11 X12 X13 S1 S2 S3 S4 C1 C2 C3 C4 C5 \
-                        K1 K2 K3 K4";
+                        K1 K2 K3 K4 F1 F2 F3 F4 F5";
         assert_eq!(ids.join(" "), expected);
     }
 }

@@ -28,6 +28,9 @@ const HEAP_MB: u32 = 1024;
 const START_LIMIT: Duration = Duration::from_secs(90);
 const CALL_LIMIT: Duration = Duration::from_secs(60);
 const CONNECTOR: &str = "mirror";
+const SOURCE_ALIAS: &str = "source";
+const SAME_NAMES: &str = "org.apache.kafka.connect.mirror.IdentityReplicationPolicy";
+const PREFIXED_NAMES: &str = "org.apache.kafka.connect.mirror.DefaultReplicationPolicy";
 
 /// Settings of MirrorMaker 2 on top of what it needs to run at all.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -103,6 +106,12 @@ fn chosen(ctx: &Ctx, tuned: Tuning) -> Tuning {
     }
 }
 
+/// The name of a topic's copy after [`Mm2::start_prefixing`].
+#[must_use]
+pub fn prefixed(topic: &str) -> String {
+    format!("{SOURCE_ALIAS}.{topic}")
+}
+
 /// A running pair.
 #[derive(Debug)]
 pub struct Mm2 {
@@ -114,6 +123,7 @@ pub struct Mm2 {
     rest: u16,
     source: String,
     source_keys: Keys,
+    policy: &'static str,
     tuning: Tuning,
     topics: Vec<String>,
     _scratch: Scratch,
@@ -143,6 +153,23 @@ impl Mm2 {
         replicas: usize,
         tuning: Tuning,
     ) -> Result<Self> {
+        Ok(Self {
+            replicas,
+            source_keys: source.client_keys().clone(),
+            policy: SAME_NAMES,
+            ..Self::start_worker(ctx, &source.bootstrap(), target, tuning)?
+        })
+    }
+
+    /// Starts the worker alone between two brokers, with its defaults, which prefix topic names.
+    ///
+    /// # Errors
+    /// The worker does not come up.
+    pub fn start_prefixing(ctx: &Ctx, source: &str, target: &str) -> Result<Self> {
+        Self::start_worker(ctx, source, target, Tuning::Default)
+    }
+
+    fn start_worker(ctx: &Ctx, source: &str, target: &str, tuning: Tuning) -> Result<Self> {
         let scratch = ctx.scratch("mm2");
         let rest = free_port();
         let mut config = format!(
@@ -169,11 +196,12 @@ impl Mm2 {
         let mut mm2 = Self {
             kafka: None,
             target: target.to_owned(),
-            replicas,
+            replicas: 1,
             worker,
             rest,
-            source: source.bootstrap(),
-            source_keys: source.client_keys().clone(),
+            source: source.to_owned(),
+            source_keys: Keys::new(),
+            policy: PREFIXED_NAMES,
             tuning,
             topics: Vec::new(),
             _scratch: scratch,
@@ -230,14 +258,11 @@ impl Mm2 {
                 "connector.class",
                 "org.apache.kafka.connect.mirror.MirrorSourceConnector",
             ),
-            ("source.cluster.alias", "source"),
+            ("source.cluster.alias", SOURCE_ALIAS),
             ("target.cluster.alias", "target"),
             ("source.cluster.bootstrap.servers", &self.source),
             ("target.cluster.bootstrap.servers", &self.target),
-            (
-                "replication.policy.class",
-                "org.apache.kafka.connect.mirror.IdentityReplicationPolicy",
-            ),
+            ("replication.policy.class", self.policy),
             ("topics", &self.topics.join(",")),
             ("tasks.max", "1"),
             ("replication.factor", &self.replicas.to_string()),

@@ -58,21 +58,39 @@ pub fn render(template: &str, mut records: Vec<Record>) -> Result<Files> {
         record.rounds.retain(|round| round.scale == 1.0);
     }
     let mut files = Files::new();
+    let page = expand_all(template, &records, &mut files)?;
+    files.insert(PathBuf::from("performance.md"), page);
+    Ok(files)
+}
+
+fn expand_all(template: &str, records: &[Record], files: &mut Files) -> Result<String> {
     let mut page = String::new();
     let mut rest = template;
     while let Some((text, tail)) = rest.split_once("{{") {
         let (directive, tail) = tail
             .split_once("}}")
             .context("unclosed {{ in the template")?;
-        let expanded = expand(directive, &records, &mut files)
+        if let Some(scenario) = directive.strip_prefix("if ") {
+            let (section, tail) = tail
+                .strip_prefix('\n')
+                .and_then(|tail| tail.split_once("{{end}}\n"))
+                .context("{{if}} and its {{end}} must each end a line")?;
+            page.push_str(text);
+            let has_run = |it: &Record| it.scenario == scenario && !it.rounds.is_empty();
+            if records.iter().any(has_run) {
+                page.push_str(&expand_all(section, records, files)?);
+            }
+            rest = tail;
+            continue;
+        }
+        let expanded = expand(directive, records, files)
             .with_context(|| format!("invalid directive {directive:?} in the template"))?;
         page.push_str(text);
         page.push_str(&expanded);
         rest = tail;
     }
     page.push_str(rest);
-    files.insert(PathBuf::from("performance.md"), page);
-    Ok(files)
+    Ok(page)
 }
 
 fn expand(directive: &str, records: &[Record], files: &mut Files) -> Result<String> {

@@ -131,9 +131,20 @@ fn a_plot_has_a_bar_per_side_and_a_dot_per_round() {
 }
 
 #[test]
+fn a_conditional_section_appears_once_its_scenario_has_run() {
+    let template = "a\n{{if broker}}\n{{value broker:P1::s}}\n{{end}}\nb";
+    let mut record = record(SECONDS, &[(Tarn, 1.0)]);
+    assert_eq!(page(template, &record), "a\n1.00\nb");
+    record.rounds[0].scale = 0.1;
+    assert_eq!(page(template, &record), "a\nb");
+}
+
+#[test]
 fn a_malformed_template_is_an_error() {
     for template in [
         "{{runs",
+        "{{if broker}}\n",
+        "{{end}}\n",
         "{{mean a:b::s}}",
         "{{value a:b}}",
         "{{plot a\nb}}",

@@ -47,6 +47,10 @@ pub mod mirror_fanin;
 pub mod mirror_lag;
 pub mod mirror_release;
 
+// The consistent failover and the failback to Kafka (F1–F5).
+pub mod consistent_failover;
+pub mod kafka_failback;
+
 // TLS at a broker and towards a source (S1–S4).
 pub mod tls;
 
@@ -67,6 +71,8 @@ const PUBLISHED: &[&dyn Scenario] = &[
     &mirror_release::MirrorRelease,
     &mirror_copy::MirrorCopy,
     &scale_mirror::Failover,
+    &consistent_failover::ConsistentFailover,
+    &kafka_failback::KafkaFailback,
     &scale_start::Start,
 ];
 
