@@ -44,6 +44,8 @@ pub(super) fn kafka_loses_records(kafka: &mut Kafka, tarn: &Tarn) {
     };
     assert_whole();
     assert_eq!(committed(&target, &topic, (&topic, 0)), 15);
+    commit(&dr, CHECKPOINTS, (&topic, 0), 0);
+    assert_whole();
     if is_full() {
         dr.produce_many(&topic, 1, 5, 13, json!({}));
         assert_whole();

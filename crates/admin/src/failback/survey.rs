@@ -146,12 +146,8 @@ pub(super) async fn restore(lane: &mut Lane, known: &Known) -> Result<bool> {
             continue;
         }
         is_complete = false;
-        let mut start = partition.state.start.min(kafka_end);
-        if let Some(offset) = diverged.get(key).filter(|it| **it < start)
-            && is_same_batch(key, start - 1, tarn, kafka).await? != Some(true)
-        {
-            start = *offset;
-        }
+        let diverged = diverged.get(key).copied();
+        let start = start_of(partition, kafka_end, diverged, tarn, kafka).await?;
         let is_new = known.topics[&key.0].is_new;
         let common_start = tarn_starts[index].max(kafka_starts[index]);
         if known.failovers[key].offset.is_none() && !is_new {
@@ -172,6 +168,30 @@ pub(super) async fn restore(lane: &mut Lane, known: &Known) -> Result<bool> {
         }
     }
     Ok(is_complete)
+}
+
+/// The failover offset, or a lower one if Kafka has lost records that were mirrored.
+async fn start_of(
+    partition: &Partition,
+    kafka_end: i64,
+    diverged: Option<i64>,
+    tarn: &Brokers,
+    kafka: &Brokers,
+) -> Result<i64> {
+    let (key, state) = (&partition.key, &partition.state);
+    let start = state.start.min(kafka_end);
+    if let Some(offset) = diverged.filter(|it| *it < start)
+        && is_same_batch(key, start - 1, tarn, kafka).await? != Some(true)
+    {
+        return Ok(offset);
+    }
+    if start == 0 {
+        return Ok(0);
+    }
+    // A restart does not always begin a leader epoch. Then only an earlier copy shows the loss.
+    let last = batch_at(kafka, key, start - 1).await?;
+    let copied = last.filter(|it| it.producer_id == state.producer_id);
+    Ok(copied.map_or(start, |it| it.base_offset - i64::from(it.base_sequence)))
 }
 
 /// The checkpoints of this failover: those whose position is still part of Tarn's log.
