@@ -34,6 +34,11 @@ fn has_error(value: &Value) -> bool {
     }
 }
 
+fn config_list(configs: &[(&str, &str)]) -> Value {
+    let entry = |it: &(&str, &str)| json!({"Name": it.0, "Value": it.1});
+    configs.iter().map(entry).collect()
+}
+
 fn call(port: u16, api: &str, version: i16, fields: &Value) -> Result<Value, String> {
     let response = RawClient::connect(port).and_then(|mut it| it.call_json(api, version, fields));
     match response.map_err(|error| format!("{error:#}"))? {
@@ -61,13 +66,16 @@ impl Admin {
     }
 
     pub(super) fn create_topic(&self, topic: &str, partitions: i32, configs: &[(&str, &str)]) {
-        let configs = configs
-            .iter()
-            .map(|it| json!({"Name": it.0, "Value": it.1}));
         let topic = json!({"Name": topic, "NumPartitions": partitions,
-            "ReplicationFactor": self.0.len(), "Configs": Value::from_iter(configs)});
+            "ReplicationFactor": self.0.len(), "Configs": config_list(configs)});
         let fields = json!({"Topics": [topic], "timeoutMs": 60_000});
         self.call("CreateTopics", 3, fields);
+    }
+
+    pub(super) fn replace_configs(&self, topic: &str, configs: &[(&str, &str)]) {
+        let configs = config_list(configs);
+        let resource = json!({"ResourceType": 2, "ResourceName": topic, "Configs": configs});
+        self.call("AlterConfigs", 1, json!({"Resources": [resource]}));
     }
 
     pub(super) fn set_config(&self, topic: &str, name: &str, value: &str) {

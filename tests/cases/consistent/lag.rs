@@ -10,12 +10,11 @@ use super::admin::LIMIT;
 use super::load::{CREDITS, LATEST, REPARTITION, TOTALS};
 use super::plan::Lag;
 use super::snapshot::{Isolation, partitions};
-use super::source::{COMPACTION_LAG, Source};
+use super::source::Source;
 use super::standby::Standby;
 
 pub(super) fn cause(lag: Lag, source: &Source, standbys: [&Standby; 2], random: &mut Random) {
-    // The source would compact records of `latest` before a lagging mirror has copied them.
-    let topics = Vec::from_iter(source.topics().into_iter().filter(|it| *it != LATEST));
+    let topics = source.topics();
     let run = |line: String| standbys.iter().for_each(|it| drop(it.run_ok(&line)));
     if matches!(lag, Lag::SlowLinks | Lag::SlowLinksAndPausedTopic) {
         source.slow_links(random);
@@ -36,13 +35,12 @@ pub(super) fn cause(lag: Lag, source: &Source, standbys: [&Standby; 2], random: 
         Lag::PausedWhileCleaning => {
             let latest = || standbys[0].read(&[LATEST], Isolation::Committed);
             let offsets = || Vec::from_iter(latest().records(LATEST).map(|it| it.1.offset));
-            // Only Tarn's own cleaner can remove records that it has already copied.
             let copied = offsets();
             sleep(Duration::from_secs(1));
             run(format!("mirror pause m {CREDITS}"));
             source.await_commits();
             purge(source, &standbys);
-            sleep(COMPACTION_LAG + Duration::from_secs(1));
+            sleep(Duration::from_secs(3));
             wait::until(LIMIT, "Tarn compacts below the consistent point", || {
                 let left = offsets();
                 let is_compacted = copied.iter().any(|it| !left.contains(it));
@@ -57,6 +55,15 @@ pub(super) fn cause(lag: Lag, source: &Source, standbys: [&Standby; 2], random: 
             run(format!("mirror resume m {REPARTITION}"));
         }
         Lag::PurgedBeforeCopied => {}
+        Lag::CompactedBeforeCopied => {
+            run(format!("mirror pause m {LATEST}"));
+            source.await_commits();
+            run(format!("mirror pause m {CREDITS}"));
+            source.start_compacting();
+            sleep(Duration::from_secs(4));
+            run(format!("mirror resume m {LATEST}"));
+            sleep(Duration::from_secs(1));
+        }
     }
 }
 

@@ -11,8 +11,17 @@ pub(super) enum Lag {
     /// Each broker has another delay, so the coordinators' logs can also be behind the data.
     SlowLinks,
     SlowLinksAndPausedTopic,
-    /// The source purges repartition records that were not copied. There may be no point then.
+    /// The source purges repartition records that were not copied.
     PurgedBeforeCopied,
+    /// The source compacts records of `latest` that were not copied, and `credits` stays paused.
+    CompactedBeforeCopied,
+}
+
+impl Lag {
+    /// Whether the source removes what the point needs, so that "unknown" is a correct result.
+    pub(super) fn loses_records(self) -> bool {
+        matches!(self, Lag::PurgedBeforeCopied | Lag::CompactedBeforeCopied)
+    }
 }
 
 /// How the source dies. While its links are down, it keeps running for the next round.
@@ -60,7 +69,7 @@ impl Plan {
             Lag::PausedTopic,
             Lag::None,
             Lag::SlowLinksAndPausedTopic,
-            Lag::PurgedBeforeCopied,
+            [Lag::PurgedBeforeCopied, Lag::CompactedBeforeCopied][round / 7 % 2],
         ];
         let losses = [
             None,

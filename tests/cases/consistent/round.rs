@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tarn_model::Random;
 use tarn_tests::process::Output;
-use tarn_tests::wait;
+use tarn_tests::{librdkafka, wait};
 
 use super::admin::{LIMIT, items, number};
 use super::checker::{self, Fault, Transfer, is_consumed};
@@ -120,7 +120,7 @@ impl Round<'_> {
             let output = self.standby.run(DRY_RUN);
             self.tally.dry_runs += 1;
             match unknown_because(&output) {
-                Some(_) if self.plan.lag == Lag::PurgedBeforeCopied => {}
+                Some(_) if self.plan.lag.loses_records() => {}
                 Some(reason) => {
                     println!("  a dry run found no point: {reason}");
                     self.tally.unknown_dry_runs += 1;
@@ -192,12 +192,13 @@ impl Round<'_> {
         let unknown = unknown_because(&output).or(unknown_because(&dry_run));
         if let Some(reason) = &unknown {
             println!("  no consistent point: {reason}");
-            match self.plan.lag {
-                Lag::PurgedBeforeCopied => self.tally.unknown_after_purge += 1,
-                _ => self.tally.unknown += 1,
+            match self.plan.lag.loses_records() {
+                true => self.tally.unknown_after_cleaning += 1,
+                false => self.tally.unknown += 1,
             }
         }
         if unknown.is_some() && output.code == 1 {
+            self.restart_lost_node();
             let status = self.standby.run("mirrors --describe --json").stdout;
             assert!(
                 status.contains("debits") && !status.contains("STOP"),
@@ -209,7 +210,6 @@ impl Round<'_> {
                 "records were removed"
             );
             self.standby.run_ok("mirror failover m --all --yes");
-            self.restart_lost_node();
             return None;
         }
         assert_eq!(output.code, 0, "{output:?}");
@@ -304,13 +304,21 @@ fn check_saved(standby: &Standby, before: &Snapshot) -> usize {
 }
 
 /// Runs the Streams application, without its local state, and the Java copier on Tarn. They must
-/// process exactly the input that is left.
+/// process exactly the input that is left, and a new transfer for each of the seven accounts.
 fn resume_applications(standby: &Standby) {
     let (copier, inputs) = COPIERS[1];
-    let _jvm = Jvm::start(&standby.nodes.bootstrap(), &[TOTALS, copier]);
+    let bootstrap = standby.nodes.bootstrap();
+    let transfers = Vec::from_iter((1..=7).map(|it| format!("after {it} 0 commit {it}")));
+    let values = Vec::from_iter(transfers.iter().map(String::as_bytes));
+    for topic in [DEBITS, CREDITS] {
+        let settings = [("enable.idempotence", "true")];
+        let sent = librdkafka::produce(&bootstrap, topic, 0, &values, &settings).unwrap();
+        assert!(sent.iter().all(Result::is_ok), "{sent:?}");
+    }
+    let _jvm = Jvm::start(&bootstrap, &[TOTALS, copier]);
     let work = [(TOTALS, [DEBITS, REPARTITION]), (copier, inputs)];
-    wait::until(LIMIT, "the applications process all input", || {
-        sleep(Duration::from_secs(1));
+    wait::until(4 * LIMIT, "the applications process all input", || {
+        sleep(Duration::from_secs(3));
         let snapshot = standby.snapshot();
         for (group, topics) in work {
             let mut records = topics.iter().flat_map(|topic| snapshot.records(topic));

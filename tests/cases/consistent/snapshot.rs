@@ -114,7 +114,7 @@ fn read(admin: &Admin, topic: &str, isolation: Isolation) -> BTreeMap<Partition,
         assert!(in_time, "{topic} {unread:?} has no end: {last_error:?}");
         match consumer.poll(Duration::from_millis(20)) {
             Some(Ok(message)) => {
-                let text = |it: Option<&[u8]>| String::from_utf8_lossy(it.unwrap()).into();
+                let text = |it: Option<&[u8]>| String::from_utf8_lossy(it.unwrap_or(b"")).into();
                 let partition = (topic.to_owned(), message.partition());
                 logs.get_mut(&partition).unwrap().records.push(Record {
                     offset: message.offset(),

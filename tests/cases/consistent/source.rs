@@ -18,8 +18,13 @@ use super::load::{
 };
 use super::plan::Death;
 
-/// Both clusters compact `latest` all the time, except for records younger than this.
-pub(super) const COMPACTION_LAG: Duration = Duration::from_secs(3);
+const COMPACTED: [(&str, &str); 3] = [
+    ("cleanup.policy", "compact"),
+    ("segment.ms", "500"),
+    ("min.cleanable.dirty.ratio", "0.01"),
+];
+/// Lifts the source's default, which keeps its cleaner from overtaking a mirror by chance.
+pub(super) const NO_COMPACTION_LAG: (&str, &str) = ("min.compaction.lag.ms", "0");
 const COORDINATOR_TOPICS: [&str; 2] = ["__transaction_state", "__consumer_offsets"];
 
 pub(super) struct Source {
@@ -42,6 +47,7 @@ fn settings(brokers: usize, port: u16, front: u16) -> Settings {
         .listener_at("MIRROR", "PLAINTEXT", port, front)
         .with("", replicated.map(|key| (key, brokers)))
         .set("transaction.state.log.min.isr", brokers.min(2))
+        .set("log.cleaner.min.compaction.lag.ms", 3_600_000)
         .set("auto.leader.rebalance.enable", false)
         .set("broker.session.timeout.ms", 4_000)
         .set("broker.heartbeat.interval.ms", 500)
@@ -62,14 +68,7 @@ impl Source {
         for topic in [DEBITS, CREDITS, ORDERS, STATEMENTS, TOTALS] {
             admin.create_topic(topic, PARTITIONS, &[]);
         }
-        let lag = COMPACTION_LAG.as_millis().to_string();
-        let compacted = [
-            ("cleanup.policy", "compact"),
-            ("segment.ms", "500"),
-            ("min.cleanable.dirty.ratio", "0.01"),
-            ("min.compaction.lag.ms", &lag),
-        ];
-        admin.create_topic(LATEST, 1, &compacted);
+        admin.create_topic(LATEST, 1, &COMPACTED);
         let bootstrap = Vec::from_iter(brokers.iter().map(Kafka::bootstrap)).join(",");
         let has_streams = version >= "2.5";
         Source {
@@ -107,6 +106,7 @@ impl Source {
         if let Some(broker) = self.killed_broker.take() {
             self.brokers[broker].restart();
         }
+        self.admin.replace_configs(LATEST, &COMPACTED);
         self.await_commits();
         for topic in self.topics().into_iter().chain(COORDINATOR_TOPICS) {
             wait::until(LIMIT, &format!("{topic} is in sync"), || {
@@ -166,6 +166,12 @@ impl Source {
             (stable >= goal).then_some(()).ok_or(stable.to_string())
         });
         true
+    }
+
+    /// Lets the source compact `latest`, until the next round.
+    pub(super) fn start_compacting(&self) {
+        let configs = [&COMPACTED[..], &[NO_COMPACTION_LAG]].concat();
+        self.admin.replace_configs(LATEST, &configs);
     }
 
     /// Gives each link another delay.

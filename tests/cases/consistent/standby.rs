@@ -9,8 +9,9 @@ use tarn_tests::process::{self, Output};
 use tarn_tests::{tarn, wait};
 
 use super::admin::{Admin, LIMIT};
+use super::load::LATEST;
 use super::snapshot::{Isolation, Snapshot};
-use super::source::Source;
+use super::source::{NO_COMPACTION_LAG, Source};
 
 pub(super) const DRY_RUN: &str = "mirror failover m --all --consistent --dry-run --json";
 pub(super) const FAILOVER: &str = "mirror failover m --all --consistent --yes --json";
@@ -72,6 +73,8 @@ impl Standby {
         let bootstrap = source.mirror_bootstrap();
         standby.run_ok(&format!("mirror create m --source {bootstrap}"));
         standby.run_ok(&format!("mirror add m {}", standby.topics.join(" ")));
+        let (name, value) = NO_COMPACTION_LAG;
+        standby.admin.set_config(LATEST, name, value);
         standby
     }
 
