@@ -97,6 +97,10 @@ pub enum ErrorKind {
     NotReached,
     /// The source and the destination differ.
     Different,
+    /// An item of a readiness check failed.
+    NotReady,
+    /// No item of a readiness check failed, but some are unknown.
+    Undetermined,
     /// Anything else.
     Failed,
 }

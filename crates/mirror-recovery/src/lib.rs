@@ -118,7 +118,7 @@ impl Recovery {
             readiness.clone(),
         );
         Recovery {
-            checks: Checks::start(readiness.clone(), promotions.clone(), history.clone()),
+            checks: Checks::start(readiness.clone(), history.clone()),
             promotions,
             drills: Drills::start(broker.clone(), events.clone(), groups.clone()),
             topics,

@@ -9,24 +9,22 @@
 //! The serialized form of these types is stored: see `groups/checkpoint.rs`.
 
 mod align;
+mod commits;
 mod log;
 pub(crate) mod point;
+mod progress;
 mod solve;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tarn_types::topics::CONSUMER_OFFSETS;
-use tarn_wire::messages::read_mirror_bounds_response::ScannedLog;
 
 pub(crate) use self::log::Marker;
-use self::log::{Commit, Log, Owner, PendingOffset, Phase};
+use self::log::{Commit, Log, Owner, Phase};
 
-/// Above this many transactions, partitions of transactions, markers and offsets, only the logs
-/// that are behind are read.
-const WINDOW_MAX: usize = 100_000;
 /// The most topic names, ties and kept offsets, together.
-const REMEMBERED_MAX: usize = 500_000;
+const REMEMBERED_MAX: usize = 100_000;
 /// How long markers may remain ambiguous while the source responds.
 const AMBIGUOUS_MS_MAX: i64 = 60_000;
 /// Two contradictions within this time delay the next point by as much.
@@ -71,6 +69,8 @@ pub(crate) struct Committed {
     pub metadata: String,
     /// The offset of its record in `__consumer_offsets`. The later record wins.
     pub position: i64,
+    /// A plain commit has followed, so it is only a lower bound of the group's offset.
+    pub is_replaced: bool,
 }
 
 /// The latest offset of a kept transaction.
@@ -163,6 +163,8 @@ pub(crate) struct Tracker {
     names: Vec<String>,
     indexes: BTreeMap<String, u32>,
     topics: BTreeMap<u32, TrackedTopic>,
+    /// The topics that have had a plain failover, tracked or not.
+    stopped: BTreeSet<u32>,
     logs: BTreeMap<LogId, Log>,
     /// By sequence number, which orders the commits of one transactional id.
     transactions: BTreeMap<u64, Transaction>,
@@ -192,6 +194,7 @@ impl Default for Tracker {
             names: vec![CONSUMER_OFFSETS.to_owned()],
             indexes: [(CONSUMER_OFFSETS.to_owned(), LogId::OFFSETS_TOPIC)].into(),
             topics: BTreeMap::new(),
+            stopped: BTreeSet::new(),
             logs: BTreeMap::new(),
             transactions: BTreeMap::new(),
             next_sequence: 0,
@@ -207,7 +210,6 @@ impl Default for Tracker {
     }
 }
 
-/// The topics and the life cycle.
 impl Tracker {
     pub(crate) fn log_id(&mut self, topic: &str, partition: i32) -> LogId {
         self.find(topic, partition).unwrap_or_else(|| {
@@ -242,8 +244,10 @@ impl Tracker {
     /// A topic that has failed over stays only if it was tracked before.
     pub(crate) fn set_topics(&mut self, topics: &[MirroredTopic<'_>]) {
         let (before, mut joined) = (std::mem::take(&mut self.topics), BTreeSet::new());
+        self.stopped.clear();
         for it in topics {
             let first = self.log_id(it.name, 0);
+            self.stopped.extend(it.is_stopped.then_some(first.topic));
             let known = before.get(&first.topic).filter(|known| known.id == it.id);
             let continues = known.is_some_and(|known| it.is_stopped || !known.is_stopped);
             if it.is_stopped && !continues {
@@ -278,10 +282,27 @@ impl Tracker {
                 listing.state = Match::Joining;
             }
         }
-        for kept in self.offsets.values_mut().flat_map(|it| it.values_mut()) {
-            kept.is_proven = false;
+        let doubtful = self.doubtful_topics();
+        for (input, kept) in self.offsets.values_mut().flatten() {
+            kept.is_proven &= !doubtful.contains(&input.topic);
         }
         self.has_moved = true;
+    }
+
+    /// The topics that are not established, and those tied to them. Output of untracked transactions
+    /// may be missing there.
+    fn doubtful_topics(&self) -> BTreeSet<u32> {
+        let logs = self.logs.iter();
+        let joining = logs.filter(|it| it.1.phase != Phase::Established);
+        let mut topics = BTreeSet::from_iter(joining.map(|it| it.0.topic));
+        if !topics.is_empty() {
+            let tied = self
+                .tied()
+                .into_iter()
+                .filter(|it| !it.is_disjoint(&topics));
+            topics.extend(Vec::from_iter(tied.flatten()));
+        }
+        topics
     }
 
     /// Gives up the point. Everything that is committed so far must be below the next one.
@@ -334,244 +355,6 @@ impl Tracker {
     pub(crate) fn take_moved(&mut self) -> bool {
         std::mem::take(&mut self.has_moved)
     }
-}
-
-/// The source's internal topics.
-impl Tracker {
-    /// Takes a record of `__transaction_state`. Any record completes the previous commit of its id.
-    pub(crate) fn state_changed(&mut self, id: &str, prepared: Option<Prepared>, now_ms: i64) {
-        if let Some(previous) = self.incomplete.get(id).copied() {
-            let transaction = self.transactions.get_mut(&previous);
-            // A new coordinator can write the record of a pending commit again.
-            if prepared.is_some() {
-                return;
-            }
-            transaction.into_iter().for_each(|it| it.is_complete = true);
-            self.incomplete.remove(id);
-        }
-        let Some(prepared) = prepared else { return };
-        let sequence = self.next_sequence;
-        self.next_sequence += 1;
-        self.incomplete.insert(id.to_owned(), sequence);
-        let data = prepared.partitions.iter().filter(|it| !it.is_offsets());
-        self.tie(data.map(|it| it.topic).collect(), now_ms);
-        if !self.is_started {
-            return;
-        }
-        let listing = |id: &LogId| {
-            let log = self.logs.get(id).filter(|it| it.phase.is_listed());
-            Listing {
-                log: *id,
-                after: log.map_or(0, |it| it.horizon),
-                before: i64::MAX,
-                state: log.map_or(Match::Joining, |_| Match::Waiting),
-            }
-        };
-        let transaction = Transaction {
-            id: id.to_owned(),
-            producer: prepared.producer,
-            has_own_epoch: prepared.has_own_epoch,
-            is_complete: false,
-            time_ms: prepared.time_ms,
-            seen_ms: now_ms,
-            listings: prepared.partitions.iter().map(listing).collect(),
-        };
-        self.transactions.insert(sequence, transaction);
-    }
-
-    fn tie(&mut self, topics: BTreeSet<u32>, now_ms: i64) {
-        if let Some(first) = topics.first() {
-            self.ties
-                .extend(topics.iter().map(|it| ((*first, *it), now_ms)));
-        }
-    }
-
-    fn offsets_log(&mut self, partition: i32) -> &mut Log {
-        let new = || Log {
-            phase: Phase::Scanning,
-            copied: i64::MAX,
-            ..Log::default()
-        };
-        let log = self.logs.entry(LogId::offsets(partition));
-        log.or_insert_with(new)
-    }
-
-    /// A partition of `__consumer_offsets` has been read up to `position`.
-    pub(crate) fn offsets_read(&mut self, partition: i32, position: i64) {
-        self.offsets_log(partition).scanned = position;
-    }
-
-    /// An offset in an open transaction.
-    pub(crate) fn offset_added(
-        &mut self,
-        (partition, producer_id): (i32, i64),
-        (group, input): (&str, LogId),
-        committed: Committed,
-    ) {
-        if !self.offsets.contains_key(group) {
-            self.offsets.insert(group.to_owned(), BTreeMap::new());
-        }
-        let records = committed.position..committed.position + 1;
-        let open = self.offsets_log(partition).add_open(producer_id, records);
-        open.offsets.push(PendingOffset {
-            group: group.to_owned(),
-            input,
-            read_to: committed.offset,
-            committed,
-        });
-    }
-
-    /// A marker in `__consumer_offsets`.
-    pub(crate) fn offsets_ended(&mut self, partition: i32, marker: Marker) {
-        let is_started = self.is_started;
-        let log = self.offsets_log(partition);
-        log.end(marker);
-        if !is_started {
-            let offsets = log.commits.drain(..).flat_map(|it| it.offsets).collect();
-            self.keep_offsets(offsets, false);
-        }
-    }
-
-    /// A plain commit or a tombstone, which replaces all earlier offsets of the group.
-    pub(crate) fn offset_replaced(&mut self, partition: i32, group: &str, input: Option<LogId>) {
-        let (Some(kept), Some(input)) = (self.offsets.get_mut(group), input) else {
-            return;
-        };
-        self.has_moved |= kept.remove(&input).is_some();
-        let log = self.offsets_log(partition);
-        let open = log.open.values_mut().map(|it| &mut it.offsets);
-        for offsets in open.chain(log.commits.iter_mut().map(|it| &mut it.offsets)) {
-            offsets.retain(|it| it.input != input || it.group != group);
-        }
-    }
-
-    fn keep_offsets(&mut self, offsets: Vec<PendingOffset>, is_proven: bool) {
-        for it in offsets {
-            let kept = self.offsets.entry(it.group.clone()).or_default();
-            let (committed, previous) = (it.committed, kept.get(&it.input));
-            if previous.is_none_or(|previous| previous.committed.position < committed.position) {
-                let offset = KeptOffset {
-                    committed,
-                    is_proven,
-                };
-                kept.insert(it.input, offset);
-                self.changed_offsets.insert((it.group, it.input));
-            }
-        }
-    }
-
-    /// All of `__consumer_offsets` has been read since the last scan.
-    pub(crate) fn offsets_caught_up(&mut self) {
-        for log in self.logs.values_mut() {
-            log.deletable_to = log.source_start;
-        }
-    }
-
-    /// All of `__transaction_state` has been read since the last [`Tracker::observe`].
-    pub(crate) fn state_caught_up(&mut self) {
-        for log in self.logs.values_mut() {
-            log.horizon = log.horizon.max(log.observed);
-            if log.phase == Phase::Scanning && self.is_started {
-                let since = self.next_sequence;
-                log.phase = Phase::Listed { since };
-            }
-        }
-    }
-}
-
-/// The source's offsets and the copied logs.
-impl Tracker {
-    /// The topics with a partition that waits for [`Tracker::start_at`].
-    pub(crate) fn unstarted_topics(&self) -> BTreeSet<&str> {
-        let new = self.logs.iter().filter(|it| it.1.phase == Phase::New);
-        new.map(|it| self.topic_of(*it.0)).collect()
-    }
-
-    /// Scans a new partition from the source's last stable offset, so that the first record of
-    /// every later commit is seen.
-    pub(crate) fn start_at(&mut self, last_stable_offset: impl Fn(&str, i32) -> Option<i64>) {
-        for (id, log) in self.logs.iter_mut().filter(|it| it.1.phase == Phase::New) {
-            if let Some(offset) = last_stable_offset(&self.names[id.topic as usize], id.partition) {
-                (log.phase, log.scanned) = (Phase::Scanning, offset);
-            }
-        }
-    }
-
-    /// Takes high watermarks that were requested after everything that has been read so far.
-    pub(crate) fn observe(&mut self, high_watermark: impl Fn(&str, i32) -> Option<i64>) {
-        let names = &self.names;
-        let end = |id: LogId| high_watermark(names.get(id.topic as usize)?, id.partition);
-        let oldest_incomplete = self.incomplete.values().min().copied();
-        for (id, log) in &mut self.logs {
-            for it in log.commits.iter_mut().flat_map(|it| &mut it.offsets) {
-                it.read_to = it.read_to.min(end(it.input).unwrap_or(i64::MAX));
-            }
-            let Some(end) = end(*id) else { continue };
-            log.observed = end;
-            if let Phase::Listed { since } = log.phase
-                && oldest_incomplete.is_none_or(|oldest| oldest >= since)
-            {
-                (log.phase, log.floor) = (Phase::CatchingUp, end);
-            }
-        }
-        let complete = self.transactions.values_mut().filter(|it| it.is_complete);
-        for listing in complete.flat_map(|it| &mut it.listings) {
-            if listing.state == Match::Waiting && listing.before == i64::MAX {
-                listing.before = end(listing.log).unwrap_or(i64::MAX);
-            }
-        }
-    }
-
-    /// The number of entries that wait to be kept.
-    pub(crate) fn window_len(&self) -> usize {
-        let transactions = self.transactions.values().map(|it| 1 + it.listings.len());
-        let commits = self.logs.values().flat_map(|it| &it.commits);
-        transactions
-            .chain(commits.map(|it| 1 + it.offsets.len()))
-            .sum()
-    }
-
-    /// While the window is full, a log that has been read past this time must wait.
-    pub(crate) fn frontier_ms(&self) -> Option<i64> {
-        if self.window_len() < WINDOW_MAX {
-            return None;
-        }
-        let commits = self.logs.values().flat_map(|it| &it.commits);
-        let mut times = Vec::from_iter(commits.map(|it| it.time_ms));
-        times.extend(self.transactions.values().map(|it| it.time_ms));
-        let middle = times.len() / 2;
-        Some(*times.select_nth_unstable(middle).1)
-    }
-
-    /// The partitions to scan: topic id, partition, offset, and the leader epoch before it.
-    pub(crate) fn scans(&self) -> impl Iterator<Item = ([u8; 16], i32, i64, i32)> {
-        let frontier = self.frontier_ms().unwrap_or(i64::MAX);
-        self.logs.iter().filter_map(move |(id, log)| {
-            let topic = self.topics.get(&id.topic)?;
-            let is_ahead = log.commits.last().is_some_and(|it| it.time_ms > frontier);
-            let is_due = log.phase != Phase::New && !is_ahead && !log.is_drained();
-            is_due.then_some((topic.id, id.partition, log.scanned, log.scanned_epoch))
-        })
-    }
-
-    /// Takes the results of [`Tracker::scans`].
-    pub(crate) fn scanned(&mut self, scans: &[ScannedLog]) {
-        let by_id = self.topics.iter().map(|(index, it)| (it.id, *index));
-        let (by_id, mut gaps) = (BTreeMap::from_iter(by_id), BTreeSet::new());
-        for scan in scans {
-            let Some(&topic) = by_id.get(&scan.topic_id.0) else {
-                continue;
-            };
-            let partition = scan.partition;
-            let id = LogId { topic, partition };
-            match self.logs.get_mut(&id) {
-                Some(_) if scan.has_gap => _ = gaps.insert(id),
-                Some(log) => log.add_scan(scan),
-                None => {}
-            }
-        }
-        self.rejoin(&gaps);
-    }
 
     /// Moves the point as far as the evidence allows.
     pub(crate) fn advance(&mut self, now_ms: i64) -> Option<Restart> {
@@ -584,14 +367,16 @@ impl Tracker {
         if now_ms >= self.distrusted_until_ms {
             self.establish();
         }
+        let is_old = |it: (Restart, i64)| now_ms - it.1 >= DISTRUST_MS;
+        if self.restart.is_some_and(is_old)
+            && self.logs.values().all(|it| it.phase == Phase::Established)
+        {
+            self.restart = None;
+        }
         None
     }
 
     fn keep_unblocked(&mut self, now_ms: i64) {
-        let is_proven = self
-            .logs
-            .iter()
-            .all(|(id, log)| log.phase == Phase::Established || self.is_stopped(*id));
         let blocked = &self.blocked;
         let kept = self
             .transactions
@@ -620,10 +405,10 @@ impl Tracker {
             log.commits.retain(|it| !is_done(it));
         }
         self.has_moved |= !kept.is_empty() || !offsets.is_empty();
-        self.keep_offsets(offsets, is_proven);
         for topics in kept.into_values() {
             self.tie(topics, now_ms);
         }
+        self.keep_offsets(offsets, true);
     }
 
     fn establish(&mut self) {
@@ -637,44 +422,9 @@ impl Tracker {
                 && !joining.contains(id)
             {
                 (log.phase, self.has_moved) = (Phase::Established, true);
+                (log.compacted_at_start, log.has_skipped) = (log.compacted_to, false);
             }
         }
-    }
-
-    fn is_stopped(&self, log: LogId) -> bool {
-        self.topics.get(&log.topic).is_some_and(|it| it.is_stopped)
-    }
-
-    /// The offset below which output counts as copied, given the copy's last stable offset. A later
-    /// point is never below it.
-    pub(crate) fn copied_to(&mut self, topic: &str, partition: i32, stable_offset: i64) -> i64 {
-        let id = self.find(topic, partition);
-        match id.and_then(|id| self.logs.get_mut(&id)) {
-            Some(log) if log.phase == Phase::Established => log.stable().min(stable_offset),
-            Some(log) => {
-                log.released_to = stable_offset;
-                stable_offset
-            }
-            None => stable_offset,
-        }
-    }
-
-    /// Whether new high watermarks would help.
-    pub(crate) fn needs_source(&self) -> bool {
-        self.logs.iter().any(|(id, log)| {
-            let is_unmatched = |it: &Commit| it.owner == Owner::Unmatched;
-            (log.floor == i64::MAX && self.is_started && !self.is_stopped(*id))
-                || log.commits.iter().any(is_unmatched)
-        })
-    }
-
-    /// Whether the point can move when the copy does.
-    pub(crate) fn needs_scan(&self) -> bool {
-        let is_busy = |(id, log): (&LogId, &Log)| match self.is_stopped(*id) {
-            true => !log.is_drained() && log.phase != Phase::New,
-            false => log.phase != Phase::Established || log.is_behind(),
-        };
-        self.is_started && (!self.transactions.is_empty() || self.logs.iter().any(is_busy))
     }
 }
 

@@ -6,14 +6,17 @@
 //! syncer is told so that they are on disk within its bounds.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use tarn_log::{MirrorAppend, MirrorAppendInfo, MirrorBounds};
+use tarn_log::{MirrorAppend, MirrorAppendInfo, MirrorBounds, PartitionLog};
 use tarn_types::TimeMs;
 use tokio::time::Instant;
 
 use crate::disk;
 use crate::error::ReplicaError;
 use crate::partition::Partition;
+
+const PROVISIONAL_HOLD: Duration = Duration::from_secs(10);
 
 /// A verbatim append under way. Holds no lock; may live across awaits. Dropping it drops an
 /// unfinished batch.
@@ -34,6 +37,17 @@ pub struct MirrorHold {
     pub delete_below: i64,
     /// The hold ends by itself unless it is renewed.
     pub until: Instant,
+}
+
+impl MirrorHold {
+    /// Holds are not stored. A log that is opened keeps everything until it can have been told.
+    pub(crate) fn provisional(log: &PartitionLog) -> Option<MirrorHold> {
+        (log.log_end_offset() > 0).then(|| MirrorHold {
+            compact_below: 0,
+            delete_below: 0,
+            until: Instant::now() + PROVISIONAL_HOLD,
+        })
+    }
 }
 
 impl Partition {

@@ -146,6 +146,7 @@ impl Partition {
         shared: Arc<Shared>,
     ) -> Arc<Self> {
         let guard = guard::effective(membership.as_deref(), None);
+        let mirror_hold = MirrorHold::provisional(&log);
         let partition = Arc::new(Partition {
             internal: topics::is_internal(&topic),
             topic,
@@ -179,7 +180,7 @@ impl Partition {
             watchers: WatchList::default(),
             follower_watchers: WatchList::default(),
             verifications: Default::default(),
-            mirror_hold: Mutex::default(),
+            mirror_hold: Mutex::new(mirror_hold),
         });
         partition.store_config(config);
         {

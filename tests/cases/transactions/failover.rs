@@ -113,6 +113,11 @@ impl App {
         (output.code, output.stderr)
     }
 
+    fn input_starts_at(&self, offset: i64) -> Result<(), String> {
+        let start = self.tarn.cluster().start_offset(&self.input, 0);
+        (start == offset).then_some(()).ok_or(start.to_string())
+    }
+
     fn visible(&self) -> [usize; 2] {
         let cluster = self.tarn.cluster();
         [0, 1].map(|at| cluster.consume(&self.outputs[at], 0, true).len())
@@ -146,6 +151,26 @@ fn a_failover_never_skips_input_whose_output_is_paused() {
         );
         assert_eq!(app.visible(), [0, 1]);
     }
+}
+
+#[test]
+fn a_held_offset_keeps_its_input_and_survives_a_failover_topic_by_topic() {
+    let app = App::mirrored(&[]);
+    let ([mut there, mut here], source) = (app.groups(), Kafka::shared().cluster());
+    there.commit(&app.group, 5);
+    here.await_offset(&app.group, 5);
+    app.change("--pause", &app.outputs[0]);
+    source.produce_many(&app.outputs[0], 1, 10, 10, json!({}));
+    there.commit(&app.group, 15);
+    app.await_held(&app.group, &app.outputs[0]);
+    source.call("delete_records", json!({"topic": app.input, "before": 15}));
+    app.change("--remove", &app.outputs[0]);
+    wait::until(SOON, "the deletion", || app.input_starts_at(5));
+    wait::stays(Duration::from_secs(2), "two polls", || {
+        app.input_starts_at(5)
+    });
+    app.change("--remove", &app.input);
+    assert_eq!(here.offset(&app.group), 5);
 }
 
 #[test]
@@ -285,8 +310,7 @@ fn without_tracking_a_consistent_failover_changes_nothing() {
 
 #[test]
 fn deleted_input_is_retained_until_its_output_is_copied() {
-    let app = App::tracked();
-    let (source, here) = (Kafka::shared().cluster(), app.tarn.cluster());
+    let (mut app, source) = (App::tracked(), Kafka::shared().cluster());
     let producer = app.producer(Client::Java, "a");
     app.process(&producer, &app.outputs, &app.group, 10);
     app.groups()[1].await_offset(&app.group, 10);
@@ -294,12 +318,18 @@ fn deleted_input_is_retained_until_its_output_is_copied() {
     app.process(&producer, &app.outputs, &app.group, 60);
     app.await_held(&app.group, &app.outputs[1]);
     source.call("delete_records", json!({"topic": app.input, "before": 60}));
-    let starts_at = |offset| {
-        let start = here.start_offset(&app.input, 0);
-        (start == offset).then_some(()).ok_or(start.to_string())
-    };
-    wait::until(SOON, "the deletion up to the point", || starts_at(10));
-    wait::stays(Duration::from_secs(2), "the hold", || starts_at(10));
+    wait::until(SOON, "the deletion up to the point", || {
+        app.input_starts_at(10)
+    });
+    app.tarn.kill();
+    app.tarn.restart();
+    // The kill can lose the last move of the log start, which the mirror then repeats.
+    wait::until(SOON, "the deletion up to the point", || {
+        app.input_starts_at(10)
+    });
+    wait::stays(Duration::from_secs(2), "the hold", || {
+        app.input_starts_at(10)
+    });
     app.change("--resume", &app.outputs[1]);
-    wait::until(SOON, "the rest of the deletion", || starts_at(60));
+    wait::until(SOON, "the rest of the deletion", || app.input_starts_at(60));
 }

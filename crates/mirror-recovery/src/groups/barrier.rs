@@ -127,9 +127,10 @@ impl Barrier {
         &mut self,
         (group, key): (&Str, TopicIdPartition),
         offset: GroupOffset,
-        is_fresh: bool,
     ) {
-        *self.queue(group, key) = [Waiting::new(offset, 0, is_fresh)].into();
+        let queue = self.queue(group, key);
+        queue.retain(|it| it.round > 0 && it.offset.offset > offset.offset);
+        queue.push_front(Waiting::new(offset, 0, false));
     }
 
     fn queue(&mut self, group: &Str, key: TopicIdPartition) -> &mut VecDeque<Waiting> {
@@ -144,6 +145,11 @@ impl Barrier {
     /// The number of waiting offsets after the last release.
     pub(super) fn len(&self) -> usize {
         self.len
+    }
+
+    /// Since when an offset of this group and partition has waited.
+    pub(super) fn waits_since(&self, group: &str, key: TopicIdPartition) -> Option<Instant> {
+        Some(self.waiting.get(group)?.get(&key)?.front()?.since)
     }
 
     /// Drops all waiting offsets.

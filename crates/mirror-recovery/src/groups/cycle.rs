@@ -4,9 +4,12 @@
 //! A step reads the source's internal topics, then its high watermarks, then its transaction log
 //! again ([`source`]). It then reads the offsets here, scans the copied logs, stores the point, and
 //! only then writes offsets ([`local`]). So the offsets in force are never ahead of a stored point.
+//!
+//! Guards M-13.
 
 mod local;
 pub(super) mod point;
+mod report;
 mod source;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -21,7 +24,7 @@ use tarn_mirror_model::config::output_rules::OutputRules;
 use tarn_mirror_source::seam::groups::SourceGroups;
 use tarn_types::TopicIdPartition;
 use tarn_types::topics::MIRROR_CHECKPOINTS;
-use tarn_wire::Str;
+use tarn_wire::{Str, Uuid};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
@@ -49,6 +52,8 @@ const PAUSE_PER_CHECKPOINT_BYTE: Duration = Duration::from_micros(1);
 const RESTORE_LIMIT: Duration = Duration::from_secs(30);
 /// How long the source is read after the last topic has failed over, to name torn transactions.
 const AFTER_FAILOVER: Duration = Duration::from_secs(3);
+/// How long offsets still wait for a topic that has failed over, so that the others can follow it.
+const STOPPED_OUTPUT_WAIT: Duration = Duration::from_secs(600);
 /// Point requests that can wait for their turn.
 const REQUESTS_MAX: usize = 8;
 
@@ -75,7 +80,8 @@ enum Blocked {
     Denied,
     /// The source writes markers but does not list its transaction log.
     Hidden,
-    UnreadableUntil(Instant),
+    /// For this reason.
+    Until(Instant, &'static str),
 }
 
 /// What follows from one metadata image.
@@ -107,6 +113,10 @@ struct Cycle<'a> {
     checkpoint: Bytes,
     is_unstored: bool,
     barrier: Barrier,
+    /// The topics that offsets wait for, with the end of the wait for those that have failed over.
+    outputs: HashMap<Str, (Uuid, Option<Instant>)>,
+    /// The inputs that must stay readable from these offsets, because later ones are not synced.
+    retained: BTreeMap<TopicIdPartition, i64>,
     /// When each offset was last read from `__consumer_offsets`, if that was after the last poll.
     followed_at: HashMap<(Str, TopicIdPartition), Instant>,
     types: BTreeMap<Str, GroupType>,
@@ -203,6 +213,8 @@ impl<'a> Cycle<'a> {
             checkpoint: Bytes::new(),
             is_unstored: false,
             barrier: Barrier::default(),
+            outputs: HashMap::new(),
+            retained: BTreeMap::new(),
             followed_at: HashMap::new(),
             types: BTreeMap::new(),
             bounds: Bounds::new(),
@@ -332,10 +344,7 @@ impl<'a> Cycle<'a> {
                 Blocked::Hidden => NoPoint::Unproven(
                     "the source has transaction markers but no __transaction_state".into(),
                 ),
-                Blocked::UnreadableUntil(_) => NoPoint::Unproven(
-                    "the source's internal topics have records that this release cannot read"
-                        .into(),
-                ),
+                Blocked::Until(_, why) => NoPoint::Unproven((*why).into()),
             })
         }
     }
@@ -362,7 +371,10 @@ impl<'a> Cycle<'a> {
         if settings != self.logs.settings {
             (self.logs, self.leaders_due) = (SourceLogs::new(settings), Instant::now());
         }
-        self.barrier.set_topics(&view.active);
+        // A broker may have restarted.
+        self.has_unsent_holds |= !self.holds.is_empty();
+        self.update_outputs();
+        let view = &self.view;
         if self.restoring.is_some() {
             return;
         }
@@ -393,6 +405,27 @@ impl<'a> Cycle<'a> {
         follower.tracker.set_topics(&Vec::from_iter(topics));
     }
 
+    fn update_outputs(&mut self) {
+        let (view, now) = (&self.view, Instant::now());
+        // Without the new format, the end of a failover is not known after it.
+        let waits = !view.active.is_empty() && view.image.allows_format(MIRROR_PARTITION_FORMAT);
+        self.outputs.retain(|name, (id, until)| {
+            let is_member = view
+                .image
+                .membership(name)
+                .is_some_and(|it| it.topic_id == *id);
+            waits
+                && is_member
+                && !view.active.contains_key(name)
+                && now < *until.get_or_insert(now + STOPPED_OUTPUT_WAIT)
+        });
+        let active = view.active.iter();
+        self.outputs
+            .extend(active.map(|(name, id)| (name.clone(), (*id, None))));
+        let outputs = self.outputs.iter().map(|(name, it)| (name.clone(), it.0));
+        self.barrier.set_topics(&outputs.collect());
+    }
+
     fn source_cluster_id(&self) -> Str {
         self.view.config.source_cluster_id().unwrap_or_default()
     }
@@ -409,7 +442,6 @@ impl<'a> Cycle<'a> {
             Ok(stored) => {
                 self.follower = checkpoint::decode(&self.source_cluster_id(), &stored);
                 self.checkpoint = stored;
-                self.has_unsent_holds = self.follower.is_some();
             }
             Err(_) if since.elapsed() > RESTORE_LIMIT && !self.barrier.is_empty() => {}
             Err(_) => return,
@@ -419,5 +451,6 @@ impl<'a> Cycle<'a> {
         }
         self.restoring = None;
         self.apply_view();
+        self.update_holds();
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_metadata::{DesiredState, Image};
+use tarn_metadata::{DesiredState, Image, MIRROR_PARTITION_FORMAT};
 use tarn_mirror_model::config::output_rules::OutputRules;
 use tarn_mirror_source::seam::groups::{SourceGroup, SourceGroups};
 use tarn_wire::Str;
@@ -26,7 +26,7 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    /// Compares the ends of the topics that had not finished a failover in `image` with the source's.
+    /// Compares the ends of the mirror's topics with the source's.
     pub(super) async fn new(
         round: &Round<'_>,
         image: &Image,
@@ -34,7 +34,8 @@ impl Gate {
         deadline: Instant,
     ) -> Result<Gate, String> {
         let (mut barrier, rules) = (Barrier::default(), round.output_rules().await?);
-        let topics = round.topics(image, |it| !it.stopped);
+        let has_ends = image.allows_format(MIRROR_PARTITION_FORMAT);
+        let topics = round.topics(image, |it| has_ends || !it.stopped);
         barrier.set_topics(&topics);
         for (group, state) in &mut source.groups {
             if let SourceGroup::Offsets(offsets) = state {

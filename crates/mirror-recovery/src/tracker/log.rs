@@ -48,6 +48,8 @@ pub(super) struct PendingOffset {
     pub committed: Committed,
     /// The offset, limited to the input's high watermark.
     pub read_to: i64,
+    /// The source had deleted the input below it before this was committed.
+    pub deletable_to: i64,
 }
 
 /// A transaction without a marker.
@@ -97,6 +99,9 @@ pub(super) struct Log {
     pub released_to: i64,
     pub log_start: i64,
     pub compacted_to: i64,
+    /// Its value when the partition was established. An initial copy sets it too high, and markers
+    /// after compacted records are noticed as gaps.
+    pub compacted_at_start: i64,
     /// The source's log start offset at the last scan, and at the last one before all group offsets
     /// were read.
     pub source_start: i64,
@@ -108,6 +113,9 @@ pub(super) struct Log {
     /// The oldest marker that should have been matched by now, and since when.
     #[serde(skip)]
     pub ambiguous: Option<(i64, i64)>,
+    /// Tracking began again, because the source removed records before they were copied.
+    #[serde(skip)]
+    pub has_skipped: bool,
 }
 
 impl Default for Log {
@@ -124,12 +132,14 @@ impl Default for Log {
             released_to: 0,
             log_start: 0,
             compacted_to: 0,
+            compacted_at_start: 0,
             source_start: 0,
             deletable_to: 0,
             has_transactions: false,
             open: BTreeMap::new(),
             commits: Vec::new(),
             ambiguous: None,
+            has_skipped: false,
         }
     }
 }

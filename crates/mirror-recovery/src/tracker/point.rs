@@ -13,12 +13,14 @@ pub(crate) enum Unproven {
     Loading,
     #[error("{0} has not caught up with the source since tracking began")]
     CatchingUp(String),
+    #[error("{0} has not caught up since the source removed records that were not copied yet")]
+    Skipped(String),
     #[error("{0} has not caught up with the source since tracking restarted, because {1}")]
     Restarted(String, Restart),
     #[error("topic {0} has transactions in common with topic {1}; fail both over together")]
     Tied(String, String),
-    #[error("topic {0} has already failed over with part of a transaction")]
-    AlreadyTorn(String),
+    #[error("topic {0} has transactions in common with topic {1}, which has had a plain failover")]
+    TiedToStopped(String, String),
     #[error("{0} has been compacted beyond the point")]
     Compacted(String),
     #[error("input that must be processed again has been deleted from {0}")]
@@ -75,39 +77,39 @@ impl Tracker {
         let is_active = |id: LogId| self.topics.contains_key(&id.topic) && !self.is_stopped(id);
         let is_selected = |id: LogId| is_active(id) && selected(self.topic_of(id));
         let mut needed = self.logs.iter().rev();
-        if let Some((id, _)) = needed.find(|(id, log)| {
+        if let Some((id, log)) = needed.find(|(id, log)| {
             log.phase != Phase::Established && (id.is_offsets() || is_selected(**id))
         }) {
             return Err(match self.restart {
+                _ if log.has_skipped => Unproven::Skipped(self.name_of(*id)),
                 Some((reason, _)) => Unproven::Restarted(self.name_of(*id), reason),
                 None => Unproven::CatchingUp(self.name_of(*id)),
             });
         }
         for topics in self.tied() {
-            let firsts = topics.into_iter().map(|topic| LogId {
-                topic,
-                partition: 0,
-            });
-            let (inside, outside): (Vec<_>, Vec<_>) = firsts
-                .filter(|id| is_active(*id))
-                .partition(|id| is_selected(*id));
-            if let (Some(a), Some(b)) = (inside.first(), outside.first()) {
-                let [a, b] = [a, b].map(|id| self.topic_of(*id).to_owned());
-                return Err(Unproven::Tied(a, b));
+            let firsts = || {
+                topics.iter().map(|&topic| LogId {
+                    topic,
+                    partition: 0,
+                })
+            };
+            let name = |id: LogId| self.topic_of(id).to_owned();
+            let Some(inside) = firsts().find(|id| is_selected(*id)) else {
+                continue;
+            };
+            if let Some(other) = firsts().find(|id| self.stopped.contains(&id.topic)) {
+                return Err(Unproven::TiedToStopped(name(inside), name(other)));
             }
-        }
-        for it in self.transactions.values() {
-            let mut found = it.listings.iter().filter(|it| it.state != Match::Waiting);
-            if let Some(stopped) = found.find(|it| self.is_stopped(it.log))
-                && it.listings.iter().any(|it| is_selected(it.log))
-            {
-                return Err(Unproven::AlreadyTorn(self.topic_of(stopped.log).to_owned()));
+            if let Some(other) = firsts().find(|id| is_active(*id) && !is_selected(*id)) {
+                return Err(Unproven::Tied(name(inside), name(other)));
             }
         }
         let resume_offsets = self.resume_offsets();
         for (id, log) in self.data_logs().filter(|it| is_selected(it.0)) {
             let mut unkept = log.unkept().flat_map(|it| &it.records);
-            if unkept.any(|it| it.start < log.compacted_to) {
+            if log.compacted_to > log.compacted_at_start
+                && unkept.any(|it| it.start < log.compacted_to)
+            {
                 return Err(Unproven::Compacted(self.name_of(id)));
             }
             if resume_offsets
@@ -147,7 +149,9 @@ impl Tracker {
                 continue;
             };
             let kept = self.kept_offset(&it.group, it.input);
-            let offset = kept.map_or(log.log_start, |it| it.committed.offset);
+            let offset = kept
+                .map_or(log.log_start, |it| it.committed.offset)
+                .max(it.deletable_to);
             let entry = lowest.entry(it.input).or_insert(offset);
             *entry = offset.min(*entry);
         }
@@ -263,7 +267,24 @@ impl Tracker {
         groups
     }
 
-    fn tied(&self) -> Vec<BTreeSet<u32>> {
+    /// The topic that the first unkept commits of `topic` wait for.
+    pub(crate) fn cause_for(&self, topic: &str) -> Option<&str> {
+        let first = self.find(topic, 0)?;
+        let logs = self
+            .logs
+            .range(first..)
+            .take_while(|it| it.0.topic == first.topic);
+        let mut owners = logs
+            .filter_map(|it| it.1.unkept().next())
+            .map(|it| it.owner);
+        let cause = owners.find_map(|owner| match owner {
+            Owner::Transaction(sequence) => self.blocked.get(&sequence),
+            _ => None,
+        });
+        Some(self.topic_of(*cause?))
+    }
+
+    pub(super) fn tied(&self) -> Vec<BTreeSet<u32>> {
         let mut parents = Vec::from_iter(0..self.names.len() as u32);
         let root = |parents: &mut [u32], mut at: u32| {
             while parents[at as usize] != at {

@@ -6,7 +6,7 @@
 //! 4. has read only plain, aborted and kept records, and
 //! 5. follows only kept commits of the same group and input partition.
 //!
-//! More evidence only enlarges that set, so its transactions are final.
+//! More evidence only enlarges that set, so its transactions are final. Guards M-14.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -3,7 +3,7 @@
 mod source;
 
 use tarn_wire::Uuid;
-use tarn_wire::messages::read_mirror_bounds_response::ScannedTransaction;
+use tarn_wire::messages::read_mirror_bounds_response::{ScannedLog, ScannedTransaction};
 
 use self::source::{Entry, OFFSETS, Random, Source, TOPICS};
 use super::point::Unproven;
@@ -103,6 +103,7 @@ impl World {
                     leader_epoch: 0,
                     metadata,
                     position,
+                    is_replaced: false,
                 };
                 let input = self.log_id(it.input.0);
                 self.tracker
@@ -351,7 +352,7 @@ fn there_is_no_point_without_proof() {
     let tied = world.tracker.check(&|it| it != "out-b");
     assert!(matches!(tied, Err(Unproven::Tied(_, other)) if other == "out-b"));
     world.set_topics(&[3]);
-    assert_eq!(check(&world), Unproven::AlreadyTorn("out-a".into()));
+    assert!(matches!(check(&world), Unproven::TiedToStopped(_, other) if other == "out-a"));
 
     let damaged = |log: usize, damage: fn(&mut ScannedLog)| {
         let mut world = with_paused_output();
@@ -366,7 +367,7 @@ fn there_is_no_point_without_proof() {
     assert_eq!(deleted, Unproven::Deleted("mid-a-0".into()));
     assert_eq!(
         damaged(1, |it| it.has_gap = true),
-        Unproven::CatchingUp("mid-a-0".into())
+        Unproven::Skipped("mid-a-0".into())
     );
 }
 
@@ -407,12 +408,51 @@ fn a_marker_without_a_transaction_ends_the_point() {
     assert!(world.tracker.check(&|_| true).is_err());
 }
 
+#[test]
+fn a_plain_commit_leaves_the_offsets_of_earlier_transactions_as_lower_bounds() {
+    let mut world = with_paused_output();
+    let input = world.log_id(1);
+    let kept = |world: &World| {
+        world
+            .tracker
+            .kept_offset("g", input)
+            .unwrap()
+            .committed
+            .clone()
+    };
+    let before = kept(&world).offset;
+    world
+        .tracker
+        .offset_replaced(0, ("g", Some(input)), Some(1_000));
+    world.paused = None;
+    world.drain();
+    world.assert_consistent();
+    assert!(kept(&world).is_replaced && kept(&world).offset > before);
+    world
+        .tracker
+        .offset_replaced(0, ("g", Some(input)), Some(1));
+    assert_eq!(kept(&world).offset, 1);
+}
+
+#[test]
+fn a_new_topic_casts_doubt_only_on_the_offsets_of_tied_ones() {
+    let mut world = with_paused_output();
+    let is_proven = |world: &World| world.tracker.kept_offsets().any(|it| it.2.is_proven);
+    world.paused = None;
+    world.drain();
+    let [unrelated, tied] = ["other", "out-a"].map(|it| world.tracker.log_id(it, 0));
+    world.tracker.rejoin(&[unrelated].into());
+    assert!(is_proven(&world));
+    world.tracker.rejoin(&[tied].into());
+    assert!(!is_proven(&world));
+}
+
 /// A change of the serialized types needs a new version of the checkpoint.
 #[test]
 fn the_stored_form_is_unchanged() {
     let stored = postcard::to_allocvec(&with_paused_output().tracker).unwrap();
     assert_eq!(
         (stored.len(), tarn_records::crc32c(&stored)),
-        (2_033, 1_938_390_161)
+        (2_093, 1_064_699_880)
     );
 }

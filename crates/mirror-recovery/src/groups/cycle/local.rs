@@ -5,27 +5,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tarn_metadata::DesiredState;
-use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_source::seam::groups::{SourceGroup, SourceGroups};
 use tarn_types::TopicIdPartition;
+use tarn_wire::Uuid;
 use tarn_wire::messages::read_mirror_bounds_request::{PartitionHold, RequestedScan};
-use tarn_wire::{Str, Uuid};
 
 use super::Cycle;
+use super::report::HELD_MIN;
 use crate::groups::bounds::{self, Extras};
 use crate::groups::checkpoint::{self, CHECKPOINT_BYTES_MAX};
 use crate::groups::coordinators::GroupsHere;
+use crate::groups::follower::Internal;
+use crate::groups::plan;
 use crate::groups::round::{BothSides, Summary};
-use crate::groups::status::{HeldGroup, NoPoint, SyncStatus};
 use crate::tracker::Tracker;
+use crate::tracker::point::Hold;
 
 /// How long a group without an offset here waits before it gets the log start.
 const FIRST_OFFSET_PATIENCE: Duration = Duration::from_secs(2);
-/// Shorter waits are part of every copy, and are not reported.
-const HELD_MIN: Duration = Duration::from_secs(5);
-/// Producers that a history event names.
-const TORN_NAMED_MAX: usize = 10;
 
 impl Cycle<'_> {
     /// `polled` is what remains of a poll after its offsets were offered.
@@ -47,7 +44,7 @@ impl Cycle<'_> {
         let has_groups = self.tracker().is_some_and(Tracker::has_groups);
         let ids = Vec::from_iter(self.view.mirroring.values().copied());
         let mut here = None;
-        if (is_poll || has_groups || !self.barrier.is_empty())
+        if (is_poll || has_groups || !self.barrier.is_empty() || self.has_unsent_holds)
             && !ids.is_empty()
             && self.view.selection.selects_any()
         {
@@ -61,14 +58,18 @@ impl Cycle<'_> {
                 return summary;
             }
         }
-        self.update_holds();
         self.report_torn();
         self.offer_kept();
         match here {
             Some(here) => self.write_offsets(source, here, &mut summary).await,
             // Nothing is synced now, and the next poll offers everything again.
-            None => self.barrier.clear(),
+            None if is_poll || !self.barrier.is_empty() => {
+                self.barrier.clear();
+                self.retained.clear();
+            }
+            None => {}
         }
+        self.update_holds();
         if !is_poll {
             self.shared.lock().offsets_written += summary.offsets_written;
         }
@@ -99,10 +100,15 @@ impl Cycle<'_> {
             holds: (sends_holds && !self.holds.is_empty() || self.is_lifting_holds)
                 .then(|| holds.collect()),
         };
-        let ids = Vec::from_iter(self.view.active.values().copied());
+        let ids = Vec::from_iter(self.outputs.values().map(|it| it.0));
         let (sync, mirror) = (self.round.sync, self.round.mirror);
-        let (bounds, scans) = bounds::with_extras(sync, mirror, &ids, extras, problems).await;
-        (self.bounds, self.has_unsent_holds, self.is_lifting_holds) = (bounds, false, false);
+        let mut failures = BTreeSet::new();
+        let (bounds, scans) = bounds::with_extras(sync, mirror, &ids, extras, &mut failures).await;
+        self.bounds = bounds;
+        if failures.is_empty() {
+            (self.has_unsent_holds, self.is_lifting_holds) = (false, false);
+        }
+        problems.append(&mut failures);
         let (now_ms, wait_ms) = (
             sync.broker.now_ms(),
             self.view.config.transaction_wait_max_ms(),
@@ -131,9 +137,7 @@ impl Cycle<'_> {
                 .as_mut()
                 .is_some_and(|it| !it.tracker.tidy(now_ms))
         {
-            self.round
-                .record("transaction tracking restarts: it has reached its size limit".into());
-            self.start_over();
+            self.give_up_for_size();
         }
         self.is_unstored |= self.tracker_mut().is_some_and(Tracker::take_moved);
         if !self.is_unstored && !is_due {
@@ -141,8 +145,11 @@ impl Cycle<'_> {
         }
         let follower = self.follower.as_ref().filter(|it| it.tracker.is_started());
         let encoded = follower.map(|it| checkpoint::encode(&self.source_cluster_id(), it));
-        let encoded = encoded.filter(|it| it.len() <= CHECKPOINT_BYTES_MAX);
-        let encoded: Bytes = encoded.unwrap_or_default();
+        let mut encoded: Bytes = encoded.unwrap_or_default();
+        if encoded.len() > CHECKPOINT_BYTES_MAX {
+            self.give_up_for_size();
+            encoded.clear();
+        }
         if encoded != self.checkpoint {
             let key = (self.round.mirror, self.term_offset);
             let stored = self
@@ -158,8 +165,64 @@ impl Cycle<'_> {
         Ok(())
     }
 
-    fn update_holds(&mut self) {
-        let holds = self.tracker().map(Tracker::holds).unwrap_or_default();
+    fn give_up_for_size(&mut self) {
+        let why = "the source has too many transactional offsets";
+        self.round
+            .record(format!("transaction tracking stops for an hour: {why}"));
+        let topic = if self.tracker().is_some() {
+            Internal::State
+        } else {
+            Internal::Offsets
+        };
+        self.suspend(topic, why);
+    }
+
+    /// For each input with an offset that waits, the offset in force. Kafka Streams deletes from a
+    /// repartition topic right after a commit, so those are retained before one is seen.
+    fn inputs_to_retain(&self, here: &GroupsHere) -> BTreeMap<TopicIdPartition, i64> {
+        let limit =
+            Duration::from_millis(self.view.config.transaction_wait_max_ms().unsigned_abs());
+        let (mut waiting, mut furthest) = (BTreeMap::new(), BTreeMap::new());
+        let synced = here
+            .groups
+            .iter()
+            .filter(|(id, group)| !group.has_members && self.view.selection.rejects(id).is_none());
+        for (id, group) in synced {
+            for stored in group.offsets.iter().filter(|it| it.mirrored) {
+                let (key, offset) = (plan::key(stored), stored.offset.max(stored.source_offset));
+                let topic = self.view.image.topic_by_id(&key.topic_id);
+                match self.barrier.waits_since(id, key) {
+                    Some(since) if since.elapsed() > limit => {}
+                    Some(_) => {
+                        let lowest = waiting.entry(key).or_insert(offset);
+                        *lowest = offset.min(*lowest);
+                    }
+                    None if topic.is_some_and(|it| it.name.ends_with("-repartition")) => {
+                        let highest = furthest.entry(key).or_insert(offset);
+                        *highest = offset.max(*highest);
+                    }
+                    None => {}
+                }
+            }
+        }
+        furthest.append(&mut waiting);
+        furthest
+    }
+
+    pub(super) fn update_holds(&mut self) {
+        let mut retained = self.retained.clone();
+        let mut holds = self.tracker().map(Tracker::holds).unwrap_or_default();
+        for hold in &mut holds {
+            let offset =
+                retained.remove(&TopicIdPartition::new(Uuid(hold.topic_id), hold.partition));
+            hold.delete_below = hold.delete_below.min(offset.unwrap_or(i64::MAX));
+        }
+        holds.extend(retained.into_iter().map(|(key, delete_below)| Hold {
+            topic_id: key.topic_id.0,
+            partition: key.partition,
+            compact_below: i64::MAX,
+            delete_below,
+        }));
         if holds != self.holds {
             (self.has_unsent_holds, self.is_lifting_holds) = (true, holds.is_empty());
             self.holds = holds;
@@ -174,7 +237,8 @@ impl Cycle<'_> {
     ) {
         summary.problems.extend(here.problems.iter().cloned());
         self.offsets_here = here.groups.values().map(|it| it.offsets.len()).sum();
-        let mut tracker = self.follower.as_mut().map(|it| &mut it.tracker);
+        let tracker = self.follower.as_mut().map(|it| &mut it.tracker);
+        let mut tracker = tracker.filter(|it| it.frontier_ms().is_none());
         for (key, log) in &self.bounds {
             let topic = self.view.image.topic_by_id(&key.topic_id);
             let Some((topic, stable)) = topic.zip(bounds::stable_offset(log)) else {
@@ -188,6 +252,7 @@ impl Cycle<'_> {
         let released = self
             .barrier
             .release(&self.view.rules, &here, FIRST_OFFSET_PATIENCE);
+        self.retained = self.inputs_to_retain(&here);
         for (group, offsets) in released {
             source.groups.insert(group, SourceGroup::Offsets(offsets));
         }
@@ -199,109 +264,9 @@ impl Cycle<'_> {
         };
         let (image, bounds) = (&self.view.image, &self.bounds);
         self.round.write(image, &sides, bounds, summary).await;
+        // The next step retains less.
+        self.has_unsent_holds |= summary.offsets_written > 0 && !self.retained.is_empty();
         let held = self.barrier.held().values();
         summary.offsets_held_back += held.filter(|it| it.1.elapsed() >= HELD_MIN).count();
-    }
-
-    /// Records the transactions that a plain failover has torn, once they are known.
-    fn report_torn(&mut self) {
-        let Some(tracker) = self.tracker() else {
-            return;
-        };
-        let (stopped, is_drained) = tracker.stopped_topics();
-        let (torn, unmatched) = match stopped.iter().any(|it| !self.reported.contains(*it)) {
-            true if !is_drained => return,
-            true => tracker.torn(&|it| stopped.contains(it) && !self.reported.contains(it)),
-            false => Default::default(),
-        };
-        if unmatched > 0 && self.view.active.is_empty() && self.may_read_source() {
-            return;
-        }
-        if !torn.is_empty() {
-            let named = torn.iter().take(TORN_NAMED_MAX).map(|it| {
-                let missing = tracker.name_of(it.missing_in[0]);
-                format!("producer {} lacks {missing}", it.producer.id)
-            });
-            let text = format!(
-                "the failover has torn {} transaction(s): {}",
-                torn.len(),
-                Vec::from_iter(named).join(", ")
-            );
-            let event = Event::of_mirror(self.round.mirror, EventKind::Failover, text);
-            self.round.sync.history.record(event.warning());
-        }
-        self.reported = stopped.into_iter().map(String::from).collect();
-    }
-
-    /// Why `selected` topics have no point, if they have none.
-    pub(super) fn check(&self, selected: &impl Fn(&str) -> bool) -> Result<&Tracker, NoPoint> {
-        use crate::tracker::point::Unproven::{CatchingUp, Loading, Restarted};
-        self.obstacle().map_or(Ok(()), Err)?;
-        let restoring = || NoPoint::NotEstablished("the last checkpoint is being read".into());
-        let tracker = self.tracker().ok_or_else(restoring)?;
-        tracker.check(selected).map_err(|why| match why {
-            Loading if self.is_source_down => {
-                NoPoint::NotEstablished("the source is unreachable".into())
-            }
-            Loading | CatchingUp(_) | Restarted(..) => NoPoint::NotEstablished(why.to_string()),
-            _ => NoPoint::Unproven(why.to_string()),
-        })?;
-        Ok(tracker)
-    }
-
-    /// Why the copy of a topic is behind.
-    fn lag_reason(&self, topic: &str) -> &'static str {
-        let Some(member) = self.view.image.membership(topic) else {
-            return "has transactions that are still being matched";
-        };
-        let at = |partition| TopicIdPartition::new(member.topic_id, partition);
-        let mut logs = self.bounds.range(at(0)..=at(i32::MAX)).map(|it| it.1);
-        match member.desired {
-            DesiredState::Paused => "is paused",
-            DesiredState::Stopped => "has failed over",
-            _ if logs.clone().any(|it| !it.mirroring) => "is not MIRRORING",
-            _ if logs.any(|it| (0..it.high_watermark).contains(&it.stable_offset)) => {
-                "has an open transaction"
-            }
-            _ => "is not completely copied",
-        }
-    }
-
-    pub(super) fn publish(&self) {
-        let (tracker, now_ms) = (self.tracker(), self.round.broker.now_ms());
-        let ago = |ms: i64| Duration::from_millis(ms.max(0).unsigned_abs());
-        let held = self.barrier.held().iter();
-        let mut held = BTreeMap::from_iter(held.map(|(id, it)| (&**id, (&*it.0, it.1.elapsed()))));
-        for tracker in tracker.iter().filter(|_| !self.view.active.is_empty()) {
-            for (group, (log, since_ms)) in tracker.blocked_groups() {
-                held.insert(group, (tracker.topic_of(log), ago(now_ms - since_ms)));
-            }
-        }
-        held.retain(|group, it| it.1 >= HELD_MIN && self.view.selection.rejects(group).is_none());
-        let mut reasons = BTreeMap::new();
-        let held_groups = held.into_iter().map(|(group, (topic, held_for))| {
-            let reason = reasons
-                .entry(topic)
-                .or_insert_with(|| self.lag_reason(topic));
-            HeldGroup {
-                group: group.into(),
-                topic: topic.into(),
-                reason: format!("topic {topic} {reason}"),
-                held_for,
-            }
-        });
-        let tied = tracker.into_iter().flat_map(Tracker::tied_topics);
-        let mut tied_topics = Vec::from_iter(tied.map(|it| BTreeSet::from_iter(it.map(Str::from))));
-        let is_mirrored = |it: &Str| self.view.active.contains_key(it);
-        let has_transactions = tracker.is_some_and(Tracker::has_markers)
-            || tied_topics.iter().flatten().any(is_mirrored)
-            || (self.bounds.values()).any(|it| (0..it.high_watermark).contains(&it.stable_offset));
-        tied_topics.retain(|it| it.len() > 1);
-        self.shared.lock().status = Some(SyncStatus {
-            point: self.check(&|_| true).map(|it| ago(it.waited_ms(now_ms))),
-            has_transactions,
-            tied_topics,
-            held_groups: held_groups.collect(),
-        });
     }
 }

@@ -203,7 +203,7 @@ impl Cycle<'_> {
         topics: &BTreeSet<Str>,
         commits: bool,
     ) -> Result<Result<(), NoPoint>, MirrorError> {
-        let mut offsets = Offsets::new();
+        let (mut offsets, mut lower_bounds) = (Offsets::new(), Vec::new());
         for tracker in self.tracker().into_iter() {
             for (group, input, kept) in tracker.kept_offsets() {
                 let topic = tracker.topic_of(input);
@@ -214,6 +214,8 @@ impl Cycle<'_> {
                     .filter(|_| topics.contains(topic))
                 {
                     let key = TopicIdPartition::new(*id, input.partition);
+                    lower_bounds
+                        .extend(kept.committed.is_replaced.then(|| (Str::from(group), key)));
                     let of_group = offsets.entry(group.into()).or_default();
                     of_group.insert(key, group_offset(&kept.committed));
                 }
@@ -232,6 +234,17 @@ impl Cycle<'_> {
                 .filter_map(|it| self.view.active.get(it))
                 .copied(),
         );
+        let here = self.round.coordinators.read(&ids).await;
+        for (group, key) in lower_bounds {
+            let mut stored = here
+                .groups
+                .get(&group)
+                .into_iter()
+                .flat_map(|it| &it.offsets);
+            let stored = stored.find(|it| plan::key(it) == key).map(|it| it.offset);
+            let of_group = offsets.get_mut(&group).into_iter();
+            of_group.for_each(|it| it.retain(|at, kept| *at != key || stored < Some(kept.offset)));
+        }
         let groups = offsets
             .into_iter()
             .map(|(id, it)| (id, SourceGroup::Offsets(it)));
@@ -241,7 +254,7 @@ impl Cycle<'_> {
                 groups: groups.collect(),
                 ..Default::default()
             }),
-            here: self.round.coordinators.read(&ids).await,
+            here,
         };
         if let Some(problem) = sides.here.problems.first() {
             return Err(unavailable(problem));

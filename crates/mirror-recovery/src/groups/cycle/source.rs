@@ -17,8 +17,8 @@ use crate::tracker::{Committed, Tracker};
 const LEADERS_INTERVAL: Duration = Duration::from_secs(2);
 /// Otherwise only an error or a poll causes a lookup.
 const LEADERS_VALID: Duration = Duration::from_secs(600);
-/// How long a topic with an unknown record format is left alone.
-const UNREADABLE_PAUSE: Duration = Duration::from_secs(3_600);
+/// How long a topic that cannot be processed is left alone.
+const SUSPENSION: Duration = Duration::from_secs(3_600);
 
 pub(super) fn group_offset(it: &Committed) -> GroupOffset {
     GroupOffset {
@@ -59,7 +59,7 @@ impl Cycle<'_> {
 
     fn names(&self, with_data: bool) -> Vec<Str> {
         let internal = self.follower.iter().flat_map(|it| it.topics());
-        let data = self.view.active.keys().filter(|_| with_data).cloned();
+        let data = self.outputs.keys().filter(|_| with_data).cloned();
         internal.map(|it| it.name()).chain(data).collect()
     }
 
@@ -73,9 +73,9 @@ impl Cycle<'_> {
             false if internal.any(is_absent) => Instant::now() + LEADERS_INTERVAL,
             false => Instant::now() + LEADERS_VALID,
         };
-        let active = &self.view.active;
+        let outputs = &self.outputs;
         self.logs
-            .retain(|it| active.contains_key(it) || is_internal(it));
+            .retain(|it| outputs.contains_key(it) || is_internal(it));
         if is_absent_with_markers(self) {
             self.block(Internal::State, Blocked::Hidden);
         }
@@ -92,7 +92,7 @@ impl Cycle<'_> {
         for topic in Internal::BOTH {
             let is_over = match self.blocked[topic as usize] {
                 None => false,
-                Some(Blocked::UnreadableUntil(until)) => Instant::now() >= until,
+                Some(Blocked::Until(until, _)) => Instant::now() >= until,
                 Some(why) => {
                     self.logs.is_readable(&topic.name()).await
                         || why == Blocked::Denied && self.is_absent(&topic.name())
@@ -146,16 +146,20 @@ impl Cycle<'_> {
         match broken {
             Broken::Denied(topic) => self.block(*topic, Blocked::Denied),
             Broken::Unreadable(topic, _) => {
-                let until = Instant::now() + UNREADABLE_PAUSE;
-                self.block(*topic, Blocked::UnreadableUntil(until));
+                self.suspend(
+                    *topic,
+                    "the source's internal topics have an unknown format",
+                );
             }
-            Broken::Gap(_) => self.start_over(),
+            Broken::Gap(_) => {
+                self.follower = None;
+                self.apply_view();
+            }
         }
     }
 
-    pub(super) fn start_over(&mut self) {
-        self.follower = None;
-        self.apply_view();
+    pub(super) fn suspend(&mut self, topic: Internal, why: &'static str) {
+        self.block(topic, Blocked::Until(Instant::now() + SUSPENSION, why));
     }
 
     /// Reads the high watermarks, and then the rest of the transaction log.
@@ -174,7 +178,7 @@ impl Cycle<'_> {
             let member = self.view.image.membership(name);
             member.is_some_and(|it| self.logs.is_deleted(name, it.source_topic_id))
         };
-        names.retain(|it| !is_deleted(it) && (is_tracking || self.view.active.contains_key(it)));
+        names.retain(|it| !is_deleted(it) && (is_tracking || self.outputs.contains_key(it)));
         let ends = self.logs.bounds(&names, Bound::HighWatermark).await;
         self.barrier.observe(|topic| match is_deleted(topic) {
             true => Some(&[]),
@@ -238,7 +242,7 @@ impl Cycle<'_> {
             };
             let (group, offset) = (Str::from(group), group_offset(&kept.committed));
             match kept.is_proven {
-                true => self.barrier.offer_proven((&group, key), offset, true),
+                true => self.barrier.offer_proven((&group, key), offset),
                 false => self.barrier.offer(&group, key, offset),
             }
             self.followed_at.insert((group, key), Instant::now());
@@ -254,7 +258,10 @@ impl Cycle<'_> {
         mut source: SourceGroups,
     ) -> SourceGroups {
         self.followed_at.retain(|_, at| *at >= began);
-        let follower = self.follower.as_ref().filter(|it| it.tracks);
+        self.update_outputs();
+        // A full window does not advance, so its offsets would freeze unrelated groups.
+        let follower = self.follower.as_ref();
+        let follower = follower.filter(|it| it.tracks && it.tracker.frontier_ms().is_none());
         for (group, state) in &mut source.groups {
             let SourceGroup::Offsets(offsets) = state else {
                 continue;
@@ -265,10 +272,13 @@ impl Cycle<'_> {
                     let input = follower.tracker.find(&topic.name, key.partition)?;
                     follower.tracker.kept_offset(group, input)
                 });
-                match kept.filter(|it| it.is_proven && it.committed.offset <= offset.offset) {
+                match kept
+                    .filter(|it| it.is_proven && !it.committed.is_replaced)
+                    .filter(|it| it.committed.offset <= offset.offset)
+                {
                     Some(kept) => {
                         let proven = group_offset(&kept.committed);
-                        self.barrier.offer_proven((group, key), proven, false);
+                        self.barrier.offer_proven((group, key), proven);
                     }
                     None if self.followed_at.contains_key(&(group.clone(), key)) => {}
                     None => self.barrier.offer(group, key, offset),

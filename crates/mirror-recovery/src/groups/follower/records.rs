@@ -150,14 +150,16 @@ impl Reader<'_> {
                 leader_epoch: value.leader_epoch.max(-1),
                 metadata: value.metadata.to_string(),
                 position: record.offset,
+                is_replaced: false,
             };
             let at = (self.partition, producer.id);
             self.tracker
                 .offset_added(at, (&key.group, input), committed);
         } else if producer.is_none() {
             let input = self.tracker.find(&key.topic, key.partition);
+            let offset = value.as_ref().map(|it| it.offset);
             self.tracker
-                .offset_replaced(self.partition, &key.group, input);
+                .offset_replaced(self.partition, (&key.group, input), offset);
             self.progress.plain.extend(value.map(|it| PlainCommit {
                 group: key.group,
                 topic: key.topic,

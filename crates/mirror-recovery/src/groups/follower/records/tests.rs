@@ -98,7 +98,7 @@ fn an_unknown_version_is_an_error_and_an_unknown_key_is_skipped() {
 }
 
 #[test]
-fn a_transactional_offset_counts_from_its_commit_until_a_plain_one() {
+fn a_transactional_offset_counts_from_its_commit_until_its_tombstone() {
     let mut tracker = Tracker::default();
     let input = tracker.log_id("t", 0);
     let pending = batch(
@@ -118,13 +118,19 @@ fn a_transactional_offset_counts_from_its_commit_until_a_plain_one() {
         .unwrap()
     };
     let plain = batch(BatchBuilder::new(), &offset_record(3));
+    let key = &offset_record(3)[0];
+    let tombstone = BatchBuilder::new()
+        .add(0, Some(key), None, &[])
+        .build()
+        .unwrap();
     for (bytes, is_kept) in [
         (&pending, false),
         (&marker(false), false),
         (&marker(true), false),
         (&pending, false),
         (&marker(true), true),
-        (&plain, false),
+        (&plain, true),
+        (&tombstone, false),
     ] {
         read(&mut tracker, Internal::Offsets, bytes).unwrap();
         assert_eq!(tracker.kept_offset("g", input).is_some(), is_kept);

@@ -1,0 +1,145 @@
+//! Takes the source's offsets and the scans of the copied logs, and says what to read next.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tarn_wire::messages::read_mirror_bounds_response::ScannedLog;
+
+use super::log::{Commit, Log, Owner, Phase};
+use super::{LogId, Match, Tracker};
+
+/// Above this many transactions, partitions of transactions, markers and offsets, only the logs
+/// that are behind are read.
+const WINDOW_MAX: usize = 100_000;
+
+impl Tracker {
+    /// The topics with a partition that waits for [`Tracker::start_at`].
+    pub(crate) fn unstarted_topics(&self) -> BTreeSet<&str> {
+        let new = self.logs.iter().filter(|it| it.1.phase == Phase::New);
+        new.map(|it| self.topic_of(*it.0)).collect()
+    }
+
+    /// Scans a new partition from the source's last stable offset, so that the first record of
+    /// every later commit is seen.
+    pub(crate) fn start_at(&mut self, last_stable_offset: impl Fn(&str, i32) -> Option<i64>) {
+        for (id, log) in self.logs.iter_mut().filter(|it| it.1.phase == Phase::New) {
+            if let Some(offset) = last_stable_offset(&self.names[id.topic as usize], id.partition) {
+                (log.phase, log.scanned) = (Phase::Scanning, offset);
+            }
+        }
+    }
+
+    /// Takes high watermarks that were requested after everything that has been read so far.
+    pub(crate) fn observe(&mut self, high_watermark: impl Fn(&str, i32) -> Option<i64>) {
+        let names = &self.names;
+        let end = |id: LogId| high_watermark(names.get(id.topic as usize)?, id.partition);
+        let oldest_incomplete = self.incomplete.values().min().copied();
+        for (id, log) in &mut self.logs {
+            for it in log.commits.iter_mut().flat_map(|it| &mut it.offsets) {
+                it.read_to = it.read_to.min(end(it.input).unwrap_or(i64::MAX));
+            }
+            let Some(end) = end(*id) else { continue };
+            log.observed = end;
+            if let Phase::Listed { since } = log.phase
+                && oldest_incomplete.is_none_or(|oldest| oldest >= since)
+            {
+                (log.phase, log.floor) = (Phase::CatchingUp, end);
+            }
+        }
+        let complete = self.transactions.values_mut().filter(|it| it.is_complete);
+        for listing in complete.flat_map(|it| &mut it.listings) {
+            if listing.state == Match::Waiting && listing.before == i64::MAX {
+                listing.before = end(listing.log).unwrap_or(i64::MAX);
+            }
+        }
+    }
+
+    /// The number of entries that wait to be kept.
+    pub(crate) fn window_len(&self) -> usize {
+        let transactions = self.transactions.values().map(|it| 1 + it.listings.len());
+        let commits = self.logs.values().flat_map(|it| &it.commits);
+        transactions
+            .chain(commits.map(|it| 1 + it.offsets.len()))
+            .sum()
+    }
+
+    /// While the window is full, a log that has been read past this time must wait.
+    pub(crate) fn frontier_ms(&self) -> Option<i64> {
+        if self.window_len() < WINDOW_MAX {
+            return None;
+        }
+        let commits = self.logs.values().flat_map(|it| &it.commits);
+        let mut times = Vec::from_iter(commits.map(|it| it.time_ms));
+        times.extend(self.transactions.values().map(|it| it.time_ms));
+        let middle = times.len() / 2;
+        Some(*times.select_nth_unstable(middle).1)
+    }
+
+    /// The partitions to scan: topic id, partition, offset, and the leader epoch before it.
+    pub(crate) fn scans(&self) -> impl Iterator<Item = ([u8; 16], i32, i64, i32)> {
+        let frontier = self.frontier_ms().unwrap_or(i64::MAX);
+        self.logs.iter().filter_map(move |(id, log)| {
+            let topic = self.topics.get(&id.topic)?;
+            let is_ahead = log.commits.last().is_some_and(|it| it.time_ms > frontier);
+            let is_due = log.phase != Phase::New && !is_ahead && !log.is_drained();
+            is_due.then_some((topic.id, id.partition, log.scanned, log.scanned_epoch))
+        })
+    }
+
+    /// Takes the results of [`Tracker::scans`].
+    pub(crate) fn scanned(&mut self, scans: &[ScannedLog]) {
+        let by_id = self.topics.iter().map(|(index, it)| (it.id, *index));
+        let (by_id, mut gaps) = (BTreeMap::from_iter(by_id), BTreeSet::new());
+        for scan in scans {
+            let Some(&topic) = by_id.get(&scan.topic_id.0) else {
+                continue;
+            };
+            let partition = scan.partition;
+            let id = LogId { topic, partition };
+            match self.logs.get_mut(&id) {
+                Some(_) if scan.has_gap => _ = gaps.insert(id),
+                Some(log) => log.add_scan(scan),
+                None => {}
+            }
+        }
+        self.rejoin(&gaps);
+        for id in gaps {
+            self.logs.entry(id).or_default().has_skipped = true;
+        }
+    }
+
+    pub(super) fn is_stopped(&self, log: LogId) -> bool {
+        self.topics.get(&log.topic).is_some_and(|it| it.is_stopped)
+    }
+
+    /// The offset below which output counts as copied, given the copy's last stable offset. A later
+    /// point is never below it.
+    pub(crate) fn copied_to(&mut self, topic: &str, partition: i32, stable_offset: i64) -> i64 {
+        let id = self.find(topic, partition);
+        match id.and_then(|id| self.logs.get_mut(&id)) {
+            Some(log) if log.phase == Phase::Established => log.stable().min(stable_offset),
+            Some(log) => {
+                log.released_to = stable_offset;
+                stable_offset
+            }
+            None => stable_offset,
+        }
+    }
+
+    /// Whether new high watermarks would help.
+    pub(crate) fn needs_source(&self) -> bool {
+        self.logs.iter().any(|(id, log)| {
+            let is_unmatched = |it: &Commit| it.owner == Owner::Unmatched;
+            (log.floor == i64::MAX && self.is_started && !self.is_stopped(*id))
+                || log.commits.iter().any(is_unmatched)
+        })
+    }
+
+    /// Whether the point can move when the copy does.
+    pub(crate) fn needs_scan(&self) -> bool {
+        let is_busy = |(id, log): (&LogId, &Log)| match self.is_stopped(*id) {
+            true => !log.is_drained() && log.phase != Phase::New,
+            false => log.phase != Phase::Established || log.is_behind(),
+        };
+        self.is_started && (!self.transactions.is_empty() || self.logs.iter().any(is_busy))
+    }
+}
