@@ -49,6 +49,7 @@ fn settings(brokers: usize, port: u16, front: u16) -> Settings {
         .set("transaction.state.log.min.isr", brokers.min(2))
         .set("log.cleaner.min.compaction.lag.ms", 3_600_000)
         .set("auto.leader.rebalance.enable", false)
+        .set("zookeeper.session.timeout.ms", 10_000)
         .set("broker.session.timeout.ms", 4_000)
         .set("broker.heartbeat.interval.ms", 500)
         .set("replica.fetch.backoff.ms", 100)
