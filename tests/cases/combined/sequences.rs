@@ -9,8 +9,8 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
-use tarn_model::{ADDRESSES, Host, Scenario, Server, numbers, run_seeds};
+use anyhow::{Context, Result};
+use tarn_model::{ADDRESSES, Host, Output, Scenario, Server, numbers, run_seeds};
 use tarn_tests::not_run;
 use tarn_tests::ports::free_port;
 use tarn_tests::process::{self, Process};
@@ -96,13 +96,16 @@ impl Host for Machine {
         Ok(Box::new(Node(process)))
     }
 
-    fn tarn(&self, arguments: &[&str]) -> Result<String> {
+    fn tarn(&self, arguments: &[&str]) -> Result<Output> {
         let mut command = Command::new(program());
         command.args(arguments);
         // A tool that hangs or panics is a failure, not a reason to retry.
         let output = process::run(command, EXIT_TIMEOUT).unwrap_or_else(|e| panic!("{e:#}"));
-        ensure!(output.code == 0, "exit {}: {}", output.code, output.stderr);
-        Ok(output.stdout)
+        Ok(Output {
+            code: output.code,
+            stdout: output.stdout,
+            stderr: output.stderr,
+        })
     }
 }
 

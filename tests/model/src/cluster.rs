@@ -13,13 +13,15 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::host::Host;
+use crate::host::{Host, Output};
 use crate::operations::Operation;
 use crate::requests::{
-    Admin, Batch, Command, Fault, Log, Produced, Producer, Result, Settings, TOPIC, Transaction,
+    Admin, Batch, Command, Fault, Log, MIRROR, Offset, Produced, Producer, Result, Settings, TOPIC,
+    Transaction,
 };
 use crate::scenario::Scenario;
 use crate::state::Side;
+use admin::offset_of_group;
 use client::{Client, decode};
 pub(crate) use nodes::SESSION_TIMEOUT;
 pub use nodes::can_fill_disks;
@@ -93,21 +95,30 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Runs the mirror tool and returns its standard output.
-    fn tool(&self, arguments: &str) -> Result<String> {
+    /// Runs the mirror tool, whatever its exit code.
+    pub(crate) fn run_tool(&self, mirror: &str, arguments: &str) -> Result<Output> {
         let bootstrap = self.layout.bootstrap(self.client().brokers.into_iter());
-        let mut words = vec!["mirrors", "--bootstrap-server", &bootstrap, "--mirror", "m"];
-        words.extend(arguments.split(' '));
+        let mut words = vec!["mirrors", "--bootstrap-server", &bootstrap];
+        words.extend(["--mirror", mirror].into_iter().chain(arguments.split(' ')));
         if arguments == "--create" {
             words.extend(["--mirror-config", &self.mirror_config]);
         }
-        let result = self.layout.host.tarn(&words).map_err(text);
-        let (now, Ok(output) | Err(output)) = (self.layout.host.now(), &result);
-        let entry = format!("--- {now:.3?} {arguments}\n{output}");
+        let output = self.layout.host.tarn(&words).map_err(text)?;
+        let (now, Output { stdout, stderr, .. }) = (self.layout.host.now(), &output);
+        let entry = format!("--- {now:.3?} {mirror} {arguments}\n{stdout}{stderr}");
         (&self.transcript)
             .write_all(entry.as_bytes())
             .map_err(text)?;
-        result.map_err(|error| error.trim().replace('\n', " "))
+        Ok(output)
+    }
+
+    /// Runs the mirror tool and returns its standard output.
+    pub(crate) fn tool_for(&self, mirror: &str, arguments: &str) -> Result<String> {
+        self.run_tool(mirror, arguments)?.success().map_err(text)
+    }
+
+    fn tool(&self, arguments: &str) -> Result<String> {
+        self.tool_for(MIRROR, arguments)
     }
 
     fn json(&self, arguments: &str) -> Result<Value> {
@@ -141,6 +152,7 @@ impl<'a> Cluster<'a> {
             Command::Pause => "--pause",
             Command::Resume => "--resume",
             Command::Remove => "--remove --no-table",
+            Command::RemoveConsistent => "--remove --consistent --no-table",
             Command::Promote => "--promote --quiet-period 100ms --deadline 20s",
         };
         self.tool(&format!("{options} --topic {TOPIC}")).map(drop)
@@ -149,7 +161,7 @@ impl<'a> Cluster<'a> {
     pub(crate) fn admin(&self, request: &Admin) -> Result {
         let client = self.client();
         match request {
-            Admin::CreateMirror => match self.tool("--create") {
+            Admin::CreateMirror(mirror) => match self.tool_for(mirror, "--create") {
                 Err(error) if !error.contains("already exists") => Err(error),
                 _ => Ok(()),
             },
@@ -164,8 +176,8 @@ impl<'a> Cluster<'a> {
                 created.inspect_err(|_| drop(self.tool("--drill delete")))
             }
             Admin::DeleteDrill => self.tool("--drill delete").map(drop),
-            Admin::CreateTopic(count, configs) => {
-                client.create_topic(*count, configs).map_err(text)
+            Admin::CreateTopic(name, count, configs) => {
+                client.create_topic(name, *count, configs).map_err(text)
             }
             Admin::Grow(count) => client.grow(*count).map_err(text),
             Admin::Reassign(brokers) => client.reassign(brokers).map_err(text),
@@ -173,7 +185,9 @@ impl<'a> Cluster<'a> {
             Admin::SetConfig(value) => client.set_config(*value).map_err(text),
             Admin::SetAcl(user, true) => client.grant(*user).map_err(text),
             Admin::SetAcl(user, false) => client.revoke(*user).map_err(text),
-            Admin::CommitOffset(offset) => client.commit(*offset, None).map_err(text),
+            Admin::CommitOffset(offset) => {
+                client.commit(&offset_of_group(*offset), None).map_err(text)
+            }
             Admin::CommitAsMember(offset) => client.commit_as_member(*offset).map_err(text),
         }
     }
@@ -190,15 +204,18 @@ impl<'a> Cluster<'a> {
         self.client().init_transactions(transaction).map_err(text)
     }
 
-    /// Adds a group offset with this metadata to the transaction.
+    pub(crate) fn commit(&self, offset: &Offset) -> Result {
+        self.client().commit(offset, None).map_err(text)
+    }
+
     pub(crate) fn commit_in_transaction(
         &self,
         transaction: &Transaction,
         producer: Producer,
-        metadata: &str,
+        offset: &Offset,
     ) -> Result {
         self.client()
-            .commit_in_transaction(transaction, producer, metadata)
+            .commit_in_transaction(transaction, producer, offset)
             .map_err(text)
     }
 
@@ -213,8 +230,8 @@ impl<'a> Cluster<'a> {
             .map_err(text)
     }
 
-    pub(crate) fn stable_metadata(&self) -> Result<String> {
-        self.client().stable_metadata().map_err(text)
+    pub(crate) fn stable_offset(&self, group: &str, topic: &str) -> Result<Offset> {
+        self.client().stable_offset(group, topic).map_err(text)
     }
 
     /// Reads every partition of a topic from its leader with `read_committed`.
@@ -245,18 +262,24 @@ impl<'a> Cluster<'a> {
             .collect()
     }
 
-    /// The mirror state of each partition and the reason shown with it.
-    pub(crate) fn mirror_states(&self) -> Result<Vec<(String, String)>> {
-        let rows = self.json("--describe --json")?;
-        let rows = rows
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter(|row| row["partition"] != -1);
+    /// The mirror state of each partition and the reason shown with it. `topics` is a name, or
+    /// `.*` and the end of one.
+    pub(crate) fn states(&self, mirror: &str, topics: &str) -> Result<Vec<(String, String)>> {
+        let rows = self.tool_for(mirror, "--describe --json")?;
+        let rows: Vec<Value> = serde_json::from_str(&rows).map_err(text)?;
         let field = |row: &Value, name| row[name].as_str().unwrap_or("").to_owned();
+        let suffix = topics.trim_start_matches(".*");
+        let rows = rows.iter().filter(|row| row["partition"] != -1);
         Ok(rows
+            .filter(|row| field(row, "topic").ends_with(suffix))
             .map(|row| (field(row, "state"), field(row, "errorMessage")))
             .collect())
+    }
+
+    pub(crate) fn check_state(&self, mirror: &str, topics: &str, wanted: &str) -> Result {
+        let states = self.states(mirror, topics)?;
+        let is_reached = !states.is_empty() && states.iter().all(|(state, _)| state == wanted);
+        is_reached.then_some(()).ok_or(format!("{states:?}"))
     }
 
     /// Whether a repair is pending, or was given up.

@@ -5,10 +5,13 @@ use crate::random::Random;
 use crate::requests::{Admin, Command, Damage, End, Outage, Protocol, Transaction};
 use crate::scenario::Scenario;
 use crate::state::{Expected, Role, Side, SideState, State};
+use crate::transfers::{INPUTS, OUTPUTS, TransferStep};
 
 /// Number of keys. It is small, so that keys are overwritten.
 pub(crate) const KEYS: u32 = 6;
 const PARTITIONS_MAX: usize = 4;
+/// The transactional ids of the main topic. Each generation of transfers has a higher one.
+const IDS: usize = 2;
 
 /// What follows a mirror command that took effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +43,10 @@ pub(crate) enum Step {
         then: Then,
     },
     Transact(Transaction),
+    Transfers(TransferStep),
+    CheckReadiness,
+    /// `--failback`, which is only for Apache Kafka.
+    FailBackToTarn,
     Drill,
     Admin(Admin),
     Down(Outage, Vec<i32>),
@@ -94,13 +101,67 @@ impl<'a> Generator<'a> {
             let offset = self.random.below(own.ledgers[0].end() as usize + 1);
             return Some((side, Step::Admin(Admin::CommitAsMember(offset as i64))));
         }
-        let transaction = Transaction {
-            id: self.random.below(2),
+        let id = self.random.below(IDS);
+        let end = self.random.pick([End::Commit, End::Abort, End::Abandon]);
+        Some((side, Step::Transact(self.transaction(id, end, own))))
+    }
+
+    fn transaction(&mut self, id: usize, end: End, own: &SideState) -> Transaction {
+        Transaction {
+            id,
             protocol: self.random.pick([Protocol::V1, Protocol::V2]),
-            end: self.random.pick([End::Commit, End::Abort, End::Abandon]),
+            end,
             crash: self.random.percent(30).then(|| self.running(own)[0]),
+        }
+    }
+
+    /// A command that must change nothing, to go between two other steps.
+    pub(crate) fn inspection(&mut self, state: &State) -> Option<(Side, Step)> {
+        if !self.scenario.transactional || self.random.percent(80) {
+            return None;
+        }
+        let side = self.random.pick(Side::BOTH);
+        let has_failed_over = state[side].failed_over && state[side].role == Role::Writable;
+        let are_available = Side::BOTH.iter().all(|it| state[*it].is_available());
+        match has_failed_over && are_available && self.random.percent(30) {
+            true => Some((side, Step::FailBackToTarn)),
+            false => Some((side, Step::CheckReadiness)),
+        }
+    }
+
+    /// A step of the transfers, to go between two other steps.
+    pub(crate) fn transfers(&mut self, state: &State) -> Option<(Side, Step)> {
+        if !self.scenario.transactional {
+            return None;
+        }
+        let Some(model) = &state.transfers else {
+            // New topics have a replica on every broker.
+            let is_whole = |it: &Side| state[*it].down.is_empty() && state[*it].damaged.is_none();
+            let begin = (
+                self.random.pick(Side::BOTH),
+                Step::Transfers(TransferStep::Begin),
+            );
+            return Side::BOTH.iter().all(is_whole).then_some(begin);
         };
-        Some((side, Step::Transact(transaction)))
+        let (own, source) = (&state[model.destination], &state[model.destination.other()]);
+        let step = match self.random.below(100) {
+            ..50 if source.is_available() && model.committed < INPUTS => {
+                let others = self.random.pick([End::Abort, End::Abandon]);
+                let end = self.random.pick([End::Commit, End::Commit, others]);
+                TransferStep::Transfer(self.transaction(IDS + model.generation, end, source))
+            }
+            _ if !own.is_available() => return None,
+            50..70 if model.paused.is_none() => TransferStep::Pause(self.random.pick(OUTPUTS)),
+            50..55 => TransferStep::Resume,
+            55..88 => TransferStep::Verify,
+            88.. if model.committed > 0 => TransferStep::FailOver {
+                consistent: self.random.percent(75),
+                kills_source: source.damaged.is_none() && self.random.percent(40),
+                crash: self.random.percent(30).then(|| self.running(own)[0]),
+            },
+            _ => return None,
+        };
+        Some((model.destination, Step::Transfers(step)))
     }
 
     fn draw(&mut self, operation: Operation, side: Side, state: &State) -> Option<(Side, Step)> {
@@ -195,6 +256,11 @@ impl<'a> Generator<'a> {
         if !own.is_available() || (needs_source && !state[side.other()].is_available()) {
             return None;
         }
+        let may_be_consistent = command == Command::Remove && self.scenario.transactional;
+        let command = match may_be_consistent && self.random.percent(50) {
+            true => Command::RemoveConsistent,
+            false => command,
+        };
         self.commands.push((side, command));
         let then = if self.scenario.uses(Operation::CrashDuringCommand) && self.random.percent(50) {
             Then::Crash(self.running(own)[0])

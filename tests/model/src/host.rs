@@ -4,7 +4,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use tempfile::TempDir;
 
 /// Number of addresses that a sequence needs: two listeners for each of up to 16 nodes.
@@ -22,8 +22,28 @@ pub trait Host {
     fn await_readable(&self, stream: &TcpStream, timeout: Duration) -> Result<()>;
     /// Starts the node that `dir/server.properties` describes, without waiting for it.
     fn start(&self, dir: &Path) -> Result<Box<dyn Server>>;
-    /// Runs `tarn` with these arguments. Returns its standard output, or its error text.
-    fn tarn(&self, arguments: &[&str]) -> Result<String>;
+    /// Runs `tarn` with these arguments until it exits.
+    fn tarn(&self, arguments: &[&str]) -> Result<Output>;
+}
+
+/// The result of a command.
+#[derive(Debug)]
+pub struct Output {
+    /// Its exit code.
+    pub code: i32,
+    /// Its standard output.
+    pub stdout: String,
+    /// Its standard error.
+    pub stderr: String,
+}
+
+impl Output {
+    /// The standard output of a command that succeeded, otherwise its error on one line.
+    pub(crate) fn success(self) -> Result<String> {
+        let error = self.stderr.trim().replace('\n', " ");
+        ensure!(self.code == 0, "exit {}: {error}", self.code);
+        Ok(self.stdout)
+    }
 }
 
 /// A running node. Dropping it kills the node.

@@ -15,9 +15,10 @@ mod run;
 mod scenario;
 mod seeds;
 mod state;
+mod transfers;
 
 pub use cluster::can_fill_disks;
-pub use host::{ADDRESSES, Host, Server, scratch};
+pub use host::{ADDRESSES, Host, Output, Server, scratch};
 pub use random::Random;
 pub use run::run;
 pub use scenario::Scenario;

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+/// The mirror of [`TOPIC`], on both sides.
+pub(crate) const MIRROR: &str = "m";
 /// The topic that every sequence works on.
 pub(crate) const TOPIC: &str = "t";
 /// Its copy during a drill.
@@ -22,6 +24,8 @@ pub(crate) enum Command {
     Resume,
     /// `--remove`: a failover.
     Remove,
+    /// `--remove --consistent`.
+    RemoveConsistent,
     /// `--promote`: a switchover.
     Promote,
 }
@@ -29,10 +33,10 @@ pub(crate) enum Command {
 /// An administrative request. Repeating one that took effect must succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Admin {
-    /// Creates [`TOPIC`] with this many partitions and these configs.
-    CreateTopic(usize, &'static [(&'static str, &'static str)]),
-    /// Creates the mirror of the other cluster.
-    CreateMirror,
+    /// Creates a topic with this many partitions and these configs.
+    CreateTopic(String, usize, &'static [(&'static str, &'static str)]),
+    /// Creates a mirror of the other cluster.
+    CreateMirror(&'static str),
     /// Sets `mirror.allow.full.truncation`.
     AllowTruncation(bool),
     /// Raises the partition count to this number.
@@ -139,9 +143,20 @@ impl Transaction {
     }
 }
 
-/// One batch for [`TOPIC`].
+/// A group's offset for partition 0 of a topic.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Offset {
+    pub(crate) group: String,
+    pub(crate) topic: String,
+    pub(crate) offset: i64,
+    pub(crate) metadata: String,
+}
+
+/// One batch.
 #[derive(Clone, Debug)]
 pub(crate) struct Batch {
+    /// Topic name.
+    pub(crate) topic: String,
     /// Partition index.
     pub(crate) partition: usize,
     /// With a producer the batch is sent with `acks=all`, otherwise with `acks=1`.

@@ -2,7 +2,9 @@
 
 mod commands;
 mod producers;
+mod readiness;
 mod transactions;
+mod transfers;
 mod verify;
 
 use std::fs::File;
@@ -15,9 +17,12 @@ use crate::generator::{Generator, KEYS, Step, Then};
 use crate::host::Host;
 use crate::ledger::Ledger;
 use crate::operations::Operation;
-use crate::requests::{Admin, Command, Damage, End, Fault, Outage, Protocol, Result, Transaction};
+use crate::requests::{
+    Admin, Command, Damage, End, Fault, MIRROR, Outage, Protocol, Result, TOPIC, Transaction,
+};
 use crate::scenario::Scenario;
 use crate::state::{Role, Side, State};
+use crate::transfers::TransferStep;
 use producers::Producers;
 
 /// Random steps per sequence.
@@ -53,8 +58,14 @@ pub fn run(scenario: &Scenario, host: &dyn Host, dir: &Path) -> Result {
     for _ in 0..STEPS {
         let (side, step) = generator.next(&run.state);
         run.step(side, step)?;
-        if let Some((side, step)) = generator.application(&run.state) {
-            run.step(side, step)?;
+        for draw in [
+            Generator::application,
+            Generator::transfers,
+            Generator::inspection,
+        ] {
+            if let Some((side, step)) = draw(&mut generator, &run.state) {
+                run.step(side, step)?;
+            }
         }
     }
     run.finish()
@@ -96,10 +107,11 @@ impl<'a> Run<'a> {
         for side in Side::BOTH {
             self.await_in_sync(side)?;
         }
-        let topic = Admin::CreateTopic(self.scenario.partitions, self.scenario.topic_configs());
+        let (count, configs) = (self.scenario.partitions, self.scenario.topic_configs());
+        let topic = Admin::CreateTopic(TOPIC.into(), count, configs);
         self.admin(Side::A, &topic)?;
         for side in Side::BOTH {
-            self.admin(side, &Admin::CreateMirror)?;
+            self.admin(side, &Admin::CreateMirror(MIRROR))?;
             // Also creates the offsets topic, which needs all brokers.
             self.settings(side)?;
             if self.scenario.transactional {
@@ -116,6 +128,9 @@ impl<'a> Run<'a> {
             }
         }
         self.step(Side::A, write_all_keys())?;
+        if self.scenario.transactional {
+            self.step(Side::B, Step::Transfers(TransferStep::Begin))?;
+        }
         self.step(Side::B, verified(Command::Add))
     }
 
@@ -130,6 +145,16 @@ impl<'a> Run<'a> {
         }
         let standby = self.state.active.other();
         self.step(standby, Step::Idle)?;
+        if let Some(model) = self.state.transfers {
+            let fail_over = TransferStep::FailOver {
+                consistent: true,
+                kills_source: false,
+                crash: None,
+            };
+            for step in [TransferStep::Verify, fail_over] {
+                self.step(model.destination, Step::Transfers(step))?;
+            }
+        }
         if self.state[standby].role == Role::Paused {
             self.step(standby, verified(Command::Resume))?;
         }
@@ -169,6 +194,9 @@ impl<'a> Run<'a> {
                 self.command(side, command, consent, then)?;
             }
             Step::Transact(transaction) => self.transact(side, transaction)?,
+            Step::Transfers(step) => self.transfer_step(side, step)?,
+            Step::CheckReadiness => self.check_readiness(side)?,
+            Step::FailBackToTarn => self.fail_back_to_tarn(side)?,
             Step::Drill => self.drill(side)?,
             Step::Admin(request) => self.change(side, &request)?,
             Step::Down(outage, nodes) => {

@@ -75,7 +75,8 @@ pub struct Scenario {
     pub(crate) partitions: usize,
     pub(crate) producers: usize,
     pub(crate) compacted: bool,
-    /// Transactions and group members are added between the other steps.
+    /// Transactions, group members, transfers and readiness checks are added between the other
+    /// steps, and some failovers are consistent ones.
     pub(crate) transactional: bool,
     pub(crate) weights: Vec<(Operation, usize)>,
     /// Percentage of the steps that are aimed at cluster B.

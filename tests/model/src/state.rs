@@ -6,6 +6,7 @@ use std::ops::{Index, IndexMut, RangeInclusive};
 use crate::ledger::Ledger;
 use crate::requests::{Command, Outage, Record};
 use crate::scenario::{Scenario, Topology};
+use crate::transfers::Transfers;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
@@ -98,6 +99,10 @@ pub(crate) struct State {
     pub(crate) active: Side,
     /// The active side has acknowledged new records since it became active.
     pub(crate) written: bool,
+    /// The transfers that are being mirrored.
+    pub(crate) transfers: Option<Transfers>,
+    /// How many generations of transfers have begun.
+    pub(crate) generations: usize,
 }
 
 impl State {
@@ -123,6 +128,8 @@ impl State {
             sides,
             active: Side::A,
             written: false,
+            transfers: None,
+            generations: 0,
         }
     }
 
@@ -133,6 +140,7 @@ impl State {
             (Command::Add, _)
             | (Command::Pause | Command::Remove | Command::Promote, Role::Mirroring)
             | (Command::Resume | Command::Remove, Role::Paused) => Expected::Accepted,
+            (Command::RemoveConsistent, Role::Mirroring | Role::Paused) => Expected::Either,
             _ => Expected::NoEffect,
         }
     }

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use tarn_model::{Host, Random};
+use tarn_model::{Host, Output, Random};
 use tarn_server::{Config, Server};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::fmt::format::Writer;
@@ -182,7 +182,7 @@ impl Host for Simulator {
         Ok(Box::new(Node { child, stop }))
     }
 
-    fn tarn(&self, arguments: &[&str]) -> Result<String> {
+    fn tarn(&self, arguments: &[&str]) -> Result<Output> {
         self.take_output()?;
         let code = match arguments {
             ["mirrors", options @ ..] => {
@@ -193,8 +193,12 @@ impl Host for Simulator {
             _ => tarn_cli::main(["tarn"].iter().chain(arguments).map(Into::into).collect()),
         };
         let (stdout, stderr) = self.take_output()?;
-        ensure!(code == ExitCode::SUCCESS, "{stderr}");
-        Ok(stdout)
+        let code = (0..=u8::MAX).find(|it| ExitCode::from(*it) == code);
+        Ok(Output {
+            code: code.context("an exit code")?.into(),
+            stdout,
+            stderr,
+        })
     }
 }
 

@@ -5,7 +5,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{self as m, BrokerId, GroupId, TopicName};
 
 use super::client::{Client, check};
-use crate::requests::{Settings, TOPIC};
+use crate::requests::{Offset, Settings, TOPIC};
 
 const CONFIG: &str = "segment.bytes";
 const GROUP: &str = "g";
@@ -17,8 +17,22 @@ const LITERAL: i8 = 3;
 const READ: i8 = 3;
 const ALLOW: i8 = 3;
 
-pub(super) fn topic() -> TopicName {
-    TopicName(TOPIC.into())
+fn topic() -> TopicName {
+    name(TOPIC)
+}
+
+pub(super) fn name(topic: &str) -> TopicName {
+    TopicName(topic.to_owned().into())
+}
+
+/// An offset of the group in [`Settings`].
+pub(super) fn offset_of_group(offset: i64) -> Offset {
+    Offset {
+        group: GROUP.into(),
+        topic: TOPIC.into(),
+        offset,
+        metadata: String::new(),
+    }
 }
 
 /// `done` is the error of a request that has already taken effect.
@@ -33,6 +47,7 @@ fn check_or(code: i16, done: ResponseError) -> Result<()> {
 impl Client<'_> {
     pub(super) fn create_topic(
         &self,
+        topic: &str,
         partitions: usize,
         configs: &[(&'static str, &'static str)],
     ) -> Result<()> {
@@ -42,7 +57,7 @@ impl Client<'_> {
                 .with_value(Some(value.into()))
         });
         let topic = m::create_topics_request::CreatableTopic::default()
-            .with_name(topic())
+            .with_name(name(topic))
             .with_num_partitions(partitions as i32)
             .with_replication_factor(-1)
             .with_configs(configs.collect());
@@ -156,23 +171,25 @@ impl Client<'_> {
         let topics = joined.assignment.iter().flat_map(|it| &it.topic_partitions);
         let assigned = topics.flat_map(|it| &it.partitions).count();
         ensure!(assigned == self.partitions(TOPIC)?.len(), "{joined:?}");
-        self.commit(offset, Some(joined.member_epoch))?;
+        self.commit(&offset_of_group(offset), Some(joined.member_epoch))?;
         let left = coordinator.call(1, &heartbeat.with_member_epoch(-1))?;
         check(left.error_code)
     }
 
-    pub(super) fn commit(&self, offset: i64, member_epoch: Option<i32>) -> Result<()> {
+    pub(super) fn commit(&self, offset: &Offset, member_epoch: Option<i32>) -> Result<()> {
         use m::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-        let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
+        let partition =
+            OffsetCommitRequestPartition::default().with_committed_offset(offset.offset);
         let topic = OffsetCommitRequestTopic::default()
-            .with_name(topic())
+            .with_name(name(&offset.topic))
             .with_partitions(vec![partition]);
         let request = m::OffsetCommitRequest::default()
-            .with_group_id(GroupId(GROUP.into()))
+            .with_group_id(GroupId(offset.group.clone().into()))
             .with_member_id(member_epoch.map_or("", |_| MEMBER).into())
             .with_generation_id_or_member_epoch(member_epoch.unwrap_or(-1))
             .with_topics(vec![topic]);
-        check(self.coordinator(GROUP, 0)?.call(9, &request)?.topics[0].partitions[0].error_code)
+        let response = self.coordinator(&offset.group, 0)?.call(9, &request)?;
+        check(response.topics[0].partitions[0].error_code)
     }
 
     pub(super) fn settings(&self) -> Result<Settings> {

@@ -22,7 +22,7 @@ use kafka_protocol::records::{self, RecordBatchDecoder, RecordBatchEncoder};
 use super::nodes::Layout;
 use super::transactions::id_of;
 use crate::host::Host;
-use crate::requests::{Batch, Log, Produced, Protocol, Record, TOPIC};
+use crate::requests::{Batch, Log, Produced, Protocol, Record};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -164,7 +164,7 @@ impl Client<'_> {
     }
 
     pub(super) fn produce(&self, batch: &Batch, value_bytes: usize) -> Result<Produced> {
-        let partitions = self.partitions(TOPIC)?;
+        let partitions = self.partitions(&batch.topic)?;
         let partition = partitions
             .get(batch.partition)
             .context("no such partition")?;
@@ -172,7 +172,7 @@ impl Client<'_> {
         if let (Some(transaction), Some(producer)) = (&batch.transaction, batch.producer) {
             match transaction.protocol {
                 Protocol::V1 => {
-                    self.add_partition(transaction, producer, partition.partition_index)?;
+                    self.add_partition(transaction, producer, batch)?;
                 }
                 Protocol::V2 => version = 12,
             }
@@ -183,7 +183,7 @@ impl Client<'_> {
             .with_index(partition.partition_index)
             .with_records(Some(encode(batch, value_bytes)?));
         let topic = TopicProduceData::default()
-            .with_name(TopicName(TOPIC.into()))
+            .with_name(TopicName(batch.topic.clone().into()))
             .with_partition_data(vec![data]);
         let request = ProduceRequest::default()
             .with_transactional_id(batch.transaction.as_ref().map(id_of))

@@ -213,7 +213,7 @@ impl<'a> Node<'a> {
         } else if layout.topology.dynamic_quorum {
             arguments.push("--no-initial-controllers");
         }
-        layout.host.tarn(&arguments).map(drop)
+        layout.host.tarn(&arguments)?.success().map(drop)
     }
 
     fn data(&self) -> PathBuf {

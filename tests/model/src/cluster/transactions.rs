@@ -3,12 +3,10 @@
 use anyhow::Result;
 use kafka_protocol::messages::{self as m, GroupId, TransactionalId};
 
-use super::admin::topic;
+use super::admin::name;
 use super::client::{Client, check};
-use crate::requests::{Producer, Protocol, Transaction};
+use crate::requests::{Batch, Offset, Producer, Protocol, Transaction};
 
-/// Its offsets are committed only in transactions.
-const GROUP: &str = "transactional";
 const TRANSACTION_KEY: i8 = 1;
 
 pub(super) fn id_of(transaction: &Transaction) -> TransactionalId {
@@ -42,12 +40,12 @@ impl Client<'_> {
         &self,
         transaction: &Transaction,
         producer: Producer,
-        partition: i32,
+        batch: &Batch,
     ) -> Result<()> {
         let id = id_of(transaction);
         let topic = m::add_partitions_to_txn_request::AddPartitionsToTxnTopic::default()
-            .with_name(topic())
-            .with_partitions(vec![partition]);
+            .with_name(name(&batch.topic))
+            .with_partitions(vec![batch.partition as i32]);
         let request = m::AddPartitionsToTxnRequest::default()
             .with_v3_and_below_transactional_id(id.clone())
             .with_v3_and_below_producer_id(producer.id.into())
@@ -62,33 +60,35 @@ impl Client<'_> {
         &self,
         transaction: &Transaction,
         producer: Producer,
-        metadata: &str,
+        offset: &Offset,
     ) -> Result<()> {
         use m::txn_offset_commit_request::{
             TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
         };
         let id = id_of(transaction);
+        let group = GroupId(offset.group.clone().into());
         if transaction.protocol == Protocol::V1 {
             let request = m::AddOffsetsToTxnRequest::default()
                 .with_transactional_id(id.clone())
                 .with_producer_id(producer.id.into())
                 .with_producer_epoch(producer.epoch)
-                .with_group_id(GroupId(GROUP.into()));
+                .with_group_id(group.clone());
             let mut coordinator = self.coordinator(&id, TRANSACTION_KEY)?;
             check(coordinator.call(3, &request)?.error_code)?;
         }
         let partition = TxnOffsetCommitRequestPartition::default()
-            .with_committed_metadata(Some(metadata.to_owned().into()));
+            .with_committed_offset(offset.offset)
+            .with_committed_metadata(Some(offset.metadata.clone().into()));
         let topic = TxnOffsetCommitRequestTopic::default()
-            .with_name(topic())
+            .with_name(name(&offset.topic))
             .with_partitions(vec![partition]);
         let request = m::TxnOffsetCommitRequest::default()
             .with_transactional_id(id)
             .with_producer_id(producer.id.into())
             .with_producer_epoch(producer.epoch)
-            .with_group_id(GroupId(GROUP.into()))
+            .with_group_id(group)
             .with_topics(vec![topic]);
-        let mut coordinator = self.coordinator(GROUP, 0)?;
+        let mut coordinator = self.coordinator(&offset.group, 0)?;
         let response = coordinator.call(version(transaction), &request)?;
         check(response.topics[0].partitions[0].error_code)
     }
@@ -109,19 +109,24 @@ impl Client<'_> {
         check(coordinator.call(version(transaction), &request)?.error_code)
     }
 
-    /// The metadata of the group's offset. It fails while a commit is pending.
-    pub(super) fn stable_metadata(&self) -> Result<String> {
-        let topic = m::offset_fetch_request::OffsetFetchRequestTopic::default()
-            .with_name(topic())
+    /// It fails while a commit is pending.
+    pub(super) fn stable_offset(&self, group: &str, topic: &str) -> Result<Offset> {
+        let wanted = m::offset_fetch_request::OffsetFetchRequestTopic::default()
+            .with_name(name(topic))
             .with_partition_indexes(vec![0]);
         let request = m::OffsetFetchRequest::default()
-            .with_group_id(GroupId(GROUP.into()))
-            .with_topics(Some(vec![topic]))
+            .with_group_id(GroupId(group.to_owned().into()))
+            .with_topics(Some(vec![wanted]))
             .with_require_stable(true);
-        let response = self.coordinator(GROUP, 0)?.call(7, &request)?;
+        let response = self.coordinator(group, 0)?.call(7, &request)?;
         check(response.error_code)?;
         let partition = &response.topics[0].partitions[0];
         check(partition.error_code)?;
-        Ok(partition.metadata.as_deref().unwrap_or("").to_owned())
+        Ok(Offset {
+            group: group.into(),
+            topic: topic.into(),
+            offset: partition.committed_offset,
+            metadata: partition.metadata.as_deref().unwrap_or("").into(),
+        })
     }
 }

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use super::Run;
+use super::transactions::whole_transactions;
 use crate::cluster::Cluster;
 use crate::generator::{KEYS, Then};
 use crate::ledger::Ledger;
-use crate::requests::{Admin, Command, DRILL_TOPIC, Fault, Log, Outage, Result, TOPIC};
+use crate::requests::{Admin, Command, DRILL_TOPIC, Fault, Log, MIRROR, Outage, Result, TOPIC};
 use crate::state::{Expected, Role, Side};
 
 /// Time for a command that should have no effect to show one.
@@ -29,6 +30,10 @@ impl Run<'_> {
         let expected = self.state.expected(side, command, consent);
         if expected == Expected::Accepted {
             self.insist(side, command)?;
+        } else if command == Command::RemoveConsistent && expected == Expected::Either {
+            if !self.try_consistent(side, MIRROR, TOPIC)? {
+                return Ok(());
+            }
         } else if !self.attempt(side, command, expected)? {
             return Ok(());
         }
@@ -50,6 +55,7 @@ impl Run<'_> {
             Command::Add | Command::Resume => own.role = Role::Mirroring,
             Command::Pause => own.role = Role::Paused,
             Command::Remove => self.fail_over(side)?,
+            Command::RemoveConsistent => self.fail_over_consistently(side)?,
             Command::Promote => self.switch_over(side)?,
         }
         match then {
@@ -85,7 +91,7 @@ impl Run<'_> {
             Command::Add | Command::Promote => None,
             Command::Pause => Some("PAUSED"),
             Command::Resume => Some("MIRRORING"),
-            Command::Remove => Some("STOPPED"),
+            Command::Remove | Command::RemoveConsistent => Some("STOPPED"),
         };
         let attempt = |cluster: &Cluster<'_>| match (cluster.command(command), reached) {
             // An attempt whose response was lost may have taken effect.
@@ -116,6 +122,52 @@ impl Run<'_> {
             self.await_settings(side, &settings).map_err(changed)?;
         }
         Ok(false)
+    }
+
+    /// Runs a consistent failover, and returns whether there was a point. If not, nothing stops.
+    pub(super) fn try_consistent(
+        &mut self,
+        side: Side,
+        mirror: &str,
+        topics: &str,
+    ) -> Result<bool> {
+        let command = format!("--remove --consistent --no-table --topic {topics}");
+        let attempt = |cluster: &Cluster<'_>| match cluster.tool_for(mirror, &command) {
+            Err(error) if error.contains("point is unknown") => Ok(Some(error)),
+            result => result.map(|_| None),
+        };
+        let Some(unknown) = self.eventually(side, "decide on a consistent point", attempt)? else {
+            return Ok(true);
+        };
+        self.note(side, &format!("  {unknown}"));
+        self.host.sleep(GRACE);
+        let states = self.eventually(side, "describe a mirror", |it| it.states(mirror, topics))?;
+        match states.iter().any(|it| it.0.starts_with("STOP")) {
+            true => Err(format!("{side:?} is {states:?} after: {unknown}")),
+            false => Ok(false),
+        }
+    }
+
+    /// As after `--remove`, and no transaction is torn.
+    fn fail_over_consistently(&mut self, side: Side) -> Result {
+        self.await_state(side, "STOPPED")?;
+        let committed = self.state[side.other()].committed.clone();
+        let whole = |it: &Cluster<'_>| whole_transactions(&it.consume(TOPIC)?, &committed);
+        self.state[side].committed = self.eventually(side, "keep transactions whole", whole)?;
+        self.fail_over(side)
+    }
+
+    /// The failback to Apache Kafka rejects a Tarn cluster, and changes neither side.
+    pub(super) fn fail_back_to_tarn(&mut self, side: Side) -> Result {
+        let command = format!("--failback --topic {TOPIC} --quiet-period 0s --resume-mirroring");
+        let attempt = |cluster: &Cluster<'_>| match cluster.tool_for(MIRROR, &command) {
+            Err(error) if !error.contains("reverse mirror") => Err(error),
+            result => Ok(result.ok()),
+        };
+        match self.eventually(side, "reject a failback to Tarn", attempt)? {
+            Some(output) => Err(format!("{side:?} failed back to Tarn: {output}")),
+            None => self.verify(),
+        }
     }
 
     /// After `--remove` the side has every record of its source below the reported loss.

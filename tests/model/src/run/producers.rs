@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Run;
-use crate::requests::{Batch, Produced, Producer, Record, Result};
+use crate::requests::{Batch, Produced, Producer, Record, Result, TOPIC};
 use crate::scenario::PRODUCERS;
 use crate::state::Side;
 
@@ -97,6 +97,7 @@ impl Run<'_> {
         records: Vec<Record>,
     ) -> Result {
         let mut batch = Batch {
+            topic: TOPIC.into(),
             partition,
             producer: Some(producer),
             transaction: None,
@@ -123,7 +124,7 @@ impl Run<'_> {
         acknowledged.map_err(|error| format!("{side:?} partition {partition}: {error}"))
     }
 
-    fn produce(&self, side: Side, batch: &Batch) -> Result<Produced> {
+    pub(super) fn produce(&self, side: Side, batch: &Batch) -> Result<Produced> {
         self.eventually(side, "take a write", |it| it.produce(batch))
     }
 
@@ -136,6 +137,7 @@ impl Run<'_> {
         for partition in 0..self.state[side].ledgers.len() {
             let records = vec![self.producers.record(Record::UNACKNOWLEDGED, false)];
             let batch = Batch {
+                topic: TOPIC.into(),
                 partition,
                 producer: None,
                 transaction: None,

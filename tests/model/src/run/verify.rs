@@ -6,7 +6,7 @@ use super::Run;
 use super::transactions::check_committed;
 use crate::cluster::Cluster;
 use crate::ledger::Ledger;
-use crate::requests::{Admin, Result, Settings, TOPIC};
+use crate::requests::{Admin, MIRROR, Result, Settings, TOPIC};
 use crate::state::{Role, Side};
 
 impl Run<'_> {
@@ -44,7 +44,7 @@ impl Run<'_> {
         let served = |_: &Cluster<'_>| self.check_served(side, side);
         self.eventually(side, "serve its acknowledged records", served)?;
         let writable = |cluster: &Cluster<'_>| {
-            let states = cluster.mirror_states()?;
+            let states = cluster.states(MIRROR, TOPIC)?;
             let is_writable = states.iter().all(|(state, _)| state == "STOPPED");
             is_writable.then_some(()).ok_or(format!("{states:?}"))
         };
@@ -135,9 +135,7 @@ impl Run<'_> {
     }
 
     pub(super) fn check_state(&self, side: Side, wanted: &str) -> Result {
-        let states = self.cluster(side).mirror_states()?;
-        let is_reached = !states.is_empty() && states.iter().all(|(state, _)| state == wanted);
-        is_reached.then_some(()).ok_or(format!("{states:?}"))
+        self.cluster(side).check_state(MIRROR, TOPIC, wanted)
     }
 
     pub(super) fn await_state(&self, side: Side, wanted: &str) -> Result {
