@@ -1,7 +1,7 @@
 //! A new Tarn cluster that mirrors the source, and the commands that an operator runs on it.
 
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tarn_tests::cluster::TarnCluster;
@@ -16,6 +16,8 @@ use super::source::{NO_COMPACTION_LAG, Source};
 pub(super) const DRY_RUN: &str = "mirror failover m --all --consistent --dry-run --json";
 pub(super) const FAILOVER: &str = "mirror failover m --all --consistent --yes --json";
 pub(super) const SCRIPT: &str = "mirrors --remove --mirror m --topic .* --consistent --wait";
+/// A wait for the point prints its reason at this interval.
+const SLOW: Duration = Duration::from_secs(10);
 const STATE_PARTITIONS: i32 = 3;
 
 pub(super) struct Standby {
@@ -90,8 +92,13 @@ impl Standby {
 
     /// Waits for a consistent point whose report is accepted.
     pub(super) fn await_point(&self, accepts: impl Fn(&Value) -> bool) {
+        let mut report_at = Instant::now() + SLOW;
         wait::until(LIMIT, "a consistent point", || {
             let output = self.run(DRY_RUN);
+            if Instant::now() > report_at {
+                report_at += SLOW;
+                println!("  waiting for the point: {:?}", unknown_because(&output));
+            }
             if output.code == 0 && accepts(&json(&output)["consistency"]) {
                 return Ok(());
             }
