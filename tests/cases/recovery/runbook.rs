@@ -2,65 +2,55 @@
 //! what the page shows, but for times, sizes and ids. `TARN_TEST_RUNBOOK=write` puts what the
 //! commands print into the page.
 
+mod applications;
+
 use std::path::Path;
 use std::process::Command;
 use std::sync::LazyLock;
 use std::time::Duration;
 use std::{env, fs, thread};
 
+use rdkafka::Message;
 use regex::Regex;
-use serde_json::json;
+use serde_json::{Value, json};
 use tarn_tests::driver::Cluster;
-use tarn_tests::jars::{self, KAFKA_CURRENT, Logging, MIRROR_MAKER};
+use tarn_tests::jars::{self, KAFKA_CURRENT, Logging};
 use tarn_tests::kafka::Kafka;
 use tarn_tests::ports::free_port;
-use tarn_tests::process::{self, Process, Scratch};
+use tarn_tests::process::{self, Scratch};
 use tarn_tests::tarn::{Tarn, program};
-use tarn_tests::wait;
+use tarn_tests::{librdkafka, wait};
+
+use self::applications::{Applications, await_no_members};
 
 const LIMIT: Duration = Duration::from_secs(120);
 /// A command with one of these changes nothing, so it is repeated until things have settled.
 const ONLY_LOOKS: [&str; 7] = [
     "mirror status",
+    "mirror check",
     "--dry-run",
     "mirror history",
     "truncated list",
     "/metrics",
-    "curl -fsS localhost",
-    "get-offsets",
+    "--list",
 ];
-/// Kafka's scripts, each with its jars and its class.
-const SCRIPTS: [(&str, &str, &str); 4] = [
-    (
-        "kafka-get-offsets.sh",
-        KAFKA_CURRENT,
-        "tools.GetOffsetShell",
-    ),
-    (
-        "kafka-console-consumer.sh",
-        KAFKA_CURRENT,
-        "tools.consumer.ConsoleConsumer",
-    ),
-    (
-        "kafka-consumer-groups.sh",
-        KAFKA_CURRENT,
-        "tools.consumer.group.ConsumerGroupCommand",
-    ),
-    (
-        "connect-standalone.sh",
-        MIRROR_MAKER,
-        "connect.cli.ConnectStandalone",
-    ),
+/// Kafka's scripts, each with its class.
+const SCRIPTS: [(&str, &str); 2] = [
+    ("kafka-console-consumer.sh", "ConsoleConsumer"),
+    ("kafka-consumer-groups.sh", "group.ConsumerGroupCommand"),
 ];
+/// The bootstrap name has one port, so Tarn has a listener with Kafka's port at this address.
+const DR_HOST: &str = "127.0.0.2";
+const OUTPUTS: [&str; 2] = ["invoices", "ledger"];
 
 /// The clusters of the page.
 struct Site {
-    background: Vec<Process>,
+    applications: Option<Applications>,
     kafka: Kafka,
     dr: Tarn,
     home: Tarn,
     /// Each address of the page, and the one that it has here.
-    addresses: [(&'static str, String); 5],
+    addresses: [(&'static str, String); 7],
     /// The `export` commands so far, which every later shell repeats.
     exports: String,
     scratch: Scratch,
@@ -68,9 +58,19 @@ struct Site {
 
 impl Site {
     fn start() -> Site {
-        let [metrics, connect] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
-        let dr = Tarn::start_with(&[("metrics.listener", &format!("http://{metrics}"))]);
-        let (kafka, home, scratch) = (Kafka::start(), Tarn::start(), Scratch::new("runbook"));
+        let (kafka, metrics) = (Kafka::start(), format!("127.0.0.1:{}", free_port()));
+        let named = format!("NAMED://{DR_HOST}:{}", kafka.port());
+        let dr = Tarn::start_with(&[
+            ("metrics.listener", &format!("http://{metrics}")),
+            ("listeners+", &named),
+            ("advertised.listeners+", &named),
+            (
+                "listener.security.protocol.map",
+                "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,NAMED:PLAINTEXT",
+            ),
+            ("mirror.check.min.disk.free.percent", "0"),
+        ]);
+        let (home, scratch) = (Tarn::start(), Scratch::new("runbook"));
         let tool = scratch.path().join("tarn");
         std::os::unix::fs::symlink(program().canonicalize().unwrap(), tool).unwrap();
         let addresses = [
@@ -78,10 +78,12 @@ impl Site {
             ("dr:9094", dr.bootstrap()),
             ("home:9094", home.bootstrap()),
             ("dr:9404", metrics),
-            ("localhost:8083", connect),
+            ("events.test:9092", format!("events.test:{}", kafka.port())),
+            ("192.0.2.1 ", "127.0.0.1 ".into()),
+            ("192.0.2.2 ", format!("{DR_HOST} ")),
         ];
         Site {
-            background: Vec::new(),
+            applications: None,
             kafka,
             dr,
             home,
@@ -100,22 +102,25 @@ impl Site {
                     kafka.create_topic(topic, partitions, json!({}));
                     (0..partitions).for_each(|it| produce(&kafka, topic, it, 0..1000));
                 }
-                commit(&kafka, 0, 900);
-                commit(&kafka, 1, 1000);
+                for topic in OUTPUTS {
+                    kafka.create_topic(topic, 1, json!({}));
+                }
+                commit(&kafka, "billing", 0, 990);
+                commit(&kafka, "billing", 1, 1000);
             }
-            "disaster" => {
-                self.dr
-                    .mirrors_ok(&["--pause", "--mirror", "prod", "--topic", "orders", "--wait"]);
-                produce(&kafka, "orders", 0, 1000..1040);
-                wait::until(LIMIT, "the mirror knows the source's end", || {
-                    let row = self.dr.describe("prod").remove(0);
-                    (row["lag"] == 40).then_some(()).ok_or(row.to_string())
-                });
-                self.kafka.kill();
+            "applications start" => {
+                self.applications = Some(Applications::start(self.scratch.path()));
             }
+            "invoices lag" => self.let_invoices_lag(),
+            "disaster" => self.kafka.kill(),
             "repair" => {
-                (0..2).for_each(|partition| produce(&dr, "orders", partition, 2000..2500));
+                // The clients stay on Tarn, although the brokers that they knew are back.
                 self.kafka.restart();
+                produce(&dr, "orders", 0, 1003..1010);
+                let applications = self.applications.take().expect("running applications");
+                applications.finish(&dr);
+                await_no_members(self.kafka.port());
+                assert_eq!(numbers(&kafka, "invoices"), Vec::from_iter(990..1003));
             }
             "failover to home" => {
                 self.home.create_mirror("m", &self.dr.bootstrap(), &[]);
@@ -130,14 +135,38 @@ impl Site {
         }
     }
 
+    /// Three more orders are billed, and Tarn gets their ledger entries but not their invoices.
+    fn let_invoices_lag(&self) {
+        let (kafka, dr) = (self.kafka.cluster(), self.dr.cluster());
+        let applications = self.applications.as_ref().expect("running applications");
+        commit(&kafka, "reports", 0, 1000);
+        await_offset(&dr, "billing", "orders", 1000);
+        await_offset(&dr, "reports", "orders", 1000);
+        await_offset(&dr, "shipping", "invoices", 20);
+        self.dr.mirrors_ok(&[
+            "--pause", "--mirror", "prod", "--topic", "invoices", "--wait",
+        ]);
+        produce(&kafka, "orders", 0, 1000..1003);
+        applications.await_read_on_kafka(1002);
+        await_offset(&kafka, "shipping", "invoices", 26);
+        commit(&kafka, "reports", 0, 1003);
+        wait::until(LIMIT, "the mirror knows the source's end", || {
+            let rows = self.dr.describe("prod");
+            let is_known = |it: &Value| it["topic"] == "invoices" && it["lag"] == 6;
+            let has_it = rows.iter().any(is_known);
+            has_it.then_some(()).ok_or(format!("{rows:?}"))
+        });
+    }
+
     fn shell(&self, command: &str) -> Command {
         let dir = self.scratch.path();
         let mut script = String::from("exec 2>&1; PATH=$PWD:$PATH; export no_proxy='*'\n");
-        for (name, version, class) in SCRIPTS {
-            let java = jars::java(version, 256, &Logging::write(dir, "OFF"));
+        for (name, class) in SCRIPTS {
+            let java = jars::java(KAFKA_CURRENT, 256, &Logging::write(dir, "OFF"));
             let words = [java.get_program()].into_iter().chain(java.get_args());
             let java: String = words.map(|word| format!("'{}' ", word.display())).collect();
-            script += &format!("{name}() {{ exec {java} org.apache.kafka.{class} \"$@\"; }}\n");
+            let class = format!("org.apache.kafka.tools.consumer.{class}");
+            script += &format!("{name}() {{ exec {java} {class} \"$@\"; }}\n");
         }
         let addresses = self.addresses.iter();
         script += &addresses.fold(self.exports.clone() + command, |text, it| {
@@ -154,12 +183,6 @@ impl Site {
     fn run(&mut self, command: &str, shown: Option<&str>) -> String {
         if command.starts_with("export ") {
             self.exports += command;
-        }
-        if let Some(server) = command.strip_suffix(" &\n") {
-            let log = self.scratch.path().join("background.log");
-            self.background
-                .push(Process::spawn(server, self.shell(server), &log).unwrap());
-            return String::new();
         }
         let only_looks = ONLY_LOOKS.iter().any(|it| command.contains(it));
         if only_looks && shown.is_none() {
@@ -197,10 +220,30 @@ fn produce(cluster: &Cluster, topic: &str, partition: i32, numbers: std::ops::Ra
     );
 }
 
-fn commit(cluster: &Cluster, partition: i32, offset: i64) {
+fn commit(cluster: &Cluster, group: &str, partition: i32, offset: i64) {
     let commit =
-        json!({"group": "billing", "topic": "orders", "partition": partition, "offset": offset});
+        json!({"group": group, "topic": "orders", "partition": partition, "offset": offset});
     cluster.call("commit_offset", commit);
+}
+
+fn await_offset(cluster: &Cluster, group: &str, topic: &str, offset: i64) {
+    wait::until(LIMIT, &format!("{group} is at {offset}"), || {
+        let wanted = json!({"group": group, "topic": topic, "partition": 0});
+        let found = cluster.try_call("group_offset", wanted);
+        let is_reached = found.as_ref().is_ok_and(|it| it["offset"] == offset);
+        is_reached.then_some(()).ok_or(format!("{found:?}"))
+    });
+}
+
+/// The order numbers in the committed records of a topic's first partition.
+fn numbers(cluster: &Cluster, topic: &str) -> Vec<u32> {
+    let mut numbers = Vec::new();
+    librdkafka::read_partition(&cluster.bootstrap, topic, 0, true, LIMIT, |record| {
+        let value = record.payload_view::<str>().unwrap().unwrap();
+        numbers.push(value.trim_start_matches("orders ").parse().unwrap());
+    })
+    .unwrap();
+    numbers
 }
 
 /// The lines of an output in any order, without what differs from run to run.
@@ -210,9 +253,8 @@ fn steady(output: &str) -> Vec<String> {
             r"\d{4}-\d\d-\d\dT[\d:.]+Z",
             r"\b\d{13}\b",
             r"\d+ +\d+ +NO_DIFFERENCE",
-            // The size of 500 truncated records depends on the producer's batching.
-            r"(?m: (9|1\d)\d{3}$)",
             r"did not respond: .*",
+            r"\((producer|cluster) [\w-]+\)",
             r"\b[0-9a-f]{16}\b",
             r#""(leaderEpoch|producerId)":\d+"#,
             r"\b\d[\d.m]* ?(ms|s|batch|batches|bytes|[kKM]i?B(/s)?)\b",
@@ -222,6 +264,8 @@ fn steady(output: &str) -> Vec<String> {
     let output = VARYING.replace_all(output.trim(), "#");
     let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
     let mut lines: Vec<String> = output.lines().map(words).collect();
+    // This notice comes from a background task, and ends some time after the failover.
+    lines.retain(|it| !it.starts_with("Warning: Groups (waiting"));
     lines.sort();
     lines
 }
@@ -257,7 +301,12 @@ fn the_commands_of_the_runbook_print_what_it_shows() {
     if writes {
         fs::write(path, written).unwrap();
     }
-    // MirrorMaker 2 has brought back what was written after the failover, and nothing else.
-    let back = site.kafka.cluster().consume("orders", 1, true);
-    assert_eq!(back.len(), 1500);
+    // Kafka has what only it had, and then what was written on Tarn.
+    let kafka = site.kafka.cluster();
+    assert_eq!(numbers(&kafka, "orders"), Vec::from_iter(0..1010));
+    for topic in OUTPUTS {
+        let billed = (990..1003).chain(1000..1010);
+        assert_eq!(numbers(&kafka, topic), Vec::from_iter(billed), "{topic}");
+    }
+    await_offset(&kafka, "billing", "orders", 1010);
 }
