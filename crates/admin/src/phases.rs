@@ -194,11 +194,8 @@ impl fmt::Display for Phase {
                 format!("{groups} group(s) synced, {skipped} skipped")
             }
             Commit { topics, earlier } => {
-                let when = if *earlier {
-                    " by an earlier command"
-                } else {
-                    ""
-                };
+                let when = earlier.then_some(" by an earlier command");
+                let when = when.unwrap_or_default();
                 format!("{} topic(s) removed from the mirror{when}", topics.len())
             }
             Abort { problem, .. } => match problem {

@@ -166,7 +166,8 @@ impl Checks {
         let store = &self.readiness.describer.store;
         match store.name_coordinator(&self.broker.image(), mirror) {
             Some(node) if node != self.broker.id() => {
-                if self.ask_broker(node, mirror, &settings).await.is_ok() {
+                let asked = self.ask_broker(node, mirror, &settings).await;
+                if asked.is_ok() {
                     response.coordinator_id = node.0;
                     return Ok(response);
                 }

@@ -1,6 +1,6 @@
-//! Creates `__mirror_history`, `__mirror_source_ends` and `__mirror_checkpoints`, and routes records
-//! to their leaders. They are separate from `__mirror_state`, so that a plain failover never waits
-//! for their writes or their loading.
+//! Creates `__mirror_history`, `__mirror_source_ends` and `__mirror_checkpoints`, and routes
+//! records to their leaders. They are separate from `__mirror_state`, so that a plain failover
+//! never waits for their writes or their loading.
 
 use std::sync::Arc;
 use std::time::Duration;

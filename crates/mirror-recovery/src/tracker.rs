@@ -1,7 +1,7 @@
 //! Finds the consistent point of a mirror (docs/mirror-internals.md). Pure.
 //!
 //! The inputs are the commits in the source's `__transaction_state`, the offsets and markers in its
-//! `__consumer_offsets`, the markers in the copied logs, and the source's high watermarks. [`align`]
+//! `__consumer_offsets`, the markers in the copied logs, and the source's end offsets. [`align`]
 //! matches markers to transactions, [`solve`] decides which transactions are kept, and [`point`]
 //! reports the result. A kept transaction is final and is forgotten, so only those in flight use
 //! memory.
@@ -16,6 +16,7 @@ mod progress;
 mod solve;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tarn_types::topics::CONSUMER_OFFSETS;
@@ -289,8 +290,8 @@ impl Tracker {
         self.has_moved = true;
     }
 
-    /// The topics that are not established, and those tied to them. Output of untracked transactions
-    /// may be missing there.
+    /// The topics that are not established, and those tied to them. Output of untracked
+    /// transactions may be missing there.
     fn doubtful_topics(&self) -> BTreeSet<u32> {
         let logs = self.logs.iter();
         let joining = logs.filter(|it| it.1.phase != Phase::Established);
@@ -329,7 +330,8 @@ impl Tracker {
 
     /// Restarts if the point is stuck. Call it only while the source responds, because the point of
     /// a dead source must last.
-    pub(crate) fn expire(&mut self, wait_ms_max: i64, now_ms: i64) -> Option<Restart> {
+    pub(crate) fn expire(&mut self, wait_max: Duration, now_ms: i64) -> Option<Restart> {
+        let wait_ms_max = i64::try_from(wait_max.as_millis()).unwrap_or(i64::MAX);
         let is_ambiguous = |log: &mut Log| log.ambiguous_for(now_ms) > AMBIGUOUS_MS_MAX;
         let reason = match self.logs.values_mut().map(is_ambiguous).max() {
             Some(true) => Restart::Ambiguous,

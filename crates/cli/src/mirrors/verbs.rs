@@ -193,10 +193,8 @@ async fn change_topics(
             .await;
         selection.unmatched.retain(|it| !stored.contains(it));
     }
-    let unmatched = selection
-        .check()
-        .err()
-        .filter(|_| is_failover || store_patterns);
+    let unmatched = selection.check().err();
+    let unmatched = unmatched.filter(|_| is_failover || store_patterns);
     unmatched.iter().for_each(|error| eprintln!("{error}"));
     let (done, all_done) = print_errors(options, results);
     if options.dry_run {
@@ -212,10 +210,8 @@ async fn change_topics(
             let torn = admin.torn_transactions(mirror, &done, report_wait(options.wait.is_some()));
             let (loss, torn) = tokio::join!(loss, torn);
             print_final_loss(mirror, &loss);
-            eprint!(
-                "{}",
-                render::torn_transactions(torn.as_ref(), Layout::Script)
-            );
+            let torn = render::torn_transactions(torn.as_ref(), Layout::Script);
+            eprint!("{torn}");
         } else if admin.is_tarn() && action == Action::Add {
             admin.warn_of_unknown_retention(mirror, topics).await;
         }

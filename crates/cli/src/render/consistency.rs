@@ -55,7 +55,8 @@ pub(crate) fn torn_transactions(it: Option<&Consistency>, layout: Layout) -> Str
     }
     if it.unmatched_commits > 0 {
         text += &format!(
-            "Warning: the transactions of {} copied commit marker(s) are unknown and may be torn.\n",
+            "Warning: the transactions of {} copied commit marker(s) are unknown and may be \
+             torn.\n",
             it.unmatched_commits
         );
     }

@@ -75,7 +75,7 @@ impl Gate {
         })
     }
 
-    /// The source's groups with the offsets that may replace those `here`. See [`Barrier::release`].
+    /// The source's groups with the offsets that [`Barrier::release`] lets replace those `here`.
     pub(super) fn open(&self, here: &GroupsHere, patience: Duration) -> SourceGroups {
         let mut source = self.source.clone();
         let released = self.barrier.clone().release(&self.rules, here, patience);

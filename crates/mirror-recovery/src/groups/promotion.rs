@@ -17,8 +17,8 @@ use super::requests::{in_turn, round};
 use super::round::{BothSides, SOURCE_LIMIT, Summary};
 use super::{GroupSync, plan};
 
-pub(crate) const NO_GROUPS: &str = "No group with offsets on these topics is visible at the source. If there \
-                         are any, check mirror.groups.include and the mirror's DESCRIBE permission";
+pub(crate) const NO_GROUPS: &str = "No group with offsets on these topics is visible at the \
+    source. If there are any, check mirror.groups.include and the mirror's DESCRIBE permission";
 
 /// Reports the groups that cannot be synced. Writes the others only if `is_final`.
 pub(crate) async fn run(

@@ -192,8 +192,8 @@ impl Tracker {
         std::mem::take(&mut self.changed_offsets)
     }
 
-    /// The transactions that a failover of the `selected` topics at their ends tears, and the number
-    /// of markers whose transaction is unknown.
+    /// The transactions that a failover of the `selected` topics at their ends tears, and the
+    /// number of markers whose transaction is unknown.
     pub(crate) fn torn(&self, selected: &impl Fn(&str) -> bool) -> (Vec<Torn<'_>>, usize) {
         let (mut unmatched, mut ambiguous) = (0, BTreeSet::new());
         for (id, log) in self.data_logs() {

@@ -66,7 +66,8 @@ impl World {
     }
 
     fn read_state(&mut self) {
-        for (at, is_prepare) in self.source.state[self.read.0..].to_vec() {
+        for index in self.read.0..self.source.state.len() {
+            let (at, is_prepare) = self.source.state[index];
             let it = self.source.transactions[at].clone();
             let prepared = (is_prepare && it.commits).then(|| Prepared {
                 producer: it.producer,
@@ -185,7 +186,7 @@ impl World {
         assert_eq!(self.tracker.advance(0), None);
     }
 
-    /// For each data log, its end and the transactions whose records a reader sees after a failover.
+    /// For each data log, its end and the transactions that a reader sees there after a failover.
     fn fail_over(&self, is_consistent: bool) -> Vec<(usize, BTreeSet<usize>)> {
         let transactions = &self.source.transactions;
         let points = self.tracker.point(&|_| true);
@@ -257,7 +258,8 @@ impl World {
             let read = kept.map_or(0, |it| it.offset as usize);
             assert!(read <= *end, "an offset beyond the log");
             for entry in &self.source.logs[input][..read] {
-                let is_lost = matches!(entry, Entry::Record(at) if transactions[*at].commits && !visible.contains(at));
+                let Entry::Record(at) = entry else { continue };
+                let is_lost = transactions[*at].commits && !visible.contains(at);
                 assert!(!is_lost, "output of lost input");
             }
         }
@@ -374,8 +376,9 @@ fn there_is_no_point_without_proof() {
 #[test]
 fn a_stuck_point_is_given_up_and_found_again() {
     let mut world = with_paused_output();
-    assert_eq!(world.tracker.expire(1_000, 1_000), None);
-    assert_eq!(world.tracker.expire(1_000, 1_001), Some(Restart::TooOld));
+    let limit = Duration::from_secs(1);
+    assert_eq!(world.tracker.expire(limit, 1_000), None);
+    assert_eq!(world.tracker.expire(limit, 1_001), Some(Restart::TooOld));
     world.drain();
     let why = world.tracker.check(&|_| true).unwrap_err();
     assert_eq!(why, Unproven::Restarted("out-b-0".into(), Restart::TooOld));

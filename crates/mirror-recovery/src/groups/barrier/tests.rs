@@ -1,3 +1,5 @@
+//! Which offsets the barrier releases, and when.
+
 use tarn_wire::messages::read_group_offsets_response::StoredGroup;
 
 use super::*;

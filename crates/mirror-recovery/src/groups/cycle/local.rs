@@ -109,17 +109,14 @@ impl Cycle<'_> {
             (self.has_unsent_holds, self.is_lifting_holds) = (false, false);
         }
         problems.append(&mut failures);
-        let (now_ms, wait_ms) = (
-            sync.broker.now_ms(),
-            self.view.config.transaction_wait_max_ms(),
-        );
+        let (now_ms, limit) = (sync.broker.now_ms(), self.wait_max());
         let is_source_up = !self.is_source_down && !self.view.active.is_empty();
         let Some(tracker) = self.tracker_mut().filter(|it| it.is_started()) else {
             return;
         };
         tracker.scanned(&scans);
         let restart = tracker.advance(now_ms);
-        let restart = restart.or_else(|| is_source_up.then(|| tracker.expire(wait_ms, now_ms))?);
+        let restart = restart.or_else(|| is_source_up.then(|| tracker.expire(limit, now_ms))?);
         self.has_unscanned = scans.iter().any(|it| it.next_offset < it.end_offset);
         self.has_backlog |= self.has_unscanned;
         if let Some(reason) = restart {
@@ -165,6 +162,10 @@ impl Cycle<'_> {
         Ok(())
     }
 
+    fn wait_max(&self) -> Duration {
+        Duration::from_millis(self.view.config.transaction_wait_max_ms().unsigned_abs())
+    }
+
     fn give_up_for_size(&mut self) {
         let why = "the source has too many transactional offsets";
         self.round
@@ -180,8 +181,7 @@ impl Cycle<'_> {
     /// For each input with an offset that waits, the offset in force. Kafka Streams deletes from a
     /// repartition topic right after a commit, so those are retained before one is seen.
     fn inputs_to_retain(&self, here: &GroupsHere) -> BTreeMap<TopicIdPartition, i64> {
-        let limit =
-            Duration::from_millis(self.view.config.transaction_wait_max_ms().unsigned_abs());
+        let limit = self.wait_max();
         let (mut waiting, mut furthest) = (BTreeMap::new(), BTreeMap::new());
         let synced = here
             .groups

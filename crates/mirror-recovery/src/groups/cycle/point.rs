@@ -196,6 +196,27 @@ impl Cycle<'_> {
         }))
     }
 
+    /// The offsets of the point in `topics`, and those of them that are only a lower bound.
+    fn kept_offsets(&self, topics: &BTreeSet<Str>) -> (Offsets, Vec<(Str, TopicIdPartition)>) {
+        let (mut offsets, mut lower_bounds) = (Offsets::new(), Vec::new());
+        let Some(tracker) = self.tracker() else {
+            return (offsets, lower_bounds);
+        };
+        for (group, input, kept) in tracker.kept_offsets() {
+            let topic = tracker.topic_of(input);
+            let Some(id) = self.view.active.get(topic) else {
+                continue;
+            };
+            if topics.contains(topic) && self.view.selection.rejects(group).is_none() {
+                let key = TopicIdPartition::new(*id, input.partition);
+                lower_bounds.extend(kept.committed.is_replaced.then(|| (Str::from(group), key)));
+                let of_group = offsets.entry(group.into()).or_default();
+                of_group.insert(key, group_offset(&kept.committed));
+            }
+        }
+        (offsets, lower_bounds)
+    }
+
     /// Gives every transactional group exactly the offsets of the point; without `commits`, only
     /// checks that it can. Those offsets are right for a plain failover too.
     async fn write_kept_offsets(
@@ -203,25 +224,7 @@ impl Cycle<'_> {
         topics: &BTreeSet<Str>,
         commits: bool,
     ) -> Result<Result<(), NoPoint>, MirrorError> {
-        let (mut offsets, mut lower_bounds) = (Offsets::new(), Vec::new());
-        for tracker in self.tracker().into_iter() {
-            for (group, input, kept) in tracker.kept_offsets() {
-                let topic = tracker.topic_of(input);
-                if let Some(id) = self
-                    .view
-                    .active
-                    .get(topic)
-                    .filter(|_| topics.contains(topic))
-                {
-                    let key = TopicIdPartition::new(*id, input.partition);
-                    lower_bounds
-                        .extend(kept.committed.is_replaced.then(|| (Str::from(group), key)));
-                    let of_group = offsets.entry(group.into()).or_default();
-                    of_group.insert(key, group_offset(&kept.committed));
-                }
-            }
-        }
-        offsets.retain(|group, _| self.view.selection.rejects(group).is_none());
+        let (mut offsets, lower_bounds) = self.kept_offsets(topics);
         if commits {
             self.store_point(false).await.map_err(unavailable)?;
         }

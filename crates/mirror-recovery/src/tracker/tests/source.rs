@@ -70,11 +70,10 @@ impl Source {
     pub(super) fn step(&mut self, random: &mut Random, begins: bool) {
         let worker = random.below(self.running.len());
         let Some((at, steps)) = &mut self.running[worker] else {
-            return if begins {
-                self.begin(worker, random)
-            } else {
-                ()
-            };
+            if begins {
+                self.begin(worker, random);
+            }
+            return;
         };
         match steps.pop().unwrap() {
             Step::Write(log) => self.logs[log].push(Entry::Record(*at)),

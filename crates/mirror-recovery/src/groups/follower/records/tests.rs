@@ -1,3 +1,5 @@
+//! Reads records of the source's internal topics, also malformed ones.
+
 use tarn_records::{BatchBuilder, EndTxnMarker, end_transaction_marker};
 use tarn_wire::Writer;
 use tarn_wire::messages::transaction_log_value::PartitionsSchema;
