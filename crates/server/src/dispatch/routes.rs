@@ -238,9 +238,9 @@ pub(crate) static ROUTES: &[Route] = &[
     route!(ReadMirrorCutRequest, in_handler, h::mirrors::own),
     route!(DeleteMirrorCutsRequest, in_handler, h::mirrors::own),
     route!(TraceMirrorTopicsRequest, in_handler, h::mirrors::own),
-    route!(CheckMirrorRequest, in_handler, h::mirrors::own),
     route!(ConsistentMirrorFailoverRequest, in_handler, h::mirrors::own),
     route!(ExchangeMirrorCheckpointRequest, in_handler, h::mirrors::own),
+    route!(CheckMirrorRequest, in_handler, h::mirrors::own),
     route!(ReadReplicaRequest, in_handler, h::mirrors::own),
 ];
 
