@@ -417,6 +417,7 @@ impl Tracker {
         let listings = self.transactions.values().flat_map(|it| &it.listings);
         let joining = listings.filter(|it| it.state == Match::Joining);
         let joining = BTreeSet::from_iter(joining.map(|it| it.log));
+        let mut has_changed = false;
         for (id, log) in &mut self.logs {
             if log.phase == Phase::CatchingUp
                 && log.cut() >= log.floor
@@ -425,6 +426,23 @@ impl Tracker {
             {
                 (log.phase, self.has_moved) = (Phase::Established, true);
                 (log.compacted_at_start, log.has_skipped) = (log.compacted_to, false);
+                has_changed = true;
+            }
+        }
+        if has_changed && self.stopped.is_empty() && self.doubtful_topics().is_empty() {
+            self.prove_untracked_offsets();
+        }
+    }
+
+    /// Every untracked transaction is below the floors, so its offsets need not wait for the
+    /// transactions that are open in the same partitions.
+    fn prove_untracked_offsets(&mut self) {
+        for (group, offsets) in &mut self.offsets {
+            for (input, kept) in offsets.iter_mut().filter(|it| !it.1.is_proven) {
+                kept.is_proven = true;
+                if !kept.committed.is_replaced {
+                    self.changed_offsets.insert((group.clone(), *input));
+                }
             }
         }
     }

@@ -39,7 +39,7 @@ use super::status::{NoPoint, SyncStatus};
 use crate::tracker::point::Hold;
 use crate::tracker::{MirroredTopic, Tracker};
 
-/// The pause between steps while there is work. With it, offsets are under a second old.
+/// The pause between steps while there is work. An offset is synced after one to four of them.
 const STEP_PAUSE: Duration = Duration::from_millis(300);
 /// The same while nothing happens, and while the source does not respond.
 const IDLE_PAUSE: Duration = Duration::from_millis(600);

@@ -386,6 +386,7 @@ fn a_stuck_point_is_given_up_and_found_again() {
     world.paused = None;
     world.drain();
     assert_eq!(world.tracker.check(&|_| true), Ok(()));
+    assert!(world.tracker.kept_offsets().all(|it| it.2.is_proven));
     world.assert_consistent();
 }
 
