@@ -44,6 +44,10 @@ fn kept_rows(events: &Value) -> Vec<&Value> {
 
 /// The offset after the last whole batch; a kill can tear the one behind it.
 fn end_on_disk(dir: &Path) -> i64 {
+    // A throttled partition may not have received a batch, and then has no directory.
+    if !dir.exists() {
+        return 0;
+    }
     let mut end = 0;
     let files = fs::read_dir(dir)
         .unwrap()
