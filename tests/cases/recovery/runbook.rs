@@ -108,6 +108,7 @@ impl Site {
                 commit(&kafka, "billing", 0, 990);
                 commit(&kafka, "billing", 1, 1000);
             }
+            "offsets are synced" => await_offset(&dr, "billing", "orders", 990),
             "applications start" => {
                 self.applications = Some(Applications::start(self.scratch.path()));
             }

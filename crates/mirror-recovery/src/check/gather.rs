@@ -21,7 +21,7 @@ use tarn_wire::{Str, Uuid};
 use super::facts::{Facts, mirrored_topics};
 use super::survey::Survey;
 use super::{Checks, local, verified};
-use crate::groups;
+use crate::groups::promotion::{self, Purpose};
 
 /// How long another broker or the controller has to respond.
 const PEER_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -103,7 +103,7 @@ impl Checks {
             topics: topics.clone(),
             lease_ms: 0,
         };
-        groups::promotion::run(&self.readiness.groups, rights, &run, false).await
+        promotion::run(&self.readiness.groups, rights, &run, Purpose::Readiness).await
     }
 
     /// The partitions and notices of all brokers, as describe reports them.

@@ -20,12 +20,22 @@ use super::{GroupSync, plan};
 pub(crate) const NO_GROUPS: &str = "No group with offsets on these topics is visible at the \
     source. If there are any, check mirror.groups.include and the mirror's DESCRIBE permission";
 
-/// Reports the groups that cannot be synced. Writes the others only if `is_final`.
+/// Why the groups are compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// Would a failover work without another sync?
+    Readiness,
+    /// Would the final sync work?
+    Preview,
+    FinalSync,
+}
+
+/// Reports the groups that cannot be synced. Only the final sync writes the others.
 pub(crate) async fn run(
     sync: &GroupSync,
     rights: &Rights,
     run: &PromoteTopics,
-    is_final: bool,
+    purpose: Purpose,
 ) -> Result<Vec<Finding>, MirrorError> {
     let mut round = round(sync, &run.mirror)?;
     round.finds_hidden = true;
@@ -41,10 +51,11 @@ pub(crate) async fn run(
                 is_waiting |= log.is_none();
                 plan::exact(source, pair.here, log?)
             });
-            (findings(&sides, &bounds, &rights), writes, is_waiting)
+            let findings = findings(&sides, &bounds, &rights, purpose);
+            (findings, writes, is_waiting)
         });
         let (findings, groups, is_waiting) = planned.await;
-        if is_final {
+        if purpose == Purpose::FinalSync {
             problems.extend(is_waiting.then(|| "a partition is not MIRRORING".to_owned()));
             let request = WriteGroupOffsetsRequest {
                 metadata_offset: image.offset(),
@@ -62,7 +73,7 @@ pub(crate) async fn run(
     }
 }
 
-fn findings(sides: &BothSides, bounds: &Bounds, rights: &Rights) -> Vec<Finding> {
+fn findings(sides: &BothSides, bounds: &Bounds, rights: &Rights, purpose: Purpose) -> Vec<Finding> {
     let ids: BTreeSet<&Str> = sides
         .source
         .groups
@@ -73,7 +84,7 @@ fn findings(sides: &BothSides, bounds: &Bounds, rights: &Rights) -> Vec<Finding>
         .into_iter()
         .filter(|id| sides.selection.rejects(id).is_none());
     let mut findings: Vec<_> = selected
-        .filter_map(|id| finding(sides, bounds, rights, id))
+        .filter_map(|id| finding(sides, bounds, rights, purpose, id))
         .collect();
     if !sides
         .source
@@ -86,7 +97,13 @@ fn findings(sides: &BothSides, bounds: &Bounds, rights: &Rights) -> Vec<Finding>
     findings
 }
 
-fn finding(sides: &BothSides, bounds: &Bounds, rights: &Rights, id: &str) -> Option<Finding> {
+fn finding(
+    sides: &BothSides,
+    bounds: &Bounds,
+    rights: &Rights,
+    purpose: Purpose,
+    id: &str,
+) -> Option<Finding> {
     let pairs = sides.pairs(id);
     let group = sides.here.groups.get(id);
     let has_members = group.is_some_and(|it| it.has_members);
@@ -124,6 +141,10 @@ fn finding(sides: &BothSides, bounds: &Bounds, rights: &Rights, id: &str) -> Opt
         _ if pairs.values().any(|it| it.source.is_none()) => (
             false,
             "it has offsets on the destination that the source does not have",
+        ),
+        _ if purpose == Purpose::Readiness && pairs.values().any(|it| it.here.is_none()) => (
+            false,
+            "some of its partitions have no offset on the destination yet",
         ),
         _ => return None,
     };

@@ -73,7 +73,11 @@ impl Promotions {
         );
         findings.extend(self.readiness.access_findings(rights, run.topics.iter()));
         let is_final = action == PromoteAction::FinalSync;
-        findings.extend(groups::promotion::run(&self.groups, rights, run, is_final).await?);
+        let purpose = match is_final {
+            true => groups::promotion::Purpose::FinalSync,
+            false => groups::promotion::Purpose::Preview,
+        };
+        findings.extend(groups::promotion::run(&self.groups, rights, run, purpose).await?);
         // The tool decides whether its patterns select a topic that is not in the mirror.
         findings.retain(|it| {
             it.kind == FindingKind::Join
