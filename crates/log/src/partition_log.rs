@@ -16,6 +16,7 @@ mod journaled;
 mod maintain;
 mod produce;
 mod read;
+mod recent;
 mod recover;
 mod replace;
 mod salvage;
@@ -99,6 +100,7 @@ pub struct PartitionLog {
     clean_limit: AtomicI64,
     /// See [`PartitionLog::transactional_end`].
     transactional_end: AtomicI64,
+    recent: recent::RecentBatches,
     /// When everything that the last cleaner run left to expire has expired, epoch milliseconds.
     delete_horizon: AtomicI64,
     tracking: Mutex<integrity::Tracking>,

@@ -376,11 +376,13 @@ impl PartitionLog {
         if latest.is_none_or(|latest| epoch > latest) {
             self.begin_epoch(w, epoch, h.base_offset)?;
         }
+        self.recent.add(h, batch.control.as_ref().map(|it| it.kind));
+        // An empty batch can stand for transactional ones.
+        if h.is_transactional() || h.record_count == 0 {
+            self.note_transactional(h.next_offset());
+        }
         if !h.has_producer_id() && batch.control.is_none() {
             return Ok(());
-        }
-        if h.is_transactional() {
-            self.note_transactional(h.next_offset());
         }
         let aborted = {
             let mut producers = self.producers.lock();

@@ -74,15 +74,16 @@ impl PartitionLog {
         if self.generation() != checked {
             return Err(LogError::Superseded);
         }
-        self.store_compaction(|state| *state = self.checked_state(integrity))
+        self.store_compaction(|state| *state = self.checked_state(integrity, i64::MAX))
     }
 
-    /// The state after a check: any committed record may have replaced an older one upstream.
-    pub(super) fn checked_state(&self, integrity: Integrity) -> CompactionState {
+    /// The state after a check: any committed record below `upstream_end` may have replaced an
+    /// older one upstream.
+    pub(super) fn checked_state(&self, integrity: Integrity, upstream_end: i64) -> CompactionState {
         let before = self.compacted_to().min(self.log_end_offset());
         CompactionState {
             integrity,
-            compacted_to: before.max(self.high_watermark()),
+            compacted_to: before.max(self.high_watermark().min(upstream_end)),
         }
     }
 

@@ -141,6 +141,7 @@ impl PartitionLog {
     pub(super) fn forget_synced_above(&self, w: &mut Writer, offset: i64) -> Result<(), LogError> {
         self.release_journal(w)?;
         self.note_truncation(offset)?;
+        self.recent.stop();
         w.truncations += 1;
         self.cleaned_to.fetch_min(offset, Ordering::AcqRel);
         self.recovery_point.fetch_min(offset, Ordering::AcqRel);

@@ -87,6 +87,7 @@ impl PartitionLog {
             cleaned_to: AtomicI64::new(0),
             clean_limit: AtomicI64::new(i64::MAX),
             transactional_end: AtomicI64::new(0),
+            recent: Default::default(),
             delete_horizon: AtomicI64::new(i64::MAX),
             tracking: Mutex::default(),
             swapping: Mutex::new(()),

@@ -7,7 +7,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with, statvfs};
 use tarn_types::TimeMs;
@@ -37,6 +37,7 @@ pub struct Replacement {
     work_dir: PathBuf,
     generation: Generation,
     now: TimeMs,
+    upstream_end: AtomicI64,
 }
 
 impl PartitionLog {
@@ -74,6 +75,7 @@ impl PartitionLog {
             work_dir,
             generation,
             now,
+            upstream_end: AtomicI64::new(i64::MAX),
         };
         let start = self.log_start_offset();
         replacement.staged.truncate_fully_and_start_at(start)?;
@@ -116,6 +118,11 @@ impl PartitionLog {
 }
 
 impl Replacement {
+    /// Declares that the upstream log ended at or before `offset` when it was last read.
+    pub fn set_upstream_end(&self, offset: i64) {
+        self.upstream_end.store(offset, Ordering::Release);
+    }
+
     /// Appends batches, which are validated like any copy. A partial last batch is ignored.
     pub fn append(&self, batches: &[u8]) -> Result<(), LogError> {
         if self.live.generation() != self.generation {
@@ -187,7 +194,7 @@ impl Replacement {
             topic_id: metadata.content.topic_id.clone(),
             log_start: Some(live.log_start_offset()).filter(|start| *start > 0),
             contiguous: false,
-            compaction: live.checked_state(integrity),
+            compaction: live.checked_state(integrity, self.upstream_end.load(Ordering::Acquire)),
         };
         self.seal(&content)?;
         let stray = || names::stray_dir(&live.topic, live.partition);

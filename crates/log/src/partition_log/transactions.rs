@@ -8,6 +8,7 @@ use tarn_records::{BatchHeader, ControlType};
 
 use super::PartitionLog;
 use super::read::{floor, limit};
+use super::recent::{TransactionalBatch, lacks_records};
 use super::recover::read_control;
 use crate::error::LogError;
 use crate::scan::Scanner;
@@ -46,7 +47,8 @@ pub struct TransactionScan {
     pub transactions: Vec<ScannedTransaction>,
     /// Where the next scan continues.
     pub next_offset: i64,
-    /// Records that may have been transactional were deleted or compacted.
+    /// Records that may have been transactional were deleted or compacted. Records before the last
+    /// gap are listed only if their marker is before it too.
     pub has_gap: bool,
 }
 
@@ -61,7 +63,7 @@ impl PartitionLog {
     }
 
     /// Scans `offsets` until `markers_max` markers are found. Blocks on disk, unless the range is
-    /// after [`Self::transactional_end`].
+    /// after [`Self::transactional_end`] or was appended since the previous scan.
     pub fn scan_transactions(
         &self,
         offsets: Range<i64>,
@@ -70,7 +72,10 @@ impl PartitionLog {
         let until = offsets.end.min(self.transactional_end());
         let mut scan = TransactionScan::default();
         if offsets.start < until {
-            scan = self.walk_transactions(offsets.start..until, markers_max)?;
+            scan = match self.recent_transactions(offsets.start..until, markers_max) {
+                Some(recent) => recent,
+                None => self.walk_transactions(offsets.start..until, markers_max)?,
+            };
         }
         if offsets.start >= until || scan.next_offset >= until {
             scan.next_offset = scan.next_offset.max(offsets.start).max(offsets.end);
@@ -78,7 +83,30 @@ impl PartitionLog {
         Ok(scan)
     }
 
-    fn walk_transactions(
+    fn recent_transactions(
+        &self,
+        offsets: Range<i64>,
+        markers_max: usize,
+    ) -> Option<TransactionScan> {
+        if offsets.start < self.log_start_offset() {
+            return None;
+        }
+        self.recent.read(&offsets, |batches| {
+            let mut walk = Walk::default();
+            walk.scan.next_offset = offsets.end;
+            for batch in batches {
+                if walk.scan.transactions.len() >= markers_max {
+                    walk.scan.next_offset = batch.offsets.start.max(offsets.start);
+                    break;
+                }
+                walk.scan.next_offset = walk.scan.next_offset.max(batch.offsets.end);
+                walk.add_transactional(batch);
+            }
+            walk.finish()
+        })
+    }
+
+    pub(crate) fn walk_transactions(
         &self,
         offsets: Range<i64>,
         markers_max: usize,
@@ -118,31 +146,34 @@ struct Walk {
 impl Walk {
     fn add(&mut self, batch: &BatchHeader, control: Option<ControlType>) {
         self.batches += 1;
-        self.scan.has_gap |= batch.base_offset > self.scan.next_offset
-            || batch.record_count <= batch.last_offset_delta;
+        if batch.base_offset > self.scan.next_offset || lacks_records(batch) {
+            self.scan.has_gap = true;
+            // Their markers may be missing.
+            self.open.clear();
+        }
         self.scan.next_offset = batch.next_offset();
-        let committed = match control {
-            Some(ControlType::Commit) => Some(true),
-            Some(ControlType::Abort) => Some(false),
-            None if batch.is_transactional() => None,
-            _ => return,
-        };
+        if let Some(batch) = TransactionalBatch::of(batch, control) {
+            self.add_transactional(&batch);
+        }
+    }
+
+    fn add_transactional(&mut self, batch: &TransactionalBatch) {
         let earlier = self.open.remove(&batch.producer_id);
         let mut transaction = ScannedTransaction {
             producer_id: batch.producer_id,
             producer_epoch: batch.producer_epoch,
-            timestamp_ms: batch.max_timestamp,
+            timestamp_ms: batch.timestamp_ms,
             records: earlier.and_then(|it| it.records),
-            marker: committed.map(|committed| Marker {
-                offset: batch.base_offset,
+            marker: batch.commits.map(|committed| Marker {
+                offset: batch.offsets.start,
                 committed,
             }),
         };
-        if committed.is_some() {
+        if batch.commits.is_some() {
             return self.scan.transactions.push(transaction);
         }
-        let first = transaction.records.map_or(batch.base_offset, |it| it.start);
-        transaction.records = Some(first..batch.next_offset());
+        let first = transaction.records.as_ref().unwrap_or(&batch.offsets).start;
+        transaction.records = Some(first..batch.offsets.end);
         self.open.insert(batch.producer_id, transaction);
     }
 

@@ -58,3 +58,36 @@ fn a_scan_lists_transactions_across_segments_and_reports_missing_records() {
     log.truncate_fully_and_start_at(20).unwrap();
     assert!(log.scan_transactions(12..20, 10).unwrap().has_gap);
 }
+
+#[test]
+fn regular_scans_find_what_a_scan_of_the_segments_finds() {
+    let home = Home::new();
+    let (log, mut from, mut seed) = (home.open(&LogConfig::default()), 0, 1_u32);
+    let mut below = |limit: u32| {
+        seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        (seed >> 16) % limit
+    };
+    for round in 0..300 {
+        for _ in 0..below(if round % 50 == 49 { 900 } else { 8 }) {
+            let (producer, end) = (i64::from(below(3)), log.log_end_offset());
+            let mut bytes = match below(3) {
+                0 => batch(0, 0, 2, 10),
+                1 => idempotent(producer, 0, 0, 2, true),
+                _ => marker(producer, 0, below(2) == 0, 0),
+            };
+            let base = end + i64::from(below(40) == 0);
+            tarn_records::patch_base_offset_and_leader_epoch(&mut bytes, base, 0).unwrap();
+            log.append_verbatim(end, &bytes, NOW).unwrap();
+        }
+        if below(10) == 0 {
+            from = from.min(log.truncate_to(log.log_end_offset() - 3).unwrap());
+        }
+        let (range, markers_max) = (from..log.log_end_offset(), [2, 999][below(2) as usize]);
+        let regular = log.scan_transactions(range, markers_max).unwrap();
+        let passed = from..regular.next_offset.min(log.transactional_end());
+        let read = log.walk_transactions(passed, 999).unwrap();
+        assert_eq!(regular.transactions, read.transactions, "round {round}");
+        assert_eq!(regular.has_gap, read.has_gap, "round {round}");
+        from = regular.next_offset;
+    }
+}
