@@ -8,6 +8,7 @@
 mod answers;
 mod checks;
 mod ends;
+mod gap;
 mod lag;
 mod manager;
 mod mirror;
@@ -33,7 +34,7 @@ use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_model::counters::FetchCounters;
 use tarn_mirror_model::partition::{FailureKind, MirrorPartition};
 use tarn_replica::ReplicaManager;
-use tarn_types::{BoxFuture, LeaderEpoch};
+use tarn_types::{BoxFuture, LeaderEpoch, TopicIdPartition};
 use tarn_wire::Str;
 use tokio_util::sync::CancellationToken;
 
@@ -244,6 +245,10 @@ impl DataPlane for FetchPlane {
 
     fn progress(&self, partition: &MirrorPartition) -> Option<FetchProgress> {
         self.mirror(&partition.mirror)?.progress(partition.key())
+    }
+
+    fn source_log_starts(&self, mirror: &Str) -> HashMap<TopicIdPartition, i64> {
+        (self.mirror(mirror)).map_or_else(HashMap::new, |it| it.source_log_starts())
     }
 
     fn counters(&self, mirror: &Str) -> Option<Arc<FetchCounters>> {

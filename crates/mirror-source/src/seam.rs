@@ -15,7 +15,7 @@
 
 pub mod groups;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use tarn_metadata::QuotaKey;
@@ -23,7 +23,7 @@ use tarn_metadata::acl::{Acl, InvalidAcl};
 use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_model::counters::FetchCounters;
 use tarn_mirror_model::partition::{FailureKind, MirrorPartition, PrepareReason};
-use tarn_types::{BoxFuture, LeaderEpoch, NodeId};
+use tarn_types::{BoxFuture, LeaderEpoch, NodeId, TopicIdPartition};
 use tarn_wire::messages::TraceMirrorTopicsRequest;
 use tarn_wire::messages::trace_mirror_topics_response::MirrorPath;
 use tarn_wire::{Str, Uuid};
@@ -513,6 +513,10 @@ pub trait DataPlane: Send + Sync + 'static {
     }
     /// Last known progress; `None` = never fetched here.
     fn progress(&self, partition: &MirrorPartition) -> Option<FetchProgress>;
+    /// The source's last known log start offsets, where they are above 0.
+    fn source_log_starts(&self, _mirror: &Str) -> HashMap<TopicIdPartition, i64> {
+        HashMap::new()
+    }
     /// What was counted of a mirror since it was configured.
     fn counters(&self, _mirror: &Str) -> Option<Arc<FetchCounters>> {
         None

@@ -56,6 +56,16 @@ impl Partition {
         *self.mirror_hold.lock() = hold;
     }
 
+    /// Whether a hold keeps the log start offset below `offset`.
+    pub fn holds_records_below(&self, offset: i64) -> bool {
+        (self.mirror_hold()).is_some_and(|it| it.delete_below < offset)
+    }
+
+    /// Whether a hold keeps compaction from reaching `offset`.
+    pub fn holds_compaction_below(&self, offset: i64) -> bool {
+        (self.mirror_hold()).is_some_and(|it| it.compact_below < offset)
+    }
+
     pub(crate) fn mirror_hold(&self) -> Option<MirrorHold> {
         let hold = (*self.mirror_hold.lock())?;
         let is_mirrored = self.membership().is_some_and(|it| !it.stopped);

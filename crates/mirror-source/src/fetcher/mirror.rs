@@ -6,6 +6,7 @@
 //! nothing depends on having seen an event.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -28,6 +29,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use super::answers::{BothEpochs, EpochRule, NewStart, epoch_wanted};
+use super::gap;
 use super::lag::Exchange;
 use super::partition_response::{AppendError, PartitionProgress};
 use super::partition_state::{LogEnds, PartitionFetchState, ProgressTracker, SourceLeader};
@@ -308,6 +310,15 @@ impl MirrorPlane {
             (progress.error, progress.error_since_ms) = (Some(text), Some(since_ms));
         }
         Some(progress)
+    }
+
+    pub(super) fn source_log_starts(&self) -> HashMap<TopicIdPartition, i64> {
+        let trackers = self.trackers.lock();
+        let starts = trackers.iter().filter_map(|(key, tracker)| {
+            let start = tracker.lock().progress.source_log_start;
+            Some((*key, start.filter(|it| *it > 0)?))
+        });
+        starts.collect()
     }
 
     pub(super) fn forget(&self, key: TopicIdPartition) {
@@ -734,23 +745,19 @@ impl MirrorPlane {
         partition.with(|s| s.needs_start = false);
     }
 
-    /// Starts the local log again at the source's log start, beyond what could not be copied in
-    /// time.
+    /// Continues at the source's log start, beyond what could not be copied in time.
     pub(super) fn skip_to(&self, partition: &Arc<PartitionFetchState>, start: NewStart) {
         let NewStart { offset, skipped } = start;
         if !partition.is_live() {
             return;
         }
-        drop(partition.take_append());
         let from = partition.local.log().log_end_offset();
-        if let Err(e) = partition.local.mirror_truncate_fully_and_start_at(offset) {
+        if let Err(e) = gap::skip(partition, from..offset) {
             self.append_failed(partition, AppendError::Local(e));
             return;
         }
         if skipped > 0 {
-            self.counters.skipped.add(skipped, now_ms());
-            partition.tracker.lock().progress.skipped_offsets += skipped;
-            self.events.skipped(partition.name(), from..offset);
+            self.count_skipped(partition, from..offset);
         } else {
             info!(
                 mirror = %self.name,
@@ -759,6 +766,13 @@ impl MirrorPlane {
                 "mirroring starts at the source's log start offset"
             );
         }
+    }
+
+    pub(super) fn count_skipped(&self, partition: &PartitionFetchState, offsets: Range<i64>) {
+        let count = offsets.end.abs_diff(offsets.start);
+        self.counters.skipped.add(count, now_ms());
+        partition.tracker.lock().progress.skipped_offsets += count;
+        self.events.skipped(partition.name(), offsets);
     }
 }
 

@@ -1,6 +1,7 @@
 //! The records of one partition in one response, on their way into the local log: which batches are
 //! appended, which are here already, and which may not be taken.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use tarn_wire::fetch_stream::FetchPartitionStart;
 use tokio::time::Instant;
 
 use super::partition_state::{AppendId, PartitionFetchState, is_empty};
-use super::{overlap, proof};
+use super::{gap, overlap, proof};
 use crate::claims;
 use crate::content::Verdict;
 
@@ -103,6 +104,8 @@ pub(super) struct PartitionResponse {
     pass_over: u64,
     passed_over: bool,
     left_a_gap: bool,
+    /// Offsets that the source had deleted, and that the log end has just passed.
+    pub(super) skipped: Option<Range<i64>>,
     open: Option<AppendId>,
     /// Bytes so far, the bytes among them that were passed over, and our log end when the append
     /// was opened.
@@ -135,6 +138,7 @@ impl PartitionResponse {
             pass_over: 0,
             passed_over: false,
             left_a_gap: false,
+            skipped: None,
             open: None,
             taken: 0,
             passed_bytes: 0,
@@ -260,15 +264,34 @@ impl PartitionResponse {
         self.error = Some(e.into());
     }
 
+    /// If this was requested after a gap, moves the log end to its first batch.
+    fn skip_gap(&mut self, base_offset: i64) -> Result<(), ReplicaError> {
+        let (partition, end) = (&self.partition, self.partition.local.log().log_end_offset());
+        let RequestedFrom::AtEnd(asked) = self.from else {
+            return Ok(());
+        };
+        if asked == end || partition.with(|s| s.gap_after(end)) != Some(asked) {
+            return Ok(());
+        }
+        let gap = end..base_offset.clamp(end, asked);
+        if !gap.is_empty() && partition.is_live() {
+            gap::skip(partition, gap.clone())?;
+            self.skipped = Some(gap.clone());
+        }
+        self.from = RequestedFrom::AtEnd(gap.end);
+        Ok(())
+    }
+
     /// Decides by the header of the batch that begins, and opens the append at the first that we do
     /// not have.
     fn begin_append(&mut self) -> Result<Begin, ReplicaError> {
-        let local = &self.partition.local;
-        let mut end = local.log().log_end_offset();
         let (Some(base), Some(last)) = (self.header.base_offset(), self.header.last_offset())
         else {
             return Ok(Begin::Leave);
         };
+        self.skip_gap(base)?;
+        let local = &self.partition.local;
+        let mut end = local.log().log_end_offset();
         let is_current = self.header.is_current_format();
         let fits = || self.header.batch_bytes() <= Some(overlap::BATCH_BYTES_MAX);
         let overlaps = is_current && (0..end).contains(&base) && last >= end - 1 && fits();

@@ -8,6 +8,7 @@
 //! The append has a lock of its own, because the disk can keep whoever holds it: what else is known
 //! of the partition is never behind it.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -202,6 +203,8 @@ pub(super) struct FetchState {
     pub(super) suspended: bool,
     /// A log start of the source that lay above our high watermark when it was told.
     pub(super) log_start_due: Option<i64>,
+    /// From the log end to the source's log start, until the source's first batch is known.
+    pub(super) gap: Option<Range<i64>>,
     /// `None` = ask for metadata.
     pub(super) leader: Option<SourceLeader>,
     /// The follower that this leader has named.
@@ -237,6 +240,12 @@ impl FetchState {
             self.read_replica = None;
         }
         self.leader = leader;
+    }
+
+    /// The source's log start, if a gap separates it from this log end.
+    pub(super) fn gap_after(&self, end: i64) -> Option<i64> {
+        let gap = self.gap.as_ref().filter(|it| it.start == end);
+        gap.map(|it| it.end)
     }
 
     /// The broker to fetch from.
@@ -305,6 +314,7 @@ impl PartitionFetchState {
             closed: false,
             suspended: false,
             log_start_due: None,
+            gap: None,
             leader: None,
             read_replica: None,
             blocked_until: None,

@@ -27,6 +27,7 @@ use tracing::warn;
 
 use super::answers::{OnError, OutOfRange, on_error, out_of_range};
 use super::checks::no_value;
+use super::gap;
 use super::lag::Exchange;
 use super::mirror::MirrorPlane;
 use super::partition_response::{PartitionProgress, PartitionResponse, RequestedFrom};
@@ -212,8 +213,17 @@ impl FetchPolicy for MirrorPolicy {
         limits: RequestLimits,
         now: Instant,
     ) -> NextRequest {
-        let (leader, bytes_min, blocked, starts) =
-            partition.with(|s| (s.leader, s.bytes_min, s.blocked_until, s.needs_start));
+        let end = partition.local.log().log_end_offset();
+        let (leader, bytes_min, blocked, starts, after_gap) = partition.with(|s| {
+            let after_gap = s.gap_after(end);
+            (
+                s.leader,
+                s.bytes_min,
+                s.blocked_until,
+                s.needs_start,
+                after_gap,
+            )
+        });
         if !partition.is_ready(now) || starts {
             let later = blocked.filter(|&until| until > now);
             return later.map_or(NextRequest::Never, NextRequest::NotBefore);
@@ -224,9 +234,8 @@ impl FetchPolicy for MirrorPolicy {
             let overlaps = partition.with(|s| s.overlap.is_due());
             overlaps.then(|| tail(partition.local.log())).flatten()
         };
-        let (fetch_offset, overlap_bytes) =
-            overlap.unwrap_or_else(|| (partition.local.log().log_end_offset(), 0));
-        let last_fetched_epoch = if limits.version >= DIVERGING_FROM && overlap.is_none() {
+        let (fetch_offset, overlap_bytes) = overlap.unwrap_or((after_gap.unwrap_or(end), 0));
+        let last_fetched_epoch = if limits.version >= DIVERGING_FROM && fetch_offset == end {
             last_epoch(&partition.local)
         } else {
             LeaderEpoch::NONE
@@ -271,7 +280,14 @@ impl FetchPolicy for MirrorPolicy {
         };
         let local_end = partition.local.log().log_end_offset();
         match out_of_range(local_end, last_epoch(&partition.local), start..end) {
-            OutOfRange::StartAt(start) => self.mirror.skip_to(partition, start),
+            OutOfRange::StartAt(new) => {
+                partition.tracker.lock().progress.source_log_start = Some(start);
+                // The source's first batch may begin below its log start offset.
+                match start < end && gap::keeps_records(partition, start) {
+                    true => partition.with(|s| s.gap = Some(local_end..start)),
+                    false => self.mirror.skip_to(partition, new),
+                }
+            }
             OutOfRange::Diverged(text) => self.mirror.diverged(partition, text),
             OutOfRange::Again(text) => partition.back_off(&text, now_ms()),
         }
@@ -313,6 +329,9 @@ impl FetchPolicy for MirrorPolicy {
 
     fn push(&self, response: &mut PartitionResponse, piece: &[u8]) {
         response.push(piece);
+        if let Some(offsets) = response.skipped.take() {
+            self.mirror.count_skipped(&response.partition, offsets);
+        }
     }
 
     fn estimate(&self, response: &PartitionResponse) -> Option<i64> {
