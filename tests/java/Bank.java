@@ -138,8 +138,8 @@ public class Bank {
         p.put("processing.guarantee", "exactly_once_v2");
         p.put("num.stream.threads", 2);
         p.put("commit.interval.ms", 200);
-        // The test purges, so that it decides whether the mirror has copied the records by then.
-        p.put("repartition.purge.interval.ms", Integer.MAX_VALUE);
+        // A mirror that lags then often misses records.
+        p.put("repartition.purge.interval.ms", 2_000);
         p.put("statestore.cache.max.bytes", 0);
         p.put("replication.factor", -1);
         p.put("producer.transaction.timeout.ms", TRANSACTION_TIMEOUT_MS);

@@ -342,6 +342,22 @@ impl LifeCycle {
             .collect()
     }
 
+    /// Maps the desired state and the record of each of those partitions, without copying them.
+    /// `map` runs under a lock.
+    pub fn map_records<T>(
+        &self,
+        mirror: &str,
+        map: impl Fn(DesiredState, &PartitionRecord) -> T,
+    ) -> Vec<(TopicIdPartition, T)> {
+        let partitions = self.partitions.lock();
+        let of_mirror = partitions
+            .iter()
+            .filter(|(_, it)| it.partition.mirror == *mirror && it.stored.is_some());
+        of_mirror
+            .map(|(key, it)| (*key, map(it.desired, it.shown())))
+            .collect()
+    }
+
     fn with_partition(
         &self,
         partition: &MirrorPartition,

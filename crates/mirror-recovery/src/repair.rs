@@ -153,11 +153,16 @@ impl Repairs {
         let replicas = &self.broker.replicas;
         let mut wait = Backoff::new(WAIT.0, WAIT.1);
         let mut retry = Backoff::new(RETRY.0, RETRY.1);
+        // The log end when the latest hole was noticed.
+        let mut noticed = None;
         while let Ok(partition) = replicas.partition_by_id(&key.topic_id, key.partition) {
+            let log = partition.log();
+            noticed.take_if(|(generation, _)| *generation != log.generation());
+            let (_, end) = *noticed.get_or_insert((log.generation(), log.log_end_offset()));
             let show = |text: &str| self.show(key, &text);
             let mut attempt = Attempt::new(&self, &partition, &show);
             let outcome = if replicas.needs_repair(&partition) {
-                attempt.run(&self.slots).await
+                attempt.run(&self.slots, end).await
             } else {
                 let epoch = partition.assignment().partition_epoch;
                 match upstream::check_followers(&self, &partition).await {

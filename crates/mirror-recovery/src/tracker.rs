@@ -10,6 +10,7 @@
 
 mod align;
 mod commits;
+mod gap;
 mod log;
 pub(crate) mod point;
 mod progress;
@@ -127,6 +128,12 @@ struct Transaction {
     time_ms: i64,
     seen_ms: i64,
     listings: Vec<Listing>,
+}
+
+impl Transaction {
+    fn lists(&self, log: LogId) -> bool {
+        self.listings.iter().any(|it| it.log == log)
+    }
 }
 
 /// A topic of the mirror.
@@ -277,12 +284,7 @@ impl Tracker {
             let log = self.logs.entry(*id).or_default();
             *log = log.rejoined();
         }
-        let listings = self.transactions.values_mut();
-        for listing in listings.flat_map(|it| &mut it.listings) {
-            if logs.contains(&listing.log) {
-                listing.state = Match::Joining;
-            }
-        }
+        self.unmatch(logs);
         let doubtful = self.doubtful_topics();
         for (input, kept) in self.offsets.values_mut().flatten() {
             kept.is_proven &= !doubtful.contains(&input.topic);
@@ -290,11 +292,20 @@ impl Tracker {
         self.has_moved = true;
     }
 
-    /// The topics that are not established, and those tied to them. Output of untracked
+    /// The transactions that list these partitions now wait for their floors.
+    fn unmatch(&mut self, logs: &BTreeSet<LogId>) {
+        let listings = self.transactions.values_mut();
+        for listing in listings.flat_map(|it| &mut it.listings) {
+            if logs.contains(&listing.log) {
+                listing.state = Match::Joining;
+            }
+        }
+    }
+
+    /// The topics that have no point, and those tied to them. Output of untracked
     /// transactions may be missing there.
     fn doubtful_topics(&self) -> BTreeSet<u32> {
-        let logs = self.logs.iter();
-        let joining = logs.filter(|it| it.1.phase != Phase::Established);
+        let joining = self.logs.iter().filter(|it| !it.1.has_point());
         let mut topics = BTreeSet::from_iter(joining.map(|it| it.0.topic));
         if !topics.is_empty() {
             let tied = self
@@ -332,6 +343,7 @@ impl Tracker {
     /// a dead source must last.
     pub(crate) fn expire(&mut self, wait_max: Duration, now_ms: i64) -> Option<Restart> {
         let wait_ms_max = i64::try_from(wait_max.as_millis()).unwrap_or(i64::MAX);
+        self.limit_gaps();
         let is_ambiguous = |log: &mut Log| log.ambiguous_for(now_ms) > AMBIGUOUS_MS_MAX;
         let reason = match self.logs.values_mut().map(is_ambiguous).max() {
             Some(true) => Restart::Ambiguous,
@@ -364,7 +376,9 @@ impl Tracker {
             self.restart(Restart::Contradiction, now_ms);
             return Some(Restart::Contradiction);
         }
-        self.blocked = self.solve();
+        let passed;
+        (self.blocked, passed) = self.solve();
+        self.pass_gaps(&passed);
         self.keep_unblocked(now_ms);
         if now_ms >= self.distrusted_until_ms {
             self.establish();
@@ -420,6 +434,7 @@ impl Tracker {
         let mut has_changed = false;
         for (id, log) in &mut self.logs {
             if log.phase == Phase::CatchingUp
+                && log.before_gap.is_none()
                 && log.cut() >= log.floor
                 && log.stable() >= log.released_to
                 && !joining.contains(id)

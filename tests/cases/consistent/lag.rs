@@ -39,7 +39,6 @@ pub(super) fn cause(lag: Lag, source: &Source, standbys: [&Standby; 2], random: 
             sleep(Duration::from_secs(1));
             run(format!("mirror pause m {CREDITS}"));
             source.await_commits();
-            purge(source, &standbys);
             sleep(Duration::from_secs(3));
             wait::until(LIMIT, "Tarn compacts below the consistent point", || {
                 let left = offsets();
@@ -51,7 +50,7 @@ pub(super) fn cause(lag: Lag, source: &Source, standbys: [&Standby; 2], random: 
             run(format!("mirror pause m {REPARTITION}"));
             source.await_commits();
             source.await_commits();
-            purge(source, &[]);
+            purge(source);
             run(format!("mirror resume m {REPARTITION}"));
         }
         Lag::PurgedBeforeCopied => {}
@@ -67,20 +66,10 @@ pub(super) fn cause(lag: Lag, source: &Source, standbys: [&Standby; 2], random: 
     }
 }
 
-/// Deletes the consumed repartition records as Streams does, once `standbys` have copied them.
-fn purge(source: &Source, standbys: &[&Standby]) {
-    if !source.has_streams {
-        return;
-    }
+/// Deletes the consumed repartition records now, as Streams does every two seconds.
+fn purge(source: &Source) {
     let offsets = source.admin.offsets(TOTALS, false);
     for partition in partitions(REPARTITION) {
-        let consumed = offsets[&partition];
-        for standby in standbys {
-            wait::until(LIMIT, "the consumed records are copied", || {
-                let end = standby.admin.high_watermark(&partition);
-                (end >= consumed).then_some(()).ok_or(end.to_string())
-            });
-        }
-        source.admin.delete_records(&partition, consumed);
+        source.admin.delete_records(&partition, offsets[&partition]);
     }
 }

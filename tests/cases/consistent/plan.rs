@@ -17,13 +17,6 @@ pub(super) enum Lag {
     CompactedBeforeCopied,
 }
 
-impl Lag {
-    /// Whether the source removes what the point needs, so that "unknown" is a correct result.
-    pub(super) fn loses_records(self) -> bool {
-        matches!(self, Lag::PurgedBeforeCopied | Lag::CompactedBeforeCopied)
-    }
-}
-
 /// How the source dies. While its links are down, it keeps running for the next round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Death {

@@ -66,6 +66,8 @@ pub(super) fn run(plan: Plan, source: &mut Source, tally: &mut Tally) {
             done("applications");
         }
     }
+    let skips = round.standby.run_ok("mirror history m --kind skip").stdout;
+    round.tally.with_skips += usize::from(skips.contains("offsets skipped"));
     round.standby.nodes.check_healthy();
     check_control(&control, plan, round.tally);
     done("control");
@@ -120,7 +122,6 @@ impl Round<'_> {
             let output = self.standby.run(DRY_RUN);
             self.tally.dry_runs += 1;
             match unknown_because(&output) {
-                Some(_) if self.plan.lag.loses_records() => {}
                 Some(reason) => {
                     println!("  a dry run found no point: {reason}");
                     self.tally.unknown_dry_runs += 1;
@@ -192,10 +193,7 @@ impl Round<'_> {
         let unknown = unknown_because(&output).or(unknown_because(&dry_run));
         if let Some(reason) = &unknown {
             println!("  no consistent point: {reason}");
-            match self.plan.lag.loses_records() {
-                true => self.tally.unknown_after_cleaning += 1,
-                false => self.tally.unknown += 1,
-            }
+            self.tally.unknown += 1;
         }
         if unknown.is_some() && output.code == 1 {
             self.restart_lost_node();

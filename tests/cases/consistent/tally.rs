@@ -14,8 +14,8 @@ pub(super) struct Tally {
     pub(super) inconsistent: usize,
     /// Rounds without a consistent point after the source died.
     pub(super) unknown: usize,
-    /// The same, where the source had removed records before they were copied.
-    pub(super) unknown_after_cleaning: usize,
+    /// Rounds in which the source deleted records before they were copied.
+    pub(super) with_skips: usize,
     /// Dry runs between the first consistent point and the death of the source.
     pub(super) dry_runs: usize,
     pub(super) unknown_dry_runs: usize,
@@ -45,19 +45,15 @@ impl fmt::Display for Tally {
         let [median, max] = [back.get(back.len() / 2), back.last()].map(|it| *it.unwrap_or(&0));
         writeln!(
             f,
-            "{} rounds: {} inconsistent, {} unknown (and {} after the loss of uncopied records), \
-             back {median} ms at the median and {max} ms at most; {} of {} plain failovers caught",
-            self.rounds,
-            self.inconsistent,
-            self.unknown,
-            self.unknown_after_cleaning,
-            self.plain_caught,
-            self.plain
+            "{} rounds: {} inconsistent, {} unknown, back {median} ms at the median and {max} ms \
+             at most; {} of {} plain failovers caught",
+            self.rounds, self.inconsistent, self.unknown, self.plain_caught, self.plain
         )?;
         writeln!(
             f,
-            "  source: {:?}, {} leader changes, {} single brokers killed",
-            self.deaths, self.leader_changes, self.killed_brokers
+            "  source: {:?}, {} leader changes, {} single brokers killed, uncopied records \
+             deleted in {} rounds",
+            self.deaths, self.leader_changes, self.killed_brokers, self.with_skips
         )?;
         writeln!(
             f,

@@ -333,3 +333,69 @@ fn deleted_input_is_retained_until_its_output_is_copied() {
     app.change("--resume", &app.outputs[1]);
     wait::until(SOON, "the rest of the deletion", || app.input_starts_at(60));
 }
+
+/// The source deletes debits that were not copied, and the mirror passes them.
+fn with_deleted_debits(later_debits: i64) -> (App, Producer) {
+    let (app, source) = (App::tracked(), Kafka::shared().cluster());
+    let (producer, [debit, credit]) = (app.producer(Client::Librdkafka, "a"), &app.outputs);
+    app.process(&producer, &app.outputs, &app.group, 1);
+    app.groups()[1].await_offset(&app.group, 1);
+    producer.begin(debit, &[(0, "aborted")]).unwrap();
+    wait::until(SOON, "the open transaction", || {
+        let copied = app.tarn.cluster().consume(debit, 0, false).len();
+        (copied == 2).then_some(()).ok_or(copied.to_string())
+    });
+    app.change("--pause", debit);
+    app.change("--pause", credit);
+    producer.end(false).unwrap();
+    for offset in 2..4 + later_debits {
+        app.process(&producer, &app.outputs, &app.group, offset);
+    }
+    super::await_stable(&source, debit, 0);
+    source.call("delete_records", json!({"topic": debit, "before": 8}));
+    app.change("--resume", debit);
+    app.await_copy(debit);
+    (app, producer)
+}
+
+#[test]
+fn the_point_stays_before_records_that_the_source_deleted_before_they_were_copied() {
+    for later_debits in [0, 2] {
+        let (mut app, _producer) = with_deleted_debits(later_debits);
+        wait::until(SOON, "the deletion up to the point", || {
+            let start = app.tarn.cluster().start_offset(&app.outputs[0], 0);
+            (start == 2).then_some(()).ok_or(start.to_string())
+        });
+        // The next COMMIT marker of the producer must not reveal the aborted debit.
+        assert_eq!(app.visible(), [later_debits as usize, 1]);
+        app.tarn.kill();
+        app.tarn.restart();
+        let (code, text) = app.fail_over(&["--consistent", "--all-topics"]);
+        assert_eq!(code, 0, "{text}");
+        let offset = app.groups()[1].offset(&app.group);
+        assert_eq!((app.visible(), offset), ([0, 1], 1));
+        app.tarn.check_healthy();
+    }
+}
+
+#[test]
+fn the_point_passes_deleted_records_once_their_transactions_are_copied() {
+    let (app, producer) = with_deleted_debits(0);
+    let [debit, credit] = &app.outputs;
+    // The comparison with the source must accept a log that ends in the gap.
+    app.change("--pause", debit);
+    app.change("--resume", debit);
+    app.change("--resume", credit);
+    app.groups()[1].await_offset(&app.group, 3);
+    wait::until(SOON, "the deletion", || {
+        let start = app.tarn.cluster().start_offset(debit, 0);
+        (start == 8).then_some(()).ok_or(start.to_string())
+    });
+    app.process(&producer, &app.outputs, &app.group, 4);
+    app.groups()[1].await_offset(&app.group, 4);
+    let history = ["--history", "--mirror", "m", "--kind", "skip"];
+    let history = app.tarn.mirrors_ok(&history);
+    assert_eq!(history.matches("5 offsets skipped").count(), 1, "{history}");
+    let (code, text) = app.fail_over(&["--consistent", "--all-topics"]);
+    assert_eq!((code, app.visible()), (0, [1, 4]), "{text}");
+}

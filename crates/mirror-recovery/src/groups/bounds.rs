@@ -1,13 +1,15 @@
 //! Where the logs of a mirror begin and end, as their leaders tell it. Decides nothing.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use tarn_log::PartitionLog;
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_control::broker::Broker;
-use tarn_mirror_control::lifecycle::PartitionStatus;
 use tarn_mirror_control::replicas::led_by;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::task::{blocking, join_all};
+use tarn_mirror_model::transition::PartitionRecord;
 use tarn_types::{NodeId, TopicIdPartition};
 use tarn_wire::messages::read_mirror_bounds_request::{PartitionHold, RequestedScan};
 use tarn_wire::messages::read_mirror_bounds_response::{MirrorBounds, ScannedLog};
@@ -16,7 +18,7 @@ use tarn_wire::{Str, Uuid};
 
 use super::GroupSync;
 use super::coordinators::ask;
-use super::scans::{self, CopiedLog};
+use super::scans::{self, Scanner};
 
 pub(super) type Bounds = BTreeMap<TopicIdPartition, MirrorBounds>;
 
@@ -32,17 +34,33 @@ pub(super) fn of_log(
     end: Option<i64>,
     mirroring: bool,
 ) -> Option<MirrorBounds> {
-    let found = broker
-        .replicas
-        .partition_by_id(&key.topic_id, key.partition);
-    let log = found.ok()?.log().clone();
+    Some(bounds_of(
+        local_log(broker, key)?.as_ref(),
+        key,
+        end,
+        mirroring,
+    ))
+}
+
+fn local_log(broker: &Broker, key: TopicIdPartition) -> Option<Arc<PartitionLog>> {
+    let replicas = &broker.replicas;
+    let found = replicas.partition_by_id(&key.topic_id, key.partition);
+    Some(found.ok()?.log().clone())
+}
+
+fn bounds_of(
+    log: &PartitionLog,
+    key: TopicIdPartition,
+    end: Option<i64>,
+    mirroring: bool,
+) -> MirrorBounds {
     let start = log.log_start_offset();
     let high_watermark = end.unwrap_or(log.high_watermark());
     let epoch = |offset| match log.epoch_for_offset(offset) {
         Some(epoch) if start < high_watermark => epoch.0,
         _ => -1,
     };
-    Some(MirrorBounds {
+    MirrorBounds {
         topic_id: key.topic_id,
         partition: key.partition,
         mirroring,
@@ -52,7 +70,7 @@ pub(super) fn of_log(
         first_epoch: epoch(start),
         last_epoch: epoch(high_watermark - 1),
         ..Default::default()
-    })
+    }
 }
 
 /// The offset below which a copy has no open transaction; `None` unless the log is a copy.
@@ -65,11 +83,7 @@ pub(super) fn stable_offset(log: &MirrorBounds) -> Option<i64> {
 }
 
 /// The last stable offset before a failover ended the open transactions at `end`. Blocks on disk.
-fn stable_before_failover(broker: &Broker, log: &MirrorBounds) -> Option<i64> {
-    let found = broker
-        .replicas
-        .partition_by_id(&log.topic_id, log.partition);
-    let (local, end) = (found.ok()?.log().clone(), log.log_end_offset);
+fn stable_before_failover(local: &PartitionLog, end: i64) -> Option<i64> {
     let stable = local.last_stable_offset().min(end);
     let aborted = local.aborted_transactions(end..end).ok()?;
     Some(
@@ -80,65 +94,80 @@ fn stable_before_failover(broker: &Broker, log: &MirrorBounds) -> Option<i64> {
     )
 }
 
-/// The mirror's partitions that this broker leads. Those that are copies have a [`CopiedLog`].
-fn led(sync: &GroupSync, mirror: &str) -> Vec<(MirrorBounds, Option<CopiedLog>)> {
-    let broker = &*sync.broker;
-    let finished = |key, end: i64| {
-        let copy = CopiedLog {
-            end,
-            is_final: true,
-            source_start: None,
-        };
-        Some((of_log(broker, key, Some(end), false)?, Some(copy)))
+/// What a log is to the source's.
+#[derive(Clone, Copy)]
+enum Standing {
+    /// It has not been compared.
+    Unproven {
+        mirroring: bool,
+    },
+    Prefix {
+        mirroring: bool,
+    },
+    /// It has failed over at this offset.
+    Finished(i64),
+}
+
+fn standing(desired: DesiredState, record: &PartitionRecord) -> Standing {
+    let is_stopped = matches!(record.state, MirrorState::Stopping | MirrorState::Stopped);
+    if let Some(end) = record.last_mirror_offset
+        && is_stopped
+        && desired == DesiredState::Stopped
+    {
+        return Standing::Finished(end);
+    }
+    let mirroring = is_mirroring(record.state) && desired == DesiredState::Mirroring;
+    // STOPPING is shown before its end offset is known.
+    let state = match record.state {
+        MirrorState::Stopping => record.previous,
+        state => state,
     };
-    let of = |status: PartitionStatus| {
-        let (record, key) = (status.record?, status.partition.key());
-        let is_stopped = matches!(record.state, MirrorState::Stopping | MirrorState::Stopped);
-        let is_stopping = status.desired == DesiredState::Stopped;
-        if let Some(end) = record
-            .last_mirror_offset
-            .filter(|_| is_stopped && is_stopping)
-        {
-            return finished(key, end);
-        }
-        let mirroring = is_mirroring(record.state) && status.desired == DesiredState::Mirroring;
-        let mut log = of_log(broker, key, None, mirroring)?;
-        // STOPPING is shown before its end offset is known.
-        let state = if record.state == MirrorState::Stopping {
-            record.previous
-        } else {
-            record.state
-        };
-        let is_unproven = matches!(
-            state,
-            MirrorState::Preparing | MirrorState::UleRecovery | MirrorState::Stopped
-        );
-        if is_unproven || record.needs_preparation() {
-            return Some((log, None));
-        }
-        let local = broker
-            .replicas
-            .partition_by_id(&key.topic_id, key.partition)
-            .ok()?;
-        log.stable_offset = local.log().last_stable_offset();
-        let progress = sync.data.progress(&status.partition);
-        let copy = CopiedLog {
-            end: log.high_watermark,
-            is_final: false,
-            source_start: progress.and_then(|it| it.source_log_start),
-        };
-        Some((log, Some(copy)))
-    };
-    let mut all = Vec::from_iter(sync.life.statuses(mirror).into_iter().filter_map(of));
-    let image = broker.image();
+    let is_unproven = matches!(
+        state,
+        MirrorState::Preparing | MirrorState::UleRecovery | MirrorState::Stopped
+    );
+    match is_unproven || record.needs_preparation() {
+        true => Standing::Unproven { mirroring },
+        false => Standing::Prefix { mirroring },
+    }
+}
+
+/// The mirror's partitions that this broker leads.
+fn led(sync: &GroupSync, mirror: &str) -> Vec<(TopicIdPartition, Standing)> {
+    let (mut all, image) = (sync.life.map_records(mirror, standing), sync.broker.image());
     let stopped = image.members_of(mirror).filter(|it| it.1.stopped);
     for topic in stopped.filter_map(|it| image.topic_by_id(&it.1.topic_id)) {
-        all.extend(led_by(topic, broker.id()).filter_map(|index| {
-            let failover = topic.partition(index)?.mirror.failover?;
-            finished(TopicIdPartition::new(topic.id, index), failover.offset)
+        all.extend(led_by(topic, sync.broker.id()).filter_map(|index| {
+            let end = topic.partition(index)?.mirror.failover?.offset;
+            Some((
+                TopicIdPartition::new(topic.id, index),
+                Standing::Finished(end),
+            ))
         }));
     }
     all
+}
+
+/// The bounds of a log, and where its copied records end if it is a copy. Blocks on disk.
+fn read_bounds(
+    log: &PartitionLog,
+    key: TopicIdPartition,
+    standing: Standing,
+) -> (MirrorBounds, Option<i64>) {
+    match standing {
+        Standing::Unproven { mirroring } => (bounds_of(log, key, None, mirroring), None),
+        Standing::Prefix { mirroring } => {
+            let mut bounds = bounds_of(log, key, None, mirroring);
+            bounds.stable_offset = log.last_stable_offset();
+            let end = bounds.high_watermark;
+            (bounds, Some(end))
+        }
+        Standing::Finished(end) => {
+            let mut bounds = bounds_of(log, key, Some(end), false);
+            bounds.stable_offset = stable_before_failover(log, end).unwrap_or(-1);
+            (bounds, Some(end))
+        }
+    }
 }
 
 /// Serves ReadMirrorBounds.
@@ -149,24 +178,35 @@ pub(super) async fn led_here(
     if request.sets_holds {
         scans::hold(&sync.broker, &request.mirror_name, &request.holds);
     }
-    let (led, broker) = (led(sync, &request.mirror_name), sync.broker.clone());
-    let key = |it: &RequestedScan| (it.topic_id, it.partition);
-    let mut requested =
-        HashMap::<_, _>::from_iter(request.scans.into_iter().map(|it| (key(&it), it)));
+    let led = led(sync, &request.mirror_name);
+    let (broker, data) = (sync.broker.clone(), sync.data.clone());
     blocking(move || {
-        let (mut partitions, mut wanted) = (Vec::new(), Vec::new());
-        for (mut log, copy) in led {
-            if copy.as_ref().is_some_and(|it| it.is_final) {
-                log.stable_offset = stable_before_failover(&broker, &log).unwrap_or(-1);
+        let mut requested = request.scans;
+        let key_of = |it: &RequestedScan| TopicIdPartition::new(it.topic_id, it.partition);
+        requested.sort_unstable_by_key(key_of);
+        let mut response = ReadMirrorBoundsResponse::default();
+        response.partitions.reserve(led.len());
+        response.scans.reserve(requested.len());
+        let mut scanner = Scanner::default();
+        for (key, standing) in led {
+            let Some(log) = local_log(&broker, key) else {
+                continue;
+            };
+            let (bounds, end) = read_bounds(&log, key, standing);
+            if let (Some(end), Ok(at)) = (end, requested.binary_search_by_key(&key, key_of)) {
+                let is_final = matches!(standing, Standing::Finished(_));
+                let scan = scanner.scan(&log, &requested[at], end);
+                (response.scans).extend(scan.map(|it| ScannedLog { is_final, ..it }));
             }
-            wanted.extend(requested.remove(&(log.topic_id, log.partition)).zip(copy));
-            partitions.push(log);
+            response.partitions.push(bounds);
         }
-        ReadMirrorBoundsResponse {
-            partitions,
-            scans: scans::scan(&broker, wanted),
-            ..Default::default()
+        // After the scans, so that the deletion that caused a gap is known.
+        let starts = data.source_log_starts(&request.mirror_name);
+        for it in &mut response.scans {
+            let start = starts.get(&TopicIdPartition::new(it.topic_id, it.partition));
+            it.source_log_start_offset = start.copied().unwrap_or(-1);
         }
+        response
     })
     .await
 }
@@ -244,7 +284,7 @@ pub(super) async fn with_extras(
         Ok::<_, String>((node, response))
     };
     let requests = requests(&image, mirror, topic_ids, extras);
-    let (mut bounds, mut scans) = (Bounds::new(), Vec::new());
+    let (mut bounds, mut scans) = (Vec::new(), Vec::new());
     for response in join_all(requests.into_iter().map(read)).await {
         let Ok((node, response)) = response.map_err(|why| problems.insert(why)) else {
             continue;
@@ -253,10 +293,10 @@ pub(super) async fn with_extras(
             let partition = image.partition_by_id(&it.topic_id, it.partition);
             // A former leader may not have heard of its successor yet.
             if partition.is_some_and(|partition| partition.leader == node) {
-                bounds.insert(TopicIdPartition::new(it.topic_id, it.partition), it);
+                bounds.push((TopicIdPartition::new(it.topic_id, it.partition), it));
             }
         }
         scans.extend(response.scans);
     }
-    (bounds, scans)
+    (Bounds::from_iter(bounds), scans)
 }

@@ -40,14 +40,14 @@ use crate::tracker::point::Hold;
 use crate::tracker::{MirroredTopic, Tracker};
 
 /// The pause between steps while there is work. An offset is synced after one to four of them.
-const STEP_PAUSE: Duration = Duration::from_millis(300);
+const STEP_PAUSE: Duration = Duration::from_millis(200);
 /// The same while nothing happens, and while the source does not respond.
 const IDLE_PAUSE: Duration = Duration::from_millis(600);
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 /// A large mirror pauses longer, so that the steps take a few percent of a core.
-const PAUSE_PER_PARTITION: Duration = Duration::from_micros(200);
-const PAUSE_PER_ENTRY: Duration = Duration::from_micros(20);
-const PAUSE_PER_CHECKPOINT_BYTE: Duration = Duration::from_micros(1);
+const PAUSE_PER_PARTITION: Duration = Duration::from_micros(100);
+const PAUSE_PER_ENTRY: Duration = Duration::from_micros(10);
+const PAUSE_PER_CHECKPOINT_BYTE: Duration = Duration::from_nanos(500);
 /// How long offsets wait for a checkpoint that cannot be read.
 const RESTORE_LIMIT: Duration = Duration::from_secs(30);
 /// How long the source is read after the last topic has failed over, to name torn transactions.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tarn_log::PartitionLog;
 use tarn_metadata::DesiredState;
 use tarn_mirror_control::broker::Broker;
 use tarn_replica::MirrorHold;
@@ -17,34 +18,36 @@ const MARKERS_MAX: (usize, usize) = (5_000, 50_000);
 /// A hold outlives its last renewal by two sync intervals and this margin.
 const HOLD_MARGIN: Duration = Duration::from_secs(600);
 
-/// A log that this broker leads and that is a prefix of the source's.
-pub(super) struct CopiedLog {
-    pub end: i64,
-    /// A failover has fixed the end.
-    pub is_final: bool,
-    pub source_start: Option<i64>,
+/// Scans the logs of one request.
+#[derive(Default)]
+pub(super) struct Scanner {
+    markers: usize,
 }
 
-/// Blocks on disk. A log that cannot be read is left out.
-pub(super) fn scan(broker: &Broker, wanted: Vec<(RequestedScan, CopiedLog)>) -> Vec<ScannedLog> {
-    let mut budget = MARKERS_MAX.1;
-    let scan = |(request, copy): (RequestedScan, CopiedLog)| {
-        let replicas = &broker.replicas;
-        let partition = replicas.partition_by_id(&request.topic_id, request.partition);
-        let (log, from) = (partition.ok()?.log().clone(), request.from_offset);
+impl Scanner {
+    /// `end` is where the copied records end. Blocks on disk; `None` if the log cannot be read.
+    pub(super) fn scan(
+        &mut self,
+        log: &PartitionLog,
+        request: &RequestedScan,
+        end: i64,
+    ) -> Option<ScannedLog> {
+        let from = request.from_offset;
         let epoch_before = |offset: i64| {
             let is_in_log = (log.log_start_offset()..log.log_end_offset()).contains(&(offset - 1));
             let epoch = is_in_log.then(|| log.epoch_for_offset(offset - 1));
             epoch.flatten().map_or(-1, |it| it.0)
         };
+        let epoch = epoch_before(from);
         let is_replaced = request.leader_epoch >= 0
             && from > log.log_start_offset()
-            && epoch_before(from) != request.leader_epoch;
-        let markers_max = budget.min(MARKERS_MAX.0);
-        let scan = log
-            .scan_transactions(from.max(0)..copy.end, markers_max)
-            .ok()?;
-        budget = budget.saturating_sub(scan.transactions.len());
+            && epoch != request.leader_epoch;
+        let markers_max = MARKERS_MAX
+            .1
+            .saturating_sub(self.markers)
+            .min(MARKERS_MAX.0);
+        let scan = log.scan_transactions(from.max(0)..end, markers_max).ok()?;
+        self.markers += scan.transactions.len();
         let transactions = scan.transactions.into_iter().map(|it| ScannedTransaction {
             producer_id: it.producer_id,
             producer_epoch: it.producer_epoch,
@@ -58,23 +61,22 @@ pub(super) fn scan(broker: &Broker, wanted: Vec<(RequestedScan, CopiedLog)>) -> 
         Some(ScannedLog {
             topic_id: request.topic_id,
             partition: request.partition,
-            has_gap: scan.has_gap || is_replaced,
+            has_gap: scan.has_gap,
+            is_replaced,
             next_offset: scan.next_offset,
             // An offset above the high watermark can still be replaced.
-            leader_epoch: match scan.next_offset <= copy.end {
-                true => epoch_before(scan.next_offset),
-                false => request.leader_epoch,
+            leader_epoch: match scan.next_offset {
+                next if next > end => request.leader_epoch,
+                next if next == from => epoch,
+                next => epoch_before(next),
             },
             log_start_offset: log.log_start_offset(),
-            end_offset: copy.end,
-            is_final: copy.is_final,
+            end_offset: end,
             compacted_to: log.compacted_to(),
-            source_log_start_offset: copy.source_start.unwrap_or(-1),
             transactions: transactions.collect(),
             ..Default::default()
         })
-    };
-    wanted.into_iter().filter_map(scan).collect()
+    }
 }
 
 /// Replaces the holds of a mirror's replicas on this broker.

@@ -70,7 +70,12 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    pub(super) async fn run(&mut self, slots: &Semaphore) -> Result<(), RepairError> {
+    /// The holes are below `holes_end`.
+    pub(super) async fn run(
+        &mut self,
+        slots: &Semaphore,
+        holes_end: i64,
+    ) -> Result<(), RepairError> {
         let log = self.partition.log().clone();
         let Some(mut upstream) = Upstream::choose(self.repairs, self.partition).await? else {
             return self.give_up().await;
@@ -82,6 +87,9 @@ impl<'a> Attempt<'a> {
         // follower can only have missed what a repair removed.
         if log.is_first_copy() && !self.partition.is_leader() && integrity != Integrity::Repaired {
             return self.set_integrity(integrity).await;
+        }
+        if self.partition.holds_compaction_below(holes_end) {
+            return Err(RepairError::Held);
         }
         (self.show)("waiting for other repairs");
         let slot = slots.acquire().await;
@@ -111,6 +119,9 @@ impl<'a> Attempt<'a> {
         }
         // The download lacks values that were overwritten after `end`.
         self.await_caught_up(upstream, 0).await?;
+        let upstream_end = self.partition.high_watermark();
+        staged.set_upstream_end(upstream_end);
+        self.await_consistent_point(upstream_end).await?;
         let from = upstream.name();
         let integrity = match upstream.integrity() {
             Integrity::Intact => Integrity::Repaired,
@@ -215,6 +226,19 @@ impl<'a> Attempt<'a> {
         };
         self.wait_until(|| self.partition.high_watermark() >= needed)
             .await
+    }
+
+    /// A failover must not go back below a record that has replaced an older one.
+    async fn await_consistent_point(&self, offset: i64) -> Result<(), RepairError> {
+        let deadline = Instant::now() + STALL_MAX;
+        while self.partition.holds_compaction_below(offset) {
+            self.check_unchanged()?;
+            if Instant::now() > deadline {
+                return Err(RepairError::Held);
+            }
+            sleep(POLL).await;
+        }
+        Ok(())
     }
 
     /// Waits for as long as the high watermark keeps advancing.

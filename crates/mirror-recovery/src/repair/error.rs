@@ -9,6 +9,8 @@ use tarn_types::NodeId;
 pub(super) enum RepairError {
     #[error("waiting until the partition is mirroring and has caught up")]
     NotCaughtUp,
+    #[error("waiting until the consistent point has passed the compacted records")]
+    Held,
     #[error("waiting for the replica on broker {0}")]
     Replica(NodeId),
     #[error("waiting until the upgrade is finalized")]

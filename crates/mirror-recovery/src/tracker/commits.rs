@@ -174,6 +174,9 @@ impl Tracker {
             if log.phase == Phase::Scanning && self.is_started {
                 let since = self.next_sequence;
                 log.phase = Phase::Listed { since };
+                if let Some(point) = &mut log.before_gap {
+                    point.caused_below = since;
+                }
             }
         }
     }

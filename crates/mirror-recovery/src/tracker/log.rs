@@ -80,9 +80,21 @@ pub(super) struct Commit {
     pub owner: Owner,
 }
 
+/// The point of a partition at the time when a gap was found after it. See [`super::gap`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct BeforeGap {
+    /// [`Log::cut`], [`Log::stable`] and [`Log::kept_after_cut`] at that time.
+    pub cut: i64,
+    pub stable: i64,
+    pub kept_after_cut: Vec<i64>,
+    /// The transactions that can have caused the gap have lower sequence numbers.
+    pub caused_below: u64,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Log {
     pub phase: Phase,
+    pub before_gap: Option<Box<BeforeGap>>,
     /// The markers of all transactions that were not tracked in this partition are below it.
     pub floor: i64,
     /// Where the next scan begins, and the leader epoch before it.
@@ -122,6 +134,7 @@ impl Default for Log {
     fn default() -> Log {
         Log {
             phase: Phase::New,
+            before_gap: None,
             floor: i64::MAX,
             scanned: 0,
             scanned_epoch: -1,
@@ -202,6 +215,33 @@ impl Log {
         self.source_start = self.source_start.max(scan.source_log_start_offset);
     }
 
+    pub(super) fn has_point(&self) -> bool {
+        self.phase == Phase::Established || self.before_gap.is_some()
+    }
+
+    /// [`Log::stable`] of the point.
+    pub(super) fn point_stable(&self) -> i64 {
+        (self.before_gap.as_ref()).map_or_else(|| self.stable(), |it| it.stable)
+    }
+
+    /// The producers of kept transactions whose marker is at or after the cut.
+    pub(super) fn kept_after_cut(&self) -> Vec<i64> {
+        let (cut, commits) = (self.cut(), self.commits.iter());
+        let kept = commits.filter(|it| it.owner == Owner::Kept && it.records.is_some());
+        let after = kept.filter(|it| it.marker >= cut);
+        after.map(|it| it.producer.id).collect()
+    }
+
+    /// Whether records that a failover would truncate may have replaced older ones.
+    pub(super) fn is_compacted_beyond_point(&self) -> bool {
+        let mut unkept = self.unkept().flat_map(|it| &it.records);
+        self.compacted_to > self.compacted_at_start
+            && match &self.before_gap {
+                Some(point) => point.stable < self.compacted_to,
+                None => unkept.any(|it| it.start < self.compacted_to),
+            }
+    }
+
     /// Whether it has failed over and is scanned to its end.
     pub(super) fn is_drained(&self) -> bool {
         self.is_final && self.scanned >= self.copied
@@ -220,7 +260,7 @@ impl Log {
     }
 
     /// The commits that are not kept and have records here.
-    pub(super) fn unkept(&self) -> impl Iterator<Item = &Commit> {
+    pub(super) fn unkept(&self) -> impl Iterator<Item = &Commit> + Clone {
         let commits = self.commits.iter();
         commits.filter(|it| it.owner != Owner::Kept && it.records.is_some())
     }

@@ -77,9 +77,9 @@ impl Tracker {
         let is_active = |id: LogId| self.topics.contains_key(&id.topic) && !self.is_stopped(id);
         let is_selected = |id: LogId| is_active(id) && selected(self.topic_of(id));
         let mut needed = self.logs.iter().rev();
-        if let Some((id, log)) = needed.find(|(id, log)| {
-            log.phase != Phase::Established && (id.is_offsets() || is_selected(**id))
-        }) {
+        if let Some((id, log)) =
+            needed.find(|(id, log)| !log.has_point() && (id.is_offsets() || is_selected(**id)))
+        {
             return Err(match self.restart {
                 _ if log.has_skipped => Unproven::Skipped(self.name_of(*id)),
                 Some((reason, _)) => Unproven::Restarted(self.name_of(*id), reason),
@@ -106,10 +106,7 @@ impl Tracker {
         }
         let resume_offsets = self.resume_offsets();
         for (id, log) in self.data_logs().filter(|it| is_selected(it.0)) {
-            let mut unkept = log.unkept().flat_map(|it| &it.records);
-            if log.compacted_to > log.compacted_at_start
-                && unkept.any(|it| it.start < log.compacted_to)
-            {
+            if log.is_compacted_beyond_point() {
                 return Err(Unproven::Compacted(self.name_of(id)));
             }
             if resume_offsets
@@ -127,15 +124,24 @@ impl Tracker {
         let logs = self.data_logs();
         let logs = logs.filter(|it| !self.is_stopped(it.0) && selected(self.topic_of(it.0)));
         let point = |(id, log): (LogId, &Log)| {
-            let (offset, times) = (log.cut(), || log.unkept().map(|it| it.time_ms));
-            let kept = log.commits.iter().filter(|it| it.owner == Owner::Kept);
-            let open = kept.filter(|it| it.records.is_some() && it.marker >= offset);
+            let times = || log.unkept().map(|it| it.time_ms);
+            let mut truncated_ms = times().next().zip(times().last());
+            let (offset, commits) = match &log.before_gap {
+                None => (log.cut(), log.kept_after_cut()),
+                Some(point) => {
+                    let transactions = self.transactions.values();
+                    let here = transactions.filter(|it| it.lists(id));
+                    let times = here.map(|it| it.time_ms).chain(times());
+                    truncated_ms = times.clone().min().zip(times.max());
+                    (point.cut, point.kept_after_cut.clone())
+                }
+            };
             PartitionPoint {
                 topic: self.topic_of(id),
                 partition: id.partition,
                 offset,
-                truncated_ms: times().next().zip(times().last()),
-                commits: open.map(|it| it.producer.id).collect(),
+                truncated_ms,
+                commits,
             }
         };
         logs.map(point).collect()
@@ -162,16 +168,15 @@ impl Tracker {
         let resume_offsets = self.resume_offsets();
         let hold = |(id, log): (LogId, &Log)| {
             let (topic, resume) = (self.topics.get(&id.topic)?, resume_offsets.get(&id));
-            let is_needed = log.has_transactions || resume.is_some();
+            let (is_needed, stable) =
+                (log.has_transactions || resume.is_some(), log.point_stable());
             (is_needed && !topic.is_stopped && log.phase != Phase::New).then(|| Hold {
                 topic_id: topic.id,
                 partition: id.partition,
-                compact_below: log.stable(),
+                compact_below: stable,
                 delete_below: resume
                     .into_iter()
-                    .fold(log.stable().min(log.deletable_to), |lowest, it| {
-                        lowest.min(*it)
-                    }),
+                    .fold(stable.min(log.deletable_to), |lowest, it| lowest.min(*it)),
             })
         };
         self.data_logs().filter_map(hold).collect()

@@ -64,7 +64,7 @@ impl Tracker {
 
     /// While the window is full, a log that has been read past this time must wait.
     pub(crate) fn frontier_ms(&self) -> Option<i64> {
-        if self.window_len() < WINDOW_MAX {
+        if !self.is_full() {
             return None;
         }
         let commits = self.logs.values().flat_map(|it| &it.commits);
@@ -72,6 +72,19 @@ impl Tracker {
         times.extend(self.transactions.values().map(|it| it.time_ms));
         let middle = times.len() / 2;
         Some(*times.select_nth_unstable(middle).1)
+    }
+
+    /// Whether the oldest transaction waits for the end of the transaction log, which a full window
+    /// keeps from being read.
+    pub(crate) fn is_stuck(&self) -> bool {
+        let cause = self.blocked.values().next();
+        let cause = cause.filter(|id| !self.is_stopped(**id));
+        let log = cause.and_then(|id| self.logs.get(id));
+        log.is_some_and(|it| it.floor == i64::MAX) && self.is_full()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.window_len() >= WINDOW_MAX
     }
 
     /// The partitions to scan: topic id, partition, offset, and the leader epoch before it.
@@ -88,23 +101,32 @@ impl Tracker {
     /// Takes the results of [`Tracker::scans`].
     pub(crate) fn scanned(&mut self, scans: &[ScannedLog]) {
         let by_id = self.topics.iter().map(|(index, it)| (it.id, *index));
-        let (by_id, mut gaps) = (BTreeMap::from_iter(by_id), BTreeSet::new());
+        let by_id = BTreeMap::from_iter(by_id);
+        let (mut gaps, mut lost) = (BTreeSet::new(), BTreeSet::new());
         for scan in scans {
             let Some(&topic) = by_id.get(&scan.topic_id.0) else {
                 continue;
             };
             let partition = scan.partition;
             let id = LogId { topic, partition };
-            match self.logs.get_mut(&id) {
-                Some(_) if scan.has_gap => _ = gaps.insert(id),
-                Some(log) => log.add_scan(scan),
-                None => {}
+            let Some(log) = self.logs.get_mut(&id) else {
+                continue;
+            };
+            let is_listed = || self.transactions.values().any(|it| it.lists(id));
+            let is_plain = !log.has_transactions && scan.transactions.is_empty();
+            if !scan.is_replaced && (!scan.has_gap || is_plain && !is_listed()) {
+                log.add_scan(scan);
+            } else if log.can_keep_point(scan) {
+                log.add_scan_with_gap(scan);
+                gaps.insert(id);
+            } else {
+                lost.insert(id);
             }
         }
-        self.rejoin(&gaps);
-        for id in gaps {
-            self.logs.entry(id).or_default().has_skipped = true;
+        if !gaps.is_empty() {
+            self.unmatch(&gaps);
         }
+        self.give_up(lost);
     }
 
     pub(super) fn is_stopped(&self, log: LogId) -> bool {
@@ -116,7 +138,7 @@ impl Tracker {
     pub(crate) fn copied_to(&mut self, topic: &str, partition: i32, stable_offset: i64) -> i64 {
         let id = self.find(topic, partition);
         match id.and_then(|id| self.logs.get_mut(&id)) {
-            Some(log) if log.phase == Phase::Established => log.stable().min(stable_offset),
+            Some(log) if log.has_point() => log.point_stable().min(stable_offset),
             Some(log) => {
                 log.released_to = stable_offset;
                 stable_offset

@@ -6,6 +6,8 @@
 //! 4. has read only plain, aborted and kept records, and
 //! 5. follows only kept commits of the same group and input partition.
 //!
+//! A partition with a gap keeps its earlier cut until the point can pass the gap ([`super::gap`]).
+//!
 //! More evidence only enlarges that set, so its transactions are final. Guards M-14.
 
 use std::collections::{BTreeMap, HashMap};
@@ -62,6 +64,22 @@ fn limits(id: LogId, log: &Log, blocked: &Blocked) -> Limits {
     Limits { cut, stable }
 }
 
+/// The log that keeps the point of `id` before its gap, if one does.
+fn gap_cause(tracker: &Tracker, id: LogId, log: &Log, blocked: &Blocked) -> Option<LogId> {
+    let own = limits(id, log, blocked).cut.blocks(log.floor);
+    own.or_else(|| tracker.gap_blocker(id, log, blocked))
+}
+
+fn point_limits(tracker: &Tracker, id: LogId, log: &Log, blocked: &Blocked) -> Limits {
+    if let Some(point) = &log.before_gap
+        && let Some(cause) = gap_cause(tracker, id, log, blocked)
+    {
+        let [cut, stable] = [point.cut, point.stable].map(|offset| Limit { offset, cause });
+        return Limits { cut, stable };
+    }
+    limits(id, log, blocked)
+}
+
 /// One application of the rules.
 struct Pass<'a> {
     tracker: &'a Tracker,
@@ -81,7 +99,8 @@ impl Pass<'_> {
             return is_tracked.then_some(id);
         };
         let known = self.limits.entry(id);
-        rule(log, *known.or_insert_with(|| limits(id, log, self.blocked)))
+        let limits = || point_limits(self.tracker, id, log, self.blocked);
+        rule(log, *known.or_insert_with(limits))
     }
 
     fn check_listing(&mut self, listing: &Listing) -> Option<LogId> {
@@ -136,7 +155,8 @@ impl Pass<'_> {
 }
 
 impl Tracker {
-    pub(super) fn solve(&self) -> Blocked {
+    /// Also returns the partitions whose point passes their gap.
+    pub(super) fn solve(&self) -> (Blocked, Vec<LogId>) {
         let mut blocked = Blocked::new();
         loop {
             let before = blocked.len();
@@ -150,7 +170,10 @@ impl Tracker {
                 pass.check_offsets(*id, log);
             }
             if blocked.len() == before {
-                return blocked;
+                let gaps = self.logs.iter().filter(|it| it.1.before_gap.is_some());
+                let passed = gaps.filter(|it| gap_cause(self, *it.0, it.1, &blocked).is_none());
+                let passed = passed.map(|it| *it.0).collect();
+                return (blocked, passed);
             }
         }
     }

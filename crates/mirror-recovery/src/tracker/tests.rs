@@ -2,6 +2,8 @@
 
 mod source;
 
+use std::ops::Range;
+
 use tarn_wire::Uuid;
 use tarn_wire::messages::read_mirror_bounds_response::{ScannedLog, ScannedTransaction};
 
@@ -18,6 +20,10 @@ struct World {
     copied: [usize; OFFSETS],
     read: (usize, usize),
     paused: Option<usize>,
+    /// The offsets of each log that the source removed before they were copied, and its log start.
+    gaps: [Vec<Range<usize>>; OFFSETS],
+    starts: [i64; OFFSETS],
+    purges: BTreeSet<(usize, usize)>,
 }
 
 fn index_of(topic: &str) -> usize {
@@ -35,6 +41,9 @@ impl World {
             copied: [0; OFFSETS],
             read: (0, 0),
             paused: None,
+            gaps: Default::default(),
+            starts: [0; OFFSETS],
+            purges: BTreeSet::new(),
         };
         (0..10).for_each(|_| world.run_source());
         world.set_topics(&[]);
@@ -115,9 +124,33 @@ impl World {
         self.tracker.offsets_read(0, self.read.1 as i64);
     }
 
+    /// The source compacts the rest of a log, or deletes what is consumed. The copy skips that.
+    fn remove_uncopied(&mut self, log: usize, is_purge: bool) {
+        let source = &self.source;
+        let mut consumed = source.logs[OFFSETS].iter().filter_map(|it| match it {
+            Entry::Marker(at) => Some(&source.transactions[*at]),
+            _ => None,
+        });
+        let end = match is_purge {
+            true => {
+                (consumed.rfind(|it| it.commits && it.input.0 == log)).map_or(0, |it| it.input.1)
+            }
+            false => source.last_stable_offset(log),
+        };
+        if end as usize > self.copied[log] {
+            self.gaps[log].push(self.copied[log]..end as usize);
+            self.copied[log] = end as usize;
+            if is_purge {
+                self.starts[log] = end;
+                self.purges.insert((log, end as usize));
+            }
+        }
+    }
+
     fn scan(&self, log: usize, from: i64) -> ScannedLog {
         let (mut transactions, end) = (Vec::new(), self.copied[log] as i64);
-        for offset in from..end {
+        let gap = self.gaps[log].last().filter(|it| it.end as i64 > from);
+        for offset in gap.map_or(from, |it| it.end as i64)..end {
             let entry = self.source.logs[log][offset as usize];
             let (Entry::Record(at) | Entry::Marker(at)) = entry else {
                 continue;
@@ -140,6 +173,8 @@ impl World {
         }
         ScannedLog {
             topic_id: Uuid([log as u8; 16]),
+            has_gap: gap.is_some(),
+            source_log_start_offset: self.starts[log],
             next_offset: from.max(end),
             end_offset: end,
             transactions,
@@ -199,7 +234,10 @@ impl World {
                 let is_commit =
                     |it: &Entry| matches!(it, Entry::Marker(at) if transactions[*at].commits);
                 let first = entries[from..].iter().position(is_commit);
-                entries = &entries[..first.map_or(entries.len(), |at| from + at)];
+                let end = first.map_or(entries.len(), |at| from + at);
+                let gap = self.gaps[log].iter().find(|it| it.end > from);
+                assert!(gap.is_none_or(|it| from <= it.start), "a point in a gap");
+                entries = &entries[..gap.map_or(end, |it| end.min(it.start))];
             }
             let is_visible = |at: &usize| match entries.contains(&Entry::Marker(*at)) {
                 true => transactions[*at].commits,
@@ -237,6 +275,17 @@ impl World {
     fn assert_consistent(&mut self) -> usize {
         let logs = self.fail_over(true);
         let visible = self.visible(&logs).expect("a torn transaction");
+        for (log, (end, _)) in logs.iter().enumerate() {
+            let passed = self.gaps[log].iter().filter(|it| it.start < *end);
+            for entry in passed.flat_map(|it| &self.source.logs[log][it.clone()]) {
+                let Entry::Record(at) = entry else { continue };
+                let is_lost = self.source.transactions[*at].commits && !visible.contains(at);
+                assert!(
+                    !is_lost,
+                    "a record of a lost transaction has replaced others"
+                );
+            }
+        }
         for (input, (end, _)) in logs.iter().enumerate().take(3) {
             let id = self.log_id(input);
             let transactions = &self.source.transactions;
@@ -256,6 +305,15 @@ impl World {
                 "the offset of log {input}"
             );
             let read = kept.map_or(0, |it| it.offset as usize);
+            let deleted = self.gaps[input]
+                .iter()
+                .filter(|it| self.purges.contains(&(input, it.end)));
+            for gap in deleted {
+                assert!(
+                    *end <= gap.start || read >= gap.end,
+                    "deleted input is read again"
+                );
+            }
             assert!(read <= *end, "an offset beyond the log");
             for entry in &self.source.logs[input][..read] {
                 let Entry::Record(at) = entry else { continue };
@@ -278,7 +336,7 @@ impl World {
 #[test]
 fn every_point_is_consistent_and_the_last_one_keeps_everything() {
     let seeds = std::env::var("TARN_TRACKER_SEEDS").map_or(150, |it| it.parse().unwrap());
-    let (mut points, mut torn_plainly, mut truncating) = (0, 0, 0);
+    let (mut points, mut torn_plainly, mut truncating, mut before_gaps) = (0, 0, 0, 0);
     for seed in 0..seeds {
         println!("seed {seed}");
         let (mut world, mut kept) = (World::new(seed), None);
@@ -290,7 +348,23 @@ fn every_point_is_consistent_and_the_last_one_keeps_everything() {
                 let stored = postcard::to_allocvec(&world.tracker).unwrap();
                 world.tracker = postcard::from_bytes(&stored).unwrap();
             }
+            let log = 1 + world.random.below(OFFSETS - 1);
+            let id = world.log_id(log);
+            if seed % 2 == 1
+                && step % 4 == 0
+                && kept.is_some()
+                && world.tracker.logs[&id].has_transactions
+            {
+                world.remove_uncopied(log, log < 3);
+            }
             world.step();
+            before_gaps += usize::from(
+                world
+                    .tracker
+                    .logs
+                    .values()
+                    .any(|it| it.before_gap.is_some()),
+            );
             if world.tracker.check(&|_| true).is_err() {
                 assert_eq!(kept, None, "an established point was lost");
                 continue;
@@ -316,6 +390,7 @@ fn every_point_is_consistent_and_the_last_one_keeps_everything() {
     }
     println!("{points} points, {torn_plainly} plain failovers torn, {truncating} with new commits");
     assert!(points > 15 * seeds as usize && torn_plainly > points / 10 && truncating > 0);
+    assert!(before_gaps > points / 10, "{before_gaps}");
 }
 
 /// An established tracker after a topic was paused under load.
@@ -367,10 +442,12 @@ fn there_is_no_point_without_proof() {
     assert_eq!(compacted, Unproven::Compacted("out-a-0".into()));
     let deleted = damaged(1, |it| it.log_start_offset = it.end_offset);
     assert_eq!(deleted, Unproven::Deleted("mid-a-0".into()));
-    assert_eq!(
-        damaged(1, |it| it.has_gap = true),
-        Unproven::Skipped("mid-a-0".into())
-    );
+    let skipped = Unproven::Skipped("mid-a-0".into());
+    assert_eq!(damaged(1, |it| it.is_replaced = true), skipped);
+    let restarted = damaged(1, |it| {
+        (it.has_gap, it.log_start_offset) = (true, it.end_offset + 1)
+    });
+    assert_eq!(restarted, skipped);
 }
 
 #[test]
@@ -451,12 +528,93 @@ fn a_new_topic_casts_doubt_only_on_the_offsets_of_tied_ones() {
     assert!(!is_proven(&world));
 }
 
+#[test]
+fn a_full_window_gives_up_the_point_before_a_gap_and_reports_that_it_is_stuck() {
+    let mut world = with_paused_output();
+    world.paused = None;
+    world.drain();
+    let log = world.log_id(3);
+    let mut scan = world.scan(3, world.copied[3] as i64);
+    scan.has_gap = true;
+    world.tracker.scanned(&[scan]);
+    for id in 0..60_000 {
+        if id == 10 {
+            world.tracker.advance(0);
+            assert_eq!(world.tracker.expire(Duration::MAX, 0), None);
+            assert!(world.tracker.check(&|_| true).is_ok() && !world.tracker.is_stuck());
+        }
+        let prepared = Prepared {
+            producer: Producer { id, epoch: 0 },
+            has_own_epoch: true,
+            partitions: vec![log],
+            time_ms: id,
+        };
+        world
+            .tracker
+            .state_changed(&format!("t{id}"), Some(prepared), 0);
+    }
+    world.tracker.advance(0);
+    assert_eq!(world.tracker.expire(Duration::MAX, 0), None);
+    let why = world.tracker.check(&|_| true).unwrap_err();
+    assert_eq!(why, Unproven::Skipped("out-a-0".into()));
+    assert!(world.tracker.is_stuck());
+}
+
+#[test]
+fn the_state_grows_with_the_transactions_in_flight_and_not_with_their_total() {
+    let mut world = World::new(2);
+    world.drain();
+    let (log, start) = (world.log_id(3), world.copied[3] as i64);
+    let (tracker, mut sizes) = (&mut world.tracker, Vec::new());
+    let producer = |number: i64| Producer {
+        id: 100 + number / 1_000,
+        epoch: (number % 1_000) as i16,
+    };
+    for step in 0..2_000 {
+        for number in step * 100..(step + 1) * 100 {
+            let prepared = Prepared {
+                producer: producer(number),
+                has_own_epoch: true,
+                partitions: vec![log],
+                time_ms: 0,
+            };
+            let id = format!("id-{number}");
+            tracker.state_changed(&id, Some(prepared), 0);
+            tracker.state_changed(&id, None, 0);
+        }
+        // The copy is one step behind.
+        let copied = (step - 1).max(0) * 100..step * 100;
+        let transactions = copied.map(|number| ScannedTransaction {
+            producer_id: producer(number).id,
+            producer_epoch: producer(number).epoch,
+            first_offset: start + 2 * number,
+            last_offset: start + 2 * number,
+            marker_offset: start + 2 * number + 1,
+            committed: true,
+            ..Default::default()
+        });
+        tracker.scanned(&[ScannedLog {
+            topic_id: Uuid([3; 16]),
+            next_offset: start + 200 * step,
+            end_offset: start + 200 * step,
+            transactions: transactions.collect(),
+            ..Default::default()
+        }]);
+        assert_eq!((tracker.advance(0), tracker.window_len()), (None, 200));
+        if step == 200 || step == 1_999 {
+            sizes.push(postcard::to_allocvec(&tracker).unwrap().len());
+        }
+    }
+    // The numbers in it get longer.
+    assert!(sizes[1] < sizes[0] * 11 / 10, "{sizes:?}");
+}
+
 /// A change of the serialized types needs a new version of the checkpoint.
 #[test]
 fn the_stored_form_is_unchanged() {
     let stored = postcard::to_allocvec(&with_paused_output().tracker).unwrap();
     assert_eq!(
         (stored.len(), tarn_records::crc32c(&stored)),
-        (2_093, 1_064_699_880)
+        (2_099, 436_799_871)
     );
 }

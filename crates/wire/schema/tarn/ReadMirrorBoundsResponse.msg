@@ -21,8 +21,10 @@ fields
   Scans []ScannedLog 0+ tag=0
     TopicId uuid 0+
     Partition int32 0+
-# Offsets are missing from FromOffset on, or the log has been truncated below it.
+# Offsets are missing from FromOffset on.
     HasGap bool 0+
+# The log has been truncated below FromOffset.
+    IsReplaced bool 0+
     NextOffset int64 0+
     LeaderEpoch int32 0+ default=-1
     LogStartOffset int64 0+

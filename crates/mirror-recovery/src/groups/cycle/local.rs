@@ -117,11 +117,14 @@ impl Cycle<'_> {
         tracker.scanned(&scans);
         let restart = tracker.advance(now_ms);
         let restart = restart.or_else(|| is_source_up.then(|| tracker.expire(limit, now_ms))?);
+        let is_stuck = is_source_up && tracker.is_stuck();
         self.has_unscanned = scans.iter().any(|it| it.next_offset < it.end_offset);
         self.has_backlog |= self.has_unscanned;
         if let Some(reason) = restart {
             self.round
                 .record(format!("transaction tracking restarts: {reason}"));
+        } else if is_stuck {
+            self.follow_again("too many transactions wait for a partition that has no point");
         }
     }
 

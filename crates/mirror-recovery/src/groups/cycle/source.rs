@@ -1,5 +1,6 @@
 //! The first half of a step: what is read from the source, in the order that makes it evidence.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use tarn_mirror_source::seam::groups::{GroupOffset, SourceGroup, SourceGroups};
@@ -139,23 +140,26 @@ impl Cycle<'_> {
     }
 
     fn give_up_following(&mut self, broken: &Broken) {
-        if !matches!(broken, Broken::Denied(_)) {
-            self.round
-                .record(format!("transaction tracking restarts: {broken}"));
-        }
         match broken {
             Broken::Denied(topic) => self.block(*topic, Blocked::Denied),
             Broken::Unreadable(topic, _) => {
+                self.round
+                    .record(format!("transaction tracking restarts: {broken}"));
                 self.suspend(
                     *topic,
                     "the source's internal topics have an unknown format",
                 );
             }
-            Broken::Gap(_) => {
-                self.follower = None;
-                self.apply_view();
-            }
+            Broken::Gap(_) => self.follow_again(broken),
         }
+    }
+
+    /// Reads the internal topics from their beginnings.
+    pub(super) fn follow_again(&mut self, why: impl Display) {
+        self.round
+            .record(format!("transaction tracking restarts: {why}"));
+        self.follower = None;
+        self.apply_view();
     }
 
     pub(super) fn suspend(&mut self, topic: Internal, why: &'static str) {
