@@ -27,9 +27,8 @@ const PROCESSORS: u64 = 10;
 const RECORDS_PER_S: u64 = 1_000;
 /// The commit interval of Kafka Streams with `exactly_once_v2`.
 const INTERVAL_MS: u64 = 100;
-/// The two periods without a commit interval: before and after the first memory reading.
-const EARLY_MS: u64 = 8_000;
-const LATE_MS: u64 = 20_000;
+/// The period without a commit interval, before the first memory reading.
+const WARM_UP_MS: u64 = 28_000;
 const SETTLE_MS: u64 = 2_000;
 /// The interval of a mirror's metadata refresh, so that every window has one.
 const CPU_MS: u64 = 30_000;
@@ -39,10 +38,8 @@ const LAG: Duration = Duration::from_secs(2);
 /// The time for the source's last responses to be appended.
 const DRAIN: Duration = Duration::from_millis(200);
 const LIMIT: Duration = Duration::from_secs(120);
-const UNTRACKED: [(&str, &str); 2] = [
-    ("mirror.transactions.tracking.enable", "false"),
-    ("mirror.groups.follow.enable", "false"),
-];
+const FOLLOWING: (&str, &str) = ("mirror.transactions.tracking.enable", "false");
+const UNTRACKED: [(&str, &str); 2] = [FOLLOWING, ("mirror.groups.follow.enable", "false")];
 
 /// The scenario.
 #[derive(Debug)]
@@ -65,11 +62,12 @@ impl Scenario for ConsistentFailover {
         "Each round starts a Kafka with ten topics of 100 partitions. 1,000 records of 1,000 bytes \
          per second go to one topic. Ten Java clients send each record to a random partition of \
          the other nine, in transactions that include the input offsets; one more consumer commits \
-         plainly. Two single-node Tarns mirror all topics at the same time, one with its defaults \
-         and one without transaction tracking and group following. Resident memory is read after \
-         8 s and 28 s of transactions without a commit interval. With an interval of 100 ms, CPU \
-         is then measured for 30 s, and for 6 s the time from each acknowledged commit until \
-         OffsetFetch on Tarn returns it, polled every 20 ms. A third Tarn with defaults joins and \
+         plainly. Three single-node Tarns mirror all topics at the same time: with the defaults, \
+         without transaction tracking, and without group following too. Resident memory is read \
+         after 28 s of transactions without a commit interval. With an interval of 100 ms, CPU is \
+         then measured for 30 s, and memory is read again. The second Tarn stops, and for 6 s the \
+         time is measured from each acknowledged commit until \
+         OffsetFetch on Tarn returns it, polled every 20 ms. Another Tarn with defaults joins and \
          pauses one output topic. 2 s later Kafka is killed under load, and the three fail over in \
          turn, the untracked one plainly. A failover is timed from the start of the command until \
          the last partition accepts a write. The point is the commit time of the oldest \
@@ -98,14 +96,18 @@ impl Rounds for ConsistentFailover {
         ctx.progress("starting the mirrors and the load");
         let mut tracked = mirror(ctx, &source, &[]);
         let mut untracked = mirror(ctx, &source, &UNTRACKED);
+        let following = mirror(ctx, &source, &[FOLLOWING]);
         let names = Vec::from_iter(topics.iter().map(|it| it.name.as_str())).join(" ");
         let (processors, rate) = (ctx.scaled(PROCESSORS, 2), ctx.scaled(RECORDS_PER_S, 100));
         let [] = load.run(&format!("start {source} {processors} {rate} {names}"))?;
         await_tracking(&tracked);
 
         let pids = [tracked.process().id(), untracked.process().id()];
-        let mut samples = memory(ctx, &mut load, pids)?;
-        samples.extend(cpu(ctx, &mut load, pids)?);
+        ctx.progress("transactions without a commit interval");
+        let [transactions, ..] = run(ctx, &mut load, 0, WARM_UP_MS)?;
+        let mut samples = memory("early", transactions, pids);
+        samples.extend(cpu(ctx, &mut load, pids, following.process().id())?);
+        drop(following);
         samples.extend(offset_ages(ctx, &mut load, &tracked)?);
 
         ctx.progress("starting the lagging mirror");
@@ -203,38 +205,42 @@ fn run(ctx: &Ctx, load: &mut JavaClient, interval_ms: u64, millis: u64) -> Resul
 }
 
 /// `pids` are the tracked mirror and the untracked one.
-fn memory(ctx: &Ctx, load: &mut JavaClient, pids: [u32; 2]) -> Result<Vec<Sample>> {
-    ctx.progress("transactions without a commit interval");
-    let mut samples = Vec::new();
-    for (when, millis) in [("early", EARLY_MS), ("late", LATE_MS)] {
-        let [transactions, ..] = run(ctx, load, 0, millis)?;
-        samples.push(Sample::new("F3", when, measure::TRANSACTIONS, transactions));
-        for (which, pid) in ["tracked", "untracked"].into_iter().zip(pids) {
-            let mebibytes = Usage::of(&[pid]).rss_bytes as f64 / f64::from(1 << 20);
-            let case = format!("{which}, {when}");
-            samples.push(Sample::new("F3", case, measure::MIB, mebibytes));
-        }
+fn memory(when: &str, transactions: f64, pids: [u32; 2]) -> Vec<Sample> {
+    let mut samples = vec![Sample::new("F3", when, measure::TRANSACTIONS, transactions)];
+    for (which, pid) in ["tracked", "untracked"].into_iter().zip(pids) {
+        let mebibytes = Usage::of(&[pid]).rss_bytes as f64 / f64::from(1 << 20);
+        let case = format!("{which}, {when}");
+        samples.push(Sample::new("F3", case, measure::MIB, mebibytes));
     }
-    Ok(samples)
+    samples
 }
 
-/// `pids` are the tracked mirror and the untracked one.
-fn cpu(ctx: &Ctx, load: &mut JavaClient, pids: [u32; 2]) -> Result<Vec<Sample>> {
+/// `pids` are the tracked mirror and the untracked one. `following` only follows group offsets.
+fn cpu(ctx: &Ctx, load: &mut JavaClient, pids: [u32; 2], following: u32) -> Result<Vec<Sample>> {
     ctx.progress("paced transactions");
     run(ctx, load, INTERVAL_MS, SETTLE_MS)?;
-    let meters = pids.map(|pid| Meter::start(&[pid]));
-    let [_, transactions, records] = run(ctx, load, INTERVAL_MS, CPU_MS)?;
-    let [tracked, untracked] = meters.map(|meter| {
+    let meters = [pids[0], pids[1], following].map(|pid| Meter::start(&[pid]));
+    let [total, transactions, records] = run(ctx, load, INTERVAL_MS, CPU_MS)?;
+    let [tracked, untracked, following] = meters.map(|meter| {
         let (cpu_s, wall_s) = meter.read();
         100.0 * cpu_s / wall_s
     });
     ctx.remark(format!("the load transformed {records:.0} records/s"));
-    Ok(vec![
+    let mut samples = vec![
         Sample::new("F3", "", measure::TIMES_UNTRACKED, tracked / untracked),
+        Sample::new(
+            "F3",
+            "following",
+            measure::TIMES_UNTRACKED,
+            tracked / following,
+        ),
         Sample::new("F3", "", measure::TRANSACTIONS_PER_S, transactions),
         Sample::new("F3", "tracked", measure::PERCENT_OF_A_CORE, tracked),
+        Sample::new("F3", "following", measure::PERCENT_OF_A_CORE, following),
         Sample::new("F3", "untracked", measure::PERCENT_OF_A_CORE, untracked),
-    ])
+    ];
+    samples.extend(memory("late", total, pids));
+    Ok(samples)
 }
 
 fn offset_ages(ctx: &Ctx, load: &mut JavaClient, tarn: &Tarn) -> Result<[Sample; 4]> {
