@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tarn_mirror_model::findings::Finding;
+use tarn_mirror_model::findings::{Finding, FindingKind};
 
 use crate::topics::Topics;
 
@@ -20,6 +20,12 @@ pub(crate) fn selected(
         .topics;
     findings.retain(|it| it.topic.as_deref().is_none_or(|it| topics.contains(it)));
     findings
+}
+
+/// Whether groups wait for a topic to be copied. The remedy of this finding keeps their offsets
+/// current for a failover, so it is of no use after one.
+pub(crate) fn is_about_held_offsets(finding: &Finding) -> bool {
+    finding.kind == FindingKind::Group && finding.text.starts_with("Groups (waiting for ")
 }
 
 /// One line for each of the sorted `findings`, up to a limit for each kind.

@@ -145,7 +145,9 @@ impl Admin {
         let is_final = loss.has_failed_over() && (problems.is_empty() || !loss.is_empty());
         loss.is_partial = !is_final;
         loss.notes.extend(problems);
-        loss.findings = findings::selected(loss.findings.into_iter().chain(known), &change.topics);
+        let found = loss.findings.into_iter().chain(known);
+        let found = found.filter(|it| !findings::is_about_held_offsets(it));
+        loss.findings = findings::selected(found, &change.topics);
         loss
     }
 }

@@ -264,8 +264,6 @@ fn steady(output: &str) -> Vec<String> {
     let output = VARYING.replace_all(output.trim(), "#");
     let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
     let mut lines: Vec<String> = output.lines().map(words).collect();
-    // A failover repeats this finding only if it can read it within a short time limit.
-    lines.retain(|it| !it.starts_with("Warning: Groups (waiting"));
     lines.sort();
     lines
 }

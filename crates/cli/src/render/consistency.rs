@@ -1,6 +1,8 @@
 //! The consistent point, and the transactions that a plain failover tears.
 
-use tarn_admin::{Consistency, TruncatedPartition, span, utc};
+use std::collections::BTreeMap;
+
+use tarn_admin::{Consistency, TornTransaction, TruncatedPartition, span, utc};
 
 use super::Layout;
 
@@ -28,7 +30,9 @@ pub(crate) fn consistent_point(it: &Consistency, layout: Layout) -> String {
     });
     format!(
         "Consistent point: {}, {} before the newest copied commit.\nIt truncates {} offset(s) in \
-         {} partition(s). They are saved: see 'tarn mirror truncated'.\n\n{table}\n",
+         {} partition(s). They are saved: see 'tarn mirror truncated'.\nA transaction that \
+         starts before TRUNCATE-TO and is not kept is aborted, and counts in OPEN-TXNS.\n\n\
+         {table}\n",
         utc(time_ms),
         span(back_ms),
         it.truncated_offsets,
@@ -36,22 +40,29 @@ pub(crate) fn consistent_point(it: &Consistency, layout: Layout) -> String {
     )
 }
 
+/// One line for the transactions of a producer that are torn in the same way.
+fn torn_lines(torn: &[TornTransaction]) -> impl Iterator<Item = String> {
+    let mut counts = BTreeMap::<_, usize>::new();
+    for it in torn {
+        let id = it.transactional_id.as_deref().unwrap_or("(hidden)");
+        let key = (id, it.producer_id, &it.committed_in, &it.missing_in);
+        *counts.entry(key).or_default() += 1;
+    }
+    let counts = counts.into_iter();
+    counts.map(|((id, producer, committed, missing), count)| {
+        let (committed, missing) = (committed.join(", "), missing.join(", "));
+        let owner = format!("{id} (producer {producer})");
+        format!("{count} of {owner}: committed in {committed}; missing in {missing}")
+    })
+}
+
 /// Warnings about a plain failover; nothing if it tears no transaction.
 pub(crate) fn torn_transactions(it: Option<&Consistency>, layout: Layout) -> String {
     let Some(it) = it else { return String::new() };
     let mut text = String::new();
     if let Some(count @ 1..) = it.torn_count {
-        let lines = it.torn.iter().map(|it| {
-            let id = it.transactional_id.as_deref().unwrap_or("(hidden)");
-            format!(
-                "{id} (producer {}): committed in {}; missing in {}",
-                it.producer_id,
-                it.committed_in.join(", "),
-                it.missing_in.join(", ")
-            )
-        });
         text += &format!("Warning: a plain failover tears {count} transaction(s):\n");
-        text += &layout.lines("  ", lines);
+        text += &layout.lines("  ", torn_lines(&it.torn));
     }
     if it.unmatched_commits > 0 {
         text += &format!(

@@ -87,7 +87,7 @@ fn partitions(report: &FailbackReport, layout: Layout) -> String {
     ];
     let range = |from: Option<i64>, to: Option<i64>| Some(format!("{}-{}", from?, to? - 1));
     let urgency = |it: &&PartitionFailback| (it.kafka_only_records, it.remaining());
-    layout.table(heads, &report.partitions, urgency, |it| {
+    layout.ordered_table(heads, &report.partitions, urgency, |it| {
         let only = range(it.kafka_only_from, it.kafka_only_to);
         [
             it.topic.clone(),

@@ -31,6 +31,21 @@ impl Layout {
         table(heads, items.iter().map(cells)) + &more
     }
 
+    /// As [`Layout::table`], but the rows that are shown keep the order of `items`.
+    pub(crate) fn ordered_table<T, K: Ord, const N: usize>(
+        self,
+        heads: [&str; N],
+        items: impl IntoIterator<Item = T>,
+        urgency: impl Fn(&T) -> K,
+        cells: impl Fn(&T) -> [String; N],
+    ) -> String {
+        let mut items = Vec::from_iter(items.into_iter().enumerate());
+        items.sort_by_key(|it| std::cmp::Reverse(urgency(&it.1)));
+        let more = self.truncate(&mut items);
+        items.sort_by_key(|it| it.0);
+        table(heads, items.iter().map(|it| cells(&it.1))) + &more
+    }
+
     /// One line for each item, beginning with `lead`.
     pub(crate) fn lines(
         self,
@@ -102,5 +117,12 @@ mod tests {
         assert!(summary.starts_with("N\n499\n0\n"));
         assert!(summary.ends_with("8\n... and 490 more (--full shows all)\n"));
         assert_eq!(render(Layout::Full).lines().count(), 501);
+    }
+
+    #[test]
+    fn an_ordered_summary_keeps_the_exception_in_its_place() {
+        let text = Layout::Summary.ordered_table(["N"], 0..500, |n| *n == 499, |n| [n.to_string()]);
+        assert!(text.starts_with("N\n0\n1\n"));
+        assert!(text.ends_with("8\n499\n... and 490 more (--full shows all)\n"));
     }
 }
