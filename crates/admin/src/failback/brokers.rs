@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tarn_client::{Backoff, Cluster, CoordinatorKind, Handle, MetadataTopics, text_cut};
 use tarn_types::NodeId;
 use tarn_wire::messages as m;
-use tarn_wire::{ErrorCode, Str, Uuid};
+use tarn_wire::{ErrorCode, Request, Str, Uuid};
 
 use crate::error::AdminError;
 
@@ -197,6 +197,10 @@ impl Brokers {
             topics.insert(name, info);
         }
         Ok(topics)
+    }
+
+    pub(super) async fn call_controller<R: Request>(&self, request: &R) -> Result<R::Response> {
+        Ok(self.cluster.controller().await?.call(request).await?)
     }
 
     pub(super) async fn coordinator(&self, group: &Str) -> Result<Handle> {

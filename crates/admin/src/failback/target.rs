@@ -149,8 +149,7 @@ async fn existing(
     if request.topics.is_empty() {
         return Ok(found);
     }
-    let controller = kafka.cluster.controller().await?;
-    for it in controller.call(&request).await?.topics {
+    for it in kafka.call_controller(&request).await?.topics {
         let code = ErrorCode(it.error_code);
         if code == ErrorCode::TOPIC_ALREADY_EXISTS || code.is_retriable() {
             let error = format!("Kafka does not list topic {} yet", it.name);
@@ -254,14 +253,7 @@ async fn create(kafka: &Brokers, name: &Str, topic: &Topic) -> Result<()> {
         }],
         ..Default::default()
     };
-    for it in kafka
-        .cluster
-        .controller()
-        .await?
-        .call(&request)
-        .await?
-        .topics
-    {
+    for it in kafka.call_controller(&request).await?.topics {
         if it.error_code != ErrorCode::TOPIC_ALREADY_EXISTS.0 {
             let what = || format!("create topic {name}");
             kafka.check(it.error_code, it.error_message.as_ref(), what)?;
@@ -281,14 +273,7 @@ async fn grow(kafka: &Brokers, name: &Str, topic: &Topic) -> Result<()> {
         timeout_ms: 30_000,
         ..Default::default()
     };
-    for it in kafka
-        .cluster
-        .controller()
-        .await?
-        .call(&request)
-        .await?
-        .results
-    {
+    for it in kafka.call_controller(&request).await?.results {
         // An earlier attempt has added them.
         if it.error_code != ErrorCode::INVALID_PARTITIONS.0 {
             let what = || format!("add partitions to {name}");
