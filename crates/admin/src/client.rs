@@ -192,6 +192,15 @@ impl Admin {
         })
     }
 
+    /// A client of the same cluster, through the connections of `cluster`.
+    pub(crate) fn through(&self, cluster: Cluster) -> Admin {
+        Admin {
+            events: self.events.clone(),
+            cluster,
+            ..*self
+        }
+    }
+
     /// Whether the brokers are Tarn, rather than the KIP-1279 prototype.
     pub fn is_tarn(&self) -> bool {
         self.implementation == Implementation::Tarn

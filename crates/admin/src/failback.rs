@@ -80,6 +80,15 @@ impl Failback<'_> {
 
     /// Runs the failback. After any error it can be planned and run again.
     pub async fn run(&mut self, cancellation: &Cancellation) -> Result<()> {
+        match self.run_phases(cancellation).await {
+            Err(AdminError::Interrupted) => Err(AdminError::NotReached(
+                "The failback was interrupted. Run the command again to continue".into(),
+            )),
+            outcome => outcome,
+        }
+    }
+
+    async fn run_phases(&mut self, cancellation: &Cancellation) -> Result<()> {
         let began = Instant::now();
         if !self.resuming.is_empty() {
             self.resume(&self.resuming, began, cancellation).await?;
@@ -112,6 +121,7 @@ impl Failback<'_> {
     fn resumption(&self) -> Resume<'_> {
         Resume {
             admin: self.admin,
+            consent: self.admin.through(self.tarn.with_own_connections().cluster),
             tarn: &self.tarn,
             mirror: &self.mirror.mirror,
         }

@@ -64,10 +64,15 @@ pub(crate) fn parse(path: &Path, text: &str) -> Result<Vec<(String, String)>, Cl
 
 /// The security settings in the file of `--command-config`.
 pub(crate) fn command_config(path: Option<&Path>) -> Result<ClientSecurity, CliError> {
+    client_config("--command-config", path)
+}
+
+/// The security settings in the file of `option`.
+pub(crate) fn client_config(option: &str, path: Option<&Path>) -> Result<ClientSecurity, CliError> {
     let Some(path) = path else {
         return Ok(ClientSecurity::default());
     };
-    security(read(path)?).map_err(|error| CliError::failed(format!("--command-config: {error}")))
+    security(read(path)?).map_err(|error| CliError::failed(format!("{option}: {error}")))
 }
 
 /// A client for `--bootstrap-server` and `--command-config`.

@@ -1,11 +1,12 @@
 //! Connects the admin workflows to the terminal: warnings, a progress bar and signals.
 
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use parking_lot::Mutex;
 use tarn_admin::{Cancellation, Event, Events, PhaseReport};
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::error::CliError;
@@ -38,7 +39,7 @@ pub(crate) fn events(on_phase: impl Fn(PhaseReport) + Send + Sync + 'static) -> 
 }
 
 fn progress_bar() -> ProgressBar {
-    let template = "{elapsed:>4} {bar:30} {human_pos} of {human_len} {prefix} {wide_msg}";
+    let template = "{elapsed:>4} {bar:30} {human_pos} of {human_len} {prefix}\n{wide_msg}";
     let style = ProgressStyle::with_template(template);
     let bar = ProgressBar::new(0)
         .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
@@ -57,6 +58,19 @@ pub(crate) struct Interrupts {
 
 impl Interrupts {
     pub(crate) fn listen() -> Result<Interrupts, CliError> {
+        Interrupts::start(None)
+    }
+
+    /// Also cancels when the terminal is closed. A handler would defeat `nohup`, so there is none
+    /// without a terminal.
+    pub(crate) fn listen_with_hangup() -> Result<Interrupts, CliError> {
+        let hangup = io::stderr()
+            .is_terminal()
+            .then(|| signal(SignalKind::hangup()));
+        Interrupts::start(hangup.transpose().map_err(CliError::failed)?)
+    }
+
+    fn start(mut hangup: Option<Signal>) -> Result<Interrupts, CliError> {
         let mut interrupt = signal(SignalKind::interrupt()).map_err(CliError::failed)?;
         let mut terminate = signal(SignalKind::terminate()).map_err(CliError::failed)?;
         let cancellation = Cancellation::default();
@@ -66,6 +80,11 @@ impl Interrupts {
                 tokio::select! {
                     Some(()) = interrupt.recv() => shared.cancel(),
                     Some(()) = terminate.recv() => shared.cancel(),
+                    // The shell and the kernel may each send one, and a second would abandon.
+                    Some(()) = async { hangup.as_mut()?.recv().await } => {
+                        hangup = None;
+                        shared.cancel();
+                    }
                     else => return,
                 }
             }

@@ -1,8 +1,12 @@
 //! What a failback waits for, what it rejects, and the permissions it needs.
 
+use std::net::TcpListener;
+
 use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
+use tarn_tests::cluster::TarnCluster;
 use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::RawClient;
@@ -129,6 +133,73 @@ fn records_written_after_the_verification_are_reported() {
     rejected(&tarn, "--all", 3, "after the verification");
     assert!(!has_consent(&tarn));
     failback(&tarn, "--all");
+}
+
+/// Sends Ctrl-C, and returns the output.
+fn interrupt(mut running: Process) -> String {
+    let pid = Pid::from_raw(running.id().try_into().unwrap()).unwrap();
+    kill_process(pid, Signal::INT).unwrap();
+    let code = running.wait(SOON).unwrap().code();
+    let output = running.output();
+    assert!(
+        code == Some(2) && output.contains("Run the command again"),
+        "{output}"
+    );
+    output
+}
+
+#[test]
+fn with_a_node_down_ctrl_c_leaves_nothing_that_the_next_run_cannot_finish() {
+    let (kafka, mut nodes) = (Kafka::shared(), TarnCluster::start(&[]));
+    let (topic, target, dr) = (
+        sample_topic(kafka, "three", 3, 30),
+        kafka.cluster(),
+        nodes.cluster(),
+    );
+    nodes.node(1).create_mirror("m", &kafka.bootstrap(), &[]);
+    mirror_and_fail_over(&target, nodes.node(1), &topic, 3);
+    dr.produce_many(&topic, 3, 300, 20, json!({}));
+    commit(&dr, &topic, (&topic, 0), 15);
+    let written = [0, 1, 2].map(|it| read(&dr, &topic, it, false));
+    nodes.await_in_sync(&topic);
+    nodes.node(3).kill();
+    let tarn = &*nodes.node(1);
+
+    let consumer = member(&tarn.bootstrap(), &topic, &topic);
+    let running = start_failback(tarn, "--all --resume-mirroring");
+    await_end(&target, &topic, 11);
+    assert!(interrupt(running).contains("The failback is incomplete"));
+    drop(consumer);
+
+    // A source that never responds holds the command where it has allowed the truncation.
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (silent, source) = (silent.local_addr().unwrap(), kafka.bootstrap());
+    let patient = "--set request.timeout.ms=600000 --set socket.connection.setup.timeout.ms=600000";
+    run(
+        tarn,
+        &format!("config m --set bootstrap.servers={silent} {patient}"),
+    );
+    let arguments = format!("--all --resume-mirroring --to-bootstrap-server {source}");
+    let running = start_failback(tarn, &arguments);
+    let await_consent = |is_set: bool| {
+        wait::until(SOON * 2, CONSENT, || {
+            (has_consent(tarn) == is_set)
+                .then_some(())
+                .ok_or("not yet".into())
+        });
+    };
+    await_consent(true);
+    interrupt(running);
+    await_consent(false);
+
+    run(tarn, &format!("config m --set bootstrap.servers={source}"));
+    assert_eq!(failback(tarn, &arguments)["resumed"], true);
+    tarn.await_caught_up(&target, &topic, 3, SOON);
+    for (partition, here) in (0..).zip(&written) {
+        let there = read(&target, &topic, partition, false);
+        assert_same_content(&content(&there, 0), &content(here, 0), &topic);
+    }
+    assert_eq!(committed(&target, &topic, (&topic, 0)), 15);
 }
 
 /// The permissions are those in docs/failback.md.

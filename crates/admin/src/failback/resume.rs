@@ -11,16 +11,17 @@ use super::brokers::{Brokers, Key, Result, label};
 use super::checkpoint::{self, Checkpoint};
 use crate::action::{Action, TopicChange};
 use crate::client::{Admin, ConfigChange};
-use crate::describe::PartitionRow;
 use crate::error::AdminError;
 use crate::events::Cancellation;
 use crate::topics::Topics;
-use crate::truncated::Truncation;
 
 const CONSENT: &str = "mirror.allow.full.truncation";
 
 pub(super) struct Resume<'a> {
     pub(super) admin: &'a Admin,
+    /// Sets and unsets the consent. On the connections of `admin`, its withdrawal would wait
+    /// behind an interrupted request that is still waiting for the source.
+    pub(super) consent: Admin,
     pub(super) tarn: &'a Brokers,
     pub(super) mirror: &'a str,
 }
@@ -34,8 +35,7 @@ impl Resume<'_> {
     ) -> Result<()> {
         let mut names = Vec::from_iter(verified.keys().map(|it| it.0.to_string()));
         names.dedup();
-        let add = self.tarn.retrying(|| self.add(&names, verified));
-        let added = cancellation.unless_aborted(add).await;
+        let added = self.add_with_consent(&names, verified, cancellation).await;
         let withdrawn = cancellation.unless_abandoned(self.withdraw_consent()).await;
         if withdrawn.is_err() {
             self.admin.events.warn(format!(
@@ -64,22 +64,46 @@ impl Resume<'_> {
     }
 
     pub(super) async fn withdraw_consent(&self) -> Result<()> {
-        let unset = || vec![ConfigChange::Unset(CONSENT.into())];
-        let alter = || self.admin.alter_config(self.mirror, unset(), false);
+        self.alter(ConfigChange::Unset(CONSENT.into())).await
+    }
+
+    async fn alter(&self, change: ConfigChange) -> Result<()> {
+        let alter = || (self.consent).alter_config(self.mirror, vec![change.clone()], false);
         self.tarn.retrying(alter).await
+    }
+
+    async fn add_with_consent(
+        &self,
+        names: &[String],
+        verified: &BTreeMap<Key, Checkpoint>,
+        cancellation: &Cancellation,
+    ) -> Result<()> {
+        let topics = Topics::Names(names.to_vec());
+        let rows = self
+            .tarn
+            .retrying(|| self.admin.partitions_of(self.mirror, &topics));
+        let rows = cancellation.unless_aborted(rows).await?;
+        if rows.iter().all(|it| it.state == MirrorState::Mirroring) {
+            return Ok(());
+        }
+        // An abort waits for the response, or the withdrawal could overtake this request.
+        let consent = self.alter(ConfigChange::Set(CONSENT.into(), "true".into()));
+        cancellation.unless_abandoned(consent).await?;
+        let add = self.tarn.retrying(|| async {
+            // A broker that asks for the consent has not replayed it yet.
+            self.add(names, verified).await.map_err(|error| {
+                match error.to_string().contains(CONSENT) {
+                    true => error.into_retriable(),
+                    false => error,
+                }
+            })
+        });
+        cancellation.unless_aborted(add).await
     }
 
     async fn add(&self, names: &[String], verified: &BTreeMap<Key, Checkpoint>) -> Result<()> {
         let (admin, topics) = (self.admin, Topics::Names(names.to_vec()));
         let rows = admin.partitions_of(self.mirror, &topics).await?;
-        let is_done = |it: &PartitionRow| it.state == MirrorState::Mirroring;
-        if rows.iter().all(is_done) {
-            return Ok(());
-        }
-        let consent = ConfigChange::Set(CONSENT.into(), "true".into());
-        admin
-            .alter_config(self.mirror, vec![consent], false)
-            .await?;
         let writable = rows.iter().filter(|it| it.is_removed());
         let mut writable = Vec::from_iter(writable.map(|it| it.topic.clone()));
         writable.dedup();
@@ -131,16 +155,39 @@ impl Resume<'_> {
         let topics = Topics::Names(names.to_vec());
         let saved = self.admin.truncations(Some(self.mirror), &topics, &[]);
         let saved = saved.await?;
-        saved.outcome().map_err(AdminError::into_retriable)?;
-        let line = |it: &Truncation| {
+        let mut found = BTreeMap::<_, Vec<_>>::new();
+        for it in &saved.truncations {
             let key = (it.topic.as_str().into(), it.partition);
-            let state = verified.get(&key)?;
-            let (first, last) = (state.next.offset, it.end_offset - 1);
-            (it.time_ms >= state.failed_over_at_ms && first <= last).then(|| {
-                let (partition, id) = (label(&key), &it.id);
-                format!("{partition}: offsets {first} to {last} are only in truncation {id}")
-            })
-        };
-        Ok(saved.truncations.iter().filter_map(line).collect())
+            if verified
+                .get(&key)
+                .is_some_and(|state| it.time_ms >= state.failed_over_at_ms)
+            {
+                found.entry(key).or_default().push(it);
+            }
+        }
+        // A broker that is down matters only if it may have truncated one of the partitions.
+        let mut unseen = verified.iter().filter(|it| !found.contains_key(it.0));
+        match saved.outcome() {
+            Err(error) if unseen.clone().any(|it| it.1.records > 0) => {
+                return Err(error.into_retriable());
+            }
+            Err(error) if unseen.next().is_some() => self.admin.events.warn(format!(
+                "{error}. If it led a partition during this command, run tarn mirror truncated \
+                 list {} when it is back",
+                self.mirror
+            )),
+            _ => {}
+        }
+        let mut lines = Vec::new();
+        for (key, truncations) in found {
+            let (partition, first) = (label(&key), verified[&key].next.offset);
+            for it in truncations.into_iter().filter(|it| first < it.end_offset) {
+                let (last, id) = (it.end_offset - 1, &it.id);
+                lines.push(format!(
+                    "{partition}: offsets {first} to {last} are only in truncation {id}"
+                ));
+            }
+        }
+        Ok(lines)
     }
 }

@@ -36,10 +36,15 @@ pub(super) async fn connect(
     security: &ClientSecurity,
     mirror: &MirrorRow,
 ) -> Result<Cluster> {
-    let probe = cluster_client(bootstrap, security)?;
-    let unreachable = |source| AdminError::Unreachable {
-        bootstrap: bootstrap.into(),
-        source: Box::new(source),
+    let probe = cluster_client(bootstrap, security).map_err(|_| {
+        let message = format!("Invalid --to-bootstrap-server: '{bootstrap}' is not HOST:PORT");
+        AdminError::InvalidArgument(message)
+    })?;
+    let unreachable = |error| {
+        AdminError::Retriable(format!(
+            "Cannot reach Kafka at {bootstrap}: {error}\nThis connection uses the TLS and SASL \
+             settings of --to-command-config, not those of the mirror"
+        ))
     };
     let broker = probe.any().await.map_err(unreachable)?;
     if broker

@@ -51,7 +51,10 @@ impl Session<'_> {
         self.begin_change(mirror, it.confirm.dry_run);
         let options = FailbackOptions {
             bootstrap: it.to_bootstrap_server.clone(),
-            security: properties::command_config(it.to_command_config.as_deref())?,
+            security: properties::client_config(
+                "--to-command-config",
+                it.to_command_config.as_deref(),
+            )?,
             quiet_period: (it.quiet_period).unwrap_or(FailbackOptions::default().quiet_period),
             deadline: it.deadline,
             retry_limit: self.step_limit(),
@@ -65,7 +68,9 @@ impl Session<'_> {
         if asks && !self.console.approve(&it.confirm, &plan, &text)? {
             return Ok(());
         }
-        let outcome = failback.run(&Interrupts::listen()?.cancellation).await;
+        let outcome = failback
+            .run(&Interrupts::listen_with_hangup()?.cancellation)
+            .await;
         let report = failback.report().await;
         let text = render::failback::result(&report, mirror, outcome.is_ok(), layout);
         self.console.report(&report, &text);

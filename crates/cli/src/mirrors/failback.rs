@@ -16,7 +16,10 @@ pub(super) async fn run(options: &Options, admin: &Admin, mirror: &str) -> Resul
     let resume_mirroring = own.has("resume-mirroring");
     let settings = FailbackOptions {
         bootstrap: own.value("to-bootstrap-server").map(String::from),
-        security: properties::command_config(own.value("to-command-config").map(Path::new))?,
+        security: properties::client_config(
+            "--to-command-config",
+            own.value("to-command-config").map(Path::new),
+        )?,
         quiet_period: (own.duration("quiet-period")?).unwrap_or(default.quiet_period),
         deadline: own.duration("deadline")?,
         retry_limit: options.timeout.unwrap_or(default.retry_limit),
@@ -26,7 +29,11 @@ pub(super) async fn run(options: &Options, admin: &Admin, mirror: &str) -> Resul
     let mut failback = admin.plan_failback(mirror, &topics, settings).await?;
     let outcome = match options.dry_run {
         true => Ok(()),
-        false => failback.run(&Interrupts::listen()?.cancellation).await,
+        false => {
+            failback
+                .run(&Interrupts::listen_with_hangup()?.cancellation)
+                .await
+        }
     };
     let (report, layout) = (failback.report().await, Layout::Script);
     if options.json {

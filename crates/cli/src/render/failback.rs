@@ -31,8 +31,12 @@ pub(crate) fn plan(report: &FailbackReport, resumes: bool, layout: Layout) -> St
 pub(crate) fn result(report: &FailbackReport, mirror: &str, is_ok: bool, layout: Layout) -> String {
     let mut text = unchanged(report);
     if !report.topics.is_empty() {
+        let verdict = match report.verified {
+            true => "Copied and verified",
+            false => "The failback is incomplete. So far it has copied",
+        };
         text += &format!(
-            "Copied and verified {} record(s) of {} topic(s) to Kafka at {}.\n",
+            "{verdict} {} record(s) of {} topic(s) to Kafka at {}.\n",
             sum(report, |it| it.copied_records),
             report.topics.len(),
             report.target
