@@ -1,6 +1,8 @@
 //! `tarn mirror`, used as an operator would: the address is in the environment, and a question is
 //! answered on a terminal.
 
+mod apply;
+
 use std::fs;
 use std::process::Command;
 

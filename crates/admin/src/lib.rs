@@ -6,6 +6,7 @@
 //! crate prints nothing, handles no signals and keeps no state: the brokers do.
 
 mod action;
+pub mod apply;
 mod change;
 pub mod check;
 mod client;

@@ -23,7 +23,7 @@ use crate::wait::EarlierFailures;
 /// How long a failover waits to learn which topics have failed over already.
 const FAILOVER_DESCRIBE_LIMIT: Duration = Duration::from_secs(2);
 /// Names in one request, which keeps it within a broker's limits on pattern lists.
-const NAMES_PER_REQUEST: usize = 1_000;
+pub(crate) const NAMES_PER_REQUEST: usize = 1_000;
 
 /// A topic that cannot be changed.
 #[derive(Debug, Clone, Serialize)]

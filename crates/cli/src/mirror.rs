@@ -1,6 +1,7 @@
 //! `tarn mirror`: the subcommands for operators. `command` defines them, `console` prints and
 //! asks, and the other modules call the admin crate.
 
+mod apply;
 mod arguments;
 mod changes;
 mod check;
@@ -56,6 +57,7 @@ async fn run(arguments: &MirrorArguments, console: &Console) -> Result<(), CliEr
     match &arguments.command {
         Command::Create(it) => connect().await?.create(it).await,
         Command::Config(it) => connect().await?.config(it).await,
+        Command::Apply(it) => apply::run(it, &arguments.common, console).await,
         Command::List => connect().await?.list().await,
         Command::Status(it) => connect().await?.status(it).await,
         Command::Delete(it) => connect().await?.delete(it).await,

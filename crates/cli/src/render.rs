@@ -1,6 +1,7 @@
 //! The admin reports as text, for both mirror front ends. Kafka's fixed-width tables are in
 //! `mirrors::report`.
 
+pub(crate) mod apply;
 pub(crate) mod check;
 mod consistency;
 pub(crate) mod failback;

@@ -2,6 +2,7 @@
 
 use clap::{Parser, Subcommand};
 
+use super::apply::Apply;
 use super::arguments::{
     Add, Common, Config, Create, Delete, Drill, Failover, History, Promote, Reversible, Status,
     Truncated, Unfence, Verify, VerifyDirs,
@@ -51,6 +52,7 @@ pub(super) enum Command {
   tarn mirror add back --all --dry-run")]
     #[command(override_usage = "tarn mirror add [OPTIONS] <MIRROR> <TOPIC...|--all>")]
     Add(Add),
+    Apply(Apply),
     /// List mirrors.
     #[command(after_help = "Examples:
   tarn mirror list
