@@ -31,8 +31,12 @@ pub(crate) fn plan(report: &FailbackReport, resumes: bool, layout: Layout) -> St
 pub(crate) fn result(report: &FailbackReport, mirror: &str, is_ok: bool, layout: Layout) -> String {
     let mut text = unchanged(report);
     if !report.topics.is_empty() {
+        let verdict = match report.verified {
+            true => "Copied and verified",
+            false => "The failback is incomplete. So far it has copied",
+        };
         text += &format!(
-            "Copied and verified {} record(s) of {} topic(s) to Kafka at {}.\n",
+            "{verdict} {} record(s) of {} topic(s) to Kafka at {}.\n",
             sum(report, |it| it.copied_records),
             report.topics.len(),
             report.target
@@ -87,7 +91,7 @@ fn partitions(report: &FailbackReport, layout: Layout) -> String {
     ];
     let range = |from: Option<i64>, to: Option<i64>| Some(format!("{}-{}", from?, to? - 1));
     let urgency = |it: &&PartitionFailback| (it.kafka_only_records, it.remaining());
-    layout.table(heads, &report.partitions, urgency, |it| {
+    layout.ordered_table(heads, &report.partitions, urgency, |it| {
         let only = range(it.kafka_only_from, it.kafka_only_to);
         [
             it.topic.clone(),
