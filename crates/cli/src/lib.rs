@@ -20,6 +20,7 @@ mod logging;
 mod mirror;
 mod mirror_acls;
 mod mirrors;
+mod node_config;
 mod properties;
 mod render;
 mod server;
@@ -45,8 +46,12 @@ const KAFKA_VERSION: &str = "4.3.1";
 /// in the system resolver must not keep the process alive.
 const RUNTIME_SHUTDOWN_LIMIT: Duration = Duration::from_millis(200);
 
-/// What `tarn --version` prints after the program's name.
-const VERSION_TEXT: &str = concat!(env!("CARGO_PKG_VERSION"), " (speaks Kafka 4.3)");
+/// What `tarn --version` prints after the program's name. Scripts parse it, so add only at the end.
+const VERSION_TEXT: &str = concat!(
+    env!("CARGO_PKG_VERSION"),
+    " (speaks Kafka 4.3) commit ",
+    env!("TARN_BUILD_COMMIT")
+);
 
 #[derive(Debug, Parser)]
 #[command(name = "tarn", version = VERSION_TEXT, about = "A Kafka-compatible broker that mirrors \

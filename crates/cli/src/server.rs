@@ -10,6 +10,7 @@ use tarn_server::{Config, Server};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::logging::{self, LogFormat};
+use crate::node_config;
 
 /// How long a shutdown may take. After that the process exits without the clean-shutdown marker.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(30);
@@ -19,10 +20,14 @@ const EXIT_FAILED: u8 = 3;
 /// Arguments of `tarn server`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ServerArguments {
-    /// Kafka's server.properties.
+    /// Kafka's server.properties. Without it, KAFKA_* variables configure the node, which by
+    /// default listens on localhost:9094 and stores its data in ./tarn-data.
     #[arg(long, value_name = "FILE")]
-    config: PathBuf,
-    /// Override a property of the file. Can be repeated.
+    config: Option<PathBuf>,
+    /// Apply KAFKA_* variables and CLUSTER_ID on top of the file.
+    #[arg(long)]
+    from_env: bool,
+    /// Override a property of the file or the environment. Can be repeated.
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = key_value)]
     overrides: Vec<(String, String)>,
     /// The format of log lines on standard error.
@@ -43,8 +48,12 @@ fn key_value(text: &str) -> Result<(String, String), String> {
 /// Runs the command.
 pub(crate) fn main(arguments: &ServerArguments) -> ExitCode {
     logging::start(arguments.log_format, "info");
-    let config = match Config::load(Some(&arguments.config), &arguments.overrides) {
+    let file = arguments.config.as_deref();
+    let config = match node_config::load(file, arguments.from_env, &arguments.overrides) {
         Ok((config, warnings)) => {
+            if file.is_none() {
+                tracing::info!(log_dirs = ?config.log_dirs, "starting without a config file");
+            }
             for warning in warnings {
                 match warning.is_note {
                     true => tracing::info!("{}: {}", warning.location, warning.message),

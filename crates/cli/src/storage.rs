@@ -12,6 +12,17 @@ use tarn_security::sasl::scram_user_record;
 use tarn_server::Config;
 use tarn_server::storage::{self, FirstVoters};
 
+/// Where the node's configuration comes from.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ConfigArguments {
+    /// Kafka's server.properties.
+    #[arg(short, long, value_name = "FILE", required_unless_present = "from_env")]
+    config: Option<PathBuf>,
+    /// Apply KAFKA_* variables, as `tarn server` does.
+    #[arg(long)]
+    from_env: bool,
+}
+
 /// Subcommands of `tarn storage`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum StorageCommand {
@@ -20,9 +31,8 @@ pub(crate) enum StorageCommand {
         /// Cluster id, 22 characters (see random-uuid); use the same on every node.
         #[arg(short = 't', long, value_name = "ID")]
         cluster_id: String,
-        /// Kafka's server.properties.
-        #[arg(short, long, value_name = "FILE")]
-        config: PathBuf,
+        #[command(flatten)]
+        config: ConfigArguments,
         /// Skip directories that are already formatted.
         #[arg(short = 'g', long)]
         ignore_formatted: bool,
@@ -47,9 +57,8 @@ pub(crate) enum StorageCommand {
     RandomUuid,
     /// Describe the log directories of a configuration.
     Info {
-        /// Kafka's server.properties.
-        #[arg(short, long, value_name = "FILE")]
-        config: PathBuf,
+        #[command(flatten)]
+        config: ConfigArguments,
     },
 }
 
@@ -112,8 +121,9 @@ fn run(command: StorageCommand) -> Result<Output, Output> {
     }
 }
 
-fn load(path: &std::path::Path) -> Result<Config, Output> {
-    let (config, warnings) = Config::load(Some(path), &[]).map_err(|e| (e.to_string(), 1))?;
+fn load(arguments: &ConfigArguments) -> Result<Config, Output> {
+    let loaded = crate::node_config::load(arguments.config.as_deref(), arguments.from_env, &[]);
+    let (config, warnings) = loaded.map_err(|e| (e.to_string(), 1))?;
     for warning in warnings {
         eprintln!("{}: {}", warning.location, warning.message);
     }

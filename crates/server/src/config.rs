@@ -6,6 +6,7 @@
 
 mod authorizer;
 mod between_nodes;
+mod environment;
 pub(crate) mod keys;
 mod listeners;
 mod metrics;
@@ -17,6 +18,7 @@ mod security;
 mod stored;
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,6 +30,7 @@ use tarn_security::properties_file::{parse as parse_properties, shown_key};
 use tarn_security::{Properties, Providers, RemoteRules, SecurityProtocol};
 use tarn_types::NodeId;
 
+use environment::Environment;
 use keys::Key;
 
 pub(crate) use between_nodes::BetweenNodes;
@@ -51,7 +54,7 @@ pub enum ConfigError {
     /// A key has a value outside its range, or a rule between keys is broken.
     #[error("{location}: {message}")]
     Invalid {
-        /// `FILE:LINE`, `--override`, or `configuration` for a rule between keys.
+        /// `FILE:LINE`, a variable, `--override`, or `configuration` for a rule between keys.
         location: String,
         /// What is wrong and what is allowed.
         message: String,
@@ -61,7 +64,7 @@ pub enum ConfigError {
 /// Something odd that does not stop the start (an unknown key, a key without effect).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigWarning {
-    /// `FILE:LINE` or `--override`.
+    /// `FILE:LINE`, the name of a variable, or `--override`.
     pub location: String,
     /// One sentence.
     pub message: String,
@@ -75,7 +78,7 @@ pub struct ConfigWarning {
 pub struct SetValue {
     /// The value, with its references resolved.
     pub value: String,
-    /// `FILE:LINE` or `--override`.
+    /// `FILE:LINE`, the name of a variable, or `--override`.
     pub location: String,
 }
 
@@ -86,11 +89,26 @@ impl std::fmt::Debug for SetValue {
     }
 }
 
+/// Where a configuration comes from, in ascending order of precedence.
+#[derive(Default)]
+pub struct ConfigSources<'a> {
+    /// Whether what is not set defaults to a single node on loopback.
+    pub defaults: bool,
+    /// A `server.properties`.
+    pub file: Option<&'a Path>,
+    /// Environment variables, of which `KAFKA_*` and `CLUSTER_ID` apply.
+    pub environment: &'a [(OsString, OsString)],
+    /// Names and values of configs.
+    pub overrides: &'a [(String, String)],
+}
+
 /// The typed configuration of one node.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// `node.id` (or `broker.id`).
     pub node_id: NodeId,
+    /// `CLUSTER_ID`: empty log directories are formatted with it, and others must have it.
+    pub(crate) cluster_id: Option<String>,
     /// Whether `process.roles` names the broker.
     pub is_broker: bool,
     /// Whether it names the controller; a broker alone follows the metadata of others.
@@ -132,28 +150,21 @@ impl Config {
         path: Option<&Path>,
         overrides: &[(String, String)],
     ) -> Result<(Config, Vec<ConfigWarning>), ConfigError> {
-        let mut set = BTreeMap::new();
-        if let Some(path) = path {
-            let bytes = std::fs::read(path).map_err(|source| ConfigError::Read {
-                path: path.to_owned(),
-                source,
-            })?;
-            let located = |line: usize| format!("{}:{line}", path.display());
-            let entries = parse_properties(&bytes).map_err(|error| ConfigError::Invalid {
-                location: located(error.line),
-                message: error.message,
-            })?;
-            for entry in entries {
-                set.insert(
-                    entry.key,
-                    SetValue {
-                        value: entry.value,
-                        location: located(entry.line),
-                    },
-                );
-            }
-        }
-        for (key, value) in overrides {
+        Config::from_sources(&ConfigSources {
+            file: path,
+            overrides,
+            ..ConfigSources::default()
+        })
+    }
+
+    /// As [`Config::load`], from all kinds of source.
+    pub fn from_sources(
+        sources: &ConfigSources<'_>,
+    ) -> Result<(Config, Vec<ConfigWarning>), ConfigError> {
+        let mut set = sources.file.map(read_file).transpose()?.unwrap_or_default();
+        let environment = Environment::read(sources.environment)?;
+        set.extend(environment.configs);
+        for (key, value) in sources.overrides {
             set.insert(
                 key.clone(),
                 SetValue {
@@ -162,9 +173,15 @@ impl Config {
                 },
             );
         }
+        environment::derive_listeners(&mut set);
+        if sources.defaults {
+            environment::add_defaults(&mut set);
+        }
         let written = references::resolve(&mut set)?;
-        let mut warnings = check_values(&set)?;
+        let mut warnings = environment.warnings;
+        warnings.extend(check_values(&set)?);
         let mut config = rules::build(set)?;
+        config.cluster_id = environment.cluster_id;
         // Earlier releases ignored these configs, so a file that started then must still start.
         for (name, problem) in config.group_defaults.warnings() {
             let set = config.set.get(&name);
@@ -176,7 +193,9 @@ impl Config {
         }
         between_nodes::check(&config)?;
         config.metrics_listener = metrics::listener(&config)?;
-        config.remote_rules = Arc::new(references::remote_rules(&config, &written, path)?);
+        let mut files = environment.secret_files;
+        files.extend(sources.file.map(Path::to_owned));
+        config.remote_rules = Arc::new(references::remote_rules(&config, &written, files)?);
         Ok((config, warnings))
     }
 
@@ -296,6 +315,23 @@ impl Config {
             .iter()
             .map(|(key, set)| (key.as_str(), set.value.as_str()))
     }
+}
+
+fn read_file(path: &Path) -> Result<BTreeMap<String, SetValue>, ConfigError> {
+    let bytes = std::fs::read(path).map_err(|source| ConfigError::Read {
+        path: path.to_owned(),
+        source,
+    })?;
+    let located = |line: usize| format!("{}:{line}", path.display());
+    let entries = parse_properties(&bytes).map_err(|error| ConfigError::Invalid {
+        location: located(error.line),
+        message: error.message,
+    })?;
+    let entries = entries.into_iter().map(|entry| {
+        let (value, location) = (entry.value, located(entry.line));
+        (entry.key, SetValue { value, location })
+    });
+    Ok(entries.collect())
 }
 
 fn text_of<'a>(set: &'a BTreeMap<String, SetValue>, name: &str) -> Option<&'a str> {

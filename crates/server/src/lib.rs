@@ -31,7 +31,7 @@ mod tls;
 mod turn;
 mod wiring;
 
-pub use config::{Config, ConfigError, ConfigWarning, configuration_page};
+pub use config::{Config, ConfigError, ConfigSources, ConfigWarning, configuration_page};
 pub use error::StartError;
 pub use log_levels::install as install_log_levels;
 pub use server::{BoundListener, Server, ShutdownReport};

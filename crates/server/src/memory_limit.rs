@@ -2,6 +2,14 @@
 
 use std::path::Path;
 
+/// The smallest budget: room for a few batches of the default maximum size.
+const PART_BYTES_MIN: u64 = 16 << 20;
+
+/// The limit divided by `divisor`, for a budget that is not configured.
+pub(crate) fn part(divisor: u64) -> Option<u64> {
+    bytes().map(|bytes| (bytes / divisor).max(PART_BYTES_MIN))
+}
+
 /// The limit in bytes; `None` if the system does not report one.
 pub(crate) fn bytes() -> Option<u64> {
     from_files(|path| std::fs::read_to_string(path).ok())
@@ -20,15 +28,20 @@ fn from_files(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let cgroups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
     let limits = cgroups.lines().filter_map(|line| {
         let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
-        let (mount, file) = match controllers {
-            "" => ("/sys/fs/cgroup", "memory.max"),
-            "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+        let (mount, files): (_, &[&str]) = match controllers {
+            // Above memory.high, the kernel throttles the process.
+            "" => ("/sys/fs/cgroup", &["memory.max", "memory.high"]),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
+            }
             _ => return None,
         };
         // The limits of ancestors apply too, and a container may see its own group as the root.
         Path::new(group)
             .ancestors()
-            .filter_map(|group| read(&Path::new(mount).join(group).join(file)))
+            .map(|group| Path::new(mount).join(group))
+            .flat_map(|dir| files.iter().map(move |file| dir.join(file)))
+            .filter_map(|file| read(&file))
             .filter_map(|limit| limit.trim().parse::<u64>().ok())
             .min()
     });
@@ -58,8 +71,11 @@ mod tests {
         assert_eq!(limit("0::/", &[("memory.max", "500")]), Some(500));
         let nested = [("pod/tarn/memory.max", "700"), ("pod/memory.max", "600")];
         assert_eq!(limit("0::/pod/tarn", &nested), Some(600));
+        let high = [("memory.max", "500"), ("memory.high", "300")];
+        assert_eq!(limit("0::/", &high), Some(300));
         let v1 = [("memory/memory.limit_in_bytes", "400")];
         assert_eq!(limit("5:cpu:/a\n4:memory:/docker/a\n0::/", &v1), Some(400));
+        assert_eq!(limit("3:cpu,memory:/", &v1), Some(400));
         assert_eq!(limit("garbage\n:\n0::", &v1), Some(8192));
     }
 }

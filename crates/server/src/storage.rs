@@ -255,7 +255,7 @@ pub(crate) struct Identity {
 }
 
 /// Reads the identity of the directories; formats them when all are empty and the node is a cluster
-/// of its own.
+/// of its own, or was given `CLUSTER_ID`.
 pub(crate) fn identity(config: &Config) -> Result<Identity, StartError> {
     let dirs = directories(config);
     let mut cluster_id: Option<String> = None;
@@ -263,12 +263,9 @@ pub(crate) fn identity(config: &Config) -> Result<Identity, StartError> {
     for path in &dirs {
         match read(path)? {
             Some(meta) => {
-                check_identity(
-                    path,
-                    &meta,
-                    cluster_id.as_deref().unwrap_or(&meta.cluster_id),
-                    config.node_id,
-                )?;
+                let expected = config.cluster_id.as_ref().or(cluster_id.as_ref());
+                let expected = expected.unwrap_or(&meta.cluster_id);
+                check_identity(path, &meta, expected, config.node_id)?;
                 cluster_id = Some(meta.cluster_id);
             }
             None if is_empty(path)? => unformatted.push(path.clone()),
@@ -283,6 +280,7 @@ pub(crate) fn identity(config: &Config) -> Result<Identity, StartError> {
             }
         }
     }
+    let may_have_peers = config.has_peers() && !config.bootstraps_from_itself();
     let cluster_id = match cluster_id {
         Some(id) if unformatted.contains(&config.metadata_log_dir) => {
             let reason = format!(
@@ -293,7 +291,7 @@ pub(crate) fn identity(config: &Config) -> Result<Identity, StartError> {
             return Err(StartError::Format { path, reason });
         }
         Some(id) => id,
-        None if config.has_peers() && !config.bootstraps_from_itself() => {
+        None if may_have_peers && config.cluster_id.is_none() => {
             let reason =
                 "is not formatted, and this node may belong to an existing cluster; run `tarn \
                  storage format --cluster-id ID --config FILE`. If controller.quorum.voters is not \
@@ -303,7 +301,7 @@ pub(crate) fn identity(config: &Config) -> Result<Identity, StartError> {
             return Err(StartError::Format { path, reason });
         }
         None => {
-            let id = random_cluster_id();
+            let id = config.cluster_id.clone().unwrap_or_else(random_cluster_id);
             format(config, &id, &FirstVoters::Configured, true)?;
             tracing::info!(
                 cluster_id = %id, dirs = ?unformatted,

@@ -1,7 +1,6 @@
 //! `tarn storage recover-quorum`: its options, the check for running nodes, and its report.
 
 use std::net::{TcpStream, ToSocketAddrs};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use tarn_client::HostPort;
@@ -15,9 +14,8 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// The server.properties of this node.
-    #[arg(short, long, value_name = "FILE")]
-    pub(super) config: PathBuf,
+    #[command(flatten)]
+    pub(super) config: super::ConfigArguments,
     /// The ids of all controllers and brokers that are permanently lost.
     #[arg(long, value_name = "ID,...", value_delimiter = ',', required = true)]
     lost: Vec<i32>,

@@ -24,7 +24,8 @@ its default, overrides it. Limits that no config changes are in [limits.md](limi
 
 ## Broker configs
 
-Set these in `server.properties` or with `tarn server --override`. An invalid value fails startup,
+Set these in `server.properties`, with `tarn server --override` or as
+[environment variables](install.md#environment-variables). An invalid value fails startup,
 and an unknown name logs a warning. *Dynamic* says what `kafka-configs.sh --alter` does:
 
 | Dynamic | A change |

@@ -2,7 +2,7 @@
 //! that arrives by a request. Not here: what a reference is (`tarn_security`).
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use tarn_security::{InvalidKey, LoginRules, Properties, Providers, RemoteRules};
 
@@ -21,16 +21,16 @@ pub(super) fn resolve(set: &mut BTreeMap<String, SetValue>) -> Result<Properties
     Ok(written)
 }
 
-/// Whatever directories are allowed, no request may name the broker's `file`, its data, or a store
+/// Whatever directories are allowed, no request may name the broker's `files`, its data, or a store
 /// with its private key.
 pub(super) fn remote_rules(
     config: &Config,
     written: &Properties,
-    file: Option<&Path>,
+    files: Vec<PathBuf>,
 ) -> Result<RemoteRules, ConfigError> {
     let mut reserved = config.log_dirs.clone();
     reserved.push(config.metadata_log_dir.clone());
-    reserved.extend(file.map(Path::to_owned));
+    reserved.extend(files);
     let is_keystore = |(key, _): &(&str, &str)| key.ends_with("ssl.keystore.location");
     let keystores = config.static_pairs().filter(is_keystore);
     reserved.extend(keystores.map(|(_, path)| PathBuf::from(path.trim())));

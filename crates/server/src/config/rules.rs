@@ -62,6 +62,7 @@ pub(super) fn build(set: Set) -> Result<Config, ConfigError> {
     with_protocols(Config {
         protocols: BTreeMap::new(),
         node_id,
+        cluster_id: None,
         authorizer: super::authorizer::build(&set)?,
         is_broker: roles.broker,
         is_controller: roles.controller,

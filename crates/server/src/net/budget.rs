@@ -92,12 +92,6 @@ impl ByteBudget {
             overdraft: self.overdraft.clone(),
         }))
     }
-
-    /// The memory limit of this process divided by `divisor`, and at least 64 MiB.
-    pub(crate) fn memory_part_bytes(divisor: u64) -> u64 {
-        const FLOOR: u64 = 64 << 20;
-        crate::memory_limit::bytes().map_or(FLOOR, |bytes| (bytes / divisor.max(1)).max(FLOOR))
-    }
 }
 
 #[derive(Debug)]

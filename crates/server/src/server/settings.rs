@@ -18,11 +18,15 @@ use crate::config::{Config, Listener};
 use crate::decompression::{Decompression, DecompressionLimits};
 use crate::fetch_session::SessionLimits;
 use crate::live;
+use crate::memory_limit;
 use crate::net::budget::{ByteBudget, Shares};
 use crate::net::frames::ReadLimits;
 use crate::net::listener::{ConnectionCaps, ListenerCaps};
 use crate::quotas::{Quotas, Windows};
 use std::time::Duration;
+
+/// The budget of requests, and that of responses, if the system does not report its memory.
+const BUDGET_BYTES_FALLBACK: u64 = 64 << 20;
 
 /// Shortest time-out of the quorum: twice the time after which the controller looks at the clock.
 const QUORUM_TIMEOUT_MS_MIN: i64 = 100;
@@ -153,12 +157,8 @@ pub(super) fn replicas(config: &Config) -> ReplicaConfig {
     replica.cleaner = CleanerConfig {
         enabled: config.flag(keys::LOG_CLEANER_ENABLE),
         backoff_ms: config.number(keys::LOG_CLEANER_BACKOFF_MS).max(1) as u64,
-        map_bytes: usize::try_from(
-            config
-                .number(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE)
-                .max(1 << 20),
-        )
-        .unwrap_or(usize::MAX),
+        map_bytes: usize::try_from(buffer_bytes(config, keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE))
+            .unwrap_or(usize::MAX),
         bytes_per_second: config
             .text(keys::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND)
             .and_then(|text| text.trim().parse().ok())
@@ -278,6 +278,26 @@ pub(super) fn read_limits(config: &Config) -> ReadLimits {
     }
 }
 
+/// The size of a buffer, at least 1 MiB. Its default is capped at an eighth of the memory.
+fn buffer_bytes(config: &Config, key: Key<i64>) -> u64 {
+    let bytes = config.number(key).max(1 << 20) as u64;
+    let cap = memory_limit::part(8).filter(|_| !config.is_set(key.name()));
+    cap.map_or(bytes, |cap| bytes.min(cap))
+}
+
+/// Logs the memory limit and the budgets that result from it.
+pub(super) fn log_memory(config: &Config) {
+    let (requests, responses) = budgets(config);
+    tracing::info!(
+        limit = memory_limit::bytes(),
+        requests = requests.limit_bytes(),
+        responses = responses.limit_bytes(),
+        decompression = buffer_bytes(config, keys::DECOMPRESSION_MEMORY_BYTES),
+        cleaner = buffer_bytes(config, keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE),
+        "memory budgets in bytes"
+    );
+}
+
 /// The budgets of requests and of answers.
 pub(super) fn budgets(config: &Config) -> (ByteBudget, ByteBudget) {
     let percent = |key: Key<i64>| config.number(key).clamp(1, 100) as u64;
@@ -288,7 +308,7 @@ pub(super) fn budgets(config: &Config) -> (ByteBudget, ByteBudget) {
     let budget = |key: Key<i64>, memory_divisor: u64| {
         let bytes = u64::try_from(config.number(key)).ok();
         let bytes = bytes.filter(|bytes| *bytes > 0);
-        let default = || ByteBudget::memory_part_bytes(memory_divisor);
+        let default = || memory_limit::part(memory_divisor).unwrap_or(BUDGET_BYTES_FALLBACK);
         ByteBudget::new(bytes.unwrap_or_else(default), shares)
     };
     (
@@ -307,13 +327,10 @@ pub(super) fn sessions(config: &Config) -> SessionLimits {
 }
 
 pub(super) fn decompression(config: &Config) -> Decompression {
-    let (threads, memory_bytes) = (
-        config.number(keys::DECOMPRESSION_THREADS),
-        config.number(keys::DECOMPRESSION_MEMORY_BYTES),
-    );
+    let threads = config.number(keys::DECOMPRESSION_THREADS);
     Decompression::new(DecompressionLimits {
         threads: usize::try_from(threads).unwrap_or(0),
-        memory_bytes: u64::try_from(memory_bytes).unwrap_or(0),
+        memory_bytes: buffer_bytes(config, keys::DECOMPRESSION_MEMORY_BYTES),
     })
 }
 

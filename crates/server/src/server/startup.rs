@@ -35,6 +35,7 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
     let shares = settings::shares(&config);
     tarn_log::set_open_files_max(shares.log_files);
     tracing::info!(limit, ?shares, "open file limit");
+    settings::log_memory(&config);
     let (bound, sockets) = bind_all(&config).await?;
     let metrics_socket = bind_metrics(&config).await?;
     let between_nodes = {

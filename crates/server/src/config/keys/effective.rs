@@ -92,7 +92,8 @@ pub(super) const KEYS: &[BrokerKey] = &[
     read_only("log.cleaner.dedupe.buffer.size", Long, Some(text::LOG_CLEANER_DEDUPE_BUFFER_SIZE),
         Any,
         "Maximum memory for the cleaner's key map, allocated as needed. Keys that do not fit wait \
-         for the next run. Values below 1 MiB count as 1 MiB."),
+         for the next run. Values below 1 MiB count as 1 MiB. If not set, it is at most an eighth \
+         of the host or cgroup memory."),
     read_only("log.cleaner.enable", Boolean, Some(text::LOG_CLEANER_ENABLE), Any,
         "Whether logs are compacted, including those of internal topics."),
     read_only("log.cleaner.io.max.bytes.per.second", Double,

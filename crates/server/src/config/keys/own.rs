@@ -43,7 +43,8 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "Number of compressed batches that are decompressed concurrently to validate or recompress \
          them, or to look up offsets by timestamp."),
     read_only("decompression.memory.bytes", Long, Some("134217728"), AtLeast(1048576),
-        "Memory shared by all decompression. A batch that needs more is decompressed alone."),
+        "Memory shared by all decompression. A batch that needs more is decompressed alone. If \
+         not set, it is at most an eighth of the host or cgroup memory."),
     read_only("socket.frame.timeout.ms", Int, Some("60000"), AtLeast(1000),
         "Maximum time from the first to the last byte of a request, including any wait for memory; \
          then the connection is closed."),
