@@ -1,0 +1,24 @@
+# An image with the Debian package. Its build context is the directory that holds the package:
+#   bin/package.sh
+#   docker build -f config/docker/Dockerfile -t tarn:0.2.0 target/dist
+
+# Its C library must be at least as new as that of the machine that built the package.
+ARG BASE=debian:trixie-slim
+FROM ${BASE}
+ARG VERSION=0.2.0
+
+# The user is created first, so that it has the fixed ID that volumes and Kubernetes need.
+RUN --mount=type=bind,target=/packages \
+    groupadd --gid 10001 tarn && \
+    useradd --uid 10001 --gid tarn --home-dir /var/lib/tarn --shell /usr/sbin/nologin tarn && \
+    apt-get update && \
+    apt-get install -y --no-install-recommends ca-certificates \
+        "/packages/tarn_${VERSION}_$(dpkg --print-architecture).deb" && \
+    rm -rf /var/lib/apt/lists/*
+
+USER 10001:10001
+WORKDIR /var/lib/tarn
+VOLUME /var/lib/tarn
+EXPOSE 9094
+ENTRYPOINT ["tarn"]
+CMD ["server"]
