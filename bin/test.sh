@@ -57,7 +57,7 @@ prepare() {
 }
 
 # Cases report a missing client language or Prometheus themselves, as "could not run".
-install_clients() { tests/install.sh python node go prometheus || true; }
+install_clients() { tests/install.sh python node go prometheus dpkg-dev helm || true; }
 
 # Building the cases too gives the dependencies the features that all tests use. The cases run a
 # copy of the binary, so that another build does not replace it under them.
@@ -103,6 +103,8 @@ lint() {
   phase rustfmt cargo fmt --check
   phase clippy cargo clippy -q --workspace --all-targets -- -D warnings
   phase shellcheck shellcheck .cargo/rustc.sh .ci/run bin/test.sh tests/install.sh bench/recovery.sh
+  phase "shellcheck of the packaging" shellcheck bin/package.sh config/debian/p* \
+    config/helm/tarn/files/*.sh tests/cases/install/root.sh
   phase tidy tidy
 }
 

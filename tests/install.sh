@@ -2,6 +2,7 @@
 # Installs the named test dependencies that are missing, if run as root with a known package manager.
 # Exits with 1 and names those that are still missing.
 #   tests/install.sh cc make openssl curl jdk maven python node go prometheus valgrind shellcheck
+#     dpkg-dev helm
 set -uo pipefail
 wanted=("$@")
 
@@ -14,6 +15,7 @@ is_installed() {
     maven) command -v mvn ;;
     python) python3 -c 'import venv, ensurepip' ;;
     node) command -v npm ;;
+    dpkg-dev) command -v dpkg-shlibdeps ;;
     prometheus) command -v prometheus && command -v promtool ;;
     *) command -v "$1" ;;
   esac >/dev/null 2>&1
@@ -39,6 +41,7 @@ packages() { # package manager, thing: names of its packages
     apt-get:go) echo golang-go ;;
     dnf:go) echo golang ;;
     apt-get:prometheus) ;; # see unpack_prometheus
+    apt-get:helm) ;; # see install_helm
     dnf:prometheus) echo golang-github-prometheus ;;
     zypper:prometheus) echo golang-github-prometheus-prometheus ;;
     *) echo "$2" ;;
@@ -56,12 +59,20 @@ unpack_prometheus() ( # the two programs alone: installing Debian's package woul
   install usr/bin/prometheus usr/bin/promtool /usr/local/bin
 )
 
+install_helm() ( # Debian has no package of it
+  dir=$(mktemp -d) || exit 1
+  trap 'rm -rf "$dir"' EXIT
+  micromamba create -q -y -p "$dir/env" --override-channels -c conda-forge kubernetes-helm &&
+    install "$dir/env/bin/helm" /usr/local/bin
+)
+
 install_missing() {
   local manager thing names list=()
   for manager in apt-get dnf zypper apk pacman; do command -v $manager >/dev/null && break; manager=; done
   if [ -z "$manager" ] || [ "$(id -u)" != 0 ]; then return 1; fi
   [ "$manager" != apt-get ] || apt-get update -qq
   if [[ $manager = apt-get && $(missing) == *prometheus* ]]; then unpack_prometheus; fi
+  if [[ $manager = apt-get && $(missing) == *helm* ]]; then install_helm; fi
   for thing in $(missing); do read -ra names <<< "$(packages "$manager" "$thing")"; list+=("${names[@]}"); done
   echo "installing ${list[*]}"
   case $manager in

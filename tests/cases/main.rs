@@ -20,6 +20,7 @@ mod garbage;
 mod group_configs;
 mod harness;
 mod history;
+mod install;
 mod kafka_failback;
 mod life;
 mod quorum;

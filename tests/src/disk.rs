@@ -8,6 +8,7 @@ use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -35,6 +36,13 @@ pub enum Unsynced {
     /// Some pages of each file are there and others are not, so that files end in the middle of a
     /// write, or have zeros where a page is missing. The number chooses which.
     Torn(u64),
+}
+
+/// Hold this while a new mount namespace has copies of all mounts. With such a copy, a file system
+/// would survive [`Ext4::power_on`] in its failed state.
+pub fn lock_mounts() -> MutexGuard<'static, ()> {
+    static MOUNTS: Mutex<()> = Mutex::new(());
+    MOUNTS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A mounted file system; unmounted when dropped.
@@ -113,6 +121,7 @@ impl Ext4 {
     /// # Panics
     /// When somebody has, or the file system is beyond repair.
     pub fn power_on(&self) {
+        let _mounts = lock_mounts();
         // Whoever looks at all mounted file systems holds this one for a moment.
         wait::until(
             BUSY_LIMIT,
