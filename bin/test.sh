@@ -4,7 +4,7 @@
 #   bin/test.sh FILTER           black-box cases whose name contains FILTER; if there are none, crate tests
 #   bin/test.sh crates [FILTER]  crate tests only
 #   bin/test.sh remaining        the black-box cases that are not core cases
-#   bin/test.sh lint             rustfmt, clippy, shellcheck and tidy
+#   bin/test.sh lint             rustfmt, clippy, shellcheck, eslint, tsc and tidy
 #   bin/test.sh full             all of the above, then memcheck, gates, storm and rolling-upgrade
 #   bin/test.sh memcheck | gates | storm [--long] | rolling-upgrade
 #   bin/test.sh soak [FILTER]    the long forms listed in tests/soak.txt
@@ -57,7 +57,7 @@ prepare() {
 }
 
 # Cases report a missing client language or Prometheus themselves, as "could not run".
-install_clients() { tests/install.sh python node go prometheus || true; }
+install_clients() { tests/install.sh python node go prometheus chromium || true; }
 
 # Building the cases too gives the dependencies the features that all tests use. The cases run a
 # copy of the binary, so that another build does not replace it under them.
@@ -103,7 +103,14 @@ lint() {
   phase rustfmt cargo fmt --check
   phase clippy cargo clippy -q --workspace --all-targets -- -D warnings
   phase shellcheck shellcheck .cargo/rustc.sh .ci/run bin/test.sh tests/install.sh bench/recovery.sh
+  phase "console scripts" lint_console
   phase tidy tidy
+}
+
+lint_console() {
+  local tools=tests/console/node_modules/.bin
+  tests/install.sh node shellcheck && tests/console/install.sh --no-browser && shellcheck tests/console/install.sh &&
+    $tools/eslint -c tests/console/eslint.config.js crates/console/web tests/console && $tools/tsc -p tests/console
 }
 
 tidy() { cargo build -q --workspace --bin xtask --test blackbox && "$target/debug/xtask" tidy; }

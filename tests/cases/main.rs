@@ -8,6 +8,7 @@ mod clients;
 mod cluster;
 mod combined;
 mod consistent;
+mod console;
 mod consumer_groups;
 mod crash;
 mod damage;

@@ -66,10 +66,10 @@ pub(crate) fn main(arguments: &DemoArguments) -> ExitCode {
 
 async fn run(arguments: &DemoArguments) -> Result<(), CliError> {
     let own_source = match arguments.source {
-        None => Some(Cluster::start("source", 1).await?),
+        None => Some(Cluster::start("source", 1, false).await?),
         Some(_) => None,
     };
-    let destination = Cluster::start("destination", arguments.nodes).await?;
+    let destination = Cluster::start("destination", arguments.nodes, true).await?;
     let outcome = show(arguments, own_source.as_ref(), &destination).await;
     destination.stop().await;
     if let Some(source) = own_source {
@@ -105,6 +105,11 @@ async fn show(
             )
         }
     };
+    let console = destination
+        .console_url()
+        .map(|url| format!("Web console: {url}\n"));
+    let console = console.unwrap_or_default();
+    print!("{console}");
     create_mirror(&source, destination, pattern).await?;
     let view = View {
         mirror_address: destination.address(),
@@ -114,7 +119,7 @@ async fn show(
     if arguments.once {
         view.once().await
     } else {
-        view.live().await
+        view.live(console).await
     }
 }
 
@@ -171,8 +176,8 @@ impl View {
         )
     }
 
-    /// Redraws until Ctrl-C or SIGTERM.
-    async fn live(mut self) -> Result<(), CliError> {
+    /// Redraws until Ctrl-C or SIGTERM. `console` is the line with the web console's address.
+    async fn live(mut self, console: String) -> Result<(), CliError> {
         let listen = |kind| {
             signal(kind).map_err(|e| CliError::failed(format!("cannot listen for signals: {e}")))
         };
@@ -180,7 +185,7 @@ impl View {
             listen(SignalKind::interrupt())?,
             listen(SignalKind::terminate())?,
         );
-        let mut screen = screen::Screen::new();
+        let mut screen = screen::Screen::new(console);
         let mut ticks = tokio::time::interval(REDRAW);
         loop {
             tokio::select! {

@@ -105,13 +105,14 @@ async fn run(config: Config) -> ExitCode {
             return ExitCode::SUCCESS;
         }
     };
-    let server = match started {
+    let mut server = match started {
         Ok(server) => server,
         Err(e) => {
             tracing::error!("{e}");
             return ExitCode::from(e.exit_code());
         }
     };
+    let console = tarn_console::Console::start(&mut server);
     let failure = tokio::select! {
         name = stop.received() => {
             tracing::info!("{name}: stopping");
@@ -122,8 +123,14 @@ async fn run(config: Config) -> ExitCode {
     if let Some(reason) = &failure {
         tracing::error!("stopping: {reason}");
     }
+    let shutdown = async {
+        if let Some(console) = console {
+            console.stop().await;
+        }
+        server.shutdown().await
+    };
     let clean = tokio::select! {
-        report = server.shutdown() => report.clean,
+        report = shutdown => report.clean,
         name = stop.received() => {
             tracing::warn!("second {name}: exiting without the clean-shutdown marker");
             return ExitCode::from(EXIT_FAILED);

@@ -6,6 +6,8 @@
 
 mod authorizer;
 mod between_nodes;
+mod console;
+mod http;
 pub(crate) mod keys;
 mod listeners;
 mod metrics;
@@ -31,6 +33,7 @@ use tarn_types::NodeId;
 use keys::Key;
 
 pub(crate) use between_nodes::BetweenNodes;
+pub(crate) use console::{CONSOLE_LISTENER_NAME, ConsoleConfig};
 pub(crate) use listeners::{Listener, Voter};
 pub(crate) use metrics::METRICS_LISTENER_NAME;
 pub use page::configuration_page;
@@ -101,6 +104,8 @@ pub struct Config {
     pub controller_listeners: Vec<Listener>,
     /// The HTTP listener of `metrics.listener`.
     pub(crate) metrics_listener: Option<Listener>,
+    /// The web console of `console.listener`.
+    pub(crate) console: Option<ConsoleConfig>,
     /// Advertised broker listeners, same names as `listeners`. Port 0 = the bound port.
     pub advertised_listeners: Vec<Listener>,
     /// `listener.security.protocol.map`; it has every listener, and those of the controllers.
@@ -176,6 +181,7 @@ impl Config {
         }
         between_nodes::check(&config)?;
         config.metrics_listener = metrics::listener(&config)?;
+        config.console = ConsoleConfig::of(&config)?;
         config.remote_rules = Arc::new(references::remote_rules(&config, &written, path)?);
         Ok((config, warnings))
     }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::config::{ConfigError, METRICS_LISTENER_NAME};
+use crate::config::{CONSOLE_LISTENER_NAME, ConfigError, METRICS_LISTENER_NAME};
 
 /// A start that failed. Every text is one sentence that says what to do.
 #[derive(Debug, thiserror::Error)]
@@ -15,7 +15,11 @@ pub enum StartError {
     #[error(
         "cannot listen on {address} (listener {listener}): {source}; stop the other process or \
          change `{}`",
-        if listener == METRICS_LISTENER_NAME { "metrics.listener" } else { "listeners" }
+        match listener.as_str() {
+            METRICS_LISTENER_NAME => "metrics.listener",
+            CONSOLE_LISTENER_NAME => "console.listener",
+            _ => "listeners",
+        }
     )]
     Bind {
         /// Listener name.

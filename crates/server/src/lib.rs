@@ -1,7 +1,7 @@
 //! The `server` crate: configuration, listeners, dispatch, handlers, and the wiring of every other
 //! crate.
 //!
-//! It may use every crate of an earlier layer; only `cli` knows it. It owns the process-wide
+//! It may use every crate of an earlier layer; only `console` and `cli` know it. It owns the process-wide
 //! decisions only: which keys the broker understands, in which order things start and stop, which
 //! API versions are announced, and how errors of the crates become Kafka error codes.
 //!
@@ -11,6 +11,7 @@
 
 mod access;
 mod config;
+mod console;
 mod decompression;
 mod dispatch;
 mod error;
@@ -32,8 +33,10 @@ mod turn;
 mod wiring;
 
 pub use config::{Config, ConfigError, ConfigWarning, configuration_page};
+pub use console::{ConsoleListener, ConsoleSettings};
 pub use error::StartError;
 pub use log_levels::install as install_log_levels;
+pub use net::http::HttpListener;
 pub use server::{BoundListener, Server, ShutdownReport};
 pub use tarn_replica::SpareWorkers;
 // For the simulation of a cluster, which wires brokers without a network.

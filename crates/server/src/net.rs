@@ -6,6 +6,7 @@ mod cold;
 pub(crate) mod connection;
 pub(crate) mod frames;
 pub(crate) mod handshake;
+pub(crate) mod http;
 pub(crate) mod listener;
 pub(crate) mod meter;
 pub(crate) mod write;

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::config::Config;
+use crate::console::ConsoleListener;
 use crate::error::StartError;
 use crate::metrics::Monitoring;
 use crate::node::Node;
@@ -59,6 +60,7 @@ pub struct Server {
     serving: Serving,
     followers: Followers,
     monitoring: Monitoring,
+    console: Option<ConsoleListener>,
     /// Locks of directories without partitions.
     _metadata_dirs: Vec<Arc<LogDir>>,
 }
@@ -118,6 +120,11 @@ impl Server {
     /// Address of the first broker listener.
     pub fn address(&self) -> SocketAddr {
         self.bound[0].address
+    }
+
+    /// The bound socket of `console.listener`, for the caller to serve.
+    pub fn take_console(&mut self) -> Option<ConsoleListener> {
+        self.console.take()
     }
 
     /// Cluster id, 22 characters of base64url.

@@ -22,7 +22,7 @@ const CLIENT_AUTH: &str = "ssl.client.auth";
 /// The `ssl.*` keys of listeners that `kafka-configs` has set for one broker.
 pub(crate) type DynamicKeys = BTreeMap<Str, Str>;
 
-/// All TLS listeners, of broker, controller and metrics; often none.
+/// All TLS listeners, of broker, controller, metrics and console; often none.
 pub(crate) struct TlsListeners {
     config: Config,
     listeners: Vec<(Listener, Handshake)>,
@@ -45,6 +45,7 @@ impl TlsListeners {
         let time_max = Duration::from_millis(config.number(keys::SSL_HANDSHAKE_TIMEOUT_MS) as u64);
         let all = config.listeners.iter().chain(&config.controller_listeners);
         let all = all.chain(&config.metrics_listener);
+        let all = all.chain(config.console.iter().map(|console| &console.listener));
         for listener in all.filter(|listener| listener.protocol.has_tls()) {
             let properties = properties(&config, listener, &DynamicKeys::new());
             let tls = properties.and_then(|keys| ServerTls::new(&listener.name, &keys));

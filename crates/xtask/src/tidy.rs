@@ -180,7 +180,7 @@ fn paths(root: &Path) -> Result<Vec<PathBuf>> {
                 .map(|e| e.to_string_lossy().into_owned())
                 .unwrap_or_default();
             // A worktree has `.git` as a file.
-            if ["target", ".git", "proptest-regressions"].contains(&name.as_str()) {
+            if ["target", ".git", "node_modules", "proptest-regressions"].contains(&name.as_str()) {
                 continue;
             }
             if path.is_dir() {

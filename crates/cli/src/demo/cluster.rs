@@ -8,6 +8,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::time::Duration;
 
+use tarn_console::Console;
 use tarn_server::storage::{self, FirstVoters};
 use tarn_server::{Config, Server};
 
@@ -19,6 +20,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(5);
 /// Running nodes that are broker and controller each.
 pub(super) struct Cluster {
     nodes: Vec<Server>,
+    console: Option<Console>,
     _dir: tempfile::TempDir,
 }
 
@@ -40,8 +42,8 @@ struct Ports {
 }
 
 impl Cluster {
-    /// Starts the cluster called `name` with so many nodes.
-    pub(super) async fn start(name: &str, nodes: u8) -> Result<Self, CliError> {
+    /// Starts the cluster called `name` with so many nodes. The first may serve the web console.
+    pub(super) async fn start(name: &str, nodes: u8, has_console: bool) -> Result<Self, CliError> {
         let dir = tempfile::Builder::new()
             .prefix(&format!("tarn-demo-{name}-"))
             .tempdir()
@@ -64,8 +66,8 @@ impl Cluster {
         let mut starting = tokio::task::JoinSet::new();
         for (id, ports) in (1..).zip(&ports) {
             let data = dir.path().join(format!("node-{id}"));
-            let config =
-                config(id, ports, &voters.join(","), &data).map_err(|e| failed(name, e))?;
+            let config = config(id, ports, &voters.join(","), &data, has_console && id == 1)
+                .map_err(|e| failed(name, e))?;
             storage::format(&config, &cluster_id, &FirstVoters::Configured, false)
                 .map_err(|e| failed(name, e))?;
             // None is ready before a majority is there.
@@ -76,7 +78,17 @@ impl Cluster {
             let started = started.map_err(|e| failed(name, e))?;
             nodes.push(started.map_err(|e| failed(name, e))?);
         }
-        Ok(Self { nodes, _dir: dir })
+        let console = nodes.iter_mut().find_map(Console::start);
+        Ok(Self {
+            nodes,
+            console,
+            _dir: dir,
+        })
+    }
+
+    /// The address of the web console.
+    pub(super) fn console_url(&self) -> Option<&str> {
+        self.console.as_ref().map(Console::url)
     }
 
     /// `host:port` of each node, for clients.
@@ -87,6 +99,9 @@ impl Cluster {
 
     /// Ends the nodes and removes their data.
     pub(super) async fn stop(self) {
+        if let Some(console) = self.console {
+            console.stop().await;
+        }
         let mut ending = tokio::task::JoinSet::new();
         for node in self.nodes {
             ending.spawn(node.shutdown());
@@ -96,10 +111,21 @@ impl Cluster {
     }
 }
 
-fn config(id: i32, ports: &Ports, voters: &str, data: &Path) -> Result<Config, impl Display> {
+fn config(
+    id: i32,
+    ports: &Ports,
+    voters: &str,
+    data: &Path,
+    has_console: bool,
+) -> Result<Config, impl Display> {
     let clients = format!("PLAINTEXT://127.0.0.1:{}", ports.clients);
     let listeners = format!("{clients},CONTROLLER://127.0.0.1:{}", ports.quorum);
     let replicas = if voters.contains(',') { "3" } else { "1" };
+    let console = if has_console {
+        "http://127.0.0.1:0"
+    } else {
+        ""
+    };
     Config::from_pairs(&[
         ("process.roles", "broker,controller"),
         ("node.id", &id.to_string()),
@@ -107,6 +133,7 @@ fn config(id: i32, ports: &Ports, voters: &str, data: &Path) -> Result<Config, i
         ("advertised.listeners", &clients),
         ("controller.listener.names", "CONTROLLER"),
         ("controller.quorum.voters", voters),
+        ("console.listener", console),
         ("log.dirs", &data.display().to_string()),
         ("default.replication.factor", replicas),
         ("mirror.metadata.refresh.interval.ms", "2000"),

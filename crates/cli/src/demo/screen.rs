@@ -14,13 +14,16 @@ const PLAIN_EVERY: u32 = 10;
 pub(super) struct Screen {
     terminal: bool,
     draws: u32,
+    /// Repeated after a terminal is cleared.
+    heading: String,
 }
 
 impl Screen {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(heading: String) -> Self {
         Self {
             terminal: std::io::stdout().is_terminal(),
             draws: 0,
+            heading,
         }
     }
 
@@ -32,7 +35,10 @@ impl Screen {
         if !self.terminal && !first && !self.draws.is_multiple_of(PLAIN_EVERY) {
             return;
         }
-        let mut text = String::from(if self.terminal { CLEAR } else { "\n" });
+        let mut text = match self.terminal {
+            true => format!("{CLEAR}{}\n", self.heading),
+            false => "\n".into(),
+        };
         text.push_str(status);
         if let Some(produced) = produced {
             text.push_str(&format!("\n{produced} records written to the source.\n"));

@@ -1,11 +1,10 @@
 //! The keys of the HTTP listener and the rules between them. Not here: its `ssl.*` keys, which are
 //! those of any listener (`tls.rs`).
 
-use tarn_security::{Secret, SecurityProtocol};
+use tarn_security::Secret;
 
-use super::listeners::parse_address;
 use super::rules::invalid;
-use super::{Config, ConfigError, Listener, keys};
+use super::{Config, ConfigError, Listener, http, keys};
 
 /// Its name in `listener.name.NAME.ssl.*`, in the log and in labels.
 pub(crate) const METRICS_LISTENER_NAME: &str = "METRICS";
@@ -13,27 +12,10 @@ pub(crate) const METRICS_LISTENER_NAME: &str = "METRICS";
 /// The listener that `metrics.listener` asks for.
 pub(super) fn listener(config: &Config) -> Result<Option<Listener>, ConfigError> {
     let refused = |key: &str, message: &str| Err(invalid(&config.set, key, message));
-    let key = keys::METRICS_LISTENER;
-    let Some(url) = config.text(key).filter(|url| !url.is_empty()) else {
+    let Some(listener) = http::listener(config, keys::METRICS_LISTENER, METRICS_LISTENER_NAME)?
+    else {
         return Ok(None);
     };
-    let Some(listener) = parse(url) else {
-        return refused(key.name(), "use http://HOST:PORT or https://HOST:PORT");
-    };
-    let mut others = config.listeners.iter().chain(&config.controller_listeners);
-    if others.any(|other| other.name == listener.name) {
-        return refused(
-            "listeners",
-            "the name METRICS is reserved for metrics.listener; rename the listener",
-        );
-    }
-    let prefix = listener.key("ssl.");
-    if !listener.protocol.has_tls() && config.set.keys().any(|key| key.starts_with(&prefix)) {
-        return refused(
-            key.name(),
-            "has ssl configs but no TLS; use https:// or remove those configs",
-        );
-    }
     // Half a login, or a reference that resolves to nothing, must not leave the listener open.
     let login = [
         keys::METRICS_BASIC_AUTH_USERNAME,
@@ -49,21 +31,6 @@ pub(super) fn listener(config: &Config) -> Result<Option<Listener>, ConfigError>
         ),
         _ => Ok(Some(listener)),
     }
-}
-
-fn parse(url: &str) -> Option<Listener> {
-    let (protocol, address) = match url.split_once("://")? {
-        ("http", address) => (SecurityProtocol::Plaintext, address),
-        ("https", address) => (SecurityProtocol::Ssl, address),
-        _ => return None,
-    };
-    let (host, port) = parse_address(address)?;
-    Some(Listener {
-        name: METRICS_LISTENER_NAME.to_owned(),
-        host,
-        port,
-        protocol,
-    })
 }
 
 impl Config {

@@ -51,6 +51,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("Quotas", &["controller.quota.", "quota."]),
     ("Mirroring", &["mirror."]),
     ("Metrics", &["metrics."]),
+    ("Web console", &["console."]),
     ("Security", &[
         "allow.", "authorizer.", "config.providers", "connection.failed.",
         "connections.max.reauth.", "sasl.", "security.", "ssl.", "super."]),

@@ -68,6 +68,7 @@ pub(super) fn build(set: Set) -> Result<Config, ConfigError> {
         listeners,
         controller_listeners,
         metrics_listener: None,
+        console: None,
         advertised_listeners,
         voters,
         bootstrap_controllers,

@@ -1,7 +1,5 @@
-//! The HTTP listener: who may ask, for what, and for how long. A connection carries one request, so
-//! that one deadline bounds handshake, head and response. Not here: what the answers say.
+//! What the metrics listener serves, and to whom. Not here: what the answers say.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,12 +7,9 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
-use tarn_security::{Secret, SecurityProtocol};
-use tarn_transport::{Incoming, Listener, SocketOptions};
+use hyper::{Method, Response, StatusCode};
+use tarn_security::Secret;
+use tarn_transport::Listener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -22,66 +17,26 @@ use super::Monitored;
 use super::scrape::Format;
 use crate::config::{METRICS_LISTENER_NAME, keys};
 use crate::log_limit::LogLimit;
-use crate::net::listener::{ConnectionCaps, ConnectionCounter, accept_loop};
+use crate::net::http::HttpListener;
 
-/// Longest head of a request; a longer one is answered with 431. No body is read.
-const HEAD_BYTES_MAX: usize = 16 << 10;
-/// New connections a second; further ones wait in the backlog. This also slows who guesses.
-const CONNECTIONS_PER_SECOND_MAX: u32 = 100;
-
-/// Accepts connections until `stop`.
+/// Accepts connections until `stop`. No request body is read.
 pub(super) fn serve(
     socket: Listener,
     monitored: &Arc<Monitored>,
     tasks: &TaskTracker,
     stop: &CancellationToken,
 ) {
-    let config = &monitored.config;
-    let total = config.number(keys::METRICS_MAX_CONNECTIONS) as usize;
-    let time_max = Duration::from_millis(config.number(keys::METRICS_REQUEST_TIMEOUT_MS) as u64);
-    let counter = ConnectionCounter::new(ConnectionCaps {
-        total,
-        // One address cannot shut out the probes that decide about a restart.
-        per_ip: total / 2,
-        overrides: Default::default(),
-        per_second: CONNECTIONS_PER_SECOND_MAX,
-        listeners: Default::default(),
-    });
-    let (monitored, connections, cut) = (monitored.clone(), tasks.clone(), stop.clone());
-    let accepted = move |incoming, peer, permit| {
-        let work = connection(incoming, peer, monitored.clone());
-        connections.spawn(cut.clone().run_until_cancelled_owned(async move {
-            let _permit = permit;
-            tokio::time::timeout(time_max, work).await
-        }));
+    let (config, monitored) = (&monitored.config, monitored.clone());
+    let listener = HttpListener {
+        name: METRICS_LISTENER_NAME,
+        socket,
+        handshake: monitored.tls.handshake(METRICS_LISTENER_NAME),
+        connections_max: config.number(keys::METRICS_MAX_CONNECTIONS) as usize,
+        time_max: Duration::from_millis(config.number(keys::METRICS_REQUEST_TIMEOUT_MS) as u64),
     };
-    let name = Arc::from(METRICS_LISTENER_NAME);
-    tasks.spawn(accept_loop(socket, name, counter, stop.clone(), accepted));
-}
-
-async fn connection(incoming: Incoming, peer: SocketAddr, monitored: Arc<Monitored>) {
-    let options = SocketOptions::default();
-    let listener = (METRICS_LISTENER_NAME, SecurityProtocol::Ssl);
-    let transport = match monitored.tls.handshake(METRICS_LISTENER_NAME) {
-        Some(handshake) => match handshake.run(incoming, peer, listener, options).await {
-            Some((transport, _)) => transport,
-            None => return,
-        },
-        None => incoming.plain(&options),
-    };
-    let service = service_fn(|request: Request<hyper::body::Incoming>| {
-        let response = respond(request.into_parts().0, peer, monitored.clone());
-        async { Ok::<_, Infallible>(response.await) }
+    listener.serve(tasks, stop, move |request, peer| {
+        respond(request.into_parts().0, peer, monitored.clone())
     });
-    let served = http1::Builder::new()
-        .keep_alive(false)
-        .half_close(true)
-        .header_read_timeout(None)
-        .max_buf_size(HEAD_BYTES_MAX)
-        .serve_connection(TokioIo::new(transport), service);
-    if let Err(error) = served.await {
-        tracing::debug!(%peer, %error, "HTTP connection closed");
-    }
 }
 
 async fn respond(request: Parts, peer: SocketAddr, monitored: Arc<Monitored>) -> Response<String> {

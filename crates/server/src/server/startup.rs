@@ -17,6 +17,7 @@ use super::registration::{self, Registration};
 use super::serving::{self, ServedNode, Serving, Socket};
 use super::{BoundListener, Followers, Server, directories, incarnations, settings};
 use crate::config::{BetweenNodes, Config, Listener, keys};
+use crate::console::ConsoleListener;
 use crate::error::StartError;
 use crate::fetch_session::SessionCache;
 use crate::live::Live;
@@ -46,6 +47,7 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
         blocking(move || TlsListeners::open(config, between_nodes)).await?
     };
     let monitoring = Monitoring::start(metrics_socket, &config, &tls);
+    let console = bind_console(&config, &bound, &tls).await?;
     let identity = {
         let config = config.clone();
         blocking(move || storage::identity(&config)).await?
@@ -87,6 +89,7 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
         serving: assembly.serving,
         followers,
         monitoring,
+        console,
         _metadata_dirs: metadata_dirs,
     })
 }
@@ -325,6 +328,21 @@ async fn bind_metrics(config: &Config) -> Result<Option<tarn_transport::Listener
     let (listener, address) = bind(config, wanted).await?;
     tracing::info!(%address, "serving /metrics, /healthz and /readyz");
     Ok(Some(listener))
+}
+
+async fn bind_console(
+    config: &Config,
+    bound: &[BoundListener],
+    tls: &Arc<TlsListeners>,
+) -> Result<Option<ConsoleListener>, StartError> {
+    let Some(console) = config.console.clone() else {
+        return Ok(None);
+    };
+    let socket = bind(config, &console.listener).await?;
+    let (advertised, tls) = (with_bound_ports(config, bound), tls.clone());
+    let config = config.clone();
+    let open = move || ConsoleListener::new(&config, &console, socket, &advertised, &tls);
+    blocking(open).await.map(Some)
 }
 
 async fn bind_all(config: &Config) -> Result<(Vec<BoundListener>, Vec<Socket>), StartError> {

@@ -24,6 +24,7 @@ const LAYERS: &[&[&str]] = &[
     &["mirror-recovery"],
     &["mirror"],
     &["admin", "server"],
+    &["console"],
     &["cli"],
 ];
 

@@ -66,6 +66,16 @@ pub(super) const KEYS: &[BrokerKey] = &[
     read_only("metrics.max.topics", Int, Some("1000"), AtLeast(1),
         "Maximum number of topics with their own series: a broker's largest topics, and each \
          mirror's most lagging. Totals include all topics."),
+    read_only("console.listener", String, Some(""), Any,
+        "Address of the web console: http://HOST:PORT or https://HOST:PORT. Empty disables it."),
+    read_only("console.broker.listener.name", String, None, Any,
+        "The listener through which the console acts for its users. If not set, the first client \
+         listener with SASL, or else the first client listener."),
+    read_only("console.allowed.hosts", List, Some(""), Any,
+        "Host names under which the console may be opened, besides IP addresses, localhost and the \
+         hosts in console.listener and advertised.listeners."),
+    read_only("console.session.timeout.ms", Long, Some("28800000"), AtLeast(1000),
+        "Time after which a console user must log in again."),
     read_only("request.max.elements", Int, Some("100000"), AtLeast(1000),
         "Maximum number of array elements in a request, including nested ones; a request with more \
          closes its connection."),

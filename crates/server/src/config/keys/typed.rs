@@ -127,6 +127,10 @@ pub(crate) const BROKER_SESSION_TIMEOUT_MS: Key<i64> = int("broker.session.timeo
 pub(crate) const CONNECTION_FAILED_AUTHENTICATION_DELAY_MS: Key<i64> =
     int("connection.failed.authentication.delay.ms");
 pub(crate) const CONNECTIONS_MAX_REAUTH_MS: Key<i64> = int("connections.max.reauth.ms");
+pub(crate) const CONSOLE_ALLOWED_HOSTS: Key<Text> = text("console.allowed.hosts");
+pub(crate) const CONSOLE_BROKER_LISTENER_NAME: Key<Text> = text("console.broker.listener.name");
+pub(crate) const CONSOLE_LISTENER: Key<Text> = text("console.listener");
+pub(crate) const CONSOLE_SESSION_TIMEOUT_MS: Key<i64> = int("console.session.timeout.ms");
 pub(crate) const CONTROLLER_QUORUM_AUTO_JOIN_ENABLE: Key<bool> =
     flag("controller.quorum.auto.join.enable");
 pub(crate) const CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS: Key<i64> =

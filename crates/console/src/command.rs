@@ -1,0 +1,96 @@
+//! The `tarn mirror` command that is equivalent to an action.
+
+use crate::action::{ActionRequest, Verb};
+use crate::sessions::Client;
+
+/// A word for a POSIX shell.
+fn quoted(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:,/=".contains(c);
+    match !word.is_empty() && word.chars().all(is_plain) {
+        true => word.into(),
+        false => format!("'{}'", word.replace('\'', "'\\''")),
+    }
+}
+
+/// Configs are left to a file, because they may be secrets.
+pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
+    let verb = match it.action {
+        Verb::Create => "create",
+        Verb::Add => "add",
+        Verb::Pause => "pause",
+        Verb::Resume => "resume",
+        Verb::Verify => "verify",
+        Verb::Drill => "drill create",
+        Verb::DeleteDrill => "drill delete",
+        Verb::Promote => "promote",
+        Verb::Failover => "failover",
+    };
+    let is_secured = client.security.login.is_some() || client.security.tls.is_some();
+    let flags = [
+        // These two apply to all topics by default.
+        (
+            "--all",
+            it.all && !matches!(it.action, Verb::Verify | Verb::Drill),
+        ),
+        ("--regex", it.regex),
+        ("--consistent", it.consistent),
+        ("--force", it.force),
+    ];
+    let values = [
+        ("--source", it.source.as_deref()),
+        (
+            "--config-file",
+            it.config.as_ref().map(|_| "mirror.properties"),
+        ),
+        ("--prefix", it.prefix.as_deref()),
+        ("--bootstrap-server", Some(client.bootstrap.as_str())),
+        (
+            "--command-config",
+            is_secured.then_some("client.properties"),
+        ),
+    ];
+    let flags = flags.iter().filter(|it| it.1).map(|it| it.0.to_owned());
+    let values = values.iter().filter_map(|(name, value)| {
+        let separator = if (*value)?.starts_with('-') { '=' } else { ' ' };
+        Some(format!("{name}{separator}{}", quoted((*value)?)))
+    });
+    let options = Vec::from_iter(flags.chain(values)).join(" ");
+    let names = Vec::from_iter(
+        [&it.mirror]
+            .into_iter()
+            .chain(&it.topics)
+            .map(|it| quoted(it)),
+    );
+    match names
+        .iter()
+        .any(|it| it.trim_start_matches('\'').starts_with('-'))
+    {
+        true => format!("tarn mirror {verb} {options} -- {}", names.join(" ")),
+        false => format!("tarn mirror {verb} {} {options}", names.join(" ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn names_are_neither_options_nor_shell_code() {
+        let client = Client {
+            user: None,
+            bootstrap: "h:1".into(),
+            security: Default::default(),
+        };
+        let of = |request| command(&serde_json::from_value(request).unwrap(), &client);
+        assert_eq!(
+            of(json!({"action": "add", "mirror": "m", "topics": ["a.*", "'$(x)"], "regex": true})),
+            r"tarn mirror add m 'a.*' ''\''$(x)' --regex --bootstrap-server h:1"
+        );
+        assert_eq!(
+            of(json!({"action": "failover", "mirror": "m", "topics": ["--all"]})),
+            "tarn mirror failover --bootstrap-server h:1 -- m --all"
+        );
+    }
+}

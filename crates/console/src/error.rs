@@ -1,0 +1,114 @@
+//! Errors and JSON bodies of the API.
+
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+use serde_json::{Value, json};
+use tarn_admin::{AdminError, ErrorKind};
+use tarn_wire::ErrorCode;
+
+/// MIRROR_AUTHORIZATION_FAILED in the protocol revision that the console uses.
+const MIRROR_AUTHORIZATION_FAILED: ErrorCode = ErrorCode(143);
+
+/// A JSON response.
+pub(crate) struct Json(pub(crate) Value);
+
+pub(crate) type ApiResult = Result<Json, ApiError>;
+
+impl IntoResponse for Json {
+    fn into_response(self) -> Response {
+        (
+            [(header::CONTENT_TYPE, "application/json")],
+            self.0.to_string(),
+        )
+            .into_response()
+    }
+}
+
+/// The kinds of errors that `tarn mirror --json` has, and those of HTTP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Kind {
+    Unauthenticated,
+    Forbidden,
+    TooLarge,
+    TooMany,
+    #[serde(untagged)]
+    Admin(ErrorKind),
+}
+
+impl From<ErrorKind> for Kind {
+    fn from(kind: ErrorKind) -> Kind {
+        Kind::Admin(kind)
+    }
+}
+
+/// Why a request or a job failed.
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct ApiError {
+    pub(crate) kind: Kind,
+    message: String,
+}
+
+impl ApiError {
+    pub(crate) fn new(kind: impl Into<Kind>, message: impl Into<String>) -> ApiError {
+        ApiError {
+            kind: kind.into(),
+            message: message.into(),
+        }
+    }
+
+    pub(crate) fn usage(message: impl Into<String>) -> ApiError {
+        ApiError::new(ErrorKind::Usage, message)
+    }
+
+    pub(crate) fn not_found(message: impl Into<String>) -> ApiError {
+        ApiError::new(ErrorKind::NotFound, message)
+    }
+}
+
+impl From<AdminError> for ApiError {
+    fn from(error: AdminError) -> ApiError {
+        let denials = [
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+            ErrorCode::GROUP_AUTHORIZATION_FAILED,
+            ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+            MIRROR_AUTHORIZATION_FAILED,
+        ];
+        let kind = match &error {
+            AdminError::Rejected { code, .. } if denials.contains(code) => Kind::Forbidden,
+            _ => error.kind().into(),
+        };
+        ApiError::new(kind, error.to_string())
+    }
+}
+
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        let status = match self.kind {
+            Kind::Unauthenticated => StatusCode::UNAUTHORIZED,
+            Kind::Forbidden => StatusCode::FORBIDDEN,
+            Kind::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            Kind::TooMany => StatusCode::TOO_MANY_REQUESTS,
+            Kind::Admin(ErrorKind::Usage) => StatusCode::BAD_REQUEST,
+            Kind::Admin(ErrorKind::NotFound) => StatusCode::NOT_FOUND,
+            Kind::Admin(ErrorKind::Unavailable) => StatusCode::SERVICE_UNAVAILABLE,
+            Kind::Admin(ErrorKind::Failed) => StatusCode::INTERNAL_SERVER_ERROR,
+            Kind::Admin(_) => StatusCode::CONFLICT,
+        };
+        (status, Json(json!({"error": self}))).into_response()
+    }
+}
+
+/// Runs `work` for at most `limit`.
+pub(crate) async fn within<T, E: Into<ApiError>>(
+    limit: std::time::Duration,
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, ApiError> {
+    let late = |_| {
+        let message = format!("The cluster did not respond within {} s", limit.as_secs());
+        ApiError::new(ErrorKind::Unavailable, message)
+    };
+    let outcome = tokio::time::timeout(limit, work).await.map_err(late)?;
+    outcome.map_err(Into::into)
+}

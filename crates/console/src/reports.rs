@@ -1,0 +1,130 @@
+//! Reports of the `admin` crate, reduced to their totals and their worst rows.
+
+use std::cmp::Reverse;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+use tarn_admin::{
+    ChangeReport, Consistency, GroupOffsets, History, Loss, MirrorGroups, TruncationPreview,
+    Verdict, VerifyReport, finding_lines,
+};
+
+use crate::status::{Page, merged};
+
+/// Rows of one list in a report.
+const ROWS_MAX: usize = 100;
+
+/// The first rows and the number of all.
+pub(crate) fn first<T: Serialize>(rows: impl IntoIterator<Item = T>) -> Value {
+    let mut rows = Vec::from_iter(rows);
+    let total = rows.len();
+    rows.truncate(ROWS_MAX);
+    json!({"total": total, "rows": rows})
+}
+
+pub(crate) fn loss(loss: &Loss) -> Value {
+    let mut rows = Vec::from_iter(loss.partitions());
+    rows.sort_by_key(|it| Reverse((it.lost.is_none(), it.lost, it.open_transactions)));
+    let lost = rows
+        .iter()
+        .filter_map(|it| it.lost)
+        .reduce(i64::saturating_add);
+    let warnings = loss
+        .notes
+        .iter()
+        .cloned()
+        .chain(finding_lines(&loss.findings));
+    json!({
+        "lostAtLeast": lost,
+        "unknownPartitions": rows.iter().filter(|it| it.lost.is_none()).count(),
+        "partial": loss.is_partial,
+        "summary": loss.summary(),
+        "warnings": first(warnings),
+        "partitions": first(rows),
+    })
+}
+
+pub(crate) fn consistency(it: &Consistency) -> Value {
+    merged(json!(it), json!({"partitions": first(&it.partitions)}))
+}
+
+pub(crate) fn truncation(it: &TruncationPreview) -> Value {
+    let mut rows = Vec::from_iter(it.partitions.iter().filter(|it| it.records != Some(0)));
+    rows.sort_by_key(|it| Reverse(it.records));
+    json!({"records": it.records(), "partitions": first(rows)})
+}
+
+pub(crate) fn change(it: &ChangeReport) -> Value {
+    json!({
+        "topics": first(&it.topics),
+        "unchanged": first(&it.unchanged),
+        "failed": first(&it.failed),
+        "loss": it.loss.as_ref().map(loss),
+        "consistency": it.consistency.as_ref().map(consistency),
+    })
+}
+
+pub(crate) fn verification(mut it: VerifyReport) -> Value {
+    let (totals, total) = (it.totals(), it.partitions.len());
+    let result = Verdict::of(&it.partitions).to_string();
+    let rows = &mut it.partitions;
+    rows.sort_by_key(|it| Reverse(Verdict::of(std::slice::from_ref(it))));
+    rows.truncate(ROWS_MAX);
+    json!({
+        "result": result,
+        "batches": totals.batches,
+        "bytes": totals.bytes,
+        "partitions": {"total": total, "rows": json!(it)["partitions"]},
+    })
+}
+
+fn held_back_by(group: &GroupOffsets) -> i64 {
+    let held_back = group.offsets.iter().filter_map(|it| it.held_back_by);
+    held_back.fold(0, i64::saturating_add)
+}
+
+fn skip_reason(group: &GroupOffsets) -> Option<&String> {
+    let mut reasons = group
+        .offsets
+        .iter()
+        .filter_map(|it| it.skipped_because.as_ref());
+    group.skipped_because.as_ref().or_else(|| reasons.next())
+}
+
+/// Groups that are not synced come first, then those that are held back.
+pub(crate) fn groups(all: &[MirrorGroups], page: &Page) -> Value {
+    let mut rows = Vec::from_iter(all.iter().flat_map(|it| &it.groups));
+    rows.sort_by_key(|it| (skip_reason(it).is_none(), held_back_by(it) == 0, &it.group));
+    let page = page.cut(
+        rows,
+        |it| it.group.clone(),
+        |it| {
+            json!({
+                "group": it.group,
+                "shareGroup": it.share_group,
+                "skippedBecause": skip_reason(it),
+                "heldBackBy": held_back_by(it),
+                "offsets": first(&it.offsets),
+            })
+        },
+    );
+    let problems = Vec::from_iter(all.iter().flat_map(|it| &it.problems));
+    merged(page, json!({"problems": problems}))
+}
+
+/// Newest first.
+pub(crate) fn history(history: &History) -> Value {
+    let events = history.events.iter().rev().map(|it| {
+        json!({
+            "timeMs": it.time_ms,
+            "broker": it.broker,
+            "kind": it.kind,
+            "topic": it.topic,
+            "partitions": first(&it.partitions),
+            "text": it.text,
+            "loss": it.loss.as_ref().map(Loss::summary),
+        })
+    });
+    let (has_older, unreadable) = (history.has_older, history.unreadable);
+    json!({"events": Vec::from_iter(events), "hasOlder": has_older, "unreadable": unreadable})
+}

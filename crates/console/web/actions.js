@@ -1,0 +1,168 @@
+// The dialog of an action: its options, then its preview and confirmation. jobs.js shows the rest.
+
+import { call } from './api.js';
+import { closeDialog, dialogForm, openDialog } from './dialog.js';
+import { h, inputOf, redraw } from './dom.js';
+import { showJob } from './jobs.js';
+import { report } from './reports.js';
+import { VERBS } from './verbs.js';
+import { button, commandLine, note } from './widgets.js';
+
+class ActionDialog {
+  /** @type {Plan | undefined} */
+  plan;
+  typed = '';
+  problem = '';
+  isBusy = false;
+
+  /** @param {ActionRequest} request */
+  constructor(request) {
+    this.request = request;
+    this.verb = VERBS[request.action];
+    this.hasTopics = !['create', 'deleteDrill'].includes(request.action);
+  }
+
+  /**
+   * @template T
+   * @param {string} path
+   * @param {object} body
+   * @returns {Promise<T | undefined>}
+   */
+  async post(path, body) {
+    Object.assign(this, { problem: '', isBusy: true });
+    redraw();
+    /** @type {{data?: T, error?: Error}} */
+    const { data, error } = await call('POST', path, body);
+    Object.assign(this, { problem: error?.message ?? '', isBusy: false });
+    redraw();
+    return data;
+  }
+
+  async preview() {
+    const { all, topics, regex, ...rest } = this.request;
+    const selection = !this.hasTopics ? {} : all ? { all } : { topics, regex };
+    this.plan = await this.post('plans', { ...rest, ...selection });
+    this.typed = '';
+    redraw();
+  }
+
+  /** @param {Plan} plan */
+  async start(plan) {
+    /** @type {Job | undefined} */
+    const job = await this.post('jobs', { plan: plan.id, confirmation: this.typed });
+    if (job) showJob(job);
+  }
+
+  /**
+   * @param {string} label
+   * @param {'mirror' | 'source' | 'prefix' | 'config'} name
+   * @param {string} placeholder
+   */
+  field(label, name, placeholder) {
+    const oninput = (/** @type {Event} */ event) => Object.assign(this.request, { [name]: inputOf(event).value.trim() || undefined });
+    const [value, common] = [this.request[name], { placeholder, oninput, spellcheck: 'false', autocomplete: 'off' }];
+    return h('label.field', {}, label, name === 'config'
+      ? h('textarea', { ...common, rows: 4 }, value ?? '')
+      : h('input', { ...common, value, required: name !== 'prefix', autofocus: name === 'mirror' }));
+  }
+
+  /**
+   * @param {string} label
+   * @param {'all' | 'regex' | 'consistent' | 'force'} name
+   * @param {string} [hint]
+   */
+  checkbox(label, name, hint) {
+    const onchange = (/** @type {Event} */ event) => {
+      this.request[name] = inputOf(event).checked;
+      redraw();
+    };
+    return h('label.check', {}, h('input', { type: 'checkbox', checked: this.request[name], onchange }),
+      h('span', {}, label, hint && h('span.hint', {}, hint)));
+  }
+
+  topicFields() {
+    const oninput = (/** @type {Event} */ event) => {
+      this.request.topics = inputOf(event).value.split(/\s+/).filter(Boolean);
+    };
+    return [
+      this.checkbox('All topics', 'all'),
+      !this.request.all && h('div.stack', {},
+        h('label.field', {}, 'Topics, separated by spaces',
+          h('textarea', { rows: 2, required: true, spellcheck: 'false', autofocus: true, oninput }, this.request.topics?.join(' ') ?? '')),
+        this.checkbox('These are regular expressions', 'regex')),
+    ];
+  }
+
+  fields() {
+    const { action } = this.request;
+    return h('fieldset.stack', { disabled: this.isBusy },
+      action === 'create' && [
+        this.field('Name', 'mirror', 'prod'),
+        this.field('Bootstrap servers of the source', 'source', 'kafka-1:9092,kafka-2:9092'),
+        this.field('More configs, as in a properties file (optional)', 'config', 'security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512'),
+      ],
+      this.hasTopics && this.topicFields(),
+      action === 'drill' && this.field('Prefix', 'prefix', 'drill.'),
+      action === 'drill' && this.checkbox('Force', 'force', 'Leave out groups whose offsets cannot be copied.'),
+      action === 'promote' && this.checkbox('Force', 'force', 'Continue although groups, ACLs or configs cannot be synced.'),
+      action === 'failover' && this.checkbox('Consistent', 'consistent', 'Go back to the latest point at which every transaction is whole.'));
+  }
+
+  /** @param {Plan} plan */
+  previewStep(plan) {
+    const { action, consistent } = this.request;
+    const isIdle = plan.report.topics?.total === 0;
+    const isReady = !isIdle && !this.isBusy && (plan.confirmation === null || plan.confirmation === this.typed);
+    const oninput = (/** @type {Event} */ event) => {
+      this.typed = inputOf(event).value;
+      redraw();
+    };
+    const back = () => {
+      Object.assign(this, { plan: undefined, problem: '' });
+      redraw();
+    };
+    return dialogForm(plan.id, this.title(), [
+      h('p', {}, this.verb.help),
+      isIdle && note('info', 'There is nothing to do.'),
+      plan.warnings.map((text) => note('warn', text)),
+      report(plan.report, action, Boolean(consistent)),
+      commandLine(plan.command),
+    ], [
+      this.problem !== '' && note('bad', this.problem),
+      plan.confirmation !== null && !isIdle && h('label.field.confirm', {},
+        h('span', {}, 'This cannot be undone. Type ', h('code', {}, plan.confirmation), ' to confirm.'),
+        h('input', { oninput, autofocus: true, autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })),
+      button('Back', back, 'quiet'),
+      button('Cancel', closeDialog),
+      h(`button.${plan.confirmation === null ? 'primary' : 'danger'}`, { disabled: !isReady, autofocus: true }, this.verb.label),
+    ], () => void this.start(plan));
+  }
+
+  title() {
+    return this.request.action === 'create' ? this.verb.label : `${this.verb.label}: ${this.request.mirror}`;
+  }
+
+  render() {
+    if (this.plan) return this.previewStep(this.plan);
+    return dialogForm('options', this.title(), [h('p', {}, this.verb.help), this.fields()], [
+      this.problem !== '' && note('bad', this.problem),
+      button('Cancel', closeDialog),
+      h('button.primary', { disabled: this.isBusy, autofocus: true }, this.isBusy ? 'Preparing the preview…' : 'Preview'),
+    ], () => void this.preview());
+  }
+}
+
+/**
+ * @param {Verb} action
+ * @param {string} mirror
+ * @param {string} [style]
+ * @param {Partial<ActionRequest>} [preset]
+ */
+export function actionButton(action, mirror, style = 'plain', preset = {}) {
+  const open = () => {
+    const dialog = new ActionDialog({ action, mirror, all: action !== 'add', ...preset });
+    openDialog(() => dialog.render());
+    if (action === 'deleteDrill') void dialog.preview();
+  };
+  return button(`${VERBS[action].label}…`, open, style);
+}

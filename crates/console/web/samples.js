@@ -1,0 +1,47 @@
+// The series of the charts. They are collected while the page is open.
+
+const WINDOW_MS = 15 * 60_000;
+
+/** @typedef {{timeMs: number, rpoMs: number | null, rate: number | null}} Sample */
+
+/** @type {Map<string, Sample[]>} */
+let series = new Map();
+/** @type {Overview | undefined} */
+let previous;
+
+/**
+ * Records a second. Unknown if the sums are over different partitions, or a log was truncated.
+ * @param {Mirror | undefined} before
+ * @param {Mirror} now
+ * @param {number} elapsedMs
+ */
+function rate(before, now, elapsedMs) {
+  if (!before || before.offsetSum === null || now.offsetSum === null || now.offsetSum < before.offsetSum) return null;
+  if (before.partitions !== now.partitions || before.states.STOPPED !== now.states.STOPPED) return null;
+  return ((now.offsetSum - before.offsetSum) * 1000) / elapsedMs;
+}
+
+/** @param {Overview} overview */
+export function record(overview) {
+  const { timeMs } = overview;
+  if (timeMs === previous?.timeMs) return;
+  const elapsedMs = timeMs - (previous?.timeMs ?? timeMs);
+  // Nothing is known about the time in which the tab was hidden or the node was unreachable.
+  const isGap = elapsedMs <= 0 || elapsedMs > 3 * overview.refreshMs + 5_000;
+  series = new Map(overview.mirrors.map((mirror) => {
+    const samples = samplesOf(mirror.mirror).filter((it) => it.timeMs < timeMs && it.timeMs > timeMs - WINDOW_MS);
+    const before = isGap ? undefined : previous?.mirrors.find((it) => it.mirror === mirror.mirror);
+    if (isGap && samples.length) samples.push({ timeMs, rpoMs: null, rate: null });
+    samples.push({ timeMs, rpoMs: mirror.lagMs, rate: rate(before, mirror, elapsedMs) });
+    return [mirror.mirror, samples];
+  }));
+  previous = overview;
+}
+
+/** @param {string} mirror */
+export const samplesOf = (mirror) => series.get(mirror) ?? [];
+
+export function forgetSamples() {
+  series = new Map();
+  previous = undefined;
+}

@@ -1,0 +1,177 @@
+// The responses of the API, for the type checker. This file is not served.
+
+type Tone = 'good' | 'warn' | 'bad' | 'info' | 'muted';
+type Child = Node | string | number | false | null | undefined | Child[];
+type States = Record<string, number>;
+type Verb = 'create' | 'add' | 'pause' | 'resume' | 'verify' | 'drill' | 'deleteDrill' | 'promote' | 'failover';
+type CheckStatus = 'pass' | 'warn' | 'unknown' | 'fail';
+type Health = 'failed' | 'stalled' | 'paused' | 'changing' | 'ok' | 'failedOver';
+
+interface Rows<T> { total: number; rows: T[] }
+interface Session { user: string | null; clusterId: string; node: number; version: string }
+
+interface Lag {
+  lagRecords: number | null;
+  lagBytesEstimate: number | null;
+  lagMs: number | null;
+  lagUnknownSinceMs: number | null;
+  lagRecordsAtLeast: number;
+  throttledPartitions: number;
+}
+
+interface Mirror extends Lag {
+  mirror: string;
+  sourceBootstrap: string;
+  healthy: boolean;
+  topics: number;
+  partitions: number;
+  states: States;
+  offsetSum: number | null;
+  problems: string[];
+  problemCount: number;
+  notices: { kind: string; item: string; text: string }[];
+  noticeCount: number;
+}
+
+interface Overview { timeMs: number; refreshMs: number; unreachableBrokers: string[]; mirrors: Mirror[] }
+interface Topic extends Lag { topic: string; partitions: number; states: States; health: Health; reason: string | null }
+
+interface Partition extends Lag {
+  partition: number;
+  state: string;
+  sourceOffset: number | null;
+  destinationOffset: number | null;
+  health: Health;
+  reason: string | null;
+}
+
+interface CheckItem {
+  id: string;
+  status: CheckStatus;
+  summary: string;
+  remedy: string | null;
+  details: string[];
+  omittedDetails: number;
+}
+
+interface Check { status: CheckStatus; checkedAtMs: number; items: CheckItem[] }
+
+interface GroupOffset {
+  topic: string;
+  partition: number;
+  sourceOffset: number | null;
+  lastKnown: boolean;
+  offset: number | null;
+  skippedBecause: string | null;
+}
+
+interface Group { group: string; shareGroup: boolean; skippedBecause: string | null; heldBackBy: number; offsets: Rows<GroupOffset> }
+interface Drill { prefix: string; createdMs: number; topics: Rows<string> }
+
+interface MirrorEvent {
+  timeMs: number;
+  broker: number;
+  kind: string;
+  topic: string | null;
+  partitions: Rows<number>;
+  text: string;
+  loss: string[] | null;
+}
+
+interface MirrorHistory { events: MirrorEvent[]; hasOlder: boolean; unreadable: number }
+
+interface PartitionLoss {
+  topic: string;
+  partition: number;
+  sourceEnd: number | null;
+  localEnd: number | null;
+  lost: number | null;
+  exact: boolean;
+  openTransactions: number | null;
+  groups: string[];
+}
+
+interface Loss {
+  lostAtLeast: number | null;
+  unknownPartitions: number;
+  partial: boolean;
+  summary: string[];
+  warnings: Rows<string>;
+  partitions: Rows<PartitionLoss>;
+}
+
+interface Consistency {
+  available: boolean;
+  pointTimeMs: number | null;
+  goesBackMs: number | null;
+  truncatedOffsets: number;
+  partitions: Rows<{ topic: string; partition: number; offset: number; endOffset: number }>;
+  tornCount: number | null;
+  torn: { transactionalId: string | null; committedIn: string[]; missingIn: string[] }[];
+  unmatchedCommits: number;
+}
+
+interface Truncation {
+  records: number;
+  partitions: Rows<{ topic: string; partition: number; firstOffset: number | null; records: number | null; reason: string }>;
+}
+
+interface Verification {
+  result: string;
+  batches: number;
+  bytes: number;
+  partitions: Rows<{
+    topic: string;
+    partition: number;
+    result: string;
+    batches: number;
+    difference: { offset: number; text: string } | null;
+    errorMessage: string | null;
+  }>;
+}
+
+interface ActionReport {
+  configs?: Rows<string>;
+  topics?: Rows<string>;
+  unchanged?: Rows<string>;
+  failed?: Rows<{ topic: string; error: string }>;
+  loss?: Loss | null;
+  consistency?: Consistency | null;
+  truncation?: Truncation;
+  verification?: Verification;
+}
+
+interface ActionRequest {
+  action: Verb;
+  mirror: string;
+  topics?: string[];
+  regex?: boolean;
+  all?: boolean;
+  source?: string;
+  config?: string;
+  prefix?: string;
+  consistent?: boolean;
+  force?: boolean;
+}
+
+interface Plan { id: string; command: string; confirmation: string | null; warnings: string[]; report: ActionReport }
+
+interface JobSummary {
+  id: string;
+  action: Verb;
+  mirror: string;
+  state: 'running' | 'cancelling' | 'succeeded' | 'failed';
+  consistent: boolean;
+  cancellable: boolean;
+  startedMs: number;
+  endedMs: number | null;
+  error: { kind: string; message: string } | null;
+}
+
+interface Job extends JobSummary {
+  command: string;
+  report: ActionReport | null;
+  progress: { unit: string; done: number; total: number; detail: string } | null;
+  phases: { phase: string; text: string; elapsedMs: number; late: Rows<{ topic: string; partition: number; first: number; last: number }> | null }[];
+  warnings: string[];
+}

@@ -1,0 +1,51 @@
+// The names and descriptions of the actions.
+
+/** @type {Record<Verb, {label: string, done: string, help: string}>} */
+export const VERBS = {
+  create: {
+    label: 'Create mirror',
+    done: 'The mirror was created. Add topics to start copying.',
+    help: 'A mirror is a connection to a source cluster. It copies nothing until you add topics.',
+  },
+  add: {
+    label: 'Add topics',
+    done: 'The topics are being mirrored.',
+    help: 'Copies topics that exist at the source now. Here they are read-only until they fail over.',
+  },
+  pause: {
+    label: 'Pause',
+    done: 'The topics are paused.',
+    help: 'Stops copying. The topics stay read-only, and their RPO grows until you resume them.',
+  },
+  resume: {
+    label: 'Resume',
+    done: 'The topics are being mirrored again.',
+    help: 'Continues copying paused topics, and retries failed partitions.',
+  },
+  verify: {
+    label: 'Verify',
+    done: 'The verification is complete.',
+    help: 'Compares the copy with the source, batch by batch. It reads the topics from the source again and changes nothing.',
+  },
+  drill: {
+    label: 'Start drill',
+    done: 'The drill is ready. Point a test application at its topics and groups.',
+    help: 'Creates writable snapshots of topics and their groups under a prefix. Mirroring continues.',
+  },
+  deleteDrill: {
+    label: 'Delete drill',
+    done: 'The drill was deleted.',
+    help: 'Deletes the topics of the drill, with their records and groups.',
+  },
+  promote: {
+    label: 'Promote',
+    done: 'The topics were promoted and accept writes. Point your clients at this cluster.',
+    help: 'A planned switchover, which needs a running source. It waits until the lag is 0, syncs groups and makes the topics writable here. '
+      + 'Producers are fenced only if the source has ACLs and the mirror may alter them; otherwise stop them yourself.',
+  },
+  failover: {
+    label: 'Fail over',
+    done: 'The topics have failed over and accept writes. Point your clients at this cluster.',
+    help: 'Stops mirroring at once and makes the topics writable here. It does not need the source. Records that have not been copied are lost.',
+  },
+};

@@ -1,0 +1,4 @@
+//! The web console: in a browser, and its API without one.
+
+mod api;
+mod browser;

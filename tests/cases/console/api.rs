@@ -1,0 +1,266 @@
+//! The console's API on a node without authentication: its guards, and the life of a job.
+
+use std::io::{Read, Write};
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tarn_tests::cluster::SETTLE_LIMIT;
+use tarn_tests::ports::free_port;
+use tarn_tests::process::{Process, Scratch};
+use tarn_tests::raw::RawClient;
+use tarn_tests::tarn::{Tarn, program};
+use tarn_tests::{http, librdkafka, wait};
+
+use crate::security::acls::create_topic;
+
+const JSON: &str = "Host: localhost\r\nContent-Type: application/json";
+
+/// The port of a console.
+struct Console(u16);
+
+impl Console {
+    fn start() -> (Tarn, Console) {
+        let console = Console(free_port());
+        let tarn = Tarn::start_with(&[
+            (
+                "console.listener",
+                &format!("http://127.0.0.1:{}", console.0),
+            ),
+            ("console.allowed.hosts", "dr.example"),
+            ("mirror.state.topic.num.partitions", "1"),
+            ("offsets.topic.num.partitions", "1"),
+        ]);
+        (tarn, console)
+    }
+
+    /// The status, the head and the body.
+    fn send(&self, line: &str, headers: &str, body: &str) -> (u16, String, String) {
+        let (mut stream, length) = (http::connect(self.0).unwrap(), body.len());
+        let request =
+            format!("{line} HTTP/1.0\r\n{headers}\r\nContent-Length: {length}\r\n\r\n{body}");
+        // A server that responds early resets the connection after its response.
+        let _ = stream.write_all(request.as_bytes());
+        let mut response = String::new();
+        let _ = stream.read_to_string(&mut response);
+        let (head, body) = response.split_once("\r\n\r\n").expect(line);
+        (head[9..12].parse().unwrap(), head.into(), body.into())
+    }
+
+    /// The body, or the error with its status.
+    fn call(&self, method: &str, path: &str, body: &str) -> Result<Value, String> {
+        match self.send(&format!("{method} /api/v1/{path}"), JSON, body) {
+            (200, _, body) => Ok(serde_json::from_str(&body).unwrap()),
+            (status, _, body) => Err(format!("{status} {body}")),
+        }
+    }
+
+    fn post(&self, path: &str, body: Value) -> Result<Value, String> {
+        self.call("POST", path, &body.to_string())
+    }
+
+    /// Plans an action on mirror `m`, and returns the body that starts it.
+    fn plan(&self, mut request: Value) -> Value {
+        request["mirror"] = json!("m");
+        let plan = wait::until(SETTLE_LIMIT, "a plan", || {
+            self.post("plans", request.clone())
+        });
+        json!({"plan": plan["id"], "confirmation": plan["confirmation"]})
+    }
+
+    #[track_caller]
+    fn until(&self, path: &str, text: &str) -> Value {
+        wait::until(SETTLE_LIMIT, text, || {
+            let body = self.call("GET", path, "")?;
+            let found = body.to_string().contains(text);
+            found.then(|| body.clone()).ok_or(body.to_string())
+        })
+    }
+
+    /// Starts a job and returns its path.
+    fn start_job(&self, start: Value) -> String {
+        format!(
+            "jobs/{}",
+            self.post("jobs", start).unwrap()["id"].as_str().unwrap()
+        )
+    }
+
+    #[track_caller]
+    fn run(&self, request: Value) -> Value {
+        self.until(&self.start_job(self.plan(request)), "succeeded")
+    }
+}
+
+fn produce(tarn: &Tarn, topic: &str, values: &[&[u8]]) {
+    let results = librdkafka::produce(&tarn.bootstrap(), topic, 0, values, &[]).unwrap();
+    assert!(results.iter().all(Result::is_ok), "{results:?}");
+}
+
+#[test]
+fn requests_from_other_sites_and_bad_input_are_rejected() {
+    let (_tarn, console) = Console::start();
+    let (status, head, _) = console.send("GET /", "Host: dr.example:8443", "");
+    assert_eq!(status, 200);
+    assert!(
+        head.contains("content-security-policy: default-src 'none'"),
+        "{head}"
+    );
+    let create = r#"{"action":"create","mirror":"m","source":"localhost:1"}"#;
+    let plans = "POST /api/v1/plans";
+    for (line, headers, expected) in [
+        (plans, &*format!("{JSON}\r\nOrigin: http://localhost"), 200),
+        (plans, &format!("{JSON}\r\nOrigin: http://localhost:1"), 403),
+        (plans, &format!("{JSON}\r\nOrigin: null"), 403),
+        (plans, &format!("{JSON}\r\nSec-Fetch-Site: same-site"), 403),
+        (plans, "Host: localhost\r\nContent-Type: text/plain", 400),
+        ("GET /api/v1/mirrors", "Host: rebound.example", 403),
+        ("GET /api/v1/mirrors", "Accept: */*", 403),
+        ("GET /api/v1/mirrors/m/topics", JSON, 404),
+        ("GET /api/v1/mirrors/m/topics?limit=-1", JSON, 400),
+        ("GET /api/v1/mirrors/m/history?kind=other", JSON, 400),
+        ("GET /../Cargo.toml", JSON, 404),
+    ] {
+        let body = if line == plans { create } else { "" };
+        let (status, head, body) = console.send(line, headers, body);
+        assert_eq!(status, expected, "{line} {headers}: {body}");
+        assert!(
+            head.contains("nosniff") && !head.contains("access-control"),
+            "{head}"
+        );
+    }
+    for (fields, expected) in [
+        (r#""action":"failover""#, "either some topics or all"),
+        (
+            r#""action":"failover","topics":[]"#,
+            "either some topics or all",
+        ),
+        (
+            r#""action":"failover","all":true,"topics":["t"]"#,
+            "either some topics or all",
+        ),
+        (
+            r#""action":"failover","all":true,"consistant":true"#,
+            "unknown field",
+        ),
+        (
+            r#""action":"promote","all":true,"consistent":true"#,
+            "does not take consistent",
+        ),
+        (
+            r#""action":"create","all":"secret""#,
+            "Invalid value at line 1",
+        ),
+        (&" ".repeat(256 << 10), "413"),
+    ] {
+        let error = console.call("POST", "plans", &format!(r#"{{"mirror":"m",{fields}}}"#));
+        let error = error.unwrap_err();
+        assert!(
+            error.contains(expected) && !error.contains("secret"),
+            "{error}"
+        );
+    }
+    let config = "sasl.mechanism=PLAIN\nsecurity.protocol=SASL_PLAINTEXT\nsasl.jaas.config=\
+        org.apache.kafka.common.security.plain.PlainLoginModule required username=a password=secret;";
+    let request =
+        json!({"action": "create", "mirror": "m", "source": "localhost:1", "config": config});
+    let plan = console.post("plans", request).unwrap().to_string();
+    assert!(
+        plan.contains("sasl.jaas.config") && !plan.contains("secret"),
+        "{plan}"
+    );
+}
+
+#[test]
+fn a_job_runs_once_needs_its_confirmation_and_rolls_back_at_a_shutdown() {
+    let source = Tarn::start_with(&[("offsets.topic.num.partitions", "1")]);
+    let (mut tarn, console) = Console::start();
+    let mut at_source = RawClient::connect(source.port()).unwrap();
+    for topic in ["t", "slow"] {
+        create_topic(&mut at_source, topic);
+    }
+    produce(&source, "t", &[b"a"]);
+    let config = "mirror.allow.full.truncation=true";
+    console.run(json!({"action": "create", "source": source.bootstrap(), "config": config}));
+    console.run(json!({"action": "add", "topics": ["t", "slow"]}));
+    console.until("mirrors/m/topics/t", r#""destinationOffset":1"#);
+
+    let start = console.plan(json!({"action": "failover", "topics": ["t"], "consistent": true}));
+    for wrong in [Value::Null, json!("M")] {
+        let rejected = console.post(
+            "jobs",
+            json!({"plan": start["plan"], "confirmation": wrong}),
+        );
+        assert!(rejected.unwrap_err().contains("notConfirmed"));
+    }
+    let job = console.start_job(start.clone());
+    console.until(&job, "succeeded");
+    assert_eq!(console.post("jobs", start).unwrap()["state"], "succeeded");
+    assert_eq!(
+        console.until("jobs", "failover")["jobs"]
+            .as_array()
+            .unwrap()
+            .len(),
+        3
+    );
+
+    // Adding it again truncates what was written here, but never more than the preview showed.
+    produce(&tarn, "t", &[b"local"]);
+    let add = json!({"action": "add", "topics": ["t"]});
+    let outdated = console.plan(add.clone());
+    assert_eq!(outdated["confirmation"], "m");
+    produce(&tarn, "t", &[b"later"]);
+    console.until(&console.start_job(outdated), "changed after the preview");
+    console.until("mirrors/m/topics?search=stopped", r#""total":1"#);
+    console.run(add);
+
+    // At one byte a second, a promote never catches up.
+    let mut throttle = Command::new(program());
+    throttle.args([
+        "mirror",
+        "config",
+        "m",
+        "--set",
+        "mirror.throttled.rate=1",
+        "-b",
+        &tarn.bootstrap(),
+    ]);
+    assert!(throttle.output().unwrap().status.success());
+    console.until("mirrors/m/topics/slow", r#""bytesPerSecond":1"#);
+    produce(&source, "slow", &[&[0; 500_000][..]; 40]);
+    let promote = json!({"action": "promote", "topics": ["slow"]});
+    let job = console.start_job(console.plan(promote.clone()));
+    console.until(&job, r#""phase":"begin""#);
+    console.post(&format!("{job}/cancel"), json!({})).unwrap();
+    console.until(&job, "Not promoted: interrupted");
+    console.until(
+        &console.start_job(console.plan(promote)),
+        r#""phase":"begin""#,
+    );
+    tarn.stop();
+    assert!(!tarn.process().output().contains("unfinished console job"));
+    tarn.restart();
+    console.until("mirrors", r#""states":{"MIRRORING":2}"#);
+    wait::until(SETTLE_LIMIT, "two aborts in the history", || {
+        let history = console
+            .call("GET", "mirrors/m/history?kind=promote", "")?
+            .to_string();
+        (history.matches("aborted").count() == 2)
+            .then_some(())
+            .ok_or(history)
+    });
+}
+
+#[test]
+fn the_demo_prints_the_address_of_its_console() {
+    let (scratch, mut command) = (Scratch::new("demo"), Command::new(program()));
+    command.arg("demo").env("TMPDIR", scratch.path());
+    let demo = Process::spawn("demo", command, &scratch.path().join("demo.log")).unwrap();
+    let port = wait::until(SETTLE_LIMIT, "the address", || {
+        let output = demo.output();
+        let rest = output
+            .split_once("Web console: http://127.0.0.1:")
+            .map(|it| it.1);
+        let port = rest.and_then(|it| it.split_once('\n')?.0.parse().ok());
+        port.ok_or(output.clone())
+    });
+    Console(port).until("mirrors/demo/topics", "orders");
+}

@@ -1,0 +1,109 @@
+//! Runs `tests/console/scenario.js` in Chromium, against Kafka and three nodes with TLS, SCRAM and
+//! ACLs. The script prints a line of JSON for each thing that it wants done to the clusters.
+
+use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tarn_tests::cluster::TarnCluster;
+use tarn_tests::kafka::Kafka;
+use tarn_tests::pki::{Authority, Store};
+use tarn_tests::ports::{free_port, placements};
+use tarn_tests::raw::RawClient;
+use tarn_tests::sasl::{SCRAM_MODULE, set_scram_user};
+use tarn_tests::settings::Settings;
+use tarn_tests::{not_run, process};
+
+use crate::security::AUTHORIZER;
+use crate::security::acls::grant;
+
+const INSTALL_LIMIT: Duration = Duration::from_secs(600);
+/// The exit code of `install.sh` if Node.js or Chromium is missing.
+const MISSING: i32 = 3;
+const PASSWORD: &str = r#"p"w\ ${file:x};"#;
+
+fn start_nodes(authority: &Authority, ports: [u16; 3]) -> TarnCluster {
+    let identity = authority.issue("node");
+    let keystore = identity.keystore(Store::Inline);
+    let mut nodes = TarnCluster::start_each(placements(3), |place, _| {
+        let url = format!("https://127.0.0.1:{}", ports[place.id as usize - 1]);
+        Settings::default()
+            .listener("USERS", "SASL_SSL")
+            .with("", keystore.clone())
+            .with("", authority.truststore(Store::Pem))
+            .set("sasl.enabled.mechanisms", "SCRAM-SHA-512")
+            .set(
+                "listener.name.users.scram-sha-512.sasl.jaas.config",
+                format!("{SCRAM_MODULE} required;"),
+            )
+            .set("authorizer.class.name", AUTHORIZER)
+            .set("super.users", "User:ANONYMOUS;User:ann;User:CN=node")
+            .set("console.listener", url)
+            .set("default.replication.factor", 3)
+            .set("offsets.topic.num.partitions", 2)
+            .set("transaction.state.log.num.partitions", 2)
+            .set("mirror.state.topic.num.partitions", 3)
+            .set("mirror.check.min.disk.free.percent", 0)
+    });
+    let port = nodes.node(1).port();
+    for user in ["ann", "<b>viewer</b>", "nobody"] {
+        set_scram_user(port, user, PASSWORD);
+    }
+    let describe = ["allow describe mirror *", "allow describe topic *"];
+    grant(
+        &mut RawClient::connect(port).unwrap(),
+        "<b>viewer</b>",
+        &describe,
+    );
+    nodes
+}
+
+#[test]
+fn an_operator_fails_over_from_a_killed_kafka_in_a_browser() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("console");
+    let installed = process::run(Command::new(folder.join("install.sh")), INSTALL_LIMIT).unwrap();
+    if installed.code == MISSING {
+        return not_run::note(installed.stderr.trim());
+    }
+    assert_eq!(installed.code, 0, "{installed:?}");
+    let (authority, ports) = (Authority::new("ca"), [(); 3].map(|()| free_port()));
+    let (mut kafka, mut nodes) = (Kafka::start(), start_nodes(&authority, ports));
+    let world = json!({
+        "consoles": ports.map(|port| format!("https://localhost:{port}/")),
+        "source": kafka.bootstrap(),
+        "password": PASSWORD,
+    });
+    // It ends when its input is closed, and limits its own time.
+    let mut script = Command::new("node")
+        .arg(folder.join("scenario.js"))
+        .env("TARN_WORLD", world.to_string())
+        .env("CHROMIUM", installed.stdout.trim())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut responses = script.stdin.take().unwrap();
+    for line in BufReader::new(script.stdout.take().unwrap()).lines() {
+        let request: (String, String, Value) = serde_json::from_str(&line.unwrap()).unwrap();
+        let mut response = Value::Null;
+        match (request.0.as_str(), request.1.as_str()) {
+            ("kafka", "kill") => kafka.kill(),
+            ("tarn", "kill") => nodes
+                .node(request.2["node"].as_i64().unwrap() as i32)
+                .kill(),
+            ("kafka", operation) => response = kafka.cluster().call(operation, request.2),
+            (_, operation) => response = nodes.cluster().call(operation, request.2),
+        }
+        writeln!(responses, "{response}").unwrap();
+    }
+    assert!(script.wait().unwrap().success(), "see the script's output");
+    for id in nodes.ids() {
+        let log = nodes.node(id).process().output();
+        assert!(
+            !log.contains("${file:x}") && !log.contains("source-secret"),
+            "{log}"
+        );
+    }
+}

@@ -1,0 +1,253 @@
+// A mirror from its creation to a failover, as its operators see it.
+
+import assert from 'node:assert/strict';
+import { ask, look, newProfile, run, world } from './harness.js';
+
+/** @typedef {import('playwright-core').Page} Page */
+
+const HOSTILE = '<img src=x onerror=alert(1)>"\'</script>';
+const LONG_TOPIC = `audit.${'x'.repeat(200)}`;
+const TOPICS = { orders: 3, payments: 1, clicks: 2, [LONG_TOPIC]: 1 };
+
+const ann = await newProfile();
+let page = await ann.newPage();
+
+/**
+ * @param {Page | import('playwright-core').Locator} where
+ * @param {string | RegExp} text
+ */
+const see = (where, text) => where.getByText(text).filter({ visible: true }).first().waitFor();
+
+/**
+ * @param {Page | import('playwright-core').Locator} where
+ * @param {string} name
+ */
+const click = (where, name) => where.getByRole('button', { name, exact: true }).first().click();
+
+/** @param {string} name */
+const follow = (name) => page.getByRole('link', { name, exact: true }).click();
+
+/**
+ * @param {Page} tab
+ * @param {string} user
+ * @param {string} password
+ */
+async function logIn(tab, user, password = world.password) {
+  await tab.getByLabel('User').fill(user);
+  await tab.getByLabel('Password').fill(password);
+  await click(tab, 'Log in');
+}
+
+/**
+ * Opens the dialog of an action and returns it with its preview.
+ * @param {Page} tab
+ * @param {string} label
+ * @param {string} [topics] All if absent.
+ */
+async function preview(tab, label, topics) {
+  await click(tab, `${label}…`);
+  const dialog = tab.getByRole('dialog');
+  await dialog.getByLabel('All topics').setChecked(!topics);
+  if (topics) await dialog.getByLabel('Topics, separated').fill(topics);
+  await click(dialog, 'Preview');
+  await see(dialog, 'Equivalent command');
+  return dialog;
+}
+
+/**
+ * Starts the previewed action, waits for `outcome` and closes the dialog.
+ * @param {string} label
+ * @param {string} outcome
+ */
+async function complete(label, outcome) {
+  const dialog = page.getByRole('dialog');
+  await click(dialog, label);
+  await see(dialog, outcome);
+  await look(page, `done-${label.replace(' ', '-')}`);
+  await click(dialog, 'Close');
+}
+
+/**
+ * Calls the API with the cookies of a tab.
+ * @param {Page} tab
+ * @param {string} path
+ * @param {object} [body]
+ */
+function api(tab, path, body) {
+  return tab.evaluate(async ([path, body]) => {
+    const init = body && { method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(body) };
+    const response = await fetch(`api/v1/${path}`, init);
+    return { status: response.status, ...(await response.json()) };
+  }, [path, body]);
+}
+
+async function loginIsRequired() {
+  await page.goto(world.consoles[0]);
+  await logIn(page, 'ann', 'wrong');
+  await see(page, 'Wrong user name or password');
+  await look(page, 'login');
+  for (const path of ['mirrors', 'jobs', 'mirrors/prod/history']) assert.equal((await api(page, path)).status, 401);
+  const guesses = await Promise.all(Array.from({ length: 12 }, () => api(page, 'session', { user: 'guess', password: 'x' })));
+  assert.deepEqual(guesses.map((it) => it.status).sort(), [...Array(10).fill(401), 429, 429]);
+  await logIn(page, 'ann');
+  await see(page, 'No mirrors');
+  const [{ httpOnly, secure, sameSite }] = await ann.cookies();
+  assert.deepEqual([httpOnly, secure, sameSite], [true, true, 'Strict']);
+}
+
+async function createAndAdd() {
+  for (const [topic, partitions] of Object.entries(TOPICS)) {
+    await ask('kafka', 'create_topic', { topic, partitions, configs: {} });
+    await ask('kafka', 'produce', { topic, partitions, count: 60, size: 100, props: {} });
+  }
+  for (const group of ['billing', HOSTILE]) await ask('kafka', 'commit_offset', { group, topic: 'orders', offset: 7 });
+  await click(page, 'Create mirror…');
+  const dialog = page.getByRole('dialog');
+  await dialog.getByLabel('Name').fill('prod');
+  await dialog.getByLabel('Bootstrap servers').fill(world.source);
+  await dialog.getByLabel('More configs').fill('mirror.groups.include=.*\nssl.truststore.password=source-secret');
+  await look(page, 'create');
+  await click(dialog, 'Preview');
+  await see(dialog, `tarn mirror create prod --source ${world.source} --config-file`);
+  await complete('Create mirror', 'The mirror was created');
+  await preview(page, 'Add topics', Object.keys(TOPICS).join(' '));
+  await complete('Add topics', 'The topics are being mirrored');
+  await see(page, 'Everything that the source last reported has been copied');
+  await see(page, 'Ready to fail over');
+  await look(page, 'overview');
+}
+
+async function namesStayText() {
+  await follow('Details');
+  await see(page, 'Checked at');
+  await look(page, 'summary');
+  await follow('Groups');
+  await page.getByText(HOSTILE, { exact: true }).click();
+  await see(page.getByRole('listitem').filter({ hasText: HOSTILE }), /^Synced$/);
+  await look(page, 'groups');
+  await click(page, 'Add topics…');
+  const dialog = page.getByRole('dialog');
+  await dialog.getByLabel('Topics, separated').fill('<img/src=x/onerror=alert(1)>');
+  await click(dialog, 'Preview');
+  await see(dialog.getByRole('alert'), '<img/src=x/onerror=alert(1)>');
+  assert.equal(await page.locator('img[onerror]').count(), 0);
+  await click(dialog, 'Cancel');
+}
+
+async function problemsComeFirst() {
+  await follow('Topics');
+  await page.getByLabel('Select payments').check();
+  await click(page.getByRole('group', { name: 'Selection' }), 'Pause…');
+  await click(page, 'Preview');
+  await see(page, 'tarn mirror pause prod payments --bootstrap-server');
+  await complete('Pause', 'The topics are paused');
+  await see(page.getByRole('row').nth(1), 'Paused: new records are not copied');
+  await look(page, 'topics');
+  await page.getByRole('searchbox').fill('ORDER');
+  await page.getByRole('link', { name: 'payments' }).waitFor({ state: 'detached' });
+  await follow('orders');
+  await see(page.getByRole('row').nth(3), /^20$/);
+  await preview(page, 'Resume');
+  await complete('Resume', 'being mirrored again');
+}
+
+async function verifyAndDrill() {
+  await follow('Verify and drill');
+  await preview(page, 'Verify');
+  await complete('Verify', 'No difference.');
+  await preview(page, 'Start drill', 'orders');
+  await complete('Start drill', 'The drill is ready');
+  await page.getByRole('cell', { name: 'drill.', exact: true }).waitFor();
+  await look(page, 'verify');
+  await click(page, 'Delete drill…');
+  await page.getByLabel('to confirm').fill('prod');
+  await complete('Delete drill', 'The drill was deleted');
+  await see(page, 'No drills');
+}
+
+async function closeTheTabDuringAPromote() {
+  const dialog = await preview(page, 'Promote', 'clicks');
+  await dialog.getByLabel('to confirm').fill('prod');
+  await click(dialog, 'Promote');
+  await dialog.getByRole('button', { name: 'Close' }).waitFor();
+  await page.close();
+}
+
+async function permissionsAreTheBrokers() {
+  const profile = await newProfile();
+  const tab = await profile.newPage();
+  await tab.goto(world.consoles[0]);
+  await logIn(tab, 'nobody');
+  await see(tab, 'no mirror that you are allowed to describe');
+  for (const path of ['check', 'groups', 'history', 'topics', 'drills']) {
+    const { status } = await api(tab, `mirrors/prod/${path}`);
+    assert.ok([403, 404].includes(status), `${path}: ${status}`);
+  }
+  assert.equal((await api(tab, 'plans', { action: 'failover', mirror: 'prod', all: true })).status, 403);
+  const cookies = await profile.cookies();
+  await click(tab, 'Log out');
+  await see(tab, 'Log in to Tarn');
+  await profile.addCookies(cookies);
+  assert.equal((await api(tab, 'mirrors')).status, 401);
+
+  await logIn(tab, '<b>viewer</b>');
+  await see(tab, '<b>viewer</b>');
+  assert.deepEqual((await api(tab, 'jobs')).jobs, []);
+  const dialog = await preview(tab, 'Fail over', 'orders');
+  await dialog.getByLabel('to confirm').fill('prod');
+  await click(dialog, 'Fail over');
+  await see(dialog.getByRole('alert'), /authoriz/i);
+  await look(tab, 'denied');
+  assert.deepEqual((await api(tab, 'mirrors/prod/topics?search=orders')).rows[0].states, { MIRRORING: 3 });
+  await profile.close();
+}
+
+async function thePromoteHasCompleted() {
+  page = await ann.newPage();
+  await page.goto(`${world.consoles[0]}#/jobs`);
+  await see(page.getByRole('row').filter({ hasText: 'Promote: prod' }), 'Succeeded');
+  await look(page, 'jobs');
+  await click(page, 'Promote: prod');
+  await see(page, 'The topics were promoted');
+  await look(page, 'promoted');
+  await click(page, 'Close');
+  await follow('Mirrors');
+  await see(page, '2 failed over');
+}
+
+async function theSourceAndThisNodeDie() {
+  await ask('kafka', 'kill');
+  await see(page, 'The source is unreachable. You can fail over');
+  await ask('tarn', 'kill', { node: 1 });
+  await see(page, 'This page is stale');
+  await look(page, 'stale');
+  await page.goto(world.consoles[1]);
+  await logIn(page, 'ann');
+  await see(page, 'Brokers that are down: 1');
+  await see(page, /A failover would lose .*whatever the source accepted after/);
+  await look(page, 'disaster');
+}
+
+async function failOver() {
+  const dialog = await preview(page, 'Fail over');
+  await see(dialog, 'tarn mirror failover prod --all');
+  const confirm = dialog.getByRole('button', { name: 'Fail over', exact: true });
+  await dialog.getByLabel('to confirm').fill('pro');
+  assert.ok(await confirm.isDisabled());
+  await dialog.getByLabel('to confirm').fill('prod');
+  await look(page, 'failover');
+  await complete('Fail over', 'The topics have failed over');
+  await page.getByRole('heading', { name: 'Failed over', exact: true }).waitFor();
+  await ask('tarn', 'produce', { topic: 'orders', partitions: 3, count: 3, size: 10, props: {} });
+  assert.equal((await ask('tarn', 'offset', { topic: 'orders', partition: 0, at: 'latest' })).offset, 21);
+  await follow('Details');
+  await follow('History');
+  await see(page, /User:ann.*(fail|remove|stop)/i);
+  await look(page, 'history');
+  assert.doesNotMatch(JSON.stringify(await api(page, 'mirrors/prod/history?limit=1000')), /source-secret/);
+}
+
+await run([
+  loginIsRequired, createAndAdd, namesStayText, problemsComeFirst, verifyAndDrill, closeTheTabDuringAPromote,
+  permissionsAreTheBrokers, thePromoteHasCompleted, theSourceAndThisNodeDie, failOver,
+]);
