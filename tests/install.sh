@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the named test dependencies that are missing, if run as root with a known package manager.
 # Exits with 1 and names those that are still missing.
-#   tests/install.sh cc make openssl curl jdk maven python node go prometheus valgrind shellcheck
+#   tests/install.sh cc make openssl curl jdk maven python node go prometheus valgrind shellcheck chromium
 set -uo pipefail
 wanted=("$@")
 

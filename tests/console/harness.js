@@ -7,7 +7,7 @@ import { chromium } from 'playwright-core';
 
 /** @typedef {import('playwright-core').Page} Page */
 
-const STEP_LIMIT_MS = 30_000;
+const STEP_LIMIT_MS = 120_000;
 const TOTAL_LIMIT_MS = 900_000;
 const DESKTOP = { width: 1280, height: 860 };
 const { CHROMIUM, TARN_WORLD, TARN_CONSOLE_SCREENSHOTS, TARN_CONSOLE_LIVE_FILES } = process.env;

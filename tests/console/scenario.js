@@ -155,6 +155,9 @@ async function verifyAndDrill() {
   await follow('Verify and drill');
   await preview(page, 'Verify');
   await complete('Verify', 'No difference.');
+  await click(page, 'Your latest result');
+  await see(page, /Compared .* in 7 partitions/);
+  await page.keyboard.press('Escape');
   await preview(page, 'Start drill', 'orders');
   await complete('Start drill', 'The drill is ready');
   await page.getByRole('cell', { name: 'drill.', exact: true }).waitFor();
@@ -242,7 +245,8 @@ async function failOver() {
   assert.equal((await ask('tarn', 'offset', { topic: 'orders', partition: 0, at: 'latest' })).offset, 21);
   await follow('Details');
   await follow('History');
-  await see(page, /User:ann.*(fail|remove|stop)/i);
+  await page.getByLabel('Kind of events').selectOption('Commands');
+  await see(page, 'remove by User:ann');
   await look(page, 'history');
   assert.doesNotMatch(JSON.stringify(await api(page, 'mirrors/prod/history?limit=1000')), /source-secret/);
 }

@@ -60,10 +60,18 @@ impl Log {
                     Phase::Verify { late, .. } => Some(reports::first(late)),
                     _ => None,
                 };
-                let (phase, text, elapsed_ms) = (it.phase, it.text, it.elapsed_ms);
-                let fields =
-                    json!({"phase": phase, "text": text, "elapsedMs": elapsed_ms, "late": late});
-                self.phases.push(fields);
+                let has_problem = match &it.figures {
+                    Phase::Fence { problem, .. } => problem.is_some(),
+                    Phase::Verify { late, .. } => !late.is_empty(),
+                    other => matches!(other, Phase::Abort { .. }),
+                };
+                self.phases.push(json!({
+                    "phase": it.phase,
+                    "text": it.text,
+                    "elapsedMs": it.elapsed_ms,
+                    "hasProblem": has_problem,
+                    "late": late,
+                }));
             }
             Event::Warning(_) | Event::Phase(_) => {}
         }

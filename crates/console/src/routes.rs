@@ -89,7 +89,10 @@ impl App {
 
     /// Cookies are shared between ports, and several nodes may run on one host.
     fn cookie_prefix(&self) -> String {
-        format!("tarn-{}-{}=", self.cluster_id, self.settings.node_id)
+        let cluster = self
+            .cluster_id
+            .replace(|c: char| !c.is_ascii_alphanumeric(), "");
+        format!("tarn-{cluster}-{}=", self.settings.node_id)
     }
 
     fn set_cookie(&self, token: &str, age: Duration) -> [(header::HeaderName, String); 1] {

@@ -34,7 +34,7 @@ export async function call(method, path, body) {
     if (response.status === 401 && path !== 'session') dispatchEvent(new Event('loggedout'));
     return { error: new ApiError(json.error.kind, json.error.message) };
   } catch {
-    return { error: new ApiError('unreachable', 'This node does not respond. Every node with a console can do the same.') };
+    return { error: new ApiError('unreachable', 'This node does not respond. Try the console of another node.') };
   }
 }
 

@@ -42,3 +42,4 @@ export function renderDialog() {
 }
 
 element.addEventListener('cancel', closeDialog);
+element.addEventListener('close', () => element.open || closeDialog());

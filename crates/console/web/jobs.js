@@ -30,7 +30,7 @@ function details(job) {
   return h('div.stack', {},
     h('div', { role: 'status' }, job.endedMs === null ? progress(job) : outcome),
     job.phases.length > 0 && h('ol.phases', {}, job.phases.map((it) => h('li', {},
-      icon(it.phase === 'abort' || it.late?.total ? 'warn' : 'good'),
+      icon(it.hasProblem ? 'warn' : 'good'),
       h('div', {}, capitalized(it.text), it.late && it.late.total > 0 && [
         table(it.late.rows, [['Partition', partitionName, 'wide'], ['Only at the source', (row) => `${row.first}–${row.last}`, 'number']]),
         more(it.late),

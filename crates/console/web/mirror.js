@@ -37,8 +37,10 @@ export function mirrorPage(name, tab, topic) {
     return [
       h('div.heading', {},
         h('div.title', {}, h('h1', {}, name), h('span.hint', {}, `from ${mirror.sourceBootstrap}`)),
-        h('div.tools', {}, actionButton('add', name), isActive(mirror) && [actionButton('pause', name), actionButton('resume', name)])),
-      verdict(mirror, check, isActive(mirror) && [actionButton('promote', name), actionButton('failover', name, 'danger')]),
+        h('div.tools', {},
+          mirror.partitions > 0 && actionButton('add', name),
+          isActive(mirror) && [actionButton('pause', name), actionButton('resume', name)])),
+      verdict(mirror, check),
       h('nav.tabs', { 'aria-label': 'Mirror' }, TABS.map(([path, label]) =>
         h('a', { href: `#/${mirrorPath(name, path)}`, 'aria-current': path === current && 'page' }, label))),
       h('div.stack', { 'data-key': location.hash }, content(mirror, overview, check)),

@@ -17,9 +17,7 @@ function mirrorCard(mirror, overview) {
     h('header', {},
       h('div.title', {}, h('h2', {}, h('a', { href }, name)), h('span.hint', {}, `from ${mirror.sourceBootstrap}`)),
       h('a', { href }, 'Details')),
-    verdict(mirror, check, mirror.partitions === 0
-      ? actionButton('add', name, 'primary')
-      : isActive(mirror) && [actionButton('promote', name), actionButton('failover', name, 'danger')]),
+    verdict(mirror, check),
     figures(mirror, overview, check),
     problems(mirror),
     isActive(mirror) && (check.data ?? check.error) && loaded(check, briefFindings));

@@ -1,5 +1,6 @@
 // Whether a mirror can fail over, and what that would lose.
 
+import { actionButton } from './actions.js';
 import { mirrorPath } from './api.js';
 import { chart } from './chart.js';
 import { h } from './dom.js';
@@ -77,14 +78,16 @@ function lossSentence(mirror) {
 /**
  * @param {Mirror} mirror
  * @param {CheckResource} check
- * @param {Child} actions
  */
-export function verdict(mirror, check, actions) {
+export function verdict(mirror, check) {
   const [tone, text] = headline(mirror, check);
   return h(`div.verdict.${tone}`, {}, icon(tone),
     h('div', { role: 'status' }, h('h2', {}, text)),
     h('p', {}, lossSentence(mirror)),
-    h('div.tools', {}, actions));
+    h('div.tools', {},
+      mirror.partitions === 0 && actionButton('add', mirror.mirror, 'primary'),
+      isActive(mirror) && !isSourceDown(mirror) && actionButton('promote', mirror.mirror),
+      isActive(mirror) && actionButton('failover', mirror.mirror, 'danger')));
 }
 
 /**
@@ -126,7 +129,7 @@ export function figures(mirror, overview, check) {
       tile('Partitions', [number(mirror.partitions), stateBadges(mirror.states, isSourceDown(mirror))], `In ${count(mirror.topics, 'topic')}`),
       healthTile('Source', check, ['source'], 'Reachable', isSourceDown(mirror) && ['Unreachable', mirror.sourceBootstrap]),
       healthTile('This cluster', check, CLUSTER_ITEMS, 'Healthy', down > 0 && ['Degraded', `No response from ${count(down, 'broker')}`])),
-    isActive(mirror) && h('div.charts', {},
+    isActive(mirror) && (!isSourceDown(mirror) || samples.some((it) => it.rpoMs !== null)) && h('div.charts', {},
       chart('RPO', mirror.lagMs === null ? 'unknown' : duration(mirror.lagMs), samples.map((it) => [it.timeMs, it.rpoMs]), { least: 1000, format: duration }),
       chart('Throughput', rate === null ? UNKNOWN : `${number(rate)} records/s`, samples.map((it) => [it.timeMs, it.rate]), { least: 10, format: compact })),
   ];

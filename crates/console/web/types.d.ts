@@ -172,6 +172,6 @@ interface Job extends JobSummary {
   command: string;
   report: ActionReport | null;
   progress: { unit: string; done: number; total: number; detail: string } | null;
-  phases: { phase: string; text: string; elapsedMs: number; late: Rows<{ topic: string; partition: number; first: number; last: number }> | null }[];
+  phases: { phase: string; text: string; elapsedMs: number; hasProblem: boolean; late: Rows<{ topic: string; partition: number; first: number; last: number }> | null }[];
   warnings: string[];
 }

@@ -5,9 +5,10 @@ import { mirrorPath } from './api.js';
 import { h } from './dom.js';
 import { dateTime, number } from './format.js';
 import { timeline } from './history.js';
+import { showJob, useJobs } from './jobs.js';
 import { use } from './poll.js';
 import { findings } from './summary.js';
-import { card, empty, loaded, table } from './widgets.js';
+import { button, card, empty, loaded, table } from './widgets.js';
 
 const EVERY_MS = 10_000;
 
@@ -17,8 +18,9 @@ export function verifyTab({ mirror }, _, check) {
   const history = use(`${mirrorPath(mirror, 'history')}?kind=verify,repair&limit=20`, EVERY_MS);
   /** @type {import('./poll.js').Resource<{drills: Drill[]}>} */
   const drills = use(mirrorPath(mirror, 'drills'), EVERY_MS);
+  const latest = useJobs().data?.jobs.find((it) => it.action === 'verify' && it.mirror === mirror);
   return [
-    card('Verification', actionButton('verify', mirror),
+    card('Verification', [latest && button('Your latest result', () => showJob(latest), 'quiet'), actionButton('verify', mirror)],
       loaded(check, ({ items }) => findings(items.filter((it) => it.id === 'verify'), true)),
       loaded(history, (it) => it.events.length > 0 && timeline(it))),
     card('Drills', actionButton('drill', mirror), loaded(drills, (it) => (it.drills.length === 0

@@ -145,5 +145,7 @@ export class Pager {
 export function commandLine(command) {
   // The clipboard is not available on pages without TLS, except on loopback.
   const copy = navigator.clipboard && button('Copy', () => void navigator.clipboard.writeText(command));
-  return h('div', {}, h('h3', {}, 'Equivalent command'), h('div.command', {}, h('code', {}, command), copy));
+  // A line must not break between the hyphens of an option.
+  const parts = command.split(/(--[a-z-]+)/).map((part, at) => (at % 2 ? h('span.option', {}, part) : part));
+  return h('div', {}, h('h3', {}, 'Equivalent command'), h('div.command', {}, h('code', {}, parts), copy));
 }

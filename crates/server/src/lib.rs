@@ -1,9 +1,9 @@
 //! The `server` crate: configuration, listeners, dispatch, handlers, and the wiring of every other
 //! crate.
 //!
-//! It may use every crate of an earlier layer; only `console` and `cli` know it. It owns the process-wide
-//! decisions only: which keys the broker understands, in which order things start and stop, which
-//! API versions are announced, and how errors of the crates become Kafka error codes.
+//! It may use every crate of an earlier layer; only `console` and `cli` know it. It owns the
+//! process-wide decisions only: which keys the broker understands, in which order things start and
+//! stop, which API versions are announced, and how errors become Kafka error codes.
 //!
 //! Invariants: a frame is never trusted with memory before its length was checked; no input of a
 //! client makes a task panic; answers of one connection leave in the order of its requests; every

@@ -159,7 +159,8 @@ fn requests_from_other_sites_and_bad_input_are_rejected() {
         );
     }
     let config = "sasl.mechanism=PLAIN\nsecurity.protocol=SASL_PLAINTEXT\nsasl.jaas.config=\
-        org.apache.kafka.common.security.plain.PlainLoginModule required username=a password=secret;";
+        org.apache.kafka.common.security.plain.PlainLoginModule required \
+        username=a password=secret;";
     let request =
         json!({"action": "create", "mirror": "m", "source": "localhost:1", "config": config});
     let plan = console.post("plans", request).unwrap().to_string();
