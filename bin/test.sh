@@ -110,7 +110,7 @@ lint() {
 lint_console() {
   local tools=tests/console/node_modules/.bin
   tests/install.sh node && tests/console/install.sh --no-browser && shellcheck tests/console/install.sh &&
-    $tools/eslint -c tests/console/eslint.config.js crates/console/web tests/console && $tools/tsc -p tests/console
+    "$tools/eslint" -c tests/console/eslint.config.js crates/console/web tests/console && "$tools/tsc" -p tests/console
 }
 
 tidy() { cargo build -q --workspace --bin xtask --test blackbox && "$target/debug/xtask" tidy; }

@@ -1,7 +1,7 @@
 //! The `tarn mirror` command that is equivalent to an action.
 
 use crate::action::{ActionRequest, Verb};
-use crate::sessions::Client;
+use crate::client::Client;
 
 /// A word for a POSIX shell.
 fn quoted(word: &str) -> String {

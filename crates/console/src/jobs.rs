@@ -12,11 +12,12 @@ use tarn_types::now_ms;
 use tokio_util::task::TaskTracker;
 
 use crate::action::Verb;
+use crate::client::Client;
 use crate::command::command;
 use crate::error::{ApiError, Kind};
+use crate::json::{first, merged};
 use crate::plan::Plan;
-use crate::reports;
-use crate::sessions::{Client, Session};
+use crate::sessions::Session;
 
 /// Running jobs of one user, and of all.
 const USER_RUNNING_MAX: usize = 8;
@@ -57,7 +58,7 @@ impl Log {
             Event::Warning(text) if self.warnings.len() < LINES_MAX => self.warnings.push(text),
             Event::Phase(it) if self.phases.len() < LINES_MAX => {
                 let late = match &it.figures {
-                    Phase::Verify { late, .. } => Some(reports::first(late)),
+                    Phase::Verify { late, .. } => Some(first(late)),
                     _ => None,
                 };
                 let has_problem = match &it.figures {
@@ -106,7 +107,7 @@ impl Job {
         let mut details = json!(self);
         details["command"] = json!(self.command);
         details["report"] = self.report.clone();
-        crate::status::merged(details, &*self.log.lock())
+        merged(details, &*self.log.lock())
     }
 
     /// Only once: a second cancellation would abandon the rollback.

@@ -6,10 +6,12 @@
 
 mod action;
 mod assets;
+mod client;
 mod command;
 mod error;
 mod guard;
 mod jobs;
+mod json;
 mod plan;
 mod reports;
 mod routes;

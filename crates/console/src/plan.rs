@@ -16,8 +16,8 @@ use tarn_wire::Uuid;
 
 use crate::action::{ActionRequest, Verb};
 use crate::error::ApiError;
+use crate::json::{first, merged};
 use crate::reports;
-use crate::status::merged;
 
 /// Plans that a session keeps.
 const PLANS_MAX: usize = 4;
@@ -209,7 +209,7 @@ async fn create(admin: &Admin, request: &ActionRequest) -> Planned {
     }
     admin.check_create(&request.mirror, &configs).await?;
     // Only the names: values may be secrets.
-    let preview = json!({"configs": reports::first(configs.iter().map(|it| &it.0))});
+    let preview = json!({"configs": first(configs.iter().map(|it| &it.0))});
     Ok((Work::Create(configs), preview))
 }
 
@@ -273,7 +273,7 @@ async fn promote(admin: &Admin, request: &ActionRequest) -> Planned {
     }
     let topics = Vec::from_iter(plan.topics.iter().cloned());
     let loss = admin.preview_loss(&change, &topics).await;
-    let preview = json!({"topics": reports::first(&topics), "loss": reports::loss(&loss)});
+    let preview = json!({"topics": first(&topics), "loss": reports::loss(&loss)});
     Ok((Work::Promote(plan), preview))
 }
 
@@ -284,10 +284,7 @@ async fn verify(admin: &Admin, request: &ActionRequest) -> Planned {
         .await?
         .rows;
     let names = BTreeSet::from_iter(rows.into_iter().map(|it| it.topic));
-    Ok((
-        Work::Verify(topics),
-        json!({"topics": reports::first(names)}),
-    ))
+    Ok((Work::Verify(topics), json!({"topics": first(names)})))
 }
 
 async fn drill(admin: &Admin, request: &ActionRequest) -> Planned {
@@ -295,10 +292,10 @@ async fn drill(admin: &Admin, request: &ActionRequest) -> Planned {
     let drill = admin.drill(&request.mirror, prefix);
     if request.action == Verb::Drill {
         let topics = drill.plan(&request.topics()?).await?;
-        let names = reports::first(topics.iter().map(|it| format!("{prefix}{it}")));
+        let names = first(topics.iter().map(|it| format!("{prefix}{it}")));
         return Ok((Work::Drill(topics), json!({"topics": names})));
     }
     let topics = drill.list().await?;
-    let names = reports::first(topics.iter().map(|it| &it.topic));
+    let names = first(topics.iter().map(|it| &it.topic));
     Ok((Work::DeleteDrill(topics), json!({"topics": names})))
 }

@@ -2,25 +2,13 @@
 
 use std::cmp::Reverse;
 
-use serde::Serialize;
 use serde_json::{Value, json};
 use tarn_admin::{
     ChangeReport, Consistency, GroupOffsets, History, Loss, MirrorGroups, TruncationPreview,
     Verdict, VerifyReport, finding_lines,
 };
 
-use crate::status::{Page, merged};
-
-/// Rows of one list in a report.
-const ROWS_MAX: usize = 100;
-
-/// The first rows and the number of all.
-pub(crate) fn first<T: Serialize>(rows: impl IntoIterator<Item = T>) -> Value {
-    let mut rows = Vec::from_iter(rows);
-    let total = rows.len();
-    rows.truncate(ROWS_MAX);
-    json!({"total": total, "rows": rows})
-}
+use crate::json::{Page, ROWS_MAX, first, merged};
 
 pub(crate) fn loss(loss: &Loss) -> Value {
     let mut rows = Vec::from_iter(loss.partitions());

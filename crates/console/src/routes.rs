@@ -22,9 +22,10 @@ use crate::action::ActionRequest;
 use crate::command::command;
 use crate::error::{ApiError, ApiResult, Json, Kind, within};
 use crate::jobs::{Jobs, Log};
+use crate::json::{Page, first};
 use crate::plan::Plan;
 use crate::sessions::{Credentials, Session, Sessions};
-use crate::status::{Page, Snapshot};
+use crate::status::Snapshot;
 use crate::{assets, guard, reports};
 
 const BODY_BYTES_MAX: usize = 256 << 10;
@@ -293,7 +294,7 @@ async fn drills(user: User, Path(mirror): Path<String>) -> ApiResult {
     topics.sort_by(|a, b| a.prefix.cmp(&b.prefix));
     let drills = topics.chunk_by(|a, b| a.prefix == b.prefix).map(|topics| {
         let (prefix, created_ms) = (&topics[0].prefix, topics[0].created_ms);
-        let names = reports::first(topics.iter().map(|it| &it.topic));
+        let names = first(topics.iter().map(|it| &it.topic));
         json!({"prefix": prefix, "createdMs": created_ms, "topics": names})
     });
     Ok(Json(json!({"drills": Vec::from_iter(drills)})))

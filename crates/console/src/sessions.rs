@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use serde::Deserialize;
-use tarn_admin::{Admin, AdminError, ErrorKind, Events};
+use tarn_admin::ErrorKind;
 use tarn_client::{ClientError, Connection, ConnectionOptions, HostPort, Peer};
 use tarn_security::{ClientSecurity, Login, LoginRules, Properties, Secret};
 use tarn_server::ConsoleSettings;
-use tarn_wire::{ProtocolRevision, Uuid};
+use tarn_wire::Uuid;
 
+use crate::client::Client;
 use crate::error::{ApiError, Kind};
 use crate::plan::Plans;
 use crate::status::StatusCache;
@@ -31,23 +32,6 @@ const USER_BYTES_MAX: usize = 256;
 pub(crate) struct Credentials {
     user: String,
     password: String,
-}
-
-/// How one user connects to the cluster.
-#[derive(Clone)]
-pub(crate) struct Client {
-    /// `None` if the listener does not authenticate.
-    pub(crate) user: Option<String>,
-    pub(crate) bootstrap: String,
-    pub(crate) security: ClientSecurity,
-}
-
-impl Client {
-    /// New connections. A broker responds in order, so slow requests must not share them.
-    pub(crate) async fn connect(&self, events: Events) -> Result<Admin, AdminError> {
-        let revision = ProtocolRevision::April2026;
-        Admin::connect(&self.bootstrap, &self.security, revision, events).await
-    }
 }
 
 pub(crate) struct Session {
@@ -217,22 +201,21 @@ impl Sessions {
 
 #[cfg(test)]
 mod tests {
-    use tarn_security::sasl::{Mechanism, jaas};
-
     use super::*;
 
-    #[test]
-    fn credentials_cannot_add_jaas_options() {
+    #[tokio::test]
+    async fn credentials_cannot_add_jaas_options() {
         let (user, password) = ("a\" tokenauth=\"true", "\\\";\n\\101 // ${file:x}\\");
         let credentials = Credentials {
             user: user.into(),
             password: password.into(),
         };
-        let properties = Properties::from_iter([("sasl.jaas.config", jaas_config(&credentials))]);
-        let options = jaas::options(&properties, Mechanism::Plain).unwrap();
-        assert_eq!(
-            Vec::from_iter(options.iter()),
-            [("password", password), ("username", user)]
-        );
+        let properties = Properties::from_iter([
+            ("sasl.mechanism", "PLAIN"),
+            ("sasl.jaas.config", &jaas_config(&credentials)),
+        ]);
+        let login = Login::new(&properties, &LoginRules::default()).unwrap();
+        let (_, message) = login.begin("host").await.unwrap();
+        assert_eq!(message.expose(), format!("\0{user}\0{password}"));
     }
 }

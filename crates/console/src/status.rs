@@ -4,48 +4,20 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::{Value, json};
 use tarn_admin::{
     Admin, AdminError, Events, MirrorState, MirrorStatus, PartitionStatus, Status, TopicStatus,
     Topics,
 };
 
+use crate::client::Client;
 use crate::error::{ApiError, within};
-use crate::sessions::Client;
+use crate::json::{Page, merged};
 
 const STATUS_TIME_MAX: Duration = Duration::from_secs(15);
-const PAGE_DEFAULT: usize = 50;
-const PAGE_MAX: usize = 1_000;
 /// Problems or notices of one mirror in the overview.
 const LINES_MAX: usize = 50;
-
-/// The query string of a list.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Page {
-    #[serde(default)]
-    search: String,
-    #[serde(default)]
-    offset: usize,
-    limit: Option<usize>,
-}
-
-impl Page {
-    /// The requested `rows` among those whose `text` contains the search string, and their total.
-    pub(crate) fn cut<T, R: Serialize>(
-        &self,
-        mut rows: Vec<T>,
-        text: impl Fn(&T) -> String,
-        render: impl Fn(&T) -> R,
-    ) -> Value {
-        let search = self.search.to_lowercase();
-        rows.retain(|it| search.is_empty() || text(it).to_lowercase().contains(&search));
-        let limit = self.limit.unwrap_or(PAGE_DEFAULT).min(PAGE_MAX);
-        let page = Vec::from_iter(rows.iter().skip(self.offset).take(limit).map(render));
-        json!({"total": rows.len(), "rows": page})
-    }
-}
 
 pub(crate) struct Snapshot {
     status: Status,
@@ -121,14 +93,6 @@ fn topic_health(topic: &TopicStatus) -> (Health, Option<&str>) {
 
 fn partitions(mirror: &MirrorStatus) -> impl Iterator<Item = &PartitionStatus> {
     mirror.topics.iter().flat_map(|it| &it.partitions)
-}
-
-/// The fields of two objects.
-pub(crate) fn merged(mut first: Value, second: impl Serialize) -> Value {
-    if let (Value::Object(first), Value::Object(second)) = (&mut first, json!(second)) {
-        first.extend(second);
-    }
-    first
 }
 
 fn summary(it: &MirrorStatus) -> Value {
@@ -253,7 +217,7 @@ mod tests {
         let snapshot = Snapshot::new(status, Instant::now());
         let page = |query| serde_json::from_value::<Page>(query).unwrap();
         let topics = snapshot.topics("", &page(json!({}))).unwrap();
-        assert_eq!(topics["rows"].as_array().unwrap().len(), PAGE_DEFAULT);
+        assert_eq!(topics["rows"].as_array().unwrap().len(), 50);
         assert_eq!(topics["rows"][0]["topic"], "t099");
         assert_eq!(topics["rows"][0]["reason"], "Why");
         let found = snapshot

@@ -95,6 +95,32 @@ fn produce(tarn: &Tarn, topic: &str, values: &[&[u8]]) {
     assert!(results.iter().all(Result::is_ok), "{results:?}");
 }
 
+/// The command in a preview selects the same topics as the preview.
+fn commands_are_equivalent(console: &Console) {
+    for mut request in [
+        json!({"action": "pause", "topics": ["s.*"], "regex": true}),
+        json!({"action": "failover", "all": true}),
+        json!({"action": "promote", "topics": ["t"], "force": true}),
+        json!({"action": "drill", "all": true, "prefix": "-x."}),
+    ] {
+        request["mirror"] = json!("m");
+        let plan = console.post("plans", request).unwrap();
+        let arguments = plan["command"]
+            .as_str()
+            .unwrap()
+            .strip_prefix("tarn")
+            .unwrap();
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!("\"$0\" {arguments} --dry-run --json")]);
+        let output = shell.arg(program()).output().unwrap();
+        let report: Value = serde_json::from_slice(&output.stdout).expect(arguments);
+        assert_eq!(
+            report["topics"], plan["report"]["topics"]["rows"],
+            "{arguments}"
+        );
+    }
+}
+
 #[test]
 fn requests_from_other_sites_and_bad_input_are_rejected() {
     let (_tarn, console) = Console::start();
@@ -183,6 +209,7 @@ fn a_job_runs_once_needs_its_confirmation_and_rolls_back_at_a_shutdown() {
     console.run(json!({"action": "create", "source": source.bootstrap(), "config": config}));
     console.run(json!({"action": "add", "topics": ["t", "slow"]}));
     console.until("mirrors/m/topics/t", r#""destinationOffset":1"#);
+    commands_are_equivalent(&console);
 
     let start = console.plan(json!({"action": "failover", "topics": ["t"], "consistent": true}));
     for wrong in [Value::Null, json!("M")] {

@@ -113,7 +113,9 @@ mod tests {
     fn load(lines: &str) -> String {
         let base = "process.roles=broker,controller|node.id=1|log.dirs=a|\
             listeners=PLAINTEXT://:1,SASL_SSL://:2,SSL://:4,CONTROLLER://:3|\
-            controller.listener.names=CONTROLLER|console.listener=http://0.0.0.0:5|\
+            listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SASL_SSL:SASL_SSL,SSL:SSL,\
+            CONTROLLER:PLAINTEXT|controller.listener.names=CONTROLLER|\
+            console.listener=http://0.0.0.0:5|\
             sasl.enabled.mechanisms=OAUTHBEARER,SCRAM-SHA-256,PLAIN";
         let lines = base.split('|').chain(lines.split('|'));
         let pairs = Vec::from_iter(lines.filter_map(|line| line.split_once('=')));
