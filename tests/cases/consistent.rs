@@ -43,7 +43,9 @@ fn run_rounds(version: &str) -> Tally {
         let outcome = catch_unwind(AssertUnwindSafe(|| {
             let mut source = Source::start(version);
             while round <= last {
-                let plan = Plan::of(round, round == last);
+                let mut plan = Plan::of(round, round == last);
+                // That takes a third of a round, so the longest form does it in every fifth.
+                plan.resumes_applications &= per_source > 1 || round % 5 == 0;
                 println!("{plan:?}");
                 round::run(plan, &mut source, &mut tally);
                 round += 1;

@@ -50,6 +50,8 @@ pub(super) struct Plan {
     pub(super) kills_broker: bool,
     /// The command is `kafka-mirrors.sh`.
     pub(super) uses_script: bool,
+    /// The applications continue on Tarn after the failover.
+    pub(super) resumes_applications: bool,
 }
 
 impl Plan {
@@ -90,6 +92,7 @@ impl Plan {
             victim: [0, 1, 0, 2][round / losses.len() % 4],
             kills_broker: round % 11 == 7,
             uses_script: round % 13 == 3,
+            resumes_applications: is_last_of_source,
         }
     }
 }

@@ -16,7 +16,7 @@ use super::lag;
 use super::load::{
     COPIERS, CREDITS, DEBITS, Jvm, LATEST, PARTITIONS, REPARTITION, STATEMENTS, TELLERS, TOTALS,
 };
-use super::plan::{Death, Lag, Loss, Plan};
+use super::plan::{Lag, Loss, Plan};
 use super::snapshot::{Isolation, Snapshot};
 use super::source::Source;
 use super::standby::{self, DRY_RUN, FAILOVER, SCRIPT, Standby, json, unknown_because};
@@ -60,7 +60,7 @@ pub(super) fn run(plan: Plan, source: &mut Source, tally: &mut Tally) {
         round.repeat(&result);
         check_floor(&result, &floor);
         done("failover");
-        if plan.death == Death::Killed && source.has_streams {
+        if plan.resumes_applications && source.has_streams {
             resume_applications(&round.standby);
             round.tally.resumed += 1;
             done("applications");
