@@ -96,7 +96,7 @@ impl Rounds for ConsistentFailover {
         ctx.progress("starting the mirrors and the load");
         let mut tracked = mirror(ctx, &source, &[]);
         let mut untracked = mirror(ctx, &source, &UNTRACKED);
-        let following = mirror(ctx, &source, &[FOLLOWING]);
+        let mut following = mirror(ctx, &source, &[FOLLOWING]);
         let names = Vec::from_iter(topics.iter().map(|it| it.name.as_str())).join(" ");
         let (processors, rate) = (ctx.scaled(PROCESSORS, 2), ctx.scaled(RECORDS_PER_S, 100));
         let [] = load.run(&format!("start {source} {processors} {rate} {names}"))?;
