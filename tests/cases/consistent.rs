@@ -45,7 +45,7 @@ fn run_rounds(version: &str) -> Tally {
             while round <= last {
                 let mut plan = Plan::of(round, round == last);
                 // That takes a third of a round, so the longest form does it in every fifth.
-                plan.resumes_applications &= per_source > 1 || round % 5 == 0;
+                plan.resumes_applications &= per_source > 1 || round.is_multiple_of(5);
                 println!("{plan:?}");
                 round::run(plan, &mut source, &mut tally);
                 round += 1;
