@@ -273,6 +273,8 @@ impl PartitionResponse {
         if asked == end || partition.with(|s| s.gap_after(end)) != Some(asked) {
             return Ok(());
         }
+        // After a truncation to this end, the source must report its log start again.
+        partition.with(|s| s.gap = None);
         let gap = end..base_offset.clamp(end, asked);
         if !gap.is_empty() && partition.is_live() {
             gap::skip(partition, gap.clone())?;
@@ -462,6 +464,17 @@ mod tests {
                 assert_eq!((world.end(), is_accepted), (end, end == 30), "{from:?}");
             }
         }
+    }
+
+    #[tokio::test]
+    async fn a_gap_ends_at_the_first_batch_and_is_used_once() {
+        let world = World::ready().await;
+        respond(&world, RequestedFrom::AtEnd(0), &batch(0)).expect("is kept");
+        world.partition.with(|s| s.gap = Some(10..25));
+        respond(&world, RequestedFrom::AtEnd(25), &batch(20)).expect("is kept");
+        let start = world.partition.local.log().log_start_offset();
+        assert_eq!((start, world.end()), (20, 30));
+        assert_eq!(world.partition.with(|s| s.gap_after(10)), None);
     }
 
     #[tokio::test]
