@@ -66,6 +66,8 @@ struct Model {
     start: i64,
     end: i64,
     watermark: i64,
+    /// The epoch of the last deleted batch, which stays in force at the log start.
+    deleted_epoch: i32,
 }
 
 impl Model {
@@ -80,7 +82,7 @@ impl Model {
         self.end = h.next_offset();
     }
     fn epoch(&self) -> i32 {
-        self.batches.last().map_or(0, |b| b.2)
+        self.batches.last().map_or(self.deleted_epoch, |b| b.2)
     }
     fn visible(&self) -> Vec<u8> {
         self.batches
@@ -104,6 +106,12 @@ impl Model {
         }
         self.end = end;
         self.watermark = self.watermark.min(self.end);
+    }
+    fn delete_below_start(&mut self) {
+        let count = self.batches.partition_point(|b| b.1 < self.start);
+        if let Some(last) = self.batches.drain(..count).next_back() {
+            self.deleted_epoch = last.2;
+        }
     }
     fn restart(&mut self, offset: i64) {
         *self = Model {
@@ -209,7 +217,7 @@ fn apply(
             reopen(log, dir, home, config);
         }
     }
-    m.batches.retain(|b| b.1 >= m.start);
+    m.delete_below_start();
 }
 
 fn reopen(log: &mut Arc<PartitionLog>, dir: &mut Arc<LogDir>, home: &Home, config: &LogConfig) {
@@ -282,27 +290,56 @@ fn cases() -> u32 {
     asked.unwrap_or(sized(96, 16) as u32)
 }
 
+/// Compares after every operation and after a restart. Returns the log's latest epoch.
+fn run(ops: &[Op], small: bool) -> Option<LeaderEpoch> {
+    let home = Home::new();
+    let config = LogConfig {
+        segment_bytes: if small { 300 } else { 2000 },
+        index_interval_bytes: 100,
+        retention_ms: -1,
+        ..LogConfig::default()
+    };
+    let mut dir = LogDir::open(home.root()).unwrap();
+    let mut log = dir
+        .open_log("t", 0, topic_id(&config), config.clone(), NOW)
+        .unwrap();
+    let mut model = Model::default();
+    for op in ops {
+        apply(&mut log, &mut dir, &home, &config, &mut model, op);
+        compare(&log, &model);
+    }
+    dir.close_clean(1).unwrap();
+    reopen(&mut log, &mut dir, &home, &config);
+    compare(&log, &model);
+    log.latest_epoch()
+}
+
+#[test]
+fn the_epoch_stays_in_force_when_retention_deletes_every_batch() {
+    let mirror = |gap, epoch_step| Op::Mirror {
+        gap,
+        count: 0,
+        delta_more: 0,
+        epoch_step,
+        cut: 0,
+        tail: 0,
+    };
+    let ops = [
+        mirror(0, 1),
+        mirror(3_000_000_000, 0),
+        Op::Watermark { part: 1 },
+        Op::Truncate { back: 1 },
+        Op::Retention { keep_bytes: 0 },
+        mirror(0, 0),
+    ];
+    assert_eq!(run(&ops, true), Some(LeaderEpoch(1)));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: cases(), ..ProptestConfig::default() })]
 
     #[test]
     fn the_log_is_its_model(ops in proptest::collection::vec(op(), 1..40), small in any::<bool>()) {
-        let home = Home::new();
-        let config = LogConfig {
-            segment_bytes: if small { 300 } else { 2000 },
-            index_interval_bytes: 100,
-            retention_ms: -1,
-            ..LogConfig::default()
-        };
-        let mut dir = LogDir::open(home.root()).unwrap();
-        let mut log = dir.open_log("t", 0, topic_id(&config), config.clone(), NOW).unwrap();
-        let mut model = Model::default();
-        for op in &ops {
-            apply(&mut log, &mut dir, &home, &config, &mut model, op);
-            compare(&log, &model);
-        }
-        dir.close_clean(1).unwrap();
-        reopen(&mut log, &mut dir, &home, &config);
-        compare(&log, &model);
+        run(&ops, small);
     }
 }
