@@ -194,8 +194,10 @@ impl Fake {
         let accepting = fake.clone();
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
-                if !accepting.state.lock().away {
-                    tokio::spawn(accepting.clone().serve(socket));
+                // Under one lock, or the connection could outlive a hang-up.
+                let state = accepting.state.lock();
+                if !state.away {
+                    tokio::spawn(accepting.clone().serve(socket, state.generation));
                 }
             }
         });
@@ -242,8 +244,7 @@ impl Fake {
         self.state.lock().generation += 1;
     }
 
-    async fn serve(self, mut socket: TcpStream) {
-        let generation = self.state.lock().generation;
+    async fn serve(self, mut socket: TcpStream, generation: u64) {
         loop {
             let serve = self.one(&mut socket, generation);
             if serve.await.is_none() {
