@@ -83,6 +83,16 @@ pub(crate) fn client(bootstrap: &str, config: Option<&Path>) -> Result<Cluster, 
     )?)
 }
 
+/// A client for `--to-bootstrap-server` and `--to-command-config`.
+pub(crate) fn target_client(bootstrap: &str, config: Option<&Path>) -> Result<Cluster, CliError> {
+    let security = client_config("--to-command-config", config)?;
+    tarn_admin::cluster_client(bootstrap, &security).map_err(|_| {
+        CliError::failed(format!(
+            "Invalid --to-bootstrap-server: '{bootstrap}' is not HOST:PORT"
+        ))
+    })
+}
+
 /// How the tool secures a connection, by keys that its own user wrote.
 pub(crate) fn security(written: Vec<(String, String)>) -> Result<ClientSecurity, InvalidKey> {
     let written: Properties = written.into_iter().collect();

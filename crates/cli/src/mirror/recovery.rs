@@ -212,7 +212,7 @@ impl Session<'_> {
         let cluster = it
             .to_bootstrap_server
             .as_deref()
-            .map(|it| properties::client(it, config));
+            .map(|it| properties::target_client(it, config));
         let target = match &it.to_topic {
             Some(topic) => ExportTarget::Topic {
                 topic,

@@ -163,7 +163,7 @@ async fn export(options: &Options, admin: &Admin, list: &mut Truncations) -> Res
     let cluster = options
         .own
         .value("to-bootstrap-server")
-        .map(|it| properties::client(it, config));
+        .map(|it| properties::target_client(it, config));
     let target = ExportTarget::Topic {
         topic,
         cluster: cluster.transpose()?,
