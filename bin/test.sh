@@ -5,8 +5,8 @@
 #   bin/test.sh crates [FILTER]  crate tests only
 #   bin/test.sh remaining        the black-box cases that are not core cases
 #   bin/test.sh lint             rustfmt, clippy, shellcheck, eslint, tsc and tidy
-#   bin/test.sh full             all of the above, then memcheck, gates, storm and rolling-upgrade
-#   bin/test.sh memcheck | gates | storm [--long] | rolling-upgrade
+#   bin/test.sh full             all of the above, then those of the next line
+#   bin/test.sh portable | memcheck | gates | storm [--long] | rolling-upgrade
 #   bin/test.sh soak [FILTER]    the long forms listed in tests/soak.txt
 # shellcheck disable=SC2317  # The functions are called through `phase`.
 set -uo pipefail
@@ -117,6 +117,13 @@ lint_console() {
 
 tidy() { cargo build -q --workspace --bin xtask --test blackbox && "$target/debug/xtask" tidy; }
 
+# Nothing is linked, so the C code of the dependencies is not compiled.
+check_for_macos() {
+  local system=aarch64-apple-darwin
+  rustup -q target add $system &&
+    CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true cargo check -q -p tarn-cli --target $system
+}
+
 memcheck() { # the tests of the log under valgrind
   local tests options output background code=0
   # The two processes take about the same time; what is not named here runs in the second one.
@@ -183,6 +190,12 @@ case $#:${1:-} in
     phase "remaining cases" selected_cases -v "$core" ;;
   [12]:crates) prepare; crate_tests "${@:2}" ;;
   1:lint) lint ;;
+  1:portable)
+    prepare; build
+    phase "type check for macOS" check_for_macos
+    export TARN_PORTABLE_IO=true
+    phase "core cases" selected_cases "$core"
+    crate_tests ;;
   1:memcheck)
     required "install valgrind" tests/install.sh cc make valgrind
     phase memcheck memcheck ;;
@@ -195,7 +208,7 @@ case $#:${1:-} in
     phase storm storm ;;
   1:rolling-upgrade) prepare; build; phase "rolling upgrade" rolling_upgrade ;;
   1:full)
-    for part in "" lint remaining memcheck gates storm rolling-upgrade; do
+    for part in "" lint remaining portable memcheck gates storm rolling-upgrade; do
       phase "bin/test.sh $part" bin/test.sh "$part"
     done ;;
   [12]:soak) prepare; install_clients; build; soak "${2:-}" ;;

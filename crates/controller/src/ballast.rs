@@ -70,8 +70,7 @@ impl Ballast {
         let Some(file) = self.file.as_ref().filter(|_| self.bytes < BYTES) else {
             return;
         };
-        let flags = rustix::fs::FallocateFlags::empty();
-        match rustix::fs::fallocate(file, flags, 0, BYTES) {
+        match tarn_os::system().allocate(file, BYTES) {
             Ok(()) => self.bytes = BYTES,
             Err(error) => {
                 debug!(

@@ -21,6 +21,9 @@ const LOG_FILES_MAX: u64 = 65_536;
 /// No budget of files is smaller than this: some appends open two or three.
 const LOG_FILES_MIN: u64 = 16;
 
+/// macOS reports no hard limit, but may reject a soft limit above this.
+const LIMIT_WITHOUT_MAXIMUM: u64 = 10_240;
+
 /// The shares of a descriptor limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DescriptorShares {
@@ -64,9 +67,10 @@ pub(crate) fn descriptor_limit() -> u64 {
 /// limit is low only for old programs that use `select`.
 pub fn raise_descriptor_limit() -> u64 {
     let limit = getrlimit(Resource::Nofile);
-    if limit.current != limit.maximum {
+    let wanted = limit.maximum.unwrap_or(LIMIT_WITHOUT_MAXIMUM);
+    if limit.current.is_some_and(|current| current < wanted) {
         let raised = Rlimit {
-            current: limit.maximum,
+            current: Some(wanted),
             maximum: limit.maximum,
         };
         if let Err(error) = setrlimit(Resource::Nofile, raised) {

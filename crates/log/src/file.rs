@@ -233,10 +233,8 @@ impl FileHandle {
         let _busy = stall::enter(&self.state);
         let len = range.end.saturating_sub(range.start);
         self.state.injected_reserve_fault(len)?;
-        let keep_size = rustix::fs::FallocateFlags::KEEP_SIZE;
         let file = self.get_with(Purpose::Write, false)?;
-        rustix::fs::fallocate(&*file, keep_size, range.start, len)?;
-        Ok(())
+        tarn_os::system().reserve(&file, range)
     }
     /// Replaces a file that has other hard links by a copy, so that it can be changed alone.
     pub(crate) fn unshare(&self) -> Result<(), LogError> {
@@ -397,7 +395,7 @@ fn open_without_atime(path: &Path, create: bool) -> io::Result<File> {
         .write(true)
         .truncate(false)
         .create(create);
-    let no_atime = rustix::fs::OFlags::NOATIME.bits() as i32;
+    let no_atime = tarn_os::system().no_atime_flag();
     match options.custom_flags(no_atime).open(path) {
         Err(e) if e.kind() == io::ErrorKind::PermissionDenied => options.custom_flags(0).open(path),
         opened => opened,

@@ -182,11 +182,10 @@ impl LogDirState {
             write_buffers: WriteBuffers::default(),
             has_stale_entries: AtomicBool::new(false),
             checkpointing: Mutex::default(),
-            file_system: syncfs_reports_errors(
-                &rustix::system::uname().release().to_string_lossy(),
-            )
-            .then(|| File::open(dir).ok())
-            .flatten(),
+            file_system: tarn_os::system()
+                .can_sync_file_system()
+                .then(|| File::open(dir).ok())
+                .flatten(),
             #[cfg(test)]
             faults: Faults::default(),
         }
@@ -384,7 +383,7 @@ impl LogDirState {
         #[cfg(test)]
         drop(self.faults.syncfs_hangs.lock());
         self.injected_sync_fault()
-            .and_then(|()| Ok(self.timed_sync(|| rustix::fs::syncfs(dir))?))
+            .and_then(|()| self.timed_sync(|| tarn_os::system().sync_file_system(dir)))
             .map_err(|e| self.broken("syncfs", &self.dir, &e))
     }
 
@@ -567,12 +566,4 @@ impl LogDirState {
         self.with_room(replace)
             .map_err(|e| self.write_failed("write", path, &e))
     }
-}
-
-/// Whether syncfs reports every failure on this kernel release. Linux reports writeback errors
-/// from 5.8, but drops errors of the file system's own sync step before 5.17.
-pub(crate) fn syncfs_reports_errors(release: &str) -> bool {
-    let mut numbers = release.split(|c: char| !c.is_ascii_digit());
-    let mut next = || numbers.next().and_then(|n| n.parse::<u32>().ok());
-    matches!((next(), next()), (Some(major), Some(minor)) if (major, minor) >= (5, 17))
 }

@@ -2,8 +2,8 @@
 
 use std::fs::File;
 use std::io;
+use std::os::fd::AsFd;
 
-use rustix::net::SendFlags;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
@@ -26,8 +26,7 @@ impl<'a> FileSender<'a> {
     /// As there.
     pub fn try_write_ahead(&self, bytes: &[u8]) -> io::Result<usize> {
         self.tcp.try_io(Interest::WRITABLE, || {
-            rustix::net::send(self.tcp, bytes, SendFlags::MORE | SendFlags::NOSIGNAL)
-                .map_err(io::Error::from)
+            tarn_os::system().send_more(self.tcp.as_fd(), bytes)
         })
     }
 
@@ -39,7 +38,7 @@ impl<'a> FileSender<'a> {
     /// `WouldBlock` when the peer takes none now. Others are of the connection or of the file.
     pub fn try_send(&self, file: &File, offset: &mut u64, len: usize) -> io::Result<usize> {
         self.tcp.try_io(Interest::WRITABLE, || {
-            rustix::fs::sendfile(self.tcp, file, Some(offset), len).map_err(io::Error::from)
+            tarn_os::system().send_file(self.tcp.as_fd(), file, offset, len)
         })
     }
 }

@@ -54,7 +54,7 @@ impl<'a> WriteHalf<'a> {
         WriteHalf {
             tcp,
             session,
-            sends_files: session.is_none(),
+            sends_files: session.is_none() && tarn_os::system().can_send_files(),
         }
     }
 

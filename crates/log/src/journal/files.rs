@@ -86,7 +86,7 @@ impl DataFile {
             let mut created = DataFile { file, len: 0 };
             created.grow_to(GROWTH_MIN).map(|()| created)
         };
-        match create(rustix::fs::OFlags::DIRECT.bits() as i32) {
+        match create(tarn_os::system().direct_flag()) {
             Err(e) if e.kind() == io::ErrorKind::InvalidInput => create(0),
             created => created,
         }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use rustix::fs::{CWD, RenameFlags, renameat_with, statvfs};
+use rustix::fs::statvfs;
 use tarn_types::TimeMs;
 
 use super::integrity::Generation;
@@ -255,11 +255,11 @@ impl Replacement {
         let old = live.segments.load_full();
         old.iter().for_each(|it| it.set_retired(true));
         let other = kept.unwrap_or(&staged.dir);
-        if let Err(e) = renameat_with(CWD, other, CWD, &live.dir, RenameFlags::EXCHANGE) {
+        if let Err(e) = tarn_os::exchange(other, &live.dir) {
             old.iter().for_each(|it| it.set_retired(false));
             // Left behind on failure, it is only a stray directory.
             let _ = fs::remove_dir_all(other);
-            return Err(failed(e.into()));
+            return Err(failed(e));
         }
         live.replaced.fetch_add(1, Ordering::AcqRel);
         let reloaded = live.reload(&staged.segments.load(), self.now);

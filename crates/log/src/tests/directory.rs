@@ -627,17 +627,3 @@ fn a_flush_after_the_deletion_of_a_topic_harms_nobody() {
     assert!(log.append_verbatim(10, &batch(10, 1, 1, 1), NOW).is_err());
     assert_eq!(dir.state().offline_reason(), None);
 }
-
-#[test]
-fn syncfs_is_used_only_on_kernels_that_report_all_its_errors() {
-    let releases = [
-        "4.18.0-553.el8",
-        "5.10.0",
-        "5.16.20",
-        "",
-        "5.17.0",
-        "6.1.0-18-amd64",
-    ];
-    let trusted = releases.map(crate::state::syncfs_reports_errors);
-    assert_eq!(trusted, [false, false, false, false, true, true]);
-}

@@ -58,8 +58,7 @@ impl Drop for Threads {
 fn start(spares: &SpareWorkers) -> std::io::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
     spares.prepare(&mut builder, || {
-        // Without a process id the kernel takes the calling thread.
-        if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
+        if let Err(error) = tarn_os::system().lower_thread_priority(NICENESS) {
             debug!(%error, "cannot lower the priority of a mirror thread");
         }
     });

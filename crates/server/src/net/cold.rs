@@ -5,16 +5,14 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, IoSliceMut};
-use std::num::NonZeroU64;
+use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rustix::fs::Advice;
-use rustix::io::{Errno, ReadWriteFlags};
+use tarn_os::{CachedRead, system};
 use tarn_wire::FileRange;
 use tokio::sync::Semaphore;
 
@@ -55,10 +53,8 @@ pub(super) fn copy_if_warm(range: &FileRange, bytes_max: u64) -> Option<Bytes> {
         .ok()
         .filter(|_| range.len <= bytes_max)?;
     let mut bytes = vec![0; len];
-    let mut into = [IoSliceMut::new(&mut bytes)];
-    let file = &*range.file;
-    let read = rustix::io::preadv2(file, &mut into, range.offset, ReadWriteFlags::NOWAIT);
-    (read == Ok(len)).then(|| Bytes::from(bytes))
+    let read = system().read_cached(&range.file, &mut bytes, range.offset);
+    (read == CachedRead::Read(len)).then(|| Bytes::from(bytes))
 }
 
 /// Shows the bytes of a range, which the caller bounds, to `user` when all of them are in memory.
@@ -70,9 +66,8 @@ pub(super) fn lend_if_warm<T>(range: &FileRange, user: impl FnOnce(&[u8]) -> T) 
     let len = usize::try_from(range.len).ok()?;
     BUFFER.with_borrow_mut(|buffer| {
         buffer.resize(len.max(buffer.len()), 0);
-        let (file, mut into) = (&*range.file, [IoSliceMut::new(&mut buffer[..len])]);
-        let read = rustix::io::preadv2(file, &mut into, range.offset, ReadWriteFlags::NOWAIT);
-        (read == Ok(len)).then(|| user(&buffer[..len]))
+        let read = system().read_cached(&range.file, &mut buffer[..len], range.offset);
+        (read == CachedRead::Read(len)).then(|| user(&buffer[..len]))
     })
 }
 
@@ -103,14 +98,11 @@ pub(super) fn shortened() -> io::Error {
 /// Whether a byte can be read without waiting for a disk. A file system that cannot say counts as
 /// warm.
 fn is_warm(file: &File, at: u64) -> bool {
-    let mut byte = [0];
-    let mut into = [IoSliceMut::new(&mut byte)];
-    rustix::io::preadv2(file, &mut into, at, ReadWriteFlags::NOWAIT) != Err(Errno::AGAIN)
+    system().read_cached(file, &mut [0], at) != CachedRead::NotCached
 }
 
 fn load(file: &File, range: Range<u64>) -> io::Result<()> {
-    let ahead = NonZeroU64::new(range.end - range.start + READ_ON_BYTES);
-    rustix::fs::fadvise(file, range.start, ahead, Advice::WillNeed)?;
+    system().read_ahead(file, range.start..range.end + READ_ON_BYTES)?;
     // The disk reads in order: when the last byte is here, so is the rest.
     let mut byte = [0];
     match file.read_at(&mut byte, range.end - 1) {
@@ -130,7 +122,7 @@ mod tests {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(&vec![7; 3 << 20]).unwrap();
         file.sync_all().unwrap();
-        rustix::fs::fadvise(&file, 0, None, Advice::DontNeed).unwrap();
+        system().evict(&file).unwrap();
         let file = Arc::new(file);
         warm(&file, 0..3 << 20).await.unwrap();
         assert!(is_warm(&file, 0) && is_warm(&file, (3 << 20) - 1));

@@ -37,8 +37,7 @@ impl HandshakeThreads {
             .worker_threads(cores.div_ceil(2))
             .thread_name("tls-handshake")
             .on_thread_start(|| {
-                // Linux changes the calling thread only.
-                if let Err(error) = rustix::process::nice(NICENESS) {
+                if let Err(error) = tarn_os::system().lower_thread_priority(NICENESS) {
                     tracing::debug!(%error, "cannot lower the priority of a TLS handshake thread");
                 }
             })

@@ -321,7 +321,7 @@ mod tests {
         let file = Arc::new(file);
         for sends_files in [true, false] {
             for from in [len - 5_000, 0] {
-                rustix::fs::fadvise(&*file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+                tarn_os::system().evict(&file).unwrap();
                 let (got, written) = sent(vec![segment(&file, from..len)], sends_files).await;
                 written.unwrap();
                 assert!(
