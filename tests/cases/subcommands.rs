@@ -2,6 +2,7 @@
 //! answered on a terminal.
 
 mod apply;
+mod start;
 
 use std::fs;
 use std::process::Command;

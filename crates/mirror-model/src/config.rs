@@ -18,6 +18,7 @@ pub mod output_rules;
 pub mod patterns;
 mod security;
 mod source;
+pub mod start;
 
 mod unicode;
 pub mod unknown;
@@ -70,9 +71,11 @@ pub fn definition(key: &str) -> Option<&'static ConfigDef> {
 }
 
 /// The definition of `key` if its value in `server.properties` is the default for all mirrors. The
-/// source's id, and the syncs that need their own permission, are set for each mirror.
+/// source's id, the start position, and the syncs that need their own permission, are set for each
+/// mirror.
 pub fn inheritable(key: &str) -> Option<&'static ConfigDef> {
-    let is_own = [SOURCE_CLUSTER_ID, QUOTAS_SYNC].contains(&key) || key.starts_with("mirror.acl.");
+    let is_own = [SOURCE_CLUSTER_ID, QUOTAS_SYNC, start::START_POSITION].contains(&key)
+        || key.starts_with("mirror.acl.");
     let def = KEYS.iter().find(|def| def.name == key)?;
     (key.starts_with("mirror.") && !is_own).then_some(def)
 }

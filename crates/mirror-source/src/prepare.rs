@@ -89,7 +89,12 @@ pub(crate) async fn run(
         request,
         local,
     };
-    match preparation.run(intent, events, count_cut).await {
+    let prepared = async {
+        let truncated_to = preparation.run(intent, events, count_cut).await?;
+        preparation.skip_to_start_position().await?;
+        Ok::<_, Stop>(truncated_to)
+    };
+    match prepared.await {
         Ok(truncated_to) => PrepareOutcome::Ready { truncated_to },
         Err(stop) => stop.into(),
     }
@@ -162,6 +167,26 @@ impl Preparation<'_> {
         Ok(Some(after))
     }
 
+    /// Moves a log that has never had a record to the start position. If a crash loses this before
+    /// the first record, the copy begins at the source's log start offset, which skips nothing.
+    async fn skip_to_start_position(&self) -> Result<(), Stop> {
+        let log = self.local.log();
+        // The only record of a key can be of any age.
+        let applies = log.log_end_offset() == 0 && !log.config().compact;
+        let Some(time_ms) = self.request.start_time_ms.filter(|_| applies) else {
+            return Ok(());
+        };
+        let offset = self.leader().await?.stable_offset_at(time_ms).await?;
+        // Not on another thread, where it could outlive a preparation that a failover has ended.
+        if offset > 0 {
+            let moved = self.local.mirror_truncate_fully_and_start_at(offset);
+            moved.map_err(|e| Stop::Retry(e.to_string()))?;
+            let partition = &self.request.assignment.partition;
+            info!(%partition, offset, "mirroring starts at mirror.start.position");
+        }
+        Ok(())
+    }
+
     /// Finds out what must go. Changes nothing.
     async fn plan(&self) -> Result<Option<PlannedCut>, Stop> {
         let cut = |offset, reason| {
@@ -177,7 +202,16 @@ impl Preparation<'_> {
                 "an earlier attempt found that the source does not have these offsets".to_owned(),
             );
         }
-        if self.local.log().log_start_offset() >= self.local.log().log_end_offset() {
+        let end = self.local.log().log_end_offset();
+        if self.local.log().log_start_offset() >= end {
+            // Without a record, nothing shows where the source's log has diverged.
+            let has_diverged = self.request.reason == PrepareReason::Divergence;
+            if has_diverged && self.leader().await?.bounds().await?.end < end {
+                return cut(
+                    0,
+                    "the source log ends before the empty destination log".to_owned(),
+                );
+            }
             return Ok(None);
         }
         let leader = self.leader().await?;

@@ -309,6 +309,8 @@ pub struct PrepareRequest {
     pub origin: LogOrigin,
     /// `mirror.allow.full.truncation`.
     pub allow_full_truncation: bool,
+    /// `mirror.start.position`: a new log begins with the first record at or after this time.
+    pub start_time_ms: Option<i64>,
 }
 
 /// Persists "about to cut the log to this offset" (`TruncateTo`) in the state store; resolves when
@@ -513,7 +515,7 @@ pub trait DataPlane: Send + Sync + 'static {
     }
     /// Last known progress; `None` = never fetched here.
     fn progress(&self, partition: &MirrorPartition) -> Option<FetchProgress>;
-    /// The source's last known log start offsets, where they are above 0.
+    /// The source's last known log start offsets.
     fn source_log_starts(&self, _mirror: &Str) -> HashMap<TopicIdPartition, i64> {
         HashMap::new()
     }

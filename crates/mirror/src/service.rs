@@ -433,7 +433,8 @@ pub fn alter_hook() -> AlterHook {
             (op.key.clone(), change)
         };
         let ops: Vec<_> = ops.iter().map(op).collect();
-        let changes = commands::alter_mirror(image, &resource.name, &ops).map_err(api_error)?;
+        let changes = commands::alter_mirror(image, &resource.name, &ops, tarn_types::now_ms())
+            .map_err(api_error)?;
         let change = |(key, value): (Str, Option<Str>)| ConfigOp {
             key,
             change: value.map_or(ConfigChange::Delete, ConfigChange::Set),

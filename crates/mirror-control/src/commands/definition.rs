@@ -6,6 +6,7 @@ use std::ops::Bound;
 
 use tarn_metadata::config::{ConfigType, split_list};
 use tarn_metadata::{DesiredState, Image, Record};
+use tarn_mirror_model::config::start::{LATEST_SET_AT, START_POSITION, StartPosition};
 use tarn_mirror_model::config::{self, BOOTSTRAP_SERVERS, MirrorConfig, SOURCE_CLUSTER_ID};
 use tarn_wire::messages::{ConfigRecord, FeatureLevelRecord};
 use tarn_wire::{ProtocolRevision, Str};
@@ -38,6 +39,8 @@ pub struct CreateMirror {
     pub own_cluster_id: Str,
     /// The revision of the tool that asks, when it is not the default one.
     pub creator: Option<ProtocolRevision>,
+    /// The time of the request.
+    pub now_ms: i64,
 }
 
 pub(super) fn config_record(mirror: &str, key: &str, value: Option<&str>) -> Record {
@@ -106,6 +109,9 @@ pub fn create_mirror(image: &Image, request: &CreateMirror) -> Result<Vec<Record
         }
         definition.set(SOURCE_CLUSTER_ID, found);
     }
+    if let Some(time) = latest_set_at(definition.get(START_POSITION), request.now_ms) {
+        definition.set(LATEST_SET_AT, &time);
+    }
     let mut records = Vec::new();
     // Written at the first mirror and not before: until then a stock controller can read this log.
     if image.feature(FEATURE) == 0 {
@@ -132,6 +138,11 @@ pub fn create_mirror(image: &Image, request: &CreateMirror) -> Result<Vec<Record
         ));
     }
     Ok(records)
+}
+
+/// The value of [`LATEST_SET_AT`] for a start position that is set now.
+fn latest_set_at(position: Option<&str>, now_ms: i64) -> Option<String> {
+    (StartPosition::parse(position?)? == StartPosition::Latest).then(|| now_ms.to_string())
 }
 
 /// The revision of the tool that created one of these mirrors (empty = any); `None` when that is
@@ -163,6 +174,7 @@ pub fn alter_mirror(
     image: &Image,
     mirror: &str,
     ops: &[(Str, AlterOp)],
+    now_ms: i64,
 ) -> Result<Vec<(Str, Option<Str>)>, MirrorError> {
     let Some(stored) = image.mirror(mirror).filter(|c| !c.is_empty()) else {
         return Err(MirrorError::UnknownMirror(mirror.to_owned()));
@@ -197,6 +209,9 @@ pub fn alter_mirror(
             config::validate(key, value)?;
         }
         check_immutable(&before, def.name, value.as_deref())?;
+        if def.name == START_POSITION {
+            changes.insert(LATEST_SET_AT, latest_set_at(value.as_deref(), now_ms));
+        }
         changes.insert(def.name, value);
     }
     Ok(changes

@@ -237,5 +237,6 @@ async fn request(
             written_by_this_mirror: is_copy || record.last_mirror_offset.is_some(),
         },
         allow_full_truncation: config.may_truncate_fully(),
+        start_time_ms: None,
     })
 }

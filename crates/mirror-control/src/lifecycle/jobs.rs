@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tarn_metadata::MIRROR_PARTITION_FORMAT;
 use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::config::start::start_time_ms;
 use tarn_mirror_model::partition::{MirrorPartition, PrepareReason};
 use tarn_mirror_model::transition::{Event, PartitionRecord};
 use tarn_mirror_source::seam::{PersistIntent, PrepareOutcome, PrepareRequest};
@@ -280,6 +281,7 @@ impl LifeCycle {
             return;
         };
         let config = self.broker.config(&partition.mirror);
+        let start_time_ms = start_time_ms(&self.broker.image(), &partition.mirror);
         let request = match self.partitions.lock().get(&key) {
             Some(state) => PrepareRequest {
                 assignment: state.assignment(),
@@ -288,6 +290,7 @@ impl LifeCycle {
                 pending_truncation: state.now.truncate_to,
                 origin: state.origin(reason),
                 allow_full_truncation: config.may_truncate_fully(),
+                start_time_ms,
             },
             None => return,
         };

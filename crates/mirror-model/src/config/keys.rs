@@ -15,6 +15,7 @@ use super::acl_rules::AclRules;
 use super::check::ITEM_IDS;
 use super::output_rules::OutputRules;
 use super::patterns::Patterns;
+use super::start;
 
 /// Longest `bootstrap.servers`, in entries.
 const BOOTSTRAP_ENTRIES_MAX: usize = 256;
@@ -269,6 +270,9 @@ pub static KEYS: &[ConfigDef] = &[
          log start offset only follows the source's."),
     key("mirror.throttled.rate", Long, Some("9223372036854775807"), AtLeast(1),
         "Maximum bytes per second that each broker fetches for this mirror."),
+    key("mirror.start.position", Text, Some("earliest"), Rule(start::check, start::RULE),
+        "Where the copy of a new partition begins: earliest, a time such as 2026-05-01T12:00:00Z, \
+         or latest, which is the time at which it is set. Compacted topics are copied whole."),
     key("mirror.catch.up.order", Text, Some("small_lag_first"),
         OneOf(&["small_lag_first", "large_lag_first", "round_robin"]),
         "Order in which lagging partitions catch up."),

@@ -202,9 +202,14 @@ pub(super) async fn led_here(
         }
         // After the scans, so that the deletion that caused a gap is known.
         let starts = data.source_log_starts(&request.mirror_name);
+        for it in &mut response.partitions {
+            let start = starts.get(&TopicIdPartition::new(it.topic_id, it.partition));
+            let earlier = start.filter(|start| **start < it.log_start_offset);
+            it.source_log_start_offset = earlier.copied().unwrap_or(-1);
+        }
         for it in &mut response.scans {
             let start = starts.get(&TopicIdPartition::new(it.topic_id, it.partition));
-            it.source_log_start_offset = start.copied().unwrap_or(-1);
+            it.source_log_start_offset = start.copied().filter(|it| *it > 0).unwrap_or(-1);
         }
         response
     })

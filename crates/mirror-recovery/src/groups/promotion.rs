@@ -113,6 +113,10 @@ fn finding(
         pair.source
             .is_some_and(|it| Some(it.offset.max(start)) != here)
     });
+    let skips_records = pairs.iter().any(|(key, pair)| {
+        let log = bounds.get(key).filter(|it| it.source_log_start_offset >= 0);
+        (pair.source.zip(log)).is_some_and(|(it, log)| it.offset < log.log_start_offset)
+    });
     let (blocking, reason) = match sides.source.groups.get(id) {
         Some(SourceGroup::Denied) => (
             true,
@@ -137,6 +141,11 @@ fn finding(
             true,
             "an open transaction has pending offsets for it on the destination. End it, or add \
              the group to mirror.groups.exclude",
+        ),
+        _ if skips_records => (
+            true,
+            "it has not read records that only the source has, because of mirror.start.position \
+             or local retention. Let it catch up, or add the group to mirror.groups.exclude",
         ),
         _ if pairs.values().any(|it| it.source.is_none()) => (
             false,

@@ -314,10 +314,9 @@ impl MirrorPlane {
 
     pub(super) fn source_log_starts(&self) -> HashMap<TopicIdPartition, i64> {
         let trackers = self.trackers.lock();
-        let starts = trackers.iter().filter_map(|(key, tracker)| {
-            let start = tracker.lock().progress.source_log_start;
-            Some((*key, start.filter(|it| *it > 0)?))
-        });
+        let starts = trackers
+            .iter()
+            .filter_map(|(key, tracker)| Some((*key, tracker.lock().progress.source_log_start?)));
         starts.collect()
     }
 

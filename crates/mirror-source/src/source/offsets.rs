@@ -8,7 +8,7 @@ use tarn_fetch::LogBounds;
 use tarn_replica::Partition;
 use tarn_types::LeaderEpoch;
 use tarn_wire::messages::{ListOffsetsRequest, ListOffsetsResponse};
-use tarn_wire::{Message, Str, Uuid};
+use tarn_wire::{ErrorCode, Message, Str, Uuid, VersionRange};
 
 use super::content::{Compared, compare_batches};
 use super::{
@@ -20,6 +20,9 @@ use crate::source::believed_bound;
 
 /// Replica id of a consumer.
 const CONSUMER: i32 = -1;
+const READ_COMMITTED: i8 = 1;
+/// The versions of ListOffsets that have an isolation level.
+const WITH_ISOLATION: VersionRange = VersionRange::new(2..=ListOffsetsRequest::VERSIONS.max);
 
 pub(super) fn bounds_request(partitions: &[(Str, i32)], end: bool) -> ListOffsetsRequest {
     tarn_fetch::bounds_request(CONSUMER, partitions, end)
@@ -114,6 +117,29 @@ impl<'a> LeaderOf<'a> {
             .note_broker(self.handle.call_within(&request, wanted).await)?;
         read_bounds(&response, &self.topic, self.partition)
             .map_err(|e| refusal("ListOffsets", e, &self.topic, self.partition))
+    }
+
+    /// The first offset with a timestamp at or after `time_ms`, but at most the last stable offset,
+    /// so that no open transaction is split.
+    pub(crate) async fn stable_offset_at(&self, time_ms: i64) -> Result<i64, AskError> {
+        let mut request = bounds_request(&[(self.topic.clone(), self.partition)], true);
+        request.isolation_level = READ_COMMITTED;
+        let ask = async |request: &ListOffsetsRequest| {
+            (self.client).note_broker(self.handle.call_within(request, WITH_ISOLATION).await)
+        };
+        let offset_in = |response: &ListOffsetsResponse| {
+            read_bounds(response, &self.topic, self.partition)
+                .map_err(|e| refusal("ListOffsets", e, &self.topic, self.partition))
+        };
+        // The end comes first, so that a record that arrives between the requests is not skipped.
+        let end = offset_in(&ask(&request).await?)?;
+        request.topics[0].partitions[0].timestamp = time_ms;
+        let response = ask(&request).await?;
+        let mut answers = response.topics.iter().flat_map(|it| &it.partitions);
+        match answers.any(|it| it.error_code == ErrorCode::NONE.0 && it.offset == -1) {
+            true => Ok(end),
+            false => Ok(offset_in(&response)?.min(end)),
+        }
     }
 
     /// Walks down our epochs until the chains meet.

@@ -71,6 +71,7 @@ impl MirrorService {
             } => {
                 let creator = revision.is_july_or_later().then_some(revision);
                 let request = CreateMirror {
+                    now_ms: self.broker.now_ms(),
                     name: mirror.clone(),
                     configs,
                     found_cluster_id: None,

@@ -209,6 +209,19 @@ async fn a_source_that_kept_nothing_of_ours_is_followed() {
     world.stop().await;
 }
 
+/// An empty log has no epoch to compare, so it starts again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_log_follows_a_source_that_ends_before_it() {
+    let (source, world) = mirrored(16, 4, history(50, 4, "first")).await;
+    source.with("t", |p| p.start = 50);
+    let is_empty = |it: &World| it.partition("t").log().log_start_offset() == 50;
+    world.until("the log is empty", is_empty).await;
+    source.put("t", 5, vec![batch(30, 5, 10, "second")]);
+    world.until_caught_up("t").await;
+    assert_eq!(world.bytes("t"), batch(30, 5, 10, "second"));
+    world.stop().await;
+}
+
 /// The comparison costs one Fetch for many partitions, and none while nothing happens.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_partitions_are_compared_with_few_requests() {

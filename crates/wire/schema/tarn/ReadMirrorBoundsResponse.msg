@@ -18,6 +18,8 @@ fields
     LastEpoch int32 0+ default=-1
 # The last stable offset of the copied records; -1 unless the log is a prefix of the source's.
     StableOffset int64 0+ tag=0 default=-1
+# The log start offset at the source; -1 unless it is known to be below LogStartOffset.
+    SourceLogStartOffset int64 0+ tag=1 default=-1
   Scans []ScannedLog 0+ tag=0
     TopicId uuid 0+
     Partition int32 0+
