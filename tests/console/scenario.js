@@ -221,6 +221,14 @@ async function thePromoteHasCompleted() {
 async function theSourceAndThisNodeDie() {
   await ask('kafka', 'kill');
   await see(page, 'The source is unreachable. You can fail over');
+  // As if another broker still reached it.
+  await page.route('**/api/v1/mirrors', async (route) => {
+    const response = await route.fetch();
+    const body = (await response.text()).replaceAll('"healthyPartitions":0', '"healthyPartitions":1');
+    await route.fulfill({ response, body });
+  });
+  await see(page, 'Only some brokers cannot reach the source');
+  await page.unrouteAll({ behavior: 'wait' });
   await ask('tarn', 'kill', { node: 1 });
   await see(page, 'This page is stale');
   await look(page, 'stale');

@@ -145,7 +145,9 @@ impl Admin {
         let before = rows.into_iter().flatten();
         let before = MirrorConfig::new(before.filter_map(|it| Some((it.key, it.value?))));
         check_no_failover(&diff, current)?;
-        self.check_no_rejoin(&before, &diff, current).await?;
+        if diff.changes_config(|key| [TOPICS_INCLUDE, TOPICS_EXCLUDE].contains(&key)) {
+            self.check_no_rejoin(&before, &diff.wanted, current).await?;
+        }
         let existing = self.existing(&spec.topics).await?;
         compare_topics(&mut diff, &spec.topics, &existing, current)?;
         diff.skipped.sort();
@@ -155,22 +157,30 @@ impl Admin {
         Ok(diff)
     }
 
+    /// Fails if a new mirror with these configs would add topics that the destination already has.
+    pub async fn check_new_patterns(&self, configs: &[(String, String)]) -> Result<()> {
+        let config = MirrorConfig::new(configs.iter().cloned());
+        if config.get(TOPICS_INCLUDE).is_none() {
+            return Ok(());
+        }
+        let current = Current::new(Vec::new(), &self.describe(None).await?.rows);
+        self.check_no_rejoin(&MirrorConfig::default(), &config, &current)
+            .await
+    }
+
     /// Fails if the new patterns select a topic of the destination that is in no mirror, as a
     /// promoted one is once its mirror has been deleted.
     async fn check_no_rejoin(
         &self,
         before: &MirrorConfig,
-        diff: &MirrorDiff,
+        after: &MirrorConfig,
         current: &Current,
     ) -> Result<()> {
-        if !diff.changes_config(|key| [TOPICS_INCLUDE, TOPICS_EXCLUDE].contains(&key)) {
-            return Ok(());
-        }
         let selects = |config: &MirrorConfig| {
             let (include, exclude) = config.topic_patterns().map_err(AdminError::failed)?;
             Result::Ok(move |topic: &str| include.matches(topic) && !exclude.matches(topic))
         };
-        let (before, after) = (selects(before)?, selects(&diff.wanted)?);
+        let (before, after) = (selects(before)?, selects(after)?);
         let topics = self.cluster.metadata(&MetadataTopics::All).await?.topics;
         let topics = topics.into_iter().filter(|it| !it.is_internal);
         let mut names = BTreeSet::from_iter(topics.filter_map(|it| it.name.map(String::from)));
@@ -178,7 +188,7 @@ impl Admin {
         reject(
             &names,
             &format!("{TOPICS_INCLUDE} would select topics that are writable on the destination"),
-            "Exclude them in the file, or add them with tarn mirror add",
+            "Exclude them, or add them with tarn mirror add",
         )
     }
 
@@ -319,10 +329,12 @@ fn check_no_failover(diff: &MirrorDiff, current: &Current) -> Result<()> {
             remedy,
         )?;
     }
-    let stops = diff.wanted.deletion_policy() == DeletionPolicy::Stop;
-    if stops && diff.changes_config(|key| key == DELETION_POLICY) {
+    // Once it is unset, the brokers' default applies, which may be `stop`.
+    let is_unset = diff.wanted.get(DELETION_POLICY).is_none();
+    let may_stop = is_unset || diff.wanted.deletion_policy() == DeletionPolicy::Stop;
+    if may_stop && diff.changes_config(|key| key == DELETION_POLICY) {
         let failed = active().filter(|it| it.1.has_failed).map(|it| it.0);
-        let problem = format!("{DELETION_POLICY}=stop could fail over FAILED topics");
+        let problem = format!("Changing {DELETION_POLICY} could fail over FAILED topics");
         reject(failed, &problem, remedy)?;
     }
     Ok(())

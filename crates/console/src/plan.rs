@@ -106,11 +106,12 @@ impl Plan {
         Ok((plan, preview))
     }
 
-    /// What the user must type if the action cannot be undone.
+    /// What the user must type if the action cannot be undone, or stops producers.
     pub(crate) fn confirmation(&self) -> Option<&str> {
-        let truncates = matches!(&self.work, Work::Add(_, it) if it.records() > 0);
+        // The preview has a row for each partition that the destination already has.
+        let ends_writes = matches!(&self.work, Work::Add(_, it) if !it.partitions.is_empty());
         let is_final = [Verb::Failover, Verb::Promote, Verb::DeleteDrill];
-        (truncates || is_final.contains(&self.request.action)).then_some(&self.request.mirror)
+        (ends_writes || is_final.contains(&self.request.action)).then_some(&self.request.mirror)
     }
 
     /// The other actions are a few requests, which a cancellation would leave half done.
@@ -208,6 +209,7 @@ async fn create(admin: &Admin, request: &ActionRequest) -> Planned {
         ));
     }
     admin.check_create(&request.mirror, &configs).await?;
+    admin.check_new_patterns(&configs).await?;
     // Only the names: values may be secrets.
     let preview = json!({"configs": first(configs.iter().map(|it| &it.0))});
     Ok((Work::Create(configs), preview))
@@ -244,6 +246,14 @@ async fn change(admin: &Admin, request: &ActionRequest, action: Action) -> Plann
             .preview_truncation(mirror, &plan.expected.topics)
             .await?;
         truncation.outcome()?;
+        let existing = BTreeSet::from_iter(truncation.partitions.iter().map(|it| &it.topic));
+        if let Some(topic) = existing.first() {
+            admin.events().warn(format!(
+                "{} topic(s), such as {topic}, already exist on this cluster. Once they are added, \
+                 they reject writes",
+                existing.len()
+            ));
+        }
         let more = json!({"truncation": reports::truncation(&truncation)});
         return Ok((Work::Add(plan, truncation), merged(preview, more)));
     }

@@ -79,6 +79,16 @@ fn skip_reason(group: &GroupOffsets) -> Option<&String> {
     group.skipped_because.as_ref().or_else(|| reasons.next())
 }
 
+/// Whether all offsets equal the source's; `None` if one of those is not known now.
+fn is_equal(group: &GroupOffsets) -> Option<bool> {
+    let mut offsets = group.offsets.iter();
+    let is_equal = offsets.try_fold(true, |all, it| {
+        let at_source = it.source_offset.filter(|_| !it.last_known)?;
+        Some(all && it.offset == Some(at_source))
+    });
+    is_equal.filter(|_| !group.offsets.is_empty())
+}
+
 /// Groups that are not synced come first, then those that are held back.
 pub(crate) fn groups(all: &[MirrorGroups], page: &Page) -> Value {
     let mut rows = Vec::from_iter(all.iter().flat_map(|it| &it.groups));
@@ -92,6 +102,7 @@ pub(crate) fn groups(all: &[MirrorGroups], page: &Page) -> Value {
                 "shareGroup": it.share_group,
                 "skippedBecause": skip_reason(it),
                 "heldBackBy": held_back_by(it),
+                "equal": is_equal(it),
                 "offsets": first(&it.offsets),
             })
         },
@@ -115,4 +126,33 @@ pub(crate) fn history(history: &History) -> Value {
     });
     let (has_older, unreadable) = (history.has_older, history.unreadable);
     json!({"events": Vec::from_iter(events), "hasOlder": has_older, "unreadable": unreadable})
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_admin::GroupOffset;
+
+    use super::*;
+
+    #[test]
+    fn a_group_is_equal_only_if_all_of_its_offsets_are_known_to_be() {
+        let same = |_| GroupOffset {
+            source_offset: Some(5),
+            offset: Some(5),
+            ..GroupOffset::default()
+        };
+        let mut group = GroupOffsets {
+            group: "g".into(),
+            share_group: false,
+            skipped_because: None,
+            offsets: Vec::new(),
+        };
+        assert_eq!(is_equal(&group), None);
+        group.offsets.extend((0..=ROWS_MAX).map(same));
+        assert_eq!(is_equal(&group), Some(true));
+        group.offsets[ROWS_MAX].offset = Some(4);
+        assert_eq!(is_equal(&group), Some(false));
+        group.offsets[0].last_known = true;
+        assert_eq!(is_equal(&group), None);
+    }
 }

@@ -108,6 +108,7 @@ fn summary(it: &MirrorStatus) -> Value {
         "topics": it.topics.len(),
         "partitions": partitions(it).count(),
         "states": it.states,
+        "healthyPartitions": partitions(it).filter(|it| health(it).0 == Health::Ok).count(),
         "offsetSum": offset_sum,
         "problems": Vec::from_iter(it.problems.iter().take(LINES_MAX)),
         "problemCount": it.problems.len(),

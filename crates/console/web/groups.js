@@ -10,9 +10,8 @@ import { Pager, badge, card, empty, loaded, more, note, table } from './widgets.
 function state(group) {
   if (group.skippedBecause !== null) return badge('warn', 'Not synced');
   if (group.heldBackBy > 0) return badge('warn', `Held back by ${number(group.heldBackBy)}`);
-  const { total, rows } = group.offsets;
-  if (total === 0 || rows.some((it) => it.sourceOffset === null)) return badge('muted', 'Unknown');
-  return rows.every((it) => it.offset === it.sourceOffset) ? badge('good', 'Synced') : badge('info', 'Syncing');
+  if (group.equal === null) return badge('muted', 'Unknown');
+  return group.equal ? badge('good', 'Synced') : badge('info', 'Syncing');
 }
 
 /** @param {Group} group */

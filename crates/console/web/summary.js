@@ -30,7 +30,13 @@ function worstFirst(items) {
 export const isActive = (mirror) => mirror.partitions > (mirror.states.STOPPED ?? 0);
 
 /** @param {Mirror} mirror */
-const isSourceDown = (mirror) => mirror.problems.some((it) => it.startsWith('source unreachable'));
+const missesSource = (mirror) => mirror.problems.some((it) => it.startsWith('source unreachable'));
+
+/**
+ * One broker can lose its route to a source that still accepts writes.
+ * @param {Mirror} mirror
+ */
+const isSourceDown = (mirror) => missesSource(mirror) && mirror.healthyPartitions === 0;
 
 /**
  * A check is expensive, so it is repeated rarely unless the status changes.
@@ -55,6 +61,7 @@ function headline(mirror, { data, error, isStale }) {
     return ['bad', 'This cluster needs attention before a failover'];
   }
   if (isSourceDown(mirror)) return ['bad', 'The source is unreachable. You can fail over'];
+  if (missesSource(mirror)) return ['bad', 'Only some brokers cannot reach the source. It may still be up'];
   if (!data && !error) return ['muted', 'Checking readiness…'];
   if (!data || isStale || data.status === 'unknown') return ['muted', 'Readiness is unknown'];
   if (data.status === 'fail') return ['bad', 'You can fail over, but not cleanly'];

@@ -26,6 +26,7 @@ interface Mirror extends Lag {
   topics: number;
   partitions: number;
   states: States;
+  healthyPartitions: number;
   offsetSum: number | null;
   problems: string[];
   problemCount: number;
@@ -65,7 +66,7 @@ interface GroupOffset {
   skippedBecause: string | null;
 }
 
-interface Group { group: string; shareGroup: boolean; skippedBecause: string | null; heldBackBy: number; offsets: Rows<GroupOffset> }
+interface Group { group: string; shareGroup: boolean; skippedBecause: string | null; heldBackBy: number; equal: boolean | null; offsets: Rows<GroupOffset> }
 interface Drill { prefix: string; createdMs: number; topics: Rows<string> }
 
 interface MirrorEvent {

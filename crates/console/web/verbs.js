@@ -5,7 +5,7 @@ export const VERBS = {
   create: {
     label: 'Create mirror',
     done: 'The mirror was created. Add topics to start copying.',
-    help: 'A mirror is a connection to a source cluster. It copies nothing until you add topics.',
+    help: 'A mirror is a connection to a source cluster. It copies the topics that you add, and those that match mirror.topics.include.',
   },
   add: {
     label: 'Add topics',

@@ -230,9 +230,18 @@ fn a_job_runs_once_needs_its_confirmation_and_rolls_back_at_a_shutdown() {
         3
     );
 
+    // An add would stop the producers even before they have written.
+    let add = json!({"action": "add", "topics": ["t"]});
+    assert_eq!(console.plan(add.clone())["confirmation"], "m");
+    create_topic(&mut RawClient::connect(tarn.port()).unwrap(), "own");
+    let config = "mirror.topics.include=o.*";
+    let create = json!({"action": "create", "mirror": "n", "source": source.bootstrap(),
+        "config": config});
+    let rejected = console.post("plans", create).unwrap_err();
+    assert!(rejected.contains("on the destination: own"), "{rejected}");
+
     // Adding it again truncates what was written here, but never more than the preview showed.
     produce(&tarn, "t", &[b"local"]);
-    let add = json!({"action": "add", "topics": ["t"]});
     let outdated = console.plan(add.clone());
     assert_eq!(outdated["confirmation"], "m");
     produce(&tarn, "t", &[b"later"]);

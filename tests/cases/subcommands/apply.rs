@@ -113,6 +113,13 @@ fn a_file_is_checked_whole_shown_as_a_diff_and_applied_once() {
         &["configs: {mirror.source.topic.deletion.policy: stop}"],
     );
     assert_rejected(tarn, &format!("could fail over FAILED topics: {second}"));
+    // Without the config, the mirror would inherit the brokers' policy.
+    text(
+        tarn,
+        "config m --set mirror.source.topic.deletion.policy=fail",
+    );
+    write(tarn, &source, &[]);
+    assert_rejected(tarn, &format!("could fail over FAILED topics: {second}"));
 }
 
 #[test]
