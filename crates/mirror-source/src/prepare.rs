@@ -91,7 +91,10 @@ pub(crate) async fn run(
     };
     let prepared = async {
         let truncated_to = preparation.run(intent, events, count_cut).await?;
-        preparation.skip_to_start_position().await?;
+        let was_cut = truncated_to.or(request.pending_truncation).is_some();
+        if request.reason == PrepareReason::Start && !was_cut {
+            preparation.skip_to_start_position().await?;
+        }
         Ok::<_, Stop>(truncated_to)
     };
     match prepared.await {

@@ -1,9 +1,12 @@
 //! `mirror.start.position`.
 
 use tarn_tests::driver::Cluster;
+use tarn_tests::raw::RawClient;
+use tarn_tests::sasl::PLAIN_MODULE;
 
 use super::*;
 use crate::fixture::leave_open;
+use crate::security::acls::{PASSWORD, grant, guarded};
 
 /// 2020-01-01T00:00:00Z.
 const NEW_YEAR_MS: i64 = 1_577_836_800_000;
@@ -122,4 +125,44 @@ fn latest_splits_no_open_transaction_and_skips_nothing_that_is_written_later() {
     });
     text(tarn, "failover m --all --consistent --yes");
     assert_eq!(tarn.cluster().consume(&open, 0, true).len(), 3);
+}
+
+/// A second Tarn stands in for Kafka.
+#[test]
+fn a_topic_that_may_be_compacted_and_a_truncated_partition_are_copied_whole() {
+    let settings = guarded(&["mirror"]);
+    let (home, tarn) = (Tarn::start_with(&settings.pairs()), &Tarn::start());
+    let source = &home.cluster();
+    let [truncated, excluded, unreadable] =
+        ["known", "known", "unreadable"].map(|stem| topic_with(source, stem, "delete", &[]));
+    let acls = ["allow read topic *", "allow describe_configs topic known*"];
+    grant(
+        &mut RawClient::connect(home.port()).unwrap(),
+        "mirror",
+        &acls,
+    );
+    let jaas = format!("{PLAIN_MODULE} required username=\"mirror\" password=\"{PASSWORD}\";");
+    let configs = [
+        ("security.protocol", "SASL_PLAINTEXT"),
+        ("sasl.mechanism", "PLAIN"),
+        ("sasl.jaas.config", &jaas),
+        ("mirror.start.position", "latest"),
+        ("mirror.allow.full.truncation", "true"),
+    ];
+    tarn.create_mirror("m", &settings.bootstrap("USERS"), &configs);
+    text(tarn, &format!("add m {truncated}"));
+    text(tarn, &format!("failover m {truncated} --yes"));
+    produce_at(&tarn.cluster(), &truncated, &[0]);
+    for topic in [&truncated, &excluded, &unreadable] {
+        produce_at(source, topic, &[1, 2]);
+    }
+    text(tarn, &format!("add m {truncated} {unreadable} --yes"));
+    text(
+        tarn,
+        "config m --set mirror.topic.properties.exclude=cleanup.policy",
+    );
+    text(tarn, &format!("add m {excluded}"));
+    for topic in [&truncated, &excluded, &unreadable] {
+        assert_starts_at(tarn, source, topic, 0, 0);
+    }
 }

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_metadata::MIRROR_PARTITION_FORMAT;
+use tarn_metadata::{Image, MIRROR_PARTITION_FORMAT};
 use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::config::exclusions::Exclusions;
 use tarn_mirror_model::config::start::start_time_ms;
 use tarn_mirror_model::partition::{MirrorPartition, PrepareReason};
 use tarn_mirror_model::transition::{Event, PartitionRecord};
@@ -17,7 +18,7 @@ use tracing::debug;
 
 use super::partition_state::JobKind;
 use super::{LifeCycle, LifeCycleHooks, PREPARATIONS_MAX};
-use crate::commands::consistent;
+use crate::commands::{consistent, retention};
 use crate::epochs::EpochsBeforeFailover;
 use crate::replicas;
 use crate::stop::{self, StopRequest};
@@ -281,7 +282,7 @@ impl LifeCycle {
             return;
         };
         let config = self.broker.config(&partition.mirror);
-        let start_time_ms = start_time_ms(&self.broker.image(), &partition.mirror);
+        let start_time_ms = start_time_of(&self.broker.image(), &config, partition);
         let request = match self.partitions.lock().get(&key) {
             Some(state) => PrepareRequest {
                 assignment: state.assignment(),
@@ -447,4 +448,15 @@ impl LifeCycle {
             .or_insert_with(|| Arc::new(Semaphore::new(PREPARATIONS_MAX)))
             .clone()
     }
+}
+
+/// The start position, unless the local config may hide that the source's topic is compacted.
+fn start_time_of(image: &Image, config: &MirrorConfig, partition: &MirrorPartition) -> Option<i64> {
+    let time_ms = start_time_ms(image, &partition.mirror)?;
+    let is_copied = Exclusions::of(config)
+        .ok()?
+        .reason("cleanup.policy", &[])
+        .is_none();
+    let is_unknown = retention::is_unknown(image, &partition.mirror, &partition.topic);
+    (is_copied && !is_unknown).then_some(time_ms)
 }

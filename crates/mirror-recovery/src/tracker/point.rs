@@ -23,7 +23,7 @@ pub(crate) enum Unproven {
     TiedToStopped(String, String),
     #[error("{0} has been compacted beyond the point")]
     Compacted(String),
-    #[error("input that must be processed again has been deleted from {0}")]
+    #[error("input that must be processed again is before the log start offset of {0}")]
     Deleted(String),
 }
 

@@ -80,9 +80,9 @@ const MIRRORS: &str = "
 
 Set these when you create or alter a mirror ([mirroring.md](mirroring.md)). A `mirror.*` config in
 `server.properties` is the default for all mirrors, except `mirror.source.cluster.id`,
-`mirror.acl.*` and `mirror.quotas.sync.enable`. Those listed under [broker configs](#mirroring) can
-also be changed for a running broker. A mirror inherits nothing else, including `ssl.*` and
-`sasl.*`.
+`mirror.start.position`, `mirror.acl.*` and `mirror.quotas.sync.enable`. Those listed under
+[broker configs](#mirroring) can also be changed for a running broker. A mirror inherits nothing
+else, including `ssl.*` and `sasl.*`.
 ";
 
 const IGNORED: &str = "
