@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, Interest, ReadBuf};
+use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::tcp;
 
 use crate::FileSender;
@@ -105,7 +105,7 @@ impl<'a> WriteHalf<'a> {
     pub async fn hung_up(&self) {
         #[cfg(any(target_os = "linux", target_os = "android"))]
         {
-            let ready = self.tcp.ready(Interest::PRIORITY).await;
+            let ready = self.tcp.ready(tokio::io::Interest::PRIORITY).await;
             if ready.is_err() || ready.is_ok_and(|ready| ready.is_read_closed()) {
                 return;
             }
