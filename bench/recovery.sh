@@ -15,6 +15,10 @@ recovery::groups             group-sync-idle-cpu-percent  max 2
 recovery::groups             failover-silent-source-s     max 2
 recovery::groups             failover-dead-source-s       max 1
 a_scrape_does_not            scrape-s                     max 0.05
+console::scale               console-load-s               max 1
+console::scale               console-topics-s             max 1
+console::scale               console-node-cpu-percent     max 2
+console::scale               console-page-cpu-percent     max 2
 an_empty_directory_named     port-open-s                  max 0.1
 bad_handshakes_are_rejected  rejected-handshake-cpu-s     max 0.001
 floods_of_records            tls-flood-bystander-p99-s    max 0.1
@@ -25,7 +29,7 @@ GOALS
 export TARN_BIN=${TARN_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/tarn}
 export TARN_TEST_ISOLATION=10000 TARN_TEST_THROTTLE_SECONDS=60 TARN_TEST_VERIFY_GB=4
 export TARN_TEST_GROUPS=1000 TARN_TEST_SCRAPE_PARTITIONS=10000
-export TARN_TEST_THREADS=1 RUST_TEST_NOCAPTURE=1
+export TARN_TEST_IGNORED=true TARN_TEST_THREADS=1 RUST_TEST_NOCAPTURE=1
 output=$(mktemp)
 trap 'rm -f "$output"' EXIT
 for name in $(cut -d' ' -f1 <<< "$goals" | uniq); do bin/test.sh "$name" | tee -a "$output" >&2; done

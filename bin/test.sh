@@ -120,8 +120,8 @@ tidy() { cargo build -q --workspace --bin xtask --test blackbox && "$target/debu
 # Nothing is linked, so the C code of the dependencies is not compiled.
 check_for_macos() {
   local system=aarch64-apple-darwin
-  rustup -q target add $system &&
-    CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true cargo check -q -p tarn-cli --target $system
+  rustup -q target add "$system" &&
+    CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true cargo check -q -p tarn-cli --target "$system"
 }
 
 memcheck() { # the tests of the log under valgrind
@@ -216,7 +216,7 @@ case $#:${1:-} in
     prepare; build
     if [ -n "$(list_cases "$1")" ]; then
       install_clients
-      phase "black-box cases" cases "$1"
+      phase "black-box cases" cases ${TARN_TEST_IGNORED:+--include-ignored} "$1"
     else
       crate_tests "$1"
     fi ;;

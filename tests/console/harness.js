@@ -1,4 +1,4 @@
-// The browser, and the connection to the case in tests/cases/console/browser.rs that runs the clusters.
+// The browser, and the connection to the case in tests/cases/console that runs the clusters.
 
 import assert from 'node:assert/strict';
 import { createInterface } from 'node:readline';

@@ -1,10 +1,5 @@
 //! Runs `tests/console/scenario.js` in Chromium, against Kafka and three nodes with TLS, SCRAM and
-//! ACLs. The script prints a line of JSON for each thing that it wants done to the clusters.
-
-use std::io::{BufRead, BufReader, Write};
-use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::Duration;
+//! ACLs.
 
 use serde_json::{Value, json};
 use tarn_tests::cluster::TarnCluster;
@@ -14,14 +9,11 @@ use tarn_tests::ports::{free_port, placements};
 use tarn_tests::raw::RawClient;
 use tarn_tests::sasl::{SCRAM_MODULE, set_scram_user};
 use tarn_tests::settings::Settings;
-use tarn_tests::{not_run, process};
 
+use super::script::Browser;
 use crate::security::AUTHORIZER;
 use crate::security::acls::grant;
 
-const INSTALL_LIMIT: Duration = Duration::from_secs(600);
-/// The exit code of `install.sh` if Node.js or Chromium is missing.
-const MISSING: i32 = 3;
 const PASSWORD: &str = r#"p"w\ ${file:x};"#;
 
 fn start_nodes(authority: &Authority, ports: [u16; 3]) -> TarnCluster {
@@ -62,12 +54,9 @@ fn start_nodes(authority: &Authority, ports: [u16; 3]) -> TarnCluster {
 
 #[test]
 fn an_operator_fails_over_from_a_killed_kafka_in_a_browser() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("console");
-    let installed = process::run(Command::new(folder.join("install.sh")), INSTALL_LIMIT).unwrap();
-    if installed.code == MISSING {
-        return not_run::note(installed.stderr.trim());
-    }
-    assert_eq!(installed.code, 0, "{installed:?}");
+    let Some(browser) = Browser::install() else {
+        return;
+    };
     let (authority, ports) = (Authority::new("ca"), [(); 3].map(|()| free_port()));
     let (mut kafka, mut nodes) = (Kafka::start(), start_nodes(&authority, ports));
     let world = json!({
@@ -75,30 +64,15 @@ fn an_operator_fails_over_from_a_killed_kafka_in_a_browser() {
         "source": kafka.bootstrap(),
         "password": PASSWORD,
     });
-    // It ends when its input is closed, and limits its own time.
-    let mut script = Command::new("node")
-        .arg(folder.join("scenario.js"))
-        .env("TARN_WORLD", world.to_string())
-        .env("CHROMIUM", installed.stdout.trim())
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut responses = script.stdin.take().unwrap();
-    for line in BufReader::new(script.stdout.take().unwrap()).lines() {
-        let request: (String, String, Value) = serde_json::from_str(&line.unwrap()).unwrap();
-        let mut response = Value::Null;
-        match (request.0.as_str(), request.1.as_str()) {
+    browser.run("scenario.js", &world, |cluster, operation, fields| {
+        match (cluster, operation) {
             ("kafka", "kill") => kafka.kill(),
-            ("tarn", "kill") => nodes
-                .node(request.2["node"].as_i64().unwrap() as i32)
-                .kill(),
-            ("kafka", operation) => response = kafka.cluster().call(operation, request.2),
-            (_, operation) => response = nodes.cluster().call(operation, request.2),
+            ("tarn", "kill") => nodes.node(fields["node"].as_i64().unwrap() as i32).kill(),
+            ("kafka", _) => return kafka.cluster().call(operation, fields),
+            _ => return nodes.cluster().call(operation, fields),
         }
-        writeln!(responses, "{response}").unwrap();
-    }
-    assert!(script.wait().unwrap().success(), "see the script's output");
+        Value::Null
+    });
     for id in nodes.ids() {
         let log = nodes.node(id).process().output();
         assert!(
