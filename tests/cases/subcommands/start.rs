@@ -51,6 +51,11 @@ fn starts_at_a_time(kafka: &Kafka) {
     let zoneless = shell(&tarn, &format!("tarn mirror {create}"));
     assert_has(&zoneless.stderr, "must be earliest, latest, or a time");
     text(&tarn, &format!("{create}Z"));
+    let future = "config m --set mirror.start.position=2999-01-01T00:00:00Z";
+    assert_has(
+        &fails(&tarn, future, (1, "rejected")).to_string(),
+        "in the future",
+    );
     text(&tarn, &format!("add m {events} {old} {table}"));
     for (topic, start) in [(&events, 2), (&old, 2), (&table, 0)] {
         assert_starts_at(&tarn, source, topic, 0, start);
@@ -63,6 +68,17 @@ fn starts_at_a_time(kafka: &Kafka) {
     assert_starts_at(&tarn, source, &old, 0, 2);
     assert_has(&text(&tarn, "verify m"), "no difference");
 
+    assert!(!tarn.process().output().contains("checkpoint is invalid"));
+    wait::until(SOON, "the group in the preview of a failover", || {
+        let preview = shell(&tarn, "tarn mirror failover m --all --dry-run");
+        let preview = preview.stdout + &preview.stderr;
+        let is_named = preview.contains("groups skip up to 1 offset(s)");
+        is_named.then_some(()).ok_or(preview)
+    });
+    assert_has(
+        &text(&tarn, "status m --groups"),
+        "before the first copied record",
+    );
     let promote = "promote m --all --yes --quiet-period 500ms";
     let behind = shell(&tarn, &format!("tarn mirror {promote}"));
     assert_ne!(behind.code, 0, "{behind:?}");

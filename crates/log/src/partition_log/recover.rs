@@ -412,6 +412,10 @@ impl PartitionLog {
         let parsed = match fs::read_to_string(&path) {
             Ok(text) => checkpoint::parse_epochs(&text),
             Err(e) if is_shortage(&e) => return Err(LogError::shortage("read", &path, &e)),
+            // It is first written with the first batch.
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound && self.size_bytes() == 0 => {
+                return Ok(false);
+            }
             Err(e) => Err(e.to_string()),
         };
         Ok(match parsed {

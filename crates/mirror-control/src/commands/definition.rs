@@ -109,7 +109,7 @@ pub fn create_mirror(image: &Image, request: &CreateMirror) -> Result<Vec<Record
         }
         definition.set(SOURCE_CLUSTER_ID, found);
     }
-    if let Some(time) = latest_set_at(definition.get(START_POSITION), request.now_ms) {
+    if let Some(time) = latest_set_at(definition.get(START_POSITION), request.now_ms)? {
         definition.set(LATEST_SET_AT, &time);
     }
     let mut records = Vec::new();
@@ -140,9 +140,17 @@ pub fn create_mirror(image: &Image, request: &CreateMirror) -> Result<Vec<Record
     Ok(records)
 }
 
-/// The value of [`LATEST_SET_AT`] for a start position that is set now.
-fn latest_set_at(position: Option<&str>, now_ms: i64) -> Option<String> {
-    (StartPosition::parse(position?)? == StartPosition::Latest).then(|| now_ms.to_string())
+/// The value of [`LATEST_SET_AT`] for a start position that is set now. Rejects a future time,
+/// which would skip the first records of every new topic.
+fn latest_set_at(position: Option<&str>, now_ms: i64) -> Result<Option<String>, MirrorError> {
+    const CLOCK_SKEW_MS: i64 = 60_000;
+    match position.and_then(StartPosition::parse) {
+        Some(StartPosition::Latest) => Ok(Some(now_ms.to_string())),
+        Some(StartPosition::Time(ms)) if ms > now_ms + CLOCK_SKEW_MS => Err(
+            MirrorError::InvalidConfig(format!("{START_POSITION} must not be in the future")),
+        ),
+        _ => Ok(None),
+    }
 }
 
 /// The revision of the tool that created one of these mirrors (empty = any); `None` when that is
@@ -210,7 +218,7 @@ pub fn alter_mirror(
         }
         check_immutable(&before, def.name, value.as_deref())?;
         if def.name == START_POSITION {
-            changes.insert(LATEST_SET_AT, latest_set_at(value.as_deref(), now_ms));
+            changes.insert(LATEST_SET_AT, latest_set_at(value.as_deref(), now_ms)?);
         }
         changes.insert(def.name, value);
     }

@@ -160,6 +160,12 @@ fn describe_offset(
         (DesiredState::Paused, _) => Some("the topic is paused"),
         (_, None) => Some("no leader of the partition here answered"),
         (_, Some(log)) if !log.mirroring => Some("the partition is not MIRRORING"),
+        (_, Some(log))
+            if log.source_log_start_offset >= 0
+                && (0..log.log_start_offset).contains(&source_offset) =>
+        {
+            Some("it is before the first copied record")
+        }
         (_, Some(log)) => source
             .zip(here.filter(|_| !is_share))
             .filter(|(source, here)| !here.mirrored && plan::stays_ahead(source, here, log))

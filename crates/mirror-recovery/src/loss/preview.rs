@@ -53,12 +53,13 @@ impl Losses {
             rows.extend(missing::with_rows(&image, &it.partition, &known, row));
         }
         // The final sync of a failover uses the same connections, and must not wait behind this.
+        let mut skipped = None;
         if !wait.is_zero()
             || rows.iter().all(|(_, row)| {
                 row.state == MirrorState::Stopped.name() || row.state == MISSING_STATE
             })
         {
-            table::add_groups(losses, &mut rows, wait.max(PEERS_WAIT_MIN)).await;
+            skipped = table::add_groups(losses, &mut rows, wait.max(PEERS_WAIT_MIN)).await;
         }
         let members = image
             .members_of(mirror)
@@ -71,6 +72,7 @@ impl Losses {
             )
         });
         let mut answer = table::table(&rows, counts.collect(), losses.broker.now_ms());
+        answer.notes.extend(skipped);
         if let Err(error) = fresh {
             answer
                 .notes

@@ -2,16 +2,19 @@
 //! printed; that is the tool's.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
+use tarn_mirror_model::config::start::start_time_ms;
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::state::MirrorState;
 use tarn_wire::Str;
 use tarn_wire::messages::DescribeMirrorLossResponse as Table;
 use tarn_wire::messages::describe_mirror_loss_response::MirrorLossTopic;
 
-use super::Losses;
 use super::known::{Known, complete_until_ms};
+use super::{Losses, log_of};
+use crate::groups::LastKnown;
 pub(super) use tarn_wire::messages::describe_mirror_loss_response::MirrorLossPartition as Row;
 
 /// Most groups that a row names; it counts all.
@@ -50,15 +53,46 @@ pub(super) fn failover_row(known: &Known, state: MirrorState) -> Row {
     row
 }
 
-/// Fills in the groups, unless their coordinators take longer than `wait`.
-pub(super) async fn add_groups(losses: &Losses, rows: &mut Rows, wait: Duration) {
+/// The offsets that the source has before the start of the copy. If its log start offset is not
+/// known, as after a restart without the source, a start position may have left out any of them.
+fn left_out(losses: &Losses, of: &MirrorPartition) -> Option<Range<i64>> {
+    let progress = losses.describer.data.progress(of);
+    let has_position = || start_time_ms(&losses.broker.image(), &of.mirror).map(|_| 0);
+    let start = progress
+        .and_then(|it| it.source_log_start)
+        .or_else(has_position)?;
+    Some(start..log_of(losses, of)?.log_start_offset()).filter(|it| !it.is_empty())
+}
+
+/// A note if groups have not read records that the source has before the start of the copy.
+fn skipped_note(losses: &Losses, rows: &Rows, found: &LastKnown) -> Option<Str> {
+    let ranges = rows
+        .iter()
+        .filter_map(|(of, _)| Some((of.key(), left_out(losses, of)?)));
+    let ranges = BTreeMap::from_iter(ranges);
+    let skipped = found.offsets.iter().filter_map(|(_, key, offset)| {
+        let range = ranges.get(key).filter(|it| *offset < it.end)?;
+        Some(range.end - range.start.max(*offset))
+    });
+    let (most, broker) = (skipped.max()?, losses.broker.id());
+    let note = format!(
+        "In partitions led by broker {broker}, groups skip up to {most} offset(s) that are before \
+         the first copied record. They are not counted as lost; see tarn mirror status --groups"
+    );
+    Some(note.into())
+}
+
+/// Fills in the groups, unless their coordinators take longer than `wait`. Returns a note about
+/// those that skip records.
+pub(super) async fn add_groups(losses: &Losses, rows: &mut Rows, wait: Duration) -> Option<Str> {
     let mut topics: Vec<_> = rows.iter().map(|(of, _)| of.topic_id).collect();
     topics.dedup();
     if topics.is_empty() {
-        return;
+        return None;
     }
     let found = tokio::time::timeout(wait, losses.groups.last_known(&topics)).await;
-    let Ok(mut found) = found else { return };
+    let mut found = found.ok()?;
+    let note = skipped_note(losses, rows, &found);
     let with_end = rows.iter_mut().filter(|(_, row)| row.local_end >= 0);
     let mut rows: BTreeMap<_, _> = with_end.map(|(of, row)| (of.key(), row)).collect();
     if found.problems.is_empty() {
@@ -71,6 +105,7 @@ pub(super) async fn add_groups(losses: &Losses, rows: &mut Rows, wait: Duration)
     for (group, key, _) in found.offsets {
         rows.entry(key).and_modify(|row| add_group(row, group));
     }
+    note
 }
 
 fn add_group(row: &mut Row, group: Str) {
