@@ -62,6 +62,7 @@ function headline(mirror, { data, error, isStale }) {
   }
   if (isSourceDown(mirror)) return ['bad', 'The source is unreachable. You can fail over'];
   if (missesSource(mirror)) return ['bad', 'Only some brokers cannot reach the source. It may still be up'];
+  if ((mirror.states.PAUSED ?? 0) + (mirror.states.STOPPED ?? 0) === mirror.partitions) return ['warn', 'Paused. New records are not copied'];
   if (!data && !error) return ['muted', 'Checking readiness…'];
   if (!data || isStale || data.status === 'unknown') return ['muted', 'Readiness is unknown'];
   if (data.status === 'fail') return ['bad', 'You can fail over, but not cleanly'];

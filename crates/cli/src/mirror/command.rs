@@ -20,7 +20,8 @@ use crate::from_mm2::FromMm2Arguments;
   tarn mirror failover prod --all
 
 Exit codes:
-  0 success, 1 failure, 2 the new state was not reached, 3 the clusters differ")]
+  0 success, 1 failure, 2 the new state was not reached, 3 the clusters differ,
+  4 not ready for a failover, 5 the readiness is unknown")]
 pub(crate) struct MirrorArguments {
     #[command(subcommand)]
     pub(super) command: Command,
