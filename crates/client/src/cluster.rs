@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tarn_security::Credentials;
-use tarn_types::NodeId;
+use tarn_types::{BoxFuture, NodeId};
 use tarn_wire::messages::metadata_request::MetadataRequestTopic;
 use tarn_wire::messages::{MetadataRequest, MetadataResponse};
 use tarn_wire::{ErrorCode, Request, Str, Uuid, VersionRange};
@@ -306,6 +306,11 @@ impl Cluster {
             .ok_or(ClientError::UnknownNode(node))
     }
 
+    /// Boxed, so that it is not compiled again in every crate that sends requests.
+    fn open_boxed<'a>(&'a self, peer: &'a Peer) -> BoxFuture<'a, Result<Handle>> {
+        Box::pin(self.open_proven(peer))
+    }
+
     async fn connect(&self, peer: &Peer) -> Result<Handle> {
         let connection = self.peer_connection(peer);
         let mut state = connection.state.lock().await;
@@ -318,7 +323,7 @@ impl Cluster {
         {
             return Err(ClientError::BackingOff(error.to_string()));
         }
-        match self.open_proven(peer).await {
+        match self.open_boxed(peer).await {
             Ok(handle) => {
                 state.backoff.reset();
                 state.failed = None;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tarn_security::ClientSecurity;
 use tarn_transport::Transport;
+use tarn_types::BoxFuture;
 use tarn_wire::fetch_stream::{FetchEvent, FetchLimits, FetchStream};
 use tarn_wire::messages::{ApiVersionsRequest, ApiVersionsResponse, FetchRequest};
 use tarn_wire::{
@@ -123,11 +124,14 @@ impl Connection {
         Connection::open_once(peer, options).await
     }
 
-    async fn open_once(peer: Peer, options: ConnectionOptions) -> Result<Connection> {
-        let addresses = peer.resolve(options.connect_timeout).await?;
-        let mut connection = Self::open_any(peer, addresses, options).await?;
-        connection.log_in().await?;
-        Ok(connection)
+    /// Boxed, so that it is not compiled again in every crate that connects.
+    fn open_once(peer: Peer, options: ConnectionOptions) -> BoxFuture<'static, Result<Connection>> {
+        Box::pin(async move {
+            let addresses = peer.resolve(options.connect_timeout).await?;
+            let mut connection = Self::open_any(peer, addresses, options).await?;
+            connection.log_in().await?;
+            Ok(connection)
+        })
     }
 
     /// Uses the first address that responds to ApiVersions. A TCP connection is not enough: a load

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tarn_security::Secret;
 use tarn_security::sasl::{ClientExchange, Mechanism};
+use tarn_types::BoxFuture;
 use tarn_wire::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use tarn_wire::{ErrorCode, Message, Request, Str, VersionRange};
 use tokio::time::Instant;
@@ -67,8 +68,12 @@ impl Connection {
         }
         session.is_renewing = true;
         tokio::time::sleep_until(session.logged_in_at + LOGIN_INTERVAL_MIN).await;
-        // Boxed, so that it does not add to the future of every request.
-        Box::pin(self.log_in()).await
+        self.log_in_boxed().await
+    }
+
+    /// Adds nothing to the future of every request, or to the code of the crates that send one.
+    fn log_in_boxed(&mut self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.log_in())
     }
 
     /// Logs in, if the options have a login.
