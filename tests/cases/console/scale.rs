@@ -1,4 +1,4 @@
-//! Runs `tests/console/scale.js` against a mirror of 10,000 partitions. A second Tarn is the source.
+//! Runs `tests/console/scale.js` against a mirror of 10,000 partitions of another Tarn.
 
 use std::time::Duration;
 
@@ -26,7 +26,8 @@ fn a_console_shows_ten_thousand_partitions() {
     tarn.create_mirror("m", &source.bootstrap(), &[]);
     tarn.add_topics("m", "topic-.*");
     wait::until(Duration::from_secs(300), "a healthy mirror", || {
-        let body = http::get(port, "/api/v1/mirrors")?.body;
+        let stream = http::connect(port).map_err(|e| e.to_string())?;
+        let body = http::exchange(stream, "GET /api/v1/mirrors", &["Host: localhost"])?.body;
         let is_healthy = body.contains(r#""healthyPartitions":10000"#);
         is_healthy.then_some(()).ok_or(body)
     });
