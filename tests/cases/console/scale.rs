@@ -10,7 +10,7 @@ use tarn_tests::{http, timing, wait};
 use super::script::Browser;
 
 #[test]
-#[ignore = "takes five minutes; part of the soak tests and of bin/bench.sh recovery"]
+#[ignore = "takes minutes; part of the soak tests and of bin/bench.sh recovery"]
 fn a_console_shows_ten_thousand_partitions() {
     let Some(browser) = Browser::install() else {
         return;
