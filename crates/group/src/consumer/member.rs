@@ -79,11 +79,13 @@ impl Current {
             let is_owned = |partition| owned.is_none_or(|owned| owned.contains(partition));
             partitions.keys().any(is_owned)
         };
-        let (mut assigned, mut revoking): (Held, Held) =
-            (self.assigned.iter()).partition(|(partition, _)| target.contains(partition));
+        // One revocation at a time, as in Kafka. A client can miss an assignment that arrives
+        // during one, and would then keep its partitions until the rebalance timeout.
         if owns_any(&self.revoking) {
-            revoking.extend(&self.revoking);
+            return self.clone();
         }
+        let (mut assigned, revoking): (Held, Held) =
+            (self.assigned.iter()).partition(|(partition, _)| target.contains(partition));
         if owns_any(&revoking) {
             // The epoch stays, so that the member can still commit for these partitions.
             return Current {

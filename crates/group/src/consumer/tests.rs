@@ -12,7 +12,7 @@ use tarn_wire::messages::consumer_group_heartbeat_request::TopicPartitions;
 use tarn_wire::{ErrorCode, Str, Uuid};
 
 use super::assignor::{Topic, range, uniform};
-use super::member::{Partitions, by_topic};
+use super::member::{Current, Partitions, by_topic};
 use super::{ConsumerGroup, Heartbeat, TopicAccess, pattern};
 use crate::config::GroupConfig;
 use crate::managed::test_metadata::add_partition;
@@ -342,6 +342,22 @@ proptest! {
             assert!(pattern::compile(&format!("\\Q{text}\\E")).unwrap().is_match(text.as_bytes()));
         }
     }
+}
+
+#[test]
+fn an_assignment_does_not_change_until_a_revocation_is_acknowledged() {
+    let first = |count| Partitions::from_iter((0..count).map(|index| (topic_id(0), index)));
+    let step = |current: &Current, epoch, target, owned: Option<i32>| {
+        current.step(&first(target), epoch, owned.map(first).as_ref(), |_| false)
+    };
+    let revoking = step(&step(&Current::default(), 1, 3, Some(0)), 2, 2, None);
+    assert_eq!((revoking.assigned.len(), revoking.revoking.len()), (2, 1));
+    for owned in [None, Some(3)] {
+        assert_eq!(step(&revoking, 3, 1, owned), revoking);
+    }
+    let next = step(&revoking, 3, 1, Some(2));
+    assert_eq!(Vec::from_iter(next.revoking.keys()), [&(topic_id(0), 1)]);
+    assert!(step(&next, 3, 1, Some(1)).is_stable_at(3));
 }
 
 #[test]
