@@ -67,8 +67,31 @@ public final class Driver {
     private static final Duration ADMIN_IDLE_MAX = Duration.ofSeconds(120);
     private final Map<String, Admin> admins = new ConcurrentHashMap<>();
     private final Map<String, Long> adminUsedAt = new ConcurrentHashMap<>();
-    private final Map<String, KafkaProducer<byte[], byte[]>> producers = new ConcurrentHashMap<>();
-    private final Map<String, Load> loads = new ConcurrentHashMap<>();
+    private final Named<KafkaProducer<byte[], byte[]>> producers = new Named<>();
+    private final Named<Load> loads = new Named<>();
+
+    /** Objects by the "name" of a command. Concurrent cases may use the same name on different clusters. */
+    private static final class Named<T> {
+        private final Map<String, T> byAddress = new ConcurrentHashMap<>();
+        /** The latest of each name, for a case that reaches its cluster at another address later. */
+        private final Map<String, T> latest = new ConcurrentHashMap<>();
+
+        private static String key(JsonNode c) { return c.path("b").asText() + " " + c.get("name").asText(); }
+
+        void put(JsonNode c, T value) {
+            byAddress.put(key(c), value);
+            latest.put(c.get("name").asText(), value);
+        }
+
+        T get(JsonNode c) { return byAddress.getOrDefault(key(c), latest.get(c.get("name").asText())); }
+
+        T remove(JsonNode c) {
+            T value = get(c);
+            byAddress.values().remove(value);
+            latest.values().remove(value);
+            return value;
+        }
+    }
 
     public static void main(String[] args) throws Exception {
         PrintStream out = new PrintStream(System.out, false, StandardCharsets.UTF_8);
@@ -141,14 +164,14 @@ public final class Driver {
             case "all_group_offsets": allGroupOffsets(c, a); break;
             case "produce": produce(c, a); break;
             case "producer_open": producerOpen(c); break;
-            case "txn_begin": producers.get(c.get("name").asText()).beginTransaction(); break;
+            case "txn_begin": producers.get(c).beginTransaction(); break;
             case "txn_offset":
-                producers.get(c.get("name").asText()).sendOffsetsToTransaction(
+                producers.get(c).sendOffsetsToTransaction(
                     Map.of(partition(c), new OffsetAndMetadata(c.get("offset").asLong())), new ConsumerGroupMetadata(c.get("group").asText()));
                 break;
-            case "txn_commit": producers.get(c.get("name").asText()).commitTransaction(); break;
-            case "txn_abort": producers.get(c.get("name").asText()).abortTransaction(); break;
-            case "producer_close": producers.remove(c.get("name").asText()).close(Duration.ofSeconds(5)); break;
+            case "txn_commit": producers.get(c).commitTransaction(); break;
+            case "txn_abort": producers.get(c).abortTransaction(); break;
+            case "producer_close": producers.remove(c).close(Duration.ofSeconds(5)); break;
             case "load_start": loadStart(c); break;
             case "load_stop": loadStop(c, a); break;
             case "consume": consume(c, a); break;
@@ -355,13 +378,13 @@ public final class Driver {
                 throw e;
             }
         }
-        producers.put(c.get("name").asText(), producer);
+        producers.put(c, producer);
     }
 
     /** Sends "records" and/or "count" generated ones; with "name" through that open producer, else through one of its own. */
     private void produce(JsonNode c, ObjectNode a) throws Exception {
         boolean own = !c.has("name");
-        KafkaProducer<byte[], byte[]> producer = own ? newProducer(c) : producers.get(c.get("name").asText());
+        KafkaProducer<byte[], byte[]> producer = own ? newProducer(c) : producers.get(c);
         try {
             List<Future<RecordMetadata>> sent = new ArrayList<>();
             for (JsonNode r : c.path("records")) {
@@ -463,12 +486,12 @@ public final class Driver {
 
     private void loadStart(JsonNode c) {
         Load load = new Load(c);
-        loads.put(c.get("name").asText(), load);
+        loads.put(c, load);
         load.start();
     }
 
     private void loadStop(JsonNode c, ObjectNode a) throws Exception {
-        Load load = loads.remove(c.get("name").asText());
+        Load load = loads.remove(c);
         load.stop = true;
         load.join();
         a.put("acked", load.acked.get()).put("failed", load.failed.get());
