@@ -195,7 +195,8 @@ case $#:${1:-} in
     phase "type check for macOS" check_for_macos
     export TARN_PORTABLE_IO=true
     phase "core cases" selected_cases "$core"
-    crate_tests ;;
+    # These tests are about preallocation, which has no fallback.
+    crate_tests --skip tests::reserving:: ;;
   1:memcheck)
     required "install valgrind" tests/install.sh cc make valgrind
     phase memcheck memcheck ;;

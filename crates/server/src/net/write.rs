@@ -319,7 +319,7 @@ mod tests {
         file.write_all(&vec![7; len]).unwrap();
         file.sync_all().unwrap();
         let file = Arc::new(file);
-        for sends_files in [true, false] {
+        for sends_files in [tarn_os::system().can_send_files(), false] {
             for from in [len - 5_000, 0] {
                 tarn_os::system().evict(&file).unwrap();
                 let (got, written) = sent(vec![segment(&file, from..len)], sends_files).await;
