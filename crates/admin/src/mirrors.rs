@@ -1,9 +1,10 @@
 //! Creates and deletes mirrors, and lists the fences that a promote has left.
 
 use serde::Serialize;
-use tarn_mirror_model::config;
+use tarn_mirror_model::config::{self, start};
 use tarn_mirror_model::promotion::manual_lift_command;
 use tarn_mirror_model::state::MirrorState;
+use tarn_types::now_ms;
 
 use crate::client::Admin;
 use crate::describe::{Description, NoticeKind};
@@ -49,7 +50,10 @@ impl Admin {
         let configs = config
             .iter()
             .map(|(key, value)| (key.as_str(), value.as_str()));
-        config::validate_all(configs).map_err(|e| AdminError::InvalidArgument(e.to_string()))?;
+        let position = configs.clone().rfind(|it| it.0 == start::START_POSITION);
+        config::validate_all(configs)
+            .and_then(|()| position.map_or(Ok(()), |it| start::check_not_in_future(it.1, now_ms())))
+            .map_err(|e| AdminError::InvalidArgument(e.to_string()))?;
         if self.list(None).await?.iter().any(|it| it.mirror == mirror) {
             return Err(AdminError::Precondition(format!(
                 "Mirror '{mirror}' already exists"

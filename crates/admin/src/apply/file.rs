@@ -7,8 +7,9 @@ use std::path::Path;
 
 use tarn_metadata::check_topic_name;
 use tarn_metadata::config::ConfigType;
-use tarn_mirror_model::config::{self, BOOTSTRAP_SERVERS, MirrorConfig, TOPICS_EXCLUDE};
+use tarn_mirror_model::config::{self, BOOTSTRAP_SERVERS, MirrorConfig, TOPICS_EXCLUDE, start};
 use tarn_security::properties_file::{self, SyntaxError};
+use tarn_types::now_ms;
 
 use super::yaml::{self, Node, Result, Value, error};
 use crate::error::AdminError;
@@ -182,6 +183,9 @@ impl MirrorSpec {
 
     fn set(&mut self, key: &str, value: &str, line: usize) -> Result<()> {
         let key = config::validate(key, value).map_err(|e| error(line, e))?;
+        if key == start::START_POSITION {
+            start::check_not_in_future(value, now_ms()).map_err(|e| error(line, e))?;
+        }
         if CONSENTS.contains(&key) {
             let message = format!(
                 "{key} allows records to be truncated, so apply does not manage it. Set it with \

@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use tarn_metadata::config::{ConfigType, split_list};
 use tarn_metadata::{DesiredState, Image, Record};
-use tarn_mirror_model::config::start::{LATEST_SET_AT, START_POSITION, StartPosition};
+use tarn_mirror_model::config::start::{self, LATEST_SET_AT, START_POSITION, StartPosition};
 use tarn_mirror_model::config::{self, BOOTSTRAP_SERVERS, MirrorConfig, SOURCE_CLUSTER_ID};
 use tarn_wire::messages::{ConfigRecord, FeatureLevelRecord};
 use tarn_wire::{ProtocolRevision, Str};
@@ -140,17 +140,12 @@ pub fn create_mirror(image: &Image, request: &CreateMirror) -> Result<Vec<Record
     Ok(records)
 }
 
-/// The value of [`LATEST_SET_AT`] for a start position that is set now. Rejects a future time,
-/// which would skip the first records of every new topic.
+/// The value of [`LATEST_SET_AT`] for a start position that is set now.
 fn latest_set_at(position: Option<&str>, now_ms: i64) -> Result<Option<String>, MirrorError> {
-    const CLOCK_SKEW_MS: i64 = 60_000;
-    match position.and_then(StartPosition::parse) {
-        Some(StartPosition::Latest) => Ok(Some(now_ms.to_string())),
-        Some(StartPosition::Time(ms)) if ms > now_ms + CLOCK_SKEW_MS => Err(
-            MirrorError::InvalidConfig(format!("{START_POSITION} must not be in the future")),
-        ),
-        _ => Ok(None),
-    }
+    let position = position.unwrap_or_default();
+    start::check_not_in_future(position, now_ms)?;
+    let is_latest = StartPosition::parse(position) == Some(StartPosition::Latest);
+    Ok(is_latest.then(|| now_ms.to_string()))
 }
 
 /// The revision of the tool that created one of these mirrors (empty = any); `None` when that is

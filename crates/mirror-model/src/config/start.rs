@@ -3,6 +3,8 @@
 use tarn_metadata::Image;
 use tarn_metadata::config::ConfigValue;
 
+use super::InvalidConfig;
+
 /// The config.
 pub const START_POSITION: &str = "mirror.start.position";
 /// A hidden key with the time at which the position was set to `latest`, in epoch ms. The source's
@@ -41,6 +43,17 @@ pub(super) fn check(value: &ConfigValue) -> Result<(), String> {
     match value {
         ConfigValue::Text(text) if StartPosition::parse(text).is_some() => Ok(()),
         _ => Err(RULE.to_owned()),
+    }
+}
+
+/// Rejects a future time, which would skip the first records of every new topic.
+pub fn check_not_in_future(position: &str, now_ms: i64) -> Result<(), InvalidConfig> {
+    const CLOCK_SKEW_MS: i64 = 60_000;
+    match StartPosition::parse(position) {
+        Some(StartPosition::Time(ms)) if ms > now_ms + CLOCK_SKEW_MS => Err(InvalidConfig(
+            format!("{START_POSITION} must not be in the future"),
+        )),
+        _ => Ok(()),
     }
 }
 
