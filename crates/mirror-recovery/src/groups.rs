@@ -54,6 +54,7 @@ use tarn_wire::{Str, Uuid};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, watch};
 
+pub(crate) use self::bounds::assumed_source_start;
 pub use self::checkpoint::Checkpoints;
 use self::coordinators::Coordinators;
 pub use self::coordinators::LocalGroups;

@@ -56,6 +56,9 @@ fn starts_at_a_time(kafka: &Kafka) {
         &fails(&tarn, future, (1, "rejected")).to_string(),
         "in the future",
     );
+    let preview = create.replace("create m", "create n --dry-run");
+    let preview = format!("tarn mirror {}Z", preview.replace("=2020-", "=2999-"));
+    assert_has(&shell(&tarn, &preview).stderr, "in the future");
     text(&tarn, &format!("add m {events} {old} {table}"));
     for (topic, start) in [(&events, 2), (&old, 2), (&table, 0)] {
         assert_starts_at(&tarn, source, topic, 0, start);
@@ -101,6 +104,41 @@ fn a_mirror_starts_at_a_time_and_names_the_groups_that_would_skip_records() {
 #[test]
 fn a_mirror_of_kafka_2_1_starts_at_a_time() {
     starts_at_a_time(&Kafka::start_with("2.1.1", &[]));
+}
+
+#[test]
+fn a_group_that_would_skip_records_is_named_after_a_restart_without_the_source() {
+    let (mut origin, mut tarn) = (Tarn::start(), Tarn::start());
+    let source = &origin.cluster();
+    let events = topic_with(source, "events", "delete", &[-2, -1, 0]);
+    let group = json!({"group": "late", "topic": events, "offset": 1});
+    source.call("commit_offset", group);
+    let configs = [
+        ("mirror.start.position", "2020-01-01T00:00:00Z"),
+        ("mirror.groups.sync.interval.ms", "500"),
+    ];
+    tarn.create_mirror("m", &origin.bootstrap(), &configs);
+    tarn.add_topics("m", &events);
+    assert_starts_at(&tarn, source, &events, 0, 2);
+    let await_group = |tarn: &Tarn| {
+        wait::until(SOON, "the group in the status", || {
+            let status = shell(tarn, "tarn mirror status m --groups").stdout;
+            let is_named = status.contains("before the first copied record");
+            is_named.then_some(()).ok_or(status)
+        });
+    };
+    await_group(&tarn);
+    wait::until(SOON, "the group is synced", || {
+        let found =
+            (tarn.cluster()).call("group_offset", json!({"group": "late", "topic": events}));
+        (found["offset"] == 2)
+            .then_some(())
+            .ok_or(found.to_string())
+    });
+    origin.kill();
+    tarn.stop();
+    tarn.restart();
+    await_group(&tarn);
 }
 
 #[test]

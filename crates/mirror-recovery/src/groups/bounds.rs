@@ -7,6 +7,7 @@ use tarn_log::PartitionLog;
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::replicas::led_by;
+use tarn_mirror_model::config::start::start_time_ms;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::task::{blocking, join_all};
 use tarn_mirror_model::transition::PartitionRecord;
@@ -80,6 +81,17 @@ pub(super) fn stable_offset(log: &MirrorBounds) -> Option<i64> {
         ..0 => log.mirroring.then_some(log.high_watermark),
         offset => Some(offset),
     }
+}
+
+/// Whether a group at `offset` would skip records that only the source has.
+pub(super) fn precedes_copy(log: &MirrorBounds, offset: i64) -> bool {
+    log.source_log_start_offset >= 0 && (0..log.log_start_offset).contains(&offset)
+}
+
+/// The source's log start offset to assume while it is unknown, as after a restart without the
+/// source: a start position may have left out any offset.
+pub(crate) fn assumed_source_start(image: &Image, mirror: &str) -> Option<i64> {
+    start_time_ms(image, mirror).map(|_| 0)
 }
 
 /// The last stable offset before a failover ended the open transactions at `end`. Blocks on disk.
@@ -202,10 +214,12 @@ pub(super) async fn led_here(
         }
         // After the scans, so that the deletion that caused a gap is known.
         let starts = data.source_log_starts(&request.mirror_name);
+        let assumed = assumed_source_start(&broker.image(), &request.mirror_name);
         for it in &mut response.partitions {
             let start = starts.get(&TopicIdPartition::new(it.topic_id, it.partition));
-            let earlier = start.filter(|start| **start < it.log_start_offset);
-            it.source_log_start_offset = earlier.copied().unwrap_or(-1);
+            let start = start.copied().or(assumed.filter(|_| it.mirroring));
+            let earlier = start.filter(|start| *start < it.log_start_offset);
+            it.source_log_start_offset = earlier.unwrap_or(-1);
         }
         for it in &mut response.scans {
             let start = starts.get(&TopicIdPartition::new(it.topic_id, it.partition));

@@ -12,7 +12,7 @@ use tarn_security::acl::{Resource, Rights};
 use tarn_wire::Str;
 use tarn_wire::messages::WriteGroupOffsetsRequest;
 
-use super::bounds::Bounds;
+use super::bounds::{Bounds, precedes_copy};
 use super::requests::{in_turn, round};
 use super::round::{BothSides, SOURCE_LIMIT, Summary};
 use super::{GroupSync, plan};
@@ -114,8 +114,7 @@ fn finding(
             .is_some_and(|it| Some(it.offset.max(start)) != here)
     });
     let skips_records = pairs.iter().any(|(key, pair)| {
-        let log = bounds.get(key).filter(|it| it.source_log_start_offset >= 0);
-        (pair.source.zip(log)).is_some_and(|(it, log)| it.offset < log.log_start_offset)
+        (pair.source.zip(bounds.get(key))).is_some_and(|(it, log)| precedes_copy(log, it.offset))
     });
     let (blocking, reason) = match sides.source.groups.get(id) {
         Some(SourceGroup::Denied) => (

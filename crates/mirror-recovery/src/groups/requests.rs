@@ -160,10 +160,7 @@ fn describe_offset(
         (DesiredState::Paused, _) => Some("the topic is paused"),
         (_, None) => Some("no leader of the partition here answered"),
         (_, Some(log)) if !log.mirroring => Some("the partition is not MIRRORING"),
-        (_, Some(log))
-            if log.source_log_start_offset >= 0
-                && (0..log.log_start_offset).contains(&source_offset) =>
-        {
+        (_, Some(log)) if bounds::precedes_copy(log, source_offset) => {
             Some("it is before the first copied record")
         }
         (_, Some(log)) => source

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use tarn_mirror_model::config::start::start_time_ms;
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::state::MirrorState;
 use tarn_wire::Str;
@@ -14,7 +13,7 @@ use tarn_wire::messages::describe_mirror_loss_response::MirrorLossTopic;
 
 use super::known::{Known, complete_until_ms};
 use super::{Losses, log_of};
-use crate::groups::LastKnown;
+use crate::groups::{LastKnown, assumed_source_start};
 pub(super) use tarn_wire::messages::describe_mirror_loss_response::MirrorLossPartition as Row;
 
 /// Most groups that a row names; it counts all.
@@ -53,14 +52,13 @@ pub(super) fn failover_row(known: &Known, state: MirrorState) -> Row {
     row
 }
 
-/// The offsets that the source has before the start of the copy. If its log start offset is not
-/// known, as after a restart without the source, a start position may have left out any of them.
+/// The offsets that the source has before the start of the copy.
 fn left_out(losses: &Losses, of: &MirrorPartition) -> Option<Range<i64>> {
     let progress = losses.describer.data.progress(of);
-    let has_position = || start_time_ms(&losses.broker.image(), &of.mirror).map(|_| 0);
+    let assumed = || assumed_source_start(&losses.broker.image(), &of.mirror);
     let start = progress
         .and_then(|it| it.source_log_start)
-        .or_else(has_position)?;
+        .or_else(assumed)?;
     Some(start..log_of(losses, of)?.log_start_offset()).filter(|it| !it.is_empty())
 }
 
