@@ -156,7 +156,7 @@ rolling_upgrade() {
       (cd "$tree" && CARGO_PROFILE_DEV_DEBUG=0 cargo build -q -p tarn-cli --target-dir target) || return 1
   fi
   TARN_TEST_FORMER_BIN=${TARN_TEST_FORMER_BIN:-$tree/target/debug/tarn} \
-    cases --include-ignored combined::upgrade::rolling combined::upgrade::quotas one_node_becomes_three
+    cases --include-ignored combined::upgrade::{rolling,quotas,start} one_node_becomes_three
 }
 
 long_form() ( # a row of tests/soak.txt

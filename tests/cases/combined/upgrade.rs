@@ -8,6 +8,7 @@ mod journal;
 mod quorum_recovery;
 mod quotas;
 mod rolling;
+mod start;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
