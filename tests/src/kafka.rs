@@ -24,6 +24,8 @@ const STOP_LIMIT: Duration = Duration::from_secs(60);
 const MEASURED_HEAP_MB: u32 = 1024;
 /// A killed broker's ZooKeeper session must expire before the next one can register.
 const ZOOKEEPER_SESSION_MS: u32 = 2_000;
+/// It defaults to the session timeout, which is too short for a broker to start on a busy machine.
+const ZOOKEEPER_CONNECT_MS: u32 = 60_000;
 
 /// A running Kafka node.
 #[derive(Debug)]
@@ -253,6 +255,7 @@ impl Kafka {
                 "{common}broker.id={node_id}\n\
                  listeners=PLAINTEXT://127.0.0.1:{port}\n\
                  zookeeper.connect={}\n\
+                 zookeeper.connection.timeout.ms={ZOOKEEPER_CONNECT_MS}\n\
                  zookeeper.session.timeout.ms={ZOOKEEPER_SESSION_MS}\n",
                 line("server.properties", "zookeeper.connect="),
             );
@@ -537,6 +540,7 @@ fn zookeeper_config(dir: &Path, port: u16) -> Result<String> {
         config,
         "broker.id=1\nlisteners=PLAINTEXT://127.0.0.1:{port}\n\
         zookeeper.connect=127.0.0.1:{zookeeper}\n\
+        zookeeper.connection.timeout.ms={ZOOKEEPER_CONNECT_MS}\n\
         zookeeper.session.timeout.ms={ZOOKEEPER_SESSION_MS}\n"
     )
     .ok();
