@@ -52,6 +52,12 @@ impl Versions {
             && self.range(key).is_some()
     }
 
+    /// Whether the broker gets its metadata from a ZooKeeper-based controller.
+    pub fn uses_zookeeper(&self) -> bool {
+        const UPDATE_METADATA: i16 = 6;
+        self.ranges.contains_key(&UPDATE_METADATA)
+    }
+
     /// True when nothing was announced, as of something that only resembles a Kafka.
     pub fn is_empty(&self) -> bool {
         self.ranges.is_empty()

@@ -142,6 +142,10 @@ impl Refresher {
                 Ok(()) => 0,
                 Err(_) => state.failures.saturating_add(1),
             };
+            if outcome.is_err() {
+                // An outage must not count as time in which a topic was missing.
+                state.absences.clear();
+            }
             let pause_ms = match state.failures {
                 0 => interval_ms,
                 n => (FAILED_PAUSE_MS_MIN << (n - 1).min(8))

@@ -42,6 +42,7 @@ const VALUE_BYTES_MAX: usize = 16 * 1024;
 const LISTING_VALID: Duration = Duration::from_secs(25);
 /// Oldest Fetch with record batches; an older source cannot be mirrored.
 const FETCH_MIN: i16 = 4;
+const NO_TOPICS: &str = "the source lists no topics: it is starting, or all of them were deleted";
 
 /// Who the source is. Also tells a source that is too old to be fetched from.
 pub(super) async fn cluster(client: &SourceClient) -> Result<SourceCluster, SourceError> {
@@ -141,6 +142,12 @@ async fn confirm_absences(
     if !knows_its_cluster(&response) {
         return Ok(());
     }
+    // A ZooKeeper-based controller announces the brokers first. In a large cluster that restarts,
+    // the topics follow minutes later.
+    let may_be_starting = response.topics.is_empty() && {
+        let broker = client.note(client.cluster()?.any().await)?;
+        broker.versions().uses_zookeeper()
+    };
     let listed: HashSet<&str> = response
         .topics
         .iter()
@@ -148,9 +155,11 @@ async fn confirm_absences(
         .collect();
     let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.name();
     for (name, answer) in answers.iter_mut() {
-        if matches!(answer, TopicAnswer::Unknown(why) if why.contains(unknown))
-            && !listed.contains(&**name)
-        {
+        let is_missing = matches!(answer, TopicAnswer::Unknown(why) if why.contains(unknown))
+            && !listed.contains(&**name);
+        if is_missing && may_be_starting {
+            *answer = TopicAnswer::Unknown(NO_TOPICS.to_owned());
+        } else if is_missing {
             *answer = TopicAnswer::Absent;
             client.unlisted.lock().insert(name.clone(), Instant::now());
         }

@@ -454,6 +454,29 @@ async fn a_deleted_topic_costs_two_questions_and_time() {
     world.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_outage_does_not_count_as_time_without_the_topic() {
+    let dir = tempfile::tempdir().unwrap();
+    let (world, _) = mirrored(dir.path()).await;
+    let wait = std::time::Duration::from_millis(3_000);
+    let after = alter(&world, "mirror.source.topic.deletion.after.ms", "3000").await;
+    assert_eq!(after, (0, None));
+    {
+        let mut script = world.plane.0.lock();
+        script.topics.clear();
+        script.metadata.clear();
+    }
+    let is_missing = |w: &World| w.plane.0.lock().metadata.iter().any(|it| it.1.is_empty());
+    world.eventually("the topic is missing", is_missing).await;
+    world.plane.0.lock().down = Some("connection refused".into());
+    tokio::time::sleep(wait).await;
+    let back = std::time::Instant::now();
+    world.plane.0.lock().down = None;
+    world.until("t", "FAILED").await;
+    assert!(back.elapsed() >= wait / 2, "{:?}", back.elapsed());
+    world.stop().await;
+}
+
 /// What the mirror's own connections met before the source came back refuses no add.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_add_asks_the_source_afresh_before_it_is_refused() {

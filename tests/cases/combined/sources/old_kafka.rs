@@ -1,6 +1,7 @@
-//! A real Kafka 2.1.1. The steps share one broker, which is slow to start.
+//! Real Kafka brokers with ZooKeeper. The steps on 2.1.1 share one broker, which is slow to start.
 
 use std::fs;
+use std::time::Duration;
 
 use serde_json::json;
 use tarn_tests::jars::{self, Logging};
@@ -101,4 +102,28 @@ fn a_topic_recreated_with_fewer_partitions_fails_as_a_whole(source: &Kafka, tarn
     });
     tarn.await_state("m", "FAILED", LIMIT, |row| row["topic"] == "shrunk");
     assert_eq!(tarn.cluster().end_offset("shrunk", 0), 10);
+}
+
+/// Without its only topic, the broker responds as it does while its controller starts.
+#[test]
+fn an_empty_listing_of_a_source_with_zookeeper_is_not_a_deletion() {
+    let source = Kafka::start_with("2.8.2", &[]);
+    let cluster = source.cluster();
+    cluster.create_topic("only", 1, json!({}));
+    let tarn = mirrored(&source, &[("only", 1)]);
+    let stop = "mirror.source.topic.deletion.policy=stop";
+    tarn.mirrors_ok(&["--alter", "--mirror", "m", "--add-config", stop]);
+    cluster.call("delete_topic", json!({"topic": "only"}));
+    wait::until(LIMIT, "a notice about the empty listing", || {
+        let notices = tarn.mirrors_ok(&["--describe", "--notices", "--json"]);
+        let is_there = notices.contains("the source lists no topics");
+        is_there.then_some(()).ok_or(notices)
+    });
+    wait::stays(Duration::from_secs(4), "no failover", || {
+        let row = tarn.describe("m").remove(0);
+        let is_mirroring = row["state"] == "MIRRORING";
+        is_mirroring.then_some(()).ok_or(row.to_string())
+    });
+    cluster.create_topic("other", 1, json!({}));
+    tarn.await_state("m", "STOPPED", LIMIT, |_| true);
 }
