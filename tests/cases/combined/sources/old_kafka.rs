@@ -127,3 +127,36 @@ fn an_empty_listing_of_a_source_with_zookeeper_is_not_a_deletion() {
     cluster.create_topic("other", 1, json!({}));
     tarn.await_state("m", "STOPPED", LIMIT, |_| true);
 }
+
+#[test]
+fn a_source_that_restarts_without_a_broker_has_lost_no_topic_or_partition() {
+    let mut first = Kafka::start_with("2.1.1", &[]);
+    let cluster = first.cluster();
+    cluster.create_topic("split", 1, json!({}));
+    let mut second = first.join(2);
+    cluster.call("create_partitions", json!({"topic": "split", "count": 2}));
+    cluster.produce_many("split", 2, 10, 10, json!({}));
+    assert!(second.partition_dir("split", 1).exists());
+    // Kafka picks the broker at random.
+    let mut names = (0..30).map(|it| format!("away-{it}"));
+    let away = names.find(|name| {
+        cluster.create_topic(name, 1, json!({}));
+        cluster.produce_many(name, 1, 1, 10, json!({}));
+        second.partition_dir(name, 0).exists()
+    });
+    let topics = [("split", 2), (&away.unwrap(), 1)];
+    let tarn = mirrored(&first, &topics);
+    second.kill();
+    first.kill();
+    first.restart();
+    wait::stays(Duration::from_secs(10), "nothing fails", || {
+        let rows = tarn.describe("m");
+        let is_mirroring = rows.iter().all(|it| it["state"] == "MIRRORING");
+        is_mirroring.then_some(()).ok_or(format!("{rows:?}"))
+    });
+    second.restart();
+    for (topic, partitions) in topics {
+        cluster.produce_many(topic, partitions, 10, 10, json!({}));
+        tarn.await_caught_up(&cluster, topic, partitions, LIMIT);
+    }
+}
