@@ -8,6 +8,7 @@ use tarn_types::{NodeId, TimeMs};
 
 use crate::clock::CoreClock;
 use crate::election::Candidate;
+use crate::role::Ballot;
 use crate::{
     Action, DirectoryId, EpochHistory, Event, LogEnd, Message, RaftError, RequestId, Role,
     VoterHistory, Voters,
@@ -90,6 +91,9 @@ pub struct Core {
     pub(crate) next_to_ask: usize,
     /// How many of the next ballots are short, because the leader is known to be gone.
     pub(crate) quick_ballots: u32,
+    /// Pre-votes that this observer has blocked since it last had a leader; see
+    /// [`Core::stand_if_blocking`].
+    pub(crate) blocked_ballots: u32,
     /// From when a majority of pre-votes is enough; see [`Settings::first_election_wait_ms`].
     pub(crate) majority_suffices_ms: Option<i64>,
     random: u64,
@@ -156,6 +160,7 @@ impl Core {
             clock: CoreClock::new(),
             next_to_ask: 0,
             quick_ballots: 0,
+            blocked_ballots: 0,
             majority_suffices_ms: None,
             random: settings.seed | 1,
             next_request: settings.seed,
@@ -315,19 +320,20 @@ impl Core {
     fn tick(&mut self, now_ms: i64) {
         match &self.role {
             Role::Unattached {
-                election_deadline_ms,
+                election_deadline_ms: deadline_ms,
             }
             | Role::Resigned {
-                election_deadline_ms,
-            } if now_ms >= *election_deadline_ms => {
+                election_deadline_ms: deadline_ms,
+            }
+            | Role::Prospective(Ballot { deadline_ms, .. })
+            | Role::Candidate(Ballot { deadline_ms, .. })
+                if now_ms >= *deadline_ms =>
+            {
                 if self.may_stand() {
                     self.become_prospective(now_ms);
                 } else {
                     self.ask_some_voter(now_ms);
                 }
-            }
-            Role::Prospective(ballot) | Role::Candidate(ballot) if now_ms >= ballot.deadline_ms => {
-                self.become_prospective(now_ms)
             }
             Role::Follower { .. } => self.tick_follower(now_ms),
             Role::Leader(_) => self.tick_leader(now_ms),

@@ -58,6 +58,9 @@ impl Core {
             pre_vote,
         };
         self.send(candidate.id, reply);
+        if is_asked && pre_vote && candidate.log_end.epoch < self.history.end().epoch {
+            self.stand_if_blocking(now_ms);
+        }
     }
 
     fn would_vote(&self, candidate: Candidate, pre_vote: bool) -> bool {

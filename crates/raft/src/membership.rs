@@ -17,6 +17,8 @@ use crate::{Core, DirectoryId, Role};
 /// A node may become a voter when it had the whole log within this time. A leader that writes all
 /// the time is rarely met without something new.
 const CAUGHT_UP_WITHIN_MS: i64 = 60_000;
+/// Pre-votes that an observer rejects before it stands, so that the voters get the first tries.
+const BLOCKED_BALLOTS_MAX: u32 = 3;
 
 /// Voters that one set may name.
 pub const VOTERS_MAX: usize = 1_000;
@@ -98,15 +100,17 @@ impl Core {
             .is_some_and(|committed| committed >= self.voters.newest_end())
     }
 
+    /// Whether this node leads and has committed a record of its epoch.
+    fn has_committed_in_epoch(&self) -> bool {
+        matches!(&self.role, Role::Leader(it) if self.high_watermark > Some(it.epoch_start_offset))
+    }
+
     /// The set after this change, if it may be made now.
     pub fn plan_voters(&self, change: &VoterChange) -> Result<Voters, VoterChangeError> {
         let Role::Leader(leadership) = &self.role else {
             return Err(VoterChangeError::NotLeader);
         };
-        let leads_for_sure = self
-            .high_watermark
-            .is_some_and(|committed| committed > leadership.epoch_start_offset);
-        if !leads_for_sure || !self.voters_are_committed() {
+        if !self.has_committed_in_epoch() || !self.voters_are_committed() {
             return Err(VoterChangeError::Pending);
         }
         let mut voters = match (self.voters(), change) {
@@ -223,15 +227,31 @@ impl Core {
         self.is_voter() || (!self.voters_are_committed() && was_voter())
     }
 
+    /// Called when this node rejects a candidate with an older log that counts it as a voter. If
+    /// the record that added this node was never committed, the node is an observer in its own log,
+    /// yet the candidate may be unable to win without it. After a few such ballots it stands once.
+    pub(crate) fn stand_if_blocking(&mut self, now_ms: i64) {
+        let knows_voters = self.voters().is_dynamic() && !self.voters().is_empty();
+        if self.may_stand() || !knows_voters || !matches!(self.role, Role::Unattached { .. }) {
+            return;
+        }
+        self.blocked_ballots += 1;
+        if self.blocked_ballots >= BLOCKED_BALLOTS_MAX {
+            self.blocked_ballots = 0;
+            self.become_prospective(now_ms);
+        }
+    }
+
     /// This node's own vote, if it has one.
     pub(crate) fn own_vote(&self) -> BTreeSet<NodeId> {
         let me = self.settings.me;
         BTreeSet::from_iter(self.is_voter().then_some(me))
     }
 
-    /// A leader that was removed leads on until the set without it is committed.
+    /// A leader that is no voter leads until the set without it, and a record of its own epoch,
+    /// are committed.
     pub(crate) fn resign_if_removed(&mut self, now_ms: i64) {
-        if self.is_leader() && !self.is_voter() && self.voters_are_committed() {
+        if self.has_committed_in_epoch() && !self.is_voter() && self.voters_are_committed() {
             self.resign(now_ms);
         }
     }

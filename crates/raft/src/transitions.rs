@@ -70,6 +70,7 @@ impl Core {
             ..before
         });
         self.quick_ballots = 0;
+        self.blocked_ballots = 0;
         self.role = Role::Follower {
             leader,
             fetch_deadline_ms: now_ms + self.settings.fetch_timeout_ms,

@@ -281,3 +281,55 @@ fn a_node_votes_when_its_disk_is_named_and_not_when_another_is() {
     assert!(!ask(disk(SECOND), 2));
     assert!(ask(disk(THIRD), 3));
 }
+
+/// The third node has an uncommitted record that adds this one, and the other voter lost its disk.
+#[test]
+fn an_observer_that_blocks_the_election_leads_until_the_voters_have_its_log() {
+    let mut core = core(ME, dynamic(&[SECOND, THIRD]));
+    let receive = |core: &mut Core, from, message| core.step(Event::Receive(from, message), 1);
+    let actions = receive(&mut core, SECOND, Message::BeginEpoch { epoch: 2 });
+    let (epoch, end_offset) = (2, 5);
+    let records = FetchOutcome::Records(vec![BatchSpan { epoch, end_offset }]);
+    core.step(answer(SECOND, &actions, epoch, records), 1);
+    durable(&mut core, 1);
+    core.step(Event::Tick, 60_000);
+    let receive = |core: &mut Core, from, message| core.step(Event::Receive(from, message), 60_000);
+    for _ in 0..3 {
+        assert_eq!(core.role().name(), "Unattached");
+        let vote = Message::Vote {
+            epoch,
+            log_end: LogEnd {
+                epoch: 1,
+                offset: 9,
+            },
+            pre_vote: true,
+            directory: Some(disk(THIRD)),
+            voter_directory: Some(disk(ME)),
+        };
+        receive(&mut core, THIRD, vote);
+    }
+    let mut unanswered = core.clone();
+    unanswered.step(Event::Tick, 120_000);
+    assert_eq!(unanswered.role().name(), "Unattached", "it stands once");
+
+    for (epoch, pre_vote) in [(2, true), (3, false)] {
+        for voter in [SECOND, THIRD] {
+            assert!(!core.is_leader(), "its own vote does not count");
+            let granted = Message::VoteReply {
+                epoch,
+                leader: None,
+                granted: true,
+                pre_vote,
+            };
+            receive(&mut core, voter, granted);
+        }
+    }
+    core.step(Event::Appended { end_offset: 6 }, 60_000);
+    durable(&mut core, 60_000);
+    for voter in [SECOND, THIRD] {
+        assert!(core.is_leader());
+        fetch(&mut core, voter, disk(voter), 60_000);
+    }
+    assert_eq!(core.high_watermark(), Some(6));
+    assert_eq!(core.role().name(), "Resigned");
+}
