@@ -196,7 +196,8 @@ fn apply(
             let outcome = log.retention(NOW).unwrap();
             log.update_config(config.clone());
             assert_eq!(before - outcome.bytes, log.size_bytes());
-            assert!(outcome.bytes == 0 || log.size_bytes() >= keep_bytes.min(before));
+            // Segments below the log start offset are deleted whatever size remains.
+            assert!(log.log_start_offset() == m.start || log.size_bytes() >= keep_bytes);
             assert!(log.log_start_offset() <= m.watermark);
             m.start = log.log_start_offset();
         }
