@@ -307,12 +307,23 @@ impl LogDir {
             .get(&(topic.to_owned(), partition))
             .cloned()
     }
-    /// Takes the recovery points of partitions that are about to be deleted out with one write.
-    /// [`LogDir::delete_log`] would write and sync the whole file once for each of them.
+    /// Removes the checkpoint entries of partitions that are about to be deleted, all at once.
+    /// [`LogDir::delete_log`] would write and sync the files once for each of them.
     pub fn prepare_deletions(&self, goes: impl Fn(&str, i32) -> bool) -> Result<(), LogError> {
         self.state.check_online()?;
-        self.state
-            .forget_recovery_points(|topic, partition| !goes(topic, partition))
+        self.forget_on_disk(|topic, partition| !goes(topic, partition))
+    }
+
+    /// Removes recovery points and high watermarks from their files. After a crash, a new partition
+    /// of the same name would otherwise take its records below them for synced and committed.
+    fn forget_on_disk(&self, keep: impl Fn(&str, i32) -> bool) -> Result<(), LogError> {
+        let points = self.state.forget_recovery_points(&keep);
+        let mut lines = self.high_watermarks.lock();
+        lines.forget(|k| !keep(&k.0, k.1));
+        if lines.unwritten {
+            return points.and(self.store_lines(checkpoint::HIGH_WATERMARKS, &mut lines));
+        }
+        points
     }
 
     /// Removes a partition for good: closes, forgets its checkpoint lines, renames to `…-delete`,
@@ -325,14 +336,8 @@ impl LogDir {
         let busy = self.busy(&key);
         let _one_at_a_time = busy.lock();
         let log = self.logs.lock().remove(&key);
-        self.high_watermarks.lock().forget(|k| *k == key);
         self.log_starts.lock().forget(|k| *k == key);
-        // Its line must not outlive it: a new partition of that name would be believed up to a
-        // foreign offset.
-        let forget = || {
-            self.state
-                .forget_recovery_points(|t, p| (t, p) != (topic, partition))
-        };
+        let forget = || self.forget_on_disk(|t, p| (t, p) != (topic, partition));
         let forgotten = forget();
         match log {
             Some(log) => log.delete()?,
@@ -367,9 +372,8 @@ impl LogDir {
     /// Takes the checkpoint lines out that `keep` does not name: partitions that are not in the
     /// metadata any more.
     pub fn forget_lines(&self, keep: impl Fn(&str, i32) -> bool) -> Result<(), LogError> {
-        self.high_watermarks.lock().forget(|k| !keep(&k.0, k.1));
         self.log_starts.lock().forget(|k| !keep(&k.0, k.1));
-        self.state.forget_recovery_points(keep)
+        self.forget_on_disk(keep)
     }
     /// Whether a partition has its folder here, not one of another topic id, or should have one by
     /// its recovery point.
@@ -445,16 +449,19 @@ impl LogDir {
         line: impl Fn(&PartitionLog) -> Option<i64>,
     ) -> Result<(), LogError> {
         let mut lines = lines.lock();
-        let path = self.path.join(file);
         for (k, log) in self.logs.lock().iter() {
             lines.set(k, line(log));
         }
-        if !lines.unwritten && path.exists() {
+        if !lines.unwritten && self.path.join(file).exists() {
             return Ok(());
         }
+        self.store_lines(file, &mut lines)
+    }
+    fn store_lines(&self, file: &str, lines: &mut Lines) -> Result<(), LogError> {
         self.state.check_online()?;
+        let content = checkpoint::format_offsets(&lines.now);
         self.state
-            .replace_file(&path, &checkpoint::format_offsets(&lines.now), true)?;
+            .replace_file(&self.path.join(file), &content, true)?;
         lines.unwritten = false;
         Ok(())
     }

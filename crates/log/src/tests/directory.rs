@@ -244,6 +244,30 @@ fn a_deleted_partition_leaves_nothing_and_readers_keep_their_bytes() {
     assert!(dir.scan().unwrap().is_empty());
 }
 
+#[test]
+fn a_new_partition_does_not_inherit_the_high_watermark_of_its_name() {
+    for sets_aside in [false, true] {
+        let home = Home::new();
+        let open = |dir: &LogDir, id| {
+            dir.open_log("t", 0, Some(id), LogConfig::default(), NOW)
+                .unwrap()
+        };
+        let dir = LogDir::open(home.root()).unwrap();
+        ten(&open(&dir, "one"));
+        dir.write_checkpoints().unwrap();
+        match sets_aside {
+            true => drop(dir.set_aside(&dir.scan().unwrap()[0]).unwrap()),
+            false => dir.delete_log("t", 0).unwrap(),
+        }
+        let log = open(&dir, "two");
+        client(&log, batch(0, 0, 4, 10)).unwrap();
+        log.flush().unwrap();
+        drop((log, dir));
+        let log = open(&LogDir::open(home.root()).unwrap(), "two");
+        assert_eq!((log.log_end_offset(), log.high_watermark()), (4, 0));
+    }
+}
+
 /// The log of a mirror loses what lies below its log start and nothing else, however old or large
 /// it is.
 #[test]
