@@ -16,8 +16,8 @@ use serde_json::Value;
 use crate::host::{Host, Output};
 use crate::operations::Operation;
 use crate::requests::{
-    Admin, Batch, Command, Fault, Log, MIRROR, Offset, Produced, Producer, Result, Settings, TOPIC,
-    Transaction,
+    Admin, Batch, Command, Fault, Log, MIRROR, Offset, Produced, Producer, Record, Result,
+    Settings, TOPIC, Transaction,
 };
 use crate::scenario::Scenario;
 use crate::state::Side;
@@ -34,6 +34,12 @@ pub(crate) fn text(error: impl Into<anyhow::Error>) -> String {
     format!("{:#}", error.into())
 }
 
+fn aborted_ids(logs: &[Log]) -> BTreeSet<u32> {
+    let records = logs.iter().flat_map(|it| &it.records).map(|it| it.1);
+    let aborted = records.filter(|it| it.key == Record::ABORTED);
+    aborted.map(|it| it.id).collect()
+}
+
 pub(crate) struct Cluster<'a> {
     layout: Layout<'a>,
     nodes: RefCell<Vec<Node<'a>>>,
@@ -41,6 +47,8 @@ pub(crate) struct Cluster<'a> {
     transcript: fs::File,
     clients: Cell<usize>,
     value_bytes: usize,
+    /// The ids of the aborted records that a failover left visible, and warned of.
+    pub(crate) unrepaired: BTreeSet<u32>,
 }
 
 impl<'a> Cluster<'a> {
@@ -74,6 +82,7 @@ impl<'a> Cluster<'a> {
             mirror_config: config.display().to_string(),
             transcript: fs::File::create(dir.join(format!("{side:?}-tool.log")))?,
             clients: Cell::new(0),
+            unrepaired: BTreeSet::new(),
             value_bytes: if scenario.uses(Operation::FillDisk) {
                 MORE_THAN_A_PAGE
             } else {
@@ -236,7 +245,17 @@ impl<'a> Cluster<'a> {
 
     /// Reads every partition of a topic from its leader with `read_committed`.
     pub(crate) fn consume(&self, topic: &str) -> Result<Vec<Log>> {
-        self.client().consume(topic).map_err(text)
+        let logs = self.client().consume(topic).map_err(text)?;
+        let visible = &aborted_ids(&logs) - &self.unrepaired;
+        match visible.is_empty() {
+            true => Ok(logs),
+            false => Err(format!("{topic} shows the aborted records {visible:?}")),
+        }
+    }
+
+    /// The ids of the aborted records that a `read_committed` consumer sees.
+    pub(crate) fn visible_aborted(&self) -> Result<BTreeSet<u32>> {
+        Ok(aborted_ids(&self.client().consume(TOPIC).map_err(text)?))
     }
 
     /// Reads the logs of a partition's running in-sync replicas from their disks.

@@ -226,8 +226,6 @@ impl Client<'_> {
                 check(data.error_code)?;
                 let aborted = data.aborted_transactions.unwrap_or_default();
                 decode(data.records.unwrap_or_default(), aborted, &mut log)?;
-                let dirty = log.records.iter().find(|it| it.1.key == Record::ABORTED);
-                ensure!(dirty.is_none(), "an aborted record is visible: {dirty:?}");
                 if log.end >= data.last_stable_offset || log.end == offset {
                     return anyhow::Ok(log);
                 }

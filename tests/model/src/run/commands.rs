@@ -150,7 +150,7 @@ impl Run<'_> {
 
     /// As after `--remove`, and no transaction is torn.
     fn fail_over_consistently(&mut self, side: Side) -> Result {
-        self.await_state(side, "STOPPED")?;
+        self.await_failover(side)?;
         let committed = self.state[side.other()].committed.clone();
         let whole = |it: &Cluster<'_>| whole_transactions(&it.consume(TOPIC)?, &committed);
         self.state[side].committed = self.eventually(side, "keep transactions whole", whole)?;
@@ -170,11 +170,24 @@ impl Run<'_> {
         }
     }
 
-    /// After `--remove` the side has every record of its source below the reported loss.
-    fn fail_over(&mut self, side: Side) -> Result {
+    /// Returns whether the side warns that a repair was still pending. Only then may it show aborted
+    /// records, whose marker the source had compacted away.
+    fn await_failover(&mut self, side: Side) -> Result<bool> {
         self.await_state(side, "STOPPED")?;
         let is_unconfirmed = self.scenario.compacted
             && self.eventually(side, "report its repairs", |it| it.doubts_its_table())?;
+        if is_unconfirmed {
+            let visible = self.eventually(side, "serve its copy", |it| it.visible_aborted())?;
+            for cluster in &mut self.clusters {
+                cluster.unrepaired.extend(&visible);
+            }
+        }
+        Ok(is_unconfirmed)
+    }
+
+    /// After `--remove` the side has every record of its source below the reported loss.
+    fn fail_over(&mut self, side: Side) -> Result {
+        let is_unconfirmed = self.await_failover(side)?;
         let read = |cluster: &Cluster<'_>| {
             let (logs, loss) = (cluster.consume(TOPIC)?, cluster.reported_loss()?);
             if logs.len() > loss.len() || logs.len() < self.state[side].ledgers.len() {
