@@ -125,6 +125,10 @@ struct Cycle<'a> {
     has_unsent_holds: bool,
     /// The last holds have ended, and the brokers have not been told.
     is_lifting_holds: bool,
+    /// A complete poll has been processed, so `holds` has every hold that is needed.
+    knows_all_holds: bool,
+    /// Since when [`Tracker::awaits_failed_over_topic`].
+    deadlocked_since: Option<Instant>,
     /// The last scan has stopped before the end of a log.
     has_unscanned: bool,
     /// The last step of the source found commits, a backlog, or no response.
@@ -221,6 +225,8 @@ impl<'a> Cycle<'a> {
             holds: Vec::new(),
             has_unsent_holds: false,
             is_lifting_holds: false,
+            knows_all_holds: false,
+            deadlocked_since: None,
             has_unscanned: false,
             is_hot: false,
             has_backlog: false,

@@ -83,6 +83,14 @@ impl Tracker {
         log.is_some_and(|it| it.floor == i64::MAX) && self.is_full()
     }
 
+    /// Whether a transaction waits for a partition that has failed over while `__consumer_offsets`
+    /// is not established. It may then never be, and no topic has a point without it.
+    pub(crate) fn awaits_failed_over_topic(&self) -> bool {
+        let is_final = |id: &LogId| self.logs.get(id).is_some_and(Log::is_drained);
+        let mut offsets_logs = self.logs.iter().take_while(|it| it.0.is_offsets());
+        offsets_logs.any(|it| !it.1.has_point()) && self.blocked.values().any(is_final)
+    }
+
     pub(super) fn is_full(&self) -> bool {
         self.window_len() >= WINDOW_MAX
     }

@@ -529,6 +529,27 @@ fn a_new_topic_casts_doubt_only_on_the_offsets_of_tied_ones() {
 }
 
 #[test]
+fn a_transaction_that_is_torn_before_there_is_a_point_is_reported_as_a_deadlock() {
+    let mut deadlocks = 0;
+    for seed in 0..20 {
+        let mut world = World::new(seed);
+        world.paused = Some(4);
+        (0..20).for_each(|_| world.step());
+        world.drain();
+        assert!(!world.tracker.awaits_failed_over_topic(), "it may resume");
+        world.set_topics(&[4]);
+        let mut scan = world.scan(4, world.copied[4] as i64);
+        scan.is_final = true;
+        world.tracker.scanned(&[scan]);
+        world.tracker.advance(0);
+        let has_no_point = !world.tracker.logs[&LogId::offsets(0)].has_point();
+        assert_eq!(world.tracker.awaits_failed_over_topic(), has_no_point);
+        deadlocks += usize::from(has_no_point);
+    }
+    assert!(deadlocks > 0);
+}
+
+#[test]
 fn a_full_window_gives_up_the_point_before_a_gap_and_reports_that_it_is_stuck() {
     let mut world = with_paused_output();
     world.paused = None;

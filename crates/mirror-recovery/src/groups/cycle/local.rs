@@ -9,6 +9,7 @@ use tarn_mirror_source::seam::groups::{SourceGroup, SourceGroups};
 use tarn_types::TopicIdPartition;
 use tarn_wire::Uuid;
 use tarn_wire::messages::read_mirror_bounds_request::{PartitionHold, RequestedScan};
+use tokio::time::Instant;
 
 use super::Cycle;
 use super::report::HELD_MIN;
@@ -23,12 +24,15 @@ use crate::tracker::point::Hold;
 
 /// How long a group without an offset here waits before it gets the log start.
 const FIRST_OFFSET_PATIENCE: Duration = Duration::from_secs(2);
+/// How long a tracker that cannot be established is kept for the report of torn transactions.
+const DEADLOCK_PATIENCE: Duration = Duration::from_secs(5);
 
 impl Cycle<'_> {
     /// `polled` is what remains of a poll after its offsets were offered.
     pub(super) async fn step_locally(&mut self, polled: Option<SourceGroups>) -> Summary {
         let (mut summary, is_poll) = (Summary::default(), polled.is_some());
         let mut source = polled.unwrap_or_default();
+        let is_complete_poll = is_poll && source.problems.is_empty();
         summary.problems.append(&mut source.problems);
         if self.restoring.is_some() {
             return Summary::failed("the last checkpoint has not been read yet".into());
@@ -70,6 +74,9 @@ impl Cycle<'_> {
             None => {}
         }
         self.update_holds();
+        if is_complete_poll && !self.knows_all_holds {
+            (self.knows_all_holds, self.has_unsent_holds) = (true, true);
+        }
         if !is_poll {
             self.shared.lock().offsets_written += summary.offsets_written;
         }
@@ -94,11 +101,12 @@ impl Cycle<'_> {
             ..Default::default()
         });
         let sends_holds = self.has_unsent_holds || renews_holds;
+        // The holds of an earlier coordinator stay until this one knows its own. Even an empty list
+        // is then sent, which also ends those from before a topic's last failover.
+        let has_own_holds = self.knows_all_holds || !self.holds.is_empty();
         let extras = Extras {
             scans: scans.map(scan).collect(),
-            // Holds of an earlier coordinator stay until this one has its own.
-            holds: (sends_holds && !self.holds.is_empty() || self.is_lifting_holds)
-                .then(|| holds.collect()),
+            holds: (sends_holds && has_own_holds || self.is_lifting_holds).then(|| holds.collect()),
         };
         let ids = Vec::from_iter(self.outputs.values().map(|it| it.0));
         let (sync, mirror) = (self.round.sync, self.round.mirror);
@@ -118,6 +126,9 @@ impl Cycle<'_> {
         let restart = tracker.advance(now_ms);
         let restart = restart.or_else(|| is_source_up.then(|| tracker.expire(limit, now_ms))?);
         let is_stuck = is_source_up && tracker.is_stuck();
+        let is_deadlocked = is_source_up && tracker.awaits_failed_over_topic();
+        let since = self.deadlocked_since.unwrap_or_else(Instant::now);
+        self.deadlocked_since = is_deadlocked.then_some(since);
         self.has_unscanned = scans.iter().any(|it| it.next_offset < it.end_offset);
         self.has_backlog |= self.has_unscanned;
         if let Some(reason) = restart {
@@ -125,6 +136,8 @@ impl Cycle<'_> {
                 .record(format!("transaction tracking restarts: {reason}"));
         } else if is_stuck {
             self.follow_again("too many transactions wait for a partition that has no point");
+        } else if is_deadlocked && since.elapsed() > DEADLOCK_PATIENCE {
+            self.follow_again("a failover has torn a transaction before there was a point");
         }
     }
 

@@ -225,8 +225,10 @@ impl Cycle<'_> {
         commits: bool,
     ) -> Result<Result<(), NoPoint>, MirrorError> {
         let (mut offsets, lower_bounds) = self.kept_offsets(topics);
-        if commits {
-            self.store_point(false).await.map_err(unavailable)?;
+        // A point that a preview has shown must survive a restart, if only as an earlier one.
+        let stored = self.store_point(false).await;
+        if commits || self.checkpoint.is_empty() {
+            stored.map_err(unavailable)?;
         }
         if offsets.is_empty() {
             return Ok(Ok(()));
