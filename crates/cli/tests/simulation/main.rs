@@ -49,10 +49,11 @@ fn simulated_sequences_agree_with_the_model() {
 
 /// 1111 and 3075: a hold from before a failover delays the repair after the failback. 391 and 4535:
 /// a restart follows the first preview of the point. 2547: a failover tears a transaction before
-/// there is a point. 2799: a consistent failover comes before a repair.
+/// there is a point. 2799 and 3147: a consistent failover comes before a repair.
 #[test]
 fn seeds_that_failed_once_pass() {
-    run_seeds(&[391, 1111, 2547, 2799, 3075, 4535], 2, REPLAY, run_child);
+    let seeds = [391, 1111, 2547, 2799, 3075, 3147, 4535];
+    run_seeds(&seeds, 2, REPLAY, run_child);
 }
 
 #[test]

@@ -150,7 +150,17 @@ impl Run<'_> {
 
     /// As after `--remove`, and no transaction is torn.
     fn fail_over_consistently(&mut self, side: Side) -> Result {
-        self.await_failover(side)?;
+        if self.await_failover(side)? && self.state[side].prepared {
+            // The repair waits because the point may still be before the compacted records. The
+            // failover then truncates and reports records that were seen in the copy.
+            let loss = self.eventually(side, "report its loss", |it| it.reported_loss())?;
+            let own = &mut self.state[side];
+            for (ledger, lost_from) in own.ledgers.iter_mut().zip(loss) {
+                let kept = ledger.below(lost_from.unwrap_or(i64::MAX));
+                own.caught_up &= kept == *ledger;
+                *ledger = kept;
+            }
+        }
         let committed = self.state[side.other()].committed.clone();
         let whole = |it: &Cluster<'_>| whole_transactions(&it.consume(TOPIC)?, &committed);
         self.state[side].committed = self.eventually(side, "keep transactions whole", whole)?;
