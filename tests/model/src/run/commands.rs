@@ -180,8 +180,8 @@ impl Run<'_> {
         }
     }
 
-    /// Returns whether the side warns that a repair was still pending. Only then may it show aborted
-    /// records, whose marker the source had compacted away.
+    /// Returns whether the side warns that a repair was still pending. Only then may it show
+    /// aborted records, whose marker the source had compacted away.
     fn await_failover(&mut self, side: Side) -> Result<bool> {
         self.await_state(side, "STOPPED")?;
         let is_unconfirmed = self.scenario.compacted
