@@ -154,9 +154,9 @@ fn a_promise_that_is_not_kept_is_noticed() {
     }
 }
 
-/// 14286: a topic is deleted while a broker opens its logs, and made anew. 17228: a broker crashes
-/// after a topic was recreated. The others: all who know that the ISR has shrunk crash, and the
-/// check took the ISR of before.
+/// 14286: a topic is deleted and recreated while a broker opens its logs. 17228: a broker crashes
+/// after a topic was recreated. The others: every node that knows of an ISR shrink crashes, so the
+/// check must not use the previous ISR.
 #[test]
 fn seeds_that_failed_once_pass() {
     for seed in [13_397, 13_755, 14_286, 17_228, 18_185, 19_731] {
