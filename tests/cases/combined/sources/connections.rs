@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use serde_json::json;
-use tarn_tests::cluster::TarnCluster;
+use tarn_tests::cluster::{TarnCluster, partitions};
 use tarn_tests::ports::placements;
 use tarn_tests::raw::RawClient;
 use tarn_tests::settings::Settings;
@@ -78,8 +78,39 @@ fn a_silent_leader_is_named_before_any_request_times_out() {
         ("mirror.fetch.wait.max.ms", "100"),
     ]);
     scene.await_copy();
+    // The first epoch bump restarts the fetch with a leader lookup, at no fixed time. A fetch that
+    // is resumed after the bump keeps its leader.
+    wait::until(LIMIT, "the leader epoch is bumped", || {
+        let found = partitions(scene.tarn.address(), "t").map_err(|e| e.to_string())?;
+        (found[0].leader_epoch > 0)
+            .then_some(())
+            .ok_or(format!("{found:?}"))
+    });
+    scene.pause();
+    scene.resume();
+    scene.write(0, "b");
+    scene.await_copy();
+
     leader.set(|it| it.response.clear());
     await_reason(&scene.tarn, "t-0: no response from source broker 1");
+}
+
+#[test]
+fn a_source_that_falls_silent_before_a_leader_lookup_is_reported() {
+    let scene = Scene::new(1);
+    scene.write(0, "a");
+    scene.mirror(&[
+        ("request.timeout.ms", "600000"),
+        ("mirror.socket.timeout.ms", "600000"),
+    ]);
+    scene.await_copy();
+    scene.pause();
+    scene.proxy.set(|it| it.response.clear());
+    scene.resume();
+    await_reason(
+        &scene.tarn,
+        "t-0: no response from the source to a metadata request",
+    );
 }
 
 #[test]
