@@ -175,7 +175,7 @@ impl Journal {
             high_watermark: 0,
             topic_id: Some(Uuid::METADATA_TOPIC.to_string()),
             now_ms,
-            dir_state: LogDirState::detached(&settings.metadata_dir),
+            dir_state: LogDirState::of_metadata_log(&settings.metadata_dir),
         };
         let mut ballast = Ballast::open(&dir);
         let open = || {
@@ -463,4 +463,49 @@ pub(crate) fn decode_records(batch: &Bytes) -> Result<Vec<Record>, ControllerErr
         decoded.push(Record::decode(value)?);
     }
     Ok(decoded)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch() -> Vec<u8> {
+        let mut batch = BatchBuilder::new();
+        batch.add(1, None, Some(b"value"), &[]);
+        batch.build().unwrap()
+    }
+
+    #[test]
+    fn the_log_is_readable_while_partitions_hold_all_their_open_files() {
+        let root = tempfile::tempdir().unwrap();
+        let settings = Settings::single(1, "cluster", root.path());
+        let mut journal = Journal::open(&settings, 1).unwrap();
+        journal.append(batch(), 1, 1).unwrap();
+        journal.sync().unwrap();
+
+        // The limit is global, but no other test of this crate opens a partition.
+        tarn_log::set_open_files_max(16);
+        let options = OpenOptions {
+            clean_shutdown: false,
+            recovery_point: None,
+            log_start_offset: 0,
+            high_watermark: 0,
+            topic_id: None,
+            now_ms: 1,
+            dir_state: LogDirState::detached(root.path()),
+        };
+        let read_partition = |index| {
+            let dir = root.path().join(format!("t-{index}"));
+            let log = PartitionLog::open(&dir, LogConfig::default(), options.clone())?;
+            log.append_as_leader(&mut batch(), LeaderEpoch(1), AppendOrigin::Internal, 1)?;
+            log.flush()?;
+            let slice = log.read(0, 1, 1, true)?;
+            Ok::<_, LogError>((log, slice))
+        };
+        let held: Vec<_> = (0..17).map(read_partition).collect();
+        let is_short = |it: &Result<_, _>| matches!(it, Err(LogError::Shortage { .. }));
+        assert!(held.iter().any(is_short));
+
+        assert_eq!(journal.read(0, 1).unwrap().len(), batch().len());
+    }
 }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tarn_types::{Counter, DurationHistogram};
 
 use crate::checkpoint;
-use crate::descriptors::is_shortage;
+use crate::descriptors::{DescriptorShares, is_shortage};
 use crate::error::LogError;
 use crate::journal::Journal;
 use crate::open_files::OpenFiles;
@@ -54,7 +54,7 @@ pub struct DirCounters {
 }
 
 /// State shared by all logs of one directory. [`LogDirState::detached`] makes one without a
-/// [`crate::LogDir`] (tests, the metadata log).
+/// [`crate::LogDir`].
 pub struct LogDirState {
     dir: PathBuf,
     offline: OnceLock<Arc<str>>,
@@ -138,8 +138,13 @@ impl LogDirState {
         let files = Arc::clone(OpenFiles::of_process());
         Arc::new(LogDirState::new(dir, None, Health::unwatched(), files))
     }
+    /// Detached, for the metadata log. A controller that cannot read its log halts, so its files
+    /// come from the reserved descriptors, which partitions cannot use up.
+    pub fn of_metadata_log(dir: &Path) -> Arc<LogDirState> {
+        let files = OpenFiles::new(DescriptorShares::of_process(None).kept_back / 4);
+        LogDirState::with_open_files(dir, files)
+    }
     /// Detached, with a budget of open files of its own.
-    #[cfg(test)]
     pub(crate) fn with_open_files(dir: &Path, files: Arc<OpenFiles>) -> Arc<LogDirState> {
         Arc::new(LogDirState::new(dir, None, Health::unwatched(), files))
     }
