@@ -24,6 +24,7 @@ pub(super) struct Findings {
 struct Member<'a> {
     number: usize,
     findings: &'a Mutex<Findings>,
+    is_closing: AtomicBool,
 }
 
 impl ClientContext for Member<'_> {}
@@ -32,6 +33,8 @@ impl ConsumerContext for Member<'_> {
     fn pre_rebalance(&self, _: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
         let mut findings = self.findings.lock().unwrap();
         match rebalance {
+            // librdkafka discards an assignment that arrives now, and does not always revoke it.
+            Rebalance::Assign(_) if self.is_closing.load(Relaxed) => {}
             Rebalance::Assign(list) => {
                 for partition in list.elements().iter().map(|it| it.partition()) {
                     findings.assignments += 1;
@@ -70,7 +73,11 @@ pub(super) fn audit(
             // Dropping a consumer polls it, which would store the offsets of unread records.
             .set("enable.auto.offset.store", "false")
             .set("auto.offset.reset", "earliest")
-            .create_with_context(Member { number, findings })
+            .create_with_context(Member {
+                number,
+                findings,
+                is_closing: AtomicBool::new(false),
+            })
             .unwrap();
         consumer.subscribe(&[topic]).unwrap();
         let joined = Instant::now();
@@ -83,5 +90,6 @@ pub(super) fn audit(
                 let _ = consumer.store_offset_from_message(&message);
             }
         }
+        consumer.context().is_closing.store(true, Relaxed);
     }
 }
