@@ -1,11 +1,12 @@
 //! Owns reading and writing with librdkafka, the client of most languages.
 
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use rdkafka::client::ClientContext;
 use rdkafka::config::ClientConfig;
-use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, ConsumerGroupMetadata};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Headers, Message};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer, ProducerContext};
@@ -205,4 +206,25 @@ pub fn produce(
             .unwrap_or_else(std::sync::PoisonError::into_inner),
     );
     Ok(deliveries)
+}
+
+/// Adds a group's offsets to the open transaction.
+///
+/// While its cached group coordinator is down, librdkafka 2.12 ignores the timeout and looks for a
+/// new one only when another connection changes its state. Such a call is abandoned.
+///
+/// # Errors
+/// What librdkafka reports, or no result within `limit`. The producer must then be replaced.
+pub fn send_offsets(
+    producer: &Arc<impl Producer + Send + Sync + 'static>,
+    offsets: TopicPartitionList,
+    group: ConsumerGroupMetadata,
+    limit: Duration,
+) -> Result<()> {
+    let (producer, (sender, receiver)) = (Arc::clone(producer), mpsc::channel());
+    std::thread::spawn(move || {
+        sender.send(producer.send_offsets_to_transaction(&offsets, &group, limit))
+    });
+    let result = receiver.recv_timeout(limit);
+    Ok(result.context("sending the offsets timed out")??)
 }

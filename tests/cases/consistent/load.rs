@@ -19,6 +19,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use tarn_tests::jars::{self, KAFKA_CURRENT, Logging};
+use tarn_tests::librdkafka::send_offsets;
 use tarn_tests::process::{Process, Scratch};
 
 pub(super) const PARTITIONS: i32 = 2;
@@ -211,7 +212,7 @@ impl Worker {
 
     fn copy(&mut self) -> Result<()> {
         let open = |number| self.producer(&format!("{}-{number}", self.name));
-        let producers = [open(0)?, open(1)?];
+        let producers = [open(0)?, open(1)?].map(Arc::new);
         let consumer: BaseConsumer = client_config(&self.bootstrap)
             .set("group.id", self.name)
             .set("enable.auto.commit", "false")
@@ -222,7 +223,6 @@ impl Worker {
             inputs.add_partition_range(topic, 0, PARTITIONS - 1);
         }
         consumer.assign(&inputs)?;
-        let group = consumer.group_metadata().context("no group")?;
         let (mut values, mut offsets) = (Vec::new(), TopicPartitionList::new());
         while self.is_running() {
             // The consumer recovers from its errors.
@@ -245,7 +245,8 @@ impl Worker {
             for value in &values {
                 send(producer, STATEMENTS, self.attempt, self.name, value)?;
             }
-            producer.send_offsets_to_transaction(&offsets, &group, CALL_LIMIT)?;
+            let group = consumer.group_metadata().context("no group")?;
+            send_offsets(producer, offsets.clone(), group, CALL_LIMIT)?;
             if self.attempt % 7 == 0 {
                 producer.flush(CALL_LIMIT)?;
                 abort(producer)?;

@@ -1,6 +1,6 @@
 //! One interface to the transactional producers of Java (protocol V2) and librdkafka (V1).
 
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -8,6 +8,7 @@ use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, Threa
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use serde_json::{Value, json};
 use tarn_tests::driver::driver;
+use tarn_tests::librdkafka::send_offsets;
 
 use crate::fixture::unique;
 
@@ -38,7 +39,7 @@ fn text(error: impl ToString) -> String {
     error.to_string()
 }
 
-fn send_offset(producer: &Librdkafka, group: &str, topic: &str, offset: i64) -> Outcome {
+fn send_offset(producer: &Arc<Librdkafka>, group: &str, topic: &str, offset: i64) -> Outcome {
     let mut config = ClientConfig::new();
     let config = config.set("group.id", group).set("log_level", "0");
     let consumer: BaseConsumer = config.create().map_err(text)?;
@@ -47,9 +48,7 @@ fn send_offset(producer: &Librdkafka, group: &str, topic: &str, offset: i64) -> 
         .add_partition_offset(topic, 0, Offset::Offset(offset))
         .map_err(text)?;
     let group = consumer.group_metadata().unwrap();
-    producer
-        .send_offsets_to_transaction(&offsets, &group, OFFSET_LIMIT)
-        .map_err(text)
+    send_offsets(producer, offsets, group, OFFSET_LIMIT).map_err(text)
 }
 
 impl Producer {
@@ -120,18 +119,7 @@ impl Producer {
                 "txn_offset",
                 json!({"group": group, "topic": topic, "offset": offset}),
             ),
-            Producer::Librdkafka(producer) => {
-                // While its cached group coordinator is down, librdkafka 2.12 ignores the timeout
-                // and looks for a new one only when another connection changes its state. Such a
-                // call is abandoned with its producer.
-                let (sender, receiver) = mpsc::channel();
-                let (producer, group, topic) =
-                    (producer.clone(), group.to_owned(), topic.to_owned());
-                std::thread::spawn(move || {
-                    sender.send(send_offset(&producer, &group, &topic, offset))
-                });
-                receiver.recv_timeout(OFFSET_LIMIT).map_err(text)?
-            }
+            Producer::Librdkafka(producer) => send_offset(producer, group, topic, offset),
         }
     }
 
