@@ -14,6 +14,8 @@ if [ -z "${TARN_BIN:-}" ] && { [ ! -x "$program" ] || [ -n "$(sources_since "$pr
   command -v cc >/dev/null || {
     echo "${0##*/} needs a C compiler (package gcc or clang)" >&2; exit 1
   }
-  cargo build --profile quickstart -p tarn-cli
+  # rustc allocates with jemalloc. Huge pages save about a tenth of its CPU time on kernels that
+  # provide them only on request.
+  MALLOC_CONF=${MALLOC_CONF-thp:always} cargo build --profile quickstart -p tarn-cli
   program=$target/quickstart/tarn
 fi
