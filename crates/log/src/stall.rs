@@ -15,6 +15,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::task::Waker;
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
@@ -213,6 +214,7 @@ struct GroupState {
     stuck: usize,
     standing_in: usize,
     closed: bool,
+    on_stuck: Option<Waker>,
 }
 
 impl WorkerGroup {
@@ -225,6 +227,10 @@ impl WorkerGroup {
     /// The calling thread belongs to the group from now on. Call it when the thread starts.
     pub fn enrol(self: &Arc<Self>) {
         GROUP.set(Some(Arc::clone(self)));
+    }
+    /// Sets the waker that every scan calls while a thread of the group is stuck.
+    pub fn wake_while_stuck(&self, waker: Waker) {
+        self.state.lock().on_stuck = Some(waker);
     }
     /// Blocks until a thread of the group is stuck that nobody stands in for; false when the group
     /// is closed.
@@ -252,7 +258,10 @@ impl WorkerGroup {
     }
     /// Ends every [`Self::stand_by`].
     pub fn close(&self) {
-        self.state.lock().closed = true;
+        let mut state = self.state.lock();
+        state.closed = true;
+        // It refers to the runtime, which refers to this group.
+        state.on_stuck = None;
         self.changed.notify_all();
     }
     /// So many threads of the group are stuck, as the watchdog sees it.
@@ -260,9 +269,13 @@ impl WorkerGroup {
         let mut state = self.state.lock();
         let more = stuck > state.stuck;
         state.stuck = stuck;
+        let waker = state.on_stuck.as_ref().filter(|_| stuck > 0).cloned();
         drop(state);
         if more {
             self.changed.notify_all();
+        }
+        if let Some(waker) = waker {
+            waker.wake();
         }
     }
 }
@@ -367,14 +380,6 @@ fn scan(dog: &Watchdog, seen: &mut HashMap<usize, Seen>, elapsed: Duration) -> b
         true
     });
     *seen = now_seen;
-    dog.groups.lock().retain(|group| {
-        let Some(group) = group.upgrade() else {
-            return false;
-        };
-        let key = Arc::as_ptr(&group) as usize;
-        group.set_stuck(stuck.get(&key).copied().unwrap_or(0));
-        true
-    });
     dog.dirs.lock().retain(|dir| {
         let Some(dir) = dir.upgrade() else {
             return false;
@@ -385,6 +390,16 @@ fn scan(dog: &Watchdog, seen: &mut HashMap<usize, Seen>, elapsed: Duration) -> b
             of_dir(&longest).unwrap_or_default(),
             of_dir(&longest_sync).unwrap_or_default(),
         );
+        true
+    });
+    // After the directories: a spare worker that still saw its directory as quick would block on
+    // it too.
+    dog.groups.lock().retain(|group| {
+        let Some(group) = group.upgrade() else {
+            return false;
+        };
+        let key = Arc::as_ptr(&group) as usize;
+        group.set_stuck(stuck.get(&key).copied().unwrap_or(0));
         true
     });
     !seen.is_empty()

@@ -5,6 +5,7 @@
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::task::Wake;
 use std::thread::available_parallelism;
 use std::time::Duration;
 
@@ -77,6 +78,16 @@ fn hand_the_driver_on() -> bool {
     outside.spawn(move || drop(runtime.spawn(async {}))).is_ok()
 }
 
+/// Wakes an idle worker from outside of the runtime, so that it polls the sockets and timers that a
+/// stuck worker has left. See [`hand_the_driver_on`].
+struct IdleWorker(Handle);
+
+impl Wake for IdleWorker {
+    fn wake(self: Arc<Self>) {
+        drop(self.0.spawn(async {}));
+    }
+}
+
 /// Worker threads of a runtime, as many as there are processors, and as many again in reserve.
 #[derive(Debug, Clone)]
 pub struct SpareWorkers {
@@ -113,6 +124,8 @@ impl SpareWorkers {
     /// Puts the reserve to sleep. Call it once the runtime is there; [`SpareWorkers::close`] must
     /// come before the runtime ends.
     pub fn start(&self, runtime: &Handle) {
+        let idle = Arc::new(IdleWorker(runtime.clone()));
+        self.group.wake_while_stuck(idle.into());
         for _ in 0..self.cores {
             let group = self.group.clone();
             runtime.spawn(async move {

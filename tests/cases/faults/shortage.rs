@@ -376,3 +376,53 @@ fn a_frozen_disk_holds_up_nobody_but_its_own_partitions() {
     assert_eq!(produce_to(&mut client, "t", served.iter().copied()), []);
     tarn.check_healthy();
 }
+
+/// More writes than the broker has worker threads reach a disk that has just frozen, at once or a
+/// few milliseconds apart. The other directory is served in every round.
+#[test]
+fn writes_to_a_frozen_disk_never_block_all_worker_threads() {
+    const PARTITIONS: i32 = 16;
+    const WRITERS: u32 = 12;
+    let scratch = Scratch::new("freezes");
+    let Some(disk) = Ext4::mount(scratch.path(), 64) else {
+        return not_run::note("device: no file system can be mounted and frozen here");
+    };
+    let (well, dead) = (scratch.path().join("well"), disk.path().join("dead"));
+    let dirs = format!("{},{}", well.display(), dead.display());
+    let mut tarn = Tarn::start_with(&[("log.dirs", dirs.as_str())]);
+    create_topic(&tarn, "t", PARTITIONS, &[]);
+    let port = tarn.port();
+    let (served, stuck): (Vec<i32>, Vec<i32>) = {
+        produce_to_all(&mut RawClient::connect(port).unwrap(), "t", 0..PARTITIONS);
+        (0..PARTITIONS).partition(|p| well.join(format!("t-{p}")).exists())
+    };
+    assert!(
+        served.len() >= 4 && stuck.len() >= 4,
+        "{served:?} {stuck:?}"
+    );
+
+    for round in 0..30 {
+        let gap = Duration::from_millis([0, 2, 20][round % 3]);
+        std::thread::scope(|scope| {
+            let _frozen = disk.freeze();
+            for (n, &partition) in (0..WRITERS).zip(stuck.iter().cycle()) {
+                let mut client = RawClient::connect(port).unwrap();
+                scope.spawn(move || {
+                    std::thread::sleep(gap * n);
+                    let refused = produce_to(&mut client, "t", std::iter::once(partition));
+                    assert!(refused.iter().all(|(_, code)| *code == STORAGE_ERROR));
+                });
+            }
+            for _ in 0..8 {
+                std::thread::sleep(Duration::from_millis(30));
+                raw::api_versions(port).unwrap_or_else(|e| panic!("round {round}: {e:#}"));
+                let mut client = RawClient::connect(port).unwrap();
+                assert_eq!(produce_to(&mut client, "t", served.iter().copied()), []);
+            }
+        });
+        produce_to_all(&mut RawClient::connect(port).unwrap(), "t", 0..PARTITIONS);
+        // The spare workers return to the reserve.
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    tarn.check_healthy();
+}
