@@ -3,6 +3,7 @@
 //! taken out of its runtime for so long. Also the threads in reserve of a runtime, which stand in
 //! for those that were already inside a write when the disk stopped answering.
 
+use std::cell::Cell;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::task::Wake;
@@ -17,6 +18,50 @@ use crate::error::ReplicaError;
 /// How often a thread that stands in checks whether it is still needed.
 const STAND_IN_CHECK_EVERY: Duration = Duration::from_millis(100);
 
+/// Identifies a log directory.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Directory(usize);
+
+impl Directory {
+    pub(crate) fn of(log: &PartitionLog) -> Directory {
+        Directory(Arc::as_ptr(log.dir_state()).addr())
+    }
+
+    /// Records that this thread has woken a task that waited for a partition in this directory.
+    pub(crate) fn note_woken_task(self) {
+        WOKEN.set(match WOKEN.get() {
+            Woken::None => Woken::For(self),
+            Woken::For(directory) if directory == self => return,
+            _ => Woken::ForSeveral,
+        });
+    }
+}
+
+/// The directories for which a thread has woken tasks that it may still hold.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Woken {
+    None,
+    For(Directory),
+    ForSeveral,
+}
+
+thread_local! {
+    static WOKEN: Cell<Woken> = const { Cell::new(Woken::None) };
+}
+
+/// tokio keeps the task that a worker woke last in a slot from which no other worker can steal it.
+/// If that task needs another directory, it must not wait for a call to the disk of `log`. A new
+/// task takes over the slot.
+fn release_woken_task(log: &PartitionLog) {
+    let woken = WOKEN.get();
+    if woken != Woken::None && woken != Woken::For(Directory::of(log)) {
+        WOKEN.set(Woken::None);
+        if let Ok(runtime) = Handle::try_current() {
+            drop(runtime.spawn(async {}));
+        }
+    }
+}
+
 /// Runs `work`, which reads or writes files of `log`. Refuses it when the disk has not answered for
 /// long.
 pub(crate) fn run<T>(
@@ -24,6 +69,7 @@ pub(crate) fn run<T>(
     work: impl FnOnce() -> Result<T, ReplicaError>,
 ) -> Result<T, ReplicaError> {
     if !log.may_wait() {
+        release_woken_task(log);
         return work();
     }
     let _permit = log.wait_permit()?;
@@ -84,7 +130,10 @@ struct IdleWorker(Handle);
 
 impl Wake for IdleWorker {
     fn wake(self: Arc<Self>) {
-        drop(self.0.spawn(async {}));
+        // A queued task has woken a worker already, unless all of them are stuck.
+        if self.0.metrics().global_queue_depth() == 0 {
+            drop(self.0.spawn(async {}));
+        }
     }
 }
 

@@ -147,6 +147,7 @@ impl Partition {
     ) -> Arc<Self> {
         let guard = guard::effective(membership.as_deref(), None);
         let mirror_hold = MirrorHold::provisional(&log);
+        let directory = disk::Directory::of(&log);
         let partition = Arc::new(Partition {
             internal: topics::is_internal(&topic),
             topic,
@@ -177,8 +178,8 @@ impl Partition {
             is_alone: AtomicBool::new(false),
             fault: Mutex::default(),
             has_fault: AtomicBool::new(false),
-            watchers: WatchList::default(),
-            follower_watchers: WatchList::default(),
+            watchers: WatchList::new(directory),
+            follower_watchers: WatchList::new(directory),
             verifications: Default::default(),
             mirror_hold: Mutex::new(mirror_hold),
         });

@@ -14,6 +14,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::disk::Directory;
+
 /// One waiting request and the numbers of its partitions that moved since it last read them.
 #[derive(Debug)]
 pub(crate) struct Waiter {
@@ -81,6 +83,7 @@ impl Waiter {
 #[derive(Debug, Default)]
 pub(crate) struct WatchList {
     entries: Mutex<Entries>,
+    directory: Directory,
 }
 
 #[derive(Debug, Default)]
@@ -90,6 +93,14 @@ struct Entries {
 }
 
 impl WatchList {
+    /// For a partition in `directory`.
+    pub(crate) fn new(directory: Directory) -> Self {
+        WatchList {
+            entries: Mutex::default(),
+            directory,
+        }
+    }
+
     /// Enters `waiter`, which knows this partition as number `index`. The returned key is for
     /// [`WatchList::remove`].
     pub(crate) fn register(&self, waiter: &Arc<Waiter>, index: u32) -> u32 {
@@ -129,6 +140,7 @@ impl WatchList {
         let entries = self.entries.lock();
         for (waiter, index) in entries.waiters.iter().flatten() {
             waiter.mark(*index);
+            self.directory.note_woken_task();
         }
     }
 

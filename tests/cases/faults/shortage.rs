@@ -51,6 +51,15 @@ fn produce_to(
     topic: &str,
     partitions: impl Iterator<Item = i32>,
 ) -> Vec<(i32, i16)> {
+    produce_with_acks(client, topic, partitions, -1)
+}
+
+fn produce_with_acks(
+    client: &mut RawClient,
+    topic: &str,
+    partitions: impl Iterator<Item = i32>,
+    acks: i16,
+) -> Vec<(i32, i16)> {
     let data = partitions.map(|p| {
         PartitionProduceData::default()
             .with_index(p)
@@ -60,7 +69,7 @@ fn produce_to(
         .with_name(TopicName(text(topic)))
         .with_partition_data(data.collect());
     let request = ProduceRequest::default()
-        .with_acks(-1)
+        .with_acks(acks)
         .with_timeout_ms(30_000)
         .with_topic_data(vec![topic]);
     let answer = client.call(9, &request).expect("the connection lives");
@@ -422,6 +431,51 @@ fn writes_to_a_frozen_disk_never_block_all_worker_threads() {
         });
         produce_to_all(&mut RawClient::connect(port).unwrap(), "t", 0..PARTITIONS);
         // The spare workers return to the reserve.
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    tarn.check_healthy();
+}
+
+/// One request appends to a healthy disk, which wakes a waiting fetch, and then blocks on a frozen
+/// one. The fetch does not wait for that request.
+#[test]
+fn a_fetch_does_not_wait_for_a_producer_that_blocks_on_another_disk() {
+    let scratch = Scratch::new("woken");
+    let Some(disk) = Ext4::mount(scratch.path(), 64) else {
+        return not_run::note("device: no file system can be mounted and frozen here");
+    };
+    let (well, dead) = (scratch.path().join("well"), disk.path().join("dead"));
+    let dirs = format!("{},{}", well.display(), dead.display());
+    let mut tarn = Tarn::start_with(&[
+        ("log.dirs", dirs.as_str()),
+        ("log.ack.durability", "page-cache"),
+    ]);
+    create_topic(&tarn, "t", 2, &[]);
+    let mut producer = RawClient::connect(tarn.port()).unwrap();
+    produce_to_all(&mut producer, "t", 0..2);
+    let served = i32::from(well.join("t-1").exists());
+    let stuck = 1 - served;
+    assert!(dead.join(format!("t-{stuck}")).exists());
+    let mut consumer = RawClient::connect(tarn.port()).unwrap();
+    consumer.set_read_limit(Duration::from_secs(20)).unwrap();
+    let topic = Topic::Name("t".to_owned());
+
+    for (offset, acks) in (1..).zip([1, -1, 1, -1]) {
+        std::thread::scope(|scope| {
+            let _frozen = disk.freeze();
+            scope.spawn(|| {
+                std::thread::sleep(Duration::from_millis(100));
+                let refused =
+                    produce_with_acks(&mut producer, "t", [served, stuck].into_iter(), acks);
+                assert!(refused.iter().all(|r| *r == (stuck, STORAGE_ERROR)));
+            });
+            let fetched =
+                raw::fetch_once(&mut consumer, &topic, served, offset, 1024, false, 15_000)
+                    .unwrap_or_else(|e| panic!("acks={acks}: {e:#}"));
+            assert_eq!(fetched.error_code, 0);
+            assert_eq!(fetched.high_watermark, offset + 1, "acks={acks}");
+        });
+        produce_to_all(&mut producer, "t", stuck..stuck + 1);
         std::thread::sleep(Duration::from_millis(200));
     }
     tarn.check_healthy();
