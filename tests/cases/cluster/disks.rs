@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use tarn_tests::cluster::{CLUSTER_ID, TarnCluster, storage_format, wipe};
 use tarn_tests::load::assert_sound;
-use tarn_tests::segments;
+use tarn_tests::{segments, wait};
 
-use super::{await_more, load};
+use super::{SETTLE_LIMIT, await_more, load};
 
 const REFUSED_LIMIT: Duration = Duration::from_secs(20);
 
@@ -59,10 +59,16 @@ fn a_flipped_byte_in_the_log_of_a_follower_is_mended_by_the_leader() {
     let mut cluster = TarnCluster::start(&[]);
     let load = load(&cluster, "flipped", 1);
     let id = follower(&cluster, "flipped");
+    let dir = cluster.partition_dir(id, "flipped", 0);
+    // The records acknowledged so far can all be in one batch.
+    wait::until(SETTLE_LIMIT, "four batches in the follower's log", || {
+        let count = segments::batches(&dir).map_err(|e| format!("{e:#}"))?.len();
+        (count >= 4).then_some(()).ok_or_else(|| count.to_string())
+    });
     cluster.node(id).kill();
-    let file = segment(&cluster.partition_dir(id, "flipped", 0));
+    let file = segment(&dir);
     let mut bytes = fs::read(&file).unwrap();
-    let all = segments::batches(file.parent().unwrap()).unwrap();
+    let all = segments::batches(&dir).unwrap();
     let before: usize = all[..all.len() / 2].iter().map(|b| b.bytes.len()).sum();
     // The last byte of a batch in the middle: a value.
     bytes[before - 1] ^= 1;
