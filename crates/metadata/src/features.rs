@@ -11,7 +11,10 @@ pub const FORMAT_VERSION: &str = "tarn.format.version";
 /// The format of the single-node release, which has no SCRAM records.
 pub const FORMAT_FIRST: i16 = 1;
 /// The newest format that this release supports. New clusters start with it.
-pub const FORMAT_LATEST: i16 = 3;
+pub const FORMAT_LATEST: i16 = 4;
+/// The first format whose release checks the level when it reads the metadata log. It is the lowest
+/// level that an upgrade can be finalized at.
+pub const FORMAT_CHECKED: i16 = 3;
 /// Name of the feature that enables transactions: 0 disables them, 1 allows the original protocol,
 /// and 2 also that of KIP-890.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
@@ -35,8 +38,6 @@ pub const NEW_CLUSTER_FEATURES: [(&str, i16); 5] = [
     (STREAMS_VERSION, 1),
     (SHARE_VERSION, 1),
 ];
-/// The first format whose release checks the level when it reads the metadata log.
-const FORMAT_CHECKED: i16 = 3;
 
 /// The records that set a feature to a level, in the log and in snapshots.
 ///

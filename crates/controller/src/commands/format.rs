@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use tarn_metadata::{FORMAT_LATEST, FORMAT_VERSION, Image, NEW_CLUSTER_FEATURES, feature_records};
+use tarn_metadata::{
+    FORMAT_CHECKED, FORMAT_LATEST, FORMAT_VERSION, Image, NEW_CLUSTER_FEATURES, feature_records,
+};
 use tarn_types::NodeId;
 use tarn_wire::ErrorCode;
 
@@ -35,8 +37,8 @@ impl Controller {
         Ok(())
     }
 
-    /// Gives a cluster without brokers and topics the newest feature levels, unless a
-    /// running controller does not support them: one of an earlier release, or of Apache Kafka.
+    /// Gives a cluster without brokers and topics the newest feature levels that its running
+    /// controllers support. It gets none if one of them runs 0.1.0 or Apache Kafka.
     ///
     /// # Errors
     /// When the decision cannot be committed.
@@ -48,15 +50,24 @@ impl Controller {
         if !is_new(&self.image()) {
             return Ok(());
         }
+        let mut format = FORMAT_LATEST;
         for id in self.voters().ids() {
-            if self.supports(id, FORMAT_LATEST).await == Ok(false) {
-                return Ok(());
+            while self.supports(id, format).await == Ok(false) {
+                if format == FORMAT_CHECKED {
+                    return Ok(());
+                }
+                format -= 1;
             }
         }
         let finalized = self.submit("finalize a new cluster", move |image, _| {
             let mut records = Vec::new();
             if is_new(image) {
                 for (name, level) in NEW_CLUSTER_FEATURES {
+                    let level = if name == FORMAT_VERSION {
+                        format
+                    } else {
+                        level
+                    };
                     records.extend(feature_records(name, level));
                 }
             }

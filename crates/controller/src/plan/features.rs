@@ -1,9 +1,9 @@
 //! Finalized features: which exist, which levels they may have, and how they change.
 
 use tarn_metadata::{
-    FORMAT_LATEST, FORMAT_VERSION, GROUP_FORMAT, GROUP_VERSION, Image, METADATA_VERSION,
-    MIRROR_VERSION, Record, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_FORMAT, TRANSACTION_LATEST,
-    TRANSACTION_VERSION, feature_records,
+    FORMAT_CHECKED, FORMAT_LATEST, FORMAT_VERSION, GROUP_FORMAT, GROUP_VERSION, Image,
+    METADATA_VERSION, MIRROR_VERSION, Record, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_FORMAT,
+    TRANSACTION_LATEST, TRANSACTION_VERSION, feature_records,
 };
 use tarn_wire::messages::BrokerRegistrationRequest;
 use tarn_wire::messages::broker_registration_request::Feature;
@@ -129,10 +129,10 @@ pub fn plan_feature(
     if level == present {
         return Ok(Vec::new());
     }
-    if name == FORMAT_VERSION && level != FORMAT_LATEST {
+    if name == FORMAT_VERSION && (level < FORMAT_CHECKED || level < present) {
         return refuse(format!(
-            "{name} can only be raised to {FORMAT_LATEST}: stored data is not converted to an \
-             older format"
+            "{name} can only be raised, to {FORMAT_CHECKED} or higher: stored data is not \
+             converted to an older format"
         ));
     }
     let format = match name {

@@ -63,16 +63,22 @@ fn an_old_broker_prevents_finalizing_and_cannot_register_afterwards() {
         &arguments,
     ));
     assert_eq!(format_level(&node), 3);
-    succeeds(features(&node, "upgrade"));
     assert_eq!(register(&node, &[old]), 35);
     assert_eq!(register(&node, &[old, (FORMAT, 0, 3)]), 0);
+    fails(&features(&node, "upgrade"), "broker 7 does not support");
+    assert_eq!(call(&node, 0, &unregister).error_code, 0);
+    succeeds(features(&node, "upgrade"));
+    assert_eq!(format_level(&node), 4);
+    succeeds(features(&node, "upgrade"));
+    assert_eq!(register(&node, &[old, (FORMAT, 0, 3)]), 35);
+    assert_eq!(register(&node, &[old, (FORMAT, 0, 4)]), 0);
     node.check_healthy();
 }
 
 #[test]
 fn a_new_cluster_has_the_newest_format_and_keeps_it() {
     let node = Tarn::start();
-    for level in [0, 1, 2, 4] {
+    for level in [0, 1, 2, 3, 5] {
         for upgrade_type in 1..=3 {
             let update = FeatureUpdateKey::default()
                 .with_feature(text(FORMAT))
@@ -82,7 +88,7 @@ fn a_new_cluster_has_the_newest_format_and_keeps_it() {
             assert_eq!(call(&node, 1, &request).error_code, 95, "level {level}");
         }
     }
-    assert_eq!(format_level(&node), 3);
+    assert_eq!(format_level(&node), 4);
 }
 
 #[test]

@@ -216,7 +216,7 @@ fn upgrade(release: &str, level: i16) -> Tarn {
     succeeds(features(&pair.destination, "upgrade"));
     pair.destination.kill();
     pair.destination.restart();
-    assert_eq!(format_level(&pair.destination), 3);
+    assert_eq!(format_level(&pair.destination), 4);
     pair.await_recorded(&recorded);
     for change in recorded["changes"].as_array().unwrap() {
         covers(&pair.output(change["command"].as_str().unwrap()), change).unwrap();
