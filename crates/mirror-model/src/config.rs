@@ -9,6 +9,7 @@
 pub mod acl_rules;
 pub mod broker;
 pub mod check;
+pub mod comparison;
 pub mod compiled;
 pub mod exclusions;
 mod groups;
