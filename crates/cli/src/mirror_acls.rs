@@ -218,15 +218,7 @@ async fn list(broker: &Handle, mirror: Option<&str>) -> Result<(), CliError> {
     check(answer.error_code, answer.error_message.as_deref())?;
     for pattern in &answer.resources {
         for entry in &pattern.acls {
-            let acl = Acl::new(AclFields {
-                resource_type: pattern.resource_type,
-                resource_name: &pattern.resource_name,
-                pattern_type: pattern.pattern_type,
-                principal: &entry.principal,
-                host: &entry.host,
-                operation: entry.operation,
-                permission: entry.permission_type,
-            });
+            let acl = Acl::described(pattern, entry);
             println!("{}", acl.map_err(CliError::failed)?);
         }
     }

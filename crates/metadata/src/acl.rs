@@ -3,11 +3,15 @@
 //! Not here: all ACLs of a cluster (`image/acls.rs`), and what follows from them for a caller
 //! (`tarn_security::acl`).
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use tarn_wire::messages::create_acls_request::AclCreation;
 use tarn_wire::messages::delete_acls_request::DeleteAclsFilter;
-use tarn_wire::messages::{AccessControlEntryRecord, RemoveAccessControlEntryRecord};
+use tarn_wire::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
+use tarn_wire::messages::{
+    AccessControlEntryRecord, DescribeAclsRequest, RemoveAccessControlEntryRecord,
+};
 use tarn_wire::{Str, Uuid};
 
 use crate::Record;
@@ -201,6 +205,38 @@ impl Acl {
         Ok(acl)
     }
 
+    /// The request that lists every ACL of a cluster.
+    pub fn describe_all() -> DescribeAclsRequest {
+        /// In a filter: every resource type, pattern type, operation or permission.
+        const ANY: i8 = 1;
+        DescribeAclsRequest {
+            resource_type_filter: ANY,
+            resource_name_filter: None,
+            pattern_type_filter: ANY,
+            principal_filter: None,
+            host_filter: None,
+            operation: ANY,
+            permission_type: ANY,
+            ..Default::default()
+        }
+    }
+
+    /// An entry of a DescribeAcls response, checked as by [`Acl::new`].
+    pub fn described(
+        resource: &DescribeAclsResource,
+        entry: &AclDescription,
+    ) -> Result<Acl, InvalidAcl> {
+        Acl::new(AclFields {
+            resource_type: resource.resource_type,
+            resource_name: &resource.resource_name,
+            pattern_type: resource.pattern_type,
+            principal: &entry.principal,
+            host: &entry.host,
+            operation: entry.operation,
+            permission: entry.permission_type,
+        })
+    }
+
     /// The entry of a CreateAcls request that creates this ACL.
     pub fn creation(&self) -> AclCreation {
         AclCreation {
@@ -275,6 +311,16 @@ impl Acl {
             id,
             ..RemoveAccessControlEntryRecord::default()
         })
+    }
+
+    /// Whether the users of `topics` may depend on the ACL. Nothing links a group or a
+    /// transactional id to a topic, so their ACLs concern all topics.
+    pub fn concerns(&self, topics: &BTreeSet<Str>) -> bool {
+        if self.resource_type != AclResourceType::Topic || self.resource_name == WILDCARD {
+            return !topics.is_empty();
+        }
+        let first = topics.range(self.resource_name.clone()..).next();
+        first.is_some_and(|topic| self.covers(topic))
     }
 
     /// Whether the pattern covers the resource of its type that has this name.

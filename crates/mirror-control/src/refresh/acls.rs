@@ -8,7 +8,6 @@ mod plan;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tarn_metadata::acl::{Acl, AclResourceType, WILDCARD};
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::acl_rules::AclRules;
@@ -108,16 +107,6 @@ fn members(image: &Image, mirror: &str, desired: DesiredState) -> BTreeSet<Str> 
         .members_of(mirror)
         .filter(|it| it.1.desired == desired);
     members.map(|(topic, _)| topic.clone()).collect()
-}
-
-/// Whether the users of `topics` may depend on the ACL. Nothing links a group or a transactional id
-/// to a topic, so their ACLs concern all topics.
-fn concerns(acl: &Acl, topics: &BTreeSet<Str>) -> bool {
-    if acl.resource_type != AclResourceType::Topic || acl.resource_name == WILDCARD {
-        return !topics.is_empty();
-    }
-    let first = topics.range(acl.resource_name.clone()..).next();
-    first.is_some_and(|topic| acl.covers(topic))
 }
 
 /// From the first failover on, nothing that happens at the source changes a right: who locks

@@ -1,7 +1,7 @@
 //! The ACLs of a source, checked as those of any caller. Not here: which of them are copied.
 
 use tarn_client::text_cut;
-use tarn_metadata::acl::{Acl, AclFields};
+use tarn_metadata::acl::Acl;
 use tarn_wire::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use tarn_wire::{ErrorCode, Message};
 
@@ -10,20 +10,9 @@ use crate::seam::{SourceAcls, SourceError};
 
 /// Most ACLs of a source. Of more none is copied: a part could lack the one that denies.
 const ACLS_MAX: usize = 100_000;
-/// In a filter: every resource type, pattern type, operation or permission.
-const ANY: i8 = 1;
 
 pub(super) async fn all(client: &SourceClient) -> Result<SourceAcls, SourceError> {
-    let request = DescribeAclsRequest {
-        resource_type_filter: ANY,
-        resource_name_filter: None,
-        pattern_type_filter: ANY,
-        principal_filter: None,
-        host_filter: None,
-        operation: ANY,
-        permission_type: ANY,
-        ..Default::default()
-    };
+    let request = Acl::describe_all();
     let versions = DescribeAclsRequest::VERSIONS;
     checked(&client.note(client.cluster()?.ask_any(&request, versions).await)?)
 }
@@ -50,19 +39,13 @@ fn checked(response: &DescribeAclsResponse) -> Result<SourceAcls, SourceError> {
     let mut acls = SourceAcls::default();
     for resource in &response.resources {
         for entry in &resource.acls {
-            let fields = AclFields {
-                resource_type: resource.resource_type,
-                resource_name: &resource.resource_name,
-                pattern_type: resource.pattern_type,
-                principal: &entry.principal,
-                host: &entry.host,
-                operation: entry.operation,
-                permission: entry.permission_type,
-            };
-            match Acl::new(fields) {
+            match Acl::described(resource, entry) {
                 Ok(acl) => acls.valid.push(acl),
                 Err(why) => {
-                    let (who, what) = (text_cut(fields.principal), text_cut(fields.resource_name));
+                    let (who, what) = (
+                        text_cut(&entry.principal),
+                        text_cut(&resource.resource_name),
+                    );
                     acls.invalid.insert(format!("{who:?} on {what:?}"), why);
                 }
             }

@@ -14,8 +14,8 @@ use tarn_mirror_source::seam::{Source, SourceError, SourceMirror};
 use tarn_types::topics::is_internal;
 use tarn_wire::{Str, Uuid};
 
+use super::members;
 use super::plan::{AclChange, AclSync};
-use super::{concerns, members};
 use crate::commands::{Decision, Planner, rejoin};
 use crate::durable;
 use crate::history::{Event, EventKind};
@@ -50,7 +50,7 @@ pub(super) fn local_acls<'a>(
     topics: &BTreeSet<Str>,
 ) -> Vec<(Uuid, &'a Acl)> {
     use AclResourceType::{Group, Topic, TransactionalId};
-    let relevant = || image.acls().iter().filter(|(_, acl)| concerns(acl, topics));
+    let relevant = || image.acls().iter().filter(|(_, acl)| acl.concerns(topics));
     let mut unfenced = relevant().map(|(_, acl)| acl.clone()).collect();
     drop_fences(&mut unfenced);
     let unfenced: HashSet<Acl> = unfenced.into_iter().collect();
@@ -69,7 +69,7 @@ fn adoptions(sync: &AclSync<'_>, image: &Image, reverse: &ReverseRules) -> Vec<A
     let others = others.cloned().collect();
     local_acls(sync, image, &rejoin::pending(image, sync.mirror))
         .into_iter()
-        .filter(|(_, acl)| reverse.include(acl) && !concerns(acl, &others))
+        .filter(|(_, acl)| reverse.include(acl) && !acl.concerns(&others))
         .flat_map(|(id, acl)| sync.adopt(id, acl))
         .collect()
 }

@@ -14,8 +14,8 @@ use tarn_mirror_source::seam::{Source, SourceError, SourceMirror};
 use tarn_wire::Str;
 
 use super::failback::{ReverseRules, local_acls};
+use super::members;
 use super::plan::{AclChange, AclSync};
-use super::{concerns, members};
 use crate::commands::rejoin::has_rejoined;
 use crate::refresh::Refresher;
 
@@ -69,7 +69,7 @@ impl Refresher {
             if !plan.missing.is_empty() {
                 return Err("its ACLs are changing".to_owned());
             }
-            plan.changes.retain(|it| concerns(&it.acl, &topics));
+            plan.changes.retain(|it| it.acl.concerns(&topics));
             findings.extend(withhold(&mut plan.changes, &image, &name));
             Ok((plan.changes, findings))
         });
@@ -103,7 +103,7 @@ fn unsynced(blocking: bool, reason: &str) -> Result<Vec<Finding>, SourceError> {
 fn withhold(changes: &mut Vec<AclChange>, image: &Image, mirror: &str) -> Vec<Finding> {
     let stopped = members(image, mirror, DesiredState::Stopped);
     let withheld: Vec<AclChange> = changes
-        .extract_if(.., |it| concerns(&it.acl, &stopped))
+        .extract_if(.., |it| it.acl.concerns(&stopped))
         .filter(|it| !it.is_added || image.acls().ids_of(&it.acl).next().is_none())
         .collect();
     // A grant may rely on a restriction that was withheld.
