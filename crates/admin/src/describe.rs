@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::Serialize;
+use tarn_mirror_model::failback::{FAILBACK_NOTICE, TOMBSTONES_NOTICE};
 use tarn_mirror_model::promotion::FENCE_NOTICE;
 use tarn_mirror_model::state::MirrorState;
 use tarn_types::NodeId;
@@ -165,6 +166,10 @@ pub enum NoticeKind {
     Join,
     /// A promote has left the topic fenced at the source.
     Fence,
+    /// A failback to Apache Kafka has begun or finished.
+    Failback,
+    /// The topic keeps tombstones for a failback.
+    Tombstones,
     /// Any other problem, including those of later releases.
     Other(String),
 }
@@ -172,7 +177,10 @@ pub enum NoticeKind {
 impl NoticeKind {
     pub(crate) fn parse(name: &str) -> NoticeKind {
         use NoticeKind::*;
-        let mut kinds = [Refresh, Verify, Carried, Unused, Durability, Join, Fence].into_iter();
+        let mut kinds = [
+            Refresh, Verify, Carried, Unused, Durability, Join, Fence, Failback, Tombstones,
+        ]
+        .into_iter();
         kinds
             .find(|it| it.name() == name)
             .unwrap_or_else(|| Other(name.into()))
@@ -187,6 +195,8 @@ impl NoticeKind {
             NoticeKind::Durability => "durability",
             NoticeKind::Join => "join",
             NoticeKind::Fence => FENCE_NOTICE,
+            NoticeKind::Failback => FAILBACK_NOTICE,
+            NoticeKind::Tombstones => TOMBSTONES_NOTICE,
             NoticeKind::Other(name) => name,
         }
     }

@@ -17,7 +17,7 @@ use crate::loss::Loss;
 use crate::topics::Topics;
 
 /// The kinds of events that this release records.
-pub const EVENT_KINDS: [&str; 16] = [
+pub const EVENT_KINDS: [&str; 17] = [
     "command",
     "transition",
     "failure",
@@ -32,6 +32,7 @@ pub const EVENT_KINDS: [&str; 16] = [
     "verify",
     "promote",
     "drill",
+    "failback",
     "split-brain",
     "dropped",
 ];

@@ -193,7 +193,8 @@ impl Problem {
         };
         let shown = notices
             .iter()
-            .filter(|it| !it.kind.is_routine() && !is_covered(it));
+            .filter(|it| !it.kind.is_routine() && it.kind != NoticeKind::Tombstones)
+            .filter(|it| !is_covered(it));
         shown
             .map(|it| Problem::new(&it.mirror, &it.to_string()))
             .collect()
@@ -229,9 +230,12 @@ fn lost_offsets(row: &PartitionRow) -> Vec<(&'static str, String)> {
 
 fn needs_attention(notice: &NoticeRow) -> bool {
     match notice.kind {
-        NoticeKind::Carried | NoticeKind::Unused | NoticeKind::Durability | NoticeKind::Fence => {
-            false
-        }
+        NoticeKind::Carried
+        | NoticeKind::Unused
+        | NoticeKind::Durability
+        | NoticeKind::Fence
+        | NoticeKind::Failback
+        | NoticeKind::Tombstones => false,
         // The summary of a round names a broker. A difference names its partition.
         NoticeKind::Verify => !notice.item.starts_with("broker "),
         NoticeKind::Refresh | NoticeKind::Join | NoticeKind::Other(_) => true,

@@ -19,6 +19,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+pub use filter::TombstoneHold;
 pub(crate) use filter::{AbortedRanges, BATCH_BYTES_MAX, Expiry, Filter, Verdict, opened};
 pub(crate) use offset_map::OffsetMap;
 pub(crate) use plan::{Bounds, ClosedSegment, Plan, groups, plan};

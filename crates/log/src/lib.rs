@@ -59,6 +59,7 @@ mod txn_index;
 mod types;
 mod write_buffer;
 
+pub use cleaner::TombstoneHold;
 pub use config::{LogConfig, OpenOptions, TimestampType};
 pub use descriptors::{DescriptorShares, is_shortage, raise_descriptor_limit};
 pub use dir::{LogDir, PartitionDir, take_lock};

@@ -103,6 +103,8 @@ pub struct PartitionLog {
     recent: recent::RecentBatches,
     /// When everything that the last cleaner run left to expire has expired, epoch milliseconds.
     delete_horizon: AtomicI64,
+    /// The same for the tombstones under a hold, without the time that the hold adds.
+    held_delete_horizon: AtomicI64,
     tracking: Mutex<integrity::Tracking>,
     /// Keeps a truncation apart from a swap of the cleaner. Locked before `writer`.
     swapping: Mutex<()>,

@@ -17,6 +17,7 @@ pub mod acl;
 pub mod config;
 mod delta;
 mod error;
+pub mod failback;
 mod features;
 pub mod group_config;
 mod group_type;

@@ -10,6 +10,7 @@ mod change;
 pub mod consistent;
 mod definition;
 pub mod drill;
+pub mod failback;
 pub(crate) mod group_configs;
 mod growth;
 mod members;

@@ -30,6 +30,7 @@ durable_writes! {
     DELETE_MIRROR = "delete a mirror",
     STORE_PROMOTION = "store a promotion",
     COMMIT_PROMOTION = "commit a promotion",
+    STORE_FAILBACK = "store a failback",
     CREATE_DRILL = "create drill topics",
     DELETE_DRILL = "delete drill topics",
     BUMP_EPOCHS = "bump leader epochs",

@@ -63,6 +63,8 @@ pub enum EventKind {
     SplitBrain,
     /// A compacted partition was repaired, or failed over without its repair.
     Repair,
+    /// A failback to Apache Kafka entered a phase, or was released.
+    Failback,
 }
 
 impl EventKind {

@@ -6,6 +6,7 @@ pub mod config;
 pub mod consistent;
 pub mod counters;
 pub mod drill;
+pub mod failback;
 pub mod findings;
 pub mod notice;
 pub mod partition;

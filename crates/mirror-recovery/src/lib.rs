@@ -5,6 +5,7 @@
 
 pub mod check;
 mod drill;
+mod failback;
 pub mod groups;
 mod history;
 mod hooks;
@@ -29,6 +30,7 @@ use tarn_wire::messages::{WriteMirrorRecordsRequest, WriteMirrorRecordsResponse}
 
 use self::check::Checks;
 pub use self::drill::Drills;
+pub use self::failback::Failbacks;
 use self::groups::{GroupSync, LocalGroups};
 pub use self::history::HistoryLog;
 use self::hooks::RecoveryHooks;
@@ -61,6 +63,8 @@ pub struct Recovery {
     pub promotions: Arc<Promotions>,
     /// Drills.
     pub drills: Drills,
+    /// Failbacks to Apache Kafka.
+    pub failbacks: Failbacks,
 }
 
 impl Recovery {
@@ -121,6 +125,10 @@ impl Recovery {
             checks: Checks::start(readiness.clone(), history.clone()),
             promotions,
             drills: Drills::start(broker.clone(), events.clone(), groups.clone()),
+            failbacks: Failbacks {
+                broker: broker.clone(),
+                history: events.clone(),
+            },
             topics,
             history,
             groups,

@@ -63,6 +63,9 @@ impl Readiness {
             text,
             since_ms: -1,
         }));
+        if self.describer.store.is_name_coordinator(mirror) {
+            notices.extend(crate::failback::notices(&self.broker, mirror));
+        }
         let tasks = self.broker.tasks.running();
         notices.extend(tasks.iter().filter_map(|it| self.task_notice(it)));
         notices

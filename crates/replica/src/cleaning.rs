@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tarn_client::RateLimiter;
-use tarn_log::{CleanOptions, Integrity, LogError};
-use tarn_metadata::DesiredState;
+use tarn_log::{CleanOptions, Integrity, LogError, TombstoneHold};
+use tarn_metadata::failback::FailbackState;
+use tarn_metadata::{DesiredState, Image};
 use tarn_types::{defaults, now_ms};
 use tokio::time::MissedTickBehavior;
 use tracing::{error, info, warn};
@@ -174,7 +175,36 @@ impl ReplicaManager {
             map_bytes: self.config.cleaner.map_bytes,
             now_ms: now_ms(),
             replicated_to: if is_complete { high_watermark } else { 0 },
+            tombstone_hold: self.tombstone_hold(partition),
         }
+    }
+
+    /// A topic that has failed over keeps its new tombstones for a failback.
+    fn tombstone_hold(&self, partition: &Partition) -> Option<TombstoneHold> {
+        let (image, topic) = (self.image(), partition.topic());
+        let member = image.membership(topic)?;
+        if member.desired != DesiredState::Stopped
+            || FailbackState::of(&image, &member.mirror, topic).is_released
+        {
+            return None;
+        }
+        // A partition that was added since the failover has none, and all its records are new.
+        let failover = image.partition(topic, partition.index())?.mirror.failover;
+        Some(TombstoneHold {
+            from_offset: failover.map_or(0, |failover| failover.offset),
+            extra_ms: self.tombstone_hold_ms(&image, &member.mirror),
+        })
+    }
+
+    /// `mirror.failback.tombstone.retention.ms` for this mirror.
+    pub fn tombstone_hold_ms(&self, image: &Image, mirror: &str) -> i64 {
+        let config = &self.config;
+        topic_config::tombstone_hold_ms(image, mirror, config.node_id, &config.broker_values)
+    }
+
+    /// Whether the topic's effective `cleanup.policy` includes `compact`.
+    pub fn is_compacted(&self, image: &Image, topic: &str) -> bool {
+        self.config_of(image, topic).log.compact
     }
 
     /// Each replica cleans its own log. In a mirror that awaits repair, an aborted record could

@@ -7,7 +7,7 @@ use tarn_log::{LogConfig, TimestampType};
 use tarn_metadata::config::{ConfigValue, topic};
 use tarn_metadata::{ConfigResource, Image, Membership, ResourceType};
 use tarn_records::{Compression, Compressor};
-use tarn_types::NodeId;
+use tarn_types::{NodeId, defaults};
 use tarn_wire::Str;
 use tracing::warn;
 
@@ -157,6 +157,19 @@ pub(crate) fn local_compaction(
         .mirror_value(mirror, "mirror.local.compaction")
         .map(|value| value.trim().eq_ignore_ascii_case("true"))
         .or(keys.contains_key(COMPACTS_BY_DEFAULT).then_some(true))
+}
+
+/// `mirror.failback.tombstone.retention.ms` of a mirror, else of the broker, else the default.
+pub(crate) fn tombstone_hold_ms(
+    image: &Image,
+    mirror: &str,
+    node_id: NodeId,
+    broker: &BrokerValues,
+) -> i64 {
+    Lookup::new(image, "", node_id, broker)
+        .mirror_value(mirror, "mirror.failback.tombstone.retention.ms")
+        .and_then(|value| value.trim().parse().ok())
+        .unwrap_or(defaults::MIRROR_FAILBACK_TOMBSTONE_RETENTION_MS)
 }
 
 /// `mirror.visible.after`: when readers see what a mirror copied.

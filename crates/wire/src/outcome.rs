@@ -48,4 +48,5 @@ outcomes! {
     ConsistentMirrorFailoverResponse
     ExchangeMirrorCheckpointResponse
     CheckMirrorResponse
+    FailbackMirrorTopicsResponse
 }

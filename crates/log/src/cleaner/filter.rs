@@ -53,6 +53,15 @@ pub(crate) enum Verdict {
     Goes,
 }
 
+/// Keeps some tombstones beyond their delete horizon, which is not changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TombstoneHold {
+    /// Applies to the tombstones at or above this offset.
+    pub from_offset: i64,
+    /// How much longer they are kept.
+    pub extra_ms: i64,
+}
+
 /// When tombstones and transaction markers are removed (KIP-534).
 pub(crate) struct Expiry {
     pub(crate) now_ms: i64,
@@ -62,8 +71,11 @@ pub(crate) struct Expiry {
     /// A delete horizon at or above this offset was set by another log's cleaner. It is set again,
     /// because readers of this log could see the deleted values until now.
     pub(crate) foreign_from: i64,
-    /// The latest delete horizon of what this run has left to expire.
+    /// The latest delete horizon of what this run has left to expire, held tombstones aside.
     pub(crate) pending: Option<i64>,
+    pub(crate) hold: Option<TombstoneHold>,
+    /// The latest delete horizon of the held tombstones.
+    pub(crate) pending_held: Option<i64>,
 }
 
 impl Expiry {
@@ -71,14 +83,25 @@ impl Expiry {
         (h.has_delete_horizon() && h.base_offset < self.foreign_from).then_some(h.base_timestamp)
     }
 
+    /// How long the tombstones of a batch are kept beyond its horizon.
+    fn held_ms(&self, h: &BatchHeader) -> Option<i64> {
+        let hold = self.hold?;
+        (!h.is_control() && h.last_offset() >= hold.from_offset).then_some(hold.extra_ms)
+    }
+
     fn has_passed(&self, h: &BatchHeader) -> bool {
-        h.last_offset() < self.below && self.horizon(h).is_some_and(|at| at <= self.now_ms)
+        let due_ms = self.now_ms.saturating_sub(self.held_ms(h).unwrap_or(0));
+        h.last_offset() < self.below && self.horizon(h).is_some_and(|at| at <= due_ms)
     }
 
     /// Notes that a batch is left to expire. Returns a new horizon if it has none.
-    fn schedule(&mut self, horizon: Option<i64>) -> Option<i64> {
+    fn schedule(&mut self, h: &BatchHeader, horizon: Option<i64>) -> Option<i64> {
         let new = self.now_ms.saturating_add(self.delete_retention_ms);
-        self.pending = self.pending.max(horizon.or(Some(new)));
+        let pending = match self.held_ms(h) {
+            Some(_) => &mut self.pending_held,
+            None => &mut self.pending,
+        };
+        *pending = (*pending).max(horizon.or(Some(new)));
         horizon.is_none().then_some(new)
     }
 }
@@ -150,7 +173,7 @@ impl Filter {
             }
             None => self.expiry.horizon(h),
         };
-        let marked = match self.expiry.schedule(horizon) {
+        let marked = match self.expiry.schedule(h, horizon) {
             Some(new) => view
                 .opened(BATCH_BYTES_MAX)?
                 .filtered(Some(new), |_| true)?,
@@ -189,7 +212,7 @@ impl Filter {
             }
         })?;
         let horizon = match has_tombstone && !self.keeps_tombstones {
-            true => self.expiry.schedule(self.expiry.horizon(h)),
+            true => self.expiry.schedule(h, self.expiry.horizon(h)),
             false => None,
         };
         if kept == h.record_count && horizon.is_none() {

@@ -17,7 +17,7 @@ use tarn_types::TimeMs;
 use super::PartitionLog;
 use crate::cleaner::{
     AbortedRanges, BATCH_BYTES_MAX, Bounds, ClosedSegment, Expiry, Filter, OffsetMap, Plan,
-    Verdict, groups, opened, plan,
+    TombstoneHold, Verdict, groups, opened, plan,
 };
 use crate::error::LogError;
 use crate::names;
@@ -44,6 +44,8 @@ pub struct CleanOptions {
     pub now_ms: i64,
     /// Every replica has the log below this offset. Only there do tombstones and markers expire.
     pub replicated_to: i64,
+    /// Tombstones that are kept longer than `delete.retention.ms`.
+    pub tombstone_hold: Option<TombstoneHold>,
 }
 
 /// See [`PartitionLog::pause_cleaner`].
@@ -103,7 +105,10 @@ impl PartitionLog {
 
     /// Whether everything that the last run left to expire can be removed now.
     fn has_expired(&self, options: CleanOptions) -> bool {
-        self.delete_horizon.load(Ordering::Acquire) <= options.now_ms
+        let held_ms = options.tombstone_hold.map_or(0, |hold| hold.extra_ms);
+        let held_until = self.held_delete_horizon.load(Ordering::Acquire);
+        let horizon = self.delete_horizon.load(Ordering::Acquire);
+        horizon.min(held_until.saturating_add(held_ms)) <= options.now_ms
             && options.replicated_to >= self.first_dirty().max(1)
     }
 
@@ -134,6 +139,7 @@ impl PartitionLog {
             map_bytes,
             now_ms,
             replicated_to: self.high_watermark(),
+            tombstone_hold: None,
         };
         self.clean_with(options, moved)
     }
@@ -182,6 +188,8 @@ impl PartitionLog {
                 below: options.replicated_to,
                 foreign_from: self.compacted_to(),
                 pending: None,
+                hold: options.tombstone_hold,
+                pending_held: None,
             },
             transactions: HashMap::new(),
             keeps_tombstones: false,
@@ -214,6 +222,8 @@ impl PartitionLog {
             self.cleaned_to.store(run.filter.seen_to, Ordering::Release);
             let horizon = run.filter.expiry.pending.unwrap_or(i64::MAX);
             self.delete_horizon.store(horizon, Ordering::Release);
+            let held = run.filter.expiry.pending_held.unwrap_or(i64::MAX);
+            self.held_delete_horizon.store(held, Ordering::Release);
         }
         Ok(outcome)
     }

@@ -89,6 +89,7 @@ impl PartitionLog {
             transactional_end: AtomicI64::new(0),
             recent: Default::default(),
             delete_horizon: AtomicI64::new(i64::MAX),
+            held_delete_horizon: AtomicI64::new(i64::MAX),
             tracking: Mutex::default(),
             swapping: Mutex::new(()),
             removing: RwLock::new(()),

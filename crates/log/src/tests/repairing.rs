@@ -59,6 +59,7 @@ fn at(now_ms: i64) -> CleanOptions {
         map_bytes: 1 << 20,
         now_ms,
         replicated_to: i64::MAX,
+        tombstone_hold: None,
     }
 }
 
@@ -152,6 +153,37 @@ fn markers_and_tombstones_expire_in_an_idle_log_once_all_replicas_have_them() {
     assert_eq!(log.aborted_transactions(0..5).unwrap(), []);
     assert_eq!(table(&log), expected);
     assert_eq!(table(&recover(&home)), expected);
+}
+
+#[test]
+fn held_tombstones_expire_when_the_hold_has_passed_or_ended() {
+    const EXTRA_MS: i64 = 5 * RETENTION_MS;
+    let held = |now_ms| CleanOptions {
+        tombstone_hold: Some(crate::TombstoneHold {
+            from_offset: 1,
+            extra_ms: EXTRA_MS,
+        }),
+        ..at(now_ms)
+    };
+    let horizon = NOW + RETENTION_MS;
+    for end_of_hold in [held(horizon + EXTRA_MS), at(horizon)] {
+        let (_home, log) = open();
+        write(&log, None, "before", None);
+        write(&log, None, "held", None);
+        write(&log, Some(1), "aborted", Some("x"));
+        end(&log, 1, false);
+        close_segment(&log);
+        let left = || Vec::from_iter((0..4).filter(|offset| has_record(&log, *offset)));
+        clean(&log, held(NOW));
+        assert_eq!(log.cleaning_due(held(horizon)).unwrap(), Some(0));
+        clean(&log, held(horizon));
+        assert_eq!(left(), [1]);
+        let too_early = held(horizon + EXTRA_MS - 1);
+        assert_eq!(log.cleaning_due(too_early).unwrap(), None);
+        assert_eq!(log.cleaning_due(end_of_hold).unwrap(), Some(0));
+        clean(&log, end_of_hold);
+        assert_eq!(left(), [0; 0]);
+    }
 }
 
 #[test]

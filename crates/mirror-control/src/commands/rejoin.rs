@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use tarn_metadata::failback::FailbackState;
 use tarn_metadata::{DesiredState, Image, Record};
 use tarn_mirror_model::config::SOURCE_CLUSTER_ID;
 use tarn_wire::Str;
@@ -21,11 +22,13 @@ fn mark(mirror: &str, topic: &str, state: Option<&str>) -> Record {
     config_record(mirror, &format!("{PREFIX}{topic}"), state)
 }
 
-/// Marks the `added` topics that were writable. Also releases the fences that a promote left on
-/// them at the same source, because neither side would accept writes otherwise.
+/// Marks the `added` topics that were writable, and ends their failbacks. Also releases the fences
+/// that a promote left on them at the same source, because neither side would accept writes
+/// otherwise.
 pub(super) fn records(image: &Image, mirror: &str, added: &[Str]) -> Vec<Record> {
     let mut records = Vec::new();
     for topic in added {
+        records.extend(FailbackState::removal(image, mirror, topic));
         let member = image.membership(topic);
         if image.topic(topic).is_none() {
             records.extend(has_rejoined(image, mirror, topic).then(|| mark(mirror, topic, None)));

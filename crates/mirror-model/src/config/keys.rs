@@ -262,6 +262,10 @@ pub static KEYS: &[ConfigDef] = &[
     key("mirror.cut.max.bytes", Long, Some("10737418240"), AtLeast(0),
         "Maximum total size of the truncated records that a broker saves. A truncation that would \
          exceed it is not performed; 0 truncates without saving."),
+    key("mirror.failback.tombstone.retention.ms", Long,
+        Some(text::MIRROR_FAILBACK_TOMBSTONE_RETENTION_MS), AtLeast(0),
+        "How much longer than delete.retention.ms a topic that has failed over keeps the \
+         tombstones written since, so that a failback can copy them."),
     key("mirror.local.compaction", Boolean, None, Any,
         "Whether compacted topics are compacted on the destination; false keeps every mirrored \
          record. If not set, true for mirrors created with tarn.format.version 3 or later."),

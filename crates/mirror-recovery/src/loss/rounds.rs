@@ -28,6 +28,7 @@ use super::known::{
 use super::store::{self, PARTITIONS_PER_REQUEST_MAX};
 use super::table::{self, Rows};
 use super::{Led, Losses, Tracked, led, load, missing, split_brain, take_progress};
+use crate::failback::has_returned;
 use crate::topics::encode;
 
 /// Shortest pause between two rounds.
@@ -397,9 +398,12 @@ pub(super) async fn ask_source(
     }
     let (image, mut found) = (losses.broker.image(), BTreeMap::new());
     for it @ Led { partition, .. } in led {
-        let is_copy = mirrored_back
-            .as_ref()
-            .map(|topics| topics.contains(&partition.topic));
+        let is_copy = if has_returned(&image, &partition.mirror, &partition.topic) {
+            Some(true)
+        } else {
+            let topics = mirrored_back.as_ref();
+            topics.map(|topics| topics.contains(&partition.topic))
+        };
         if !is_removed(it) || is_copy == Some(false) {
             let end = ends.get(&(partition.topic.clone(), partition.partition));
             let news = end.map(|end| Known {

@@ -10,6 +10,7 @@ use tarn_wire::Str;
 
 use super::Losses;
 use super::known::{Known, SETTLED};
+use crate::failback::has_returned;
 
 /// How long a partition counts as being written to after its log at the source has grown.
 const ACTIVE_MS: i64 = 600_000;
@@ -84,7 +85,9 @@ fn current(losses: &Losses, mirror: &Str) -> Vec<(Str, SplitBrain)> {
     let found = partitions.iter().filter_map(|(of, tracked)| {
         let split = tracked.split_brain.filter(|_| of.mirror == *mirror)?;
         let is_current = image.membership(&of.topic)?.change_offset <= split.change_offset;
-        (is_current && tracked.known.reported == SETTLED).then(|| (of.topic.clone(), split))
+        let is_unexpected =
+            tracked.known.reported == SETTLED && !has_returned(&image, mirror, &of.topic);
+        (is_current && is_unexpected).then(|| (of.topic.clone(), split))
     });
     found.collect()
 }

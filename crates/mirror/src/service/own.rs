@@ -43,6 +43,7 @@ routes! {
     DescribeMirrorLossRequest => recovery.readiness.describe_loss,
     DrillMirrorTopicsRequest => recovery.drills.serve,
     ExchangeMirrorCheckpointRequest => recovery.groups.checkpoints.serve,
+    FailbackMirrorTopicsRequest => recovery.failbacks.serve,
     ListMirrorCutsRequest => truncations.list,
     ListSourceEndsRequest => recovery.promotions.list_source_ends,
     PreviewMirrorCutsRequest => truncations.preview,

@@ -1,14 +1,16 @@
-//! The requests of promotions and drills that lead to their durable writes, and what holds after
-//! each. Not here: ending the process at them (`crashes.rs`).
+//! The requests of promotions, failbacks and drills that lead to their durable writes, and what
+//! holds after each. Not here: ending the process at them (`crashes.rs`).
 
 use tarn_mirror::drill::DrillAction;
+use tarn_mirror::failback::FailbackAction;
 use tarn_mirror::promotion::PromoteAction;
 use tarn_mirror::service::own::answer;
 use tarn_wire::{Uuid, messages as m};
 
 use crate::world::{MIRROR, World, tool};
 
-pub(crate) const WRITES: [&str; 4] = [
+pub(crate) const WRITES: [&str; 5] = [
+    "store a failback",
     "store a promotion",
     "commit a promotion",
     "create drill topics",
@@ -23,6 +25,18 @@ async fn promote(world: &World, action: PromoteAction) -> m::PromoteMirrorTopics
         promotion_id: ID,
         topics: vec!["t".into()],
         lease_ms: 600_000,
+        ..Default::default()
+    };
+    answer(Some(&world.service), &tool([127, 0, 0, 1], "tool"), request).await
+}
+
+async fn failback(world: &World, action: FailbackAction) -> m::FailbackMirrorTopicsResponse {
+    let request = m::FailbackMirrorTopicsRequest {
+        mirror_name: MIRROR.into(),
+        action: action as i8,
+        run_id: ID,
+        topics: vec!["t".into()],
+        planned_at_offset: world.image().offset(),
         ..Default::default()
     };
     answer(Some(&world.service), &tool([127, 0, 0, 1], "tool"), request).await
@@ -50,6 +64,10 @@ async fn drill(world: &World, action: DrillAction) -> i16 {
 }
 
 pub(crate) async fn prepare(world: &World, write: &str) {
+    if write == "store a failback" {
+        world.remove(&["t"]).await;
+        world.until("t", "STOPPED").await;
+    }
     if write == "commit a promotion" {
         assert_eq!(promote(world, PromoteAction::Begin).await.error_code, 0);
     }
@@ -63,6 +81,7 @@ pub(crate) async fn prepare(world: &World, write: &str) {
 
 pub(crate) async fn act(world: &World, write: &str) {
     match write {
+        "store a failback" => failback(world, FailbackAction::Begin).await.error_code,
         "store a promotion" => promote(world, PromoteAction::Begin).await.error_code,
         "commit a promotion" => promote(world, PromoteAction::Commit).await.error_code,
         "create drill topics" => drill(world, DrillAction::Create).await,
@@ -72,6 +91,10 @@ pub(crate) async fn act(world: &World, write: &str) {
 
 pub(crate) async fn holds(world: &World, write: &str) -> bool {
     match write {
+        "store a failback" => {
+            let confirmed = failback(world, FailbackAction::Confirm).await;
+            confirmed.error_code == 0 && confirmed.fenced_because.is_none()
+        }
         "store a promotion" => promote(world, PromoteAction::Renew).await.error_code == 0,
         "commit a promotion" => world.state("t").await == "STOPPED",
         "create drill topics" => {

@@ -241,6 +241,7 @@ pub(crate) static ROUTES: &[Route] = &[
     route!(ConsistentMirrorFailoverRequest, in_handler, h::mirrors::own),
     route!(ExchangeMirrorCheckpointRequest, in_handler, h::mirrors::own),
     route!(CheckMirrorRequest, in_handler, h::mirrors::own),
+    route!(FailbackMirrorTopicsRequest, in_handler, h::mirrors::own),
     route!(ReadReplicaRequest, in_handler, h::mirrors::own),
 ];
 

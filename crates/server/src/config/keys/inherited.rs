@@ -29,6 +29,7 @@ const MIRROR_CONFIGS: &[&str] = &[
     "mirror.allow.full.truncation",
     "mirror.catch.up.order",
     "mirror.disconnect.fail.after.ms",
+    "mirror.failback.tombstone.retention.ms",
     "mirror.fetch.backoff.ms",
     "mirror.fetch.isolation.level",
     "mirror.fetch.max.bytes",

@@ -1,0 +1,135 @@
+//! The state of a topic's failback to Apache Kafka, which is stored in a hidden key of its mirror.
+//!
+//! The value names the failover that it belongs to, so it has no effect on a later one. Releases
+//! that do not know the key ignore it.
+
+use tarn_wire::Uuid;
+use tarn_wire::messages::ConfigRecord;
+
+use crate::{Image, Record, ResourceType};
+
+const KEY_PREFIX: &str = ".failback.";
+/// Stands for the failover of a topic that is in no mirror.
+const NO_FAILOVER: i64 = -1;
+
+/// How far the failback of a topic has got.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(i8)]
+pub enum FailbackPhase {
+    /// No run has selected the topic.
+    #[default]
+    NotBegun = 0,
+    /// A run has selected the topic, and has written no records to Kafka.
+    Begun = 1,
+    /// A run has found no other producer on Kafka, and may have written records.
+    Copying = 2,
+    /// A run has verified the copy and translated the group offsets.
+    Finished = 3,
+}
+
+impl FailbackPhase {
+    /// `None` for a phase of a later release.
+    pub fn from_code(code: i8) -> Option<FailbackPhase> {
+        use FailbackPhase::{Begun, Copying, Finished, NotBegun};
+        let mut phases = [NotBegun, Begun, Copying, Finished].into_iter();
+        phases.find(|phase| *phase as i8 == code)
+    }
+}
+
+/// The failback of one topic since its latest failover.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FailbackState {
+    /// How far it has got.
+    pub phase: FailbackPhase,
+    /// When it entered the phase, in epoch milliseconds.
+    pub since_ms: i64,
+    /// The only run that may write to Kafka; zero if there is none.
+    pub run: Uuid,
+    /// Whether an operator has declared that no failback is pending.
+    pub is_released: bool,
+}
+
+impl FailbackState {
+    /// The stored state, or the default if nothing is stored for the topic's latest failover.
+    pub fn of(image: &Image, mirror: &str, topic: &str) -> FailbackState {
+        let stored = image.mirror(mirror).and_then(|keys| keys.get(&*key(topic)));
+        let current = stored.and_then(|value| parse(value, &failover_id(image, topic)));
+        current.unwrap_or_default()
+    }
+
+    /// The record that stores this state for the topic's latest failover.
+    pub fn to_record(&self, image: &Image, mirror: &str, topic: &str) -> Record {
+        let value = format!(
+            "{};{};{};{};{}",
+            failover_id(image, topic),
+            self.phase as i8,
+            self.since_ms,
+            self.run,
+            self.is_released
+        );
+        record(mirror, topic, Some(&value))
+    }
+
+    /// The record that removes the topic's key, if there is one.
+    pub fn removal(image: &Image, mirror: &str, topic: &str) -> Option<Record> {
+        let is_stored = image.mirror(mirror)?.contains_key(&*key(topic));
+        is_stored.then(|| record(mirror, topic, None))
+    }
+}
+
+fn key(topic: &str) -> String {
+    format!("{KEY_PREFIX}{topic}")
+}
+
+/// Changes when the topic is recreated or its desired state is set.
+fn failover_id(image: &Image, topic: &str) -> String {
+    let topic_id = image.topic(topic).map_or(Uuid::ZERO, |topic| topic.id);
+    let member = image.membership(topic);
+    let change_offset = member.map_or(NO_FAILOVER, |member| member.change_offset);
+    format!("{topic_id}@{change_offset}")
+}
+
+fn parse(value: &str, failover_id: &str) -> Option<FailbackState> {
+    let mut fields = value.split(';');
+    if fields.next()? != failover_id {
+        return None;
+    }
+    Some(FailbackState {
+        phase: FailbackPhase::from_code(fields.next()?.parse().ok()?)?,
+        since_ms: fields.next()?.parse().ok()?,
+        run: fields.next()?.parse().ok()?,
+        is_released: fields.next()?.parse().ok()?,
+    })
+}
+
+fn record(mirror: &str, topic: &str, value: Option<&str>) -> Record {
+    Record::Config(ConfigRecord {
+        resource_type: ResourceType::MIRROR.0,
+        resource_name: mirror.into(),
+        name: key(topic).into(),
+        value: value.map(Into::into),
+        ..Default::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STORED: &str = "AQEBAQEBAQEBAQEBAQEBAQ@7;2;1000;AgICAgICAgICAgICAgICAg;false";
+
+    #[test]
+    fn a_stored_value_applies_only_to_its_failover() {
+        let expected = FailbackState {
+            phase: FailbackPhase::Copying,
+            since_ms: 1000,
+            run: Uuid([2; 16]),
+            is_released: false,
+        };
+        assert_eq!(parse(STORED, "AQEBAQEBAQEBAQEBAQEBAQ@7"), Some(expected));
+        assert_eq!(parse(STORED, "AQEBAQEBAQEBAQEBAQEBAQ@8"), None);
+        for len in 0..STORED.len() {
+            assert_eq!(parse(&STORED[..len], "AQEBAQEBAQEBAQEBAQEBAQ@7"), None);
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! The decisions of a failback to Apache Kafka (docs/failback.md). Pure.
+//!
+//! Guards M-15: only the latest run of a topic's latest failover may write to Kafka.
+
+use std::collections::BTreeSet;
+
+use tarn_metadata::failback::{FailbackPhase, FailbackState};
+use tarn_metadata::{DesiredState, Image, Record};
+use tarn_mirror_model::failback::FailbackAction;
+use tarn_types::topics::is_internal;
+use tarn_wire::{Str, Uuid};
+
+use super::members;
+use crate::error::MirrorError;
+
+/// One request of a failback.
+#[derive(Clone, Debug)]
+pub struct FailbackStep {
+    /// The mirror.
+    pub mirror: Str,
+    /// What the request does.
+    pub action: FailbackAction,
+    /// The run that sends it.
+    pub run: Uuid,
+    /// Topics that have failed over, or that are in no mirror.
+    pub topics: BTreeSet<Str>,
+    /// The metadata offset on which the run is planned.
+    pub planned_at_offset: i64,
+    /// The time of the request.
+    pub now_ms: i64,
+}
+
+impl FailbackStep {
+    /// The records of all topics, or [`MirrorError::InvalidStates`] if the run is fenced for any.
+    pub fn decide(&self, image: &Image) -> Result<Vec<Record>, MirrorError> {
+        if !members::mirror_exists(image, &self.mirror) {
+            return Err(MirrorError::UnknownMirror(self.mirror.to_string()));
+        }
+        let mut records = Vec::new();
+        for topic in &self.topics {
+            self.check_failed_over(image, topic)?;
+            let stored = FailbackState::of(image, &self.mirror, topic);
+            let next = self.next_state(topic, stored)?;
+            if next != stored {
+                records.push(next.to_record(image, &self.mirror, topic));
+            }
+        }
+        Ok(records)
+    }
+
+    fn check_failed_over(&self, image: &Image, topic: &Str) -> Result<(), MirrorError> {
+        let is_begin = self.action == FailbackAction::Begin;
+        let problem = match image.membership(topic) {
+            _ if image.topic(topic).is_none() || is_internal(topic) => "does not exist on Tarn",
+            Some(member) if member.mirror != self.mirror => "has joined another mirror",
+            Some(member) if member.desired != DesiredState::Stopped => "is being mirrored",
+            Some(member) if is_begin && member.change_offset > self.planned_at_offset => {
+                "has failed over since this run was planned"
+            }
+            _ => return Ok(()),
+        };
+        let reason = format!("topic {topic} {problem}");
+        Err(MirrorError::InvalidStates(reason))
+    }
+
+    fn next_state(&self, topic: &Str, stored: FailbackState) -> Result<FailbackState, MirrorError> {
+        let mut next = stored;
+        match self.action {
+            FailbackAction::Begin => {
+                next.phase = stored.phase.max(FailbackPhase::Begun);
+                next.run = self.run;
+                next.is_released = false;
+            }
+            FailbackAction::Release => {
+                next.run = Uuid::ZERO;
+                next.is_released = true;
+            }
+            _ if stored.run != self.run || self.run.is_zero() => {
+                let reason = if stored.is_released {
+                    format!("topic {topic} was released")
+                } else if stored.run.is_zero() {
+                    format!("topic {topic} has failed over again or was recreated")
+                } else {
+                    format!("a later run has taken over topic {topic}")
+                };
+                return Err(MirrorError::InvalidStates(reason));
+            }
+            FailbackAction::Copy => next.phase = FailbackPhase::Copying,
+            FailbackAction::Finish => next.phase = FailbackPhase::Finished,
+            FailbackAction::Describe | FailbackAction::Confirm => {}
+        }
+        if next.phase != stored.phase {
+            next.since_ms = self.now_ms;
+        }
+        Ok(next)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use FailbackAction::{Begin, Confirm, Copy, Finish, Release};
+    use tarn_wire::messages::TopicRecord;
+
+    use super::super::definition::config_record;
+    use super::*;
+
+    const TOPIC_ID: Uuid = Uuid([9; 16]);
+
+    struct Cluster(Image);
+
+    impl Cluster {
+        fn failed_over() -> Cluster {
+            let topic = TopicRecord {
+                name: "t".into(),
+                topic_id: TOPIC_ID,
+                ..Default::default()
+            };
+            let mirror = config_record("m", "bootstrap.servers", Some("a:1"));
+            let mut cluster = Cluster(Image::default());
+            cluster.apply(&[mirror, topic.into()]);
+            cluster.desire(DesiredState::Stopped);
+            cluster
+        }
+
+        fn apply(&mut self, records: &[Record]) {
+            let offset = self.0.offset() + records.len() as i64;
+            self.0 = self.0.apply(records, offset, 1).unwrap().0;
+        }
+
+        fn desire(&mut self, desired: DesiredState) {
+            let (topic, mirror) = ("t".into(), "m".into());
+            let record = members::desire(&topic, TOPIC_ID, &mirror, desired, TOPIC_ID);
+            self.apply(&[record]);
+        }
+
+        fn step(&self, run: u8, action: FailbackAction) -> FailbackStep {
+            FailbackStep {
+                mirror: "m".into(),
+                action,
+                run: Uuid([run; 16]),
+                topics: ["t".into()].into(),
+                planned_at_offset: self.0.offset(),
+                now_ms: 5,
+            }
+        }
+
+        fn accepts(&mut self, run: u8, action: FailbackAction) -> bool {
+            match self.step(run, action).decide(&self.0) {
+                Ok(records) if records.is_empty() => {}
+                Ok(records) => self.apply(&records),
+                Err(MirrorError::InvalidStates(_)) => return false,
+                Err(error) => panic!("{error}"),
+            }
+            true
+        }
+
+        fn state(&self) -> FailbackState {
+            FailbackState::of(&self.0, "m", "t")
+        }
+    }
+
+    #[test]
+    fn a_later_run_fences_an_earlier_one_and_keeps_its_phase() {
+        let mut cluster = Cluster::failed_over();
+        assert!(!cluster.accepts(0, Confirm) && !cluster.accepts(1, Confirm));
+        assert!(cluster.accepts(1, Begin) && cluster.accepts(1, Copy));
+        assert!(cluster.accepts(2, Begin));
+        assert_eq!(cluster.state().phase, FailbackPhase::Copying);
+        for action in [Confirm, Copy, Finish] {
+            assert!(!cluster.accepts(1, action) && cluster.accepts(2, action));
+        }
+        assert_eq!(cluster.state().phase, FailbackPhase::Finished);
+    }
+
+    #[test]
+    fn a_run_does_not_outlive_its_failover() {
+        let mut cluster = Cluster::failed_over();
+        let planned = cluster.step(2, Begin);
+        assert!(cluster.accepts(1, Begin));
+        cluster.desire(DesiredState::Mirroring);
+        assert!(!cluster.accepts(1, Confirm) && !cluster.accepts(3, Begin));
+        cluster.desire(DesiredState::Stopped);
+        assert_eq!(cluster.state(), FailbackState::default());
+        assert!(!cluster.accepts(1, Confirm));
+        assert!(planned.decide(&cluster.0).is_err());
+        assert!(cluster.accepts(3, Begin));
+    }
+
+    #[test]
+    fn a_release_fences_the_run_and_lasts_until_the_next_one() {
+        let mut cluster = Cluster::failed_over();
+        assert!(cluster.accepts(1, Begin) && cluster.accepts(0, Release));
+        assert!(cluster.state().is_released && !cluster.accepts(1, Confirm));
+        assert!(cluster.accepts(2, Begin) && !cluster.state().is_released);
+    }
+}

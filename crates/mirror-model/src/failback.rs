@@ -1,0 +1,35 @@
+//! The actions of FailbackMirrorTopics and the names that brokers and tools share.
+
+/// The start of the names of the groups that hold the checkpoints of failbacks.
+pub const CHECKPOINT_GROUP_PREFIX: &str = "tarn-failback-";
+/// The kind of the notice about a failback that has begun.
+pub const FAILBACK_NOTICE: &str = "failback";
+/// The kind of the notice about tombstones that are kept for a failback.
+pub const TOMBSTONES_NOTICE: &str = "tombstones";
+
+/// The actions of FailbackMirrorTopics, with their numbers on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(i8)]
+pub enum FailbackAction {
+    /// List the topics that a failback can return. Changes nothing.
+    Describe = 0,
+    /// Become the only run that may write the topics, which fences an earlier one.
+    Begin = 1,
+    /// Confirm that the run is not fenced. Changes nothing.
+    Confirm = 2,
+    /// Record that the run is about to write records to Kafka.
+    Copy = 3,
+    /// Record that the copy is verified and the groups are translated.
+    Finish = 4,
+    /// Fence any run, and stop keeping tombstones.
+    Release = 5,
+}
+
+impl FailbackAction {
+    /// `None` for an action of a later release.
+    pub fn from_wire(number: i8) -> Option<FailbackAction> {
+        use FailbackAction::{Begin, Confirm, Copy, Describe, Finish, Release};
+        let mut actions = [Describe, Begin, Confirm, Copy, Finish, Release].into_iter();
+        actions.find(|action| *action as i8 == number)
+    }
+}

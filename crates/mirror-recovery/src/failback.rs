@@ -1,0 +1,215 @@
+//! The broker's part of a failback to Apache Kafka: it fences runs and reports their state. The
+//! tool does the copy.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tarn_metadata::failback::{FailbackPhase, FailbackState};
+use tarn_metadata::{DesiredState, Image};
+use tarn_mirror_control::access::{need, need_topic};
+use tarn_mirror_control::broker::Broker;
+use tarn_mirror_control::commands::drill;
+use tarn_mirror_control::commands::failback::FailbackStep;
+use tarn_mirror_control::durable::STORE_FAILBACK;
+use tarn_mirror_control::error::{MirrorError, unknown_action};
+use tarn_mirror_control::history::{Event, EventKind, History};
+use tarn_mirror_control::revision::Caller;
+use tarn_mirror_model::failback::{
+    CHECKPOINT_GROUP_PREFIX, FAILBACK_NOTICE, FailbackAction, TOMBSTONES_NOTICE,
+};
+use tarn_mirror_model::notice::Notice;
+use tarn_security::acl::Operation::{Alter, Describe, Read};
+use tarn_security::acl::{Resource, Rights};
+use tarn_types::topics::is_internal;
+use tarn_wire::Str;
+use tarn_wire::messages::failback_mirror_topics_response::FailbackTopic;
+use tarn_wire::messages::{FailbackMirrorTopicsRequest, FailbackMirrorTopicsResponse};
+
+/// The maximum number of topics that an event names.
+const NAMED_TOPICS_MAX: usize = 10;
+
+/// Serves FailbackMirrorTopics.
+pub struct Failbacks {
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) history: History,
+}
+
+impl Failbacks {
+    /// Serves FailbackMirrorTopics.
+    pub async fn serve(
+        &self,
+        caller: &Caller,
+        request: FailbackMirrorTopicsRequest,
+    ) -> Result<FailbackMirrorTopicsResponse, MirrorError> {
+        need(
+            &caller.rights,
+            Describe,
+            Resource::mirror(&request.mirror_name),
+        )?;
+        let action = FailbackAction::from_wire(request.action)
+            .ok_or_else(|| unknown_action(request.action))?;
+        if action == FailbackAction::Describe {
+            let image = self.broker.latest_image().await?;
+            return self.describe(&image, &caller.rights, &request.mirror_name);
+        }
+        let step = FailbackStep {
+            mirror: request.mirror_name,
+            action,
+            run: request.run_id,
+            topics: request.topics.into_iter().collect(),
+            planned_at_offset: request.planned_at_offset,
+            now_ms: self.broker.now_ms(),
+        };
+        check_rights(&caller.rights, &step)?;
+        let event = event_of(caller, &step);
+        // A confirmation is a decision too, so that it sees every committed change.
+        let decide = move |image: &Image| step.decide(image);
+        let mut response = FailbackMirrorTopicsResponse::default();
+        match self.broker.decide_records(STORE_FAILBACK, decide).await {
+            Ok(()) => event
+                .into_iter()
+                .for_each(|event| self.history.record(event)),
+            Err(MirrorError::InvalidStates(reason)) => {
+                response.fenced_because = Some(reason.into());
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(response)
+    }
+
+    fn describe(
+        &self,
+        image: &Image,
+        rights: &Rights,
+        mirror: &Str,
+    ) -> Result<FailbackMirrorTopicsResponse, MirrorError> {
+        if image.mirror(mirror).is_none_or(|keys| keys.is_empty()) {
+            return Err(MirrorError::UnknownMirror(mirror.to_string()));
+        }
+        let drills = image
+            .mirrors()
+            .flat_map(|(name, _)| drill::list(image, name));
+        let drills = BTreeSet::from_iter(drills.map(|drill| &drill.topic.name));
+        let hold_ms = self.broker.replicas.tombstone_hold_ms(image, mirror);
+        let mut topics = Vec::new();
+        for name in image.topics().iter().map(|topic| &topic.name) {
+            let member = image.membership(name);
+            let is_listed = match member {
+                Some(member) => member.mirror == *mirror && member.desired == DesiredState::Stopped,
+                None => {
+                    !is_internal(name)
+                        && !drills.contains(name)
+                        && rights.may(Describe, Resource::topic(name))
+                }
+            };
+            if is_listed {
+                topics.push(FailbackTopic {
+                    name: name.clone(),
+                    is_member: member.is_some(),
+                    phase: FailbackState::of(image, mirror, name).phase as i8,
+                    tombstone_hold_ms: if member.is_some() { hold_ms } else { 0 },
+                    ..Default::default()
+                });
+            }
+        }
+        Ok(FailbackMirrorTopicsResponse {
+            metadata_offset: image.offset(),
+            topics,
+            ..Default::default()
+        })
+    }
+}
+
+/// A run needs only what its copy needs anyway.
+fn check_rights(rights: &Rights, step: &FailbackStep) -> Result<(), MirrorError> {
+    let mut topics = step.topics.iter();
+    if step.action == FailbackAction::Release {
+        need(rights, Alter, Resource::mirror(&step.mirror))?;
+        return topics.try_for_each(|topic| need_topic(rights, topic));
+    }
+    let checkpoints = format!("{CHECKPOINT_GROUP_PREFIX}{}", step.mirror);
+    need(rights, Read, Resource::group(&checkpoints))?;
+    topics.try_for_each(|topic| need(rights, Read, Resource::topic(topic)))
+}
+
+fn event_of(caller: &Caller, step: &FailbackStep) -> Option<Event> {
+    let what = match step.action {
+        FailbackAction::Describe | FailbackAction::Confirm => return None,
+        _ if step.topics.is_empty() => return None,
+        FailbackAction::Begin => "begun",
+        FailbackAction::Copy => "copy started",
+        FailbackAction::Finish => "copy verified",
+        FailbackAction::Release => "released",
+    };
+    let names = step.topics.iter().take(NAMED_TOPICS_MAX).map(Str::as_str);
+    let mut text = format!(
+        "{what} by {} from {}: {}",
+        caller.principal,
+        caller.address,
+        Vec::from_iter(names).join(", ")
+    );
+    if let more @ 1.. = step.topics.len().saturating_sub(NAMED_TOPICS_MAX) {
+        text += &format!(" and {more} more");
+    }
+    Some(Event::of_mirror(&step.mirror, EventKind::Failback, text))
+}
+
+/// Whether the topic's log on Kafka is expected to grow, because a failback writes to it or has
+/// returned its applications.
+pub(crate) fn has_returned(image: &Image, mirror: &str, topic: &str) -> bool {
+    FailbackState::of(image, mirror, topic).phase >= FailbackPhase::Copying
+}
+
+/// The failbacks of a mirror's topics, and the tombstones that are kept for them.
+pub(crate) fn notices(broker: &Broker, mirror: &Str) -> Vec<Notice> {
+    let image = broker.image();
+    let hold_ms = broker.replicas.tombstone_hold_ms(&image, mirror);
+    let mut notices = Vec::new();
+    for (topic, member) in image.members_of(mirror) {
+        if member.desired != DesiredState::Stopped {
+            continue;
+        }
+        let state = FailbackState::of(&image, mirror, topic);
+        if state.is_released {
+            continue;
+        }
+        let progress = match state.phase {
+            FailbackPhase::NotBegun => None,
+            FailbackPhase::Begun | FailbackPhase::Copying => Some(
+                "the failback to Kafka has not finished; if its command is no longer running, run \
+                 it again",
+            ),
+            FailbackPhase::Finished => Some(
+                "the copy on Kafka is verified, and Kafka's new records are not mirrored yet; the \
+                 failback command prints how to resume",
+            ),
+        };
+        notices.extend(progress.map(|text| Notice {
+            kind: Str::from_static(FAILBACK_NOTICE),
+            item: topic.clone(),
+            text: text.into(),
+            since_ms: state.since_ms,
+        }));
+        if hold_ms > 0 && broker.replicas.is_compacted(&image, topic) {
+            notices.push(Notice {
+                kind: Str::from_static(TOMBSTONES_NOTICE),
+                item: topic.clone(),
+                text: format!(
+                    "tombstones written since the failover are kept {} longer than \
+                     delete.retention.ms, for a failback; tarn mirror failback --release ends this",
+                    span(hold_ms)
+                ),
+                since_ms: -1,
+            });
+        }
+    }
+    notices
+}
+
+fn span(ms: i64) -> String {
+    const DAY_MS: i64 = 86_400_000;
+    match ms / DAY_MS {
+        days @ 2.. if ms % DAY_MS == 0 => format!("{days} days"),
+        _ => format!("{ms} ms"),
+    }
+}

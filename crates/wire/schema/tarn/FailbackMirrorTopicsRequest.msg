@@ -1,0 +1,14 @@
+message FailbackMirrorTopicsRequest request 10023
+versions 0
+flexible 0+
+listeners broker
+fields
+  MirrorName string 0+
+# 0 describe, 1 begin, 2 confirm, 3 copy, 4 finish, 5 release.
+  Action int8 0+
+# Chosen by the caller, the same in all requests of one run.
+  RunId uuid 0+
+# Ignored by describe.
+  Topics []string 0+
+# Of begin: the MetadataOffset of the describe on which the run is planned.
+  PlannedAtOffset int64 0+ default=-1
