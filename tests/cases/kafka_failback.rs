@@ -4,6 +4,9 @@ mod guards;
 mod kills;
 mod logs;
 mod round_trip;
+mod runs;
+mod state;
+mod tables;
 
 use std::process::Command;
 
@@ -67,6 +70,19 @@ fn rejected(tarn: &Tarn, arguments: &str, code: i32, words: &str) -> Value {
     let message = report["error"]["message"].as_str().unwrap_or_default();
     assert!(message.contains(words), "{report:#}");
     report
+}
+
+/// The kind and the name of everything that a failback leaves behind.
+fn left_behind(report: &Value) -> Vec<String> {
+    let items = report["leftBehind"].as_array().unwrap().iter();
+    let text = |field: &Value| field.as_str().unwrap().to_owned();
+    Vec::from_iter(items.map(|item| text(&item["kind"]) + " " + &text(&item["name"])))
+}
+
+fn notices(tarn: &Tarn, kind: &str) -> Vec<Value> {
+    let status = run(tarn, "status m");
+    let all = status["mirrors"][0]["notices"].as_array().unwrap().iter();
+    Vec::from_iter(all.filter(|notice| notice["kind"] == kind).cloned())
 }
 
 fn start_failback(tarn: &Tarn, arguments: &str) -> Process {

@@ -1,14 +1,20 @@
 //! Returns failed-over topics to Apache Kafka: copies the records written since the failover,
-//! verifies them, translates group offsets and, if asked to, mirrors the topics again.
+//! verifies them, compares tables, configs and ACLs, translates group offsets and, if asked to,
+//! mirrors the topics again.
 //!
-//! The tool keeps no state. Checkpoints are committed offsets on Tarn, and without them the
-//! progress is rebuilt from the two logs.
+//! The tool keeps no state. The mirror's metadata has the phase and the run that may write.
+//! Checkpoints are committed offsets on Tarn, and without them the progress is rebuilt from the two
+//! logs.
 
+mod acls;
 mod batches;
 mod brokers;
 mod checkpoint;
+mod configs;
+mod fence;
 mod follow;
 mod groups;
+mod key_table;
 mod lanes;
 mod offsets;
 mod partition;
@@ -16,12 +22,15 @@ mod plan;
 mod records;
 mod report;
 mod resume;
+mod state;
 mod survey;
+mod tables;
 mod target;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use tarn_mirror_model::failback::FailbackAction;
 use tarn_security::ClientSecurity;
 
 use self::brokers::{Key, Result};
@@ -29,11 +38,16 @@ use self::checkpoint::Checkpoint;
 use self::follow::Follow;
 pub use self::plan::Failback;
 use self::plan::Transfer;
-pub use self::report::{FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback};
+pub use self::report::{
+    FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback, StateItem, StateKind,
+};
 use self::resume::Resume;
 use crate::error::AdminError;
 use crate::events::{Cancellation, Event};
 use crate::phases::Phase;
+
+/// What keeps a failback from ending, for the message at its deadline.
+type WaitingFor = parking_lot::Mutex<String>;
 
 /// How a failback runs.
 #[derive(Debug, Clone)]
@@ -50,6 +64,18 @@ pub struct FailbackOptions {
     pub retry_limit: Duration,
     /// Whether to mirror the topics again, which truncates them on Tarn.
     pub resume_mirroring: bool,
+    /// Whether to make Kafka's compacted topics equal to Tarn's, key by key.
+    pub reconcile_tables: bool,
+    /// Whether to copy the selected topics that are in no mirror.
+    pub copy_new_topics: bool,
+    /// Whether to set Tarn's topic configs on Kafka.
+    pub copy_configs: bool,
+    /// Whether to make the applications' ACLs on Kafka equal to Tarn's.
+    pub copy_acls: bool,
+    /// Whether to go on although Kafka's configs will remove copied records.
+    pub accept_removal: bool,
+    /// The size up to which batches are merged, if not derived from Kafka's limits and quotas.
+    pub max_batch_bytes: Option<usize>,
 }
 
 impl Default for FailbackOptions {
@@ -61,6 +87,12 @@ impl Default for FailbackOptions {
             deadline: None,
             retry_limit: Duration::from_secs(60),
             resume_mirroring: false,
+            reconcile_tables: false,
+            copy_new_topics: false,
+            copy_configs: false,
+            copy_acls: false,
+            accept_removal: false,
+            max_batch_bytes: None,
         }
     }
 }
@@ -74,6 +106,12 @@ impl Failback<'_> {
             let absent = copy.absent.iter();
             rows.extend(absent.map(|it| (it.key.clone(), PartitionFailback::of(it))));
             report.partitions = rows.into_values().collect();
+            let keys = copy
+                .lanes
+                .map(|it| it.rules.is_table.then_some(it.state.differing_keys));
+            let keys = keys.await.into_iter();
+            let tables = Vec::from_iter(keys.filter_map(|(key, keys)| Some((key.0, keys?))));
+            report.add_tables(&tables, self.options.reconcile_tables);
         }
         report
     }
@@ -99,18 +137,26 @@ impl Failback<'_> {
                 .unless_aborted(resume.withdraw_consent())
                 .await?;
         }
-        if self.copy.is_none() {
+        let Some(topics) = self.copy.as_ref().map(|copy| copy.topics.clone()) else {
             return Ok(());
-        }
+        };
+        let fence = self.fence.clone();
+        let begin = fence.step(FailbackAction::Begin, &topics);
+        cancellation.unless_aborted(begin).await?;
         let waiting_for = parking_lot::Mutex::new("the topics on Kafka".to_owned());
         let limit = self.options.deadline.unwrap_or(Duration::MAX);
         let work = cancellation.unless_aborted(self.copy_and_translate(began, &waiting_for));
-        let verified = tokio::time::timeout(limit, work).await.map_err(|_| {
+        let outcome = tokio::time::timeout(limit, work).await.map_err(|_| {
             AdminError::NotReached(format!(
                 "The deadline has passed while waiting for {}. Run the command again to continue",
                 waiting_for.lock()
             ))
-        })??;
+        })?;
+        let verified = match outcome {
+            Ok(verified) => verified,
+            Err(AdminError::Interrupted) => return Err(AdminError::Interrupted),
+            Err(error) => return Err(fence.explain(error, &topics).await),
+        };
         if self.options.resume_mirroring {
             self.resume(&verified, began, cancellation).await?;
             self.report.resumed = true;
@@ -144,44 +190,62 @@ impl Failback<'_> {
         Ok(())
     }
 
-    /// Returns the final checkpoints.
-    async fn copy_and_translate(
-        &mut self,
-        began: Instant,
-        waiting_for: &parking_lot::Mutex<String>,
-    ) -> Result<BTreeMap<Key, Checkpoint>> {
-        if !self.report.created.is_empty() {
-            self.create_topics().await?;
-            let topics = self.report.created.clone();
-            self.completed(Phase::Created { topics }, began);
-        }
-        let Some(copy) = &self.copy else {
-            return Ok(BTreeMap::new());
-        };
-        let follow = Follow {
+    fn follow<'a>(&'a self, copy: &'a Transfer, waiting_for: &'a WaitingFor) -> Follow<'a> {
+        Follow {
             tarn: &self.tarn,
             kafka: &copy.kafka,
+            fence: &self.fence,
+            topics: &copy.topics,
             lanes: &copy.lanes,
             groups: &copy.groups,
             events: &self.admin.events,
             quiet_period: self.options.quiet_period,
             surveyed_at: copy.surveyed_at,
             waiting_for,
+        }
+    }
+
+    /// Returns the final checkpoints.
+    async fn copy_and_translate(
+        &mut self,
+        began: Instant,
+        waiting_for: &WaitingFor,
+    ) -> Result<BTreeMap<Key, Checkpoint>> {
+        if let Some(copy) = &self.copy
+            && !self.report.active_on_kafka.is_empty()
+        {
+            self.follow(copy, waiting_for)
+                .await_groups_on_kafka()
+                .await?;
+        }
+        self.prepare_topics().await?;
+        if !self.report.created.is_empty() {
+            let topics = self.report.created.clone();
+            self.completed(Phase::Created { topics }, began);
+        }
+        let Some(copy) = &self.copy else {
+            return Ok(BTreeMap::new());
         };
         loop {
-            follow.run().await?;
-            save(copy).await?;
-            self.check_partition_count(copy).await?;
+            self.copy_records(copy, waiting_for).await?;
             self.completed(copied(&self.report().await), began);
             *waiting_for.lock() = "the translation of group offsets".into();
             let clusters = (&self.tarn, &copy.kafka);
-            self.report.groups = copy.groups.translate(clusters, &copy.lanes).await?;
-            if !follow.has_new_records().await? {
+            let rows = copy.groups.translate(clusters, &copy.lanes, &self.fence);
+            self.report.groups = rows.await?;
+            copy.lanes.save().await?;
+            if !self.follow(copy, waiting_for).has_new_records().await? {
                 break;
             }
         }
+        self.fence.confirm(&copy.topics).await?;
         self.report.verified = true;
         let groups = translated(&self.report.groups)?;
+        *waiting_for.lock() = "the ACLs on Kafka".into();
+        copy.acls.apply(&copy.kafka).await?;
+        self.fence
+            .step(FailbackAction::Finish, &copy.topics)
+            .await?;
         let is_resuming = self.options.resume_mirroring;
         let verified = copy.lanes.map(|it| {
             it.state.is_resuming = is_resuming;
@@ -189,10 +253,30 @@ impl Failback<'_> {
         });
         let verified = verified.await;
         if is_resuming {
-            save(copy).await?;
+            copy.lanes.save().await?;
         }
         self.completed(groups, began);
         Ok(verified)
+    }
+
+    /// Copies until the applications on Tarn have stopped, and then settles the tables.
+    async fn copy_records(&self, copy: &Transfer, waiting_for: &WaitingFor) -> Result<()> {
+        let reconciles = self.options.reconcile_tables;
+        let differs = copy.lanes.map(|it| it.state.differing_keys > Some(0)).await;
+        let will_write = reconciles && differs.into_values().any(|differs| differs);
+        self.follow(copy, waiting_for).run(will_write).await?;
+        self.check_partition_count(copy).await?;
+        let mark = copy.lanes.map(|partition| {
+            let state = &mut partition.state;
+            state.returned_at.get_or_insert(state.kafka_next);
+        });
+        mark.await;
+        *waiting_for.lock() = "the comparison of the compacted topics".into();
+        let lanes = &copy.lanes;
+        let finish =
+            lanes.each(|mut lane| async move { tables::finish(&mut lane, reconciles).await });
+        finish.await?;
+        copy.lanes.save().await
     }
 
     async fn check_partition_count(&self, copy: &Transfer) -> Result<()> {
@@ -206,11 +290,6 @@ impl Failback<'_> {
         }
         Ok(())
     }
-}
-
-async fn save(copy: &Transfer) -> Result<()> {
-    let save = copy.lanes.each(|lane| async move { lane.save().await });
-    save.await.map(drop)
 }
 
 fn copied(report: &FailbackReport) -> Phase {

@@ -16,7 +16,7 @@ use crate::fixture::{leave_open, mirrored, sample_topic};
 use crate::security::acls::{PASSWORD, grant, guarded};
 
 /// A topic with 10 mirrored records, and 10 more on Tarn.
-fn failed_over(kafka: &Kafka) -> (Tarn, String) {
+pub(super) fn failed_over(kafka: &Kafka) -> (Tarn, String) {
     let topic = sample_topic(kafka, "guarded", 1, 10);
     let tarn = mirrored(kafka, &[(&topic, 1)]);
     run(&tarn, "failover m --all --yes");
@@ -25,7 +25,7 @@ fn failed_over(kafka: &Kafka) -> (Tarn, String) {
 }
 
 /// A member of `group` that reads and commits nothing more.
-fn member(bootstrap: &str, group: &str, topic: &str) -> BaseConsumer {
+pub(super) fn member(bootstrap: &str, group: &str, topic: &str) -> BaseConsumer {
     let consumer: BaseConsumer = ClientConfig::new()
         .set("bootstrap.servers", bootstrap)
         .set("group.id", group)
@@ -93,7 +93,16 @@ fn the_command_follows_producers_and_waits_for_consumers() {
     );
     assert_eq!(committed(&target, &topic, first), -1);
 
+    // A member on Kafka would process the copy again, so nothing is written.
     let on_kafka = member(&kafka.bootstrap(), &topic, &topic);
+    dr.produce_many(&topic, 1, 5, 20, json!({}));
+    let plan = failback(&tarn, "--all --dry-run");
+    assert_eq!(plan["activeOnKafka"], json!([topic]));
+    let end = target.end_offset(&topic, 0);
+    rejected(&tarn, "--all --timeout 3s", 2, "have members on Kafka");
+    assert_eq!(target.end_offset(&topic, 0), end);
+    drop(on_kafka);
+
     dr.call(
         "load_start",
         json!({"name": topic, "topics": [topic], "rate": 500}),
@@ -101,6 +110,8 @@ fn the_command_follows_producers_and_waits_for_consumers() {
     let mut running = start_failback(&tarn, "--all --quiet-period 1s --resume-mirroring");
     await_end(&target, &topic, 1000);
     dr.call("load_stop", json!({"name": topic}));
+    await_end(&target, &topic, dr.end_offset(&topic, 0));
+    let on_kafka = member(&kafka.bootstrap(), &topic, &topic);
     drop(consumer);
     assert_eq!(running.wait(SOON).unwrap().code(), Some(2));
     assert!(running.output().contains("have members on Kafka"));

@@ -57,19 +57,22 @@ pub(super) fn kafka_loses_records(kafka: &mut Kafka, tarn: &Tarn) {
 }
 
 #[test]
-fn progress_is_rebuilt_from_the_logs_and_two_commands_may_run_at_once() {
+fn progress_is_rebuilt_from_the_logs_and_of_two_commands_the_later_one_finishes() {
     let kafka = Kafka::shared();
     let (tarn, topic) = failed_over(kafka, json!({"max.message.bytes": "2000"}));
     let (target, dr) = (kafka.cluster(), tarn.cluster());
     for round in 0..2 {
         three_transactions(&dr, &topic, &format!("{topic}-{round}"));
         dr.produce_many(&topic, 1, 1000, 100 + round, json!({"batch.size": "1000"}));
-        for mut running in [(); 2].map(|()| start_failback(&tarn, "--all")) {
-            assert!(
-                running.wait(SOON * 2).unwrap().success(),
-                "{}",
-                running.output()
-            );
+        let mut runs = [(); 2].map(|()| start_failback(&tarn, "--all"));
+        let codes = runs
+            .each_mut()
+            .map(|run| run.wait(SOON * 2).unwrap().code());
+        assert!(codes.contains(&Some(0)), "{}", runs[0].output());
+        for (run, code) in runs.iter().zip(codes) {
+            let output = run.output();
+            let was_fenced = code == Some(2) && output.contains("a later run has taken over");
+            assert!(code == Some(0) || was_fenced, "{output}");
         }
         // As if the checkpoint had expired.
         commit(&dr, CHECKPOINTS, (&topic, 0), 0);

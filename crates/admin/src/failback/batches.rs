@@ -92,18 +92,23 @@ pub(super) fn parse(bytes: &Bytes, aborted: &[(i64, i64)]) -> Result<Vec<Batch>,
 pub(super) struct TopicRules {
     /// The largest batch that Kafka accepts.
     pub(super) max_batch_bytes: usize,
+    /// A lower limit for the batches that are built from several.
+    pub(super) merged_bytes_max: Option<usize>,
     /// False if Kafka uses LogAppendTime.
     pub(super) keeps_timestamps: bool,
     /// False if Kafka converts batches to a codec of its own, which changes their size.
     pub(super) keeps_compression: bool,
     /// On either cluster.
     pub(super) is_compacted: bool,
+    /// It is compacted on Tarn, so applications read it as the latest value of each key.
+    pub(super) is_table: bool,
 }
 
 impl TopicRules {
     /// Leaves room for a codec that enlarges the records.
     fn merged_bytes(&self) -> usize {
-        self.max_batch_bytes.min(BATCH_BYTES) / 8 * 7
+        let limit = self.merged_bytes_max.unwrap_or(BATCH_BYTES);
+        limit.min(self.max_batch_bytes).min(BATCH_BYTES) / 8 * 7
     }
 
     /// A fetch size whose uncompressed records fit one merged batch.
@@ -200,12 +205,7 @@ pub(super) fn pack(
     producer: Producer,
     rules: &TopicRules,
 ) -> Result<VecDeque<Outgoing>, RecordsError> {
-    let mut packer = Packer {
-        rules,
-        producer,
-        merged: None,
-        packed: VecDeque::new(),
-    };
+    let mut packer = Packer::new(rules, producer);
     for batch in batches.iter().filter(|it| it.is_visible) {
         let (header, codec) = (&batch.header, batch.header.compression()?);
         if header.base_offset >= from && rules.forwards(header, codec) {
@@ -230,7 +230,36 @@ pub(super) fn pack(
     Ok(packer.packed)
 }
 
+/// Packs what `select` makes of the visible records.
+pub(super) fn pack_selected(
+    batches: &[Batch],
+    select: impl Fn(Record) -> Option<Record>,
+    producer: Producer,
+    rules: &TopicRules,
+) -> Result<VecDeque<Outgoing>, RecordsError> {
+    let mut packer = Packer::new(rules, producer);
+    for batch in batches.iter().filter(|batch| batch.is_visible) {
+        let codec = batch.header.compression()?;
+        for record in batch.records()? {
+            if let Some(record) = select(record?) {
+                packer.merge(&record, codec, batch.header.leader_epoch)?;
+            }
+        }
+    }
+    packer.flush()?;
+    Ok(packer.packed)
+}
+
 impl Packer<'_> {
+    fn new(rules: &TopicRules, producer: Producer) -> Packer<'_> {
+        Packer {
+            rules,
+            producer,
+            merged: None,
+            packed: VecDeque::new(),
+        }
+    }
+
     fn merge(&mut self, it: &Record, codec: Compression, epoch: i32) -> Result<(), RecordsError> {
         let (key, value) = (it.key.as_deref(), it.value.as_deref());
         let len = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
@@ -377,6 +406,8 @@ mod tests {
     fn rules(max_batch_bytes: usize) -> TopicRules {
         TopicRules {
             max_batch_bytes,
+            merged_bytes_max: None,
+            is_table: false,
             keeps_timestamps: true,
             keeps_compression: true,
             is_compacted: false,

@@ -12,6 +12,9 @@ use tarn_wire::{ErrorCode, Request, Str, Uuid};
 
 use crate::error::AdminError;
 
+/// The replica ID for which ListOffsets returns the log end instead of the high watermark.
+const DEBUGGING_REPLICA_ID: i32 = -2;
+
 pub(super) type Result<T> = std::result::Result<T, AdminError>;
 /// A topic and a partition.
 pub(super) type Key = (Str, i32);
@@ -76,6 +79,8 @@ pub(super) enum Bound {
     LogStart,
     LastStable,
     HighWatermark,
+    /// The leader's log end, which includes what is not replicated yet.
+    LogEnd,
 }
 
 pub(super) struct Brokers {
@@ -256,7 +261,11 @@ impl Brokers {
                 ..Default::default()
             });
             let request = m::ListOffsetsRequest {
-                replica_id: -1,
+                replica_id: if bound == Bound::LogEnd {
+                    DEBUGGING_REPLICA_ID
+                } else {
+                    -1
+                },
                 isolation_level: i8::from(bound == Bound::LastStable),
                 topics: topics.collect(),
                 ..Default::default()

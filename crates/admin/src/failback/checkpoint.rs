@@ -1,15 +1,32 @@
 //! The progress of one partition. It is stored on Tarn, as the metadata of a committed offset.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use tarn_wire::Str;
+use tarn_mirror_model::failback::CHECKPOINT_GROUP_PREFIX;
+use tarn_wire::{Str, Uuid};
 
-/// The start of the names of the groups that hold checkpoints.
-pub(super) const GROUP_PREFIX: &str = "tarn-failback-";
+/// The upper half of the producer IDs that reconcile tables: "tarr" in ASCII.
+const RECONCILING: i64 = 0x7461_7272;
+/// With more, a checkpoint would exceed the default of `offset.metadata.max.bytes`.
+pub(super) const TRANSLATIONS_MAX: usize = 256;
 
 pub(super) fn group_of(mirror: &str) -> Str {
-    format!("{GROUP_PREFIX}{mirror}").into()
+    format!("{CHECKPOINT_GROUP_PREFIX}{mirror}").into()
+}
+
+/// A new producer ID for the records that reconcile a table.
+pub(super) fn reconciling_producer_id() -> i64 {
+    (RECONCILING << 32) | i64::from(tarn_records::crc32c(&Uuid::random().0))
+}
+
+pub(super) fn is_reconciling(producer_id: i64) -> bool {
+    producer_id >> 32 == RECONCILING
+}
+
+/// Identifies a group's offset on Tarn in [`Checkpoint::translated`].
+pub(super) fn translation_id(group: &str, offset: i64) -> u32 {
+    tarn_records::crc32c(format!("{offset}:{group}").as_bytes())
 }
 
 /// A producer ID that every run derives alike. Brokers allocate IDs from 0 up, and never reach
@@ -85,6 +102,22 @@ pub(super) struct Checkpoint {
     pub(super) intent: Option<Intent>,
     /// The topic is being added to the mirror again.
     pub(super) is_resuming: bool,
+    /// Kafka's log end when the copy was first complete. What others write after it is newer than
+    /// everything on Tarn.
+    #[serde(default)]
+    pub(super) returned_at: Option<i64>,
+    /// The keys of a table whose values differ, if it was compared.
+    #[serde(default)]
+    pub(super) differing_keys: Option<i64>,
+    /// The records that were written to reconcile a table.
+    #[serde(default)]
+    pub(super) reconciled_keys: i64,
+    /// Copied records that Kafka has appended a second time.
+    #[serde(default)]
+    pub(super) duplicates: i64,
+    /// The group offsets that have been translated, and are not committed on Kafka again.
+    #[serde(default)]
+    pub(super) translated: BTreeSet<u32>,
 }
 
 impl Checkpoint {
@@ -119,17 +152,32 @@ impl Checkpoint {
         (self.next, self.intent) = (copied.end, None);
     }
 
-    /// The offset on Kafka for a consumer at `offset` on Tarn that has at most `unread` copied
-    /// records left. Also whether it is exact, provided that `unread` is.
-    pub(super) fn translate(&self, offset: i64, unread: u64) -> (i64, bool) {
+    /// How many records before the end of the copy a batch with this sequence number began, if it
+    /// is one that has been copied.
+    pub(super) fn records_since(&self, base_sequence: i32) -> Option<i64> {
+        let distance = i64::from(self.sequence.wrapping_sub(base_sequence) & i32::MAX);
+        (1..=self.records).contains(&distance).then_some(distance)
+    }
+
+    /// Records that Kafka has appended a batch again. It now expects the sequence after that batch.
+    pub(super) fn skip_duplicate(&mut self, header: &tarn_records::BatchHeader) {
+        self.duplicates += i64::from(header.last_offset_delta) + 1;
+        self.sequence = header.last_sequence().wrapping_add(1) & i32::MAX;
+        self.copy = self.copy.map(|(first, _)| (first, header.next_offset()));
+    }
+
+    /// The offset on Kafka for a consumer that has passed a record written since the failover,
+    /// and has at most `unread` copied records left. Also whether it is exact, provided that
+    /// `unread` is.
+    pub(super) fn translate(&self, unread: u64) -> (i64, bool) {
         let unread = i64::try_from(unread).unwrap_or(i64::MAX);
         match self.copy {
-            Some((_, end)) if unread == 0 && offset > self.start => (end, true),
-            Some((first, end)) if unread < self.records && offset > self.start => {
-                // Other writers can only have moved a record to a higher offset.
-                (first + self.records - unread, end - first == self.records)
-            }
-            _ => (offset.min(self.start), true),
+            // Tarn has removed everything that the consumer read.
+            None => (self.returned_at.unwrap_or(self.kafka_next), true),
+            Some((_, end)) if unread == 0 => (end, true),
+            Some((first, _)) if unread >= self.records => (first, true),
+            // Other writers can only have moved a record to a higher offset.
+            Some((first, end)) => (first + self.records - unread, end - first == self.records),
         }
     }
 }
@@ -158,12 +206,21 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_read_nothing_new_stays_before_the_records_that_only_kafka_has() {
-        let state = stored();
-        assert_eq!(state.translate(40, 10), (40, true));
-        assert_eq!(state.translate(101, 10), (100, true));
-        assert_eq!(state.translate(102, 9), (121, true));
-        assert_eq!(state.translate(112, 0), (130, true));
+    fn a_group_that_read_new_records_continues_after_those_that_only_kafka_has() {
+        let mut state = stored();
+        assert_eq!(state.translate(10), (120, true));
+        assert_eq!(state.translate(9), (121, true));
+        assert_eq!(state.translate(0), (130, true));
+        (state.copy, state.records, state.returned_at) = (None, 0, Some(120));
+        assert_eq!(state.translate(0), (120, true));
+    }
+
+    #[test]
+    fn the_largest_checkpoint_fits_the_metadata_of_an_offset() {
+        let mut state = stored();
+        state.translated = (0..TRANSLATIONS_MAX as u32).map(|n| u32::MAX - n).collect();
+        // Each of its 20 numbers may have 19 digits.
+        assert!(state.to_commit().1.len() + 20 * 19 + 100 < 4096);
     }
 
     #[test]
@@ -178,7 +235,7 @@ mod tests {
             digest: 0,
         };
         state.advance(intent, 133);
-        assert_eq!(state.translate(113, 4), (131, false));
-        assert_eq!(state.translate(117, 0), (138, true));
+        assert_eq!(state.translate(4), (131, false));
+        assert_eq!(state.translate(0), (138, true));
     }
 }

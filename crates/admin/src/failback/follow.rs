@@ -4,18 +4,27 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use tarn_mirror_model::failback::FailbackAction;
+use tarn_wire::Str;
+
 use super::brokers::{Bound, Brokers, Key, Result, label};
+use super::fence::Fence;
 use super::groups::Groups;
 use super::lanes::{Lanes, Meter};
+use crate::error::AdminError;
 use crate::events::Events;
 use crate::retry::POLL;
 
 /// After this time beyond the quiet period, a warning says what the command is waiting for.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(10);
+/// How often Kafka's groups are listed during the copy.
+const GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct Follow<'a> {
     pub(super) tarn: &'a Brokers,
     pub(super) kafka: &'a Brokers,
+    pub(super) fence: &'a Fence,
+    pub(super) topics: &'a [Str],
     pub(super) lanes: &'a Lanes,
     pub(super) groups: &'a Groups,
     pub(super) events: &'a Events,
@@ -27,7 +36,8 @@ pub(super) struct Follow<'a> {
 }
 
 impl Follow<'_> {
-    pub(super) async fn run(&self) -> Result<()> {
+    /// `will_write` makes it check Kafka as for a copy, even if there is nothing to copy.
+    pub(super) async fn run(&self, will_write: bool) -> Result<()> {
         let meter = Arc::new(Meter {
             progress: self.events.progress("offsets copied and verified"),
             done: 0.into(),
@@ -36,7 +46,9 @@ impl Follow<'_> {
         let mut last = self.tarn.offsets(&keys, Bound::HighWatermark).await?;
         let (mut moved_at, mut moved) = (Instant::now(), None);
         let (mut has_copied, mut explain_at) = (false, None);
+        let mut groups_checked_at = Instant::now();
         loop {
+            self.fence.confirm(self.topics).await?;
             let listed_at = Instant::now();
             let stable = self.tarn.offsets(&keys, Bound::LastStable).await?;
             let ends = self.tarn.offsets(&keys, Bound::HighWatermark).await?;
@@ -44,11 +56,15 @@ impl Follow<'_> {
                 (moved_at, moved) = (Instant::now(), Some(label(key)));
             }
             let remaining = self.set_ends(&keys, &stable).await;
-            if remaining > 0 {
+            if remaining > 0 || (will_write && !has_copied) {
                 let done = meter.done.load(Ordering::Relaxed);
                 meter.progress.of(done + remaining).set(done);
                 if !has_copied {
                     self.before_first_write(&meter).await?;
+                    groups_checked_at = Instant::now();
+                } else if groups_checked_at.elapsed() >= GROUP_CHECK_INTERVAL {
+                    self.await_groups_on_kafka().await?;
+                    groups_checked_at = Instant::now();
                 }
                 has_copied = true;
                 self.copy(&meter).await?;
@@ -60,7 +76,7 @@ impl Follow<'_> {
                 _ if !is_quiet => "the quiet period".into(),
                 _ => match self.active_group().await? {
                     Some(group) => format!("the consumers of group {group} to stop"),
-                    None if has_copied => return self.check_only_writer().await,
+                    None if has_copied => return self.lanes.check_only_writer().await,
                     None => return Ok(()),
                 },
             };
@@ -105,21 +121,42 @@ impl Follow<'_> {
     async fn before_first_write(&self, meter: &Meter) -> Result<()> {
         self.wait_for(meter, "the quiet period on Kafka".into());
         tokio::time::sleep(self.quiet_period.saturating_sub(self.surveyed_at.elapsed())).await;
+        self.lanes.check_only_writer().await?;
+        self.await_groups_on_kafka().await?;
+        self.fence.step(FailbackAction::Copy, self.topics).await?;
         let clusters = (self.tarn, self.kafka);
-        self.check_only_writer().await?;
         self.groups.lower_to_log_end(clusters, self.lanes).await
     }
 
-    async fn check_only_writer(&self) -> Result<()> {
-        let check = self.lanes.each(|mut lane| async move {
-            lane.read_new().await?;
-            lane.check_only_writer()
-        });
-        check.await.map(drop)
+    /// Waits until the groups that must move have no members on Kafka, which would receive the
+    /// copy. A Kafka that has just started lists their former members for a session timeout.
+    pub(super) async fn await_groups_on_kafka(&self) -> Result<()> {
+        let (began, mut has_warned) = (Instant::now(), false);
+        loop {
+            let clusters = (self.tarn, self.kafka);
+            let active = self.groups.active_on_kafka(clusters, self.lanes).await?;
+            if active.is_empty() {
+                return Ok(());
+            }
+            let names = active.join(", ");
+            if began.elapsed() >= self.kafka.retry_limit {
+                return Err(AdminError::NotReached(format!(
+                    "These groups have members on Kafka, which would process the copied records \
+                     again: {names}. Stop them and run the command again"
+                )));
+            }
+            let what = format!("the members of these groups to leave Kafka: {names}");
+            if !has_warned {
+                self.events.warn(format!("waiting for {what}"));
+                has_warned = true;
+            }
+            *self.waiting_for.lock() = what;
+            tokio::time::sleep(GROUP_CHECK_INTERVAL / 2).await;
+        }
     }
 
     async fn copy(&self, meter: &Arc<Meter>) -> Result<()> {
-        self.check_only_writer().await?;
+        self.lanes.check_only_writer().await?;
         *self.waiting_for.lock() = "the copy".into();
         meter.progress.detail("");
         let copy = self.lanes.each(|mut lane| {
@@ -130,7 +167,7 @@ impl Follow<'_> {
     }
 
     async fn active_group(&self) -> Result<Option<String>> {
-        let active = self.groups.read(self.tarn, |it| it.has_members).await?;
+        let active = self.groups.read(self.tarn, &|it| it.has_members).await?;
         Ok(active.first().map(|it| it.0.id.to_string()))
     }
 }

@@ -1,15 +1,17 @@
 //! Translates the offsets of groups from Tarn to Kafka.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::patterns::Patterns;
+use tarn_mirror_model::failback::CHECKPOINT_GROUP_PREFIX;
 use tarn_wire::{ErrorCode, Str};
 
 use super::brokers::{Bound, Brokers, Key, Result};
-use super::checkpoint::{Checkpoint, GROUP_PREFIX};
-use super::lanes::{Lane, Lanes};
+use super::checkpoint::{Checkpoint, TRANSLATIONS_MAX, translation_id};
+use super::fence::Fence;
+use super::lanes::{Lane, Lanes, topics_of};
 use super::offsets::{Group, Offsets};
 use super::report::{GroupOutcome, GroupTranslation};
 use crate::error::AdminError;
@@ -39,13 +41,13 @@ impl Groups {
     pub(super) async fn read(
         &self,
         tarn: &Brokers,
-        wanted: fn(&Group) -> bool,
+        wanted: &(dyn Fn(&Group) -> bool + Sync),
     ) -> Result<Vec<(Group, Offsets)>> {
         let mut found = Vec::new();
         for group in tarn.groups().await? {
             let id = &group.id;
             let is_synced = self.include.matches(id) && !self.exclude.matches(id);
-            if !is_synced || id.starts_with(GROUP_PREFIX) || !wanted(&group) {
+            if !is_synced || id.starts_with(CHECKPOINT_GROUP_PREFIX) || !wanted(&group) {
                 continue;
             }
             let mut offsets = match group.is_share_group {
@@ -60,6 +62,50 @@ impl Groups {
         Ok(found)
     }
 
+    /// The groups that have members on Kafka and must move there: those that have read records
+    /// written since the failover, or may still do so.
+    pub(super) async fn active_on_kafka(
+        &self,
+        (tarn, kafka): (&Brokers, &Brokers),
+        lanes: &Lanes,
+    ) -> Result<Vec<String>> {
+        let on_kafka = kafka.groups().await?.into_iter();
+        let active = BTreeSet::from_iter(on_kafka.filter(|it| it.has_members).map(|it| it.id));
+        if active.is_empty() {
+            return Ok(Vec::new());
+        }
+        let groups = self.read(tarn, &|group| active.contains(&group.id)).await?;
+        let keys = groups
+            .iter()
+            .flat_map(|(_, offsets)| offsets.keys().cloned());
+        let keys = Arc::new(BTreeSet::from_iter(keys));
+        let first_new = lanes.each(|lane| {
+            let keys = keys.clone();
+            async move {
+                let mut offsets = Vec::new();
+                for partition in lane.partitions.iter().filter(|it| keys.contains(&it.key)) {
+                    let offset = partition.first_new_offset(&lane.tarn).await?;
+                    offsets.push((partition.key.clone(), offset));
+                }
+                Ok(offsets)
+            }
+        });
+        let first_new = BTreeMap::from_iter(first_new.await?.into_iter().flatten());
+        let translated = lanes.map(|it| it.state.translated.clone()).await;
+        let mut names = Vec::new();
+        for (group, offsets) in groups {
+            let must_move = |(key, (offset, _)): (&Key, &(i64, Str))| {
+                let id = translation_id(&group.id, *offset);
+                let has_moved = translated.get(key).is_some_and(|ids| ids.contains(&id));
+                *offset > first_new.get(key).copied().unwrap_or(0) && !has_moved
+            };
+            if group.has_members || offsets.iter().any(must_move) {
+                names.push(group.id.to_string());
+            }
+        }
+        Ok(names)
+    }
+
     /// Lowers offsets that are beyond the end of Kafka's log, where a crash can leave them. They
     /// would point into the copy, past its first records.
     pub(super) async fn lower_to_log_end(
@@ -68,7 +114,7 @@ impl Groups {
         lanes: &Lanes,
     ) -> Result<()> {
         let keys = Vec::from_iter(lanes.map(|_| ()).await.into_keys());
-        for (group, _) in self.read(tarn, |it| !it.is_share_group).await? {
+        for (group, _) in self.read(tarn, &|it| !it.is_share_group).await? {
             let mut offsets = kafka.committed(&group.id).await?;
             offsets.retain(|key, _| keys.binary_search(key).is_ok());
             let keys = Vec::from_iter(offsets.keys().cloned());
@@ -84,13 +130,15 @@ impl Groups {
     }
 
     /// Commits the translated offsets on Kafka. An offset there never moves backward: a consumer
-    /// that is further has read the records in between from Kafka.
+    /// that is further has read the records in between from Kafka. Each offset on Tarn is
+    /// translated once, so a later run does not undo a reset on Kafka.
     pub(super) async fn translate(
         &self,
         (tarn, kafka): (&Brokers, &Brokers),
         lanes: &Lanes,
+        fence: &Fence,
     ) -> Result<Vec<GroupTranslation>> {
-        let groups = self.read(tarn, |_| true).await?;
+        let groups = self.read(tarn, &|_| true).await?;
         let mut wanted: BTreeMap<Key, Vec<i64>> = BTreeMap::new();
         for (key, (offset, _)) in groups.iter().flat_map(|it| &it.1) {
             wanted.entry(key.clone()).or_default().push(*offset);
@@ -104,10 +152,27 @@ impl Groups {
         let states = lanes.map(|it| it.state.clone()).await;
         let mut rows = Vec::new();
         for (group, offsets) in groups {
+            fence.confirm(&topics_of(&offsets)).await?;
             rows.extend(apply(kafka, &group, offsets, &translated, &states).await?);
         }
+        remember(&rows, lanes).await;
         Ok(rows)
     }
+}
+
+/// Puts the offsets that are now on Kafka into the checkpoints, as far as they fit.
+async fn remember(rows: &[GroupTranslation], lanes: &Lanes) {
+    use GroupOutcome::{Committed, Unchanged};
+    let mut ids: BTreeMap<Key, BTreeSet<u32>> = BTreeMap::new();
+    for row in rows {
+        let key = (Str::from(&row.topic), row.partition);
+        let ids = ids.entry(key).or_default();
+        if matches!(row.outcome, Committed | Unchanged) && ids.len() < TRANSLATIONS_MAX {
+            ids.insert(translation_id(&row.group, row.tarn_offset));
+        }
+    }
+    let store = lanes.map(|it| it.state.translated = ids.remove(&it.key).unwrap_or_default());
+    store.await;
 }
 
 async fn translate_lane(lane: &Lane, wanted: &BTreeMap<Key, Vec<i64>>) -> Result<Translated> {
@@ -143,10 +208,12 @@ async fn apply(
         let omitted = || kafka.omitted(&key);
         let (target, exact) = *translated.get(&(key.clone(), offset)).ok_or_else(omitted)?;
         let (before, only) = (current.get(&key).map(|it| it.0), states[&key].kafka_only);
-        let outcome = match before {
-            _ if group.is_share_group => GroupOutcome::ShareGroup,
-            Some(before) if before >= target => GroupOutcome::Unchanged,
-            _ => GroupOutcome::Committed,
+        let id = translation_id(&group.id, offset);
+        let has_moved = states[&key].translated.contains(&id);
+        let (outcome, position) = match before {
+            _ if group.is_share_group => (GroupOutcome::ShareGroup, target),
+            Some(before) if before >= target || has_moved => (GroupOutcome::Unchanged, before),
+            _ => (GroupOutcome::Committed, target),
         };
         let unread_from = before.unwrap_or(offset.min(states[&key].start));
         rows.push(GroupTranslation {
@@ -154,11 +221,12 @@ async fn apply(
             topic: key.0.to_string(),
             partition: key.1,
             tarn_offset: offset,
-            kafka_offset: target.max(before.unwrap_or(target)),
+            kafka_offset: position,
+            translated_offset: target,
             exact,
             passes_kafka_only: only.records > 0
-                && unread_from.max(only.from) < target.min(only.to)
-                && target > states[&key].start,
+                && unread_from.max(only.from) < position.min(only.to)
+                && position > states[&key].start,
             outcome,
         });
         if outcome == GroupOutcome::Committed {

@@ -2,12 +2,14 @@
 //!
 //! A lane fetches from Tarn and then, batch by batch, stores its intent, produces and reads back.
 //! The sequence number of a batch counts the records before it, so Kafka appends a batch only at
-//! its place, whichever run sends it and however late it arrives.
+//! its place, whichever run sends it. Kafka may forget the producer of old records at any time, so
+//! a batch is also sent only when everything that Kafka has appended has been read back.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bytes::Bytes;
 use tarn_wire::Str;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinSet;
@@ -15,6 +17,7 @@ use tokio::task::JoinSet;
 use super::batches::{Outgoing, pack};
 use super::brokers::{Bound, Brokers, Key, Result, Retry, label};
 use super::checkpoint::Position;
+use super::fence::Fence;
 use super::offsets::Offsets;
 use super::partition::{Partition, SCAN_BYTES};
 use super::records::Read;
@@ -37,6 +40,7 @@ pub(super) struct Lane {
     pub(super) kafka: Brokers,
     /// The group that holds the checkpoints.
     group: Str,
+    fence: Arc<Fence>,
     pub(super) partitions: Vec<Partition>,
 }
 
@@ -56,11 +60,13 @@ impl Lanes {
         tarn: &Brokers,
         kafka: &Brokers,
         group: &Str,
+        fence: &Arc<Fence>,
     ) -> Lanes {
         let mut lanes = Vec::from_iter((0..LANES).map(|_| Lane {
             tarn: tarn.with_own_connections(),
             kafka: kafka.with_own_connections(),
             group: group.clone(),
+            fence: fence.clone(),
             partitions: Vec::new(),
         }));
         partitions.sort_by_key(|it| it.state.next.offset - it.end);
@@ -102,6 +108,25 @@ impl Lanes {
         Ok(results)
     }
 
+    /// Fails if another producer has written to Kafka since the survey.
+    pub(super) async fn check_only_writer(&self) -> Result<()> {
+        let check = self.each(|mut lane| async move {
+            lane.read_new().await?;
+            lane.check_only_writer()
+        });
+        check.await.map(drop)
+    }
+
+    /// Stores the checkpoints of all partitions.
+    pub(super) async fn save(&self) -> Result<()> {
+        let save = self.each(|lane| async move {
+            let checkpoint = |it: &Partition| (it.key.clone(), it.state.to_commit());
+            lane.store(&lane.partitions.iter().map(checkpoint).collect())
+                .await
+        });
+        save.await.map(drop)
+    }
+
     /// Applies `see` to every partition.
     pub(super) async fn map<T>(
         &self,
@@ -139,7 +164,7 @@ impl Lane {
     }
 
     /// Reads these partitions on Kafka up to the end that each has now.
-    async fn read_back(&mut self, indexes: Vec<usize>) -> Result<()> {
+    pub(super) async fn read_back(&mut self, indexes: Vec<usize>) -> Result<()> {
         let mut ends = BTreeMap::from_iter(indexes.into_iter().map(|index| (index, None)));
         let mut retry = Retry::new(self.kafka.retry_limit);
         while !ends.is_empty() {
@@ -152,7 +177,8 @@ impl Lane {
             let mut has_advanced = false;
             for (at, fetched) in self.kafka.fetch(&reads).await? {
                 let (partition, end) = (&mut self.partitions[asked[at]], ends.entry(asked[at]));
-                let has_more = partition.read_back(fetched, end.or_default(), &self.tarn);
+                let has_more =
+                    partition.read_back(fetched, end.or_default(), (&self.tarn, &self.kafka));
                 let has_more = has_more.await?;
                 has_advanced |= !has_more || partition.state.kafka_next > reads[at].offset;
                 if !has_more {
@@ -167,9 +193,33 @@ impl Lane {
         Ok(())
     }
 
+    /// Reads back what Kafka's leaders have appended to these partitions, once it is replicated.
+    /// That shows the outcome of a request that got no response.
+    async fn settle(&mut self, indexes: Vec<usize>) -> Result<()> {
+        let keys = Vec::from_iter(indexes.iter().map(|at| self.partitions[*at].key.clone()));
+        let kafka = &self.kafka;
+        let replicated = || async {
+            let ends = kafka.list_offsets(&keys, Bound::LogEnd).await?;
+            let watermarks = kafka.list_offsets(&keys, Bound::HighWatermark).await?;
+            match (0..keys.len()).find(|at| watermarks[*at] < ends[*at]) {
+                Some(at) => Err(AdminError::Retriable(format!(
+                    "Kafka has not replicated the end of {}",
+                    label(&keys[at])
+                ))),
+                None => Ok(()),
+            }
+        };
+        kafka.retrying(replicated).await?;
+        self.read_back(indexes).await?;
+        self.check_only_writer()
+    }
+
     /// Copies each partition up to its `end`.
     pub(super) async fn copy(&mut self, meter: &Meter) -> Result<()> {
         let mut retry = Retry::new(self.kafka.retry_limit);
+        let mut in_doubt = Vec::from_iter(0..self.partitions.len());
+        in_doubt.retain(|index| self.partitions[*index].state.intent.is_some());
+        self.settle(in_doubt).await?;
         loop {
             let behind = (0..self.partitions.len()).filter(|it| self.partitions[*it].is_behind());
             let behind = Vec::from_iter(behind.take(FETCH_PARTITIONS));
@@ -182,8 +232,7 @@ impl Lane {
                 Err(error) => {
                     retry.after(error).await?;
                     self.kafka.refresh().await;
-                    self.read_back(behind.clone()).await?;
-                    self.check_only_writer()?;
+                    self.settle(behind.clone()).await?;
                 }
             }
             let advance = self.sum_of_offsets(&behind).wrapping_sub(before);
@@ -220,8 +269,8 @@ impl Lane {
                     expected.insert(it.index, intent.end);
                 }
             }
-            self.tarn.commit(&self.group, &intents).await?;
-            self.kafka.produce(&batches).await?;
+            self.store(&intents).await?;
+            self.produce(&batches).await?;
             drop(batches);
             self.read_back(expected.keys().copied().collect()).await?;
             for (index, end) in expected {
@@ -271,12 +320,23 @@ impl Lane {
         }
     }
 
-    /// Stores the checkpoints of all partitions.
-    pub(super) async fn save(&self) -> Result<()> {
-        let checkpoint = |it: &Partition| (it.key.clone(), it.state.to_commit());
-        let offsets = Offsets::from_iter(self.partitions.iter().map(checkpoint));
-        self.tarn.commit(&self.group, &offsets).await
+    /// Sends one batch to each partition on Kafka, unless the run is fenced. Does not retry.
+    pub(super) async fn produce(&self, batches: &BTreeMap<Key, Bytes>) -> Result<()> {
+        self.fence.confirm(&topics_of(batches)).await?;
+        self.kafka.produce(batches).await
     }
+
+    /// Stores checkpoints on Tarn, unless the run is fenced.
+    async fn store(&self, checkpoints: &Offsets) -> Result<()> {
+        self.fence.confirm(&topics_of(checkpoints)).await?;
+        self.tarn.commit_permanently(&self.group, checkpoints).await
+    }
+}
+
+pub(super) fn topics_of<T>(partitions: &BTreeMap<Key, T>) -> Vec<Str> {
+    let mut topics = Vec::from_iter(partitions.keys().map(|(topic, _)| topic.clone()));
+    topics.dedup();
+    topics
 }
 
 fn no_records(brokers: &Brokers, read: &Read) -> AdminError {

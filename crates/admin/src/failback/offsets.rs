@@ -15,6 +15,8 @@ const COMMIT_PARTITIONS_MAX: usize = 200;
 /// The versions with one group, topic names and RequireStable.
 const FETCH_VERSIONS: VersionRange = VersionRange::new(7..=7);
 const COMMIT_VERSIONS: VersionRange = VersionRange::new(2..=8);
+/// The versions with a retention time.
+const RETAINING_VERSIONS: VersionRange = VersionRange::new(2..=4);
 
 pub(super) struct Group {
     pub(super) id: Str,
@@ -103,15 +105,30 @@ impl Brokers {
     /// Commits as a client that is not a member, which fails if the group has members.
     pub(super) async fn commit(&self, group: &Str, offsets: &Offsets) -> Result<()> {
         for request in commit_requests(group, offsets) {
-            self.retrying(|| self.send_commit(&request)).await?;
+            let send = || self.send_commit(&request, COMMIT_VERSIONS);
+            self.retrying(send).await?;
         }
         Ok(())
     }
 
-    async fn send_commit(&self, request: &m::OffsetCommitRequest) -> Result<()> {
+    /// As [`Brokers::commit`], for offsets that must not expire.
+    pub(super) async fn commit_permanently(&self, group: &Str, offsets: &Offsets) -> Result<()> {
+        for mut request in commit_requests(group, offsets) {
+            request.retention_time_ms = i64::MAX;
+            let send = || self.send_commit(&request, RETAINING_VERSIONS);
+            self.retrying(send).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_commit(
+        &self,
+        request: &m::OffsetCommitRequest,
+        versions: VersionRange,
+    ) -> Result<()> {
         let group = &request.group_id;
         let coordinator = self.coordinator(group).await?;
-        let response = coordinator.call_within(request, COMMIT_VERSIONS).await?;
+        let response = coordinator.call_within(request, versions).await?;
         for it in response.topics.iter().flat_map(|it| &it.partitions) {
             self.check(it.error_code, None, || {
                 format!("commit the offsets of group {group}")

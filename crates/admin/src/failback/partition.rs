@@ -6,7 +6,7 @@ use tarn_records::RecordsError;
 
 use super::batches::{Batch, Digest, TopicRules};
 use super::brokers::{Brokers, Key, Result, label};
-use super::checkpoint::{Checkpoint, Intent, Position};
+use super::checkpoint::{self, Checkpoint, Intent, Position};
 use super::records::Fetched;
 use crate::error::AdminError;
 
@@ -27,6 +27,12 @@ pub(super) struct Partition {
     /// Tarn's last stable offset when it was last listed.
     pub(super) end: i64,
     pub(super) other_writer: Option<OtherWriter>,
+    /// The markers with which the failover aborted transactions, as far as they are known.
+    pub(super) abort_markers: i64,
+    /// Until then, Tarn removes no tombstone that has to be copied.
+    pub(super) tombstones_held_until_ms: i64,
+    /// How far the copy was when this run last compared the tables.
+    pub(super) compared_to: Option<i64>,
 }
 
 impl Partition {
@@ -59,7 +65,7 @@ impl Partition {
         &mut self,
         fetched: Fetched,
         end: &mut Option<i64>,
-        tarn: &Brokers,
+        (tarn, kafka): (&Brokers, &Brokers),
     ) -> Result<bool> {
         if let Some(log_start) = fetched.deleted_to {
             self.state.kafka_next = log_start;
@@ -73,8 +79,14 @@ impl Partition {
         for batch in &fetched.batches {
             let header = &batch.header;
             if header.producer_id == self.state.producer_id {
-                let copied = self.verify(batch, tarn).await?;
-                self.state.advance(copied, header.base_offset);
+                if self.is_duplicate(batch, kafka).await? {
+                    self.state.skip_duplicate(header);
+                } else {
+                    let copied = self.verify(batch, tarn).await?;
+                    self.state.advance(copied, header.base_offset);
+                }
+            } else if checkpoint::is_reconciling(header.producer_id) {
+                self.state.reconciled_keys += i64::from(header.record_count);
             } else if !header.is_control() {
                 let writer = OtherWriter::Appended(header.base_offset);
                 self.other_writer.get_or_insert(writer);
@@ -90,6 +102,26 @@ impl Partition {
             return Ok(false);
         }
         Ok(self.state.kafka_next < end)
+    }
+
+    /// Whether a batch repeats an earlier one. Kafka forgets a producer whose last timestamp is
+    /// older than `producer.id.expiration.ms`, and then accepts any sequence number.
+    async fn is_duplicate(&self, batch: &Batch, kafka: &Brokers) -> Result<bool> {
+        let header = &batch.header;
+        let distance = self.state.records_since(header.base_sequence);
+        let Some((distance, (_, copy_end))) = distance.zip(self.state.copy) else {
+            return Ok(false);
+        };
+        let earlier = kafka.read(&self.key, copy_end - distance, 1).await?.batches;
+        let Some(earlier) = earlier.first() else {
+            return Ok(false);
+        };
+        let identity = |batch: &Batch| {
+            let digest = batch.digest(&self.rules).map_err(|e| self.unreadable(e))?;
+            Ok::<_, AdminError>((batch.header.producer_id, batch.header.base_sequence, digest))
+        };
+        Ok(earlier.header.base_offset < header.base_offset
+            && identity(earlier)? == identity(batch)?)
     }
 
     /// Proves that a batch on Kafka has exactly the records that follow the checkpoint on Tarn.
@@ -177,6 +209,49 @@ impl Partition {
         Ok(first)
     }
 
+    /// A consumer on Tarn beyond this offset has passed a record that was written since the
+    /// failover, even if Tarn has removed that record. Below it are markers and aborted records.
+    pub(super) async fn first_new_offset(&self, tarn: &Brokers) -> Result<i64> {
+        let mut offset = self.state.start;
+        loop {
+            let fetched = tarn.read(&self.key, offset, SCAN_BYTES).await?;
+            let after_markers = self.state.start + self.abort_markers;
+            if fetched.deleted_to.is_some() {
+                return Ok(offset.max(after_markers));
+            }
+            if fetched.batches.is_empty() {
+                return Ok(offset);
+            }
+            for batch in &fetched.batches {
+                let header = &batch.header;
+                let is_emptied = header.record_count == 0 && !header.is_control();
+                if header.base_offset > offset || is_emptied {
+                    return Ok(offset.max(after_markers));
+                }
+                if batch.is_visible {
+                    return Ok(offset);
+                }
+                offset = header.next_offset();
+            }
+        }
+    }
+
+    /// The timestamp of the first batch on Tarn that Kafka has, or will have, only as a copy.
+    pub(super) async fn oldest_new_timestamp(&self, tarn: &Brokers) -> Result<Option<i64>> {
+        let mut offset = self.state.start;
+        loop {
+            let fetched = tarn.read(&self.key, offset, SCAN_BYTES).await?;
+            if let Some(first) = fetched.batches.iter().find(|batch| batch.is_visible) {
+                return Ok(Some(first.header.max_timestamp));
+            }
+            let after_last = fetched.batches.last().map(|last| last.header.next_offset());
+            match fetched.deleted_to.or(after_last) {
+                Some(next) => offset = next,
+                None => return Ok(None),
+            }
+        }
+    }
+
     /// The offset on Kafka for each of `offsets`, and whether it is exact. One that is not exact
     /// is too low.
     pub(super) async fn translate(
@@ -202,18 +277,27 @@ impl Partition {
             Ok(())
         };
         let log_start = self.scan(tarn, from..end, count).await?;
+        let first_new = match offsets.iter().any(|offset| *offset > state.start) {
+            true => self.first_new_offset(tarn).await?,
+            false => state.start,
+        };
         let translate = |(offset, unread): (&i64, i64)| {
+            if end.min(*offset) <= first_new {
+                // It has read nothing new, so it receives the records that only Kafka has.
+                return (state.start.min(*offset), true);
+            }
             // Records that were copied, may be at or above the offset, and are gone from Tarn.
             let removed = match *offset {
-                offset if offset <= state.start || offset >= end => 0,
+                offset if offset >= end => 0,
                 offset if self.rules.is_compacted && (unread > 0 || offset < log_start) => {
                     (state.records - total).max(0)
                 }
                 offset => (log_start - offset).max(0),
             };
             let at_most = (unread + removed).min((end - offset).max(0));
-            let (translated, is_exact) = state.translate(*offset, at_most.unsigned_abs());
-            (translated, is_exact && at_most == unread)
+            let (translated, is_exact) = state.translate(at_most.unsigned_abs());
+            let is_count_exact = at_most == unread || unread >= state.records;
+            (translated, is_exact && is_count_exact)
         };
         Ok(offsets.iter().zip(unread).map(translate).collect())
     }

@@ -4,21 +4,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use tarn_client::Cluster;
 use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::config::exclusions::Exclusions;
 use tarn_mirror_model::state::MirrorState;
 use tarn_wire::Str;
 
 use super::FailbackOptions;
+use super::acls::AclDifferences;
 use super::brokers::{Brokers, Key, Result, Retry, label};
 use super::checkpoint::{self, Checkpoint};
+use super::fence::Fence;
 use super::groups::Groups;
 use super::lanes::Lanes;
 use super::partition::{OtherWriter, Partition};
 use super::report::FailbackReport;
+use super::state::{self, StatePlanner};
 use super::survey::{self, Known};
-use super::target;
+use super::target::{self, Comparison, Topic};
+use super::{configs, tables};
 use crate::client::Admin;
-use crate::describe::MirrorRow;
+use crate::describe::{MirrorRow, PartitionRow};
 use crate::error::AdminError;
 use crate::topics::Topics;
 
@@ -28,7 +34,8 @@ pub struct Failback<'a> {
     pub(super) mirror: MirrorRow,
     pub(super) options: FailbackOptions,
     pub(super) tarn: Brokers,
-    /// Everything but the partitions.
+    pub(super) fence: Arc<Fence>,
+    /// Everything but the partitions and the tables.
     pub(super) report: FailbackReport,
     /// The checkpoints of topics that an interrupted run has added to the mirror.
     pub(super) resuming: BTreeMap<Key, Checkpoint>,
@@ -40,11 +47,16 @@ pub struct Failback<'a> {
 
 pub(super) struct Transfer {
     pub(super) kafka: Brokers,
+    /// Sorted.
+    pub(super) topics: Vec<Str>,
     pub(super) groups: Groups,
+    comparison: Comparison,
     pub(super) known: Arc<Known>,
     pub(super) lanes: Lanes,
     /// The partitions that Kafka does not have yet.
     pub(super) absent: Vec<Partition>,
+    /// The changes to make on Kafka.
+    pub(super) acls: AclDifferences,
     pub(super) surveyed_at: Instant,
 }
 
@@ -60,15 +72,15 @@ impl Admin {
             return Err(AdminError::Unsupported("a failback"));
         }
         let row = self.list(Some(mirror)).await?.remove(0);
-        let rows = self.partitions_of(mirror, topics).await?;
+        let tarn = Brokers::new("Tarn", self.cluster.clone(), vec![], options.retry_limit);
+        let fence = Fence::plan(self, &tarn, mirror).await?;
+        let (rows, has_new_topics) = self.select(mirror, topics, &fence, &options).await?;
         let mut report = FailbackReport {
             target: (options.bootstrap.clone()).unwrap_or_else(|| row.source_bootstrap.clone()),
             ..FailbackReport::default()
         };
         let removed = rows.iter().filter(|it| it.is_removed());
         report.topics = Vec::from_iter(BTreeSet::from_iter(removed.map(|it| it.topic.clone())));
-        let names = report.topics.iter().map(Str::from).collect();
-        let tarn = Brokers::new("Tarn", self.cluster.clone(), names, options.retry_limit);
         let mut resuming = checkpoints(&tarn, mirror).await?;
         resuming.retain(|_, it| it.is_resuming);
         let may_have_consent = !resuming.is_empty();
@@ -91,15 +103,42 @@ impl Admin {
             mirror: row,
             options,
             tarn,
+            fence: Arc::new(fence),
             report,
             resuming,
             may_have_consent,
             copy: None,
         };
-        if !failback.report.topics.is_empty() {
-            failback.plan_copy().await?;
+        if !failback.report.topics.is_empty() || has_new_topics {
+            let kafka = failback.plan_topics(topics).await?;
+            if !failback.report.topics.is_empty() {
+                failback.plan_copy(kafka).await?;
+            }
         }
         Ok(failback)
+    }
+
+    /// The partitions of the selected mirror topics, and whether other topics are selected too.
+    async fn select(
+        &self,
+        mirror: &str,
+        topics: &Topics,
+        fence: &Fence,
+        options: &FailbackOptions,
+    ) -> Result<(Vec<PartitionRow>, bool)> {
+        if !options.copy_new_topics {
+            return Ok((self.partitions_of(mirror, topics).await?, false));
+        }
+        if !fence.is_supported() {
+            return Err(AdminError::Unsupported("--copy-new-topics"));
+        }
+        let mut rows = self.describe(Some(mirror)).await?.rows;
+        let members = rows.iter().map(|row| row.topic.as_str());
+        let known = members.chain(fence.unmirrored_topics());
+        let chosen = topics.choose(known, &self.events)?;
+        rows.retain(|row| chosen.contains(&row.topic));
+        let mut unmirrored = fence.unmirrored_topics();
+        Ok((rows, unmirrored.any(|name| chosen.contains(name))))
     }
 }
 
@@ -109,21 +148,60 @@ async fn checkpoints(tarn: &Brokers, mirror: &str) -> Result<BTreeMap<Key, Check
 }
 
 impl Failback<'_> {
-    async fn plan_copy(&mut self) -> Result<()> {
-        let (options, report) = (&self.options, &self.report);
-        let cluster = target::connect(&report.target, &options.security, &self.mirror).await?;
-        let id = cluster.options().cluster_id.as_ref().map(Str::to_string);
-        let names = Vec::from_iter(report.topics.iter().map(Str::from));
-        let kafka = Brokers::new("Kafka", cluster, names.clone(), options.retry_limit);
+    fn brokers(&self, name: &'static str, cluster: Cluster) -> Brokers {
+        let topics = self.report.topics.iter().map(Str::from).collect();
+        Brokers::new(name, cluster, topics, self.options.retry_limit)
+    }
+
+    fn planner<'a>(&'a mut self, kafka: &'a Brokers) -> StatePlanner<'a> {
+        StatePlanner {
+            tarn: &self.tarn,
+            kafka,
+            options: &self.options,
+            report: &mut self.report,
+        }
+    }
+
+    /// The selected topics that have failed over.
+    fn members(&self) -> Vec<String> {
+        let mut members = self.report.topics.clone();
+        members.retain(|name| self.report.new_topics.binary_search(name).is_err());
+        members
+    }
+
+    /// Connects to Kafka, and adds the topics that were created on Tarn.
+    async fn plan_topics(&mut self, selection: &Topics) -> Result<Brokers> {
+        let (target, security) = (&self.report.target, &self.options.security);
+        let cluster = target::connect(target, security, &self.mirror).await?;
+        let id = cluster.options().cluster_id.as_ref();
+        self.report.target_cluster_id = id.map(Str::to_string);
+        let (kafka, fence) = (self.brokers("Kafka", cluster), self.fence.clone());
+        self.planner(&kafka).new_topics(&fence, selection).await?;
+        let report = &mut self.report;
+        report.topics.extend(report.new_topics.iter().cloned());
+        report.topics.sort();
+        self.tarn = self.brokers("Tarn", self.tarn.cluster.clone());
+        Ok(self.brokers("Kafka", kafka.cluster))
+    }
+
+    async fn plan_copy(&mut self, kafka: Brokers) -> Result<()> {
         let config = || self.admin.mirror_config(&self.mirror.mirror);
         let config = MirrorConfig::new(self.tarn.retrying(config).await?);
-        self.report.target_cluster_id = id;
-        let known = self.compare(&kafka).await?;
+        let source_id = &self.mirror.source_cluster_id;
+        let comparison = Comparison {
+            is_same_cluster: self.report.target_cluster_id.as_ref() == Some(source_id),
+            new_topics: self.report.new_topics.iter().map(Str::from).collect(),
+            exclusions: Exclusions::of(&config).map_err(AdminError::failed)?,
+            merged_bytes_max: match self.options.max_batch_bytes {
+                Some(bytes) => Some(bytes),
+                None => target::bytes_within_quotas(&kafka).await,
+            },
+        };
+        let known = self.compare(&kafka, &comparison).await?;
         for (name, topic) in &known.topics {
             let list = |is_listed: bool| is_listed.then(|| name.to_string());
             self.report.rebuilt.extend(list(topic.is_new));
-            let is_missing = topic.kafka_partitions < topic.partitions;
-            self.report.created.extend(list(is_missing));
+            self.report.created.extend(list(topic.lacks_partitions()));
             if !topic.rules.keeps_timestamps {
                 self.admin.events.warn(format!(
                     "{name} has message.timestamp.type=LogAppendTime, so Kafka replaces the \
@@ -132,42 +210,63 @@ impl Failback<'_> {
             }
         }
         self.check_preconditions(&config).await?;
+        self.planner(&kafka).configs(&known).await?;
+        let acls = self.planner(&kafka).acls(&config).await?;
         let (lanes, absent) = self.survey(&kafka, &known).await?;
-        self.copy = Some(Transfer {
+        let surveyed_at = Instant::now();
+        if !self.options.copy_configs {
+            self.check_removal(&lanes, &known).await?;
+        }
+        let topics = Vec::from_iter(self.report.topics.iter().map(Str::from));
+        let copy = Transfer {
+            groups: Groups::new(&config, topics.clone())?,
             kafka,
-            groups: Groups::new(&config, names)?,
+            topics,
+            comparison,
             known,
             lanes,
             absent,
-            surveyed_at: Instant::now(),
-        });
+            acls,
+            surveyed_at,
+        };
+        if copy.has_records_to_copy().await {
+            let clusters = (&self.tarn, &copy.kafka);
+            self.report.active_on_kafka =
+                copy.groups.active_on_kafka(clusters, &copy.lanes).await?;
+        }
+        self.copy = Some(copy);
         Ok(())
     }
 
-    async fn compare(&self, kafka: &Brokers) -> Result<Arc<Known>> {
-        let (mirror, report) = (&self.mirror, &self.report);
-        let is_same = report.target_cluster_id.as_ref() == Some(&mirror.source_cluster_id);
-        let topics = target::compare(&self.tarn, kafka, is_same).await?;
-        if let Some(name) = report
-            .topics
-            .iter()
-            .find(|it| !topics.contains_key(it.as_str()))
-        {
+    async fn compare(&self, kafka: &Brokers, comparison: &Comparison) -> Result<Arc<Known>> {
+        let mirror = &self.mirror.mirror;
+        let topics = target::compare(&self.tarn, kafka, comparison).await?;
+        let mut selected = self.report.topics.iter();
+        if let Some(name) = selected.find(|name| !topics.contains_key(name.as_str())) {
             return Err(AdminError::UnknownTopics(vec![name.clone()]));
         }
-        let failovers = || survey::failovers(self.admin, &mirror.mirror, &report.topics);
+        let members = self.members();
+        let failovers = || survey::failovers(self.admin, mirror, &members);
+        let mut failovers = self.tarn.retrying(failovers).await?;
+        for name in &comparison.new_topics {
+            let keys = (0..topics[name].partitions).map(|index| (name.clone(), index));
+            failovers.extend(keys.map(|key| (key, survey::Failover::NONE)));
+        }
         Ok(Arc::new(Known {
             topics,
-            failovers: self.tarn.retrying(failovers).await?,
-            checkpoints: checkpoints(&self.tarn, &mirror.mirror).await?,
+            failovers,
+            checkpoints: checkpoints(&self.tarn, mirror).await?,
         }))
     }
 
     async fn check_preconditions(&self, config: &MirrorConfig) -> Result<()> {
         let (mirror, report) = (&self.mirror.mirror, &self.report);
-        let topics = Topics::Names(report.topics.clone());
-        let fenced = || self.admin.fenced_topics(mirror, &topics);
-        let mut fenced = self.tarn.retrying(fenced).await?;
+        let mut fenced = Vec::new();
+        let members = Topics::Names(self.members());
+        if !members.entries().is_empty() {
+            let list = || self.admin.fenced_topics(mirror, &members);
+            fenced.extend(self.tarn.retrying(list).await?);
+        }
         fenced.retain(|it| !report.rebuilt.contains(it));
         let resumes = self.options.resume_mirroring;
         Err(AdminError::Precondition(if !fenced.is_empty() {
@@ -191,13 +290,20 @@ impl Failback<'_> {
         }))
     }
 
+    async fn check_removal(&self, lanes: &Lanes, known: &Arc<Known>) -> Result<()> {
+        if self.options.accept_removal {
+            return Ok(());
+        }
+        state::check_removal(lanes, known, self.options.resume_mirroring).await
+    }
+
     /// Returns the partitions that Kafka has, with their progress, and the others.
     async fn survey(&self, kafka: &Brokers, known: &Arc<Known>) -> Result<(Lanes, Vec<Partition>)> {
-        let all = survey::partitions((&self.tarn, kafka), &known.topics, &known.failovers).await?;
+        let all = survey::partitions((&self.tarn, kafka), known, &self.fence).await?;
         let exists = |it: &Partition| it.key.1 < known.topics[&it.key.0].kafka_partitions;
         let (present, absent): (Vec<_>, Vec<_>) = all.into_iter().partition(exists);
         let group = checkpoint::group_of(&self.mirror.mirror);
-        let lanes = Lanes::new(present, &self.tarn, kafka, &group);
+        let lanes = Lanes::new(present, &self.tarn, kafka, &group, &self.fence);
         let restore = lanes.each(|mut lane| {
             let known = known.clone();
             async move { survey::restore(&mut lane, &known).await }
@@ -211,7 +317,11 @@ impl Failback<'_> {
             let writer = it
                 .other_writer
                 .take_if(|it| matches!(it, OtherWriter::Appended(_)));
-            let is_unrelated = known.topics[&it.key.0].is_new && it.state.copy.is_none();
+            let is_unrelated = known.topics[&it.key.0].is_new
+                && it.state.copy.is_none()
+                && it.state.returned_at.is_none();
+            let phase = self.fence.candidate(&it.key.0).phase;
+            survey::infer_return(&mut it.state, phase);
             match writer.is_some() && is_unrelated {
                 true => Err(AdminError::Precondition(format!(
                     "{} on Kafka has records, but is not the topic that was mirrored. Check the \
@@ -222,39 +332,57 @@ impl Failback<'_> {
             }
         });
         check.await.into_values().collect::<Result<()>>()?;
+        let reconciles = self.options.reconcile_tables;
+        let compare =
+            lanes.each(|mut lane| async move { tables::survey(&mut lane, reconciles).await });
+        compare.await?;
         Ok((lanes, absent))
     }
 
-    /// Creates what Kafka lacks, and surveys again.
-    pub(super) async fn create_topics(&mut self) -> Result<()> {
+    /// Creates what Kafka lacks and sets its configs. If that changes anything, surveys again.
+    pub(super) async fn prepare_topics(&mut self) -> Result<()> {
+        let copies_configs = self.options.copy_configs;
+        let is_pending = |topic: &Topic| {
+            topic.lacks_partitions() || (copies_configs && topic.has_settable_configs())
+        };
         let Some(copy) = &self.copy else {
             return Ok(());
         };
-        // The second survey must not hide a producer that has written since the first.
-        let check = copy.lanes.each(|mut lane| async move {
-            lane.read_new().await?;
-            lane.check_only_writer()
-        });
-        check.await?;
-        target::create_missing(&copy.kafka, &copy.known.topics).await?;
-        let mut retry = Retry::new(self.options.retry_limit);
-        let known = loop {
-            let known = self.compare(&copy.kafka).await?;
-            let missing = known
-                .topics
-                .iter()
-                .find(|it| it.1.kafka_partitions < it.1.partitions);
-            let Some((name, _)) = missing else {
-                break known;
+        if copy.known.topics.values().any(is_pending) {
+            // The second survey must not hide a producer that has written since the first.
+            if copy.has_records_to_copy().await {
+                copy.lanes.check_only_writer().await?;
+            }
+            self.fence.confirm(&copy.topics).await?;
+            target::create_missing(&copy.kafka, &copy.known.topics).await?;
+            for (name, topic) in copy.known.topics.iter().filter(|_| copies_configs) {
+                configs::set(&copy.kafka, name, &topic.differences, false).await?;
+            }
+            let mut retry = Retry::new(self.options.retry_limit);
+            let known = loop {
+                let known = self.compare(&copy.kafka, &copy.comparison).await?;
+                let Some((name, _)) = known.topics.iter().find(|it| is_pending(it.1)) else {
+                    break known;
+                };
+                let error = format!("Kafka does not show the changes to topic {name}");
+                retry.after(AdminError::Retriable(error)).await?;
             };
-            let error = format!("Kafka does not list all partitions of {name}");
-            retry.after(AdminError::Retriable(error)).await?;
-        };
-        let (lanes, absent) = self.survey(&copy.kafka, &known).await?;
-        if let Some(copy) = &mut self.copy {
-            (copy.known, copy.lanes, copy.absent) = (known, lanes, absent);
-            copy.surveyed_at = Instant::now();
+            let (lanes, absent) = self.survey(&copy.kafka, &known).await?;
+            if let Some(copy) = &mut self.copy {
+                (copy.known, copy.lanes, copy.absent) = (known, lanes, absent);
+                copy.surveyed_at = Instant::now();
+            }
         }
-        Ok(())
+        match &self.copy {
+            Some(copy) => self.check_removal(&copy.lanes, &copy.known).await,
+            None => Ok(()),
+        }
+    }
+}
+
+impl Transfer {
+    pub(super) async fn has_records_to_copy(&self) -> bool {
+        let is_behind = self.lanes.map(|partition| partition.is_behind()).await;
+        !self.absent.is_empty() || is_behind.into_values().any(|is_behind| is_behind)
     }
 }

@@ -66,6 +66,15 @@ impl Brokers {
         let broker = self.cluster.broker(leader).await?;
         let response = broker.call_within(&request, FETCH_VERSIONS).await?;
         self.check(response.error_code, None, || "fetch".into())?;
+        if response.throttle_time_ms > 0 && response.responses.is_empty() {
+            return Err(AdminError::Retriable(format!(
+                "{} withholds the records of {}, because this client exceeds its \
+                 consumer_byte_rate quota. Raise the quota and run the command again; a lower \
+                 --max-batch-bytes keeps the remaining batches readable",
+                self.name,
+                label(&first.key)
+            )));
+        }
         let mut found = BTreeMap::new();
         for topic in response.responses {
             for it in topic.partitions {

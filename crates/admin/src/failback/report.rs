@@ -1,6 +1,7 @@
 //! What a failback has done, or has found before it starts.
 
 use serde::Serialize;
+use tarn_wire::Str;
 
 use super::partition::Partition;
 
@@ -22,6 +23,14 @@ pub struct FailbackReport {
     pub rebuilt: Vec<String>,
     /// Topics that are created on Kafka, or get more partitions there.
     pub created: Vec<String>,
+    /// Topics that were created on Tarn and are copied. They are among `topics` and `rebuilt`.
+    pub new_topics: Vec<String>,
+    /// The differences between the clusters that the failback removes, with the operator's consent.
+    pub changes: Vec<StateItem>,
+    /// The differences that it leaves, and what it could not compare.
+    pub left_behind: Vec<StateItem>,
+    /// The groups that had to move and had members on Kafka when the failback was planned.
+    pub active_on_kafka: Vec<String>,
     /// Sorted by topic and partition.
     pub partitions: Vec<PartitionFailback>,
     /// Sorted by group, topic and partition. Empty until the copy is complete.
@@ -30,6 +39,69 @@ pub struct FailbackReport {
     pub verified: bool,
     /// Whether the topics are mirrored again.
     pub resumed: bool,
+}
+
+/// A difference between the clusters other than records.
+#[derive(Debug, Clone, Serialize)]
+pub struct StateItem {
+    /// What differs.
+    pub kind: StateKind,
+    /// The topic, or the resource name of an ACL; `*` for all.
+    pub name: String,
+    /// The difference, and how to remove it.
+    pub detail: String,
+}
+
+impl StateItem {
+    pub(super) fn new(kind: StateKind, name: &str, detail: String) -> StateItem {
+        StateItem {
+            kind,
+            name: name.to_owned(),
+            detail,
+        }
+    }
+}
+
+/// The subject of a [`StateItem`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum StateKind {
+    /// The latest values of a compacted topic.
+    Table,
+    /// A topic that is in no mirror.
+    Topic,
+    /// A topic config.
+    Config,
+    /// An ACL.
+    Acl,
+}
+
+impl FailbackReport {
+    /// Adds the tables that differ, given each partition's number of differing keys, if known.
+    pub(super) fn add_tables(&mut self, partitions: &[(Str, Option<i64>)], reconciles: bool) {
+        for of_topic in partitions.chunk_by(|a, b| a.0 == b.0) {
+            let item = |detail| StateItem::new(StateKind::Table, &of_topic[0].0, detail);
+            let keys: Option<i64> = of_topic.iter().map(|(_, keys)| *keys).sum();
+            let differ = match keys {
+                Some(0) => continue,
+                Some(1) => "1 key has".to_owned(),
+                Some(keys) => format!("{keys} keys have"),
+                None => {
+                    let detail = "it was not compared, because applications have written to it \
+                                  on Kafka since the copy";
+                    self.left_behind.push(item(detail.into()));
+                    continue;
+                }
+            };
+            let detail = format!("after the copy, {differ} another value on Kafka than on Tarn");
+            if reconciles {
+                self.changes.push(item(detail));
+            } else {
+                let hint = "--reconcile-tables writes Tarn's values, until applications use Kafka";
+                self.left_behind.push(item(format!("{detail}; {hint}")));
+            }
+        }
+    }
 }
 
 /// The copy of one partition.
@@ -60,6 +132,12 @@ pub struct PartitionFailback {
     pub kafka_only_from: Option<i64>,
     /// The offset after the last of them.
     pub kafka_only_to: Option<i64>,
+    /// The keys of a compacted topic whose values differ after the copy, if it was compared.
+    pub differing_keys: Option<i64>,
+    /// The values and tombstones that all runs have written to reconcile it.
+    pub reconciled_keys: i64,
+    /// Copied records that Kafka has twice.
+    pub duplicate_records: i64,
 }
 
 impl PartitionFailback {
@@ -78,6 +156,9 @@ impl PartitionFailback {
             kafka_only_records: only.records,
             kafka_only_from: (only.records > 0).then_some(only.from),
             kafka_only_to: (only.records > 0).then_some(only.to),
+            differing_keys: state.differing_keys,
+            reconciled_keys: state.reconciled_keys,
+            duplicate_records: state.duplicates,
         }
     }
 
@@ -101,6 +182,8 @@ pub struct GroupTranslation {
     pub tarn_offset: i64,
     /// The offset that the group has on Kafka, or should have.
     pub kafka_offset: i64,
+    /// The offset on Kafka that corresponds to the one on Tarn.
+    pub translated_offset: i64,
     /// If false, the group may receive some records again.
     pub exact: bool,
     /// Whether the offset is beyond records that only Kafka has and the group has not read.
@@ -115,7 +198,7 @@ pub struct GroupTranslation {
 pub enum GroupOutcome {
     /// It was committed on Kafka.
     Committed,
-    /// The group is there already, or further.
+    /// The group is there already or further, or an earlier run has committed the offset.
     Unchanged,
     /// It was not committed, because the group has members on Kafka.
     ActiveOnKafka,

@@ -1,8 +1,9 @@
 //! Finds out where the copy of each partition starts, and how far earlier runs have got. Changes
 //! nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use tarn_metadata::failback::FailbackPhase;
 use tarn_mirror_model::state::MirrorState;
 use tarn_records::BatchHeader;
 use tarn_wire::Str;
@@ -10,6 +11,7 @@ use tarn_wire::Str;
 use super::batches::Batch;
 use super::brokers::{Bound, Brokers, Key, Result, label};
 use super::checkpoint::{self, Checkpoint, KafkaOnly, Position};
+use super::fence::Fence;
 use super::lanes::Lane;
 use super::partition::{OtherWriter, Partition};
 use super::target::{TargetTopics, Topic};
@@ -25,6 +27,17 @@ pub(super) struct Failover {
     at_ms: i64,
     /// The last leader epoch that was mirrored, or -1.
     epoch: i32,
+    aborted_transactions: i64,
+}
+
+impl Failover {
+    /// For a topic that was created on Tarn.
+    pub(super) const NONE: Failover = Failover {
+        offset: None,
+        at_ms: 0,
+        epoch: -1,
+        aborted_transactions: 0,
+    };
 }
 
 pub(super) type Failovers = BTreeMap<Key, Failover>;
@@ -52,6 +65,7 @@ pub(super) async fn failovers(admin: &Admin, mirror: &str, topics: &[String]) ->
                 offset: loss.local_end,
                 at_ms,
                 epoch: row.last_mirror_epoch,
+                aborted_transactions: loss.open_transactions.unwrap_or(0),
             };
             failovers.insert(key, failover);
         }
@@ -69,9 +83,10 @@ fn unknown_failover(key: &Key) -> AdminError {
 /// Every partition as if nothing had been copied, with `start` at its failover offset.
 pub(super) async fn partitions(
     (tarn, kafka): (&Brokers, &Brokers),
-    topics: &TargetTopics,
-    failovers: &Failovers,
+    known: &Known,
+    fence: &Fence,
 ) -> Result<Vec<Partition>> {
+    let (topics, failovers) = (&known.topics, &known.failovers);
     let keys = topics.iter();
     let keys = keys.flat_map(|(name, it)| (0..it.partitions).map(|index| (name.clone(), index)));
     let keys = Vec::from_iter(keys);
@@ -81,12 +96,21 @@ pub(super) async fn partitions(
     for (key, end) in keys.into_iter().zip(ends) {
         let topic = &topics[&key.0];
         let failover = failovers.get(&key).ok_or_else(|| unknown_failover(&key))?;
+        // A new topic gets the tombstones from before the failover too, which are not held.
+        let (mut hold_ms, mut abort_markers) = (0, 0);
+        if !topic.is_new {
+            hold_ms = fence.candidate(&key.0).tombstone_hold_ms;
+            abort_markers = failover.aborted_transactions;
+        }
         partitions.push(Partition {
             state: initial(&clusters.each_ref().map(Str::as_str), &key, topic, failover),
             key,
             rules: topic.rules,
             end,
             other_writer: None,
+            abort_markers,
+            tombstones_held_until_ms: failover.at_ms.saturating_add(hold_ms),
+            compared_to: None,
         });
     }
     Ok(partitions)
@@ -113,7 +137,23 @@ fn initial(clusters: &[&str; 2], key: &Key, topic: &Topic, failover: &Failover) 
         kafka_only: KafkaOnly::default(),
         intent: None,
         is_resuming: false,
+        returned_at: None,
+        differing_keys: None,
+        reconciled_keys: 0,
+        duplicates: 0,
+        translated: BTreeSet::new(),
     }
+}
+
+/// Completes a checkpoint that was rebuilt from the logs, or that an earlier release stored. If
+/// applications may have moved to Kafka since, their records must not count as older than Tarn's.
+pub(super) fn infer_return(state: &mut Checkpoint, phase: FailbackPhase) {
+    let copy_end = state.copy.map(|(_, end)| end);
+    state.returned_at = state.returned_at.or(match phase {
+        FailbackPhase::NotBegun => copy_end,
+        FailbackPhase::Begun | FailbackPhase::Copying => None,
+        FailbackPhase::Finished => copy_end.or(Some(state.start)),
+    });
 }
 
 /// What the lanes need to know for a survey.
@@ -143,6 +183,10 @@ pub(super) async fn restore(lane: &mut Lane, known: &Known) -> Result<bool> {
                 ..state
             };
             is_complete &= !partition.is_behind();
+            if !partition.is_behind() {
+                let state = &mut partition.state;
+                state.returned_at.get_or_insert(state.kafka_next);
+            }
             continue;
         }
         is_complete = false;

@@ -1,34 +1,27 @@
 //! The Kafka cluster of a failback: its identity, and its topics compared with Tarn's.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tarn_client::{Cluster, ClusterOptions, MetadataTopics};
+use tarn_mirror_model::config::comparison::Difference;
+use tarn_mirror_model::config::exclusions::Exclusions;
 use tarn_security::ClientSecurity;
 use tarn_wire::messages as m;
 use tarn_wire::{ApiKey, ErrorCode, Str, Uuid};
 
 use super::batches::TopicRules;
 use super::brokers::{Brokers, Result, TopicInfo};
+use super::configs::{self, ConfigDifference, TopicConfigs};
 use crate::client::cluster_client;
 use crate::describe::MirrorRow;
 use crate::error::AdminError;
 
 /// How long the mirror's source may take to show that it still exists.
 const SOURCE_PROBE_LIMIT: Duration = Duration::from_secs(3);
-const TOPIC_RESOURCE: i8 = 2;
-/// The `config_source` of a config that is set on the topic.
-const SET_ON_TOPIC: i8 = 1;
-/// Topics in one DescribeConfigs request.
-const DESCRIBED_AT_ONCE: usize = 200;
-/// Prefixes of topic configs that only make sense on the cluster where they are set.
-const LOCAL_CONFIGS: [&str; 5] = [
-    "mirror.",
-    "tarn.",
-    "leader.replication.",
-    "follower.replication.",
-    "min.insync.replicas",
-];
+/// Kafka withholds a response that exceeds ten seconds of a consumer's quota, and cannot split a
+/// batch. This leaves room for what the consumer has read before.
+const QUOTA_SECONDS_PER_BATCH: f64 = 2.0;
 
 /// Connects to Kafka. Every later connection must lead to the same cluster.
 pub(super) async fn connect(
@@ -80,6 +73,17 @@ async fn cluster_id(cluster: &Cluster) -> tarn_client::Result<Option<Str>> {
     Ok(cluster.view().cluster_id)
 }
 
+/// The largest batch that every consumer can read under its quota. `None` if Kafka has no such
+/// quota, or does not show its quotas to this principal.
+pub(super) async fn bytes_within_quotas(kafka: &Brokers) -> Option<usize> {
+    let request = m::DescribeClientQuotasRequest::default();
+    let entries = kafka.cluster.call_any(&request).await.ok()?.entries?;
+    let quotas = entries.iter().flat_map(|entry| &entry.values);
+    let rates = quotas.filter(|quota| quota.key == "consumer_byte_rate");
+    let sizes = rates.map(|rate| (rate.value * QUOTA_SECONDS_PER_BATCH) as usize);
+    sizes.min()
+}
+
 pub(super) struct Topic {
     pub(super) partitions: i32,
     replicas: usize,
@@ -92,54 +96,86 @@ pub(super) struct Topic {
     /// Kafka does not have the topic that was mirrored, so the whole log is copied.
     pub(super) is_new: bool,
     pub(super) rules: TopicRules,
+    pub(super) differences: Vec<ConfigDifference>,
+    /// The differences with which Kafka removes records that Tarn would keep.
+    pub(super) removals: Vec<Difference>,
+    pub(super) kafka_retention_ms: Option<i64>,
+}
+
+impl Topic {
+    pub(super) fn lacks_partitions(&self) -> bool {
+        self.kafka_partitions < self.partitions
+    }
+
+    pub(super) fn has_settable_configs(&self) -> bool {
+        let mut differences = self.differences.iter();
+        differences.any(|difference| difference.settable.is_some())
+    }
 }
 
 pub(super) type TargetTopics = BTreeMap<Str, Topic>;
-/// Each value, and whether it is set on the topic.
-type Configs = BTreeMap<Str, (Str, bool)>;
+
+/// What a comparison needs besides the two clusters.
+pub(super) struct Comparison {
+    /// Whether Kafka is the cluster that was mirrored.
+    pub(super) is_same_cluster: bool,
+    /// The topics that are in no mirror.
+    pub(super) new_topics: BTreeSet<Str>,
+    pub(super) exclusions: Exclusions,
+    pub(super) merged_bytes_max: Option<usize>,
+}
 
 pub(super) async fn compare(
     tarn: &Brokers,
     kafka: &Brokers,
-    is_same_cluster: bool,
+    comparison: &Comparison,
 ) -> Result<TargetTopics> {
     let here = tarn.topics().await?;
-    let there = kafka.retrying(|| existing(kafka, &here)).await?;
-    let local = configs(tarn, here.keys().cloned().collect()).await?;
-    let remote = configs(kafka, there.keys().cloned().collect()).await?;
+    let mut there = kafka.retrying(|| existing(kafka, &here)).await?;
+    let mut local = configs::read(tarn, here.keys().cloned().collect()).await?;
+    let mut remote = configs::read(kafka, there.topics.keys().cloned().collect()).await?;
     let mut topics = TargetTopics::new();
     for (name, info) in here {
         let omitted = || AdminError::Retriable(format!("The configs of {name} were not reported"));
-        let (on_kafka, local) = (there.get(&name), local.get(&name).ok_or_else(omitted)?);
+        let on_kafka = there.topics.get(&name);
+        let local = local.remove(&name).ok_or_else(omitted)?;
         let remote = match on_kafka {
-            Some(_) => remote.get(&name).ok_or_else(omitted)?,
-            None => local,
+            Some(_) => remote.remove(&name).ok_or_else(omitted)?,
+            None => configs::for_creation(&local, there.defaults.remove(&name)),
         };
-        let is_portable = |key: &Str| !LOCAL_CONFIGS.iter().any(|it| key.starts_with(it));
-        let set = local.iter().filter(|(key, it)| it.1 && is_portable(key));
         let is_same = on_kafka.is_some_and(|it| it.id == info.id || it.id.is_zero());
-        let is_new = !(is_same && is_same_cluster);
+        let was_mirrored = comparison.is_same_cluster && !comparison.new_topics.contains(&name);
+        let is_new = !(is_same && was_mirrored);
         let topic = Topic {
             partitions: info.partitions,
             replicas: info.replicas,
-            configs: set.map(|(key, it)| (key.clone(), it.0.clone())).collect(),
+            configs: remote.overrides(),
             kafka_partitions: on_kafka.map_or(0, |it| it.partitions),
             id: on_kafka.filter(|_| is_new).map_or(info.id, |it| it.id),
             is_new,
-            rules: rules(local, remote),
+            rules: rules(&local, &remote, comparison.merged_bytes_max),
+            differences: configs::differences(&local, &remote, &comparison.exclusions),
+            removals: configs::removals(&local, &remote),
+            kafka_retention_ms: remote.get("retention.ms").and_then(|ms| ms.parse().ok()),
         };
         topics.insert(name, topic);
     }
     Ok(topics)
 }
 
+struct KafkaTopics {
+    topics: BTreeMap<Str, TopicInfo>,
+    /// The configs that a missing topic would get, if Kafka reports them.
+    defaults: BTreeMap<Str, TopicConfigs>,
+}
+
 /// Kafka's topics. A broker's metadata can lag, so the controller must confirm a missing one.
-async fn existing(
-    kafka: &Brokers,
-    wanted: &BTreeMap<Str, TopicInfo>,
-) -> Result<BTreeMap<Str, TopicInfo>> {
-    let found = kafka.metadata().await?;
-    let missing = wanted.keys().filter(|it| !found.contains_key(*it));
+async fn existing(kafka: &Brokers, wanted: &BTreeMap<Str, TopicInfo>) -> Result<KafkaTopics> {
+    let mut found = KafkaTopics {
+        topics: kafka.metadata().await?,
+        defaults: BTreeMap::new(),
+    };
+    let missing = wanted.keys().filter(|it| !found.topics.contains_key(*it));
     let topics = missing.map(|name| m::create_topics_request::CreatableTopic {
         name: name.clone(),
         num_partitions: 1,
@@ -160,69 +196,32 @@ async fn existing(
             let error = format!("Kafka does not list topic {} yet", it.name);
             return Err(AdminError::Retriable(error));
         }
-    }
-    Ok(found)
-}
-
-fn rules(tarn: &Configs, kafka: &Configs) -> TopicRules {
-    fn value<'a>(configs: &'a Configs, key: &str) -> Option<&'a str> {
-        configs.get(key).map(|it| it.0.as_str())
-    }
-    let limits = ["max.message.bytes", "segment.bytes"].into_iter();
-    let limit = limits
-        .filter_map(|key| value(kafka, key)?.parse().ok())
-        .min();
-    let compacts = |configs| value(configs, "cleanup.policy") != Some("delete");
-    TopicRules {
-        max_batch_bytes: limit.unwrap_or(1_000_000),
-        keeps_timestamps: value(kafka, "message.timestamp.type") != Some("LogAppendTime"),
-        keeps_compression: value(kafka, "compression.type") == Some("producer"),
-        is_compacted: compacts(tarn) || compacts(kafka),
-    }
-}
-
-async fn configs(brokers: &Brokers, topics: Vec<Str>) -> Result<BTreeMap<Str, Configs>> {
-    let mut found = BTreeMap::new();
-    for topics in topics.chunks(DESCRIBED_AT_ONCE) {
-        found.extend(brokers.retrying(|| describe(brokers, topics)).await?);
-    }
-    Ok(found)
-}
-
-async fn describe(brokers: &Brokers, topics: &[Str]) -> Result<BTreeMap<Str, Configs>> {
-    const USED: [&str; 5] = [
-        "max.message.bytes",
-        "segment.bytes",
-        "cleanup.policy",
-        "message.timestamp.type",
-        "compression.type",
-    ];
-    let resource = |name: &Str| m::describe_configs_request::DescribeConfigsResource {
-        resource_type: TOPIC_RESOURCE,
-        resource_name: name.clone(),
-        configuration_keys: None,
-        ..Default::default()
-    };
-    let request = m::DescribeConfigsRequest {
-        resources: topics.iter().map(resource).collect(),
-        ..Default::default()
-    };
-    let mut found = BTreeMap::new();
-    for it in brokers.cluster.call_any(&request).await?.results {
-        let what = || format!("read the configs of {}", it.resource_name);
-        brokers.check(it.error_code, it.error_message.as_ref(), what)?;
-        let mut configs = Configs::new();
-        for config in it.configs {
-            let is_set = config.config_source == SET_ON_TOPIC;
-            if let Some(value) = config.value
-                && (is_set || USED.contains(&config.name.as_str()))
-            {
-                configs.insert(config.name.detach(), (value.detach(), is_set));
+        if code == ErrorCode::TOPIC_AUTHORIZATION_FAILED {
+            kafka.check(code.0, None, || format!("create topic {}", it.name))?;
+        }
+        for config in it.configs.iter().flatten() {
+            if let Some(value) = &config.value {
+                let defaults = found.defaults.entry(it.name.detach()).or_default();
+                defaults.insert(&config.name, value, false);
             }
         }
-        found.insert(it.resource_name.detach(), configs);
     }
     Ok(found)
+}
+
+fn rules(tarn: &TopicConfigs, kafka: &TopicConfigs, merged_bytes_max: Option<usize>) -> TopicRules {
+    let limits = ["max.message.bytes", "segment.bytes"].into_iter();
+    let limit = limits.filter_map(|key| kafka.get(key)?.parse().ok()).min();
+    let compacts = |configs: &TopicConfigs| configs.get("cleanup.policy") != Some("delete");
+    let policies = tarn.get("cleanup.policy").unwrap_or_default();
+    TopicRules {
+        max_batch_bytes: limit.unwrap_or(1_000_000),
+        merged_bytes_max,
+        keeps_timestamps: kafka.get("message.timestamp.type") != Some("LogAppendTime"),
+        keeps_compression: kafka.get("compression.type") == Some("producer"),
+        is_compacted: compacts(tarn) || compacts(kafka),
+        is_table: policies.split(',').any(|policy| policy.trim() == "compact"),
+    }
 }
 
 /// Creates the topics and the partitions that Kafka lacks.

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use serde_json::json;
 use tarn_admin::failback::FailbackOptions;
 
 use super::arguments::{Confirm, Target};
@@ -12,15 +13,32 @@ use crate::terminal::Interrupts;
 use crate::values::DURATION;
 use crate::{properties, render};
 
+const COPY_OPTIONS: [&str; 11] = [
+    "to_bootstrap_server",
+    "to_command_config",
+    "quiet_period",
+    "deadline",
+    "resume_mirroring",
+    "reconcile_tables",
+    "copy_new_topics",
+    "copy_configs",
+    "copy_acls",
+    "accept_removal",
+    "max_batch_bytes",
+];
+
 /// Return failed-over topics to Apache Kafka.
 ///
 /// Copies the committed records written since the failover exactly once, verifies them, follows
 /// until Tarn's producers and consumers stop, and translates group offsets. After an interruption,
-/// run it again. --timeout is how long a failing request is retried.
+/// run it again; a new run stops an earlier one. Differences in compacted topics, new topics, configs
+/// and ACLs are listed, and each kind is copied only with its option. --timeout is how long a failing
+/// request is retried.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   tarn mirror failback prod --all --dry-run
   tarn mirror failback prod orders payments --to-command-config kafka.properties
+  tarn mirror failback prod --all --reconcile-tables --copy-configs --copy-acls
   tarn mirror failback prod --all --resume-mirroring --yes")]
 #[command(override_usage = "tarn mirror failback [OPTIONS] <MIRROR> <TOPIC...|--all>")]
 pub(super) struct Failback {
@@ -41,6 +59,27 @@ pub(super) struct Failback {
     /// Mirror the topics again once the copy is verified, which truncates them on Tarn.
     #[arg(long)]
     resume_mirroring: bool,
+    /// Write Tarn's value, or a tombstone, for each key of a compacted topic that differs on Kafka.
+    #[arg(long)]
+    reconcile_tables: bool,
+    /// Also copy the selected topics that are in no mirror.
+    #[arg(long)]
+    copy_new_topics: bool,
+    /// Set Tarn's topic configs on Kafka where they differ.
+    #[arg(long)]
+    copy_configs: bool,
+    /// Create and delete the applications' ACLs on Kafka, so that they equal Tarn's.
+    #[arg(long)]
+    copy_acls: bool,
+    /// Continue although Kafka's retention or compaction will remove copied records.
+    #[arg(long)]
+    accept_removal: bool,
+    /// Merge batches only up to this size [default: 1 MiB, or what Kafka's consumer quotas allow]
+    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..))]
+    max_batch_bytes: Option<u32>,
+    /// Do not fail back: stop a running failback, and stop keeping tombstones for one.
+    #[arg(long, conflicts_with_all = COPY_OPTIONS)]
+    release: bool,
     #[command(flatten)]
     confirm: Confirm,
 }
@@ -49,6 +88,9 @@ impl Session<'_> {
     pub(super) async fn failback(&self, it: &Failback) -> Result<(), CliError> {
         let (mirror, layout) = (&it.target.mirror, self.console.layout);
         self.begin_change(mirror, it.confirm.dry_run);
+        if it.release {
+            return self.release_failback(it).await;
+        }
         let options = FailbackOptions {
             bootstrap: it.to_bootstrap_server.clone(),
             security: properties::client_config(
@@ -59,6 +101,12 @@ impl Session<'_> {
             deadline: it.deadline,
             retry_limit: self.step_limit(),
             resume_mirroring: it.resume_mirroring,
+            reconcile_tables: it.reconcile_tables,
+            copy_new_topics: it.copy_new_topics,
+            copy_configs: it.copy_configs,
+            copy_acls: it.copy_acls,
+            accept_removal: it.accept_removal,
+            max_batch_bytes: it.max_batch_bytes.map(|bytes| bytes as usize),
         };
         let topics = it.target.topics()?;
         let mut failback = self.admin.plan_failback(mirror, &topics, options).await?;
@@ -75,5 +123,27 @@ impl Session<'_> {
         let text = render::failback::result(&report, mirror, outcome.is_ok(), layout);
         self.console.report(&report, &text);
         Ok(outcome?)
+    }
+
+    async fn release_failback(&self, arguments: &Failback) -> Result<(), CliError> {
+        let (mirror, selection) = (&arguments.target.mirror, arguments.target.topics()?);
+        let topics = self.admin.releasable_topics(mirror, &selection).await?;
+        let fields = json!({"topics": topics});
+        if topics.is_empty() {
+            let text = "No selected topic has failed over, so there is nothing to release.\n";
+            self.console.report(&fields, text);
+            return Ok(());
+        }
+        let names = topics.join(", ");
+        let plan = format!(
+            "Release these topics from their failback: {names}\nA running failback stops, and \
+             their tombstones expire after delete.retention.ms.\n"
+        );
+        if self.console.approve(&arguments.confirm, &fields, &plan)? {
+            self.admin.release_failback(mirror, &topics).await?;
+            self.console
+                .report(&fields, &format!("Released: {names}\n"));
+        }
+        Ok(())
     }
 }

@@ -24,6 +24,7 @@ pub(super) async fn run(options: &Options, admin: &Admin, mirror: &str) -> Resul
         deadline: own.duration("deadline")?,
         retry_limit: options.timeout.unwrap_or(default.retry_limit),
         resume_mirroring,
+        ..default
     };
     let topics = options.selected();
     let mut failback = admin.plan_failback(mirror, &topics, settings).await?;

@@ -2,15 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use tarn_admin::failback::{FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback};
+use tarn_admin::failback::{
+    FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback, StateItem, StateKind,
+};
 
 use super::table::{Layout, number};
+
+const STORED_OFFSETS: &str = "\nKafka's offsets differ from Tarn's. Before an application that ran on Tarn \
+    starts on Kafka,\ndelete its Kafka Streams state directory, on every instance, and any offsets \
+    that it stores\noutside Kafka. Group configs, quotas and users were not compared.\n";
 
 /// What a failback would do.
 pub(crate) fn plan(report: &FailbackReport, resumes: bool, layout: Layout) -> String {
     let mut text = unchanged(report) + &list("Finish resuming", &report.resuming);
     if report.topics.is_empty() {
-        return text;
+        return text + &left_behind(report, layout);
     }
     text += &format!(
         "Copy up to {} record(s) of {} topic(s) to Kafka at {} (cluster {}).\n",
@@ -24,7 +30,37 @@ pub(crate) fn plan(report: &FailbackReport, resumes: bool, layout: Layout) -> St
     if resumes {
         text += "Then truncate the copied records on Tarn, and mirror the topics again.\n";
     }
-    text + &kafka_only(report) + "\n" + &partitions(report, layout)
+    text += &list(
+        "The copy cannot start until these groups have no members on Kafka",
+        &report.active_on_kafka,
+    );
+    text += &(kafka_only(report) + "\n" + &partitions(report, layout));
+    text += &items("To be made equal to Tarn", &report.changes, layout);
+    text + &left_behind(report, layout)
+}
+
+fn left_behind(report: &FailbackReport, layout: Layout) -> String {
+    items("Left behind", &report.left_behind, layout)
+}
+
+/// Each kind has its own limit of lines, so that many of one do not hide another.
+fn items(title: &str, items: &[StateItem], layout: Layout) -> String {
+    let kinds = [
+        (StateKind::Table, "Table"),
+        (StateKind::Topic, "Topic"),
+        (StateKind::Config, "Config of"),
+        (StateKind::Acl, "ACL of"),
+    ];
+    let mut lines = String::new();
+    for (kind, word) in kinds {
+        let of_kind = items.iter().filter(|item| item.kind == kind);
+        let line = |item: &StateItem| format!("{word} {}: {}", item.name, item.detail);
+        lines += &layout.lines("  ", of_kind.map(line));
+    }
+    match lines.is_empty() {
+        true => lines,
+        false => format!("\n{title}:\n{lines}"),
+    }
 }
 
 /// What a failback has done.
@@ -41,12 +77,24 @@ pub(crate) fn result(report: &FailbackReport, mirror: &str, is_ok: bool, layout:
             report.topics.len(),
             report.target
         );
+        text += &match sum(report, |it| it.reconciled_keys) {
+            0 => String::new(),
+            1 => "Reconciled 1 key of a compacted topic.\n".into(),
+            keys => format!("Reconciled {keys} keys of compacted topics.\n"),
+        };
         text += &(kafka_only(report) + "\n" + &partitions(report, layout));
     }
     if !report.groups.is_empty() {
         text += &format!("\n{}", groups(&report.groups, layout));
     }
     text += &layout.lines("Warning: ", warnings(report));
+    if is_ok {
+        text += &items("Made equal to Tarn", &report.changes, layout);
+    }
+    text += &left_behind(report, layout);
+    if report.verified {
+        text += STORED_OFFSETS;
+    }
     if report.resumed {
         let topics = [report.resuming.as_slice(), &report.topics].concat();
         text += &list("Mirroring again", &topics);
@@ -149,7 +197,16 @@ fn warnings(report: &FailbackReport) -> Vec<String> {
         (!names.is_empty()).then(|| format!("{text}: {}", names.join(", ")))
     };
     let expired = sum(report, |it| it.expired_offsets);
+    let duplicates = sum(report, |it| it.duplicate_records);
+    let is_reconciled = sum(report, |it| it.reconciled_keys) > 0;
+    let ahead = warning(
+        |it| it.kafka_offset > it.translated_offset,
+        "these groups had read further on Kafka than on Tarn, and the reconciled tables lack the \
+         effect of those records",
+    );
     let warnings = [
+        (duplicates > 0).then(|| format!("Kafka has {duplicates} of the copied records twice")),
+        ahead.filter(|_| is_reconciled),
         (expired > 0).then(|| format!("Tarn deleted {expired} offset(s) before they were copied")),
         warning(
             |it| it.passes_kafka_only,
@@ -179,8 +236,12 @@ fn next_steps(report: &FailbackReport, mirror: &str) -> String {
          1. Delete these topics on Tarn with kafka-topics.sh: {topics}\n  \
          2. If Kafka is a new cluster: tarn mirror delete {mirror}, then tarn mirror create \
          {mirror} --source {} with its former configs\n  \
-         3. tarn mirror add {mirror} {topics}\n",
+         3. tarn mirror add {mirror} {topics}\n{others}",
         report.target,
-        topics = report.rebuilt.join(" ")
+        topics = report.rebuilt.join(" "),
+        others = match report.topics.len() > report.rebuilt.len() {
+            true => "To mirror the other topics again, fail them back with --resume-mirroring.\n",
+            false => "",
+        }
     )
 }

@@ -1,0 +1,219 @@
+//! Compares compacted partitions as tables, and makes Kafka's equal to Tarn's.
+//!
+//! Appending Tarn's records merges two logs, not two states: keys keep the values that only Kafka
+//! has, and those whose tombstones Tarn has already removed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tarn_records::Record;
+use tarn_types::now_ms;
+
+use super::batches::{Batch, Producer, pack_selected};
+use super::brokers::{Brokers, Result, label};
+use super::checkpoint;
+use super::key_table::{Differences, Extent, KeyTable, Side};
+use super::lanes::Lane;
+use super::partition::{Partition, SCAN_BYTES};
+use crate::error::AdminError;
+
+/// Predicts how many keys of each table will differ after the copy. Changes nothing.
+pub(super) async fn survey(lane: &mut Lane, reconciles: bool) -> Result<()> {
+    for index in table_indexes(lane) {
+        let partition = &lane.partitions[index];
+        let was_equal = partition.state.differing_keys == Some(0);
+        if has_later_writes(partition, &lane.kafka).await? {
+            if reconciles && !was_equal {
+                return Err(too_late(partition));
+            }
+        } else if was_equal && partition.state.returned_at.is_some() && !partition.is_behind() {
+            lane.partitions[index].compared_to = Some(partition.state.next.offset);
+        } else {
+            // An interrupted run may have left records that reconcile keys.
+            if partition.state.returned_at.is_some() {
+                lane.read_back(vec![index]).await?;
+            }
+            count(lane, index).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Compares the tables after the copy, unless their survey still holds.
+pub(super) async fn finish(lane: &mut Lane, reconciles: bool) -> Result<()> {
+    for index in table_indexes(lane) {
+        let partition = &lane.partitions[index];
+        let is_current = partition.compared_to == Some(partition.state.next.offset);
+        let is_settled = match partition.state.differing_keys {
+            // The copy cannot have missed a tombstone while Tarn holds them.
+            Some(0) => is_current || now_ms() < partition.tombstones_held_until_ms,
+            _ => is_current && !reconciles,
+        };
+        if is_settled || partition.compared_to.is_none() {
+            continue;
+        }
+        if has_later_writes(partition, &lane.kafka).await? {
+            if reconciles {
+                return Err(too_late(partition));
+            }
+            continue;
+        }
+        if reconciles {
+            reconcile(lane, index).await?;
+        }
+        let keys = count(lane, index).await?;
+        if reconciles && keys > 0 {
+            return Err(AdminError::Differs(format!(
+                "{} still has {keys} keys with different values on the two clusters. Make sure \
+                 that nothing writes to it, and run the command again",
+                label(&lane.partitions[index].key)
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn table_indexes(lane: &Lane) -> Vec<usize> {
+    let indexes = 0..lane.partitions.len();
+    Vec::from_iter(indexes.filter(|index| lane.partitions[*index].rules.is_table))
+}
+
+fn too_late(partition: &Partition) -> AdminError {
+    AdminError::Precondition(format!(
+        "{} cannot be reconciled, because applications have written to it on Kafka since the copy \
+         ended, and their values are newer than Tarn's. Run the command without --reconcile-tables",
+        label(&partition.key)
+    ))
+}
+
+/// Whether anything but a failback has written to Kafka since the copy was first complete.
+async fn has_later_writes(partition: &Partition, kafka: &Brokers) -> Result<bool> {
+    let state = &partition.state;
+    let Some(returned_at) = state.returned_at else {
+        return Ok(false);
+    };
+    if state.kafka_only.to > returned_at {
+        return Ok(true);
+    }
+    let is_foreign = |batch: &Batch| {
+        let header = &batch.header;
+        let is_own = header.producer_id == state.producer_id
+            || checkpoint::is_reconciling(header.producer_id);
+        !is_own && !header.is_control()
+    };
+    let mut offset = state.kafka_next;
+    loop {
+        let fetched = kafka.read(&partition.key, offset, SCAN_BYTES).await?;
+        if fetched.deleted_to.is_some() || fetched.batches.iter().any(is_foreign) {
+            return Ok(true);
+        }
+        match fetched.batches.last() {
+            Some(last) => offset = last.header.next_offset(),
+            // What remains belongs to an open transaction.
+            None => return Ok(offset < fetched.high_watermark),
+        }
+    }
+}
+
+/// Stores and returns the number of keys that differ.
+async fn count(lane: &mut Lane, index: usize) -> Result<i64> {
+    let partition = &lane.partitions[index];
+    let (mut table, mut keys) = (KeyTable::new(), 0);
+    // The copy into an empty log starts with Tarn's first record.
+    while partition.state.kafka_next > 0 && table.needs_pass() {
+        keys += pass(lane, partition, &mut table).await?.keys();
+    }
+    let partition = &mut lane.partitions[index];
+    partition.state.differing_keys = Some(keys);
+    partition.compared_to = Some(partition.state.next.offset);
+    Ok(keys)
+}
+
+async fn pass(lane: &Lane, partition: &Partition, table: &mut KeyTable) -> Result<Differences> {
+    let state = &partition.state;
+    let tarn_end = partition.end.max(state.next.offset);
+    let mut add = |side, batch: &Batch| {
+        if batch.is_visible {
+            for record in batch.records()? {
+                table.add(side, &record?);
+            }
+        }
+        Ok(())
+    };
+    let on_tarn = partition.scan(&lane.tarn, 0..tarn_end, |batch| add(Side::Tarn, batch));
+    let tarn_log_start = on_tarn.await?;
+    let kafka_range = 0..state.kafka_next;
+    let on_kafka = partition.scan(&lane.kafka, kafka_range, |batch| add(Side::Kafka, batch));
+    let kafka_log_start = on_kafka.await?;
+    Ok(table.end_pass(&Extent {
+        common_end: state.start,
+        copied_to: state.next.offset,
+        tarn_log_start,
+        kafka_log_start,
+    }))
+}
+
+/// Appends Tarn's value, or a tombstone, for each key that differs.
+async fn reconcile(lane: &mut Lane, index: usize) -> Result<()> {
+    let partition = &lane.partitions[index];
+    let mut table = KeyTable::new();
+    let mut writer = Writer {
+        lane,
+        partition,
+        producer: (checkpoint::reconciling_producer_id(), 0),
+    };
+    while table.needs_pass() {
+        let differences = pass(lane, partition, &mut table).await?;
+        let values = &differences.values;
+        writer.write(&lane.tarn, values, |record| record).await?;
+        let deletions = &differences.deletions;
+        writer.write(&lane.kafka, deletions, tombstone).await?;
+    }
+    lane.read_back(vec![index]).await?;
+    lane.partitions[index].check_only_writer()
+}
+
+fn tombstone(record: Record) -> Record {
+    Record {
+        timestamp: now_ms(),
+        value: None,
+        headers: Vec::new(),
+        ..record
+    }
+}
+
+struct Writer<'a> {
+    lane: &'a Lane,
+    partition: &'a Partition,
+    producer: Producer,
+}
+
+impl Writer<'_> {
+    /// Appends a record to Kafka for each one that `source` has at `offsets`. A repeated record
+    /// does not change a table, so a request with an unknown outcome is simply retried.
+    async fn write(
+        &mut self,
+        source: &Brokers,
+        offsets: &BTreeSet<i64>,
+        convert: fn(Record) -> Record,
+    ) -> Result<()> {
+        let (lane, partition) = (self.lane, self.partition);
+        let mut from = 0;
+        while let Some(&offset) = offsets.range(from..).next() {
+            let batches = source
+                .read(&partition.key, offset, SCAN_BYTES)
+                .await?
+                .batches;
+            from = batches
+                .last()
+                .map_or(offset + 1, |last| last.header.next_offset());
+            let select = |record: Record| offsets.contains(&record.offset).then(|| convert(record));
+            let packed = pack_selected(&batches, select, self.producer, &partition.rules);
+            for batch in packed.map_err(|error| partition.unreadable(error))? {
+                self.producer.1 = batch.intent.next_sequence(self.producer.1);
+                let request = BTreeMap::from([(partition.key.clone(), batch.bytes)]);
+                lane.kafka.retrying(|| lane.produce(&request)).await?;
+            }
+        }
+        Ok(())
+    }
+}

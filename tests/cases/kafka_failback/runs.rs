@@ -1,0 +1,111 @@
+//! A failback is a state of its mirror: one run at a time, in the status and in the history.
+
+use tarn_tests::kafka::Kafka;
+
+use super::guards::{failed_over, member};
+use super::*;
+use crate::fixture::sample_topic;
+
+fn await_events(tarn: &Tarn, kind: &str, words: &str) -> String {
+    wait::until(SOON * 2, words, || {
+        let events = run(tarn, &format!("history m --kind {kind}")).to_string();
+        events.contains(words).then(|| events.clone()).ok_or(events)
+    })
+}
+
+#[test]
+fn a_suspended_run_stops_when_another_has_resumed_mirroring() {
+    let kafka = Kafka::shared();
+    let ((tarn, topic), target) = (failed_over(kafka), kafka.cluster());
+    target.produce_many(&topic, 1, 5, 30, json!({}));
+    commit(&tarn.cluster(), &topic, (&topic, 0), 15);
+    let consumer = member(&tarn.bootstrap(), &topic, &topic);
+    let mut leftover = start_failback(&tarn, "--all");
+    await_end(&target, &topic, 25);
+    leftover.freeze(true);
+    drop(consumer);
+    assert_eq!(failback(&tarn, "--all --resume-mirroring")["resumed"], true);
+    tarn.await_caught_up(&target, &topic, 1, SOON);
+
+    leftover.freeze(false);
+    assert_eq!(leftover.wait(SOON).unwrap().code(), Some(2));
+    assert!(leftover.output().contains("is being mirrored"));
+    assert_eq!(target.end_offset(&topic, 0), 25);
+    assert!(notices(&tarn, "failback").is_empty());
+}
+
+#[test]
+fn a_failback_is_in_the_status_and_the_history_and_is_no_split_brain() {
+    let kafka = Kafka::shared();
+    let ((tarn, topic), target) = (failed_over(kafka), kafka.cluster());
+    let other = sample_topic(kafka, "abandoned", 1, 1);
+    mirror_and_fail_over(&target, &tarn, &other, 1);
+    await_events(&tarn, "loss", &topic);
+    await_events(&tarn, "loss", &other);
+
+    commit(&tarn.cluster(), &topic, (&topic, 0), 15);
+    let consumer = member(&tarn.bootstrap(), &topic, &topic);
+    let mut first = start_failback(&tarn, &topic);
+    await_end(&target, &topic, 20);
+    assert_eq!(notices(&tarn, "failback")[0]["item"], topic);
+    let mut second = start_failback(&tarn, &topic);
+    assert_eq!(first.wait(SOON).unwrap().code(), Some(2));
+    assert!(first.output().contains("a later run has taken over"));
+    drop(consumer);
+    assert!(second.wait(SOON).unwrap().success(), "{}", second.output());
+    await_events(&tarn, "failback", "copy verified by User:ANONYMOUS");
+
+    // Applications write to both topics on Kafka, but only one has returned.
+    for name in [&topic, &other] {
+        target.produce_many(name, 1, 3, 10, json!({}));
+    }
+    let split = await_events(&tarn, "split-brain", &other);
+    assert!(!split.contains(&topic), "{split}");
+
+    let released = run(&tarn, &format!("failback m {topic} --release --yes"));
+    assert_eq!(released["topics"], json!([topic]));
+    await_events(&tarn, "failback", "released by");
+}
+
+#[test]
+fn a_later_run_keeps_an_offset_that_was_reset_on_kafka() {
+    let kafka = Kafka::shared();
+    let ((tarn, topic), target) = (failed_over(kafka), kafka.cluster());
+    let (dr, first, moving) = (tarn.cluster(), (topic.as_str(), 0), unique("moving"));
+    target.produce_many(&topic, 1, 5, 30, json!({}));
+    for group in [&topic, &moving] {
+        commit(&dr, group, first, 15);
+    }
+    assert_eq!(
+        failback(&tarn, "--all")["groups"][0]["passesKafkaOnly"],
+        true
+    );
+    for group in [&topic, &moving] {
+        assert_eq!(committed(&target, group, first), 20);
+        commit(&target, group, first, 10);
+    }
+    commit(&dr, &moving, first, 16);
+    failback(&tarn, "--all --resume-mirroring");
+    assert_eq!(committed(&target, &topic, first), 10);
+    assert_eq!(committed(&target, &moving, first), 21);
+}
+
+#[test]
+fn a_group_passes_the_records_that_only_kafka_has_even_if_tarn_has_deleted_what_it_read() {
+    let kafka = Kafka::shared();
+    let ((tarn, topic), target) = (failed_over(kafka), kafka.cluster());
+    let (dr, first, idle) = (tarn.cluster(), (topic.as_str(), 0), unique("idle"));
+    target.produce_many(&topic, 1, 6, 30, json!({}));
+    commit(&dr, &topic, first, 20);
+    commit(&dr, &idle, first, 10);
+    // As Kafka Streams purges a repartition topic.
+    dr.call("delete_records", json!({"topic": topic, "before": 20}));
+    let report = failback(&tarn, "--all");
+    assert_eq!(report["partitions"][0]["copiedRecords"], 0);
+    let offsets = [&topic, &idle].map(|group| committed(&target, group, first));
+    assert_eq!(offsets, [16, 10]);
+    for row in report["groups"].as_array().unwrap() {
+        let expected = [true, row["group"] == topic];
+        assert_eq!([&row["exact"], &row["passesKafkaOnly"]], expected, "{row}");
+    }
+}

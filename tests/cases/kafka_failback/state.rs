@@ -1,0 +1,198 @@
+//! What changed on Tarn besides records returns with consent, or is named. Kafka's own configs,
+//! quotas and expiries do not damage the copy.
+
+use tarn_tests::jars::KAFKA_CURRENT;
+use tarn_tests::kafka::Kafka;
+use tarn_tests::raw::RawClient;
+use tarn_tests::segments;
+
+use super::*;
+use crate::fixture::sample_topic;
+use crate::quotas;
+use crate::security::acls::{acls_of, call, call_until, grant, guarded, produce};
+
+const DAY_MS: i64 = 86_400_000;
+
+fn produce_old(cluster: &Cluster, topic: &str, count: usize, age_ms: i64) {
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
+    let record = |index| json!({"value": format!("old-{index}"), "timestamp": now - age_ms});
+    let records = (0..count).map(record).collect();
+    cluster.produce(topic, records, json!({"linger.ms": "100"}));
+}
+
+fn config(cluster: &Cluster, topic: &str, name: &str) -> Value {
+    cluster.call("topic_config", json!({"topic": topic}))["configs"][name].clone()
+}
+
+fn await_acls(port: u16, user: &str, count: usize) {
+    let mut admin = RawClient::connect(port).unwrap();
+    wait::until(SOON, "the ACLs", || {
+        let found = call(&mut admin, "DescribeAcls", 3, acls_of(user))["Resources"].clone();
+        let is_equal = found.as_array().unwrap().len() == count;
+        is_equal.then_some(()).ok_or(found.to_string())
+    });
+}
+
+fn changes_return_with_consent(kafka: &Kafka) {
+    let tarn = Tarn::start_with(&guarded(&["unused"]).pairs());
+    let (target, dr) = (kafka.cluster(), tarn.cluster());
+    let (topic, new) = (sample_topic(kafka, "t", 1, 10), unique("new"));
+    let [mut on_kafka, mut on_tarn] =
+        [kafka.port(), tarn.port()].map(|port| RawClient::connect(port).unwrap());
+    for user in ["kept", "revoked"] {
+        grant(&mut on_kafka, user, &["allow read topic t*"]);
+    }
+    await_acls(kafka.port(), "revoked", 1);
+    let sync = [("mirror.acl.sync.enable", "true")];
+    tarn.create_mirror("m", &kafka.bootstrap(), &sync);
+    tarn.add_topics("m", &topic);
+    await_acls(tarn.port(), "revoked", 1);
+    tarn.await_caught_up(&target, &topic, 1, SOON);
+    run(&tarn, "failover m --all --yes");
+
+    dr.create_topic(&new, 2, json!({"segment.ms": "777000"}));
+    dr.produce_many(&new, 2, 10, 10, json!({}));
+    commit(&dr, &new, (&new, 1), 2);
+    let set = json!({"retention.ms": "-1"});
+    dr.call("alter_topic", json!({"topic": topic, "set": set}));
+    produce_old(&dr, &topic, 10, 30 * DAY_MS);
+    grant(&mut on_tarn, "granted", &["allow write topic t*"]);
+    let filters = json!({"Filters": [acls_of("revoked")]});
+    call_until(&mut on_tarn, 0, "DeleteAcls", 3, filters);
+
+    for arguments in ["--all --dry-run", "--all"] {
+        rejected(&tarn, arguments, 1, "Kafka would remove the copied records");
+    }
+    let plan = failback(&tarn, "--all --accept-removal --dry-run");
+    let [topic_item, config_item] = [format!("topic {new}"), format!("config {topic}")];
+    assert_eq!(
+        left_behind(&plan),
+        [&topic_item, &config_item, "acl t", "acl t"]
+    );
+    assert_eq!(target.end_offset(&topic, 0), 10);
+
+    let consent = "--all --copy-new-topics --copy-configs --copy-acls";
+    for changes in [3, 0] {
+        let report = failback(&tarn, consent);
+        assert_eq!(left_behind(&report), [""; 0]);
+        assert_eq!(report["changes"].as_array().unwrap().len(), changes);
+        await_acls(kafka.port(), "granted", 1);
+        await_acls(kafka.port(), "revoked", 0);
+    }
+    await_acls(kafka.port(), "kept", 1);
+    assert_eq!(config(&target, &topic, "retention.ms"), "-1");
+    assert_eq!(config(&target, &new, "segment.ms"), "777000");
+    for (name, partition) in [(&topic, 0), (&new, 0), (&new, 1)] {
+        let [here, there] = [&dr, &target].map(|cluster| read(cluster, name, partition, false));
+        assert_eq!(here, there);
+    }
+    assert_eq!(committed(&target, &new, (&new, 1)), 2);
+    let report = failback(&tarn, "--all --resume-mirroring");
+    assert_eq!(left_behind(&report), [topic_item]);
+}
+
+/// Kafka has forgotten the producer of old records, and appends their batch a second time.
+fn a_duplicate_is_reported_and_passed(kafka: &Kafka, tarn: &Tarn) {
+    let (target, dr, topic) = (kafka.cluster(), tarn.cluster(), unique("twice"));
+    target.create_topic(&topic, 1, json!({}));
+    mirror_and_fail_over(&target, tarn, &topic, 1);
+    produce_old(&dr, &topic, 3, 2 * DAY_MS);
+    failback(tarn, &topic);
+    let batch = segments::batches(&kafka.partition_dir(&topic, 0)).unwrap();
+    let mut client = RawClient::connect(kafka.port()).unwrap();
+    wait::until(SOON, "Kafka appends the batch again", || {
+        call(&mut client, "Produce", 9, produce(&topic, &batch[0].bytes));
+        let end = target.end_offset(&topic, 0);
+        (end == 6).then_some(()).ok_or(end.to_string())
+    });
+    dr.produce_many(&topic, 1, 2, 10, json!({}));
+    for _ in 0..2 {
+        let report = failback(tarn, &topic);
+        let figures = ["copiedRecords", "duplicateRecords"];
+        assert_eq!(figures.map(|it| &report["partitions"][0][it]), [5, 3]);
+        assert_eq!(target.end_offset(&topic, 0), 8);
+        commit(&dr, CHECKPOINTS, (&topic, 0), 0);
+    }
+}
+
+fn batches_fit_the_quotas_of_consumers(kafka: &Kafka, tarn: &Tarn) {
+    let (target, dr, topic) = (kafka.cluster(), tarn.cluster(), unique("throttled"));
+    target.create_topic(&topic, 1, json!({}));
+    mirror_and_fail_over(&target, tarn, &topic, 1);
+    let largest_batch = |from: i64| {
+        let batches = segments::batches(&kafka.partition_dir(&topic, 0)).unwrap();
+        let copied = batches.iter().filter(|batch| batch.base_offset >= from);
+        copied.map(|batch| batch.bytes.len()).max().unwrap()
+    };
+    let props = json!({"batch.size": "64000", "linger.ms": "100"});
+    dr.produce_many(&topic, 1, 1_000, 1_000, props.clone());
+    failback(tarn, &format!("{topic} --max-batch-bytes 50000"));
+    assert!((25_000..=50_000).contains(&largest_batch(0)));
+
+    quotas::set(kafka.port(), "user=slow", "consumer_byte_rate", 60_000.0);
+    let mut admin = RawClient::connect(kafka.port()).unwrap();
+    wait::until(SOON, "the broker has the quota", || {
+        let found = call(&mut admin, "DescribeClientQuotas", 1, json!({})).to_string();
+        found.contains("slow").then_some(()).ok_or(found)
+    });
+    dr.produce_many(&topic, 1, 1_000, 1_000, props);
+    failback(tarn, &topic);
+    assert!((60_000..=120_000).contains(&largest_batch(1_000)));
+}
+
+#[test]
+fn topics_configs_and_acls_return_and_kafkas_quotas_and_expiries_are_respected() {
+    let settings = guarded(&["unused"]).set("producer.id.expiration.check.interval.ms", "200");
+    let (kafka, tarn) = (
+        Kafka::start_with(KAFKA_CURRENT, &settings.pairs()),
+        Tarn::start(),
+    );
+    changes_return_with_consent(&kafka);
+    tarn.create_mirror("m", &kafka.bootstrap(), &[]);
+    a_duplicate_is_reported_and_passed(&kafka, &tarn);
+    batches_fit_the_quotas_of_consumers(&kafka, &tarn);
+}
+
+#[test]
+fn a_topic_that_is_created_on_kafka_keeps_what_tarns_default_retention_keeps() {
+    let forever = [("log.retention.ms", "-1")];
+    let (mut source, tarn) = (Tarn::start_with(&forever), Tarn::start_with(&forever));
+    let (kafka, topic) = (Kafka::shared(), unique("forever"));
+    source.cluster().create_topic(&topic, 1, json!({}));
+    produce_old(&source.cluster(), &topic, 10, 30 * DAY_MS);
+    tarn.create_mirror("m", &source.bootstrap(), &[]);
+    mirror_and_fail_over(&source.cluster(), &tarn, &topic, 1);
+    source.kill();
+    // Whatever the mirror has carried, only Tarn's broker default remains.
+    let unset = json!({"topic": topic, "delete": ["retention.ms"]});
+    tarn.cluster().call("alter_topic", unset);
+
+    let to = format!("--all --to-bootstrap-server {}", kafka.bootstrap());
+    assert_eq!(left_behind(&failback(&tarn, &to)), [""; 0]);
+    assert_eq!(config(&kafka.cluster(), &topic, "retention.ms"), "-1");
+    assert_eq!(read(&kafka.cluster(), &topic, 0, false).len(), 10);
+}
+
+#[test]
+#[ignore = "waits for a produce request to time out; a soak test"]
+fn a_batch_of_old_records_is_not_sent_again_while_its_outcome_is_unknown() {
+    // The follower fetches every 28 s, so a produce request just after a fetch times out.
+    let settings = [
+        ("producer.id.expiration.check.interval.ms", "200"),
+        ("replica.fetch.min.bytes", "100000000"),
+        ("replica.fetch.wait.max.ms", "28000"),
+    ];
+    let (brokers, tarn) = (Kafka::start_cluster(2, &settings), Tarn::start());
+    let (target, topic) = (brokers[0].cluster(), unique("stalled"));
+    let fields = json!({"topic": topic, "partitions": 1, "rf": 2, "configs": {}});
+    target.call("create_topic", fields);
+    tarn.create_mirror("m", &brokers[0].bootstrap(), &[]);
+    mirror_and_fail_over(&target, &tarn, &topic, 1);
+    produce_old(&tarn.cluster(), &topic, 3, 2 * DAY_MS);
+    let patient = json!({"request.timeout.ms": "60000", "delivery.timeout.ms": "120000"});
+    target.produce(&topic, json!([{"value": "replicated"}]), patient);
+
+    let report = failback(&tarn, "--all");
+    assert_eq!(report["partitions"][0]["duplicateRecords"], 0);
+    assert_eq!(target.end_offset(&topic, 0), 4);
+}
