@@ -178,10 +178,14 @@ impl Mirror {
             left.remove(key)
                 .map(|it| it.trim().eq_ignore_ascii_case("true"))
         };
-        if switch("sync.topic.configs.enabled") == Some(false) {
-            self.keys.insert(CONFIGS_EXCLUDE, ".*".into());
-        }
         let mut remark = |text: &str| self.remarks.push(text.into());
+        // MirrorMaker 2 still creates each topic with the source's configs.
+        if switch("sync.topic.configs.enabled") == Some(false) {
+            remark(
+                "sync.topic.configs.enabled=false: no counterpart: topics are created with the \
+                 source's configs, and also follow later changes",
+            );
+        }
         if [
             switch("refresh.topics.enabled"),
             switch("refresh.groups.enabled"),

@@ -109,6 +109,13 @@ fn an_excluded_retention_is_named_as_lost_behavior() {
     assert_output(&convert(&config.to_string()), 0, &remarks);
 }
 
+#[test]
+fn a_disabled_config_sync_excludes_no_config() {
+    let output = convert(&connector("Source", "sync.topic.configs.enabled", "false").to_string());
+    assert_output(&output, 0, &["also follow later changes"]);
+    assert!(!output.stdout.contains("properties.exclude"), "{output:?}");
+}
+
 const STRIMZI: &str = "apiVersion: kafka.strimzi.io/v1beta2
 kind: KafkaMirrorMaker2
 spec:
