@@ -9,6 +9,7 @@
 pub mod acl_rules;
 pub mod broker;
 pub mod check;
+pub mod classification;
 pub mod comparison;
 pub mod compiled;
 pub mod exclusions;
@@ -319,6 +320,11 @@ impl MirrorConfig {
     /// `mirror.allow.full.truncation`.
     pub fn may_truncate_fully(&self) -> bool {
         self.flag("mirror.allow.full.truncation")
+    }
+
+    /// `mirror.local.retention`, which a topic can override.
+    pub fn has_local_retention(&self) -> bool {
+        self.flag("mirror.local.retention")
     }
 
     /// `mirror.cut.max.bytes`.

@@ -1,9 +1,13 @@
 //! Compares the effective configs of a topic on two clusters: the one that applications move
 //! *from*, and the one that they move *to*. The same rules serve a failover and a failback.
 
+mod broker;
+
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
+
+pub use self::broker::{compare_broker, compared_broker_configs};
 
 const POLICY: &str = "cleanup.policy";
 const TIMESTAMP_TYPE: &str = "message.timestamp.type";
@@ -36,7 +40,7 @@ pub const COMPARED_TOPIC_CONFIGS: &[&str] = &[
 
 /// The configs of one resource as DescribeConfigs reports them, defaults included. A config that
 /// is missing or cannot be parsed is unknown.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EffectiveConfigs(BTreeMap<String, String>);
 
 impl<K: AsRef<str>, V: AsRef<str>> FromIterator<(K, V)> for EffectiveConfigs {
@@ -64,6 +68,13 @@ impl EffectiveConfigs {
             return older.or(value).map(String::as_str);
         }
         value.map(String::as_str)
+    }
+
+    /// Whether the config has a default that Kafka 4.0 made stricter.
+    pub fn has_older_default(&self, name: &str) -> bool {
+        name == TIMESTAMP_AFTER
+            && self.0.contains_key(TIMESTAMP_DIFFERENCE)
+            && self.limit(name) == Some(UNLIMITED)
     }
 
     /// A numeric limit; a negative value means that there is none.
@@ -126,6 +137,12 @@ pub enum Effect {
     DropsTombstonesEarlier,
     /// Writes that were accepted are rejected.
     RejectsWrites,
+    /// Producers or consumers with settings that were accepted are rejected.
+    RejectsClients,
+    /// The committed offsets or the producer state of an idle client are removed earlier.
+    ExpiresStateEarlier,
+    /// A feature that was enabled is disabled.
+    LacksFeature,
     /// An acknowledged write survives fewer broker failures.
     LessDurable,
     /// Records or tombstones are kept longer.
@@ -143,20 +160,25 @@ impl Effect {
             DeletesByTime | DeletesBySize | Compacts | CompactsEarlier
         )
     }
+}
 
-    /// Completes "the cluster will".
-    fn verb_phrase(self) -> &'static str {
-        match self {
+/// Completes "the cluster will".
+impl fmt::Display for Effect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
             Effect::DeletesByTime => "delete records at a lower age",
             Effect::DeletesBySize => "delete records at a lower partition size",
             Effect::Compacts => "keep only the latest record of each key",
             Effect::CompactsEarlier => "compact records earlier",
             Effect::DropsTombstonesEarlier => "remove tombstones earlier",
             Effect::RejectsWrites => "reject writes that were accepted",
+            Effect::RejectsClients => "reject clients that rely on the other value",
+            Effect::ExpiresStateEarlier => "expire the state of idle clients earlier",
+            Effect::LacksFeature => "lack a feature that applications can rely on",
             Effect::LessDurable => "protect acknowledged writes against fewer failures",
             Effect::KeepsLonger => "keep records longer",
             Effect::Other => "behave differently",
-        }
+        })
     }
 }
 
@@ -213,7 +235,7 @@ impl fmt::Display for Sentence<'_> {
             shown(&difference.from),
             self.from_cluster,
             shown(&difference.to),
-            difference.effect.verb_phrase()
+            difference.effect
         )
     }
 }

@@ -129,3 +129,62 @@ fn a_difference_is_a_sentence() {
          lower age"
     );
 }
+
+#[test]
+fn only_an_unlimited_timestamp_of_an_older_release_is_its_default() {
+    let is_default = |set| configs(set).has_older_default(TIMESTAMP_AFTER);
+    assert!(is_default(&[
+        (TIMESTAMP_AFTER, MAX),
+        (TIMESTAMP_DIFFERENCE, MAX)
+    ]));
+    assert!(!is_default(&[(TIMESTAMP_AFTER, MAX)]));
+    assert!(!is_default(&[
+        (TIMESTAMP_AFTER, "86400000"),
+        (TIMESTAMP_DIFFERENCE, MAX)
+    ]));
+}
+
+#[test]
+fn a_broker_config_is_harmful_in_one_direction() {
+    let effect = |name: &str, from: &str, to: &str| {
+        let [from, to] = [from, to].map(|value| EffectiveConfigs::from_iter([(name, value)]));
+        assert_eq!(compare_broker(&from, &from), []);
+        assert_eq!(compare_broker(&EffectiveConfigs::default(), &to), []);
+        compare_broker(&from, &to)[0].effect
+    };
+    for (name, from, to, harm) in [
+        (
+            "transaction.max.timeout.ms",
+            "3600000",
+            "900000",
+            RejectsClients,
+        ),
+        (
+            "group.min.session.timeout.ms",
+            "100",
+            "6000",
+            RejectsClients,
+        ),
+        (
+            "offsets.retention.minutes",
+            "20000",
+            "10080",
+            ExpiresStateEarlier,
+        ),
+        ("auto.create.topics.enable", "true", "false", LacksFeature),
+        ("log.cleaner.enable", "false", "true", CompactsEarlier),
+    ] {
+        assert_eq!(
+            [effect(name, from, to), effect(name, to, from)],
+            [harm, Other]
+        );
+    }
+}
+
+/// The sync reads only the compared configs from the source.
+#[test]
+fn every_carried_config_is_compared() {
+    for name in crate::config::CARRIED {
+        assert!(COMPARED_TOPIC_CONFIGS.contains(name), "{name}");
+    }
+}
