@@ -1,5 +1,6 @@
 //! The readiness check: a healthy mirror has no warning, and each item finds its planted fault.
 
+mod configs;
 mod kafka;
 mod nodes;
 

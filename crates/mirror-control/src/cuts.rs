@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tarn_log::{LogDirState, Responsiveness};
+use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_source::seam::DataPlane;
 use tarn_replica::ReplicaManager;
 use tarn_types::TopicIdPartition;
@@ -78,6 +79,19 @@ impl Truncations {
     /// The total of the saved records on this broker. Never waits for a disk.
     pub fn usage(&self) -> CutUsage {
         self.kept.usage()
+    }
+
+    /// Whether a mirror could save this many truncated bytes in `dir` now. Blocks on disk.
+    pub fn check_room(
+        &self,
+        dir: &LogDirState,
+        bytes: u64,
+        config: &MirrorConfig,
+    ) -> Result<(), String> {
+        match config.cut_bytes_max() {
+            0 => Ok(()),
+            max => self.kept.check_room(dir.path(), bytes, CutBytesMax(max)),
+        }
     }
 
     /// See [`KeptCuts::truncation_ended`].

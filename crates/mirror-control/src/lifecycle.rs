@@ -87,7 +87,8 @@ pub struct LifeCycle {
     pub(crate) broker: Arc<Broker>,
     pub(crate) store: StateStore,
     pub(crate) data: Arc<dyn DataPlane>,
-    pub(crate) truncations: Arc<Truncations>,
+    /// Saves and truncates records.
+    pub truncations: Arc<Truncations>,
     pub(crate) bumper: Arc<EpochBumper>,
     pub(crate) history: History,
     partitions: Mutex<PartitionStates>,

@@ -4,6 +4,7 @@
 //! collects the facts, and the other modules derive the items from them. A check changes nothing.
 
 mod cluster;
+mod configs;
 mod copy;
 mod facts;
 mod gather;
@@ -27,6 +28,8 @@ use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_model::config::check::CheckSettings;
+use tarn_mirror_model::config::comparison::compared_broker_configs;
+use tarn_mirror_model::findings::Finding;
 use tarn_mirror_model::task::{Task, blocking};
 use tarn_security::acl::Operation::Describe;
 use tarn_security::acl::{Resource, Rights};
@@ -100,6 +103,9 @@ impl Checks {
 
     /// Provides the facts that only the server has.
     pub fn set_node(&self, node: Arc<dyn LocalNode>) {
+        let value = |name| (name, node.static_config(name).unwrap_or_default());
+        let configs = compared_broker_configs().map(value).collect();
+        self.readiness.configs.set_static_configs(configs);
         self.node.get_or_init(|| node);
     }
 
@@ -108,6 +114,7 @@ impl Checks {
         let image = self.broker.image();
         let mut mirrors = self.mirrors.lock();
         mirrors.retain(|name, _| image.mirror(name).is_some());
+        self.readiness.configs.forget_deleted_mirrors(&image);
         self.configs_changed.notify_one();
     }
 
@@ -133,6 +140,17 @@ impl Checks {
 
     fn is_coordinator(&self, mirror: &str) -> bool {
         self.readiness.describer.store.is_name_coordinator(mirror)
+    }
+
+    /// What all brokers report about copied records that are beyond their local retention.
+    pub(crate) async fn expiring_records(&self, mirror: &Str) -> Result<Vec<Finding>, MirrorError> {
+        let settings = self.broker.config(mirror).check_settings();
+        let mut findings = Vec::new();
+        for (node, items) in self.ask_brokers(mirror, &settings).await {
+            let silent = |error| unavailable(format!("broker {node} did not report: {error}"));
+            findings.extend(local::expiring_findings(&items.map_err(silent)?));
+        }
+        Ok(findings)
     }
 
     /// Serves CheckMirror.
@@ -264,4 +282,5 @@ fn evaluate(facts: &Facts, report: &mut Report) {
     cluster::replication(facts, report);
     cluster::node_ids(facts, report);
     notices::check(facts, report);
+    configs::check(facts, report);
 }

@@ -4,12 +4,14 @@
 //! succeeding.
 
 pub mod check;
+mod configs;
 mod drill;
 mod failback;
 pub mod groups;
 mod history;
 mod hooks;
 mod loss;
+mod outlook;
 mod promotion;
 mod readiness;
 pub mod repair;
@@ -29,6 +31,7 @@ use tarn_types::topics::{MIRROR_HISTORY, MIRROR_SOURCE_ENDS};
 use tarn_wire::messages::{WriteMirrorRecordsRequest, WriteMirrorRecordsResponse};
 
 use self::check::Checks;
+use self::configs::ConfigComparer;
 pub use self::drill::Drills;
 pub use self::failback::Failbacks;
 use self::groups::{GroupSync, LocalGroups};
@@ -109,20 +112,23 @@ impl Recovery {
             groups: groups.clone(),
             repairs: repairs.clone(),
             verifier: verifier.clone(),
+            configs: ConfigComparer::new(broker.clone()),
         });
         life.start(Arc::new(RecoveryHooks {
             groups: groups.clone(),
             losses: losses.clone(),
         }));
+        let checks = Checks::start(readiness.clone(), history.clone());
         let promotions = Promotions::start(
             store.clone(),
             events.clone(),
             refresher.clone(),
             groups.clone(),
             readiness.clone(),
+            checks.clone(),
         );
         Recovery {
-            checks: Checks::start(readiness.clone(), history.clone()),
+            checks,
             promotions,
             drills: Drills::start(broker.clone(), events.clone(), groups.clone()),
             failbacks: Failbacks {

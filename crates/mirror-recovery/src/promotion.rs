@@ -34,6 +34,7 @@ use tarn_wire::messages::{
 use tarn_wire::{ErrorCode, Str};
 use tokio::runtime::Handle;
 
+use crate::check::Checks;
 use crate::groups::GroupSync;
 use crate::readiness::Readiness;
 
@@ -51,6 +52,7 @@ pub struct Promotions {
     refresher: Arc<Refresher>,
     groups: Arc<GroupSync>,
     readiness: Arc<Readiness>,
+    checks: Arc<Checks>,
 }
 
 impl Promotions {
@@ -61,6 +63,7 @@ impl Promotions {
         refresher: Arc<Refresher>,
         groups: Arc<GroupSync>,
         readiness: Arc<Readiness>,
+        checks: Arc<Checks>,
     ) -> Arc<Promotions> {
         let broker = readiness.broker.clone();
         let promotions = Arc::new(Promotions {
@@ -70,6 +73,7 @@ impl Promotions {
             refresher,
             groups,
             readiness,
+            checks,
         });
         let own = promotions.clone();
         let run = move |task| leases::run(own.clone(), task);

@@ -14,21 +14,25 @@ use tarn_mirror_control::revision::Caller;
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::notice::Notice;
 use tarn_mirror_model::promotion::{FENCE_NOTICE, fence};
-use tarn_mirror_model::task::Task;
+use tarn_mirror_model::task::{Task, blocking};
 use tarn_security::acl::Operation::Describe;
 use tarn_security::acl::{Resource, Rights};
 use tarn_wire::Str;
 use tarn_wire::messages::describe_mirror_loss_response::FailoverFinding;
 use tarn_wire::messages::{DescribeMirrorLossRequest, DescribeMirrorLossResponse};
 
+use crate::configs::{ConfigComparer, is_active};
 use crate::groups::GroupSync;
 use crate::history::hide_groups;
 use crate::loss::Losses;
+use crate::outlook;
 use crate::repair::Repairs;
 use crate::verify::Verifier;
 
 /// Longest wait for the source that a caller can ask for.
 const SOURCE_WAIT_MS_MAX: i32 = 10_000;
+/// How long the report of a failover waits for the disk, which must not delay it.
+const DISK_WAIT_MIN: Duration = Duration::from_millis(200);
 /// A task that fails for less than this is not reported; a leader election causes such failures.
 const TASK_FAILURE_MIN: Duration = Duration::from_secs(60);
 
@@ -46,6 +50,8 @@ pub struct Readiness {
     pub repairs: Arc<Repairs>,
     /// Reports differences from the source.
     pub verifier: Arc<Verifier>,
+    /// Reports config differences.
+    pub(crate) configs: ConfigComparer,
 }
 
 impl Readiness {
@@ -112,11 +118,80 @@ impl Readiness {
                 false => self.losses.table(mirror, &is_chosen, wait).await,
             }
         };
-        let (mut response, unjoined) =
-            tokio::join!(table, self.losses.unjoined_topics(mirror, wait));
+        let image = self.broker.image();
+        let chosen = image
+            .members_of(mirror)
+            .filter(|(_, member)| is_chosen(member));
+        let topics = BTreeSet::from_iter(chosen.map(|(topic, _)| topic.clone()));
+        let of_logs = async {
+            match request.findings_only {
+                true => Vec::new(),
+                false => self.log_findings(mirror, &topics, wait).await,
+            }
+        };
+        let (mut response, unjoined, of_configs, of_logs) = tokio::join!(
+            table,
+            self.losses.unjoined_topics(mirror, wait),
+            self.config_findings(&caller.rights, mirror, &topics, wait),
+            of_logs,
+        );
         hide_groups(&mut response, &caller.rights);
         response.findings = self.findings(&caller.rights, mirror, &unjoined);
+        let more = of_configs.into_iter().chain(of_logs);
+        response.findings.extend(more.map(FailoverFinding::from));
         Ok(response)
+    }
+
+    /// Only the mirror's coordinator reports these, because it knows the source's last configs.
+    async fn config_findings(
+        &self,
+        rights: &Rights,
+        mirror: &Str,
+        topics: &BTreeSet<Str>,
+        wait: Duration,
+    ) -> Vec<Finding> {
+        let image = self.broker.image();
+        let has_active = topics.iter().any(|topic| is_active(&image, topic));
+        if !has_active || !self.describer.store.is_name_coordinator(mirror) {
+            return Vec::new();
+        }
+        if !wait.is_zero()
+            && let Some(source) = self.describer.refresher.source(mirror)
+        {
+            self.configs
+                .read_source(mirror, &*source, topics, wait)
+                .await;
+        }
+        let comparison = self.configs.compare(mirror, topics).await;
+        comparison.findings(rights, &BTreeSet::new())
+    }
+
+    /// What a failover does to the logs that this broker leads. Only a preview has a `wait`.
+    async fn log_findings(
+        &self,
+        mirror: &Str,
+        topics: &BTreeSet<Str>,
+        wait: Duration,
+    ) -> Vec<Finding> {
+        let (describer, mirror, topics) = (self.describer.clone(), mirror.detach(), topics.clone());
+        let read = blocking(move || {
+            let (broker, truncations) = (&describer.broker, &describer.life.truncations);
+            let mut findings = outlook::expiring_records(broker, &mirror, &topics);
+            if !wait.is_zero() {
+                let lack = outlook::lack_of_room(broker, truncations, &mirror, &topics);
+                findings.extend(lack.map(|text| Finding::warning(FindingKind::Other, text)));
+            }
+            findings
+        });
+        match tokio::time::timeout(wait.max(DISK_WAIT_MIN), read).await {
+            Ok(findings) => findings,
+            Err(_) if wait.is_zero() => Vec::new(),
+            Err(_) => {
+                let id = self.broker.id();
+                let text = format!("Broker {id} could not determine what retention will delete");
+                vec![Finding::warning(FindingKind::Retention, text)]
+            }
+        }
     }
 
     /// Covers all topics of the mirror; the tool selects.

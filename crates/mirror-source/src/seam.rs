@@ -21,6 +21,7 @@ use std::sync::Arc;
 use tarn_metadata::QuotaKey;
 use tarn_metadata::acl::{Acl, InvalidAcl};
 use tarn_mirror_model::config::SourceSettings;
+use tarn_mirror_model::config::comparison::EffectiveConfigs;
 use tarn_mirror_model::counters::FetchCounters;
 use tarn_mirror_model::partition::{FailureKind, MirrorPartition, PrepareReason};
 use tarn_types::{BoxFuture, LeaderEpoch, NodeId, TopicIdPartition};
@@ -107,8 +108,8 @@ pub enum TopicAnswer {
 pub struct SourceEntries {
     /// Key and value of every entry that is set on the topic itself.
     pub own: Vec<(Str, Str)>,
-    /// Effective key and value of the entries of `CARRIED` that the
-    /// source's brokers or Kafka's defaults decide.
+    /// Effective key and value of the carried and compared entries that the source's brokers or
+    /// Kafka's defaults decide.
     pub inherited: Vec<(Str, Str)>,
 }
 
@@ -241,6 +242,10 @@ pub trait Source: Send + Sync + 'static {
     /// The ids of its live brokers.
     fn broker_ids(&self) -> BoxFuture<'_, Result<BTreeSet<NodeId>, SourceError>> {
         Box::pin(async { Err(SourceError::Unsupported("listing brokers".into())) })
+    }
+    /// The compared configs of one of its brokers.
+    fn broker_configs(&self) -> BoxFuture<'_, Result<EffectiveConfigs, SourceError>> {
+        Box::pin(async { Err(SourceError::Unsupported("describing brokers".into())) })
     }
     /// Its SCRAM users.
     fn scram_users(&self) -> BoxFuture<'_, Result<ScramMechanisms, SourceError>> {

@@ -32,6 +32,7 @@ use tarn_client::{
 use tarn_fetch::NoOffset;
 use tarn_metadata::QuotaKey;
 use tarn_metadata::acl::Acl;
+use tarn_mirror_model::config::comparison::EffectiveConfigs;
 use tarn_mirror_model::config::{ConnectionSettings, SourceSettings};
 use tarn_types::{BoxFuture, LeaderEpoch, NodeId, now_ms};
 use tarn_wire::messages::trace_mirror_topics_response::MirrorPath;
@@ -415,6 +416,10 @@ impl Source for SourceClient {
 
     fn broker_ids(&self) -> BoxFuture<'_, Result<BTreeSet<NodeId>, SourceError>> {
         Box::pin(inventory::broker_ids(self))
+    }
+
+    fn broker_configs(&self) -> BoxFuture<'_, Result<EffectiveConfigs, SourceError>> {
+        Box::pin(inventory::broker_configs(self))
     }
 
     fn scram_users(&self) -> BoxFuture<'_, Result<ScramMechanisms, SourceError>> {

@@ -237,6 +237,11 @@ impl Config {
         text_of(&self.set, key.name())
     }
 
+    /// As [`Config::text`], by the name of a broker config.
+    pub(crate) fn text_by_name(&self, name: &str) -> Option<&str> {
+        text_of(&self.set, name)
+    }
+
     /// Value of an integer key that may have none.
     pub(crate) fn integer(&self, key: Key<Option<i64>>) -> Option<i64> {
         value_of(&self.set, key.name())?.as_i64()

@@ -239,6 +239,20 @@ impl PartitionLog {
         Ok(outcome)
     }
 
+    /// How many offsets [`PartitionLog::retention`] would delete. Blocks on disk.
+    pub fn expired_offsets(&self, now_ms: i64) -> Result<i64, LogError> {
+        let _no_replacement = self.removing.read();
+        let (start, segments) = (self.log_start_offset(), self.segments.load_full());
+        let mut outcome = RetentionOutcome::default();
+        let count = self.expired_segments(RetentionRule::Configured, now_ms, &mut outcome)?;
+        let first_kept = match segments.get(count) {
+            _ if count == 0 => start,
+            Some(segment) => segment.base_offset,
+            None => self.log_end_offset(),
+        };
+        Ok((first_kept - start).max(0))
+    }
+
     /// Number of segments, from the oldest on, that may go.
     fn expired_segments(
         &self,

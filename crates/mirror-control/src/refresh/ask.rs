@@ -76,7 +76,9 @@ pub(crate) fn usable_configs(
         return usable;
     };
     let own = entries.own.iter().map(|entry| (entry, true));
-    let inherited = entries.inherited.iter().map(|entry| (entry, false));
+    let inherited = entries.inherited.iter();
+    let inherited = inherited.filter(|(key, _)| CARRIED.contains(&key.as_str()));
+    let inherited = inherited.map(|entry| (entry, false));
     for ((key, value), is_own) in own.chain(inherited) {
         if is_excluded(key) || *key == topic_keys::MIRROR_NAME {
             continue;
@@ -207,6 +209,7 @@ mod tests {
             inherited: pairs(&[
                 ("retention.ms", "-1"),
                 ("cleanup.policy", "delete"),
+                ("segment.bytes", "2000000"),
                 ("max.message.bytes", "1048588"),
                 ("message.timestamp.type", "LogAppendTime"),
             ]),

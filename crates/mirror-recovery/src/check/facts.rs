@@ -18,6 +18,7 @@ use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 use super::local::LocalNode;
 use super::report::Item;
 use super::survey::Survey;
+use crate::configs::{Comparison, ReadErrors};
 use crate::groups::GroupSyncStats;
 use crate::groups::status::SyncStatus;
 
@@ -35,6 +36,8 @@ pub(super) struct Facts {
     /// The topics that a failover would move: those that exist here and have not failed over.
     pub mirrored: BTreeSet<Str>,
     pub survey: Survey,
+    pub comparison: Comparison,
+    pub config_errors: ReadErrors,
     pub described: Vec<DescribedTopic>,
     /// Of all brokers.
     pub notices: Vec<Notice>,

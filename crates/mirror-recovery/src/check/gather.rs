@@ -21,6 +21,7 @@ use tarn_wire::{Str, Uuid};
 use super::facts::{Facts, mirrored_topics};
 use super::survey::Survey;
 use super::{Checks, local, verified};
+use crate::configs::ReadErrors;
 use crate::groups::promotion::{self, Purpose};
 
 /// How long another broker or the controller has to respond.
@@ -52,22 +53,35 @@ impl Checks {
         let mirrored = mirrored_topics(&broker.image(), mirror);
         let known = self.mirrors.lock().get(mirror).map(|it| it.survey.clone());
         let mut survey: Survey = known.unwrap_or_default();
+        let configs = &self.readiness.configs;
         let at_source = async {
             survey.ping(broker, &*source, source_wait).await;
             let error = survey.broker_ids.error.as_ref().map(ToString::to_string);
+            let is_reachable = error.is_none();
+            let read_configs = async {
+                if !is_reachable {
+                    return ReadErrors::default();
+                }
+                configs
+                    .read_source(mirror, &*source, &mirrored, source_wait)
+                    .await
+            };
             let findings = async {
                 error.map_or(Ok(()), Err)?;
                 within(source_wait, self.group_findings(mirror, rights, &mirrored)).await
             };
-            tokio::join!(survey.update(broker, &*source, source_wait), findings).1
+            let updated = survey.update(broker, &*source, source_wait);
+            let ((), findings, config_errors) = tokio::join!(updated, findings, read_configs);
+            (findings, config_errors)
         };
-        let (group_findings, (described, notices), brokers, quorum) = tokio::join!(
+        let ((group_findings, config_errors), (described, notices), brokers, quorum) = tokio::join!(
             at_source,
             self.describe(mirror),
             self.ask_brokers(mirror, &settings),
             within(PEER_WAIT_MAX, broker.latest_image()),
         );
         let ignored = Patterns::prepared(settings.ignored_names.clone()).await;
+        let comparison = configs.compare(mirror, &mirrored).await;
         Ok(Facts {
             broker: broker.clone(),
             node: self.node.get().cloned(),
@@ -79,6 +93,8 @@ impl Checks {
             ignored: ignored.unwrap_or_default(),
             mirrored,
             survey,
+            comparison,
+            config_errors,
             described,
             notices,
             group_findings,
@@ -123,7 +139,7 @@ impl Checks {
         (topics, notices)
     }
 
-    async fn ask_brokers(
+    pub(super) async fn ask_brokers(
         &self,
         mirror: &Str,
         settings: &CheckSettings,
@@ -167,6 +183,8 @@ impl Checks {
         let mut items = local::disks(id, dirs, settings);
         let (broker, name) = (self.broker.clone(), mirror.clone());
         items.push(blocking(move || local::transactions(&broker, &name)).await);
+        let (describer, name) = (self.readiness.describer.clone(), mirror.clone());
+        items.extend(blocking(move || local::logs(&describer, &name)).await);
         let source = self.readiness.describer.refresher.source(mirror);
         let client = source.and_then(|it| it.certificate_expires_at_secs());
         let listeners = listeners.into_iter();

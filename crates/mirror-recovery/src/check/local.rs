@@ -2,17 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use tarn_metadata::TopicImage;
+use tarn_metadata::{DesiredState, TopicImage};
 use tarn_mirror_control::broker::Broker;
+use tarn_mirror_control::describe::Describer;
 use tarn_mirror_control::replicas::led_by;
 use tarn_mirror_model::config::check::CheckSettings;
+use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_security::acl::Authorizer;
 use tarn_types::NodeId;
 use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 
 use super::facts::mirrored_topics;
-use super::report::Item::{Certificates, ConsistentPoint, Disk};
+use super::report::Item::{Certificates, Configs, ConsistentPoint, Disk};
 use super::report::{Problem, span};
+use crate::outlook;
 
 /// With less free space than this, a log directory cannot take the writes of a failover.
 const FREE_BYTES_MIN: u64 = 256 << 20;
@@ -30,6 +33,14 @@ const LOW: Problem = Disk.warn(
 const UNMEASURED: Problem = Disk.unknown(
     "Log directories of unknown size:",
     "Check that the directory is mounted.",
+);
+const NO_ROOM: Problem = ConsistentPoint.fail(
+    "Brokers that cannot save the records that a consistent failover truncates:",
+    "Raise mirror.cut.max.bytes, free disk space, or run tarn mirror truncated delete.",
+);
+const PAUSED_TOO_LONG: Problem = Configs.warn(
+    "Paused topics with records that retention would delete after a failover:",
+    "Resume the topics, or raise their retention on this cluster.",
 );
 const RENEW: &str = "Renew the certificate; no restart is needed.";
 const EXPIRED: Problem = Certificates.fail("Expired certificates:", RENEW);
@@ -64,6 +75,8 @@ pub trait LocalNode: Send + Sync + 'static {
     fn certificates(&self) -> Vec<(String, u64)>;
     /// The logins of its client listeners.
     fn logins(&self) -> Logins;
+    /// The value of a broker config at startup, or its default.
+    fn static_config(&self, name: &str) -> Option<&str>;
     /// Its authorizer.
     fn authorizer(&self) -> Option<&Authorizer>;
 }
@@ -108,6 +121,42 @@ pub(super) fn transactions(broker: &Broker, mirror: &str) -> MirrorCheckItem {
     let names = mirrored_topics(&image, mirror);
     let mut topics = names.iter().filter_map(|name| image.topic(name));
     ConsistentPoint.measurement(topics.any(|it| has_transactions(it)).into())
+}
+
+/// What a failover would do to the logs that this broker leads. Blocks on disk.
+pub(super) fn logs(describer: &Describer, mirror: &str) -> Vec<MirrorCheckItem> {
+    let (broker, image) = (&describer.broker, describer.broker.image());
+    let topics = mirrored_topics(&image, mirror);
+    let mut items = Vec::new();
+    for finding in outlook::expiring_records(broker, mirror, &topics) {
+        let member = finding
+            .topic
+            .as_ref()
+            .and_then(|name| image.membership(name));
+        // A topic that follows its source often has a segment that the source is about to delete.
+        let problem = match member.map(|member| member.desired) {
+            Some(DesiredState::Paused) => PAUSED_TOO_LONG,
+            _ => Configs.note(),
+        };
+        items.push(problem.to_wire(finding.topic.as_ref(), finding.text));
+    }
+    let lack = outlook::lack_of_room(broker, &describer.life.truncations, mirror, &topics);
+    items.extend(lack.map(|text| NO_ROOM.to_wire(None, text)));
+    items
+}
+
+/// Recovers the findings about retention from the `items` of [`logs`].
+pub(super) fn expiring_findings<'a>(
+    items: impl IntoIterator<Item = &'a MirrorCheckItem>,
+) -> impl Iterator<Item = Finding> {
+    items
+        .into_iter()
+        .filter_map(|item| match &item.details[..] {
+            [text, topic] if item.id == Configs.id() => {
+                Some(Finding::warning(FindingKind::Retention, text.as_str()).about(topic))
+            }
+            _ => None,
+        })
 }
 
 /// Checks the certificate of `owner`, which expires `at_secs`.

@@ -85,14 +85,6 @@ fn classify(notice: &Notice) -> Option<(Problem, Resource<'_>)> {
 }
 
 pub(super) fn check(facts: &Facts, report: &mut Report) {
-    report.passing(Configs, "Topic and group configs are synced");
-    if let Some(error) = &facts.survey.broker_ids.error {
-        let problem = Configs.unknown(
-            "The source did not report its current state",
-            "Check again when the source responds.",
-        );
-        report.add(problem, &[], error);
-    }
     for notice in &facts.notices {
         let is_ignored = notice.kind == "join" && facts.ignored.matches(&notice.item);
         if let Some((problem, named)) = classify(notice).filter(|_| !is_ignored) {

@@ -2,6 +2,7 @@
 //! up to date, and what still differs is reported. The mirror's coordinator runs both.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use tarn_metadata::Image;
 use tarn_mirror_control::commands::promotion::PromoteTopics;
@@ -21,10 +22,13 @@ use tarn_wire::Str;
 use tarn_wire::messages::PromoteMirrorTopicsResponse;
 
 use super::{Promotions, unanswered};
+use crate::configs::ConfigDifference;
 use crate::groups;
 
 /// Time limit of the refresh and the ACL sync. With the groups it stays below the tool's timeout.
 const SETTINGS_MS_MAX: u64 = 30_000;
+/// How long the source has to report its configs.
+const CONFIGS_WAIT: Duration = Duration::from_secs(5);
 /// Maximum number of findings in a response.
 const FINDINGS_MAX: usize = 2_000;
 
@@ -54,6 +58,7 @@ impl Promotions {
         .await?;
         let settings = within(SETTINGS_MS_MAX, self.sync_settings(run)).await;
         let mut findings = settings.map_err(unanswered)?;
+        findings.extend(self.config_findings(rights, run).await?);
         let mut notices = self.readiness.notices(mirror);
         let mut others = self
             .readiness
@@ -95,6 +100,32 @@ impl Promotions {
             .map(Into::into)
             .collect();
         Ok(response)
+    }
+
+    /// The differences that remain after the sync.
+    async fn config_findings(
+        &self,
+        rights: &Rights,
+        run: &PromoteTopics,
+    ) -> Result<Vec<Finding>, MirrorError> {
+        let (mirror, configs) = (&run.mirror, &self.readiness.configs);
+        let source = self.running_source(mirror).map_err(unanswered)?;
+        let read = configs.read_source(mirror, &*source, &run.topics, CONFIGS_WAIT);
+        let unread = read.await.topics.map(|error| {
+            let text = format!("The source did not report its current topic configs: {error}");
+            Finding::warning(FindingKind::Configs, text)
+        });
+        let comparison = configs.compare(mirror, &run.topics).await;
+        let mut findings = Vec::new();
+        let mut differences = comparison.differences.iter();
+        if differences.any(ConfigDifference::shortens_retention) {
+            findings = self.checks.expiring_records(mirror).await?;
+        }
+        let expiring = findings.iter().filter_map(|finding| finding.topic.clone());
+        let expiring = BTreeSet::from_iter(expiring);
+        findings.extend(comparison.findings(rights, &expiring));
+        findings.extend(unread);
+        Ok(findings)
     }
 
     async fn sync_settings(&self, run: &PromoteTopics) -> Result<Vec<Finding>, SourceError> {

@@ -1,13 +1,17 @@
-//! What the readiness check asks a source: its brokers, its users and its transactional ids.
+//! What the readiness check asks a source: its brokers and their configs, its users and its
+//! transactional ids.
 
 use std::collections::BTreeSet;
 
 use tarn_client::{MetadataTopics, text_cut};
+use tarn_metadata::ResourceType;
+use tarn_mirror_model::config::comparison::{EffectiveConfigs, compared_broker_configs};
 use tarn_mirror_model::task::join_all;
 use tarn_types::NodeId;
+use tarn_wire::messages::describe_configs_request::DescribeConfigsResource;
 use tarn_wire::messages::{
-    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
-    ListTransactionsRequest,
+    DescribeConfigsRequest, DescribeUserScramCredentialsRequest,
+    DescribeUserScramCredentialsResponse, ListTransactionsRequest,
 };
 use tarn_wire::{ErrorCode, Message, Str};
 
@@ -29,6 +33,36 @@ fn accepted(api: &str, code: i16) -> Result<(), SourceError> {
 pub(super) async fn broker_ids(client: &SourceClient) -> Result<BTreeSet<NodeId>, SourceError> {
     let brokers = client.metadata(&MetadataTopics::None).await?.brokers;
     Ok(brokers.iter().map(|it| NodeId(it.node_id)).collect())
+}
+
+/// Asks the live broker with the lowest id.
+pub(super) async fn broker_configs(client: &SourceClient) -> Result<EffectiveConfigs, SourceError> {
+    let node = broker_ids(client).await?.pop_first();
+    let node = node.ok_or_else(|| SourceError::Other("the source lists no broker".into()))?;
+    let request = DescribeConfigsRequest {
+        resources: vec![DescribeConfigsResource {
+            resource_type: ResourceType::BROKER.0,
+            resource_name: node.to_string().into(),
+            configuration_keys: Some(compared_broker_configs().map(Str::from).collect()),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let response = client.cluster()?.call_broker(node, &request).await;
+    let mut configs = EffectiveConfigs::default();
+    for result in response.map_err(|error| source_error(&error))?.results {
+        accepted("DescribeConfigs", result.error_code)?;
+        for name in compared_broker_configs() {
+            let entry = result.configs.iter().find(|entry| entry.name == name);
+            if let Some(entry) = entry.filter(|entry| !entry.is_sensitive) {
+                configs.set(name, text_cut(entry.value.as_deref().unwrap_or_default()));
+            }
+        }
+    }
+    if configs == EffectiveConfigs::default() {
+        return Err(SourceError::Other("the response has no configs".into()));
+    }
+    Ok(configs)
 }
 
 pub(super) async fn scram_users(client: &SourceClient) -> Result<ScramMechanisms, SourceError> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tarn_client::{ClientError, MetadataTopics, text_cut};
 use tarn_metadata::check_topic_name;
 use tarn_metadata::config::topic as topic_keys;
-use tarn_mirror_model::config::CARRIED;
+use tarn_mirror_model::config::comparison::COMPARED_TOPIC_CONFIGS;
 use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::messages::describe_configs_request::DescribeConfigsResource;
 use tarn_wire::messages::describe_configs_response::DescribeConfigsResult;
@@ -279,7 +279,7 @@ fn entries_of(result: &DescribeConfigsResult) -> Result<SourceEntries, String> {
         let pair = (entry.name.detach(), value.detach());
         if entry.config_source == DYNAMIC_TOPIC_CONFIG {
             entries.own.push(pair);
-        } else if CARRIED.contains(&&*pair.0) {
+        } else if COMPARED_TOPIC_CONFIGS.contains(&&*pair.0) {
             entries.inherited.push(pair);
         }
     }

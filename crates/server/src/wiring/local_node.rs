@@ -65,6 +65,10 @@ impl LocalNode for ThisNode {
         logins
     }
 
+    fn static_config(&self, name: &str) -> Option<&str> {
+        self.config.text_by_name(name)
+    }
+
     fn authorizer(&self) -> Option<&Authorizer> {
         self.config.authorizer.as_ref()
     }
