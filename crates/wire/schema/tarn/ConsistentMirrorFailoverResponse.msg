@@ -37,3 +37,8 @@ fields
   HeldGroups []HeldMirrorGroup 0+
     GroupId string 0+
     Reason string 0+
+# Topics that have transactions in common with the selected ones, and no part in the point. Up to
+# 1,000; "(hidden)" for one that the caller may not describe.
+  UncoveredTopics []string 0+ tag=0
+# The same, of topics that have not joined the mirror yet. The point is before their transactions.
+  AwaitedTopics []string 0+ tag=1
