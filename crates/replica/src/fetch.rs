@@ -7,12 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_log::{AbortedTxn, LogError, Slice};
+use tarn_metadata::DesiredState;
 use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::{ErrorCode, FileRange, Records, Str};
 use tokio::time::Instant;
 
 use crate::disk;
 use crate::error::ReplicaError;
+use crate::guard::MirrorGuard;
 use crate::offsets::EpochEnd;
 use crate::partition::{Partition, Standing};
 use crate::purgatory::{Waiter, WatchList};
@@ -527,7 +529,8 @@ fn read_for_consumer(
         Isolation::ReadUncommitted => high_watermark,
         Isolation::ReadCommitted => last_stable_offset,
     };
-    let Some(slice) = find(read, upper, room)? else {
+    let found = find(read, upper, room).map_err(|error| out_of_range_or_retry(read, error));
+    let Some(slice) = found? else {
         return Ok(data);
     };
     if isolation == Isolation::ReadCommitted {
@@ -538,6 +541,26 @@ fn read_for_consumer(
     }
     data.records = records(slice);
     Ok(data)
+}
+
+/// A consistent failover truncates the log before it starts its leader epoch. A consumer beyond
+/// the new end must wait for that epoch, by which it finds the truncation. After
+/// OFFSET_OUT_OF_RANGE it would apply `auto.offset.reset` instead.
+fn out_of_range_or_retry(read: &FetchRead, error: ReplicaError) -> ReplicaError {
+    let partition = &read.partition;
+    if error.code() == ErrorCode::OFFSET_OUT_OF_RANGE
+        && read.fetch_offset >= partition.log().log_start_offset()
+        && partition
+            .membership()
+            .is_some_and(|it| it.desired == DesiredState::Stopped)
+        && partition.guard() != MirrorGuard::Writable
+    {
+        return ReplicaError::EndUnknown {
+            topic: partition.topic().clone(),
+            partition: partition.index(),
+        };
+    }
+    error
 }
 
 /// As [`read_for_consumer`], up to the log end and for a replica of the partition only.
