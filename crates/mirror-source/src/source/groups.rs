@@ -17,7 +17,7 @@ use tarn_wire::messages::offset_fetch_response::{
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use tarn_wire::messages::{ListGroupsRequest, OffsetFetchRequest};
-use tarn_wire::{ErrorCode, Str, VersionRange};
+use tarn_wire::{ApiKey, ErrorCode, Str, VersionRange};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{SourceClient, is_denial, source_error};
@@ -242,13 +242,25 @@ async fn ask_broker(
         return Ok(());
     }
     for ids in shared.chunks(GROUPS_PER_REQUEST_MAX) {
-        for group in handle.share_offsets(ids).await? {
+        for mut group in handle.share_offsets(ids).await? {
+            // Tarn stores a start offset before it delivers a record.
+            if !versions.has_tarn_api(ApiKey::DESCRIBE_MIRROR_GROUPS) {
+                assume_log_start(&mut group);
+            }
             answers
                 .lock()
                 .fetched(group, "DescribeShareGroupOffsets", query);
         }
     }
     Ok(())
+}
+
+/// Kafka reports no start offset until a share group first acknowledges or releases a record of the
+/// partition. Its members may hold any records until then.
+fn assume_log_start(group: &mut OffsetFetchResponseGroup) {
+    for partition in group.topics.iter_mut().flat_map(|it| &mut it.partitions) {
+        partition.committed_offset = partition.committed_offset.max(0);
+    }
 }
 
 type Fetched = Result<Vec<OffsetFetchResponseGroup>, ClientError>;

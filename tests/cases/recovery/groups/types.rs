@@ -101,6 +101,16 @@ fn start_offsets_follow(tarn: &Tarn, there: &mut Groups, here: &mut Groups) {
     await_start_offset(here, "plain-here", 5);
 }
 
+/// Kafka has no start offset until the first acknowledgement, even if members hold records.
+fn an_unknown_start_offset_is_the_log_start(there: &mut Groups, here: &mut Groups) {
+    Share.join(there, "holding");
+    await_start_offset(here, "holding", 0);
+    assert_eq!(start_offset(there, "holding"), -1);
+    Share.leave(there, "holding");
+    set_start_offset(there, "holding", 70);
+    await_start_offset(here, "holding", 70);
+}
+
 fn configs_follow(kafka: &Kafka, tarn: &Tarn) {
     let (there, here) = (kafka.port(), tarn.port());
     let limit = "share.delivery.count.limit";
@@ -174,6 +184,7 @@ fn groups_of_every_type_follow_kafka_until_the_failover() {
     let [mut there, mut here] = [kafka.port(), tarn.port()].map(|it| Groups::at(it, "t"));
     offsets_follow_into_empty_groups_of_any_type(&mut there, &mut here);
     start_offsets_follow(&tarn, &mut there, &mut here);
+    an_unknown_start_offset_is_the_log_start(&mut there, &mut here);
     configs_follow(&kafka, &tarn);
     a_drill_has_twins_of_share_groups(&tarn, &mut here);
 
