@@ -2,6 +2,7 @@
 
 mod auditors;
 mod bank;
+mod boundary;
 mod clients;
 mod failover;
 mod mirroring;

@@ -18,6 +18,8 @@ use crate::retry::POLL;
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(10);
 /// The pause while a plain failover is still stopping its partitions.
 const STOPPING_PAUSE: Duration = Duration::from_millis(50);
+/// Topics that a warning names.
+const NAMED_MAX: usize = 20;
 
 /// What the consistent point truncates in one partition.
 #[derive(Debug, Clone, Serialize)]
@@ -73,6 +75,12 @@ pub struct Consistency {
     pub torn: Vec<TornTransaction>,
     /// Copied commits whose transaction is not known. Each may be torn too.
     pub unmatched_commits: i32,
+    /// Topics that have transactions in common with the selected ones, and no part in the point.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub uncovered_topics: Vec<String>,
+    /// Topics that have not joined the mirror yet. The point is before their transactions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub awaited_topics: Vec<String>,
 }
 
 impl From<ConsistentMirrorFailoverResponse> for Consistency {
@@ -110,6 +118,8 @@ impl From<ConsistentMirrorFailoverResponse> for Consistency {
             torn_count: Some(response.torn_count).filter(|it| *it >= 0),
             torn: torn.collect(),
             unmatched_commits: response.unmatched_commits,
+            uncovered_topics: names(response.uncovered_topics),
+            awaited_topics: names(response.awaited_topics),
         }
     }
 }
@@ -126,7 +136,31 @@ impl Consistency {
     }
 }
 
+fn some_of(topics: &[String]) -> String {
+    match topics.split_at_checked(NAMED_MAX) {
+        Some((named, more @ [_, ..])) => format!("{} and {} more", named.join(", "), more.len()),
+        _ => topics.join(", "),
+    }
+}
+
 impl Admin {
+    fn warn_of_boundary(&self, point: &Consistency) {
+        if !point.uncovered_topics.is_empty() {
+            self.events.warn(format!(
+                "The consistent point does not cover these topics, which have transactions in \
+                 common with the selected ones: {}",
+                some_of(&point.uncovered_topics)
+            ));
+        }
+        if !point.awaited_topics.is_empty() {
+            self.events.warn(format!(
+                "The consistent point is before the transactions of these topics, which have not \
+                 joined the mirror yet: {}",
+                some_of(&point.awaited_topics)
+            ));
+        }
+    }
+
     async fn ask_coordinator(
         &self,
         (mirror, topics): (&str, &[String]),
@@ -166,7 +200,11 @@ impl Admin {
                 Err(e) if e.kind() == ErrorKind::Unavailable && began.elapsed() < limit => {
                     sleep(POLL).await;
                 }
-                done => return done.map(Consistency::from),
+                done => {
+                    let point = Consistency::from(done?);
+                    self.warn_of_boundary(&point);
+                    return Ok(point);
+                }
             }
         }
     }

@@ -12,9 +12,11 @@ mod align;
 mod commits;
 mod gap;
 mod log;
+mod open;
 pub(crate) mod point;
 mod progress;
 mod solve;
+mod ties;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,6 +26,8 @@ use tarn_types::topics::CONSUMER_OFFSETS;
 
 pub(crate) use self::log::Marker;
 use self::log::{Commit, Log, Owner, Phase};
+use self::point::Wait;
+use self::ties::LastCommits;
 
 /// The most topic names, ties and kept offsets, together.
 const REMEMBERED_MAX: usize = 100_000;
@@ -69,10 +73,20 @@ pub(crate) struct Committed {
     pub offset: i64,
     pub leader_epoch: i32,
     pub metadata: String,
-    /// The offset of its record in `__consumer_offsets`. The later record wins.
+    /// The offset of its record in `__consumer_offsets`. The later record wins. It is negative if
+    /// the group has moved to another partition since.
     pub position: i64,
     /// A plain commit has followed, so it is only a lower bound of the group's offset.
     pub is_replaced: bool,
+}
+
+impl Committed {
+    /// Orders it before every record in the group's new partition of `__consumer_offsets`.
+    fn leave_behind(&mut self) {
+        if self.position >= 0 {
+            self.position += i64::MIN;
+        }
+    }
 }
 
 /// The latest offset of a kept transaction.
@@ -83,7 +97,16 @@ pub(crate) struct KeptOffset {
     pub is_proven: bool,
 }
 
-/// A PrepareCommit record.
+/// A record of `__transaction_state`.
+#[derive(Clone, Debug)]
+pub(crate) enum StateChange {
+    PrepareCommit(Prepared),
+    CompleteCommit,
+    /// Any other state, or a tombstone.
+    Other,
+}
+
+/// A PrepareCommit record. The coordinator may have failed to write it, and can then still abort.
 #[derive(Clone, Debug)]
 pub(crate) struct Prepared {
     pub producer: Producer,
@@ -193,6 +216,23 @@ pub(crate) struct Tracker {
     /// The point has moved since [`Tracker::take_moved`].
     #[serde(skip)]
     has_moved: bool,
+    /// See [`Tracker::await_topics`], [`Tracker::set_deleted`] and [`Tracker::exclude_groups`].
+    #[serde(skip)]
+    awaited: BTreeSet<u32>,
+    #[serde(skip)]
+    deleted: BTreeSet<u32>,
+    #[serde(skip)]
+    excluded: BTreeSet<String>,
+    /// The partition of `__consumer_offsets` with the latest transactional offset of each group.
+    #[serde(skip)]
+    group_partitions: BTreeMap<String, i32>,
+    /// What producers have read and written before [`Tracker::start`].
+    #[serde(skip)]
+    history_inputs: LastCommits,
+    #[serde(skip)]
+    history_outputs: LastCommits,
+    #[serde(skip)]
+    restart_cause: Option<Wait>,
 }
 
 impl Default for Tracker {
@@ -214,6 +254,13 @@ impl Default for Tracker {
             changed_offsets: BTreeSet::new(),
             blocked: BTreeMap::new(),
             has_moved: false,
+            awaited: BTreeSet::new(),
+            deleted: BTreeSet::new(),
+            excluded: BTreeSet::new(),
+            group_partitions: BTreeMap::new(),
+            history_inputs: LastCommits::default(),
+            history_outputs: LastCommits::default(),
+            restart_cause: None,
         }
     }
 }
@@ -258,6 +305,9 @@ impl Tracker {
             self.stopped.extend(it.is_stopped.then_some(first.topic));
             let known = before.get(&first.topic).filter(|known| known.id == it.id);
             let continues = known.is_some_and(|known| it.is_stopped || !known.is_stopped);
+            if !continues {
+                self.deleted.remove(&first.topic);
+            }
             if it.is_stopped && !continues {
                 continue;
             }
@@ -318,7 +368,8 @@ impl Tracker {
     }
 
     /// Gives up the point. Everything that is committed so far must be below the next one.
-    fn restart(&mut self, reason: Restart, now_ms: i64) {
+    fn restart(&mut self, reason: Restart, cause: Option<Wait>, now_ms: i64) {
+        self.restart_cause = cause;
         let last = self.restart.replace((reason, now_ms));
         if last.is_some_and(|(last, at_ms)| last == reason && now_ms - at_ms < DISTRUST_MS) {
             self.distrusted_until_ms = now_ms + DISTRUST_MS;
@@ -339,18 +390,28 @@ impl Tracker {
         self.has_moved = true;
     }
 
+    /// What the last restart was about.
+    pub(crate) fn restart_cause(&self) -> Option<&Wait> {
+        self.restart_cause.as_ref()
+    }
+
     /// Restarts if the point is stuck. Call it only while the source responds, because the point of
     /// a dead source must last.
     pub(crate) fn expire(&mut self, wait_max: Duration, now_ms: i64) -> Option<Restart> {
         let wait_ms_max = i64::try_from(wait_max.as_millis()).unwrap_or(i64::MAX);
         self.limit_gaps();
-        let is_ambiguous = |log: &mut Log| log.ambiguous_for(now_ms) > AMBIGUOUS_MS_MAX;
-        let reason = match self.logs.values_mut().map(is_ambiguous).max() {
-            Some(true) => Restart::Ambiguous,
-            _ if self.waited_ms(now_ms) > wait_ms_max => Restart::TooOld,
-            _ => return None,
+        let mut ambiguous = None;
+        for (id, log) in &mut self.logs {
+            if log.ambiguous_for(now_ms) > AMBIGUOUS_MS_MAX {
+                ambiguous = log.first_unmatched().map(|it| (it.producer.id, *id));
+            }
+        }
+        let (reason, cause) = match ambiguous {
+            Some((producer_id, log)) => (Restart::Ambiguous, Some(self.wait(producer_id, log))),
+            None if self.waited_ms(now_ms) > wait_ms_max => (Restart::TooOld, self.oldest_wait()),
+            None => return None,
         };
-        self.restart(reason, now_ms);
+        self.restart(reason, cause, now_ms);
         Some(reason)
     }
 
@@ -361,6 +422,8 @@ impl Tracker {
         let pending = BTreeSet::from_iter(pending.map(|it| &it.group));
         self.offsets
             .retain(|group, kept| !kept.is_empty() || pending.contains(group));
+        self.group_partitions
+            .retain(|group, _| self.offsets.contains_key(group));
         let offsets: usize = self.offsets.values().map(BTreeMap::len).sum();
         self.names.len() + self.ties.len() + offsets <= REMEMBERED_MAX
     }
@@ -372,14 +435,15 @@ impl Tracker {
 
     /// Moves the point as far as the evidence allows.
     pub(crate) fn advance(&mut self, now_ms: i64) -> Option<Restart> {
-        if self.match_markers().is_err() {
-            self.restart(Restart::Contradiction, now_ms);
+        if let Err(cause) = self.match_markers() {
+            self.restart(Restart::Contradiction, Some(cause), now_ms);
             return Some(Restart::Contradiction);
         }
+        self.tie_inputs(now_ms);
         let passed;
         (self.blocked, passed) = self.solve();
         self.pass_gaps(&passed);
-        self.keep_unblocked(now_ms);
+        self.keep_unblocked();
         if now_ms >= self.distrusted_until_ms {
             self.establish();
         }
@@ -392,23 +456,18 @@ impl Tracker {
         None
     }
 
-    fn keep_unblocked(&mut self, now_ms: i64) {
+    fn keep_unblocked(&mut self) {
         let blocked = &self.blocked;
         let kept = self
             .transactions
             .extract_if(.., |it, _| !blocked.contains_key(it));
-        let data_topics = |it: Transaction| {
-            let logs = it.listings.into_iter().map(|it| it.log);
-            BTreeSet::from_iter(logs.filter(|it| !it.is_offsets()).map(|it| it.topic))
-        };
-        let mut kept = BTreeMap::from_iter(kept.map(|(at, it)| (at, data_topics(it))));
+        let kept = BTreeSet::from_iter(kept.map(|(sequence, _)| sequence));
         let mut offsets = Vec::new();
         for (id, log) in self.logs.iter_mut().filter(|it| !it.1.commits.is_empty()) {
             for commit in &mut log.commits {
                 if let Owner::Transaction(sequence) = commit.owner
-                    && let Some(topics) = kept.get_mut(&sequence)
+                    && kept.contains(&sequence)
                 {
-                    topics.extend(commit.offsets.iter().map(|it| it.input.topic));
                     commit.owner = Owner::Kept;
                 }
                 if commit.owner == Owner::Kept {
@@ -421,9 +480,6 @@ impl Tracker {
             log.commits.retain(|it| !is_done(it));
         }
         self.has_moved |= !kept.is_empty() || !offsets.is_empty();
-        for topics in kept.into_values() {
-            self.tie(topics, now_ms);
-        }
         self.keep_offsets(offsets, true);
     }
 

@@ -20,15 +20,15 @@ const NOT_FOLLOWING: [(&str, &str); 2] = [
 ];
 
 /// An application of the shared Kafka with 100 inputs and two outputs, and its mirror.
-struct App {
-    tarn: Tarn,
-    input: String,
-    outputs: [String; 2],
-    group: String,
+pub(super) struct App {
+    pub(super) tarn: Tarn,
+    pub(super) input: String,
+    pub(super) outputs: [String; 2],
+    pub(super) group: String,
 }
 
 impl App {
-    fn mirrored(configs: &[(&str, &str)]) -> App {
+    pub(super) fn mirrored(configs: &[(&str, &str)]) -> App {
         let (source, tarn) = (Kafka::shared(), Tarn::start());
         let input = sample_topic(source, "held-in", 1, 100);
         let outputs = ["debit", "credit"].map(|stem| sample_topic(source, stem, 1, 0));
@@ -43,13 +43,13 @@ impl App {
         }
     }
 
-    fn tracked() -> App {
+    pub(super) fn tracked() -> App {
         let app = App::mirrored(&[RARE_POLLS]);
         app.await_point(|it| it["available"] == true);
         app
     }
 
-    fn await_point(&self, is_it: impl Fn(&Value) -> bool) -> Value {
+    pub(super) fn await_point(&self, is_it: impl Fn(&Value) -> bool) -> Value {
         wait::until(SOON, "the consistent point", || {
             let words = [
                 "--remove",
@@ -65,18 +65,24 @@ impl App {
         })
     }
 
-    fn change(&self, verb: &str, topic: &str) {
+    pub(super) fn change(&self, verb: &str, topic: &str) {
         self.tarn
             .mirrors_ok(&[verb, "--mirror", "m", "--topic", topic, "--wait"]);
     }
 
-    fn producer(&self, client: Client, id: &str) -> Producer {
+    pub(super) fn producer(&self, client: Client, id: &str) -> Producer {
         let id = format!("{}-{id}", self.group);
         Producer::open(client, &Kafka::shared().bootstrap(), &id, 60_000).unwrap()
     }
 
     /// Commits one record to each of `outputs`, and the input offset.
-    fn process(&self, producer: &Producer, outputs: &[String], group: &str, offset: i64) {
+    pub(super) fn process(
+        &self,
+        producer: &Producer,
+        outputs: &[String],
+        group: &str,
+        offset: i64,
+    ) {
         let value = offset.to_string();
         producer.begin(&outputs[0], &[(0, &value)]).unwrap();
         for output in &outputs[1..] {
@@ -86,11 +92,11 @@ impl App {
         producer.end(true).unwrap();
     }
 
-    fn groups(&self) -> [Groups; 2] {
+    pub(super) fn groups(&self) -> [Groups; 2] {
         [Kafka::shared().port(), self.tarn.port()].map(|port| Groups::at(port, &self.input))
     }
 
-    fn await_copy(&self, topic: &str) {
+    pub(super) fn await_copy(&self, topic: &str) {
         let source = Kafka::shared().cluster();
         super::await_stable(&source, topic, 0);
         self.tarn.await_caught_up(&source, topic, 1, SOON);
@@ -107,7 +113,7 @@ impl App {
         assert!(notices.contains("mirror.groups.outputs"), "{notices}");
     }
 
-    fn fail_over(&self, more: &[&str]) -> (i32, String) {
+    pub(super) fn fail_over(&self, more: &[&str]) -> (i32, String) {
         let words = [&["--remove", "--mirror", "m", "--wait"], more].concat();
         let output = self.tarn.mirrors(&words);
         (output.code, output.stderr)
@@ -118,7 +124,7 @@ impl App {
         (start == offset).then_some(()).ok_or(start.to_string())
     }
 
-    fn visible(&self) -> [usize; 2] {
+    pub(super) fn visible(&self) -> [usize; 2] {
         let cluster = self.tarn.cluster();
         [0, 1].map(|at| cluster.consume(&self.outputs[at], 0, true).len())
     }
@@ -199,7 +205,7 @@ fn a_paused_topic_holds_back_only_the_groups_that_may_write_to_it() {
 }
 
 /// Transfer 1 is copied, transfer 2 lacks its credit, and between them lies a deposit.
-fn with_torn_transfer(client: Client) -> App {
+pub(super) fn with_torn_transfer(client: Client) -> App {
     let app = App::tracked();
     let (transfers, deposits) = (
         app.producer(client, "transfers"),

@@ -46,6 +46,11 @@ const OLD_POINT: Problem = ConsistentPoint.warn(
     "The consistent point is older than the RPO limit",
     "Let lagging or paused topics catch up, and end long transactions at the source.",
 );
+const HANGING: Problem = ConsistentPoint.warn(
+    "Transactions that are open for longer than mirror.transactions.max.wait.ms:",
+    "A failover aborts them. To end them at the source, use kafka-transactions.sh find-hanging \
+     and abort.",
+);
 const NOT_FINALIZED: Problem = Features.warn(
     "The upgrade of this cluster is not finalized",
     "Run tarn features upgrade.",
@@ -107,12 +112,21 @@ pub(super) fn consistent_point(facts: &Facts, report: &mut Report) {
         let text = "The mirror's coordinator has not reported it";
         return report.add(NOT_TRACKED_YET, &[], text);
     };
+    for wait in &status.hanging {
+        let (id, topic, partition) = (wait.producer_id, &wait.topic, wait.partition);
+        let text = format_args!("Producer {id} has an open transaction in {topic}-{partition}");
+        report.add(HANGING, &[Resource::topic(topic)], text);
+    }
     match &status.point {
         Ok(age) => {
             let age_ms = age.as_millis() as i64;
             let text = format!("A consistent failover would go back {}", span(age_ms));
             if age_ms > facts.settings.rpo_ms_max {
                 report.add(OLD_POINT, &[], &text);
+                if let Some(wait) = &status.oldest_wait {
+                    let named = [Resource::topic(&wait.topic)];
+                    report.add(OLD_POINT, &named, format_args!("The cause is that {wait}"));
+                }
             }
             report.set_value(ConsistentPoint, age_ms);
             report.passing(ConsistentPoint, text);

@@ -34,6 +34,11 @@ const UNDISCOVERED: Problem = Topics.warn("Included topics that are not discover
 const GROWN: Problem = Topics.fail("Topics with partitions that only the source has:", WAIT);
 const STREAMS: Problem = RelatedTopics.fail("Kafka Streams topics that are not mirrored:", ADD);
 const PARTNER: Problem = RelatedTopics.fail("Transaction partners that are not mirrored:", ADD);
+const SPLIT: Problem = RelatedTopics.fail(
+    "Transaction partners that are in another mirror:",
+    "A consistent point covers one mirror, so mirror these topics together. To accept torn \
+     transactions, list them in mirror.check.ignore.names.",
+);
 const SCHEMAS: Problem = RelatedTopics.fail("The schema registry's topic is not mirrored", ADD);
 const CONNECT: Problem = RelatedTopics.fail("Kafka Connect topics that are not mirrored:", ADD);
 const MAYBE_CONNECT: Problem = RelatedTopics.warn(
@@ -202,9 +207,21 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
     let source_id = |mirror: &str| image.mirror(mirror)?.get(SOURCE_CLUSTER_ID);
     for (name, count) in source {
         let named = &[Resource::topic(name)];
-        // Another mirror of the same source will do.
-        let member = image.membership(name);
-        if member.is_some_and(|it| source_id(&it.mirror) == source_id(&facts.mirror)) {
+        // Another mirror of the same source will do, except for a transaction partner.
+        let mirror = image.membership(name).map(|member| &member.mirror);
+        if let Some(mirror) = mirror.filter(|it| source_id(it) == source_id(&facts.mirror)) {
+            if let Some(partner) = ties.written_with.get(name.as_str())
+                && *mirror != facts.mirror
+                && !facts.ignored.matches(name)
+            {
+                let text = format_args!("{name} of mirror {mirror} is tied to {partner}");
+                let named = [
+                    Resource::topic(name),
+                    Resource::mirror(mirror),
+                    Resource::topic(partner),
+                ];
+                report.add(SPLIT, &named, text);
+            }
             let here = image.topic(name).filter(|_| facts.mirrored.contains(name));
             if let Some(here) = here.map(|it| it.partitions.len()).filter(|it| it < count) {
                 let text = format_args!("{name} has {count} partitions at the source, {here} here");

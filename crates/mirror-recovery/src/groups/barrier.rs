@@ -78,6 +78,8 @@ pub(super) struct Barrier {
     /// The round that the newest offset waits for.
     needed: Round,
     topics: HashMap<Uuid, Topic>,
+    /// The topics that have output, and have not joined the mirror yet.
+    awaited: Vec<Str>,
     waiting: BTreeMap<Str, BTreeMap<TopicIdPartition, VecDeque<Waiting>>>,
     len: usize,
     /// The topic that each group waited for at the last release, and since when.
@@ -103,6 +105,11 @@ impl Barrier {
                 absent: 0,
             });
         }
+    }
+
+    /// Sets the topics that offsets wait for although nothing of them is copied.
+    pub(super) fn set_awaited(&mut self, topics: Vec<Str>) {
+        self.awaited = topics;
     }
 
     /// Adds an offset that the source has just reported.
@@ -225,6 +232,7 @@ impl Barrier {
             .topics
             .iter()
             .map(|(id, it)| (it.reached(), id, &it.name));
+        let topics = topics.chain(self.awaited.iter().map(|name| (0, &Uuid::ZERO, name)));
         let mut lagging = Vec::from_iter(topics.filter(|it| it.0 < self.needed));
         lagging.sort_by_key(|it| (it.0, it.2));
         let mut released = Offsets::new();

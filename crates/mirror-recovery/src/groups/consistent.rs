@@ -26,6 +26,8 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(25);
 /// How long a description of groups waits for the coordinator's reasons.
 const HELD_GROUPS_LIMIT: Duration = Duration::from_secs(1);
 const HELD_GROUPS_MAX: usize = 100_000;
+/// The most uncovered topics in a response, and the most awaited ones.
+const PARTNERS_MAX: usize = 1_000;
 
 impl GroupSync {
     /// Serves ConsistentMirrorFailover.
@@ -69,6 +71,14 @@ impl GroupSync {
         };
         let held = &mut response.held_groups;
         held.retain(|it| rights.may(Describe, Resource::group(&it.group_id)));
+        for topics in [&mut response.uncovered_topics, &mut response.awaited_topics] {
+            topics.truncate(PARTNERS_MAX);
+            for topic in topics {
+                if !rights.may(Describe, Resource::topic(topic)) {
+                    *topic = Str::from_static("(hidden)");
+                }
+            }
+        }
         for it in &mut response.torn {
             let id = &mut it.transactional_id;
             id.take_if(|id| !rights.may(Describe, Resource::transactional_id(id)));

@@ -7,6 +7,7 @@
 //!
 //! Guards M-13.
 
+mod boundary;
 mod local;
 pub(super) mod point;
 mod report;
@@ -28,6 +29,7 @@ use tarn_wire::{Str, Uuid};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
+use self::boundary::Boundary;
 use self::point::PointRequest;
 use super::barrier::Barrier;
 use super::bounds::Bounds;
@@ -89,6 +91,7 @@ struct View {
     image: Arc<Image>,
     config: MirrorConfig,
     selection: Selection,
+    boundary: Boundary,
     rules: Arc<OutputRules>,
     /// The topics that have not failed over, and those of them that are not paused.
     active: Topics,
@@ -182,6 +185,7 @@ impl View {
         let topics = active.values().filter_map(|id| image.topic_by_id(id));
         Ok(View {
             selection: round.selection().await?,
+            boundary: Boundary::new(round, &image, &config).await,
             mirroring: round.topics(&image, |it| it.desired == DesiredState::Mirroring),
             partitions: topics.map(|it| it.partitions.len()).sum(),
             image,
@@ -314,7 +318,8 @@ impl<'a> Cycle<'a> {
     fn has_local_work(&self) -> bool {
         let is_due = |it: &Tracker| match self.view.active.is_empty() {
             true => it.stopped_topics().0 != self.reported.iter().map(|it| &**it).collect(),
-            false => it.needs_scan(),
+            // A preview can keep transactions, but leaves their offsets to the next step.
+            false => it.needs_scan() || it.has_changed_offsets(),
         };
         !self.barrier.is_empty()
             || self.has_unsent_holds
@@ -391,6 +396,7 @@ impl<'a> Cycle<'a> {
         let wanted = (tracks || follows).then_some(tracks);
         if wanted != self.follower.as_ref().map(|it| it.tracks) {
             self.follower = wanted.map(Follower::new);
+            self.barrier.set_awaited(Vec::new());
             self.is_unstored = !self.checkpoint.is_empty();
         }
         let Some(follower) = self.follower.as_mut().filter(|it| it.tracks) else {
@@ -409,6 +415,7 @@ impl<'a> Cycle<'a> {
                 })
         });
         follower.tracker.set_topics(&Vec::from_iter(topics));
+        self.apply_boundary();
     }
 
     fn update_outputs(&mut self) {

@@ -196,6 +196,10 @@ impl Follower {
         now_ms: i64,
         progress: &mut Progress,
     ) -> Result<(), Broken> {
+        // Without a transaction log, a gap only leaves some offsets to the next regular sync. Some
+        // sources use offsets for batches that they never return.
+        let may_have_gaps = !self.has(Internal::State);
+        let partitions = self.positions[topic as usize].len() as i32;
         let position = self.positions[topic as usize].get_mut(fetched.partition as usize);
         let Some(Some(position)) = position else {
             return Ok(());
@@ -213,18 +217,19 @@ impl Follower {
             tracker: &mut self.tracker,
             topic,
             partition: fetched.partition,
+            history_partitions: (!self.is_live).then_some(partitions),
             now_ms,
             progress,
         };
         let before = position.offset;
         let read = reader.read(&fetched.records, before)?;
-        // Without tracking, a gap only leaves some offsets to the next regular sync.
-        if read.has_gap && position.is_loaded && self.tracks {
+        if read.has_gap && position.is_loaded && !may_have_gaps {
             return Err(Broken::Gap(topic));
         }
         position.offset = read.next_offset;
         position.time_ms = read.time_ms.unwrap_or(position.time_ms);
-        position.is_at_end = position.offset >= fetched.high_watermark;
+        position.is_at_end = position.offset >= fetched.high_watermark
+            || may_have_gaps && fetched.records.is_empty();
         position.is_loaded |= position.is_at_end;
         progress.has_more |= !position.is_at_end && position.offset > before;
         if topic == Internal::Offsets {
@@ -247,3 +252,6 @@ impl Follower {
         (0..count).all(|partition| ends.of(TRANSACTION_STATE, partition).is_some())
     }
 }
+
+#[cfg(test)]
+mod tests;

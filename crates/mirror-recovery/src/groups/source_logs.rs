@@ -12,10 +12,11 @@ use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_model::task::join_all;
 use tarn_mirror_source::source::{SourceClient, is_denial};
 use tarn_types::NodeId;
+use tarn_types::topics::is_internal;
 use tarn_wire::messages::fetch_request::FetchPartition;
 use tarn_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use tarn_wire::messages::metadata_response::MetadataResponseTopic;
-use tarn_wire::messages::{FetchRequest, ListOffsetsRequest};
+use tarn_wire::messages::{FetchRequest, ListOffsetsRequest, MetadataRequest, MetadataResponse};
 use tarn_wire::{ErrorCode, Message, Request, Str, Uuid, VersionRange};
 use tokio::time::{Instant, timeout};
 
@@ -25,6 +26,12 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(4);
 const ABSENCE_MIN: Duration = Duration::from_secs(5);
 /// Every source has one of these, and they identify topics by name.
 const FETCH_VERSIONS: VersionRange = VersionRange::new(4..=12);
+/// Metadata of Kafka 2.8 and later. Earlier brokers create an internal topic that is requested by
+/// name, whatever the request and their config say.
+const READ_ONLY_METADATA: VersionRange = VersionRange::new(10..=i16::MAX);
+/// A list of all topics is reused for this time per partition in it, up to the maximum.
+const LISTING_VALID_PER_PARTITION: Duration = Duration::from_millis(1);
+const LISTING_VALID_MAX: Duration = Duration::from_secs(30);
 /// The size of a Fetch response adapts to the link within these bounds.
 const FETCH_BYTES: (i32, i32) = (16 << 10, 4 << 20);
 const NAMES_PER_REQUEST: usize = 1_000;
@@ -74,6 +81,8 @@ pub(super) struct SourceLogs {
     pub settings: SourceSettings,
     client: SourceClient,
     topics: HashMap<Str, Listed>,
+    /// Until when the last list of all topics stands for the internal topics that it lacked.
+    listing_valid_until: Instant,
     fetch_bytes: i32,
     /// Rotates the partitions of a Fetch, so that all get a share of the response.
     turn: usize,
@@ -85,6 +94,7 @@ impl SourceLogs {
             client: SourceClient::new(&settings),
             settings,
             topics: HashMap::new(),
+            listing_valid_until: Instant::now(),
             fetch_bytes: FETCH_BYTES.1 / 8,
             turn: 0,
         }
@@ -116,13 +126,18 @@ impl SourceLogs {
 
     /// Updates [`SourceLogs::listed`] for these topics. Returns whether the source has responded.
     pub(super) async fn refresh(&mut self, names: &[Str]) -> bool {
-        for names in names.chunks(NAMES_PER_REQUEST) {
-            let (Ok(cluster), topics) =
-                (self.client.cluster(), MetadataTopics::Names(names.into()))
-            else {
-                return false;
-            };
-            let Ok(Ok(response)) = timeout(REQUEST_LIMIT, cluster.metadata(&topics)).await else {
+        let is_unconfirmed = |name: &Str| is_internal(name) && self.partition_count(name) == 0;
+        let (mut unconfirmed, mut others): (Vec<_>, Vec<_>) =
+            names.iter().cloned().partition(is_unconfirmed);
+        if !unconfirmed.is_empty() {
+            match self.creates_internal_topics().await {
+                Some(false) => others.append(&mut unconfirmed),
+                Some(true) if self.find_in_listing(unconfirmed).await.is_some() => {}
+                _ => return false,
+            }
+        }
+        for names in others.chunks(NAMES_PER_REQUEST) {
+            let Some(response) = self.metadata(MetadataTopics::Names(names.into())).await else {
                 return false;
             };
             let found = response
@@ -139,6 +154,75 @@ impl SourceLogs {
         true
     }
 
+    async fn metadata(&self, topics: MetadataTopics) -> Option<MetadataResponse> {
+        let response = self.client.cluster().ok()?.metadata(&topics);
+        timeout(REQUEST_LIMIT, response).await.ok()?.ok()
+    }
+
+    async fn creates_internal_topics(&self) -> Option<bool> {
+        let broker = timeout(REQUEST_LIMIT, self.client.cluster().ok()?.any()).await;
+        let broker = broker.ok()?.ok()?;
+        let version = broker
+            .versions()
+            .common::<MetadataRequest>(READ_ONLY_METADATA);
+        Some(version.is_none())
+    }
+
+    /// Makes the next refresh look for missing internal topics, however expensive that is.
+    pub(super) fn expire_listing(&mut self) {
+        self.listing_valid_until = Instant::now();
+    }
+
+    /// Looks for topics in the list of all topics. `None` unless the source responds.
+    async fn find_in_listing(&mut self, names: Vec<Str>) -> Option<()> {
+        let are_known = names.iter().all(|name| self.topics.contains_key(name));
+        if are_known && Instant::now() < self.listing_valid_until {
+            return self.metadata(MetadataTopics::None).await.map(drop);
+        }
+        let all = self.metadata(MetadataTopics::All).await?.topics;
+        for name in names {
+            let found = all.iter().find(|topic| topic.name.as_ref() == Some(&name));
+            let topic = match found {
+                Some(topic) => topic.clone(),
+                None => MetadataResponseTopic {
+                    error_code: self.why_unlisted(&name).await?.0,
+                    ..Default::default()
+                },
+            };
+            let now = listed(&topic, self.topics.remove(&name));
+            self.topics.extend(now.map(|it| (name, it)));
+        }
+        let partitions: usize = all.iter().map(|topic| topic.partitions.len()).sum();
+        let valid = LISTING_VALID_PER_PARTITION * partitions as u32;
+        self.listing_valid_until = Instant::now() + valid.min(LISTING_VALID_MAX);
+        Some(())
+    }
+
+    /// A list also omits the topics that the mirror may not describe. ListOffsets needs the same
+    /// permission, and any broker checks it first.
+    async fn why_unlisted(&self, name: &Str) -> Option<ErrorCode> {
+        let partition = ListOffsetsPartition {
+            current_leader_epoch: -1,
+            timestamp: -1,
+            ..Default::default()
+        };
+        let request = ListOffsetsRequest {
+            replica_id: -1,
+            topics: vec![ListOffsetsTopic {
+                name: name.clone(),
+                partitions: vec![partition],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let response = self.client.cluster().ok()?.call_any(&request);
+        let response = timeout(REQUEST_LIMIT, response).await.ok()?.ok()?;
+        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        let mut codes = partitions.map(|partition| ErrorCode(partition.error_code));
+        let denial = codes.find(|code| is_denial(*code));
+        Some(denial.unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
+    }
+
     /// Whether the source has the topic and lets the mirror read it.
     pub(super) async fn is_readable(&mut self, topic: &Str) -> bool {
         // Permissions are checked before the offset.
@@ -147,9 +231,10 @@ impl SourceLogs {
                 .is_some_and(|it| !is_denial(it.code))
     }
 
-    /// Forgets the topics that are not `needed`.
+    /// Forgets the topics that are not `needed`, unless the mirror may not describe them.
     pub(super) fn retain(&mut self, needed: impl Fn(&Str) -> bool) {
-        self.topics.retain(|name, _| needed(name));
+        self.topics
+            .retain(|name, listed| needed(name) || *listed == Listed::Denied);
     }
 
     /// Sends one request to each broker, and returns the responses that arrive.

@@ -7,6 +7,8 @@ use tarn_mirror_model::findings::FindingKind;
 use tarn_mirror_model::notice::Notice;
 use tarn_wire::Str;
 
+use crate::tracker::point::Wait;
+
 /// Why a mirror has no consistent point.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoPoint {
@@ -48,6 +50,10 @@ pub struct HeldGroup {
 pub struct SyncStatus {
     /// For how long the oldest transaction after the consistent point has waited, if any does.
     pub point: Result<Duration, NoPoint>,
+    /// What that transaction waits for.
+    pub(crate) oldest_wait: Option<Wait>,
+    /// The transactions that have been open for longer than `mirror.transactions.max.wait.ms`.
+    pub(crate) hanging: BTreeSet<Wait>,
     /// Whether transactions have been seen on the mirror's topics.
     pub has_transactions: bool,
     /// Sets of source topics, mirrored or not, that transactions connect.

@@ -8,11 +8,12 @@
 use std::collections::BTreeMap;
 
 use super::log::{Log, Owner};
+use super::point::Wait;
 use super::{LogId, Match, Producer, Tracker};
 
 /// The markers cannot belong to the transactions.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Contradiction;
+struct Contradiction;
 
 #[derive(Clone, Copy, Debug)]
 struct LaneMarker {
@@ -29,6 +30,8 @@ struct LaneListing {
     index: usize,
     after: i64,
     before: i64,
+    /// The coordinator may still abort it. A later commit then has markers just like its own.
+    may_abort: bool,
 }
 
 /// The unmatched markers and transactions of one producer epoch in one partition, in order.
@@ -46,6 +49,7 @@ impl Lane {
         if written_below(offset_of(0)) > 0 {
             return Err(Contradiction);
         }
+        let decided = self.listings.partition_point(|it| !it.may_abort);
         let (mut fewest, mut most, mut exact) = (0, 0, Vec::new());
         for (at, marker) in self.markers.iter().enumerate() {
             fewest += usize::from(!marker.is_optional);
@@ -60,7 +64,12 @@ impl Lane {
             if fewest > most {
                 return Err(Contradiction);
             }
-            if fewest == most && most <= self.listings.len() {
+            // An abort before a marker below the horizon would have been read.
+            let known = match marker.offset < log.horizon {
+                true => self.listings.len(),
+                false => decided,
+            };
+            if fewest == most && most <= known {
                 exact.push((at + 1, most));
             }
         }
@@ -80,6 +89,7 @@ impl Tracker {
                     index,
                     after: it.after,
                     before: it.before,
+                    may_abort: !transaction.is_complete && !transaction.has_own_epoch,
                 });
             }
         }
@@ -100,13 +110,17 @@ impl Tracker {
         lanes
     }
 
-    pub(super) fn match_markers(&mut self) -> Result<(), Contradiction> {
-        for ((id, _), lane) in self.lanes() {
+    /// Fails with the producer and partition of a contradiction.
+    pub(super) fn match_markers(&mut self) -> Result<(), Wait> {
+        for ((id, producer), lane) in self.lanes() {
             let Some(log) = self.logs.get_mut(&id) else {
                 continue;
             };
+            let Ok(aligned) = lane.align(log) else {
+                return Err(self.wait(producer.id, id));
+            };
             let mut done = (0, 0);
-            for exact in lane.align(log)? {
+            for exact in aligned {
                 let markers = &lane.markers[done.0..exact.0];
                 let listings = &lane.listings[done.1..exact.1];
                 done = exact;

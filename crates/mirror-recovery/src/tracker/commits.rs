@@ -1,29 +1,52 @@
 //! Takes the commits and offsets in the source's internal topics.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::log::{Log, Marker, PendingOffset, Phase};
-use super::{Committed, KeptOffset, Listing, LogId, Match, Prepared, Tracker, Transaction};
+use super::ties::{data_topics, input_topics};
+use super::{
+    Committed, KeptOffset, Listing, LogId, Match, Prepared, StateChange, Tracker, Transaction,
+};
 
 impl Tracker {
-    /// Takes a record of `__transaction_state`. Any record completes the previous commit of its id.
-    pub(crate) fn state_changed(&mut self, id: &str, prepared: Option<Prepared>, now_ms: i64) {
-        if let Some(previous) = self.incomplete.get(id).copied() {
-            let transaction = self.transactions.get_mut(&previous);
-            // A new coordinator can write the record of a pending commit again.
-            if prepared.is_some() {
-                return;
-            }
-            transaction.into_iter().for_each(|it| it.is_complete = true);
-            self.incomplete.remove(id);
+    /// Takes a record of `__transaction_state`.
+    pub(crate) fn state_changed(&mut self, id: &str, change: StateChange, now_ms: i64) {
+        match change {
+            // A coordinator can write the record of a pending commit again.
+            StateChange::PrepareCommit(_) if self.incomplete.contains_key(id) => {}
+            StateChange::PrepareCommit(prepared) => self.prepare(id, prepared, now_ms),
+            StateChange::CompleteCommit => self.complete(id, true),
+            StateChange::Other => self.complete(id, false),
         }
-        let Some(prepared) = prepared else { return };
+    }
+
+    /// Ends the pending commit of a transactional id, or withdraws it if it has failed.
+    fn complete(&mut self, id: &str, is_committed: bool) {
+        let Some(sequence) = self.incomplete.remove(id) else {
+            return;
+        };
+        let Some(transaction) = self.transactions.get_mut(&sequence) else {
+            return;
+        };
+        let mut listings = transaction.listings.iter();
+        if is_committed || listings.any(|it| matches!(it.state, Match::Found { .. })) {
+            transaction.is_complete = true;
+        } else {
+            self.transactions.remove(&sequence);
+            self.blocked.remove(&sequence);
+        }
+    }
+
+    fn prepare(&mut self, id: &str, prepared: Prepared, now_ms: i64) {
         let sequence = self.next_sequence;
         self.next_sequence += 1;
         self.incomplete.insert(id.to_owned(), sequence);
-        let data = prepared.partitions.iter().filter(|it| !it.is_offsets());
-        self.tie(data.map(|it| it.topic).collect(), now_ms);
+        let outputs = data_topics(prepared.partitions.iter().copied());
+        self.tie(outputs.clone(), now_ms);
         if !self.is_started {
+            if prepared.partitions.iter().any(|it| it.is_offsets()) {
+                self.history_outputs.insert(prepared.producer, outputs);
+            }
             return;
         }
         let listing = |id: &LogId| {
@@ -52,13 +75,6 @@ impl Tracker {
         self.transactions.insert(sequence, transaction);
     }
 
-    pub(super) fn tie(&mut self, topics: BTreeSet<u32>, now_ms: i64) {
-        if let Some(first) = topics.first() {
-            self.ties
-                .extend(topics.iter().map(|it| ((*first, *it), now_ms)));
-        }
-    }
-
     fn offsets_log(&mut self, partition: i32) -> &mut Log {
         // One that the source creates after the start has only markers of tracked transactions.
         let (phase, floor) = match self.is_started {
@@ -80,18 +96,46 @@ impl Tracker {
         self.offsets_log(partition).scanned = position;
     }
 
-    /// An offset in an open transaction.
+    /// A group moves when `__consumer_offsets` has more partitions. Positions order only the
+    /// records of one partition, so those in the old one must not win.
+    fn follow_group(&mut self, group: &str, partition: i32, position: i64) {
+        if self.group_partitions.get(group) == Some(&partition) {
+            return;
+        }
+        self.group_partitions.insert(group.to_owned(), partition);
+        let others = self.logs.iter_mut().take_while(|(id, _)| id.is_offsets());
+        let others = others.filter(|(id, _)| id.partition != partition);
+        let mut has_moved = false;
+        for pending in others.flat_map(|(_, log)| log.pending_offsets_mut()) {
+            if pending.group == group {
+                pending.committed.leave_behind();
+                has_moved = true;
+            }
+        }
+        let kept = self.offsets.entry(group.to_owned()).or_default();
+        if has_moved || kept.values().any(|it| it.committed.position >= position) {
+            kept.values_mut().for_each(|it| it.committed.leave_behind());
+        }
+    }
+
+    /// An offset in an open transaction. It is replaced already if the history has it in a partition
+    /// that is no longer the group's.
     pub(crate) fn offset_added(
         &mut self,
         (partition, producer_id): (i32, i64),
         (group, input): (&str, LogId),
-        committed: Committed,
+        mut committed: Committed,
     ) {
         if !self.offsets.contains_key(group) {
             self.offsets.insert(group.to_owned(), BTreeMap::new());
         }
         let deletable_to = self.logs.get(&input).map_or(0, |it| it.deletable_to);
         let records = committed.position..committed.position + 1;
+        if committed.is_replaced {
+            committed.leave_behind();
+        } else {
+            self.follow_group(group, partition, committed.position);
+        }
         let open = self.offsets_log(partition).add_open(producer_id, records);
         open.offsets.push(PendingOffset {
             group: group.to_owned(),
@@ -108,7 +152,11 @@ impl Tracker {
         let log = self.offsets_log(partition);
         log.end(marker);
         if !is_started {
-            let offsets = log.commits.drain(..).flat_map(|it| it.offsets).collect();
+            let offsets = Vec::from_iter(log.commits.drain(..).flat_map(|it| it.offsets));
+            if !offsets.is_empty() {
+                self.history_inputs
+                    .insert(marker.producer, input_topics(&offsets));
+            }
             self.keep_offsets(offsets, false);
         }
     }
@@ -117,7 +165,6 @@ impl Tracker {
     /// if the point ends before it.
     pub(crate) fn offset_replaced(
         &mut self,
-        partition: i32,
         (group, input): (&str, Option<LogId>),
         offset: Option<i64>,
     ) {
@@ -132,9 +179,8 @@ impl Tracker {
             (Some(kept), Some(_)) => replace(&mut kept.committed),
             _ => _ = kept.remove(&input),
         }
-        let log = self.offsets_log(partition);
-        let open = log.open.values_mut().flat_map(|it| &mut it.offsets);
-        let pending = open.chain(log.commits.iter_mut().flat_map(|it| &mut it.offsets));
+        let offsets_logs = self.logs.iter_mut().take_while(|(id, _)| id.is_offsets());
+        let pending = offsets_logs.flat_map(|(_, log)| log.pending_offsets_mut());
         for it in pending.filter(|it| it.input == input && it.group == group) {
             replace(&mut it.committed);
         }
@@ -150,12 +196,14 @@ impl Tracker {
             });
             let (committed, previous) = (it.committed, kept.get(&it.input));
             if previous.is_none_or(|previous| previous.committed.position < committed.position) {
+                if is_matched || !committed.is_replaced {
+                    self.changed_offsets.insert((it.group, it.input));
+                }
                 let offset = KeptOffset {
                     committed,
                     is_proven,
                 };
                 kept.insert(it.input, offset);
-                self.changed_offsets.insert((it.group, it.input));
             }
         }
     }

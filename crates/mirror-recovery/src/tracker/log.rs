@@ -57,6 +57,11 @@ pub(super) struct PendingOffset {
 pub(super) struct Open {
     pub records: Range<i64>,
     pub offsets: Vec<PendingOffset>,
+    /// Since when this coordinator has known it, and whether that is too long to wait for it.
+    #[serde(skip)]
+    pub seen_ms: Option<i64>,
+    #[serde(skip)]
+    pub is_hanging: bool,
 }
 
 /// The end of a transaction in one partition.
@@ -169,6 +174,8 @@ impl Log {
         let open = self.open.entry(producer_id).or_insert(Open {
             records: records.clone(),
             offsets: Vec::new(),
+            seen_ms: None,
+            is_hanging: false,
         });
         open.records.end = records.end;
         open
@@ -271,9 +278,10 @@ impl Log {
         first.map_or(self.known_end(), |it| it.marker)
     }
 
-    /// The first offset of an open transaction, or the known end.
+    /// The first offset of an open transaction that is not hanging, or the known end.
     pub(super) fn first_open(&self) -> i64 {
-        let firsts = self.open.values().map(|it| it.records.start);
+        let open = self.open.values().filter(|it| !it.is_hanging);
+        let firsts = open.map(|it| it.records.start);
         firsts.fold(self.known_end(), i64::min)
     }
 
@@ -288,10 +296,19 @@ impl Log {
         open.chain(self.commits.iter().flat_map(|it| &it.offsets))
     }
 
+    pub(super) fn pending_offsets_mut(&mut self) -> impl Iterator<Item = &mut PendingOffset> {
+        let open = self.open.values_mut().flat_map(|it| &mut it.offsets);
+        open.chain(self.commits.iter_mut().flat_map(|it| &mut it.offsets))
+    }
+
+    pub(super) fn first_unmatched(&self) -> Option<&Commit> {
+        self.commits.iter().find(|it| it.owner == Owner::Unmatched)
+    }
+
     /// For how long the same marker has been unmatched although its transaction has been read.
     pub(super) fn ambiguous_for(&mut self, now_ms: i64) -> i64 {
-        let unmatched = self.commits.iter().find(|it| it.owner == Owner::Unmatched);
-        let marker = unmatched
+        let marker = self
+            .first_unmatched()
             .map(|it| it.marker)
             .filter(|it| *it < self.horizon);
         if self.ambiguous.map(|it| it.0) != marker {

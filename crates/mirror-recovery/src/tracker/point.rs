@@ -2,6 +2,7 @@
 //! failover tears, the offsets to sync and the records to retain.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use super::log::{Log, Owner, Phase};
 use super::{KeptOffset, LogId, Match, Producer, Restart, Tracker};
@@ -23,8 +24,36 @@ pub(crate) enum Unproven {
     TiedToStopped(String, String),
     #[error("{0} has been compacted beyond the point")]
     Compacted(String),
-    #[error("input that must be processed again is before the log start offset of {0}")]
-    Deleted(String),
+    #[error(
+        "input that must be processed again is before the log start offset of {0}, because a \
+         transaction of producer {1} is not kept"
+    )]
+    Deleted(String, i64),
+}
+
+/// A transaction, and the partition that it waits for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Wait {
+    pub producer_id: i64,
+    pub topic: String,
+    pub partition: i32,
+}
+
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (id, topic, partition) = (self.producer_id, &self.topic, self.partition);
+        write!(
+            f,
+            "a transaction of producer {id} waits for {topic}-{partition}"
+        )
+    }
+}
+
+/// Where a group resumes if a transaction of this producer is not kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Resume {
+    offset: i64,
+    producer_id: i64,
 }
 
 /// Where one partition ends.
@@ -74,7 +103,9 @@ impl Tracker {
         if !self.is_started {
             return Err(Unproven::Loading);
         }
-        let is_active = |id: LogId| self.topics.contains_key(&id.topic) && !self.is_stopped(id);
+        let is_active = |id: LogId| {
+            self.topics.contains_key(&id.topic) && !self.is_stopped(id) && !self.is_deleted(id)
+        };
         let is_selected = |id: LogId| is_active(id) && selected(self.topic_of(id));
         let mut needed = self.logs.iter().rev();
         if let Some((id, log)) =
@@ -109,11 +140,10 @@ impl Tracker {
             if log.is_compacted_beyond_point() {
                 return Err(Unproven::Compacted(self.name_of(id)));
             }
-            if resume_offsets
-                .get(&id)
-                .is_some_and(|it| *it < log.log_start)
+            if let Some(resume) = resume_offsets.get(&id)
+                && resume.offset < log.log_start
             {
-                return Err(Unproven::Deleted(self.name_of(id)));
+                return Err(Unproven::Deleted(self.name_of(id), resume.producer_id));
             }
         }
         Ok(())
@@ -127,6 +157,11 @@ impl Tracker {
             let times = || log.unkept().map(|it| it.time_ms);
             let mut truncated_ms = times().next().zip(times().last());
             let (offset, commits) = match &log.before_gap {
+                // Only a topic that the source has deleted fails over without a point.
+                None if !log.has_point() => {
+                    truncated_ms = None;
+                    (i64::MAX, Vec::new())
+                }
                 None => (log.cut(), log.kept_after_cut()),
                 Some(point) => {
                     let transactions = self.transactions.values();
@@ -147,19 +182,31 @@ impl Tracker {
         logs.map(point).collect()
     }
 
-    /// For each input of a commit that is not kept, the lowest offset at which a group resumes.
-    fn resume_offsets(&self) -> BTreeMap<LogId, i64> {
+    /// For each input of a transaction that is not kept, the lowest offset at which a group resumes.
+    fn resume_offsets(&self) -> BTreeMap<LogId, Resume> {
         let mut lowest = BTreeMap::new();
-        for it in self.logs.values().flat_map(Log::pending_offsets) {
-            let Some(log) = self.logs.get(&it.input) else {
-                continue;
-            };
-            let kept = self.kept_offset(&it.group, it.input);
-            let offset = kept
-                .map_or(log.log_start, |it| it.committed.offset)
-                .max(it.deletable_to);
-            let entry = lowest.entry(it.input).or_insert(offset);
-            *entry = offset.min(*entry);
+        for log in self.logs.values() {
+            let open = log.open.iter().filter(|(_, open)| !open.is_hanging);
+            let open = open.map(|(producer_id, open)| (*producer_id, &open.offsets));
+            let commits = log.commits.iter().map(|it| (it.producer.id, &it.offsets));
+            for (producer_id, offsets) in open.chain(commits) {
+                let synced = offsets
+                    .iter()
+                    .filter(|it| !self.excluded.contains(&it.group));
+                for it in synced {
+                    let Some(input) = self.logs.get(&it.input) else {
+                        continue;
+                    };
+                    let kept = self.kept_offset(&it.group, it.input);
+                    let offset = kept.map_or(input.log_start, |it| it.committed.offset);
+                    let resume = Resume {
+                        offset: offset.max(it.deletable_to),
+                        producer_id,
+                    };
+                    let entry = lowest.entry(it.input).or_insert(resume);
+                    *entry = resume.min(*entry);
+                }
+            }
         }
         lowest
     }
@@ -176,7 +223,9 @@ impl Tracker {
                 compact_below: stable,
                 delete_below: resume
                     .into_iter()
-                    .fold(stable.min(log.deletable_to), |lowest, it| lowest.min(*it)),
+                    .fold(stable.min(log.deletable_to), |lowest, it| {
+                        lowest.min(it.offset)
+                    }),
             })
         };
         self.data_logs().filter_map(hold).collect()
@@ -195,6 +244,11 @@ impl Tracker {
     /// The groups and inputs whose kept offset has changed since the last call.
     pub(crate) fn take_changed_offsets(&mut self) -> BTreeSet<(String, LogId)> {
         std::mem::take(&mut self.changed_offsets)
+    }
+
+    /// Whether [`Tracker::take_changed_offsets`] would return any.
+    pub(crate) fn has_changed_offsets(&self) -> bool {
+        !self.changed_offsets.is_empty()
     }
 
     /// The transactions that a failover of the `selected` topics at their ends tears, and the
@@ -230,6 +284,15 @@ impl Tracker {
                     _ => {}
                 }
             }
+            if torn
+                .committed_in
+                .iter()
+                .any(|it| selected(self.topic_of(*it)))
+            {
+                let logs = transaction.listings.iter().map(|it| it.log);
+                torn.missing_in
+                    .extend(logs.filter(|log| self.is_undiscovered(*log)));
+            }
             if !torn.committed_in.is_empty() && !torn.missing_in.is_empty() {
                 all.push(torn);
             }
@@ -251,6 +314,20 @@ impl Tracker {
     pub(crate) fn waited_ms(&self, now_ms: i64) -> i64 {
         let oldest = self.transactions.values().next();
         oldest.map_or(0, |it| (now_ms - it.seen_ms).max(0))
+    }
+
+    /// What that transaction waits for.
+    pub(crate) fn oldest_wait(&self) -> Option<Wait> {
+        let (sequence, oldest) = self.transactions.first_key_value()?;
+        Some(self.wait(oldest.producer.id, *self.blocked.get(sequence)?))
+    }
+
+    pub(super) fn wait(&self, producer_id: i64, log: LogId) -> Wait {
+        Wait {
+            producer_id,
+            topic: self.topic_of(log).to_owned(),
+            partition: log.partition,
+        }
     }
 
     /// For each group with a commit that is not kept: the log that it waits for, and since when.
@@ -287,34 +364,6 @@ impl Tracker {
             _ => None,
         });
         Some(self.topic_of(*cause?))
-    }
-
-    pub(super) fn tied(&self) -> Vec<BTreeSet<u32>> {
-        let mut parents = Vec::from_iter(0..self.names.len() as u32);
-        let root = |parents: &mut [u32], mut at: u32| {
-            while parents[at as usize] != at {
-                parents[at as usize] = parents[parents[at as usize] as usize];
-                at = parents[at as usize];
-            }
-            at
-        };
-        for &(a, b) in self.ties.keys() {
-            let (a, b) = (root(&mut parents, a), root(&mut parents, b));
-            parents[a as usize] = b;
-        }
-        let mut sets = BTreeMap::<_, BTreeSet<_>>::new();
-        for &(a, b) in self.ties.keys() {
-            let set = sets.entry(root(&mut parents, a)).or_default();
-            set.extend([a, b]);
-        }
-        sets.into_values().collect()
-    }
-
-    /// The sets of topics that transactions connect, including sets of one.
-    pub(crate) fn tied_topics(&self) -> impl Iterator<Item = impl Iterator<Item = &str>> {
-        let name = |topic: u32| self.names[topic as usize].as_str();
-        let sets = self.tied().into_iter();
-        sets.map(move |set| set.into_iter().map(name))
     }
 
     /// Whether a group has committed offsets in a transaction.

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_wire::messages::read_mirror_bounds_response::ScannedLog;
 
-use super::log::{Commit, Log, Owner, Phase};
-use super::{LogId, Match, Tracker};
+use super::log::{Log, Phase};
+use super::{Listing, LogId, Match, Tracker};
 
 /// Above this many transactions, partitions of transactions, markers and offsets, only the logs
 /// that are behind are read.
@@ -146,6 +146,10 @@ impl Tracker {
     pub(crate) fn copied_to(&mut self, topic: &str, partition: i32, stable_offset: i64) -> i64 {
         let id = self.find(topic, partition);
         match id.and_then(|id| self.logs.get_mut(&id)) {
+            // The last stable offset never passes a hanging transaction.
+            Some(log) if log.has_point() && log.open.values().any(|it| it.is_hanging) => {
+                log.point_stable()
+            }
             Some(log) if log.has_point() => log.point_stable().min(stable_offset),
             Some(log) => {
                 log.released_to = stable_offset;
@@ -155,19 +159,36 @@ impl Tracker {
         }
     }
 
-    /// Whether new high watermarks would help.
+    /// Whether new high watermarks would help, or the news that a topic is deleted.
     pub(crate) fn needs_source(&self) -> bool {
-        self.logs.iter().any(|(id, log)| {
-            let is_unmatched = |it: &Commit| it.owner == Owner::Unmatched;
-            (log.floor == i64::MAX && self.is_started && !self.is_stopped(*id))
-                || log.commits.iter().any(is_unmatched)
-        })
+        let needs_end = |(id, log): (&LogId, &Log)| {
+            let needs_floor = log.floor == i64::MAX && self.is_started && !self.is_stopped(*id);
+            (needs_floor || log.first_unmatched().is_some()) && !self.is_deleted(*id)
+        };
+        let is_unbounded = |it: &Listing| {
+            it.state == Match::Waiting
+                && it.before == i64::MAX
+                && self.logs.contains_key(&it.log)
+                && !self.is_stopped(it.log)
+                && !self.is_deleted(it.log)
+        };
+        let complete = self.transactions.values().filter(|it| it.is_complete);
+        self.logs.iter().any(needs_end)
+            || complete.flat_map(|it| &it.listings).any(is_unbounded)
+            || self.awaited_topics().next().is_some()
+    }
+
+    /// Whether something waits for [`Tracker::state_caught_up`].
+    pub(crate) fn needs_state(&self) -> bool {
+        let mut logs = self.logs.values();
+        logs.any(|log| log.phase == Phase::Scanning || log.first_unmatched().is_some())
     }
 
     /// Whether the point can move when the copy does.
     pub(crate) fn needs_scan(&self) -> bool {
         let is_busy = |(id, log): (&LogId, &Log)| match self.is_stopped(*id) {
             true => !log.is_drained() && log.phase != Phase::New,
+            false if self.is_deleted(*id) => false,
             false => log.phase != Phase::Established || log.is_behind(),
         };
         self.is_started && (!self.transactions.is_empty() || self.logs.iter().any(is_busy))

@@ -1,6 +1,6 @@
 //! Decides which transactions are kept: the largest set in which every transaction
 //!
-//! 1. has its marker in each mirrored partition that it lists,
+//! 1. has its marker in each partition that it lists and that the mirror selects,
 //! 2. has no record after the first marker of a transaction that is not kept,
 //! 3. follows only kept commits of its transactional id,
 //! 4. has read only plain, aborted and kept records, and
@@ -88,19 +88,22 @@ struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    /// Applies `rule` to a log of the mirror. A partition that only the source has yet blocks.
+    /// Applies `rule` to a log of the mirror. A partition that only the source has yet blocks, and
+    /// one that the source has deleted does not.
     fn check(
         &mut self,
         id: LogId,
         rule: impl FnOnce(&Log, Limits) -> Option<LogId>,
     ) -> Option<LogId> {
-        let Some(log) = self.tracker.logs.get(&id) else {
-            let is_tracked = id.is_offsets() || self.tracker.topics.contains_key(&id.topic);
-            return is_tracked.then_some(id);
+        let tracker = self.tracker;
+        let cause = match tracker.logs.get(&id) {
+            Some(log) => {
+                let limits = || point_limits(tracker, id, log, self.blocked);
+                rule(log, *self.limits.entry(id).or_insert_with(limits))
+            }
+            None => (id.is_offsets() || tracker.is_undiscovered(id)).then_some(id),
         };
-        let known = self.limits.entry(id);
-        let limits = || point_limits(self.tracker, id, log, self.blocked);
-        rule(log, *known.or_insert_with(limits))
+        cause.filter(|cause| !tracker.is_deleted(*cause))
     }
 
     fn check_listing(&mut self, listing: &Listing) -> Option<LogId> {

@@ -1,5 +1,6 @@
 //! Runs the tracker beside a model of a source, and fails over after every step.
 
+mod scripted;
 mod source;
 
 use std::ops::Range;
@@ -7,7 +8,7 @@ use std::ops::Range;
 use tarn_wire::Uuid;
 use tarn_wire::messages::read_mirror_bounds_response::{ScannedLog, ScannedTransaction};
 
-use self::source::{Entry, OFFSETS, Random, Source, TOPICS};
+use self::source::{Entry, OFFSETS, Random, Source, State, TOPICS};
 use super::point::Unproven;
 use super::*;
 
@@ -76,16 +77,23 @@ impl World {
 
     fn read_state(&mut self) {
         for index in self.read.0..self.source.state.len() {
-            let (at, is_prepare) = self.source.state[index];
+            let (at, state) = self.source.state[index];
             let it = self.source.transactions[at].clone();
-            let prepared = (is_prepare && it.commits).then(|| Prepared {
+            let prepared = Prepared {
                 producer: it.producer,
                 has_own_epoch: it.has_own_epoch,
                 partitions: it.listed.iter().map(|log| self.log_id(*log)).collect(),
                 time_ms: at as i64,
-            });
+            };
+            let change = match (state, it.commits) {
+                (State::FailedCommit, _) | (State::Prepare, true) => {
+                    StateChange::PrepareCommit(prepared)
+                }
+                (State::Complete, true) => StateChange::CompleteCommit,
+                (_, false) => StateChange::Other,
+            };
             self.tracker
-                .state_changed(&it.worker.to_string(), prepared, 0);
+                .state_changed(&it.worker.to_string(), change, 0);
         }
         self.read.0 = self.source.state.len();
     }
@@ -340,6 +348,7 @@ fn every_point_is_consistent_and_the_last_one_keeps_everything() {
     for seed in 0..seeds {
         println!("seed {seed}");
         let (mut world, mut kept) = (World::new(seed), None);
+        world.source.fails_commits = seed % 3 == 0;
         for step in 0..30 {
             if world.random.below(8) == 0 {
                 world.paused = Some(world.random.below(3 * OFFSETS));
@@ -441,7 +450,7 @@ fn there_is_no_point_without_proof() {
     let compacted = damaged(3, |it| it.compacted_to = it.end_offset);
     assert_eq!(compacted, Unproven::Compacted("out-a-0".into()));
     let deleted = damaged(1, |it| it.log_start_offset = it.end_offset);
-    assert_eq!(deleted, Unproven::Deleted("mid-a-0".into()));
+    assert!(matches!(deleted, Unproven::Deleted(log, 2..) if log == "mid-a-0"));
     let skipped = Unproven::Skipped("mid-a-0".into());
     assert_eq!(damaged(1, |it| it.is_replaced = true), skipped);
     let restarted = damaged(1, |it| {
@@ -504,14 +513,12 @@ fn a_plain_commit_leaves_the_offsets_of_earlier_transactions_as_lower_bounds() {
     let before = kept(&world).offset;
     world
         .tracker
-        .offset_replaced(0, ("g", Some(input)), Some(1_000));
+        .offset_replaced(("g", Some(input)), Some(1_000));
     world.paused = None;
     world.drain();
     world.assert_consistent();
     assert!(kept(&world).is_replaced && kept(&world).offset > before);
-    world
-        .tracker
-        .offset_replaced(0, ("g", Some(input)), Some(1));
+    world.tracker.offset_replaced(("g", Some(input)), Some(1));
     assert_eq!(kept(&world).offset, 1);
 }
 
@@ -572,7 +579,7 @@ fn a_full_window_gives_up_the_point_before_a_gap_and_reports_that_it_is_stuck() 
         };
         world
             .tracker
-            .state_changed(&format!("t{id}"), Some(prepared), 0);
+            .state_changed(&format!("t{id}"), StateChange::PrepareCommit(prepared), 0);
     }
     world.tracker.advance(0);
     assert_eq!(world.tracker.expire(Duration::MAX, 0), None);
@@ -600,8 +607,8 @@ fn the_state_grows_with_the_transactions_in_flight_and_not_with_their_total() {
                 time_ms: 0,
             };
             let id = format!("id-{number}");
-            tracker.state_changed(&id, Some(prepared), 0);
-            tracker.state_changed(&id, None, 0);
+            tracker.state_changed(&id, StateChange::PrepareCommit(prepared), 0);
+            tracker.state_changed(&id, StateChange::CompleteCommit, 0);
         }
         // The copy is one step behind.
         let copied = (step - 1).max(0) * 100..step * 100;
@@ -636,6 +643,6 @@ fn the_stored_form_is_unchanged() {
     let stored = postcard::to_allocvec(&with_paused_output().tracker).unwrap();
     assert_eq!(
         (stored.len(), tarn_records::crc32c(&stored)),
-        (2_099, 436_799_871)
+        (2_105, 1_825_320_220)
     );
 }

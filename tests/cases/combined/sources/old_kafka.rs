@@ -22,6 +22,7 @@ fn kafka_2_1_is_mirrored_through_quotas_segment_rolls_reassignments_and_recreati
     let source = Kafka::start_with("2.1.1", &quota);
     let tarn = mirrored(&source, &[]);
     segment_boundaries_are_crossed(&source, &tarn);
+    tracking_creates_no_internal_topic(&source, &tarn);
     a_reassignment_does_not_stop_the_mirror(&source, &tarn);
     a_backlog_above_the_quota_window_is_copied(&source, &tarn);
     a_topic_recreated_with_fewer_partitions_fails_as_a_whole(&source, &tarn);
@@ -38,6 +39,17 @@ fn segment_boundaries_are_crossed(source: &Kafka, tarn: &Tarn) {
         tarn.await_caught_up(&cluster, "rolled", 1, LIMIT);
     }
     assert_same_bytes(source, tarn, "rolled", 0);
+}
+
+fn tracking_creates_no_internal_topic(source: &Kafka, tarn: &Tarn) {
+    wait::until(LIMIT, "a consistent point", || {
+        let preview = "--remove --mirror m --all-topics --consistent --dry-run";
+        let output = tarn.mirrors(&Vec::from_iter(preview.split(' ')));
+        (output.code == 0).then_some(()).ok_or(output.stderr)
+    });
+    for topic in ["__consumer_offsets", "__transaction_state"] {
+        assert!(!source.partition_dir(topic, 0).exists(), "{topic}");
+    }
 }
 
 fn a_reassignment_does_not_stop_the_mirror(source: &Kafka, tarn: &Tarn) {

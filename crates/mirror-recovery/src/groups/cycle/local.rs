@@ -9,6 +9,7 @@ use tarn_mirror_source::seam::groups::{SourceGroup, SourceGroups};
 use tarn_types::TopicIdPartition;
 use tarn_wire::Uuid;
 use tarn_wire::messages::read_mirror_bounds_request::{PartitionHold, RequestedScan};
+use tarn_wire::messages::read_mirror_bounds_response::ScannedLog;
 use tokio::time::Instant;
 
 use super::Cycle;
@@ -26,6 +27,8 @@ use crate::tracker::point::Hold;
 const FIRST_OFFSET_PATIENCE: Duration = Duration::from_secs(2);
 /// How long a tracker that cannot be established is kept for the report of torn transactions.
 const DEADLOCK_PATIENCE: Duration = Duration::from_secs(5);
+/// The history events that one step writes about hanging transactions.
+const HANGING_RECORDED_MAX: usize = 10;
 
 impl Cycle<'_> {
     /// `polled` is what remains of a poll after its offsets were offered.
@@ -117,23 +120,38 @@ impl Cycle<'_> {
             (self.has_unsent_holds, self.is_lifting_holds) = (false, false);
         }
         problems.append(&mut failures);
-        let (now_ms, limit) = (sync.broker.now_ms(), self.wait_max());
+        self.advance(&scans);
+    }
+
+    fn advance(&mut self, scans: &[ScannedLog]) {
+        let (now_ms, limit) = (self.round.broker.now_ms(), self.wait_max());
         let is_source_up = !self.is_source_down && !self.view.active.is_empty();
+        self.apply_boundary();
         let Some(tracker) = self.tracker_mut().filter(|it| it.is_started()) else {
             return;
         };
-        tracker.scanned(&scans);
+        tracker.scanned(scans);
+        let hanging = is_source_up.then(|| tracker.limit_open(limit, now_ms));
         let restart = tracker.advance(now_ms);
         let restart = restart.or_else(|| is_source_up.then(|| tracker.expire(limit, now_ms))?);
+        let cause = tracker.restart_cause().map(|wait| format!(" ({wait})"));
         let is_stuck = is_source_up && tracker.is_stuck();
         let is_deadlocked = is_source_up && tracker.awaits_failed_over_topic();
         let since = self.deadlocked_since.unwrap_or_else(Instant::now);
         self.deadlocked_since = is_deadlocked.then_some(since);
         self.has_unscanned = scans.iter().any(|it| it.next_offset < it.end_offset);
         self.has_backlog |= self.has_unscanned;
+        for wait in hanging.into_iter().flatten().take(HANGING_RECORDED_MAX) {
+            self.round.record(format!(
+                "the transaction of producer {} in {}-{} has been open for longer than \
+                 mirror.transactions.max.wait.ms, and is no longer waited for",
+                wait.producer_id, wait.topic, wait.partition
+            ));
+        }
         if let Some(reason) = restart {
+            let cause = cause.unwrap_or_default();
             self.round
-                .record(format!("transaction tracking restarts: {reason}"));
+                .record(format!("transaction tracking restarts: {reason}{cause}"));
         } else if is_stuck {
             self.follow_again("too many transactions wait for a partition that has no point");
         } else if is_deadlocked && since.elapsed() > DEADLOCK_PATIENCE {

@@ -94,7 +94,10 @@ impl Cycle<'_> {
             } else {
                 SOURCE_LIMIT
             };
-            self.is_source_down |= timeout(limit, self.read_source(false)).await.is_err();
+            if timeout(limit, self.read_source(false)).await.is_err() {
+                // The next step finds out whether the source was only slow.
+                (self.is_source_down, self.leaders_due) = (true, Instant::now());
+            }
         }
         let (began, mut problems) = (Instant::now(), BTreeSet::new());
         while self.tracker().is_some() {
@@ -161,6 +164,13 @@ impl Cycle<'_> {
             Ok(tracker) => tracker,
             Err(why) => return Ok(Err(why)),
         };
+        let awaited = BTreeSet::from_iter(tracker.awaited_topics());
+        for partner in tracker.partners(&selected).into_keys() {
+            match awaited.contains(partner) {
+                true => response.awaited_topics.push(partner.into()),
+                false => response.uncovered_topics.push(partner.into()),
+            }
+        }
         let mut points = BTreeMap::new();
         for it in tracker.point(&selected) {
             let id = self.view.active.get(it.topic).copied().unwrap_or_default();

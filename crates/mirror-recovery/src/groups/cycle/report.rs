@@ -6,6 +6,7 @@ use std::time::Duration;
 use tarn_metadata::DesiredState;
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_types::TopicIdPartition;
+use tarn_types::topics::is_internal;
 use tarn_wire::Str;
 
 use super::Cycle;
@@ -63,13 +64,17 @@ impl Cycle<'_> {
             }
             _ => NoPoint::Unproven(why.to_string()),
         })?;
+        self.check_partners(tracker, selected)?;
         Ok(tracker)
     }
 
     /// Why the copy of a topic is behind.
     fn lag_reason(&self, topic: &str) -> &'static str {
         let Some(member) = self.view.image.membership(topic) else {
-            return "has transactions that are still being matched";
+            return match is_internal(topic) {
+                true => "has transactions that are still being matched",
+                false => "has not joined the mirror yet",
+            };
         };
         let at = |partition| TopicIdPartition::new(member.topic_id, partition);
         let mut logs = self.bounds.range(at(0)..=at(i32::MAX)).map(|it| it.1);
@@ -123,6 +128,8 @@ impl Cycle<'_> {
         tied_topics.retain(|it| it.len() > 1);
         self.shared.lock().status = Some(SyncStatus {
             point: self.check(&|_| true).map(|it| ago(it.waited_ms(now_ms))),
+            oldest_wait: tracker.and_then(Tracker::oldest_wait),
+            hanging: tracker.map(Tracker::hanging).unwrap_or_default(),
             has_transactions,
             tied_topics,
             held_groups: held_groups.collect(),

@@ -1,17 +1,19 @@
 //! The first half of a step: what is read from the source, in the order that makes it evidence.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::time::Duration;
 
+use tarn_metadata::Image;
 use tarn_mirror_source::seam::groups::{GroupOffset, SourceGroup, SourceGroups};
 use tarn_types::TopicIdPartition;
 use tarn_types::topics::{TRANSACTION_STATE, is_internal};
-use tarn_wire::Str;
+use tarn_wire::{Str, Uuid};
 use tokio::time::Instant;
 
 use super::{Blocked, Cycle};
 use crate::groups::follower::{Broken, Internal, PlainCommit};
-use crate::groups::source_logs::{Bound, Listed};
+use crate::groups::source_logs::{Bound, Listed, SourceLogs};
 use crate::tracker::{Committed, Tracker};
 
 /// How often missing internal topics and moved leaders are looked up while nothing else happens.
@@ -38,7 +40,9 @@ impl Cycle<'_> {
             return false;
         }
         // A busy source is listed first, which brings its commits and its watermarks closer.
-        let is_listed = was_hot || is_poll && !self.barrier.is_empty();
+        let is_waiting =
+            !self.barrier.is_empty() || self.tracker().is_some_and(Tracker::needs_scan);
+        let is_listed = was_hot || is_poll && is_waiting;
         let is_due = self.follower.is_some() && Instant::now() >= self.leaders_due;
         if (is_listed || is_due || is_poll) && !self.list_topics(is_listed).await {
             return false;
@@ -60,13 +64,23 @@ impl Cycle<'_> {
 
     fn names(&self, with_data: bool) -> Vec<Str> {
         let internal = self.follower.iter().flat_map(|it| it.topics());
-        let data = self.outputs.keys().filter(|_| with_data).cloned();
-        internal.map(|it| it.name()).chain(data).collect()
+        let mut names = Vec::from_iter(internal.map(|it| it.name()));
+        if with_data {
+            let awaited = self.tracker().into_iter().flat_map(Tracker::awaited_topics);
+            names.extend(self.outputs.keys().cloned().chain(awaited.map(Str::from)));
+        }
+        names
     }
 
     async fn list_topics(&mut self, with_data: bool) -> bool {
         let names = self.names(with_data);
+        if self.is_absent(TRANSACTION_STATE) && self.tracker().is_some_and(Tracker::has_markers) {
+            self.logs.expire_listing();
+        }
         self.is_source_down = !self.logs.refresh(&names).await;
+        if with_data && !self.is_source_down {
+            self.report_deleted();
+        }
         let is_absent = |it: &Internal| self.is_absent(&it.name());
         let mut internal = self.follower.iter().flat_map(|it| it.topics());
         self.leaders_due = match self.is_source_down {
@@ -74,13 +88,25 @@ impl Cycle<'_> {
             false if internal.any(is_absent) => Instant::now() + LEADERS_INTERVAL,
             false => Instant::now() + LEADERS_VALID,
         };
-        let outputs = &self.outputs;
+        let needed = BTreeSet::from_iter(self.names(true));
         self.logs
-            .retain(|it| outputs.contains_key(it) || is_internal(it));
+            .retain(|it| needed.contains(it) || is_internal(it));
         if is_absent_with_markers(self) {
             self.block(Internal::State, Blocked::Hidden);
         }
         !self.is_source_down
+    }
+
+    /// Tells the tracker which of the topics that were just listed are deleted.
+    fn report_deleted(&mut self) {
+        let (logs, image) = (&self.logs, &self.view.image);
+        // A broker that is starting has no topics at all.
+        if let Some(follower) = &mut self.follower
+            && logs.partition_count(TRANSACTION_STATE) > 0
+        {
+            let tracker = &mut follower.tracker;
+            tracker.set_deleted(|topic| is_deleted(logs, image, topic));
+        }
     }
 
     fn block(&mut self, topic: Internal, why: Blocked) {
@@ -126,6 +152,9 @@ impl Cycle<'_> {
         };
         if !only_state && follower.is_at_end(Internal::Offsets) {
             follower.tracker.offsets_caught_up();
+            if follower.is_at_end(Internal::State) {
+                follower.tracker.commits_caught_up();
+            }
         }
         if progress.is_incomplete {
             self.leaders_due = Instant::now();
@@ -178,10 +207,7 @@ impl Cycle<'_> {
         }
         let is_tracking = self.tracker().is_some_and(Tracker::is_started);
         let mut names = self.names(true);
-        let is_deleted = |name: &str| {
-            let member = self.view.image.membership(name);
-            member.is_some_and(|it| self.logs.is_deleted(name, it.source_topic_id))
-        };
+        let is_deleted = |name: &str| is_deleted(&self.logs, &self.view.image, name);
         names.retain(|it| !is_deleted(it) && (is_tracking || self.outputs.contains_key(it)));
         let ends = self.logs.bounds(&names, Bound::HighWatermark).await;
         self.barrier.observe(|topic| match is_deleted(topic) {
@@ -199,8 +225,11 @@ impl Cycle<'_> {
             self.is_hot |= self.follow(true).await;
             let follower = self.follower.as_ref();
             has_settled_leaders && follower.is_some_and(|it| it.is_at_end(Internal::State))
-        } else {
+        } else if follower.tracker.needs_state() {
+            self.logs.expire_listing();
             self.logs.refresh(&[Internal::State.name()]).await && self.is_absent(TRANSACTION_STATE)
+        } else {
+            false
         };
         if let Some(tracker) = self.tracker_mut().filter(|_| is_complete) {
             tracker.state_caught_up();
@@ -296,6 +325,11 @@ impl Cycle<'_> {
         self.types.extend(source.types.clone());
         source
     }
+}
+
+fn is_deleted(logs: &SourceLogs, image: &Image, topic: &str) -> bool {
+    let member = image.membership(topic);
+    logs.is_deleted(topic, member.map_or(Uuid::ZERO, |it| it.source_topic_id))
 }
 
 /// Whether markers were copied before the source last said that it has no transaction log.

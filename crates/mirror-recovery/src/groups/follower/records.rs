@@ -1,6 +1,7 @@
 //! Decodes the records of the source's internal topics. Pure; the bytes are not trusted.
 
 use bytes::Bytes;
+use tarn_coordinator::partition_for_key;
 use tarn_mirror_source::seam::groups::GroupOffset;
 use tarn_records::{BatchView, ControlType, Record, RecordsError, batches, parse_control_record};
 use tarn_wire::messages::{
@@ -10,11 +11,13 @@ use tarn_wire::messages::{
 use tarn_wire::{Message, RecordMessage, Str, WireError};
 
 use super::{Broken, Internal, Progress};
-use crate::tracker::{Committed, Marker, Prepared, Producer, Tracker};
+use crate::tracker::{Committed, Marker, Prepared, Producer, StateChange, Tracker};
 
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 /// `TransactionStatus` of a commit whose markers are about to be written.
 const PREPARE_COMMIT: i8 = 2;
+/// The same once they are written.
+const COMPLETE_COMMIT: i8 = 4;
 /// `ClientTransactionVersion` of KIP-890.
 const EPOCH_PER_TRANSACTION: i16 = 2;
 
@@ -49,6 +52,8 @@ pub(super) struct Reader<'a> {
     pub tracker: &'a mut Tracker,
     pub topic: Internal,
     pub partition: i32,
+    /// The partition count of the topic, while its history is being read.
+    pub history_partitions: Option<i32>,
     pub now_ms: i64,
     pub progress: &'a mut Progress,
 }
@@ -145,12 +150,16 @@ impl Reader<'_> {
         let value = decode_value::<OffsetCommitValue>(record)?.filter(|it| it.offset >= 0);
         if let (Some(producer), Some(value)) = (producer, &value) {
             let input = self.tracker.log_id(&key.topic, key.partition);
+            // The history is read in no order, so the group may have later offsets elsewhere.
+            let count = self.history_partitions;
+            let has_moved =
+                count.is_some_and(|it| partition_for_key(&key.group, it) != self.partition);
             let committed = Committed {
                 offset: value.offset,
                 leader_epoch: value.leader_epoch.max(-1),
                 metadata: value.metadata.to_string(),
                 position: record.offset,
-                is_replaced: false,
+                is_replaced: has_moved,
             };
             let at = (self.partition, producer.id);
             self.tracker
@@ -158,8 +167,7 @@ impl Reader<'_> {
         } else if producer.is_none() {
             let input = self.tracker.find(&key.topic, key.partition);
             let offset = value.as_ref().map(|it| it.offset);
-            self.tracker
-                .offset_replaced(self.partition, (&key.group, input), offset);
+            self.tracker.offset_replaced((&key.group, input), offset);
             self.progress.plain.extend(value.map(|it| PlainCommit {
                 group: key.group,
                 topic: key.topic,
@@ -174,6 +182,25 @@ impl Reader<'_> {
         Ok(())
     }
 
+    fn prepared(&mut self, value: &TransactionLogValue, time_ms: i64) -> Prepared {
+        let mut partitions = Vec::new();
+        for topic in value.transaction_partitions.iter().flatten() {
+            let indexes = topic.partition_ids.iter();
+            partitions.extend(indexes.map(|index| self.tracker.log_id(&topic.topic, *index)));
+        }
+        partitions.sort_unstable();
+        partitions.dedup();
+        Prepared {
+            producer: Producer {
+                id: value.producer_id,
+                epoch: value.producer_epoch,
+            },
+            has_own_epoch: value.client_transaction_version >= EPOCH_PER_TRANSACTION,
+            partitions,
+            time_ms,
+        }
+    }
+
     fn state(&mut self, record: &Record) -> Result<(), Malformed> {
         let Some((TransactionLogKey::TYPE, mut key)) =
             record.key.as_ref().map(prefixed).transpose()?
@@ -182,26 +209,16 @@ impl Reader<'_> {
         };
         let id = TransactionLogKey::decode(&mut key, 0)?.transactional_id;
         let value = decode_value::<TransactionLogValue>(record)?;
-        let commit = value.filter(|it| it.transaction_status == PREPARE_COMMIT);
-        let prepared = commit.map(|it| {
-            let mut partitions = Vec::new();
-            for topic in it.transaction_partitions.iter().flatten() {
-                let indexes = topic.partition_ids.iter();
-                partitions.extend(indexes.map(|index| self.tracker.log_id(&topic.topic, *index)));
+        let change = match value {
+            Some(value) if value.transaction_status == PREPARE_COMMIT => {
+                StateChange::PrepareCommit(self.prepared(&value, record.timestamp))
             }
-            partitions.sort_unstable();
-            partitions.dedup();
-            Prepared {
-                producer: Producer {
-                    id: it.producer_id,
-                    epoch: it.producer_epoch,
-                },
-                has_own_epoch: it.client_transaction_version >= EPOCH_PER_TRANSACTION,
-                partitions,
-                time_ms: record.timestamp,
+            Some(value) if value.transaction_status == COMPLETE_COMMIT => {
+                StateChange::CompleteCommit
             }
-        });
-        self.tracker.state_changed(&id, prepared, self.now_ms);
+            _ => StateChange::Other,
+        };
+        self.tracker.state_changed(&id, change, self.now_ms);
         self.progress.has_news = true;
         Ok(())
     }

@@ -42,16 +42,25 @@ pub(super) struct Transaction {
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Write(usize),
-    Prepare,
+    State(State),
     Mark(usize),
+}
+
+/// A record of the transaction log.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum State {
+    /// A PrepareCommit record that the coordinator takes for unwritten.
+    FailedCommit,
+    Prepare,
     Complete,
 }
 
 #[derive(Default)]
 pub(super) struct Source {
     pub logs: [Vec<Entry>; OFFSETS + 1],
-    /// A transaction, and whether this is its Prepare record.
-    pub state: Vec<(usize, bool)>,
+    pub state: Vec<(usize, State)>,
+    /// Every aborted transaction, and every fourth committed one, has a failed commit first.
+    pub fails_commits: bool,
     pub transactions: Vec<Transaction>,
     /// For each worker, its transaction and the remaining steps in reverse.
     running: [Option<(usize, Vec<Step>)>; 5],
@@ -78,10 +87,11 @@ impl Source {
         match steps.pop().unwrap() {
             Step::Write(log) => self.logs[log].push(Entry::Record(*at)),
             Step::Mark(log) => self.logs[log].push(Entry::Marker(*at)),
-            Step::Prepare => self.state.push((*at, true)),
-            Step::Complete => {
-                self.state.push((*at, false));
-                self.running[worker] = None;
+            Step::State(state) => {
+                self.state.push((*at, state));
+                if state == State::Complete {
+                    self.running[worker] = None;
+                }
             }
         }
     }
@@ -117,10 +127,14 @@ impl Source {
         }
         let has_own_epoch = worker % 2 == 1;
         self.epochs[worker] += i16::from(has_own_epoch || random.below(30) == 0);
-        let steps = written.into_iter().map(Step::Write).chain([Step::Prepare]);
+        let commits = random.below(6) > 0;
+        let fails = self.fails_commits && (!commits || random.below(4) == 0);
+        let steps = written.into_iter().map(Step::Write);
         let steps = steps
+            .chain(fails.then_some(Step::State(State::FailedCommit)))
+            .chain([Step::State(State::Prepare)])
             .chain(marked.into_iter().map(Step::Mark))
-            .chain([Step::Complete]);
+            .chain([Step::State(State::Complete)]);
         self.running[worker] = Some((self.transactions.len(), steps.rev().collect()));
         self.transactions.push(Transaction {
             worker,
@@ -129,7 +143,7 @@ impl Source {
                 epoch: self.epochs[worker],
             },
             has_own_epoch,
-            commits: random.below(6) > 0,
+            commits,
             listed,
             input: (input, self.last_stable_offset(input)),
         });

@@ -30,7 +30,7 @@ fn offset_record(version: i16) -> [Vec<u8>; 2] {
     ]
 }
 
-fn prepare_record() -> [Vec<u8>; 2] {
+fn state_record(transaction_status: i8) -> [Vec<u8>; 2] {
     let key = TransactionLogKey {
         transactional_id: "id".into(),
         ..Default::default()
@@ -41,7 +41,7 @@ fn prepare_record() -> [Vec<u8>; 2] {
         ..Default::default()
     };
     let value = TransactionLogValue {
-        transaction_status: PREPARE_COMMIT,
+        transaction_status,
         transaction_partitions: Some(vec![partitions]),
         ..Default::default()
     };
@@ -58,6 +58,7 @@ fn read(tracker: &mut Tracker, topic: Internal, bytes: &[u8]) -> Result<(Read, P
         tracker,
         topic,
         partition: 0,
+        history_partitions: None,
         now_ms: 0,
         progress: &mut progress,
     };
@@ -140,6 +141,51 @@ fn a_transactional_offset_counts_from_its_commit_until_its_tombstone() {
 }
 
 #[test]
+fn only_a_complete_commit_record_confirms_a_commit() {
+    for status in 0..=7 {
+        let mut tracker = Tracker::default();
+        tracker.start();
+        for status in [PREPARE_COMMIT, status] {
+            let bytes = batch(BatchBuilder::new(), &state_record(status));
+            read(&mut tracker, Internal::State, &bytes).unwrap();
+        }
+        let is_pending = [PREPARE_COMMIT, COMPLETE_COMMIT].contains(&status);
+        assert_eq!(tracker.window_len() > 0, is_pending, "{status}");
+    }
+}
+
+#[test]
+fn the_history_of_a_partition_that_a_group_has_left_does_not_win() {
+    let home = partition_for_key("g", 2);
+    let commit = EndTxnMarker {
+        committed: true,
+        coordinator_epoch: 0,
+    };
+    for order in [[home, 1 - home], [1 - home, home]] {
+        let mut tracker = Tracker::default();
+        for partition in order {
+            let position = if partition == home { 0 } else { 20 };
+            let builder = BatchBuilder::new().base_offset(position);
+            let offset = batch(builder.producer(5, 0, 0).transactional(), &offset_record(3));
+            let mut reader = Reader {
+                tracker: &mut tracker,
+                topic: Internal::Offsets,
+                partition,
+                history_partitions: Some(2),
+                now_ms: 0,
+                progress: &mut Progress::default(),
+            };
+            reader.read(&offset, 0).unwrap();
+            reader
+                .read(&end_transaction_marker(commit, 5, 0, 0).unwrap(), 0)
+                .unwrap();
+        }
+        let kept = &tracker.kept_offsets().next().unwrap().2.committed;
+        assert_eq!((kept.position, kept.is_replaced), (0, false));
+    }
+}
+
+#[test]
 fn mutated_records_cause_no_panic() {
     let (mut seed, mut accepted) = (1_u64, 0);
     let mut random = |limit: usize| {
@@ -150,7 +196,7 @@ fn mutated_records_cause_no_panic() {
     tracker.start();
     for round in 0..20_000 {
         let (topic, mut record) = match round % 2 {
-            0 => (Internal::State, prepare_record()),
+            0 => (Internal::State, state_record(PREPARE_COMMIT)),
             _ => (Internal::Offsets, offset_record(random(5) as i16)),
         };
         let part = &mut record[random(2)];

@@ -1,0 +1,97 @@
+//! Limits what a transaction without a marker can hold back. It may never get one.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::log::{Log, Open, PendingOffset, Phase};
+use super::point::Wait;
+use super::{LogId, Match, Tracker};
+
+impl Tracker {
+    /// The partitions and producer ids that a commit is known to write a marker for.
+    fn committing(&self) -> BTreeSet<(LogId, i64)> {
+        let mut committing = BTreeSet::new();
+        for transaction in self.transactions.values() {
+            let listings = transaction.listings.iter();
+            let unmatched = listings.filter(|it| !matches!(it.state, Match::Found { .. }));
+            committing.extend(unmatched.map(|it| (it.log, transaction.producer.id)));
+        }
+        committing
+    }
+
+    /// Both internal topics have been read since the last scan. What the source had deleted by
+    /// then was not deleted because of an offset that is still not committed.
+    pub(crate) fn commits_caught_up(&mut self) {
+        let offsets_logs = self.logs.iter().take_while(|(id, _)| id.is_offsets());
+        let with_open =
+            offsets_logs.filter(|(_, log)| log.phase == Phase::Established && !log.open.is_empty());
+        let with_open = Vec::from_iter(with_open.map(|(id, _)| *id));
+        if with_open.is_empty() {
+            return;
+        }
+        let committing = self.committing();
+        for id in with_open {
+            let mut all = std::mem::take(&mut self.logs.entry(id).or_default().open);
+            for (producer_id, open) in &mut all {
+                if committing.contains(&(id, *producer_id)) {
+                    continue;
+                }
+                for offset in &mut open.offsets {
+                    if let Some(input) = self.logs.get(&offset.input) {
+                        offset.deletable_to = offset.deletable_to.max(input.deletable_to);
+                    }
+                }
+            }
+            self.logs.entry(id).or_default().open = all;
+        }
+    }
+
+    /// Stops waiting for the transactions that have been open for longer than `wait_max`, and
+    /// returns the new ones. Call it only while the source responds.
+    pub(crate) fn limit_open(&mut self, wait_max: Duration, now_ms: i64) -> Vec<Wait> {
+        let wait_ms_max = i64::try_from(wait_max.as_millis()).unwrap_or(i64::MAX);
+        let (known, mut has_old) = (self.hanging(), false);
+        for open in self.logs.values_mut().flat_map(|log| log.open.values_mut()) {
+            open.is_hanging = now_ms - *open.seen_ms.get_or_insert(now_ms) > wait_ms_max;
+            has_old |= open.is_hanging;
+        }
+        if !has_old {
+            return Vec::new();
+        }
+        for (id, producer_id) in self.committing() {
+            let log = self.logs.get_mut(&id);
+            if let Some(open) = log.and_then(|log| log.open.get_mut(&producer_id)) {
+                open.is_hanging = false;
+            }
+        }
+        self.hanging().difference(&known).cloned().collect()
+    }
+
+    /// The transactions that [`Tracker::limit_open`] has given up, if they concern the mirror.
+    pub(crate) fn hanging(&self) -> BTreeSet<Wait> {
+        let is_synced = |offset: &PendingOffset| {
+            self.logs.contains_key(&offset.input) && !self.excluded.contains(&offset.group)
+        };
+        let mut hanging = BTreeSet::new();
+        for (id, log) in &self.logs {
+            let is_mirrored = |open: &Open| match id.is_offsets() {
+                true => open.offsets.iter().any(is_synced),
+                false => !self.is_stopped(*id) && !self.is_deleted(*id),
+            };
+            for (producer_id, open) in &log.open {
+                if open.is_hanging && is_mirrored(open) {
+                    hanging.insert(self.wait(*producer_id, *id));
+                }
+            }
+        }
+        hanging
+    }
+
+    /// No input is retained for the groups that the mirror does not sync.
+    pub(crate) fn exclude_groups(&mut self, is_excluded: impl Fn(&str) -> bool) {
+        let pending = self.logs.values().flat_map(Log::pending_offsets);
+        let groups = BTreeSet::from_iter(pending.map(|offset| &offset.group));
+        let excluded = groups.into_iter().filter(|group| is_excluded(group));
+        self.excluded = excluded.cloned().collect();
+    }
+}
