@@ -118,8 +118,8 @@ impl Tracker {
         }
     }
 
-    /// An offset in an open transaction. It is replaced already if the history has it in a partition
-    /// that is no longer the group's.
+    /// An offset in an open transaction. It is replaced already if the history has it in a
+    /// partition that is no longer the group's.
     pub(crate) fn offset_added(
         &mut self,
         (partition, producer_id): (i32, i64),

@@ -182,7 +182,7 @@ impl Tracker {
         logs.map(point).collect()
     }
 
-    /// For each input of a transaction that is not kept, the lowest offset at which a group resumes.
+    /// For each input of an unkept transaction, the lowest offset at which a group resumes.
     fn resume_offsets(&self) -> BTreeMap<LogId, Resume> {
         let mut lowest = BTreeMap::new();
         for log in self.logs.values() {
