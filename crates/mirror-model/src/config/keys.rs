@@ -238,7 +238,8 @@ pub static KEYS: &[ConfigDef] = &[
          topics are readable."),
     key("mirror.transactions.max.wait.ms", Int, Some("21600000"), AtLeast(1_000),
         "How long the consistent point waits for a transaction to be copied. After that, it is \
-         unknown until the copy has caught up."),
+         unknown until the copy has caught up. A transaction that is open for longer no longer \
+         holds back deletion or group offsets."),
     key("mirror.acl.include", List, Some("*"), ACL_RULES,
         "ACLs to sync, as rules of the form resourceType;name;operation;permissionType;principal."),
     key("mirror.acl.sync.enable", Boolean, Some("false"), Any,
@@ -306,7 +307,7 @@ pub static KEYS: &[ConfigDef] = &[
         "Items of the readiness check that pass whatever they find."),
     key("mirror.check.ignore.names", List, Some(""), GROUP_REGEXES,
         "Source topics, groups and principals that the readiness check does not expect on the \
-         destination."),
+         destination. A consistent failover accepts these topics in another mirror."),
     key("mirror.lme.lookup.timeout.ms", Long, Some("60000"), AtLeast(0),
         "How long a failback waits for a source that tracks the last mirrored epoch but cannot \
          report it yet."),
