@@ -82,7 +82,7 @@ pub struct LogDirState {
     /// Held during a checkpoint of the journal.
     pub(crate) checkpointing: Mutex<()>,
     /// The directory, opened before anything was written: a sync of its file system tells what
-    /// failed since. `None` where the kernel does not.
+    /// failed since. `None` where the kernel or the file system does not.
     file_system: Option<File>,
     #[cfg(test)]
     pub(crate) faults: Faults,
@@ -187,10 +187,9 @@ impl LogDirState {
             write_buffers: WriteBuffers::default(),
             has_stale_entries: AtomicBool::new(false),
             checkpointing: Mutex::default(),
-            file_system: tarn_os::system()
-                .can_sync_file_system()
-                .then(|| File::open(dir).ok())
-                .flatten(),
+            file_system: File::open(dir)
+                .ok()
+                .filter(|dir| tarn_os::system().can_sync_file_system(dir)),
             #[cfg(test)]
             faults: Faults::default(),
         }

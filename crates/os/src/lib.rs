@@ -37,9 +37,9 @@ pub trait System: Sync {
         0
     }
 
-    /// Whether [`System::sync_file_system`] works and reports every failure. Otherwise the caller
-    /// syncs each file.
-    fn can_sync_file_system(&self) -> bool {
+    /// Whether [`System::sync_file_system`] works for `file` and reports every failure. Otherwise
+    /// the caller syncs each file.
+    fn can_sync_file_system(&self, _file: &File) -> bool {
         false
     }
 

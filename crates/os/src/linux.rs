@@ -13,6 +13,10 @@ use rustix::process::{getpriority_process, setpriority_process};
 
 use crate::{CachedRead, System};
 
+/// The magic numbers of ext4, XFS and Btrfs. On other file systems syncfs can succeed without
+/// having written anything: OpenZFS did so on a suspended pool, and FUSE does not pass the call on.
+const SYNCFS_FILE_SYSTEMS: [u32; 3] = [0xEF53, 0x5846_5342, 0x9123_683E];
+
 pub(crate) struct Linux;
 
 impl System for Linux {
@@ -24,8 +28,10 @@ impl System for Linux {
         OFlags::NOATIME.bits() as i32
     }
 
-    fn can_sync_file_system(&self) -> bool {
+    fn can_sync_file_system(&self, file: &File) -> bool {
         syncfs_reports_errors(&rustix::system::uname().release().to_string_lossy())
+            && fs::fstatfs(file)
+                .is_ok_and(|stat| SYNCFS_FILE_SYSTEMS.contains(&(stat.f_type as u32)))
     }
 
     fn sync_file_system(&self, file: &File) -> io::Result<()> {
@@ -98,6 +104,13 @@ fn syncfs_reports_errors(release: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
+    #[test]
+    fn syncfs_is_not_used_on_other_file_systems() {
+        assert!(!Linux.can_sync_file_system(&File::open("/proc").unwrap()));
+    }
+
     #[test]
     fn syncfs_is_used_only_on_kernels_that_report_all_its_errors() {
         let releases = [
@@ -108,7 +121,7 @@ mod tests {
             "5.17.0",
             "6.1.0-18-amd64",
         ];
-        let trusted = releases.map(super::syncfs_reports_errors);
+        let trusted = releases.map(syncfs_reports_errors);
         assert_eq!(trusted, [false, false, false, false, true, true]);
     }
 }
