@@ -124,6 +124,10 @@ impl FileHandle {
         let _no_open = self.open.lock();
         self.retired.store(retired, Ordering::Relaxed);
     }
+    /// Whether it is open, or being opened or closed.
+    pub(crate) fn may_be_open(&self) -> bool {
+        self.open.try_lock().is_none_or(|open| open.is_some())
+    }
     /// Closes it when nobody uses it and every byte is synced; also when it was used `lately`, if
     /// that is said.
     pub(crate) fn close_if_idle(&self, lately: bool) -> Idle {

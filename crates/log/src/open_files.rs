@@ -2,7 +2,7 @@
 //! closed for it. Files that were not used lately are closed; when all of them have unsynced bytes,
 //! some are synced first. Not here: what a file is.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -30,6 +30,8 @@ const TOGETHER_MIN: usize = 32;
 /// Most rounds over the open files: the second meets those that the first one found used, a third
 /// those that were opened in between.
 const ROUNDS: usize = 3;
+/// The list of open files is pruned when it has this many entries more than twice their number.
+const CLOSED_ENTRIES_MAX: usize = 256;
 /// Longest wait for another thread that closes files.
 const CLOSING_WAIT: Duration = Duration::from_secs(1);
 /// Pause of the background thread when nothing can be closed.
@@ -48,7 +50,7 @@ pub(crate) struct OpenFiles {
     max: AtomicUsize,
     count: AtomicUsize,
     /// Open files, those longest open first. One that is closed elsewhere leaves when its turn
-    /// comes.
+    /// comes, or when the list is pruned.
     clock: Mutex<VecDeque<Weak<FileHandle>>>,
     /// One at a time closes files; the others profit.
     making_room: Mutex<()>,
@@ -106,6 +108,10 @@ impl OpenFiles {
     pub(crate) fn count(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }
+    #[cfg(test)]
+    pub(crate) fn remembered(&self) -> usize {
+        self.clock.lock().len()
+    }
     /// Whether the next open file may have to wait for a sync of another one.
     pub(crate) fn is_short(&self) -> bool {
         let count = self.count.load(Ordering::Relaxed);
@@ -148,7 +154,16 @@ impl OpenFiles {
     }
     /// A file that was counted is open now.
     pub(crate) fn remember(&self, handle: &Arc<FileHandle>) {
-        self.clock.lock().push_back(Arc::downgrade(handle));
+        let mut clock = self.clock.lock();
+        clock.push_back(Arc::downgrade(handle));
+        if clock.len() > 2 * self.count.load(Ordering::Relaxed) + CLOSED_ENTRIES_MAX {
+            // A file that was closed and opened again has an entry for each time.
+            let mut seen = HashSet::new();
+            clock.retain(|entry| {
+                entry.upgrade().is_some_and(|file| file.may_be_open())
+                    && seen.insert(entry.as_ptr())
+            });
+        }
     }
 
     /// Closes files for one more reader, if need be by syncing files first. Blocks on disk.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use tarn_types::LeaderEpoch;
 
 use super::*;
+use crate::file::FileHandle;
 use crate::open_files::OpenFiles;
 use crate::roll::BURST;
 
@@ -101,6 +102,26 @@ fn opening_a_log_under_a_shortage_removes_nothing() {
     // A directory in its place answers EISDIR, another error than a shortage: that one is dropped.
     assert_eq!(home.open(&LogConfig::default()).active_producers().len(), 1);
     assert_eq!(std::fs::read(&snapshot).unwrap(), before);
+}
+
+#[test]
+fn files_that_are_removed_or_reopened_leave_no_growing_trace() {
+    let home = Home::new();
+    let files = OpenFiles::new(1 << 20);
+    let state = LogDirState::with_open_files(home.root(), Arc::clone(&files));
+    let reopened = FileHandle::new(home.root().join("reopened"), &state);
+    for _ in 0..1_000 {
+        let removed = FileHandle::new(home.root().join("removed"), &state);
+        removed.create().unwrap();
+        removed.remove().unwrap();
+        reopened.close();
+        reopened.create().unwrap();
+    }
+    assert!(
+        (1..300).contains(&files.remembered()),
+        "{}",
+        files.remembered()
+    );
 }
 
 /// With many more logs than files that may be open, all are written, none stays open above the
