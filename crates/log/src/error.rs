@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tarn_records::RecordsError;
+use tarn_records::{RecordError, RecordsError};
 use tarn_types::LeaderEpoch;
 
 use crate::descriptors::is_shortage;
@@ -107,10 +107,10 @@ pub enum LogError {
     },
     /// A rule of the produce path is broken (INVALID_RECORD).
     #[error("record rejected: {0}")]
-    InvalidRecord(String),
+    InvalidRecord(Rejection),
     /// A timestamp outside the allowed range, or of the wrong type (INVALID_TIMESTAMP).
     #[error("timestamp rejected: {0}")]
-    InvalidTimestamp(String),
+    InvalidTimestamp(Rejection),
     /// Sequence gap or replay outside the last five batches (OUT_OF_ORDER_SEQUENCE_NUMBER).
     #[error("producer {producer_id}: sequence {got} does not follow {last} at epoch {epoch}")]
     OutOfOrderSequence {
@@ -269,6 +269,31 @@ pub enum LogError {
     },
 }
 
+/// Why a producer's batch was rejected.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{reason}")]
+pub struct Rejection {
+    /// The first problem.
+    pub reason: String,
+    /// The invalid records; empty if the batch is invalid as a whole.
+    pub records: Box<[RecordError]>,
+}
+
+impl From<&str> for Rejection {
+    fn from(reason: &str) -> Rejection {
+        Rejection {
+            reason: reason.to_owned(),
+            records: Box::default(),
+        }
+    }
+}
+
+/// Whether a write failed for lack of space.
+pub(crate) fn is_out_of_space(e: &io::Error) -> bool {
+    use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
+    matches!(e.kind(), StorageFull | QuotaExceeded | FileTooLarge)
+}
+
 impl LogError {
     /// A shortage while `what` was done.
     pub(crate) fn shortage(what: &'static str, path: &Path, e: &io::Error) -> LogError {
@@ -288,6 +313,14 @@ impl LogError {
             path: path.to_path_buf(),
             source: Arc::new(e),
         }
+    }
+    /// Why a step failed that reads and writes the files of a log that is not open yet.
+    pub(crate) fn recovering(context: &'static str, path: &Path, e: io::Error) -> LogError {
+        if is_out_of_space(&e) {
+            let path = path.to_path_buf();
+            return LogError::NoSpace { path };
+        }
+        LogError::reading(context, path, e)
     }
     /// Whether the same call may work in a moment, without anybody's doing, and nothing is lost by
     /// it.

@@ -63,7 +63,7 @@ pub use cleaner::TombstoneHold;
 pub use config::{LogConfig, OpenOptions, TimestampType};
 pub use descriptors::{DescriptorShares, is_shortage, raise_descriptor_limit};
 pub use dir::{LogDir, PartitionDir, take_lock};
-pub use error::LogError;
+pub use error::{LogError, Rejection};
 pub use invariant::{InvariantCheck, invariants_broken};
 pub use listing::{ListedLog, list_logs};
 pub use meta_properties::MetaProperties;

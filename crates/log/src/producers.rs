@@ -46,6 +46,8 @@ struct Entry {
     batches: VecDeque<BatchMeta>,
     coordinator_epoch: i32,
     last_timestamp: i64,
+    /// Of its last batch or marker. A snapshot has only those of batches; -1 if unknown.
+    last_offset: i64,
     txn_first: Option<i64>,
 }
 
@@ -62,6 +64,8 @@ pub(crate) struct Duplicate {
 pub(crate) enum Check {
     /// A client: epochs, sequences, transaction state.
     Producer,
+    /// As `Producer`, and a producer without state must start at sequence 0.
+    ProducerFromZero,
     /// A coordinator or the broker itself: epochs only.
     Marker,
     /// Verbatim: the batch is a fact.
@@ -109,6 +113,9 @@ impl Producers {
             return Ok(());
         }
         let Some(entry) = self.entries.get(&h.producer_id) else {
+            if how == Check::ProducerFromZero {
+                return Entry::new(h.producer_epoch).check_sequence(h);
+            }
             return Ok(());
         };
         if h.producer_epoch < entry.epoch {
@@ -131,7 +138,7 @@ impl Producers {
                 _ => Ok(()),
             };
         }
-        if how == Check::Producer {
+        if how != Check::Marker {
             entry.check_sequence(h)?;
         }
         // Also with a later epoch, which would fence the marker that has yet to come.
@@ -182,6 +189,7 @@ impl Producers {
             });
         }
         entry.last_timestamp = h.max_timestamp;
+        entry.last_offset = h.last_offset();
         if h.is_transactional() && entry.txn_first.is_none() {
             entry.txn_first = Some(h.base_offset);
             self.open.insert(h.base_offset, h.producer_id);
@@ -198,6 +206,7 @@ impl Producers {
         entry.set_epoch(h.producer_epoch);
         entry.coordinator_epoch = marker.coordinator_epoch;
         entry.last_timestamp = h.max_timestamp;
+        entry.last_offset = h.last_offset();
         let first_offset = entry.txn_first.take()?;
         let last_offset = h.last_offset();
         self.open.remove(&first_offset);
@@ -253,7 +262,7 @@ impl Producers {
     }
     /// Forgets the producers that are idle longest when there are more than `max`; those in a
     /// transaction stay. An eighth more than needed goes at once, so that a flood of new ids costs
-    /// each of them little.
+    /// each of them little. Idleness goes by offset, because clients choose the timestamps.
     pub(crate) fn bound(&mut self, max: usize) {
         if self.entries.len() <= max {
             return;
@@ -263,7 +272,7 @@ impl Producers {
             .entries
             .iter()
             .filter(|(_, entry)| entry.txn_first.is_none())
-            .map(|(id, entry)| (entry.last_timestamp, *id))
+            .map(|(id, entry)| (entry.last_offset, *id))
             .collect();
         if surplus < idle.len() {
             idle.select_nth_unstable(surplus);
@@ -384,6 +393,7 @@ impl Producers {
         entry.set_epoch(epoch);
         let (last_sequence, last_offset) = (i32_at(10), i64_at(14));
         entry.last_timestamp = i64_at(26);
+        entry.last_offset = last_offset;
         if last_offset >= 0 && last_sequence != NO_SEQUENCE {
             let offset_delta = i32_at(22);
             entry.remember(BatchMeta {
@@ -409,6 +419,7 @@ impl Entry {
             batches: VecDeque::new(),
             coordinator_epoch: NO_COORDINATOR_EPOCH,
             last_timestamp: -1,
+            last_offset: -1,
             txn_first: None,
         }
     }

@@ -2,6 +2,37 @@
 
 use crate::Compression;
 
+/// The most invalid records that are listed for a batch, and for a produce request.
+pub const RECORD_ERRORS_MAX: usize = 10_000;
+
+/// A record that breaks a rule of its topic (KIP-467).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RecordError {
+    /// Index in the batch.
+    pub index: i32,
+    /// The rule.
+    pub violation: Violation,
+}
+
+/// A rule of a topic that a record breaks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Violation {
+    /// The topic is compacted, and the record has no key.
+    MissingKey,
+    /// The timestamp is too old or too new.
+    TimestampOutOfRange,
+}
+
+impl Violation {
+    /// The text for the producer.
+    pub fn message(self) -> &'static str {
+        match self {
+            Violation::MissingKey => "a record for a compacted topic must have a key",
+            Violation::TimestampOutOfRange => "the timestamp is outside the allowed range",
+        }
+    }
+}
+
 /// Why bytes are not a good batch or record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -128,6 +159,14 @@ pub enum RecordsError {
         oldest: i64,
         /// Newest that is taken.
         newest: i64,
+    },
+    /// Records of a producer's batch break the rules of the topic.
+    #[error("{first}")]
+    InvalidRecords {
+        /// The error that decides the code: an invalid timestamp precedes a missing key.
+        first: Box<RecordsError>,
+        /// The records in order, at most [`RECORD_ERRORS_MAX`].
+        records: Box<[RecordError]>,
     },
     /// A control record's key or value is malformed.
     #[error("malformed control record: {0}")]

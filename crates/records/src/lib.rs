@@ -39,7 +39,7 @@ pub use control::{
 };
 pub use crc::{Crc32c, crc32c};
 pub use decoder::{PIECE_BYTES, StreamPace, Unpaced};
-pub use error::RecordsError;
+pub use error::{RECORD_ERRORS_MAX, RecordError, RecordsError, Violation};
 pub use filter::{KeyedRecord, OpenedBatch};
 pub use produced::{RecordRules, one_batch};
 pub use record::{Header, Record, RecordIter, records};

@@ -6,7 +6,7 @@
 use crate::decoder::{Decoder, StreamPace};
 use crate::{
     BatchHeader, BatchView, Compression, HEADER_BYTES, LENGTH_PREFIX_BYTES, MAGIC_OFFSET,
-    NO_TIMESTAMP, RecordsError,
+    NO_TIMESTAMP, RECORD_ERRORS_MAX, RecordError, RecordsError, Violation,
 };
 
 /// Smallest value of the length field in any format.
@@ -147,8 +147,10 @@ struct Seen<'r> {
     largest: i64,
     /// The topic is LogAppendTime, or a record without time claims it: the producer may not say so.
     claims_append_time: bool,
-    keyless: Option<i32>,
     out_of_range: Option<(i32, i64)>,
+    invalid: Vec<RecordError>,
+    /// A compressed batch can have far more records than bytes, which must not inflate the list.
+    invalid_max: usize,
 }
 
 impl<'r> Seen<'r> {
@@ -158,15 +160,23 @@ impl<'r> Seen<'r> {
             rules,
             largest: NO_TIMESTAMP,
             claims_append_time: h.is_log_append_time() && timeless,
-            keyless: None,
             out_of_range: None,
+            invalid: Vec::new(),
+            invalid_max: h.size().min(RECORD_ERRORS_MAX),
+        }
+    }
+
+    #[cold]
+    fn reject(&mut self, index: i32, violation: Violation) {
+        if self.invalid.len() < self.invalid_max {
+            self.invalid.push(RecordError { index, violation });
         }
     }
 
     #[inline(always)]
     fn record(&mut self, index: i32, timestamp: i64, has_key: bool) {
         if !has_key && self.rules.keys_required {
-            self.keyless.get_or_insert(index);
+            self.reject(index, Violation::MissingKey);
             return;
         }
         let age = self.rules.now_ms.wrapping_sub(timestamp);
@@ -175,6 +185,7 @@ impl<'r> Seen<'r> {
             && self.rules.create_time
         {
             self.out_of_range.get_or_insert((index, timestamp));
+            self.reject(index, Violation::TimestampOutOfRange);
         }
         self.largest = self.largest.max(timestamp);
     }
@@ -183,21 +194,25 @@ impl<'r> Seen<'r> {
         if self.claims_append_time {
             return Err(RecordsError::ProducerAppendTime);
         }
-        if let Some((index, timestamp)) = self.out_of_range {
-            return Err(RecordsError::TimestampOutOfRange {
+        let Some(&RecordError { index, violation }) = self.invalid.first() else {
+            return Ok(self.largest);
+        };
+        let first = match self.out_of_range {
+            Some((index, timestamp)) => RecordsError::TimestampOutOfRange {
                 index,
                 timestamp,
                 oldest: self.rules.now_ms.saturating_sub(self.rules.before_max_ms),
                 newest: self.rules.now_ms.saturating_add(self.rules.after_max_ms),
-            });
-        }
-        match self.keyless {
-            Some(index) => Err(RecordsError::InvalidRecord {
+            },
+            None => RecordsError::InvalidRecord {
                 index,
-                reason: "a record for a compacted topic must have a key",
-            }),
-            None => Ok(self.largest),
-        }
+                reason: violation.message(),
+            },
+        };
+        Err(RecordsError::InvalidRecords {
+            first: Box::new(first),
+            records: self.invalid.into(),
+        })
     }
 }
 

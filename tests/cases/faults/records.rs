@@ -10,7 +10,8 @@ use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::{self, RawClient, Topic};
 use tarn_tests::tarn::Tarn;
 
-use forged::now_ms;
+use crate::fixture::unique;
+use forged::{Forged, now_ms, record};
 
 /// What became of it: error code, and what is stored of it.
 fn outcome(port: u16, sent: &table::Sent) -> (i16, Option<Vec<u8>>) {
@@ -67,6 +68,43 @@ fn comparable(topic: &str, stored: Option<Vec<u8>>) -> Option<(Vec<u8>, Vec<Stri
             )
         }
     })
+}
+
+/// The error code and the indexes of the records that the response names as invalid.
+fn record_errors(port: u16, topic: &str, batch: &[u8]) -> (i64, Vec<i64>) {
+    let request = json!({"Acks": -1, "TimeoutMs": 20_000,
+        "TopicData": [{"Name": topic, "PartitionData": [{"Records": batch}]}]});
+    let mut client = RawClient::connect(port).unwrap();
+    let response = client.call_json("Produce", 9, &request).unwrap();
+    let partition = &response["Responses"][0]["PartitionResponses"][0];
+    let records = partition["RecordErrors"].as_array().unwrap().iter();
+    let indexes = records.map(|record| record["BatchIndex"].as_i64().unwrap());
+    (partition["ErrorCode"].as_i64().unwrap(), indexes.collect())
+}
+
+#[test]
+fn a_rejected_batch_names_its_invalid_records_as_in_kafka() {
+    const DAY_MS: i64 = 86_400_000;
+    let (kafka, tarn, topic) = (Kafka::shared(), Tarn::start(), unique("keyed"));
+    let valid = |index| record(index, 0, Some(b"k"), b"v");
+    let keyless = |index| record(index, 0, None, b"v");
+    let early = |index| record(index, DAY_MS, Some(b"k"), b"v");
+    let cases = [
+        ([valid(0), keyless(1), valid(2)], (87, vec![1])),
+        ([valid(0), early(1), valid(2)], (32, vec![1])),
+        ([keyless(0), valid(1), early(2)], (32, vec![0, 2])),
+    ];
+    for (cluster, port) in [
+        (kafka.cluster(), kafka.port()),
+        (tarn.cluster(), tarn.port()),
+    ] {
+        cluster.create_topic(&topic, 1, json!({"cleanup.policy": "compact"}));
+        cluster.produce(&topic, json!([{"key": "k", "value": "v"}]), json!({}));
+        for (records, expected) in &cases {
+            let batch = Forged::new(now_ms(), 3).with(|batch| batch.payload = records.concat());
+            assert_eq!(record_errors(port, &topic, &batch.bytes()), *expected);
+        }
+    }
 }
 
 /// A table of mutated batches, sent raw to a real Kafka and to Tarn. Each gets the same error code

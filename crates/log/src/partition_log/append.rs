@@ -45,7 +45,7 @@ pub(crate) enum Time {
 /// How a leader appends checked batches.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Appending {
-    pub(super) origin: AppendOrigin,
+    pub(super) check: Check,
     pub(super) time: Time,
     pub(super) is_buffered: bool,
 }
@@ -78,7 +78,7 @@ impl PartitionLog {
             TimestampType::CreateTime => Time::Kept,
         };
         let how = Appending {
-            origin,
+            check: Check::Marker,
             time,
             is_buffered: false,
         };
@@ -94,11 +94,11 @@ impl PartitionLog {
         how: Appending,
         now_ms: i64,
     ) -> Result<AppendInfo, LogError> {
-        let (origin, time) = (how.origin, how.time);
+        let time = how.time;
         let mut w = self.lock_writer();
         self.check_writable(&w)?;
         self.supersede_mirror(&mut w)?;
-        if let Some(answer) = self.check_producers(incoming, origin)? {
+        if let Some(answer) = self.check_producers(incoming, how.check)? {
             return Ok(answer);
         }
         let first_offset = self.log_end_offset();
@@ -150,18 +150,13 @@ impl PartitionLog {
     fn check_producers(
         &self,
         incoming: &[Incoming],
-        origin: AppendOrigin,
+        how: Check,
     ) -> Result<Option<AppendInfo>, LogError> {
-        let how = if origin == AppendOrigin::Client {
-            Check::Producer
-        } else {
-            Check::Marker
-        };
         let producers = self.producers.lock();
         for i in incoming {
             if let Some(d) = producers
                 .duplicate(&i.header)
-                .filter(|_| how == Check::Producer)
+                .filter(|_| how != Check::Marker)
             {
                 return Ok(Some(AppendInfo {
                     first_offset: d.first_offset,
@@ -484,13 +479,11 @@ fn check_batches(
         });
     }
     if walk.rest() > 0 {
-        return Err(LogError::InvalidRecord(format!(
-            "{} trailing bytes of an incomplete batch",
-            walk.rest()
-        )));
+        let reason = format!("{} trailing bytes of an incomplete batch", walk.rest());
+        return Err(LogError::InvalidRecord(reason.as_str().into()));
     }
     if out.is_empty() {
-        return Err(LogError::InvalidRecord("no batch".to_owned()));
+        return Err(LogError::InvalidRecord("no batch".into()));
     }
     if bytes.len() > (config.segment_bytes as usize).max(config.max_message_bytes as usize) {
         return Err(LogError::AppendTooLarge {
@@ -507,8 +500,8 @@ fn control_of(batch: &BatchView<'_>) -> Result<Option<ControlRecord>, LogError> 
         return Ok(None);
     }
     let record = batch.records(DECOMPRESSED_BYTES_MAX_DEFAULT)?.next();
-    let record = record
-        .ok_or_else(|| LogError::InvalidRecord("control batch has no record".to_owned()))??;
+    let record =
+        record.ok_or_else(|| LogError::InvalidRecord("control batch has no record".into()))??;
     Ok(Some(parse_control_record(&record)?))
 }
 

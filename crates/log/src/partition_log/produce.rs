@@ -11,8 +11,9 @@ use tarn_types::LeaderEpoch;
 use super::PartitionLog;
 use super::append::{Appending, Incoming, Time};
 use crate::config::{LogConfig, TimestampType};
-use crate::error::LogError;
-use crate::types::{AppendInfo, AppendOrigin};
+use crate::error::{LogError, Rejection};
+use crate::producers::Check;
+use crate::types::AppendInfo;
 
 /// What may come out of one compressed batch while it is checked. Nothing of it is kept, so this
 /// bounds time, not memory.
@@ -24,6 +25,7 @@ pub const PRODUCED_BYTES_MAX: usize = 1 << 30;
 pub struct CheckedBatch {
     header: BatchHeader,
     time: Time,
+    check: Check,
     is_awaited: bool,
 }
 
@@ -35,6 +37,16 @@ impl CheckedBatch {
     pub fn awaited(self) -> CheckedBatch {
         CheckedBatch {
             is_awaited: true,
+            ..self
+        }
+    }
+
+    /// The producer gets a new epoch with each transaction (KIP-890), so its first batch in a
+    /// partition must have sequence 0 even if the partition does not know the producer.
+    #[must_use]
+    pub fn with_epoch_per_transaction(self) -> CheckedBatch {
+        CheckedBatch {
+            check: Check::ProducerFromZero,
             ..self
         }
     }
@@ -79,6 +91,7 @@ impl PartitionLog {
         Ok(CheckedBatch {
             header: h,
             time,
+            check: Check::Producer,
             is_awaited: false,
         })
     }
@@ -135,14 +148,14 @@ impl PartitionLog {
         now_ms: i64,
     ) -> Result<AppendInfo, LogError> {
         let Some(batch) = bytes.get_mut(..checked.header.size()) else {
-            return Err(LogError::InvalidRecord("no complete batch".to_owned()));
+            return Err(LogError::InvalidRecord("no complete batch".into()));
         };
         let incoming = Incoming {
             header: checked.header,
             control: None,
         };
         let how = Appending {
-            origin: AppendOrigin::Client,
+            check: checked.check,
             time: checked.time,
             is_buffered: checked.is_awaited && self.should_buffer(now_ms),
         };
@@ -165,13 +178,18 @@ fn check_size(batch: &BatchView<'_>, config: &LogConfig) -> Result<(), LogError>
 
 /// Kafka's kind of refusal: damage may be sent again, a breach of rules may not.
 fn refusal(error: RecordsError) -> LogError {
+    let (error, records) = match error {
+        RecordsError::InvalidRecords { first, records } => (*first, records),
+        error => (error, Box::default()),
+    };
+    let reason = error.to_string();
     match error {
         RecordsError::InvalidLength { .. }
         | RecordsError::UnknownMagic { .. }
         | RecordsError::CrcMismatch { .. } => LogError::BadBatch(error),
         RecordsError::ProducerAppendTime | RecordsError::TimestampOutOfRange { .. } => {
-            LogError::InvalidTimestamp(error.to_string())
+            LogError::InvalidTimestamp(Rejection { reason, records })
         }
-        error => LogError::InvalidRecord(error.to_string()),
+        _ => LogError::InvalidRecord(Rejection { reason, records }),
     }
 }

@@ -254,6 +254,57 @@ fn producer_ids_are_bounded_and_the_oldest_go() {
 }
 
 #[test]
+fn the_latest_producer_is_kept_however_old_its_timestamp_is() {
+    let home = Home::new();
+    let config = LogConfig {
+        producer_ids_max: 8,
+        ..LogConfig::default()
+    };
+    let late = || {
+        let mut batch = BatchBuilder::new().producer(0, 0, 0);
+        batch.add(NOW - 600_000, None, Some(b"v"), &[]);
+        batch.build().unwrap()
+    };
+    let log = home.open(&config);
+    for id in 1..8 {
+        client(&log, idempotent(id, 0, 0, 1, false)).unwrap();
+    }
+    client(&log, late()).unwrap();
+    log.close_clean().unwrap();
+    let log = home.open(&config);
+    client(&log, idempotent(8, 0, 0, 1, false)).unwrap();
+    let retry = client(&log, late()).unwrap();
+    assert_eq!((retry.duplicate, retry.first_offset), (true, 7));
+}
+
+#[test]
+fn a_rejected_batch_lists_its_invalid_records_within_a_bound() {
+    use tarn_records::Violation::{MissingKey, TimestampOutOfRange};
+    let home = Home::new();
+    let log = home.open(&LogConfig {
+        compact: true,
+        ..LogConfig::default()
+    });
+    let mut batch = BatchBuilder::new();
+    batch.add(NOW, Some(b"k"), None, &[]);
+    batch.add(NOW, None, None, &[]);
+    batch.add(NOW + 86_400_000, Some(b"k"), None, &[]);
+    let Err(LogError::InvalidTimestamp(rejection)) = client(&log, batch.build().unwrap()) else {
+        panic!("the timestamp decides the error");
+    };
+    let listed = rejection.records.iter();
+    let listed = Vec::from_iter(listed.map(|record| (record.index, record.violation)));
+    assert_eq!(listed, [(1, MissingKey), (2, TimestampOutOfRange)]);
+
+    let max = tarn_records::RECORD_ERRORS_MAX;
+    let keyless = idempotent(1, 0, 0, max as i32 + 1, false);
+    let Err(LogError::InvalidRecord(rejection)) = client(&log, keyless) else {
+        panic!("keys are required");
+    };
+    assert_eq!(rejection.records.len(), max);
+}
+
+#[test]
 fn the_last_stable_offset_waits_for_markers_and_the_high_watermark() {
     let home = Home::new();
     let log = home.open(&LogConfig::default());

@@ -10,13 +10,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use tarn_log::{AppendInfo, CheckedBatch, PRODUCED_BYTES_MAX};
-use tarn_records::{BatchHeader, Compression, Compressor, StreamPace, Unpaced};
+use tarn_log::{AppendInfo, CheckedBatch, LogError, PRODUCED_BYTES_MAX};
+use tarn_records::{
+    BatchHeader, Compression, Compressor, RECORD_ERRORS_MAX, RecordError, StreamPace, Unpaced,
+};
 use tarn_replica::{CommitWait, NotCommitted, Partition, ReplicaError, VerificationGuard};
 use tarn_security::acl::{Operation, Resource, Rights};
 use tarn_types::{LeaderEpoch, NodeId, now_ms, topics};
 use tarn_wire::messages::produce_response::{
-    LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, TopicProduceResponse,
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
+    TopicProduceResponse,
 };
 use tarn_wire::messages::{ProduceRequest, ProduceResponse};
 use tarn_wire::{ErrorCode, Records, Str, Uuid};
@@ -33,6 +36,8 @@ const BY_ID_FROM: i16 = 13;
 const ZSTD_FROM: i16 = 7;
 /// First version whose answers name the current leader.
 const LEADER_HINT_FROM: i16 = 10;
+/// First version whose transactional producers get a new epoch with each transaction (KIP-890).
+const EPOCH_PER_TRANSACTION_FROM: i16 = 12;
 /// The byte of a batch with the codec in its low bits, in every format.
 const COMPRESSION_OFFSET: usize = 22;
 const COMPRESSION_BITS: u8 = 0x07;
@@ -205,8 +210,16 @@ fn append_all(
         Err(shared) => BytesMut::from(&shared[..]),
     };
     let mut outcomes: Vec<Outcome> = Vec::with_capacity(parts.len());
+    let mut record_errors_left = RECORD_ERRORS_MAX;
     for part in parts {
-        outcomes.push(append(node, &call, &asked, part, &mut frame));
+        outcomes.push(append(
+            node,
+            &call,
+            &asked,
+            part,
+            &mut frame,
+            &mut record_errors_left,
+        ));
     }
     drop(frame);
     // After all appends, so that one commit of the journal covers the request.
@@ -309,10 +322,35 @@ fn place_in(whole: &Bytes, part: &Bytes) -> Option<Range<usize>> {
     (!part.is_empty() && end <= whole.len()).then_some(start..end)
 }
 
-/// What is wrong with one partition's part: code, text, and the leader to name with it.
-type PartRefusal = (ErrorCode, String, Option<(NodeId, LeaderEpoch)>);
+/// What is wrong with one partition's part.
+struct PartRefusal {
+    code: ErrorCode,
+    message: String,
+    /// The leader to name with it.
+    leader: Option<(NodeId, LeaderEpoch)>,
+    /// The invalid records, if the others are valid.
+    records: Vec<RecordError>,
+}
 
-fn append(node: &Node, call: &Call, asked: &Asked, part: Part, frame: &mut BytesMut) -> Outcome {
+impl PartRefusal {
+    fn new(code: ErrorCode, message: impl Into<String>) -> PartRefusal {
+        PartRefusal {
+            code,
+            message: message.into(),
+            leader: None,
+            records: Vec::new(),
+        }
+    }
+}
+
+fn append(
+    node: &Node,
+    call: &Call,
+    asked: &Asked,
+    part: Part,
+    frame: &mut BytesMut,
+    record_errors_left: &mut usize,
+) -> Outcome {
     let (topic, index) = (part.topic, part.index);
     match append_in_order(node, call, asked, part, frame) {
         Ok((partition, info)) => Outcome {
@@ -328,11 +366,12 @@ fn append(node: &Node, call: &Call, asked: &Asked, part: Part, frame: &mut Bytes
             },
             appended: Some((partition, info.last_offset + 1)),
         },
-        Err((code, message, leader)) => {
-            let leader = leader.filter(|_| call.version >= LEADER_HINT_FROM);
+        Err(mut refusal) => {
+            refusal.records.truncate(*record_errors_left);
+            *record_errors_left -= refusal.records.len();
             Outcome {
                 topic,
-                response: refused(index, code, message, leader),
+                response: refused(index, refusal, call.version),
                 appended: None,
             }
         }
@@ -355,14 +394,14 @@ fn append_in_order(
         && let Some(code) = header(frame).and_then(|batch| refused.take(partition, &batch))
     {
         let text = "the previous batch was rejected; resend both batches";
-        Err((code, text.to_owned(), None))
+        Err(PartRefusal::new(code, text))
     } else {
         try_append(node, call, asked, part, frame)
     };
-    if let Err((code, ..)) = &appended
+    if let Err(refusal) = &appended
         && let Some(batch) = header(frame)
     {
-        refused.note(partition, &batch, *code);
+        refused.note(partition, &batch, refusal.code);
     }
     appended
 }
@@ -377,18 +416,15 @@ fn try_append(
     let (acks, (name, id)) = (asked.acks, &asked.topics[part.topic]);
     if call.version < BATCHES_FROM {
         let text = format!("Produce below version {BATCHES_FROM} is not supported");
-        return Err((ErrorCode::UNSUPPORTED_VERSION, text, None));
+        return Err(PartRefusal::new(ErrorCode::UNSUPPORTED_VERSION, text));
     }
     if !(-1..=1).contains(&acks) {
-        return Err((
-            ErrorCode::INVALID_REQUIRED_ACKS,
-            format!("acks must be -1, 0 or 1, not {acks}"),
-            None,
-        ));
+        let text = format!("acks must be -1, 0 or 1, not {acks}");
+        return Err(PartRefusal::new(ErrorCode::INVALID_REQUIRED_ACKS, text));
     }
     let partition = part.target.map_err(|error| {
         let error = match error {
-            NoTarget::Forbidden(code) => return (code, code.message().to_owned(), None),
+            NoTarget::Forbidden(code) => return PartRefusal::new(code, code.message()),
             NoTarget::NotHere(error) => error,
         };
         let image = node.image();
@@ -397,18 +433,19 @@ fn try_append(
             .or_else(|| image.partition_by_id(id, part.index));
         let moved = error.code() == ErrorCode::NOT_LEADER_OR_FOLLOWER;
         let leader = known.filter(|_| moved).map(|p| (p.leader, p.leader_epoch));
-        (error.code(), error.to_string(), leader)
+        PartRefusal {
+            leader,
+            ..PartRefusal::new(error.code(), error.to_string())
+        }
     })?;
     let batches = part
         .range
         .and_then(|range| frame.get_mut(range))
         .ok_or_else(|| {
-            let text =
-                "a produce request must have exactly one record batch per partition".to_owned();
-            (ErrorCode::INVALID_RECORD, text, None)
+            let text = "a produce request must have exactly one record batch per partition";
+            PartRefusal::new(ErrorCode::INVALID_RECORD, text)
         })?;
-    let transactional =
-        check(call, &partition, batches).map_err(|(code, text)| (code, text, None))?;
+    let transactional = check(call, &partition, batches)?;
     let guard = match transactional {
         true => Some(verification::guard(
             node,
@@ -423,8 +460,8 @@ fn try_append(
     } else {
         Ok(())
     };
-    let appended =
-        in_sync.and_then(|()| append_batch(&partition, batches, part.checked, guard, acks));
+    let appended = in_sync
+        .and_then(|()| append_batch(&partition, batches, part.checked, guard, acks, call.version));
     match appended {
         Ok(info) => Ok((partition, info)),
         Err(error) => Err(append_refusal(node, call, &partition, &error)),
@@ -438,6 +475,7 @@ fn append_batch(
     prepared: Option<Result<Prepared, ReplicaError>>,
     guard: Option<VerificationGuard>,
     acks: i16,
+    version: i16,
 ) -> Result<AppendInfo, ReplicaError> {
     let now = now_ms();
     let mut prepared = match prepared {
@@ -451,6 +489,9 @@ fn append_batch(
     };
     if partition.syncs_before_ack(acks) {
         prepared.checked = prepared.checked.awaited();
+    }
+    if guard.is_some() && version >= EPOCH_PER_TRANSACTION_FROM {
+        prepared.checked = prepared.checked.with_epoch_per_transaction();
     }
     let bytes = prepared.recompressed.as_deref_mut().unwrap_or(batch);
     match guard {
@@ -468,14 +509,25 @@ fn append_refusal(
     let code = node.code(error, &call.connection);
     let leader = (code == ErrorCode::NOT_LEADER_OR_FOLLOWER)
         .then(|| (partition.leader(), partition.leader_epoch()));
-    (code, error.to_string(), leader)
+    let records = match error {
+        ReplicaError::Log(
+            LogError::InvalidRecord(rejection) | LogError::InvalidTimestamp(rejection),
+        ) => rejection.records.to_vec(),
+        _ => Vec::new(),
+    };
+    PartRefusal {
+        code,
+        message: error.to_string(),
+        leader,
+        records,
+    }
 }
 
 /// Rules that need more than the log: internal topics and codecs by version. Returns whether the
 /// batch is transactional.
-fn check(call: &Call, partition: &Partition, batches: &[u8]) -> Result<bool, (ErrorCode, String)> {
+fn check(call: &Call, partition: &Partition, batches: &[u8]) -> Result<bool, PartRefusal> {
     if topics::is_internal(partition.topic()) {
-        return Err((
+        return Err(PartRefusal::new(
             ErrorCode::INVALID_TOPIC_EXCEPTION,
             format!("cannot produce to internal topic {}", partition.topic()),
         ));
@@ -485,7 +537,7 @@ fn check(call: &Call, partition: &Partition, batches: &[u8]) -> Result<bool, (Er
         return Ok(false);
     };
     if call.version < ZSTD_FROM && matches!(header.compression(), Ok(Compression::Zstd)) {
-        return Err((
+        return Err(PartRefusal::new(
             ErrorCode::UNSUPPORTED_COMPRESSION_TYPE,
             format!("zstd needs Produce version {ZSTD_FROM} or above"),
         ));
@@ -493,20 +545,23 @@ fn check(call: &Call, partition: &Partition, batches: &[u8]) -> Result<bool, (Er
     Ok(header.is_transactional())
 }
 
-fn refused(
-    index: i32,
-    code: ErrorCode,
-    message: String,
-    leader: Option<(NodeId, LeaderEpoch)>,
-) -> PartitionProduceResponse {
+fn refused(index: i32, refusal: PartRefusal, version: i16) -> PartitionProduceResponse {
+    let record_error = |record: &RecordError| BatchIndexAndErrorMessage {
+        batch_index: record.index,
+        batch_index_error_message: Some(Str::from_static(record.violation.message())),
+        ..BatchIndexAndErrorMessage::default()
+    };
     let mut response = PartitionProduceResponse {
         index,
-        error_code: code.0,
+        error_code: refusal.code.0,
         base_offset: -1,
-        error_message: Some(Str::from(message)),
+        record_errors: refusal.records.iter().map(record_error).collect(),
+        error_message: Some(Str::from(refusal.message)),
         ..PartitionProduceResponse::default()
     };
-    if let Some((leader, leader_epoch)) = leader {
+    if let Some((leader, leader_epoch)) = refusal.leader
+        && version >= LEADER_HINT_FROM
+    {
         response.current_leader = LeaderIdAndEpoch {
             leader_id: leader.0,
             leader_epoch: leader_epoch.0,
@@ -525,18 +580,18 @@ async fn wait(
 ) {
     for (at, partition, failure) in commits.failures(deadline).await {
         let outcome = &mut outcomes[at];
-        let error = match failure {
-            NotCommitted::Failed(error) => (error.code(), error.to_string()),
-            NotCommitted::TimedOut => (
+        let mut refusal = match failure {
+            NotCommitted::Failed(error) => PartRefusal::new(error.code(), error.to_string()),
+            NotCommitted::TimedOut => PartRefusal::new(
                 ErrorCode::REQUEST_TIMED_OUT,
                 "the records were appended, but the request timed out before they were \
-                 acknowledged"
-                    .to_owned(),
+                 acknowledged",
             ),
         };
-        let moved = error.0 == ErrorCode::NOT_LEADER_OR_FOLLOWER && version >= LEADER_HINT_FROM;
-        let leader = moved.then(|| (partition.leader(), partition.leader_epoch()));
-        outcome.response = refused(outcome.response.index, error.0, error.1, leader);
+        if refusal.code == ErrorCode::NOT_LEADER_OR_FOLLOWER {
+            refusal.leader = Some((partition.leader(), partition.leader_epoch()));
+        }
+        outcome.response = refused(outcome.response.index, refusal, version);
     }
 }
 

@@ -109,5 +109,5 @@ pub(super) fn guard(
             (code, "a transactional batch requires a transactional id")
         }
     };
-    Err((code, text.to_owned(), None))
+    Err(PartRefusal::new(code, text))
 }
