@@ -180,7 +180,8 @@ impl Journal {
         let mut ballast = Ballast::open(&dir);
         let open = || {
             let log = PartitionLog::open(&dir, config.clone(), options.clone())?;
-            // What recovery left was walked and, where it cut, synced; anything else is synced now.
+            // An earlier process may have failed to sync what follows the synced end.
+            log.rewrite_from(synced.end)?;
             let end = log.flush()?;
             Ok::<_, LogError>((log, end))
         };

@@ -6,12 +6,13 @@
 //! are. Lines go by name: they are taken out with their partition, and believed only where the log
 //! bears them out.
 
+mod replay;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use tarn_types::topics;
@@ -20,11 +21,12 @@ use crate::checkpoint;
 use crate::config::{LogConfig, OpenOptions};
 use crate::descriptors::is_shortage;
 use crate::error::LogError;
-use crate::journal;
+use crate::journal::{self, Replay};
 use crate::meta_properties::MetaProperties;
 use crate::names;
 use crate::partition_log::{
-    PartitionLog, TOGETHER_MIN, checkpoint_journal, discard_stale_entries, remove_folder, snapshot,
+    PartitionLog, TOGETHER_MIN, checkpoint_journal, discard_stale_entries, in_parallel,
+    remove_folder, snapshot,
 };
 use crate::partition_metadata::PartitionMetadata;
 use crate::private;
@@ -32,9 +34,6 @@ use crate::state::LogDirState;
 
 const LOCK: &str = ".lock";
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
-/// Threads that close logs. Each waits for the disk most of its time, and syncs that wait together
-/// share a commit of the file system.
-const CLOSING_THREADS_MAX: usize = 16;
 
 type Key = (String, i32);
 type Offsets = BTreeMap<Key, i64>;
@@ -73,6 +72,9 @@ pub struct LogDir {
     recovery_points_known: bool,
     /// Their file was not there, and no partition either.
     recovery_points_missing: bool,
+    has_lost_journal: bool,
+    /// A replay that a full disk has kept from finishing. Locked before the journal.
+    replay: Mutex<Option<Replay>>,
     high_watermarks: Mutex<Lines>,
     log_starts: Mutex<Lines>,
     logs: Mutex<BTreeMap<Key, Arc<PartitionLog>>>,
@@ -116,6 +118,8 @@ impl LogDir {
             directory_id,
             recovery_points_known: recovery.is_some(),
             recovery_points_missing,
+            has_lost_journal: journal::is_lost(path).map_err(failed("cannot list"))?,
+            replay: Mutex::default(),
             state: LogDirState::attached(path, recovery.unwrap_or_default()),
             high_watermarks: Mutex::new(Lines::read(high_watermarks)),
             log_starts: Mutex::new(Lines::read(log_starts)),
@@ -136,46 +140,6 @@ impl LogDir {
         dir.replay_journal()?;
         Ok(Arc::new(dir))
     }
-    /// Moves what a crash left in the journal to the segments, and removes the journal.
-    fn replay_journal(&self) -> Result<(), LogError> {
-        let has_points = self.recovery_points_known && !self.recovery_points_missing;
-        let was_flushed = |(topic, partition): &Key| {
-            let point = self.state.recovery_point(topic, *partition);
-            !has_points || point.is_some_and(|point| point > 0)
-        };
-        if let Some(replayed) = journal::replay(&self.path, was_flushed)? {
-            let unsynced = &replayed.unsynced;
-            if unsynced.len() >= TOGETHER_MIN && self.state.can_sync_file_system() {
-                self.state.sync_file_system()?;
-            } else {
-                unsynced
-                    .iter()
-                    .try_for_each(|it| self.state.sync_file(it))?;
-            }
-            for ((topic, partition), offset) in &replayed.incomplete {
-                tracing::error!(
-                    log = names::partition_dir(topic, *partition),
-                    offset,
-                    "the journal cannot be replayed into the log, which lacks earlier data"
-                );
-            }
-            if has_points {
-                // Opening such a log then fails, as for any other loss of synced data.
-                self.state.replace_recovery_points(|points| {
-                    for (key, offset) in replayed.incomplete {
-                        let point = points.entry(key).or_default();
-                        *point = offset.max(*point);
-                    }
-                })?;
-            }
-            tracing::info!(
-                dir = %self.path.display(), restored_bytes = replayed.restored_bytes,
-                "replayed the journal"
-            );
-        }
-        journal::remove(&self.path)
-            .map_err(|e| LogError::reading("cannot remove the journal from", &self.path, e))
-    }
     /// Lets syncs use the write-ahead journal. Releases that lack it must not open the directory
     /// after a crash.
     pub fn enable_journal(&self) {
@@ -183,6 +147,7 @@ impl LogDir {
     }
     /// Flushes the logs that have entries in the journal, and frees those entries. Blocks on disk.
     pub fn checkpoint_journal(&self) -> Result<(), LogError> {
+        self.retry_journal()?;
         checkpoint_journal(&self.state)
     }
     /// Where it is.
@@ -271,6 +236,7 @@ impl LogDir {
             return Ok(Arc::clone(log));
         }
         let name = names::partition_dir(topic, partition);
+        self.replay_log(&key, topic_id)?;
         discard_stale_entries(&self.state, &name)?;
         let path = self.path.join(name);
         let found = PartitionMetadata::read(&path).topic_id;
@@ -307,10 +273,11 @@ impl LogDir {
             .get(&(topic.to_owned(), partition))
             .cloned()
     }
-    /// Removes the checkpoint entries of partitions that are about to be deleted, all at once.
-    /// [`LogDir::delete_log`] would write and sync the files once for each of them.
+    /// Removes the checkpoint and journal entries of partitions that are about to be deleted, all at
+    /// once. [`LogDir::delete_log`] would write and sync the files once for each of them.
     pub fn prepare_deletions(&self, goes: impl Fn(&str, i32) -> bool) -> Result<(), LogError> {
         self.state.check_online()?;
+        self.discard_journaled(&goes)?;
         self.forget_on_disk(|topic, partition| !goes(topic, partition))
     }
 
@@ -341,7 +308,10 @@ impl LogDir {
         let forgotten = forget();
         match log {
             Some(log) => log.delete()?,
-            None => remove_folder(&self.state, &self.path, topic, partition)?,
+            None => {
+                self.discard_unopened(&key)?;
+                remove_folder(&self.state, &self.path, topic, partition)?;
+            }
         }
         match forgotten.or_else(|_| forget()) {
             Err(LogError::NoSpace { .. }) => Ok(()),
@@ -369,14 +339,15 @@ impl LogDir {
         self.forget_lines(|t, p| (t, p) != (&key.0, key.1))?;
         Ok(away)
     }
-    /// Takes the checkpoint lines out that `keep` does not name: partitions that are not in the
-    /// metadata any more.
+    /// Takes the checkpoint lines and journal entries out that `keep` does not name: partitions
+    /// that are not in the metadata any more.
     pub fn forget_lines(&self, keep: impl Fn(&str, i32) -> bool) -> Result<(), LogError> {
+        self.discard_journaled(|topic, partition| !keep(topic, partition))?;
         self.log_starts.lock().forget(|k| !keep(&k.0, k.1));
         self.forget_on_disk(keep)
     }
     /// Whether a partition has its folder here, not one of another topic id, or should have one by
-    /// its recovery point.
+    /// its recovery point or its journal entries.
     pub fn holds(&self, topic: &str, partition: i32, topic_id: Option<&str>) -> bool {
         let folder = self.path.join(names::partition_dir(topic, partition));
         if folder.is_dir() {
@@ -387,7 +358,7 @@ impl LogDir {
             };
         }
         let waiting = |id| snapshot::waiting_folder(&self.path, id, topic, partition);
-        if topic_id.is_some_and(|id| waiting(id).is_dir()) {
+        if topic_id.is_some_and(|id| waiting(id).is_dir()) || self.awaits_replay(topic, partition) {
             return true;
         }
         self.state
@@ -485,6 +456,7 @@ impl LogDir {
 
     fn close_journal(&self) -> Result<(), LogError> {
         self.state.set_journal_enabled(false);
+        self.finish_replay()?;
         let _no_checkpoint = self.state.checkpointing.lock();
         self.state.check_online()?;
         let closed = self.state.journal.lock().close();
@@ -493,7 +465,9 @@ impl LogDir {
 
     fn close_and_mark(&self, broker_epoch: i64) -> Result<(), LogError> {
         let logs: Vec<Arc<PartitionLog>> = self.logs.lock().values().cloned().collect();
-        close_all(&logs)?;
+        in_parallel(&logs, PartitionLog::close_clean)
+            .into_iter()
+            .collect::<Result<(), _>>()?;
         self.close_journal()?;
         self.write_checkpoints()?;
         if !self.clean {
@@ -537,31 +511,6 @@ impl Lines {
         self.now.retain(|key, _| !which(key));
         self.unwritten |= self.now.len() != before;
     }
-}
-
-/// Closes every log, whatever happens to the others; gives the first error.
-fn close_all(logs: &[Arc<PartitionLog>]) -> Result<(), LogError> {
-    let next = AtomicUsize::new(0);
-    let close = || {
-        let mut outcome = Ok(());
-        while let Some(log) = logs.get(next.fetch_add(1, Ordering::Relaxed)) {
-            outcome = outcome.and(log.close_clean());
-        }
-        outcome
-    };
-    std::thread::scope(|scope| {
-        let others: Vec<_> = (1..CLOSING_THREADS_MAX.min(logs.len()))
-            .map(|_| scope.spawn(close))
-            .collect();
-        let own = close();
-        others.into_iter().fold(own, |outcome, thread| {
-            outcome.and(
-                thread
-                    .join()
-                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
-            )
-        })
-    })
 }
 
 /// Excludes other processes: flock for ours, a POSIX record lock for a Java broker's.

@@ -15,6 +15,7 @@ use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 use crate::error::LogError;
 use crate::open_files::{Idle, Purpose, Touched};
 use crate::partition_log::snapshot::copy_synced;
+use crate::rewrite::rewrite;
 use crate::stall;
 use crate::state::LogDirState;
 use crate::write_buffer::{Buffered, WriteBuffer};
@@ -182,6 +183,14 @@ impl FileHandle {
         let done = file.write_all_at(bytes, position);
         self.dirty.store(true, Ordering::Release);
         done
+    }
+    /// Makes the next sync write `range` again, see [`rewrite`].
+    pub(crate) fn rewrite(self: &Arc<Self>, range: Range<u64>) -> Result<(), LogError> {
+        let file = self.get_to_change()?;
+        let done = rewrite(&file, &self.path, range);
+        self.mark_unsynced();
+        // Not final: a read may have failed, and the log is not opened after any error.
+        done.map_err(|e| LogError::recovering("cannot rewrite", &self.path, e))
     }
     /// As [`Self::write_at`] for whole batches at the end of the file, which may stay in memory.
     pub(crate) fn append_buffered(

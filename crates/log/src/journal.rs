@@ -10,13 +10,13 @@ mod files;
 mod frame;
 mod replay;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::path::{Path, PathBuf};
 
-pub(crate) use files::{CHECKPOINT, format_checkpoint, remove};
+pub(crate) use files::{CHECKPOINT, format_checkpoint, is_lost, remove};
 pub(crate) use frame::{Extent, FrameId};
-pub(crate) use replay::replay;
+pub(crate) use replay::{Replay, Replayed};
 
 use files::{Files, SPARE_BYTES};
 use frame::{BLOCK, FrameBuilder};
@@ -25,6 +25,8 @@ use frame::{BLOCK, FrameBuilder};
 const CHECKPOINT_BYTES: u64 = 32 << 20;
 /// A generation of this size accepts no more appends, because the checkpoint is behind.
 const GENERATION_BYTES_MAX: u64 = 64 << 20;
+/// This many releases fit in the spare bytes, whatever the lengths of their names.
+const RELEASES_PER_FRAME: usize = 200;
 
 /// Why a frame is not durable.
 #[derive(Debug)]
@@ -56,6 +58,10 @@ pub(crate) struct Journal<T> {
     current: Generation<T>,
     /// The generation whose checkpoint is not complete.
     previous: Option<Generation<T>>,
+    /// Deleted logs whose entries are not cancelled yet.
+    discarded: BTreeSet<Box<str>>,
+    /// The files are those of an earlier process. They accept only releases until they are closed.
+    is_resumed: bool,
 }
 
 impl<T: Clone> Journal<T> {
@@ -66,7 +72,25 @@ impl<T: Clone> Journal<T> {
             frame: FrameBuilder::new(),
             current: Generation::new(),
             previous: None,
+            discarded: BTreeSet::new(),
+            is_resumed: false,
         }
+    }
+
+    /// Takes over the journal of an incomplete replay, so that the logs that are opened meanwhile
+    /// can release their entries. `no_log` stands in for their handles.
+    pub(crate) fn resume(&mut self, replay: &Replay, no_log: &T) -> io::Result<()> {
+        self.files = Some(Files::open(&self.dir, replay.next, replay.position)?);
+        self.is_resumed = true;
+        for (name, first_segment) in replay.first_segments() {
+            let held = Held {
+                log: no_log.clone(),
+                first_segment,
+                creates_log: false,
+            };
+            self.current.insert(name.into(), held);
+        }
+        Ok(())
     }
 
     fn position(&self) -> u64 {
@@ -74,11 +98,11 @@ impl<T: Clone> Journal<T> {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.position() >= GENERATION_BYTES_MAX
+        self.is_resumed || self.position() >= GENERATION_BYTES_MAX
     }
 
     pub(crate) fn needs_checkpoint(&self) -> bool {
-        self.position() >= CHECKPOINT_BYTES && self.previous.is_none()
+        self.position() >= CHECKPOINT_BYTES && self.can_switch()
     }
 
     /// Adds an entry to the next commit; `read` provides its bytes. Returns false if the commit is
@@ -141,23 +165,55 @@ impl<T: Clone> Journal<T> {
         previous.or_else(|| self.current.get(name)).cloned()
     }
 
-    /// Durably cancels all entries of a log.
-    pub(crate) fn release(&mut self, name: &str) -> Result<(), JournalError> {
-        if self.held(name).is_none() {
-            return Ok(());
+    /// Durably cancels all entries of these logs, with one frame.
+    pub(crate) fn release(&mut self, names: &[&str]) -> Result<(), JournalError> {
+        for name in names {
+            self.frame.release(name);
         }
-        self.frame.release(name);
         self.write(0, |files| (files.next, files.position))?;
-        self.current.remove(name);
-        if let Some(previous) = &mut self.previous {
-            previous.remove(name);
+        for &name in names {
+            self.discarded.remove(name);
+            self.current.remove(name);
+            if let Some(previous) = &mut self.previous {
+                previous.remove(name);
+            }
+        }
+        Ok(())
+    }
+
+    /// The logs that have entries. One can appear twice.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        let generations = self.previous.iter().chain([&self.current]);
+        generations.flat_map(|logs| logs.keys().map(|name| &**name))
+    }
+
+    /// Leaves the entries of a log, if it has any, to [`Self::release_discarded`].
+    pub(crate) fn discard(&mut self, name: &str) {
+        if self.held(name).is_some() {
+            self.discarded.insert(name.into());
+        }
+    }
+
+    pub(crate) fn is_discarded(&self, name: &str) -> bool {
+        self.discarded.contains(name)
+    }
+
+    pub(crate) fn has_discarded(&self) -> bool {
+        !self.discarded.is_empty()
+    }
+
+    /// Releases the discarded logs. After an error, the next call continues.
+    pub(crate) fn release_discarded(&mut self) -> Result<(), JournalError> {
+        while self.has_discarded() {
+            let names = Vec::from_iter(self.discarded.iter().take(RELEASES_PER_FRAME).cloned());
+            self.release(&Vec::from_iter(names.iter().map(|name| &**name)))?;
         }
         Ok(())
     }
 
     /// Whether the current generation has entries and the other data file is free.
     pub(crate) fn can_switch(&self) -> bool {
-        self.previous.is_none() && self.position() > BLOCK as u64
+        !self.is_resumed && self.previous.is_none() && self.position() > BLOCK as u64
     }
 
     /// Starts a new generation in the other data file.
@@ -183,6 +239,8 @@ impl<T: Clone> Journal<T> {
     /// The checkpoint file is durable, so the other data file can be reused.
     pub(crate) fn end_checkpoint(&mut self) {
         self.previous = None;
+        let current = &self.current;
+        self.discarded.retain(|name| current.contains_key(name));
     }
 
     /// Removes the files. Every log must be flushed and closed.

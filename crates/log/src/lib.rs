@@ -47,6 +47,7 @@ mod partition_metadata;
 pub mod private;
 mod producers;
 mod reserve;
+mod rewrite;
 mod roll;
 mod scan;
 mod segment;
@@ -73,6 +74,7 @@ pub use partition_log::snapshot::{SnapshotInfo, SnapshotOptions};
 pub use partition_log::{
     CheckedBatch, CleanOptions, CleanerPause, Damage, Generation, Marker, PRODUCED_BYTES_MAX,
     PartitionLog, Replacement, ScannedTransaction, ScrubStep, TransactionScan, flush_all,
+    keep_log_starts,
 };
 pub use partition_metadata::Integrity;
 pub use stall::{OFFLINE_AFTER, Responsiveness, WaitPermit, WorkerGroup};

@@ -33,9 +33,9 @@ pub use replace::Replacement;
 pub use scrub::{Damage, ScrubStep};
 pub use transactions::{Marker, ScannedTransaction, TransactionScan};
 
-pub(crate) use flush::TOGETHER_MIN;
-pub use flush::flush_all;
-pub(crate) use journaled::{checkpoint_journal, commit, discard_stale_entries};
+pub(crate) use flush::{TOGETHER_MIN, in_parallel};
+pub use flush::{flush_all, keep_log_starts};
+pub(crate) use journaled::{checkpoint_journal, commit, discard_entries, discard_stale_entries};
 pub(crate) use maintain::remove_folder;
 pub use produce::{CheckedBatch, PRODUCED_BYTES_MAX};
 

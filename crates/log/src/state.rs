@@ -15,7 +15,7 @@ use tarn_types::{Counter, DurationHistogram};
 
 use crate::checkpoint;
 use crate::descriptors::{DescriptorShares, is_shortage};
-use crate::error::LogError;
+use crate::error::{LogError, is_out_of_space};
 use crate::journal::Journal;
 use crate::open_files::OpenFiles;
 use crate::partition_log::PartitionLog;
@@ -308,8 +308,7 @@ impl LogDirState {
     /// A failure of anything that changes files: a full disk and a shortage are told as such,
     /// everything else is final.
     pub(crate) fn write_failed(&self, what: &'static str, path: &Path, e: &io::Error) -> LogError {
-        use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
-        if matches!(e.kind(), StorageFull | QuotaExceeded | FileTooLarge) {
+        if is_out_of_space(e) {
             tracing::warn!(path = %path.display(), error = %e, "no space left on device");
             self.counters.no_space.add(1);
             return LogError::NoSpace {
@@ -374,6 +373,13 @@ impl LogDirState {
     /// Whether [`Self::sync_file_system`] can be relied upon.
     pub(crate) fn can_sync_file_system(&self) -> bool {
         self.file_system.is_some()
+    }
+    /// Writes out what an earlier process left in the page cache, so that syncing many of its files
+    /// is quick. The result is ignored, because each of those syncs has its own.
+    pub(crate) fn write_back(&self) {
+        if let Some(dir) = &self.file_system {
+            let _ = tarn_os::system().sync_file_system(dir);
+        }
     }
     /// syncfs: everything written to the file system of the directory is on disk then. A failure is
     /// final, whichever file it was of.

@@ -12,6 +12,7 @@ mod mirroring;
 mod model;
 mod recovery;
 mod repairing;
+mod replaying;
 mod reserving;
 mod rot;
 mod shortage;

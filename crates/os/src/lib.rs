@@ -69,7 +69,12 @@ pub trait System: Sync {
     }
 
     /// Drops the clean pages of a file from the page cache.
-    fn evict(&self, _file: &File) -> io::Result<()> {
+    fn evict(&self, file: &File) -> io::Result<()> {
+        self.evict_range(file, 0..i64::MAX as u64)
+    }
+
+    /// Drops the clean pages that lie entirely in a range from the page cache.
+    fn evict_range(&self, _file: &File, _range: Range<u64>) -> io::Result<()> {
         Ok(())
     }
 

@@ -61,8 +61,9 @@ impl System for Linux {
         Ok(fs::fadvise(file, range.start, len, Advice::WillNeed)?)
     }
 
-    fn evict(&self, file: &File) -> io::Result<()> {
-        Ok(fs::fadvise(file, 0, None, Advice::DontNeed)?)
+    fn evict_range(&self, file: &File, range: Range<u64>) -> io::Result<()> {
+        let len = NonZeroU64::new(len(&range));
+        Ok(fs::fadvise(file, range.start, len, Advice::DontNeed)?)
     }
 
     fn can_send_files(&self) -> bool {

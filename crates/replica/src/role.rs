@@ -47,6 +47,8 @@ pub(crate) struct Following {
     pub(crate) blocked_until: Option<Instant>,
     /// Errors in a row.
     pub(crate) failures: u32,
+    /// The log start offset has followed the leader's, but is not on disk yet.
+    pub(crate) has_unstored_start: bool,
 }
 
 impl Following {
@@ -60,6 +62,7 @@ impl Following {
             out_of_range_in: None,
             blocked_until: None,
             failures: 0,
+            has_unstored_start: false,
         }
     }
 }

@@ -3,6 +3,7 @@
 mod disks;
 mod elections;
 mod placement;
+mod restarts;
 
 use std::fs;
 use std::path::Path;

@@ -2,7 +2,8 @@
 //! names the first frame to replay.
 //!
 //! The data files exist only together with the checkpoint, which has another name while they are
-//! created or removed. Any other combination means that a file was lost.
+//! created or removed. Any other combination means that a file was lost. An empty marker file
+//! exists only while the checkpoint does, and reveals the loss of all three.
 
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
@@ -17,6 +18,7 @@ use crate::private;
 
 pub(crate) const CHECKPOINT: &str = "replay-checkpoint";
 pub(super) const INACTIVE: &str = "replay-checkpoint.inactive";
+const MARKER: &str = ".write-ahead";
 const VERSION: &str = "0";
 
 /// A file grows by its own size, between these bounds.
@@ -45,8 +47,20 @@ pub(super) fn parse_checkpoint(content: &[u8]) -> Option<FrameId> {
     (format_checkpoint(first) == text).then_some(first)
 }
 
+/// Whether `dir` had a journal that was not removed by [`remove`].
+pub(crate) fn is_lost(dir: &Path) -> io::Result<bool> {
+    let exists = |name| dir.join(name).try_exists();
+    Ok(exists(MARKER)? && !exists(CHECKPOINT)? && !exists(INACTIVE)?)
+}
+
+fn create_marker(dir: &Path) -> io::Result<()> {
+    private::create_file(&dir.join(MARKER))?;
+    File::open(dir)?.sync_all()
+}
+
 /// Removes the journal of `dir`, if it has one. Its entries must be in synced segments.
 pub(crate) fn remove(dir: &Path) -> io::Result<()> {
+    unless_missing(fs::remove_file(dir.join(MARKER)).and_then(|()| File::open(dir)?.sync_all()))?;
     let inactive = dir.join(INACTIVE);
     unless_missing(fs::rename(dir.join(CHECKPOINT), &inactive))?;
     if !inactive.try_exists()? {
@@ -77,18 +91,32 @@ pub(super) struct DataFile {
 }
 
 impl DataFile {
-    /// Uses direct I/O where the file system has it: only a replay reads the file.
     fn create(path: &Path) -> io::Result<DataFile> {
-        let create = |flags| {
+        DataFile::with_direct_io(|flags| {
             let mut options = private::options();
             options.write(true).create(true).truncate(true);
             let file = options.custom_flags(flags).open(path)?;
             let mut created = DataFile { file, len: 0 };
             created.grow_to(GROWTH_MIN).map(|()| created)
-        };
-        match create(tarn_os::system().direct_flag()) {
-            Err(e) if e.kind() == io::ErrorKind::InvalidInput => create(0),
-            created => created,
+        })
+    }
+
+    fn open(path: &Path) -> io::Result<DataFile> {
+        DataFile::with_direct_io(|flags| {
+            let file = File::options().write(true).custom_flags(flags).open(path)?;
+            // The process that wrote the last frame may have died before its sync.
+            file.sync_data()?;
+            // A full disk can cut a growth step short.
+            let len = file.metadata()?.len() / BLOCK as u64 * BLOCK as u64;
+            Ok(DataFile { file, len })
+        })
+    }
+
+    /// Uses direct I/O where the file system has it: only a replay reads the file.
+    fn with_direct_io(open: impl Fn(i32) -> io::Result<DataFile>) -> io::Result<DataFile> {
+        match open(tarn_os::system().direct_flag()) {
+            Err(e) if e.kind() == io::ErrorKind::InvalidInput => open(0),
+            opened => opened,
         }
     }
 
@@ -154,7 +182,23 @@ impl Files {
         dir_file.sync_all()?;
         fs::rename(inactive, dir.join(CHECKPOINT))?;
         dir_file.sync_all()?;
+        create_marker(dir)?;
         Ok(files)
+    }
+
+    /// Opens an existing journal to write the frame `next` at `position`.
+    pub(super) fn open(dir: &Path, next: FrameId, position: u64) -> io::Result<Files> {
+        // Earlier releases write no marker. A disk without space for one must not prevent a start.
+        if let Err(error) = create_marker(dir) {
+            tracing::warn!(dir = %dir.display(), %error, "cannot record that a journal exists");
+        }
+        let open = |generation| DataFile::open(&data_file(dir, generation));
+        Ok(Files {
+            data: [open(0)?, open(1)?],
+            first: next,
+            next,
+            position,
+        })
     }
 
     pub(super) fn file(&mut self, frame: FrameId) -> &mut DataFile {

@@ -178,7 +178,7 @@ impl FrameBuilder {
         is_read
     }
 
-    /// Adds a release entry to an empty frame.
+    /// Adds a release entry, for which the frame must have room.
     pub(super) fn release(&mut self, log: &str) {
         let mut out = &mut self.buffer.bytes()[self.len..];
         out.put_u8(RELEASE);

@@ -1,7 +1,7 @@
 //! Applies the journal that a crash left to the segment files. The whole journal is validated
 //! before anything is written, and a replay can be interrupted and repeated.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -11,6 +11,7 @@ use super::files::{CHECKPOINT, GROWTH_MIN, INACTIVE, SPARE_BYTES, data_file, par
 use super::frame::{self, BLOCK, Entry, Extent, FRAME_BYTES_MAX, FrameId, Header};
 use crate::error::LogError;
 use crate::partition_metadata::{self, CompactionState, PartitionMetadata};
+use crate::rewrite::rewrite;
 use crate::{checkpoint, names, private};
 
 /// The result of a replay.
@@ -19,7 +20,7 @@ pub(crate) struct Replayed {
     /// Files and directories to sync before the journal is removed.
     pub(crate) unsynced: Vec<PathBuf>,
     /// Partitions that lack files or bytes which were synced, with the offset that they reached.
-    pub(crate) incomplete: Vec<((String, i32), i64)>,
+    pub(crate) incomplete: Vec<(Key, i64)>,
     /// Bytes that the segments lacked.
     pub(crate) restored_bytes: u64,
 }
@@ -32,46 +33,94 @@ struct Appends {
     extents: Vec<(Extent, usize, u64)>,
 }
 
-type Logs = BTreeMap<(String, i32), Appends>;
+type Key = (String, i32);
+type Logs = BTreeMap<Key, Appends>;
 
-/// Replays the journal of `dir`; `None` if there is none. `was_flushed` tells whether a partition
-/// is known to have had a directory.
-pub(crate) fn replay(
-    dir: &Path,
-    was_flushed: impl Fn(&(String, i32)) -> bool,
-) -> Result<Option<Replayed>, LogError> {
-    let Some(mut next) = read_checkpoint(dir)? else {
-        return Ok(None);
-    };
-    let (mut logs, mut files) = (Logs::new(), Vec::new());
-    for index in 0..2 {
-        let path = data_file(dir, next.generation);
-        let file = File::open(&path).map_err(|e| match e.kind() {
-            io::ErrorKind::NotFound => untrusted(&path, "the file is missing"),
-            _ => LogError::reading("cannot read", &path, e),
-        })?;
-        let sequence = read_generation((&file, &path), index, next, &mut logs)?;
-        if index == 0 && sequence == next.sequence {
-            return Err(untrusted(&path, "its first frame is invalid"));
-        }
-        let generation = next.generation + u64::from(index == 0);
-        next = FrameId {
-            generation,
-            sequence,
+/// A validated journal whose entries are being applied.
+#[derive(Debug)]
+pub(crate) struct Replay {
+    dir: PathBuf,
+    files: Vec<File>,
+    logs: Logs,
+    /// The logs whose entries are not known to be in synced segments.
+    pub(crate) pending: BTreeSet<Key>,
+    /// The frame that would follow the last valid one, and its position.
+    pub(super) next: FrameId,
+    pub(super) position: u64,
+}
+
+impl Replay {
+    /// Reads the journal of `dir`; `None` if there is none.
+    pub(crate) fn read(dir: &Path) -> Result<Option<Replay>, LogError> {
+        let Some(first) = read_checkpoint(dir)? else {
+            return Ok(None);
         };
-        files.push(file);
-    }
-    let mut replayed = Replayed::default();
-    for (key, appends) in logs {
-        let folder = dir.join(names::partition_dir(&key.0, key.1));
-        let is_complete = apply(&folder, &appends, &files, was_flushed(&key), &mut replayed)
-            .map_err(|e| LogError::reading("cannot replay the journal into", &folder, e))?;
-        if let Some((last, ..)) = appends.extents.last().filter(|_| !is_complete) {
-            replayed.incomplete.push((key, last.end_offset));
+        let mut replay = Replay {
+            dir: dir.to_path_buf(),
+            files: Vec::new(),
+            logs: Logs::new(),
+            pending: BTreeSet::new(),
+            next: first,
+            position: 0,
+        };
+        for index in 0..2 {
+            let start = FrameId {
+                generation: first.generation + index as u64,
+                ..replay.next
+            };
+            let path = data_file(dir, start.generation);
+            let file = File::open(&path).map_err(|e| match e.kind() {
+                io::ErrorKind::NotFound => untrusted(&path, "the file is missing"),
+                _ => LogError::reading("cannot read", &path, e),
+            })?;
+            let (next, position) = read_generation((&file, &path), index, start, &mut replay.logs)?;
+            if next != start {
+                (replay.next, replay.position) = (next, position);
+            } else if index == 0 {
+                return Err(untrusted(&path, "its first frame is invalid"));
+            }
+            replay.files.push(file);
         }
+        replay.pending = replay.logs.keys().cloned().collect();
+        Ok(Some(replay))
     }
-    replayed.unsynced.push(dir.to_path_buf());
-    Ok(Some(replayed))
+
+    /// The name of each log, and its oldest segment with an entry.
+    pub(super) fn first_segments(&self) -> impl Iterator<Item = (String, i64)> {
+        self.logs
+            .iter()
+            .filter_map(|((topic, partition), appends)| {
+                let (first, ..) = appends.extents.first()?;
+                Some((names::partition_dir(topic, *partition), first.segment_base))
+            })
+    }
+
+    /// Whether the entries of a partition belong to a topic with another ID.
+    pub(crate) fn has_other_topic_id(&self, key: &Key, topic_id: Option<&str>) -> bool {
+        let journaled = self.logs.get(key).map(|appends| appends.topic_id.as_str());
+        let both = journaled.filter(|id| !id.is_empty()).zip(topic_id);
+        both.is_some_and(|(journaled, wanted)| journaled != wanted)
+    }
+
+    /// Writes the entries of one log to its segments. `was_flushed` tells whether the partition is
+    /// known to have had a directory.
+    pub(crate) fn apply(
+        &self,
+        key: &Key,
+        was_flushed: bool,
+        replayed: &mut Replayed,
+    ) -> Result<(), LogError> {
+        let Some(appends) = self.logs.get(key) else {
+            return Ok(());
+        };
+        let folder = self.dir.join(names::partition_dir(&key.0, key.1));
+        let is_complete = apply(&folder, appends, &self.files, was_flushed, replayed)
+            .map_err(|e| LogError::recovering("cannot restore journaled records in", &folder, e))?;
+        if let Some((last, ..)) = appends.extents.last().filter(|_| !is_complete) {
+            replayed.incomplete.push((key.clone(), last.end_offset));
+        }
+        Ok(())
+    }
 }
 
 fn untrusted(path: &Path, problem: &str) -> LogError {
@@ -98,13 +147,14 @@ fn read_checkpoint(dir: &Path) -> Result<Option<FrameId>, LogError> {
     }
 }
 
-/// Collects the entries of the frames from `next` on, and returns the next sequence number.
+/// Collects the entries of the frames from `next` on, and returns the ID and the position that
+/// follow the last one.
 fn read_generation(
     (file, path): (&File, &Path),
     index: usize,
     mut next: FrameId,
     logs: &mut Logs,
-) -> Result<u64, LogError> {
+) -> Result<(FrameId, u64), LogError> {
     let failed = |e| LogError::reading("cannot read", path, e);
     let len = file.metadata().map_err(failed)?.len();
     let read = |buffer: &mut Vec<u8>, position: u64, bytes: usize| {
@@ -144,7 +194,7 @@ fn read_generation(
             return Err(untrusted(path, &problem));
         }
     }
-    Ok(next.sequence)
+    Ok((next, position))
 }
 
 /// Returns whether the frame has an append entry; `None` if it is malformed.
@@ -173,7 +223,7 @@ fn collect(frame: &[u8], (index, position): (usize, u64), logs: &mut Logs) -> Op
     Some(has_append)
 }
 
-/// Writes what the segments of one log lack. Returns false if bytes before an entry are missing.
+/// Writes the entries of one log to its segments. Returns false if bytes before an entry are missing.
 fn apply(
     folder: &Path,
     appends: &Appends,
@@ -202,7 +252,7 @@ fn apply(
     }
     let (mut journaled, mut stored) = (Vec::new(), Vec::new());
     for extents in (appends.extents).chunk_by(|a, b| a.0.segment_base == b.0.segment_base) {
-        let first = extents[0].0;
+        let (first, last) = (extents[0].0, extents[extents.len() - 1].0);
         let path = names::segment_file(folder, first.segment_base, names::LOG);
         let mut options = private::options();
         options.read(true).write(true).truncate(false);
@@ -210,6 +260,9 @@ fn apply(
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(false),
             opened => opened?,
         };
+        // Bytes that equal their entries may exist only in the page cache.
+        let end = last.position + u64::from(last.bytes);
+        rewrite(&segment, &path, first.position..end)?;
         let mut len = segment.metadata()?.len();
         let mut is_corrupt = false;
         replayed.unsynced.push(path.clone());

@@ -5,7 +5,9 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
 
 use super::PartitionLog;
 use super::journaled::Mark;
@@ -22,6 +24,10 @@ pub(crate) const TOGETHER_MIN: usize = 64;
 /// With more unsynced bytes than this, logs are flushed one after the other: all of them at once
 /// would keep the disk busy for so long that everybody who waits for a small sync feels it.
 const TOGETHER_BYTES_MAX: u64 = 32 << 20;
+
+/// Threads of [`in_parallel`]. Each waits for the disk most of its time, and syncs that wait
+/// together share a commit of the file system.
+const PARALLEL_THREADS_MAX: usize = 16;
 
 /// What a flush is about to bring to the disk.
 #[derive(Debug)]
@@ -62,6 +68,37 @@ pub fn flush_all(logs: &[Arc<PartitionLog>]) -> Vec<Result<i64, LogError>> {
     outcomes
         .map(|(log, outcome)| outcome.unwrap_or_else(|| log.flush()))
         .collect()
+}
+
+/// Durably stores the log start offsets of `logs`, and returns the outcome of each in order.
+pub fn keep_log_starts(logs: &[Arc<PartitionLog>]) -> Vec<Result<(), LogError>> {
+    in_parallel(logs, |log| {
+        let _permit = log.wait_permit()?;
+        log.keep_log_start(true)
+    })
+}
+
+/// Runs `work`, which syncs files, for every log, and returns the outcome of each in order.
+pub(crate) fn in_parallel(
+    logs: &[Arc<PartitionLog>],
+    work: impl Fn(&PartitionLog) -> Result<(), LogError> + Sync,
+) -> Vec<Result<(), LogError>> {
+    let next = AtomicUsize::new(0);
+    let outcomes = Mutex::new(vec![Ok(()); logs.len()]);
+    let run = || loop {
+        let index = next.fetch_add(1, Ordering::Relaxed);
+        let Some(log) = logs.get(index) else { return };
+        let outcome = work(log);
+        outcomes.lock()[index] = outcome;
+    };
+    std::thread::scope(|scope| {
+        for _ in 1..PARALLEL_THREADS_MAX.min(logs.len()) {
+            // If a thread cannot be started, the others do its share.
+            let _ = std::thread::Builder::new().spawn_scoped(scope, run);
+        }
+        run();
+    });
+    outcomes.into_inner()
 }
 
 /// Flushes logs of one directory, together if they are many and have at most `bytes_max` to write.

@@ -159,19 +159,11 @@ impl PartitionLog {
         cancel_entries(&self.state, self.name())
     }
 
-    /// Cancels the entries of a log that is closed for good. Its files need no sync. On a full disk
-    /// that is left to [`discard_stale_entries`].
+    /// Cancels the entries of a log that is closed for good. Its files need no sync.
     pub(super) fn discard_journal(&self) -> Result<(), LogError> {
         self.active().inspect(|it| it.log.discard_buffer());
         self.stop_commits();
-        let cancelled = cancel_entries(&self.state, self.name());
-        if cancelled.is_err() {
-            self.state.has_stale_entries.store(true, Ordering::Release);
-        }
-        match cancelled {
-            Err(LogError::NoSpace { .. }) => Ok(()),
-            done => done,
-        }
+        discard_entries(&self.state, |journal| journal.discard(self.name()))
     }
 
     fn stop_commits(&self) {
@@ -182,13 +174,46 @@ impl PartitionLog {
     }
 }
 
+/// Cancels the entries of the deleted logs that `select` discards, and of those that a full disk
+/// has left. If the disk is still full, they are left to the next call.
+pub(crate) fn discard_entries(
+    state: &LogDirState,
+    select: impl FnOnce(&mut DirJournal),
+) -> Result<(), LogError> {
+    let _busy = stall::enter_sync(state);
+    let mut journal = state.journal.lock();
+    select(&mut journal);
+    match release_discarded(state, &mut journal) {
+        Err(LogError::NoSpace { .. }) => Ok(()),
+        done => done,
+    }
+}
+
 /// Precedes the opening of a log: a full disk may have kept the entries of an earlier log with the
 /// same name.
 pub(crate) fn discard_stale_entries(state: &LogDirState, name: &str) -> Result<(), LogError> {
-    match state.has_stale_entries.load(Ordering::Acquire) {
-        true => cancel_entries(state, name),
-        false => Ok(()),
+    if !state.has_stale_entries.load(Ordering::Acquire) {
+        return Ok(());
     }
+    let _busy = stall::enter_sync(state);
+    let mut journal = state.journal.lock();
+    if !journal.is_discarded(name) {
+        return Ok(());
+    }
+    release_discarded(state, &mut journal)
+}
+
+fn release_discarded(state: &LogDirState, journal: &mut DirJournal) -> Result<(), LogError> {
+    let mut released = Ok(());
+    if journal.has_discarded() {
+        released = sync_journal(state, || {
+            state.injected_write_fault(1).map_err(JournalError::Write)?;
+            journal.release_discarded()
+        });
+    }
+    let is_left = journal.has_discarded();
+    state.has_stale_entries.store(is_left, Ordering::Release);
+    released
 }
 
 fn cancel_entries(state: &LogDirState, name: &str) -> Result<(), LogError> {
@@ -197,7 +222,7 @@ fn cancel_entries(state: &LogDirState, name: &str) -> Result<(), LogError> {
     if journal.held(name).is_none() {
         return Ok(());
     }
-    sync_journal(state, || journal.release(name))
+    sync_journal(state, || journal.release(&[name]))
 }
 
 impl Tail<'_> {

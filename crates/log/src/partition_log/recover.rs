@@ -260,9 +260,30 @@ impl PartitionLog {
             self.refuse_short(last, next.max(start)..synced)?;
         }
         let point = synced.min(next);
+        if recovery_point.is_some() {
+            self.rewrite_segments(w, point.max(start))?;
+        }
         self.recovery_point.store(point, Ordering::Release);
         self.durable_end.store(point, Ordering::Release);
         Ok(next)
+    }
+
+    /// Makes the next flush write the batches from `offset` on again, because an earlier process
+    /// may have failed to sync them. Opening does this from the recovery point, if it has one. Call
+    /// it before the first append.
+    pub fn rewrite_from(&self, offset: i64) -> Result<(), LogError> {
+        self.rewrite_segments(&mut self.lock_writer(), offset)
+    }
+
+    fn rewrite_segments(&self, w: &mut Writer, offset: i64) -> Result<(), LogError> {
+        let segments = self.segments.load_full();
+        for segment in segments.iter().skip(super::read::floor(&segments, offset)) {
+            if let Some(first) = segment.locate(offset, segment.size())? {
+                segment.log.rewrite(first.position..segment.size())?;
+                w.mark_dirty(segment);
+            }
+        }
+        Ok(())
     }
 
     /// Walks one segment into indexes, epochs and producers; `Some` tells where it must be cut.
@@ -317,6 +338,7 @@ impl PartitionLog {
         if later.iter().any(|l| l.size() > 0) || salvage::good_batch_behind(s, position, next)? {
             // Not a torn tail: something whole stands behind the damage. It cannot stay in the log,
             // but it is not thrown away.
+            self.release_journal(w)?;
             salvage::set_aside(&self.state, &self.dir, s, position, later)?;
             tracing::error!(
                 log,

@@ -11,9 +11,10 @@ use tarn_types::TimeMs;
 
 use super::cleaning::Dice;
 use super::*;
+use crate::journal::{Replay, Replayed};
 
-const ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
-const OTHER_ID: &str = "QUFBQUFBQUFBQUFBQUFBQQ";
+pub(super) const ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
+pub(super) const OTHER_ID: &str = "QUFBQUFBQUFBQUFBQUFBQQ";
 const BLOCK: u64 = 4096;
 
 /// A log directory with a journal, whose syncs the test drives.
@@ -35,7 +36,7 @@ impl Broker {
         }
     }
 
-    fn try_log(&self, partition: i32, id: &str) -> Result<Arc<PartitionLog>, LogError> {
+    pub(super) fn try_log(&self, partition: i32, id: &str) -> Result<Arc<PartitionLog>, LogError> {
         let config = self.config.clone();
         self.dir.open_log("t", partition, Some(id), config, NOW)
     }
@@ -72,7 +73,7 @@ impl Broker {
 
     /// Segments lose what was not synced: their length, or only their content. Returns the number
     /// of lost bytes.
-    fn cut_power(self, keep_length: bool) -> u64 {
+    pub(super) fn cut_power(self, keep_length: bool) -> u64 {
         let files = self.dir.state().faults.synced_bytes.lock().clone();
         let mut lost = 0;
         for (path, synced) in files {
@@ -146,7 +147,7 @@ fn zero(path: &Path) {
     fs::write(path, vec![0; fs::read(path).unwrap().len()]).unwrap();
 }
 
-fn journal_files(home: &Home) -> Vec<String> {
+pub(super) fn journal_files(home: &Home) -> Vec<String> {
     let entries = fs::read_dir(home.root()).unwrap();
     let names = entries.map(|it| it.unwrap().file_name().into_string().unwrap());
     let of_journal = |name: &String| name.starts_with("journal") || name.starts_with("replay");
@@ -308,10 +309,15 @@ fn an_interrupted_checkpoint_replays_both_generations_and_detects_a_gap_between_
 #[test]
 fn an_interrupted_replay_or_removal_is_repeated() {
     let (home, contents) = crashed();
-    let replayed = crate::journal::replay(home.root(), |_| false).unwrap();
-    assert_eq!(replayed.unwrap().restored_bytes, contents[2].len() as u64);
+    let restored_bytes = || {
+        let (replay, mut replayed) = (Replay::read(home.root()).unwrap(), Replayed::default());
+        let key = ("t".to_owned(), 0);
+        replay.unwrap().apply(&key, false, &mut replayed).unwrap();
+        replayed.restored_bytes
+    };
+    assert_eq!(restored_bytes(), contents[2].len() as u64);
     fs::write(home.segment(0, "log"), &contents[2][..10]).unwrap();
-    crate::journal::replay(home.root(), |_| false).unwrap();
+    restored_bytes();
     let [first, _] = data_files(&home);
     let checkpoint = home.root().join("replay-checkpoint");
     fs::rename(&checkpoint, checkpoint.with_extension("inactive")).unwrap();

@@ -233,8 +233,16 @@ impl FetchPolicy for FollowerPolicy {
                 }
             }
         }
+        let mut moved = Vec::new();
         for partition in touched() {
-            if let Err(error) = partition.follow_log_start() {
+            match partition.follow_log_start() {
+                Ok(true) => moved.push(&**partition),
+                Ok(false) => {}
+                Err(error) => self.block(partition, &error),
+            }
+        }
+        for (partition, stored) in moved.iter().zip(Partition::store_log_starts(&moved)) {
+            if let Err(error) = stored {
                 self.block(partition, &error);
             }
         }

@@ -1,4 +1,4 @@
-//! Detects a log directory that was restored from an older copy.
+//! Detects a log directory that was restored from an older copy, or has lost its journal.
 //!
 //! Each process adds its incarnation id to a file in every log directory before it registers. A
 //! directory that lacks the id of the broker's last registration was copied before that process
@@ -14,6 +14,7 @@ use std::time::Duration;
 use tarn_controller::plan::plan_stale_directories;
 use tarn_controller::{ApiError, Controller};
 use tarn_log::LogDir;
+use tarn_metadata::{BrokerImage, FORMAT_VERSION};
 use tarn_replica::directory_id;
 use tarn_types::NodeId;
 use tarn_wire::Uuid;
@@ -27,6 +28,8 @@ const FILE: &str = "incarnations";
 const STALE: &str = "stale\n";
 /// Earlier ids that are kept: their registrations may still be committed. All fit in one sector.
 const KEPT_MAX: usize = 16;
+/// Releases that support this format keep the record of whether a directory has a journal.
+const JOURNAL_MARKER_FORMAT: i16 = 4;
 
 /// Registers the broker. Its replicas in stale directories lose their eligibility for leadership.
 pub(super) async fn register(
@@ -45,7 +48,8 @@ pub(super) async fn register(
     let is_stale = |dir: &&Arc<LogDir>| {
         let is_marked = || fs::read(dir.path().join(FILE)).is_ok_and(|it| it == STALE.as_bytes());
         last.zip(directory_id(dir)).is_some_and(|(last, id)| {
-            is_marked()
+            reports_lost_journal(dir, last)
+                || is_marked()
                 || last.log_dirs.contains(&id) && !read(dir.path()).contains(&last.incarnation)
         })
     };
@@ -77,7 +81,31 @@ pub(super) async fn register(
         // Only now: after a crash before this point the directory is found stale again.
         stamp(dir);
     }
+    for dir in dirs {
+        let accepted = dir.accept_lost_journal();
+        accepted.map_err(|error| StartError::LogDir {
+            path: dir.path().to_owned(),
+            reason: error.to_string(),
+        })?;
+    }
     Ok(registration)
+}
+
+/// Logs the loss of the journal that the process of `last` left, and returns whether there is one.
+fn reports_lost_journal(dir: &LogDir, last: &BrokerImage) -> bool {
+    // After a rollback, the earlier release removes the journal without the record of it.
+    let mut features = last.features.iter();
+    let kept_record = features
+        .any(|feature| feature.name == FORMAT_VERSION && feature.max >= JOURNAL_MARKER_FORMAT);
+    let is_lost = dir.has_lost_journal() && kept_record;
+    if is_lost {
+        tracing::error!(
+            dir = %dir.path().display(),
+            "the journal of the log directory is missing after an unclean shutdown; acknowledged \
+             records are lost unless another replica has them"
+        );
+    }
+    is_lost
 }
 
 /// Makes a directory stale, also if an operator later removes the reason why it cannot be opened.
