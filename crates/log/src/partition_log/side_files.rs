@@ -29,6 +29,8 @@ pub(super) struct Metadata {
     pub(super) content: PartitionMetadata,
     /// The folder is not this log's any more.
     pub(super) gone: bool,
+    /// The log start offset was written without a sync.
+    is_start_unsynced: bool,
 }
 
 impl PartitionLog {
@@ -37,7 +39,8 @@ impl PartitionLog {
     pub fn keep_log_start(&self, durable: bool) -> Result<(), LogError> {
         let mut metadata = self.metadata.lock();
         let start = self.log_start_offset();
-        let known = metadata.content.log_start.is_some_and(|s| s >= start);
+        let known = metadata.content.log_start.is_some_and(|s| s >= start)
+            && !(durable && metadata.is_start_unsynced);
         if metadata.gone || known || start == 0 || self.segments.load().is_empty() {
             return Ok(());
         }
@@ -47,6 +50,7 @@ impl PartitionLog {
         };
         self.write_metadata(&content, durable)?;
         metadata.content = content;
+        metadata.is_start_unsynced = !durable;
         Ok(())
     }
     /// Whether [`Self::keep_log_start`] has anything to write beyond what the first segment says.
