@@ -22,6 +22,9 @@ const LOG_START_GATHER_MS: u64 = 100;
 /// How often logs are tried again that could not be opened.
 const REOPEN_MS: u64 = 5_000;
 
+/// How often the work on a journal is retried that a full disk has prevented.
+const JOURNAL_RETRY: Duration = Duration::from_secs(1);
+
 /// A log directory as DescribeLogDirs shows it.
 #[derive(Clone, Debug)]
 pub struct LogDirDescription {
@@ -45,6 +48,9 @@ impl ReplicaManager {
         );
         self.tasks.spawn(self.clone().reopen());
         self.tasks.spawn(self.clone().keep_cleaning());
+        for dir in self.dirs.iter() {
+            self.tasks.spawn(self.clone().retry_journal(dir.clone()));
+        }
         self.start_scrubs();
         self.tasks.spawn(self.clone().checkpoint_by_bytes());
         self.tasks.spawn(self.clone().keep_log_starts());
@@ -79,6 +85,19 @@ impl ReplicaManager {
         let pause = || tokio::time::sleep(Duration::from_millis(REOPEN_MS));
         while self.cancel.run_until_cancelled(pause()).await.is_some() {
             self.open_again().await;
+        }
+    }
+
+    async fn retry_journal(self: Arc<Self>, dir: Arc<LogDir>) {
+        let pause = || tokio::time::sleep(JOURNAL_RETRY);
+        while self.cancel.run_until_cancelled(pause()).await.is_some() {
+            if dir.journal_needs_space() && dir.state().offline_reason().is_none() {
+                let retried = dir.clone();
+                let job = self.tasks.spawn_blocking(move || retried.retry_journal());
+                if let Ok(Err(error)) = job.await {
+                    warn!(dir = %dir.path().display(), %error, "cannot update the journal");
+                }
+            }
         }
     }
 
