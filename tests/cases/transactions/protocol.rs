@@ -208,6 +208,13 @@ fn late_requests(port: u16, topic: &str) {
     assert_eq!((late.clone().end(5, true), new.abort_marker(2)), (90, 47));
     assert_eq!((new.end(5, true), new.end(5, false)), (0, 0));
 
+    let mut first = Raw::init(port, &unique("first"), topic);
+    assert_eq!(
+        (first.produce(12, 1, "overtakes"), first.end(5, false)),
+        (45, 0),
+        "a producer without state starts at sequence 0"
+    );
+
     let mut unknown = Raw {
         id: unique("unknown"),
         producer_id: 1 << 20,
