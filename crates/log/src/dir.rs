@@ -273,8 +273,8 @@ impl LogDir {
             .get(&(topic.to_owned(), partition))
             .cloned()
     }
-    /// Removes the checkpoint and journal entries of partitions that are about to be deleted, all at
-    /// once. [`LogDir::delete_log`] would write and sync the files once for each of them.
+    /// Removes the checkpoint and journal entries of partitions that are about to be deleted, all
+    /// at once. [`LogDir::delete_log`] would write and sync the files once for each of them.
     pub fn prepare_deletions(&self, goes: impl Fn(&str, i32) -> bool) -> Result<(), LogError> {
         self.state.check_online()?;
         self.discard_journaled(&goes)?;

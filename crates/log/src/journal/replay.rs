@@ -223,7 +223,7 @@ fn collect(frame: &[u8], (index, position): (usize, u64), logs: &mut Logs) -> Op
     Some(has_append)
 }
 
-/// Writes the entries of one log to its segments. Returns false if bytes before an entry are missing.
+/// Writes the entries of one log. Returns false if bytes before an entry are missing.
 fn apply(
     folder: &Path,
     appends: &Appends,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
+use tarn_types::driven;
 
 use super::PartitionLog;
 use super::journaled::Mark;
@@ -91,6 +92,11 @@ pub(crate) fn in_parallel(
         let outcome = work(log);
         outcomes.lock()[index] = outcome;
     };
+    if driven::is_enabled() {
+        // A simulation must control every thread.
+        run();
+        return outcomes.into_inner();
+    }
     std::thread::scope(|scope| {
         for _ in 1..PARALLEL_THREADS_MAX.min(logs.len()) {
             // If a thread cannot be started, the others do its share.
