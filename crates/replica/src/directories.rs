@@ -140,7 +140,7 @@ impl Directories {
                 PathBuf::from(folder),
                 format!(
                     "the partition is in log directory {assigned}, which is missing; mount it and \
-                     add it to log.dirs, or delete the topic to discard its data"
+                     add it to log.dirs"
                 ),
             );
         };
@@ -153,6 +153,29 @@ impl Directories {
             paths(&holders)
         );
         missing(dir.path().join(folder), reason)
+    }
+
+    /// The directories for further replicas of `node`, one for each: the online directory with the
+    /// fewest replicas by then, as the controller chooses for new partitions.
+    pub(crate) fn least_loaded_in_turn(
+        &self,
+        image: &Image,
+        node: NodeId,
+    ) -> impl Iterator<Item = Uuid> + use<> {
+        let ids = self.online_ids();
+        let mut counts = vec![0_usize; ids.len()];
+        for topic in image.topics().iter() {
+            for (_, assigned) in assigned_here(topic, node) {
+                if let Some(at) = ids.iter().position(|id| *id == assigned) {
+                    counts[at] += 1;
+                }
+            }
+        }
+        std::iter::from_fn(move || {
+            let at = (0..ids.len()).min_by_key(|at| counts[*at])?;
+            counts[at] += 1;
+            Some(ids[at])
+        })
     }
 
     /// For partitions without a directory in the metadata: that with the fewest logs.

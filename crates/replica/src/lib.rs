@@ -27,6 +27,7 @@ mod background;
 mod cleaning;
 mod directories;
 mod disk;
+mod disk_work;
 mod durability;
 mod error;
 mod fetch;

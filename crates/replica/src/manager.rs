@@ -1,42 +1,35 @@
 //! [`ReplicaManager`]: brings the partitions of this broker in line with the metadata image.
 //!
-//! Opening, recovering and deleting logs happens on blocking threads, several partitions at a time;
-//! a partition whose log cannot be opened is offline by itself. Nothing is deleted because it is
-//! *missing* from an image: only the deletion of its topic deletes a partition, and a reassignment
-//! that gives it to others. What lies on disk without being in the image at start is set aside
-//! under another name.
+//! An image is put in force in memory. The logs that it adds and removes are left to `disk_work`,
+//! so that no disk delays the next image. Nothing is deleted because it is *missing* from an image:
+//! only the deletion of its topic deletes a partition, and a reassignment that gives it to others.
+//! What lies on disk without being in the image at start is set aside under another name.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tarn_log::{LogDir, LogError, OFFLINE_AFTER, PartitionLog, Responsiveness, SyncPolicy, Syncer};
+use tarn_log::{LogDir, OFFLINE_AFTER, PartitionLog, SyncPolicy, Syncer};
 use tarn_metadata::{Change, Delta, Image, Membership, PartitionImage, ResourceType, TopicImage};
-use tarn_types::{NodeId, defaults, now_ms};
+use tarn_types::{NodeId, defaults};
 use tarn_wire::{Str, Uuid};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::{error, info, warn};
+use tracing::error;
 
 use crate::cleaning::CleanerConfig;
 use crate::directories::Directories;
+use crate::disk_work::{BLOCKING_JOBS_MAX, Backlog, OpenJob};
 use crate::durability::Durability;
 use crate::error::ReplicaError;
+use crate::health;
 use crate::hosted::{Hosted, HostedPartitions};
 use crate::isr::IsrWriter;
 use crate::partition::{Assignment, Partition};
 use crate::shared::Shared;
 use crate::topic_config::{self, BrokerValues, TopicConfig};
-use crate::{health, unused};
-
-/// Logs opened, recovered or deleted at the same time.
-const BLOCKING_JOBS_MAX: usize = 8;
-
-/// How often a caller that waits for such work checks whether the disks still answer.
-const JOB_CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// Syncs under way at the same time. They wait for the disk, not for a core, and syncs of several
 /// files share one commit of the file system's journal.
@@ -125,9 +118,11 @@ pub struct ReplicaManager {
     /// An image was applied: who leads what may be another one.
     pub(crate) roles_changed: Notify,
     /// How far the partitions have followed the metadata.
-    progress: watch::Sender<Progress>,
-    /// One image is applied at a time, in order.
-    pub(crate) applying: tokio::sync::Mutex<()>,
+    pub(crate) progress: watch::Sender<Progress>,
+    /// Held while `hosted` or the image changes, and never during disk work.
+    pub(crate) applying: tokio::sync::Mutex<Backlog>,
+    /// Held while logs are opened or deleted. Taken before `applying`.
+    pub(crate) disk_work: tokio::sync::Mutex<()>,
     /// Offset of the image by which the logs were opened at the start.
     opened_at: i64,
     pub(crate) tasks: TaskTracker,
@@ -144,24 +139,6 @@ pub struct Progress {
     /// The logs that this image adds and removes are opened and deleted, too.
     pub complete: i64,
 }
-
-/// A log to open.
-#[derive(Clone)]
-pub(crate) struct OpenJob {
-    pub(crate) topic: Str,
-    pub(crate) topic_id: Uuid,
-    pub(crate) index: i32,
-    pub(crate) directory: Uuid,
-    pub(crate) assignment: Assignment,
-    /// What is on disk is of no use: it is set aside, and copied anew from the leader.
-    pub(crate) is_damaged: bool,
-    /// Membership in a mirror, and whether readers see only what is on disk while it lasts.
-    pub(crate) membership: (Option<Arc<Membership>>, bool),
-    pub(crate) config: TopicConfig,
-}
-
-/// A log to open, and what became of it.
-type Opened = (OpenJob, Result<Arc<PartitionLog>, LogError>);
 
 impl ReplicaManager {
     /// Opens the log directories and every partition `image` assigns to this broker, and starts the
@@ -216,7 +193,8 @@ impl ReplicaManager {
                 in_force: -1,
                 complete: -1,
             }),
-            applying: tokio::sync::Mutex::new(()),
+            applying: tokio::sync::Mutex::default(),
+            disk_work: tokio::sync::Mutex::default(),
             opened_at: image.offset(),
             tasks: TaskTracker::new(),
             cancel: CancellationToken::new(),
@@ -235,7 +213,7 @@ impl ReplicaManager {
         self.shared.image.load_full()
     }
 
-    /// How far the partitions have followed the metadata; changes twice with each image.
+    /// How far the partitions have followed the metadata.
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.subscribe()
     }
@@ -341,40 +319,42 @@ impl ReplicaManager {
         self.halted.clone()
     }
 
-    /// Brings the partitions in line with `image`; `delta` says what changed. Call it for each
-    /// image in order. Guards and leader epochs are in force when it starts to open logs; it
-    /// returns when the opened and deleted logs are done.
+    /// [`Self::enforce`] followed by [`Self::update_logs`].
     pub async fn apply(&self, image: Arc<Image>, delta: &Delta) {
-        let _one_at_a_time = self.applying.lock().await;
+        self.enforce(image, delta).await;
+        self.update_logs().await;
+    }
+
+    /// Puts the leaders, guards and configs of `image` in force; `delta` says what changed. Call it
+    /// for each image in order. It does not wait for logs to be opened or deleted.
+    pub async fn enforce(&self, image: Arc<Image>, delta: &Delta) {
+        let mut backlog = self.applying.lock().await;
         let before = self.shared.image.swap(image.clone());
         if image.allows_format(JOURNAL_FORMAT) {
             self.dirs.iter().for_each(|dir| dir.enable_journal());
         }
         health::log_unclean_elections(&before, delta, &image, self.config.node_id);
-        let mut to_delete = Vec::new();
         // The first delta of a subscription names what exists, not what was deleted while the logs
         // were opened. Such a log would be served for the next topic of its name.
         if before.offset() == self.opened_at && image.offset() > self.opened_at {
             let ids = before.topics().iter().map(|topic| topic.id);
             for id in ids.filter(|id| image.topic_by_id(id).is_none()) {
-                let gone = self.hosted.remove_topic(&id);
-                to_delete.extend(gone.into_iter().map(|one| (id, true, one)));
+                backlog.delete(id, self.hosted.remove_topic(&id), true);
             }
         }
-        let mut to_open = Vec::new();
         for (id, change) in &delta.topics {
-            let gone = if change.change == Change::Deleted {
-                self.hosted.remove_topic(id)
-            } else {
-                self.update_topic(&image, id, &mut to_open);
-                self.take_reassigned(&image, id)
-            };
-            let topic_is_gone = change.change == Change::Deleted;
-            to_delete.extend(gone.into_iter().map(|one| (*id, topic_is_gone, one)));
+            if change.change == Change::Deleted {
+                backlog.delete(*id, self.hosted.remove_topic(id), true);
+                continue;
+            }
+            if !self.update_topic(&image, id) {
+                backlog.open(*id);
+            }
+            backlog.delete(*id, self.take_reassigned(&image, id), false);
         }
         for topic in &delta.memberships {
             if let Some(topic) = image.topic(topic) {
-                self.update_topic(&image, &topic.id, &mut Vec::new());
+                self.update_topic(&image, &topic.id);
             }
         }
         self.apply_throttles(&image);
@@ -389,13 +369,6 @@ impl ReplicaManager {
             .send_modify(|progress| progress.in_force = image.offset());
         self.roles_changed.notify_one();
         self.shared.health_changed.notify_one();
-        self.delete(to_delete).await;
-        if !to_open.is_empty() {
-            self.open(to_open).await;
-            self.roles_changed.notify_one();
-        }
-        self.progress
-            .send_modify(|progress| progress.complete = image.offset());
     }
 
     /// Takes out what a reassignment gave to other brokers. The metadata has to say so: a partition
@@ -412,39 +385,26 @@ impl ReplicaManager {
         self.hosted.take_partitions(id, is_elsewhere)
     }
 
-    /// Updates what is open of a topic, and collects what is not.
-    fn update_topic(&self, image: &Image, id: &Uuid, to_open: &mut Vec<OpenJob>) {
+    /// Updates the open partitions of a topic. Returns false if some have yet to be opened.
+    fn update_topic(&self, image: &Image, id: &Uuid) -> bool {
         let Some(topic) = image.topic_by_id(id) else {
-            return;
+            return true;
         };
         let membership = self.membership_of(image, topic);
-        let mut config = None;
-        for (index, partition) in topic.partitions.iter().enumerate() {
-            let index = index as i32;
-            let node_id = self.config.node_id;
-            if !partition.replicas.contains(&node_id) {
+        let mut is_complete = true;
+        for (index, partition) in (0..).zip(&topic.partitions) {
+            if !partition.replicas.contains(&self.config.node_id) {
                 continue;
             }
-            let assignment = assignment(partition);
             match self.hosted.by_id(id, index) {
                 Some(Hosted::Online(open)) => {
-                    open.update(assignment, membership.clone());
+                    open.update(assignment(partition), membership.clone());
                 }
                 Some(Hosted::Offline(_)) => {}
-                None => to_open.push(OpenJob {
-                    topic: topic.name.clone(),
-                    topic_id: topic.id,
-                    index,
-                    directory: directory_of(partition, node_id),
-                    assignment,
-                    is_damaged: false,
-                    membership: membership.clone(),
-                    config: config
-                        .get_or_insert_with(|| self.config_of(image, &topic.name))
-                        .clone(),
-                }),
+                None => is_complete = false,
             }
         }
+        is_complete
     }
 
     /// Membership of a topic in a mirror, and whether readers see only what is on disk while it
@@ -479,7 +439,7 @@ impl ReplicaManager {
         }
         for topic in image.topics().iter() {
             if image.membership(&topic.name).is_some() {
-                self.update_topic(image, &topic.id, &mut Vec::new());
+                self.update_topic(image, &topic.id);
             }
         }
     }
@@ -539,168 +499,16 @@ impl ReplicaManager {
         }
     }
 
-    /// Deletes logs. `true` = with their topic, else this broker only has them no more.
-    async fn delete(&self, deleted: Vec<(Uuid, bool, (Str, i32, Hosted))>) {
-        let mut jobs = tokio::task::JoinSet::new();
-        let any = !deleted.is_empty();
-        for (_, topic_is_gone, (_, _, hosted)) in &deleted {
-            // One that could not be opened is deleted all the same: it may be why the topic goes.
-            if let Hosted::Online(partition) = hosted {
-                partition.remove(*topic_is_gone);
-            }
-        }
-        if deleted.len() > 1 {
-            let names = deleted
-                .iter()
-                .map(|(.., (topic, index, _))| (topic.clone(), *index));
-            self.prepare_deletions(Arc::new(names.collect())).await;
-        }
-        for (id, _, (topic, index, _)) in deleted {
-            let dirs = self.dirs.clone();
-            if jobs.len() >= BLOCKING_JOBS_MAX {
-                let _ = tokio::time::timeout(JOB_CHECK_EVERY, jobs.join_next()).await;
-            }
-            jobs.spawn_blocking(move || {
-                for dir in dirs.holders(&topic, index, &id.to_string()) {
-                    match dir.delete_log(&topic, index) {
-                        Ok(()) => info!(%topic, partition = index, "deleted the log"),
-                        Err(error) => {
-                            error!(%topic, partition = index, %error, "deleting the log failed")
-                        }
-                    }
-                }
-            });
-        }
-        self.outwait(jobs).await;
-        if any {
-            // Their checkpoint lines go with the next write, which need not wait for its time.
-            self.dirs.iter().for_each(|dir| dir.state().note_activity());
-            self.shared.log_start.notify_one();
-        }
-    }
-
-    /// Makes the deletion of many logs quicker: the next image, which may bring a failover, waits.
-    async fn prepare_deletions(&self, logs: Arc<BTreeSet<(Str, i32)>>) {
-        let mut jobs = tokio::task::JoinSet::new();
-        for dir in self.dirs.iter() {
-            let has_one = logs
-                .iter()
-                .any(|(topic, index)| dir.get(topic, *index).is_some());
-            if has_one && dir.state().responsiveness() != Responsiveness::Stalled {
-                let (dir, logs) = (dir.clone(), logs.clone());
-                let goes = move |topic: &str, index| logs.contains(&(topic.into(), index));
-                // Each deletion does it again if it has failed, and tells the error.
-                jobs.spawn_blocking(move || drop(dir.prepare_deletions(goes)));
-            }
-        }
-        self.outwait(jobs).await;
-    }
-
-    /// Waits for jobs to end, except for those on a disk that does not answer: they end when it
-    /// does, or with the process.
-    async fn outwait(&self, mut jobs: tokio::task::JoinSet<()>) {
-        loop {
-            match tokio::time::timeout(JOB_CHECK_EVERY, jobs.join_next()).await {
-                Ok(None) => return,
-                Ok(Some(_)) => {}
-                Err(_)
-                    if self
-                        .dirs
-                        .iter()
-                        .any(|d| d.state().responsiveness() == Responsiveness::Stalled) =>
-                {
-                    warn!(
-                        jobs = jobs.len(),
-                        "log deletion is delayed because a disk is not responding"
-                    );
-                    return jobs.detach_all();
-                }
-                Err(_) => {}
-            }
-        }
-    }
-
-    pub(crate) async fn open(&self, to_open: Vec<OpenJob>) {
-        if to_open.is_empty() {
-            return;
-        }
-        let threads = self.config.recovery_threads;
-        let per_job = to_open.len().div_ceil(threads).clamp(1, 64);
-        let mut jobs = tokio::task::JoinSet::new();
-        let mut rest = to_open.into_iter();
-        loop {
-            let batch: Vec<OpenJob> = rest.by_ref().take(per_job).collect();
-            if batch.is_empty() {
-                break;
-            }
-            if jobs.len() >= threads {
-                self.host(jobs.join_next().await);
-            }
-            let (dirs, stop) = (self.dirs.clone(), self.cancel.clone());
-            jobs.spawn_blocking(move || {
-                let open = |job: OpenJob| {
-                    (!stop.is_cancelled()).then(|| {
-                        let log = open_log(&dirs, &job);
-                        (job, log)
-                    })
-                };
-                batch.into_iter().filter_map(open).collect::<Vec<_>>()
-            });
-        }
-        while let Some(done) = jobs.join_next().await {
-            self.host(Some(done));
-        }
-        self.shared.health_changed.notify_one();
-    }
-
     /// Syncs the next log of each directory, where no threads do that. False: there was none.
     pub fn sync_next(&self) -> bool {
         let synced = self.syncers.iter().map(|syncer| syncer.sync_next());
         synced.fold(false, |any, one| any | one)
     }
 
-    fn syncer_of(&self, log: &PartitionLog) -> Arc<Syncer> {
+    pub(crate) fn syncer_of(&self, log: &PartitionLog) -> Arc<Syncer> {
         let of_dir = |dir: &Arc<LogDir>| Arc::ptr_eq(dir.state(), log.dir_state());
         let at = self.dirs.iter().position(of_dir).unwrap_or(0);
         self.syncers[at].clone()
-    }
-
-    fn host(&self, done: Option<Result<Vec<Opened>, tokio::task::JoinError>>) {
-        let opened = match done {
-            Some(Ok(opened)) => opened,
-            Some(Err(error)) => return error!(%error, "the task that opens logs failed"),
-            None => return,
-        };
-        for (job, log) in opened {
-            let hosted = match log {
-                Ok(log) => Hosted::Online(Partition::new(
-                    (job.topic.clone(), job.topic_id, job.index),
-                    (log.clone(), self.syncer_of(&log)),
-                    job.assignment,
-                    job.membership,
-                    &job.config,
-                    self.shared.clone(),
-                )),
-                Err(error) => {
-                    error!(
-                        topic = %job.topic, partition = job.index, %error,
-                        "failed to open the log; the partition is offline"
-                    );
-                    let reason = Arc::from(error.to_string());
-                    let is_damaged =
-                        matches!(error, LogError::Damaged { .. } | LogError::Missing { .. });
-                    if is_damaged || error.is_shortage() {
-                        self.unopened.lock().push(OpenJob {
-                            is_damaged,
-                            ..job.clone()
-                        });
-                    }
-                    Hosted::Offline(reason)
-                }
-            };
-            self.hosted
-                .insert(&job.topic, job.topic_id, job.index, hosted);
-        }
     }
 }
 
@@ -759,19 +567,4 @@ pub(crate) fn directory_of(partition: &PartitionImage, node: NodeId) -> Uuid {
 /// Whether the metadata gives the partition to other brokers only.
 pub(crate) fn is_elsewhere(partition: &PartitionImage, node: NodeId) -> bool {
     !partition.replicas.is_empty() && !partition.replicas.contains(&node)
-}
-
-fn open_log(dirs: &Directories, job: &OpenJob) -> Result<Arc<PartitionLog>, LogError> {
-    let id = job.topic_id.to_string();
-    let dir = dirs.of(&job.topic, job.index, &id, job.directory)?;
-    if job.is_damaged {
-        unused::set_damaged_aside(dir, &job.topic, job.index)?;
-    }
-    dir.open_log(
-        &job.topic,
-        job.index,
-        Some(&id),
-        job.config.log.clone(),
-        now_ms(),
-    )
 }

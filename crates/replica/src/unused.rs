@@ -1,6 +1,7 @@
 //! Folders of partitions that are of no use here: those that the metadata does not give to this
 //! broker, and those that cannot be opened. They are set aside under another name, never deleted.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +11,17 @@ use tarn_metadata::{Image, PartitionImage};
 use tarn_types::{NodeId, topics};
 use tracing::{error, warn};
 
-use crate::directories::Located;
+use crate::directories::{Directories, Located};
+use crate::disk_work::OpenJob;
 use crate::hosted::Hosted;
-use crate::manager::{OpenJob, ReplicaManager, assignment, directory_of, is_elsewhere};
+use crate::isr::IsrError;
+use crate::manager::{ReplicaManager, assignment, directory_of, is_elsewhere};
 use crate::partition::Partition;
 
 /// Longest wait for the controller to note new directories.
 const PLACE_WAIT_MAX: Duration = Duration::from_secs(30);
+/// Logs that are opened again at a time. New partitions get their turn in between.
+const REOPEN_LOGS_MAX: usize = 512;
 
 impl ReplicaManager {
     /// Tries once more to open what could not be opened, if it is still wanted: for want of
@@ -29,38 +34,33 @@ impl ReplicaManager {
             return;
         }
         self.leave_lost_directories(&jobs).await;
-        let _one_at_a_time = self.applying.lock().await;
-        let (image, node) = (self.image(), self.config.node_id);
-        let (mut wanted, mut later) = (Vec::new(), Vec::new());
-        for mut job in jobs {
-            let Some(topic) = image.topic_by_id(&job.topic_id) else {
-                continue;
-            };
-            let there = topic.partition(job.index);
+        for slice in jobs.chunks(REOPEN_LOGS_MAX) {
+            let _disk_work = self.disk_work.lock().await;
+            let image = self.image();
+            self.open(self.ready_to_open(slice, &image), &image).await;
+        }
+    }
+
+    /// The jobs that can run now. Those that must wait are queued again, and obsolete ones dropped.
+    fn ready_to_open(&self, jobs: &[OpenJob], image: &Image) -> Vec<OpenJob> {
+        let (mut ready, mut later) = (Vec::new(), Vec::new());
+        for mut job in jobs.iter().cloned() {
             let hosted = self.hosted.by_id(&job.topic_id, job.index);
-            let Some(partition) = there.filter(|partition| !is_elsewhere(partition, node)) else {
-                continue;
-            };
-            if !matches!(hosted, Some(Hosted::Offline(_))) {
+            if !matches!(hosted, Some(Hosted::Offline(_))) || !self.refresh(&mut job, image) {
                 continue;
             }
-            job.assignment = assignment(partition);
-            job.membership = self.membership_of(&image, topic);
-            job.config = self.config_of(&image, &topic.name);
-            job.directory = directory_of(partition, node);
+            let can_be_copied = image
+                .partition_by_id(&job.topic_id, job.index)
+                .is_some_and(|partition| others_have_it(partition, self.config.node_id));
             let is_placed = !self.dirs.is_lost(&job.directory);
-            let may_open = !job.is_damaged || (others_have_it(partition, node) && is_placed);
-            if may_open {
-                wanted.push(job);
+            if !job.is_damaged || (can_be_copied && is_placed) {
+                ready.push(job);
             } else {
                 later.push(job);
             }
         }
         self.unopened.lock().extend(later);
-        if !wanted.is_empty() {
-            self.open(wanted).await;
-            self.roles_changed.notify_one();
-        }
+        ready
     }
 
     /// Takes a corrupt replica offline once others have its records. [`Self::open_again`] then sets
@@ -96,15 +96,15 @@ impl ReplicaManager {
     /// Has replicas placed anew that the metadata has in a directory that is not there. Only while
     /// every directory of `log.dirs` is there: else it may be the one that is to be mounted.
     async fn leave_lost_directories(&self, jobs: &[OpenJob]) {
-        let directories = self.dirs.online_ids();
+        let online = self.dirs.online_ids().len();
         let Some(writer) = self.isr_writer.get() else {
             return;
         };
-        if directories.is_empty() || directories.len() < self.config.log_dirs.len() {
+        if online == 0 || online < self.config.log_dirs.len() {
             return;
         }
         let (image, node) = (self.image(), self.config.node_id);
-        let is_lost = |job: &&OpenJob| {
+        let is_lost = |image: &Image, job: &OpenJob| {
             let partition = image.partition_by_id(&job.topic_id, job.index);
             job.is_damaged
                 && partition.is_some_and(|partition| {
@@ -112,25 +112,34 @@ impl ReplicaManager {
                         && self.dirs.is_lost(&directory_of(partition, node))
                 })
         };
-        let lost = jobs.iter().filter(is_lost).zip(directories.iter().cycle());
+        let lost: Vec<&OpenJob> = jobs.iter().filter(|job| is_lost(&image, job)).collect();
+        let Some(&last) = lost.last() else {
+            return;
+        };
+        let directories = self.dirs.least_loaded_in_turn(&image, node);
         let placed: Vec<Located> = lost
+            .iter()
+            .zip(directories)
             .map(|(job, directory)| Located {
                 topic_id: job.topic_id,
                 partition: job.index,
-                directory: *directory,
+                directory,
             })
             .collect();
-        if placed.is_empty() {
-            return;
-        }
         warn!(
             partitions = placed.len(),
             "the log directory of these partitions is missing; replicating them again from their \
              leaders"
         );
         // They are opened once the metadata says so.
-        let noted = tokio::time::timeout(PLACE_WAIT_MAX, writer.place(placed)).await;
-        if let Ok(Err(error)) = noted {
+        let mut progress = self.progress();
+        let noted = tokio::time::timeout(PLACE_WAIT_MAX, async {
+            writer.place(placed).await?;
+            // The sender lives as long as this manager.
+            let _ = progress.wait_for(|_| !is_lost(&self.image(), last)).await;
+            Ok::<_, IsrError>(())
+        });
+        if let Some(Ok(Err(error))) = self.cancel.run_until_cancelled(noted).await {
             warn!(%error, "cannot record the new log directories of these partitions in the \
                 metadata yet");
         }
@@ -206,14 +215,52 @@ fn is_stray(image: &Image, node: NodeId, found: &tarn_log::PartitionDir) -> bool
     !same_id || partition.is_none_or(|partition| is_elsewhere(partition, node))
 }
 
+fn path_in(dir: &LogDir, job: &OpenJob) -> PathBuf {
+    dir.path().join(format!("{}-{}", job.topic, job.index))
+}
+
+/// Removes the checkpoint entries of the damaged logs that have no directory, with one write for
+/// all of them. An entry that remains keeps its log from opening until the next attempt.
+pub(crate) fn forget_missing(dirs: &Directories, jobs: &[OpenJob]) {
+    for dir in dirs.iter() {
+        let is_missing = |job: &&OpenJob| {
+            let home = dirs.of(
+                &job.topic,
+                job.index,
+                &job.topic_id.to_string(),
+                job.directory,
+            );
+            home.is_ok_and(|home| Arc::ptr_eq(home, dir))
+                && matches!(path_in(dir, job).try_exists(), Ok(false))
+        };
+        let damaged = jobs.iter().filter(|job| job.is_damaged);
+        let missing: BTreeSet<(&str, i32)> = damaged
+            .filter(is_missing)
+            .map(|job| (job.topic.as_str(), job.index))
+            .collect();
+        if !missing.is_empty()
+            && let Err(error) = dir.forget_lines(|topic, index| !missing.contains(&(topic, index)))
+        {
+            warn!(
+                dir = %dir.path().display(), %error,
+                "failed to remove the checkpoint entries of missing partitions"
+            );
+        }
+    }
+}
+
 /// Makes way for a new copy of a partition.
-pub(crate) fn set_damaged_aside(dir: &LogDir, topic: &str, partition: i32) -> Result<(), LogError> {
-    let is_it = |found: &PartitionDir| found.topic == topic && found.partition == partition;
-    let Some(damaged) = dir.scan()?.into_iter().find(is_it) else {
-        // Its folder is gone; what proves that it was there has to go too.
-        return dir.forget_lines(|t, p| (t, p) != (topic, partition));
+pub(crate) fn set_damaged_aside(dir: &LogDir, job: &OpenJob) -> Result<(), LogError> {
+    let damaged = PartitionDir {
+        topic: job.topic.to_string(),
+        partition: job.index,
+        topic_id: None,
+        path: path_in(dir, job),
     };
-    let to: PathBuf = dir.set_aside(&damaged)?;
+    if matches!(damaged.path.try_exists(), Ok(false)) {
+        return Ok(());
+    }
+    let to = dir.set_aside(&damaged)?;
     warn!(
         from = %damaged.path.display(), to = %to.display(),
         "set aside a corrupt partition; replicating it again from its leader"

@@ -17,6 +17,7 @@ use tarn_types::{system_clock, topics};
 use tarn_wire::messages::BrokerRegistrationRequest;
 use tarn_wire::messages::broker_registration_request::Listener as WireListener;
 use tarn_wire::{ErrorCode, Str, Uuid};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, Listener, keys};
@@ -179,8 +180,22 @@ pub(crate) fn groups(
 }
 
 /// Carries every image to partitions first, then to the coordinators, until `stop`. (Mirrors
-/// follow by themselves, behind the partitions.)
+/// follow by themselves, behind the partitions.) Logs are opened and deleted alongside, so that a
+/// leader change never waits for them.
 pub(crate) async fn follow_metadata(node: Arc<Node>, stop: CancellationToken) {
+    let (followed, mut pending) = watch::channel(-1);
+    let update_logs = async {
+        while pending.changed().await.is_ok() {
+            let offset = *pending.borrow_and_update();
+            node.replicas.update_logs().await;
+            node.applied.reached(offset);
+        }
+    };
+    tokio::join!(follow_images(&node, stop, followed), update_logs);
+}
+
+/// Does what each image requires in memory, and then sends its offset to `followed`.
+async fn follow_images(node: &Arc<Node>, stop: CancellationToken, followed: watch::Sender<i64>) {
     let mut images = node.controller.subscribe();
     let mut before: Option<Arc<Image>> = None;
     let mut reassignments = tokio::task::JoinSet::new();
@@ -190,7 +205,7 @@ pub(crate) async fn follow_metadata(node: Arc<Node>, stop: CancellationToken) {
             next = images.next() => next,
         };
         let Some((image, delta)) = next else { return };
-        node.replicas.apply(image.clone(), &delta).await;
+        node.replicas.enforce(image.clone(), &delta).await;
         node.share_state.apply(&image, &delta);
         node.groups.apply(&image, &delta);
         node.transactions.apply(&image, &delta);
@@ -202,7 +217,7 @@ pub(crate) async fn follow_metadata(node: Arc<Node>, stop: CancellationToken) {
             || !delta.memberships.is_empty()
             || delta.topics.values().any(matters)
         {
-            internal_topics::grow(&node, &image, &mut reassignments);
+            internal_topics::grow(node, &image, &mut reassignments);
         }
         node.live.follow(&node.config, &image);
         node.connections
@@ -214,7 +229,7 @@ pub(crate) async fn follow_metadata(node: Arc<Node>, stop: CancellationToken) {
         if !delta.configs.is_empty() {
             node.config.warn_of_unapplied(before.as_deref(), &image);
         }
-        node.applied.reached(image.offset());
+        followed.send_replace(image.offset());
         before = Some(image);
     }
 }

@@ -57,10 +57,16 @@ impl World {
     }
 
     pub(crate) async fn apply(&mut self, records: &[Record]) {
+        self.enforce(records).await;
+        self.replicas.update_logs().await;
+    }
+
+    /// Puts the records in force without opening or deleting logs.
+    pub(crate) async fn enforce(&mut self, records: &[Record]) {
         let offset = self.image.offset() + records.len() as i64;
         let (image, delta) = self.image.apply(records, offset, 1).expect("records fit");
         self.image = image.clone();
-        self.replicas.apply(Arc::new(image), &delta).await;
+        self.replicas.enforce(Arc::new(image), &delta).await;
     }
 
     /// A topic with one partition led here at epoch 0.
