@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
+use crate::clock_steps::ClockSteps;
 use crate::error::CoordinatorError;
 use crate::runtime::RuntimeConfig;
 use crate::shard::{CoordinatorRecord, LoadedMarker, LoadedRecord, Outcome, ReplayError, Shard};
@@ -124,6 +125,7 @@ pub(crate) struct EventLoop<S: Shard> {
 /// State of the loop while the shard is served.
 struct Serving<S> {
     shard: S,
+    clock_steps: ClockSteps,
     /// Replies in event order, each with the offset up to which the log must be durable first.
     pending: VecDeque<(i64, Box<dyn Event<S>>)>,
     /// First offset after the last append.
@@ -151,6 +153,7 @@ impl<S: Shard> EventLoop<S> {
             self.activations.send_modify(|count| *count += 1);
             let mut serving = Serving {
                 shard,
+                clock_steps: ClockSteps::new((self.clock)()),
                 pending: VecDeque::new(),
                 appended: end,
                 durable: end,
@@ -210,6 +213,7 @@ impl<S: Shard> EventLoop<S> {
     async fn load(&self) -> (S, i64) {
         let mut pause_ms = LOAD_RETRY_MS.0;
         loop {
+            self.store.opened(self.led()).await;
             let started = Instant::now();
             match self.load_once().await {
                 Ok((mut shard, end, records)) => {
@@ -311,10 +315,11 @@ impl<S: Shard> EventLoop<S> {
                     self.store.durable(self.led(), serving.appended),
                 ));
             }
+            let now = self.now_ms(serving);
             let sleep_ms = serving
                 .shard
                 .next_deadline_ms()
-                .map(|at| at.saturating_sub((self.clock)()).clamp(0, SLEEP_MS_MAX));
+                .map(|at| at.saturating_sub(now).clamp(0, SLEEP_MS_MAX));
             tokio::select! {
                 biased;
                 () = cancel.cancelled() => return Ok(()),
@@ -326,7 +331,7 @@ impl<S: Shard> EventLoop<S> {
                     serving.release();
                 }
                 () = slept(sleep_ms) => {
-                    let now = (self.clock)();
+                    let now = self.now_ms(serving);
                     if serving.shard.next_deadline_ms().is_some_and(|at| at <= now) {
                         let due = |shard: &mut S, now_ms| shard.on_deadline(now_ms);
                         self.take(serving, Submitted::new(due), now)?;
@@ -334,11 +339,20 @@ impl<S: Shard> EventLoop<S> {
                 }
                 event = self.queue.recv(), if serving.pending.len() < PENDING_REPLIES_MAX => {
                     let Some(event) = event else { return Ok(()) };
-                    let now = (self.clock)();
+                    let now = self.now_ms(serving);
                     self.take(serving, event, now)?;
                 }
             }
         }
+    }
+
+    /// Reads the wall clock. If it was set, the shard is told before it sees the new time.
+    fn now_ms(&self, serving: &mut Serving<S>) -> i64 {
+        let now_ms = (self.clock)();
+        if let Some(step_ms) = serving.clock_steps.take(now_ms) {
+            serving.shard.clock_stepped(step_ms);
+        }
+        now_ms
     }
 
     /// Takes one event through decision and append; its reply waits for the disk.

@@ -19,6 +19,7 @@
 //!   setting.
 //! * Queues are bounded; every task belongs to the runtime and ends with it.
 
+mod clock_steps;
 mod error;
 mod event_loop;
 mod growth;

@@ -94,6 +94,12 @@ pub trait Shard: Send + 'static {
         None
     }
 
+    /// The wall clock was set forward or back by `step_ms`. A shard adds it to the deadlines of its
+    /// timeouts, so that they keep measuring elapsed time.
+    fn clock_stepped(&mut self, step_ms: i64) {
+        let _ = step_ms;
+    }
+
     /// A deadline has passed. Must move [`Shard::next_deadline_ms`] beyond `now_ms`.
     fn on_deadline(&mut self, now_ms: i64) -> Outcome {
         let _ = now_ms;

@@ -41,6 +41,11 @@ pub struct LedPartition {
 /// The partitions of one internal topic on this broker. Every call fails when this broker does not
 /// lead the partition under the epoch of the caller.
 pub trait Store: Send + Sync + 'static {
+    /// Resolves when the partition's log is open, or could not be opened.
+    fn opened(&self, led: LedPartition) -> BoxFuture<'static, ()> {
+        let _ = led;
+        Box::pin(async {})
+    }
     /// Log start and log end offset.
     fn bounds(&self, led: LedPartition) -> Result<(i64, i64), CoordinatorError>;
     /// Reads about `max_bytes` from `offset` on, at least one batch. May block on disk.
@@ -50,8 +55,9 @@ pub trait Store: Send + Sync + 'static {
         offset: i64,
         max_bytes: usize,
     ) -> Result<Chunk, CoordinatorError>;
-    /// Appends as one batch with timestamp `now_ms`; gives the offset after it. Writes to the page
-    /// cache only. With a `transaction` the batch belongs to it.
+    /// Appends with timestamp `now_ms`; gives the offset after the records. Writes to the page
+    /// cache only. With a `transaction` they belong to it, and all or none are appended. Otherwise
+    /// a failure may leave the first ones in the log, as a crash may.
     fn append(
         &self,
         led: LedPartition,
@@ -74,9 +80,11 @@ pub trait Store: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<(), CoordinatorError>>;
 }
 
-/// Batches are closed when they reach this size, so that a large decision does not make one huge
-/// batch.
+/// Batches are closed before they exceed this size or a segment, so that a large decision does not
+/// make one huge batch.
 const BATCH_BYTES_MAX: usize = 1 << 20;
+/// The most that a record adds to a batch besides its key and value.
+const RECORD_OVERHEAD_BYTES: usize = 32;
 
 /// The internal topic on this broker's partitions.
 pub struct ReplicaStore {
@@ -127,7 +135,50 @@ fn log_error(error: impl std::fmt::Display) -> CoordinatorError {
     CoordinatorError::Log(error.to_string())
 }
 
+/// Encodes batches of at most `bytes_max`, unless a single record is larger.
+fn encode(
+    records: &[CoordinatorRecord],
+    producer: Option<Producer>,
+    bytes_max: usize,
+    now_ms: i64,
+) -> Result<Vec<Vec<u8>>, CoordinatorError> {
+    let new_batch = || match producer {
+        Some(Producer { id, epoch }) => BatchBuilder::new()
+            .producer(id, epoch, NO_SEQUENCE)
+            .transactional(),
+        None => BatchBuilder::new(),
+    };
+    let (mut batches, mut builder) = (Vec::new(), new_batch());
+    for record in records {
+        let value = record.value.as_deref();
+        let bytes = RECORD_OVERHEAD_BYTES + record.key.len() + value.map_or(0, <[u8]>::len);
+        if !builder.is_empty() && builder.size() + bytes > bytes_max {
+            batches.push(builder.build().map_err(log_error)?);
+            builder = new_batch();
+        }
+        builder.add(now_ms, Some(&record.key), value, &[]);
+    }
+    batches.push(builder.build().map_err(log_error)?);
+    Ok(batches)
+}
+
 impl Store for ReplicaStore {
+    fn opened(&self, led: LedPartition) -> BoxFuture<'static, ()> {
+        let replicas = self.replicas.clone();
+        Box::pin(async move {
+            let mut progress = replicas.progress();
+            let in_force = progress.borrow().in_force;
+            let is_open = || {
+                replicas
+                    .partition_by_id(&led.topic_id, led.partition)
+                    .is_ok()
+            };
+            let opened = progress.wait_for(|progress| progress.complete >= in_force || is_open());
+            // The sender lives as long as `replicas`.
+            let _ = opened.await;
+        })
+    }
+
     fn bounds(&self, led: LedPartition) -> Result<(i64, i64), CoordinatorError> {
         let partition = self.led(led)?;
         Ok((
@@ -207,34 +258,26 @@ impl Store for ReplicaStore {
         now_ms: i64,
     ) -> Result<i64, CoordinatorError> {
         let partition = self.led(led)?;
-        let new_batch = || match transaction.map(VerificationGuard::producer) {
-            Some(Producer { id, epoch }) => BatchBuilder::new()
-                .producer(id, epoch, NO_SEQUENCE)
-                .transactional(),
-            None => BatchBuilder::new(),
-        };
-        // One append for all of them: several batches when they are large, all or nothing.
-        let (mut bytes, mut builder) = (Vec::new(), new_batch());
-        for record in records {
-            if !builder.is_empty() && builder.size() >= BATCH_BYTES_MAX {
-                bytes.extend(builder.build().map_err(log_error)?);
-                builder = new_batch();
-            }
-            builder.add(now_ms, Some(&record.key), record.value.as_deref(), &[]);
-        }
-        bytes.extend(builder.build().map_err(log_error)?);
-        let appended = match transaction {
+        let bytes_max = BATCH_BYTES_MAX.min(partition.log().config().segment_bytes as usize);
+        let producer = transaction.map(VerificationGuard::producer);
+        let batches = encode(records, producer, bytes_max, now_ms)?;
+        let refused = |error| refused(&self.topic, led, error);
+        if let Some(guard) = transaction {
             // The append happens in the guard's leader epoch, which must be the shard's.
-            Some(guard) if guard.leader_epoch() != led.leader_epoch => {
+            if guard.leader_epoch() != led.leader_epoch {
                 return Err(CoordinatorError::Rejected(ErrorCode::NOT_COORDINATOR));
             }
-            Some(guard) => partition.append_verified_internal(&mut bytes, guard, now_ms),
-            None => {
-                partition.append_in(led.leader_epoch, &mut bytes, AppendOrigin::Internal, now_ms)
-            }
-        };
-        let info = appended.map_err(|error| refused(&self.topic, led, error))?;
-        Ok(info.last_offset + 1)
+            let appended = partition.append_verified_internal(&mut batches.concat(), guard, now_ms);
+            return Ok(appended.map_err(refused)?.last_offset + 1);
+        }
+        // An append must fit into a segment, so each batch has its own.
+        let mut end = 0;
+        for mut batch in batches {
+            let appended =
+                partition.append_in(led.leader_epoch, &mut batch, AppendOrigin::Internal, now_ms);
+            end = appended.map_err(refused)?.last_offset + 1;
+        }
+        Ok(end)
     }
 
     fn append_marker(

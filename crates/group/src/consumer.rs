@@ -208,6 +208,11 @@ impl Managed for ConsumerGroup {
         deadlines.into_iter().flatten().min()
     }
 
+    fn shift_deadlines(&mut self, step_ms: i64) {
+        self.sessions.shift(step_ms);
+        self.rebalances.shift(step_ms);
+    }
+
     fn on_deadline(&mut self, turn: &mut Turn<'_>) {
         while let Some(id) = self.sessions.pop_due(turn.now_ms) {
             tracing::info!(group = %turn.group_id, member = %id, "the member's session expired");

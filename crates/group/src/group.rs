@@ -126,6 +126,13 @@ impl Group {
         }
     }
 
+    pub(crate) fn shift_deadlines(&mut self, step_ms: i64) {
+        match &mut self.kind {
+            Kind::Classic(classic) => classic.shift_deadlines(step_ms),
+            Kind::Managed(managed) => managed.shift_deadlines(step_ms),
+        }
+    }
+
     /// The topics that its members subscribe to; `None` if a classic group does not use the
     /// consumer protocol or a subscription is malformed.
     pub(crate) fn subscribed_topics(&self) -> Option<BTreeSet<Str>> {

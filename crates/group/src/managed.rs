@@ -111,6 +111,9 @@ pub(crate) trait Managed: Any + Send {
     /// Called after every turn, so it must be cheap.
     fn next_deadline_ms(&self) -> Option<i64>;
 
+    /// Moves every deadline along with a step of the wall clock.
+    fn shift_deadlines(&mut self, step_ms: i64);
+
     /// Must move [`Managed::next_deadline_ms`] past `turn.now_ms`.
     fn on_deadline(&mut self, turn: &mut Turn<'_>);
 

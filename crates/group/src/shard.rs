@@ -32,6 +32,9 @@ use crate::stats::GroupStats;
 
 pub(crate) use managed::{Decided, IfMissing};
 
+/// Offsets that one turn of the event loop expires.
+const EXPIRED_OFFSETS_MAX: usize = 10_000;
+
 /// What the shards of a broker share.
 pub(crate) struct Shared {
     pub(crate) config: GroupConfig,
@@ -389,14 +392,17 @@ impl GroupShard {
         tombstones
     }
 
+    /// Tombstones for expired offsets and groups. If there are too many, the next turn continues.
     fn cleanup(&mut self, now_ms: i64) -> Vec<CoordinatorRecord> {
+        self.next_cleanup_ms = now_ms.saturating_add(self.cleanup_ms);
         let mut tombstones = Vec::new();
         for (id, group) in &mut self.groups {
             // Its progress is in the share state, which does not expire.
             if group.group_type() == GroupType::Share {
                 continue;
             }
-            let expired = group.expired_offsets(TimeMs(now_ms), self.retention_ms);
+            let mut expired = group.expired_offsets(TimeMs(now_ms), self.retention_ms);
+            expired.truncate(EXPIRED_OFFSETS_MAX - tombstones.len());
             let all = expired.len() == group.offsets.partitions().count();
             tombstones.extend(
                 expired
@@ -405,6 +411,10 @@ impl GroupShard {
             );
             if all && group.is_empty() && !group.offsets.has_pending() {
                 tombstones.extend(group.delete(id, now_ms));
+            }
+            if tombstones.len() >= EXPIRED_OFFSETS_MAX {
+                self.next_cleanup_ms = now_ms.saturating_add(1);
+                break;
             }
         }
         tombstones
@@ -447,10 +457,20 @@ impl Shard for GroupShard {
         timer.into_iter().chain(cleanup).min()
     }
 
+    fn clock_stepped(&mut self, step_ms: i64) {
+        self.next_cleanup_ms = self.next_cleanup_ms.saturating_add(step_ms);
+        for (_, id) in std::mem::take(&mut self.timers) {
+            if let Some(group) = self.groups.get_mut(&id) {
+                group.shift_deadlines(step_ms);
+                group.timer = None;
+            }
+            self.settle(&id);
+        }
+    }
+
     fn on_deadline(&mut self, now_ms: i64) -> Outcome {
         let (mut records, mut answers) = (Vec::new(), Answers::default());
         if self.next_cleanup_ms <= now_ms {
-            self.next_cleanup_ms = now_ms.saturating_add(self.cleanup_ms);
             records = self.cleanup(now_ms);
         }
         let due: Vec<Str> = self

@@ -122,6 +122,10 @@ impl Managed for ShareGroup {
         self.sessions.next_ms()
     }
 
+    fn shift_deadlines(&mut self, step_ms: i64) {
+        self.sessions.shift(step_ms);
+    }
+
     fn on_deadline(&mut self, turn: &mut Turn<'_>) {
         let before = self.members.len();
         while let Some(member) = self.sessions.pop_due(turn.now_ms) {

@@ -19,6 +19,24 @@ impl ClassicGroup {
             .min()
     }
 
+    /// Moves every deadline along with a step of the wall clock.
+    pub(crate) fn shift_deadlines(&mut self, step_ms: i64) {
+        let members = self
+            .members
+            .values_mut()
+            .map(|member| &mut member.deadline_ms);
+        let join = self.join_phase.as_mut().map(|phase| match phase {
+            JoinPhase::Initial { deadline_ms, .. } | JoinPhase::Until(deadline_ms) => deadline_ms,
+        });
+        let deadlines = members
+            .chain(self.pending.values_mut())
+            .chain(join)
+            .chain(&mut self.sync_deadline_ms);
+        for deadline_ms in deadlines {
+            *deadline_ms = deadline_ms.saturating_add(step_ms);
+        }
+    }
+
     /// Acts on every deadline that has passed.
     pub(crate) fn expire(&mut self, limits: &Limits, now_ms: i64) -> Vec<Effect> {
         let mut effects = Vec::new();

@@ -31,6 +31,12 @@ impl Deadlines {
         }
     }
 
+    pub(crate) fn shift(&mut self, step_ms: i64) {
+        for (at_ms, member_id) in std::mem::take(self).by_time {
+            self.set(&member_id, at_ms.saturating_add(step_ms));
+        }
+    }
+
     pub(crate) fn next_ms(&self) -> Option<i64> {
         self.by_time.first().map(|(at_ms, _)| *at_ms)
     }

@@ -172,6 +172,12 @@ impl Managed for StreamsGroup {
             .min()
     }
 
+    fn shift_deadlines(&mut self, step_ms: i64) {
+        self.sessions.shift(step_ms);
+        self.revocations.shift(step_ms);
+        self.delayed_until_ms = self.delayed_until_ms.saturating_add(step_ms);
+    }
+
     fn on_deadline(&mut self, turn: &mut Turn<'_>) {
         let group = turn.group_id;
         while let Some(member) = self.sessions.pop_due(turn.now_ms) {

@@ -1,14 +1,17 @@
 //! Groups over the wire: members, lists, descriptions, deletion, reload.
 
+use std::time::Duration;
+
+use tarn_group::TopicAccess;
 use tarn_types::NodeId;
 use tarn_wire::messages::leave_group_request::MemberIdentity;
 use tarn_wire::messages::{
-    DeleteGroupsRequest, DescribeGroupsRequest, HeartbeatRequest, JoinGroupResponse,
-    LeaveGroupRequest, ListGroupsRequest,
+    ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, DescribeGroupsRequest, HeartbeatRequest,
+    JoinGroupResponse, LeaveGroupRequest, ListGroupsRequest,
 };
 use tarn_wire::{ErrorCode, Str};
 
-use crate::world::{World, checked, join_request, sync_request};
+use crate::world::{MONTH_MS, World, checked, context, join_request, sync_request};
 
 /// Joins with the newest version: once to get an id, once with it.
 async fn join_newest(world: &World, group: &str) -> JoinGroupResponse {
@@ -322,4 +325,59 @@ async fn descriptions_stop_where_the_answer_has_no_room() {
     let refused = &groups[49];
     assert_eq!(refused.error_code, ErrorCode::POLICY_VIOLATION.0);
     assert!(refused.members.is_empty());
+}
+
+#[tokio::test]
+async fn members_stay_when_the_wall_clock_steps_forward() {
+    let world = World::new().await;
+    world.enable_features().await;
+    let joined = join_newest(&world, "classic").await;
+    world.sync(sync_request("classic", &joined, true), 5).await;
+    let consumer_heartbeat = async |member_epoch: i32| {
+        let request = ConsumerGroupHeartbeatRequest {
+            group_id: Str::from("consumer"),
+            member_id: Str::from("member"),
+            member_epoch,
+            rebalance_timeout_ms: 60_000,
+            subscribed_topic_names: Some(vec![Str::from("t")]),
+            topic_partitions: Some(Vec::new()),
+            ..Default::default()
+        };
+        let access = TopicAccess {
+            metadata_offset: 0,
+            may_describe: Box::new(|_| true),
+        };
+        world
+            .groups
+            .consumer_group_heartbeat(request, 1, context(), access)
+            .await
+    };
+    let member = consumer_heartbeat(0).await;
+    assert_eq!(member.error_code, 0);
+
+    world.step_clock(MONTH_MS);
+    // The first request wakes a coordinator without renewing any session.
+    assert_eq!(describe(&world, "classic", 5).await.2, 1);
+    describe(&world, "consumer", 5).await;
+    assert_eq!(heartbeat(&world, "classic", &joined).await, 0);
+    assert_eq!(consumer_heartbeat(member.member_epoch).await.error_code, 0);
+}
+
+#[tokio::test]
+async fn a_silent_member_times_out_when_the_wall_clock_steps_back() {
+    let mut world = World::new().await;
+    world.config.session_timeout_ms_min = 1;
+    world.reload().await;
+    let mut request = join_request("g", "");
+    request.session_timeout_ms = 1_000;
+    assert_eq!(world.join(request, 3).await.error_code, 0);
+
+    world.step_clock(-MONTH_MS);
+    let removed = async {
+        while describe(&world, "g", 5).await.2 > 0 {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let limit = Duration::from_secs(30);
+    tokio::time::timeout(limit, removed).await.unwrap();
 }

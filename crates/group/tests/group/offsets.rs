@@ -1,5 +1,7 @@
 //! Offsets over the wire: commit, fetch, delete, in every version and every shape of error.
 
+use std::time::Duration;
+
 use tarn_wire::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -9,10 +11,12 @@ use tarn_wire::messages::offset_delete_request::{
 use tarn_wire::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
-use tarn_wire::messages::{OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest};
+use tarn_wire::messages::{
+    DeleteGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
+};
 use tarn_wire::{ErrorCode, Str, Uuid};
 
-use crate::world::{World, checked, id, join_request, sync_request};
+use crate::world::{MONTH_MS, World, checked, id, join_request, sync_request};
 
 fn commit_request(
     version: i16,
@@ -348,4 +352,47 @@ async fn offsets_of_a_deleted_topic_are_forgotten() {
     world.remove_topic("t").await;
     let (_, partitions) = fetch(&world, 9, "g", None).await;
     assert_eq!(partitions.len(), 1);
+}
+
+#[tokio::test]
+async fn offsets_are_removed_even_if_their_tombstones_exceed_a_segment() {
+    const PARTITIONS: i32 = 10_500;
+    let mut world = World::new().await;
+    world.config.offsets_retention_check_ms = 50;
+    world.reload().await;
+    world
+        .configure_offsets_topic("segment.bytes", "1048576")
+        .await;
+    world.add_topic("wide", PARTITIONS).await;
+    let group = "g".repeat(150);
+    let offsets: Vec<(i32, i64)> = (0..PARTITIONS).map(|partition| (partition, 1)).collect();
+    let commit_all = async || {
+        let codes = commit(&world, commit_request(9, &group, "wide", &offsets), 9).await;
+        assert_eq!(codes, [0; PARTITIONS as usize]);
+    };
+    let await_none = async || {
+        let removed = async {
+            while fetch(&world, 9, &group, None).await != (0, Vec::new()) {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), removed).await
+    };
+
+    commit_all().await;
+    world.step_clock(MONTH_MS);
+    await_none().await.expect("they expire");
+
+    commit_all().await;
+    let request = DeleteGroupsRequest {
+        groups_names: vec![Str::from(group.as_str())],
+        ..Default::default()
+    };
+    let deleted = world.groups.delete_groups(request).await;
+    assert_eq!(deleted.results[0].error_code, 0);
+    await_none().await.expect("they go with their group");
+
+    commit_all().await;
+    world.remove_topic("wide").await;
+    await_none().await.expect("they go with their topic");
 }

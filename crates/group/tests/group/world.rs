@@ -1,6 +1,7 @@
 //! A broker with a group coordinator and an image made by hand.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,25 +10,30 @@ use tarn_coordinator::{
     InternalTopic, PeerClient, PeerError, PeerRequest, PeerTransport, TopicCreator,
 };
 use tarn_group::{GroupConfig, GroupCoordinator, RequestContext};
-use tarn_metadata::{Image, Record};
+use tarn_metadata::{Image, NEW_CLUSTER_FEATURES, Record, ResourceType, feature_records};
 use tarn_replica::{ReplicaConfig, ReplicaManager};
 use tarn_share_state::ShareCoordinator;
-use tarn_types::{BoxFuture, NodeId, system_clock};
+use tarn_types::{BoxFuture, Clock, NodeId, now_ms};
 use tarn_wire::messages::join_group_request::JoinGroupRequestProtocol;
 use tarn_wire::messages::sync_group_request::SyncGroupRequestAssignment;
 use tarn_wire::messages::{
-    JoinGroupRequest, JoinGroupResponse, PartitionChangeRecord, PartitionRecord, RemoveTopicRecord,
-    SyncGroupRequest, SyncGroupResponse, TopicRecord,
+    ConfigRecord, JoinGroupRequest, JoinGroupResponse, PartitionChangeRecord, PartitionRecord,
+    RemoveTopicRecord, SyncGroupRequest, SyncGroupResponse, TopicRecord,
 };
 use tarn_wire::{Message, Str, Uuid, encode_body};
 
 const NODE: NodeId = NodeId(1);
+pub(crate) const MONTH_MS: i64 = 30 * 86_400_000;
 
 pub(crate) struct World {
     _dir: tempfile::TempDir,
     pub(crate) groups: Arc<GroupCoordinator>,
     replicas: Arc<ReplicaManager>,
     image: Arc<Mutex<Image>>,
+    /// Takes effect at the next [`World::reload`].
+    pub(crate) config: GroupConfig,
+    /// How far the coordinator's wall clock is ahead.
+    clock_offset_ms: Arc<AtomicI64>,
 }
 
 impl World {
@@ -49,19 +55,50 @@ impl World {
             .await
             .expect("starts");
         let image = Arc::new(Mutex::new(Image::default()));
-        let groups = coordinator(&replicas, &image);
+        let config = GroupConfig {
+            offsets_topic_partitions: 4,
+            initial_rebalance_delay_ms: 50,
+            ..GroupConfig::default()
+        };
+        let clock_offset_ms = Arc::default();
+        let groups = coordinator(&replicas, &image, &config, &clock_offset_ms);
         World {
             _dir: dir,
             groups,
             replicas,
             image,
+            config,
+            clock_offset_ms,
         }
+    }
+
+    /// Enables the features of a new cluster, among them the consumer protocol.
+    pub(crate) async fn enable_features(&self) {
+        let records: Vec<Record> = NEW_CLUSTER_FEATURES
+            .into_iter()
+            .flat_map(|(name, level)| feature_records(name, level))
+            .collect();
+        apply(&self.replicas, &self.image, &records, &self.groups).await;
+    }
+
+    pub(crate) fn step_clock(&self, step_ms: i64) {
+        self.clock_offset_ms.fetch_add(step_ms, Ordering::Relaxed);
+    }
+
+    pub(crate) async fn configure_offsets_topic(&self, name: &str, value: &str) {
+        let record = Record::Config(ConfigRecord {
+            resource_type: ResourceType::TOPIC.0,
+            resource_name: Str::from("__consumer_offsets"),
+            name: Str::from(name),
+            value: Some(Str::from(value)),
+            ..Default::default()
+        });
+        apply(&self.replicas, &self.image, &[record], &self.groups).await;
     }
 
     /// The coordinator forgets everything and loads again.
     pub(crate) async fn reload(&mut self) {
-        self.groups.shutdown().await;
-        self.groups = coordinator(&self.replicas, &self.image);
+        self.without_coordinator().await;
         self.groups
             .apply(&self.replicas.image(), &Default::default());
         self.loaded().await;
@@ -70,7 +107,12 @@ impl World {
     /// The coordinator forgets everything and does not load: no partition is led here.
     pub(crate) async fn without_coordinator(&mut self) {
         self.groups.shutdown().await;
-        self.groups = coordinator(&self.replicas, &self.image);
+        self.groups = coordinator(
+            &self.replicas,
+            &self.image,
+            &self.config,
+            &self.clock_offset_ms,
+        );
     }
 
     pub(crate) async fn loaded(&self) {
@@ -135,7 +177,12 @@ impl World {
     }
 }
 
-fn coordinator(replicas: &Arc<ReplicaManager>, image: &Arc<Mutex<Image>>) -> Arc<GroupCoordinator> {
+fn coordinator(
+    replicas: &Arc<ReplicaManager>,
+    image: &Arc<Mutex<Image>>,
+    config: &GroupConfig,
+    clock_offset_ms: &Arc<AtomicI64>,
+) -> Arc<GroupCoordinator> {
     let (manager, shared) = (replicas.clone(), image.clone());
     let creator: TopicCreator = Arc::new(move |topic: InternalTopic| {
         let (manager, shared) = (manager.clone(), shared.clone());
@@ -149,12 +196,8 @@ fn coordinator(replicas: &Arc<ReplicaManager>, image: &Arc<Mutex<Image>>) -> Arc
             Ok(())
         })
     });
-    let config = GroupConfig {
-        offsets_topic_partitions: 4,
-        initial_rebalance_delay_ms: 50,
-        ..GroupConfig::default()
-    };
-    let (replicas, clock) = (replicas.clone(), system_clock());
+    let (replicas, offset_ms) = (replicas.clone(), clock_offset_ms.clone());
+    let clock: Clock = Arc::new(move || now_ms() + offset_ms.load(Ordering::Relaxed));
     let shares = ShareCoordinator::new(
         config.defaults.share_coordinator.clone(),
         replicas.clone(),
@@ -162,7 +205,7 @@ fn coordinator(replicas: &Arc<ReplicaManager>, image: &Arc<Mutex<Image>>) -> Arc
         creator.clone(),
         clock.clone(),
     );
-    GroupCoordinator::new(config, replicas, shares.client(), creator, clock)
+    GroupCoordinator::new(config.clone(), replicas, shares.client(), creator, clock)
 }
 
 struct NoPeers;
