@@ -13,13 +13,19 @@ pub const INTERNAL_REPLICAS: usize = 3;
 /// The partitions of `topic` that should have more replicas, each with all that it should have:
 /// `wanted`, or as many as there are brokers. Replicas that are there stay, in their order, so the
 /// preferred leader does; brokers with the fewest partitions of the topic are added first.
-/// Partitions that are being reassigned are left alone.
-pub fn missing_replicas(image: &Image, topic: &str, wanted: usize) -> Vec<(i32, Vec<NodeId>)> {
+/// Partitions that are being reassigned are left alone, and `excluded` brokers are never added.
+pub fn missing_replicas(
+    image: &Image,
+    topic: &str,
+    wanted: usize,
+    excluded: &[NodeId],
+) -> Vec<(i32, Vec<NodeId>)> {
     let Some(topic) = image.topic(topic) else {
         return Vec::new();
     };
     let mut load = load(image, topic);
     let wanted = wanted.min(load.len());
+    load.retain(|node, _| !excluded.contains(node));
     let mut due = Vec::new();
     for (index, partition) in (0..).zip(&topic.partitions) {
         let moves = !partition.adding.is_empty() || !partition.removing.is_empty();
@@ -101,8 +107,8 @@ mod tests {
     #[test]
     fn an_internal_topic_grows_to_three_replicas_when_the_brokers_are_there() {
         let one = &[1][..];
-        assert_eq!(missing_replicas(&image(1, &[one, one]), "__t", 3), []);
-        let two = missing_replicas(&image(2, &[one, one]), "__t", 3);
+        assert_eq!(missing_replicas(&image(1, &[one, one]), "__t", 3, &[]), []);
+        let two = missing_replicas(&image(2, &[one, one]), "__t", 3, &[]);
         assert_eq!(
             two,
             [
@@ -110,7 +116,7 @@ mod tests {
                 (1, vec![NodeId(1), NodeId(2)])
             ]
         );
-        let grown = missing_replicas(&image(5, &[one; 8]), "__t", 3);
+        let grown = missing_replicas(&image(5, &[one; 8]), "__t", 3, &[]);
         assert_eq!(grown.len(), 8);
         let mut count = BTreeMap::new();
         for (_, replicas) in &grown {
@@ -121,6 +127,20 @@ mod tests {
         }
         assert_eq!(count.into_values().collect::<Vec<_>>(), [4, 4, 4, 4]);
         let full = &[3, 1, 2][..];
-        assert_eq!(missing_replicas(&image(5, &[full]), "__t", 3), []);
+        assert_eq!(missing_replicas(&image(5, &[full]), "__t", 3, &[]), []);
+    }
+
+    #[test]
+    fn an_excluded_broker_gets_no_replica_but_a_later_one_does() {
+        let excluded = [1, 2, 3, 4].map(NodeId);
+        let drained = &[1, 2, 3][..];
+        assert_eq!(
+            missing_replicas(&image(4, &[drained]), "__t", 5, &excluded),
+            []
+        );
+        assert_eq!(
+            missing_replicas(&image(5, &[drained]), "__t", 5, &excluded),
+            [(0, [1, 2, 3, 5].map(NodeId).to_vec())]
+        );
     }
 }

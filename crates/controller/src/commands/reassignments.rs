@@ -1,7 +1,7 @@
 //! AlterPartitionReassignments and ListPartitionReassignments.
 
 use tarn_metadata::{Image, PartitionImage, Record, TopicImage};
-use tarn_types::NodeId;
+use tarn_types::{NodeId, topics};
 use tarn_wire::messages::alter_partition_reassignments_request::ReassignablePartition;
 use tarn_wire::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -15,6 +15,7 @@ use tarn_wire::messages::{
 };
 use tarn_wire::{ErrorCode, Str};
 
+use crate::plan::internal_topics::plan_growth_exclusions;
 use crate::plan::plan_reassignment;
 use crate::{ApiError, Controller};
 
@@ -101,6 +102,7 @@ fn reassign(
 ) -> (Vec<Record>, Vec<ReassignableTopicResponse>) {
     let mut records = Vec::new();
     let mut seen = std::collections::BTreeSet::new();
+    let mut reduced = std::collections::BTreeSet::new();
     let mut each = |name: &Str, wanted: &ReassignablePartition| {
         let index = wanted.partition_index;
         let planned = match image.topic(name) {
@@ -128,6 +130,9 @@ fn reassign(
         let (error_code, error_message) = match planned {
             Ok(record) => {
                 records.extend(record);
+                if topics::is_internal(name) && removes_replica(image, name, wanted) {
+                    reduced.insert(name.clone());
+                }
                 (ErrorCode::NONE.0, None)
             }
             Err(error) => (error.code.0, error.text()),
@@ -152,7 +157,21 @@ fn reassign(
             ..ReassignableTopicResponse::default()
         });
     let responses = topics.collect();
+    for topic in &reduced {
+        records.extend(plan_growth_exclusions(image, topic));
+    }
     (records, responses)
+}
+
+/// Whether a request takes a replica away from a broker, or cancels its addition.
+fn removes_replica(image: &Image, topic: &str, wanted: &ReassignablePartition) -> bool {
+    let Some(partition) = image.partition(topic, wanted.partition_index) else {
+        return false;
+    };
+    match &wanted.replicas {
+        Some(target) => partition.replicas.iter().any(|id| !target.contains(&id.0)),
+        None => !partition.adding.is_empty(),
+    }
 }
 
 /// Refuses another number of replicas where the request does not allow it.

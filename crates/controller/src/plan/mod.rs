@@ -46,6 +46,7 @@ pub(crate) use features::check_features;
 pub use features::{
     METADATA_VERSION_LEVEL, SupportedFeature, broker_features, plan_feature, supported_features,
 };
+pub use internal_topics::{growth_exclusions, plan_exclusion_cleanup};
 pub use isr::{IsrChange, plan_isr_changes};
 pub use leaders::{
     ElectionType, fence_broker, hand_over, leads_for_others, plan_election, plan_rebalance,

@@ -1,14 +1,14 @@
 //! Internal topics that were created while the cluster had fewer brokers get more replicas when
 //! brokers come, or when a mirror topic has more. Which ones is decided by
-//! `tarn_coordinator::missing_replicas`.
+//! `tarn_coordinator::missing_replicas`. A reassignment by the operator is never undone.
 
 use std::sync::Arc;
 
 use tarn_controller::ApiError;
-use tarn_controller::plan::plan_reassignment;
+use tarn_controller::plan::{growth_exclusions, plan_exclusion_cleanup, plan_reassignment};
 use tarn_coordinator::{INTERNAL_REPLICAS, missing_replicas};
 use tarn_metadata::Image;
-use tarn_types::topics;
+use tarn_types::{NodeId, topics};
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
@@ -61,6 +61,11 @@ pub(super) fn wanted_replicas(image: &Image, name: &str) -> usize {
         .fold(least, usize::max)
 }
 
+fn missing(image: &Image, name: &str) -> Vec<(i32, Vec<NodeId>)> {
+    let excluded = growth_exclusions(image, name);
+    missing_replicas(image, name, wanted_replicas(image, name), &excluded)
+}
+
 /// Begins to add the replicas that are missing; does not wait. The broker that leads the first
 /// partition of a topic does it. The work runs in `tasks` and ends when the caller drops them.
 pub(crate) fn grow(node: &Arc<Node>, image: &Image, tasks: &mut JoinSet<()>) {
@@ -70,8 +75,9 @@ pub(crate) fn grow(node: &Arc<Node>, image: &Image, tasks: &mut JoinSet<()>) {
         let first = topic.and_then(|topic| topic.partition(0));
         let is_ours = first.is_some_and(|partition| partition.leader == node.id());
         let is_set = keys.iter().any(|key| node.config.is_set(key));
-        let missing = || missing_replicas(image, name, wanted_replicas(image, name));
-        if is_ours && !is_set && !missing().is_empty() {
+        let is_due =
+            || !missing(image, name).is_empty() || plan_exclusion_cleanup(image, name).is_some();
+        if is_ours && !is_set && is_due() {
             tasks.spawn(add_replicas(node.clone(), name));
         }
     }
@@ -83,10 +89,11 @@ async fn add_replicas(node: Arc<Node>, name: &'static str) {
             return Ok((Vec::new(), 0));
         };
         let mut records = Vec::new();
-        for (partition, replicas) in missing_replicas(image, name, wanted_replicas(image, name)) {
+        for (partition, replicas) in missing(image, name) {
             records.extend(plan_reassignment(image, topic, partition, Some(&replicas))?);
         }
         let partitions = records.len();
+        records.extend(plan_exclusion_cleanup(image, name));
         Ok::<_, ApiError>((records, partitions))
     };
     match node
