@@ -283,10 +283,16 @@ pub(crate) fn identity(config: &Config) -> Result<Identity, StartError> {
     let may_have_peers = config.has_peers() && !config.bootstraps_from_itself();
     let cluster_id = match cluster_id {
         Some(id) if unformatted.contains(&config.metadata_log_dir) => {
-            let reason = format!(
+            let mut reason = format!(
                 "is empty, but should contain the metadata log, because other log directories \
                  belong to cluster {id}; mount it, or correct metadata.log.dir"
             );
+            if may_have_peers {
+                reason.push_str(
+                    ". If its disk was replaced and a majority of the voters is intact, format it \
+                     with `tarn storage format --ignore-formatted`",
+                );
+            }
             let path = config.metadata_log_dir.clone();
             return Err(StartError::Format { path, reason });
         }

@@ -29,7 +29,7 @@ use crate::node::Node;
 pub(super) const SEEN: &str = "log-directories";
 
 /// Refuses a metadata directory whose log is gone although partitions are there: they would all be
-/// taken for strays.
+/// taken for strays. A newly formatted one passes if other nodes can supply the metadata.
 pub(super) fn refuse_lost_metadata(
     config: &Config,
     dirs: &[Arc<LogDir>],
@@ -45,7 +45,9 @@ pub(super) fn refuse_lost_metadata(
     if begun {
         return Ok(());
     }
-    for dir in dirs {
+    let is_replaced = is_new_among_peers(config);
+    let is_suspect = |dir: &&Arc<LogDir>| !is_replaced || dir.path() == config.metadata_log_dir;
+    for dir in dirs.iter().filter(is_suspect) {
         let found = dir.scan().map_err(|error| unusable(dir.path(), &error))?;
         if let Some(partition) = found.first() {
             let reason = format!(
@@ -58,6 +60,44 @@ pub(super) fn refuse_lost_metadata(
         }
     }
     Ok(())
+}
+
+/// Whether no broker has started with this metadata directory yet, and other nodes can fill it.
+fn is_new_among_peers(config: &Config) -> bool {
+    let is_new = matches!(config.metadata_log_dir.join(SEEN).try_exists(), Ok(false));
+    is_new && config.has_peers() && !config.bootstraps_from_itself()
+}
+
+/// Fails if a new metadata directory received metadata that knows neither this broker nor any of
+/// its partitions. The quorum has then started over, and they would all be taken for strays.
+fn refuse_unrelated_metadata(
+    config: &Config,
+    image: &Image,
+    dirs: &[Arc<LogDir>],
+) -> Result<(), StartError> {
+    if !is_new_among_peers(config) || image.broker(config.node_id).is_some() {
+        return Ok(());
+    }
+    let mut found = Vec::new();
+    for dir in dirs {
+        found.extend(dir.scan().map_err(|error| unusable(dir.path(), &error))?);
+    }
+    let mut topic_ids = found
+        .iter()
+        .filter_map(|partition| partition.topic_id.as_ref());
+    if topic_ids.any(|id| id.parse().is_ok_and(|id| image.topic_by_id(&id).is_some())) {
+        return Ok(());
+    }
+    let Some(partition) = found.first() else {
+        return Ok(());
+    };
+    let reason = format!(
+        "the quorum's metadata has neither this broker nor {} or any other of its partitions; \
+         restore the metadata log of the controllers, or move the partitions out of log.dirs",
+        partition.path.display()
+    );
+    let what = config.metadata_log_dir.display().to_string();
+    Err(StartError::Corrupt { what, reason })
 }
 
 /// What is missing, with a text for each.
@@ -97,7 +137,8 @@ impl Missing {
         let reason = format!(
             "is empty, and log directory {} is missing; mount it or add it to log.dirs. If it is \
              permanently lost, format the empty directory with `tarn storage format \
-             --ignore-formatted`; the lost partitions stay offline until their topics are deleted",
+             --ignore-formatted`. Its replicas are then replicated again from other brokers; only \
+             partitions without another replica stay offline",
             self.texts.join("; ")
         );
         let path = path.clone();
@@ -108,19 +149,21 @@ impl Missing {
     pub(super) fn log(&self) {
         for text in &self.texts {
             tracing::error!(
-                "log directory {text} is missing; its partitions are offline until it is mounted \
-                 and listed in log.dirs"
+                "log directory {text} is missing. Its replicas are replicated again from other \
+                 brokers once every directory in log.dirs is online; a partition without another \
+                 replica is offline until the directory is mounted and listed in log.dirs"
             );
         }
     }
 }
 
-/// Fails when a directory that was used before has lost its content.
+/// Fails when a directory that was used before, or the metadata itself, has lost its content.
 pub(super) fn refuse_emptied(
     config: &Config,
     image: &Image,
     dirs: &[Arc<LogDir>],
 ) -> Result<(), StartError> {
+    refuse_unrelated_metadata(config, image, dirs)?;
     let seen = seen(&config.metadata_log_dir);
     for dir in dirs.iter().filter(|dir| dir.is_without_recovery_points()) {
         let Some(id) = directory_id(dir).filter(|id| seen.contains_key(&id.to_string())) else {
