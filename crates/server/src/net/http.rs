@@ -46,6 +46,8 @@ impl HttpListener {
         let (name, handshake, time_max) = (self.name, self.handshake, self.time_max);
         let counter = ConnectionCounter::new(ConnectionCaps {
             total: self.connections_max,
+            descriptors: self.connections_max,
+            reserved_descriptors: 0,
             // One address cannot shut out the others, such as probes that decide about a restart.
             per_ip: self.connections_max / 2,
             overrides: Default::default(),

@@ -1,5 +1,6 @@
 //! Binding and accepting: caps on connections in total, per address, per listener and per second;
-//! back-off when the process runs out of descriptors.
+//! back-off when the process runs out of descriptors. Clients, brokers and controllers are counted
+//! separately, so that clients cannot lock the other nodes out.
 
 use std::collections::HashMap;
 use std::io;
@@ -28,9 +29,13 @@ const CONNECTION_BURST: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 pub(crate) struct ConnectionCaps {
     /// `max.connections`, lowered to what the descriptor limit leaves besides the files of the
-    /// logs.
+    /// logs. It applies to each kind of [`Peers`].
     pub(crate) total: usize,
-    /// `max.connections.per.ip`.
+    /// The descriptors that connections of all kinds share.
+    pub(crate) descriptors: usize,
+    /// Further descriptors for nodes. Half of them are for controllers only.
+    pub(crate) reserved_descriptors: usize,
+    /// `max.connections.per.ip`. It applies to each kind of [`Peers`].
     pub(crate) per_ip: usize,
     /// `max.connections.per.ip.overrides`.
     pub(crate) overrides: HashMap<IpAddr, usize>,
@@ -47,15 +52,37 @@ pub(crate) struct ListenerCaps {
     pub(crate) open: Option<usize>,
     /// `listener.name.NAME.max.connection.creation.rate`.
     pub(crate) per_second: Option<u32>,
-    /// Only nodes use it, and they do not wait behind a flood of clients.
-    pub(crate) is_for_nodes: bool,
+    pub(crate) peers: Peers,
+}
+
+/// Who uses a listener.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub(crate) enum Peers {
+    /// Clients, and brokers that have no listener of their own.
+    #[default]
+    Clients,
+    /// Only brokers.
+    Brokers,
+    /// Nodes that talk to this node's controller.
+    Controllers,
+}
+
+impl ConnectionCaps {
+    /// The number of open connections, of all kinds, at which `peers` get no more.
+    fn descriptors_for(&self, peers: Peers) -> usize {
+        self.descriptors.saturating_add(match peers {
+            Peers::Clients => 0,
+            Peers::Brokers => self.reserved_descriptors / 2,
+            Peers::Controllers => self.reserved_descriptors,
+        })
+    }
 }
 
 /// Open connections.
 #[derive(Debug, Default)]
 struct Open {
-    total: usize,
-    by_ip: HashMap<IpAddr, usize>,
+    by_peers: HashMap<Peers, usize>,
+    by_ip: HashMap<(Peers, IpAddr), usize>,
     by_listener: HashMap<Arc<str>, usize>,
 }
 
@@ -79,7 +106,7 @@ impl ConnectionCounter {
         })
     }
 
-    /// The cap on all connections together.
+    /// The cap on the connections of clients.
     pub(crate) fn total_max(&self) -> usize {
         self.caps.read().total
     }
@@ -103,7 +130,9 @@ impl ConnectionCounter {
             limiter.set_rate(cap.max(1).into());
             limiter.record(1, now)
         };
-        let of_all = (!own.is_for_nodes).then(|| record(&mut self.rate.lock(), caps.per_second));
+        // Nodes do not wait behind a flood of clients.
+        let is_client = own.peers == Peers::Clients;
+        let of_all = is_client.then(|| record(&mut self.rate.lock(), caps.per_second));
         let of_listener = own.per_second.map(|cap| record(rate, cap));
         of_all.max(of_listener).unwrap_or_default()
     }
@@ -122,19 +151,24 @@ impl ConnectionCounter {
             .get(&peer.to_canonical())
             .copied()
             .unwrap_or(caps.per_ip);
-        if open.total >= caps.total || open.by_ip.get(&ip).copied().unwrap_or(0) >= per_ip {
+        let own = caps.listeners.get(&**listener).copied().unwrap_or_default();
+        let peers = own.peers;
+        if open.by_peers.values().sum::<usize>() >= caps.descriptors_for(peers)
+            || open.by_peers.get(&peers).copied().unwrap_or(0) >= caps.total
+            || open.by_ip.get(&(peers, ip)).copied().unwrap_or(0) >= per_ip
+        {
             return None;
         }
-        let cap = caps.listeners.get(&**listener).and_then(|own| own.open);
         let of_listener = open.by_listener.entry(listener.clone()).or_default();
-        if cap.is_some_and(|cap| *of_listener >= cap) {
+        if own.open.is_some_and(|cap| *of_listener >= cap) {
             return None;
         }
         *of_listener += 1;
-        open.total += 1;
-        *open.by_ip.entry(ip).or_insert(0) += 1;
+        *open.by_peers.entry(peers).or_default() += 1;
+        *open.by_ip.entry((peers, ip)).or_default() += 1;
         Some(ConnectionPermit {
             counter: self.clone(),
+            peers,
             ip,
             listener: listener.clone(),
         })
@@ -160,6 +194,7 @@ fn counted_as(peer: IpAddr) -> IpAddr {
 #[derive(Debug)]
 pub(crate) struct ConnectionPermit {
     counter: Arc<ConnectionCounter>,
+    peers: Peers,
     ip: IpAddr,
     listener: Arc<str>,
 }
@@ -167,14 +202,16 @@ pub(crate) struct ConnectionPermit {
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut open = self.counter.open.lock();
-        open.total = open.total.saturating_sub(1);
+        if let Some(count) = open.by_peers.get_mut(&self.peers) {
+            *count -= 1;
+        }
         if let Some(count) = open.by_listener.get_mut(&self.listener) {
             *count -= 1;
         }
-        if let Some(count) = open.by_ip.get_mut(&self.ip) {
+        if let Some(count) = open.by_ip.get_mut(&(self.peers, self.ip)) {
             *count -= 1;
             if *count == 0 {
-                open.by_ip.remove(&self.ip);
+                open.by_ip.remove(&(self.peers, self.ip));
             }
         }
     }
@@ -260,14 +297,53 @@ pub(crate) async fn accept_loop(
 mod tests {
     use super::*;
 
-    fn counter(total: usize, per_ip: usize) -> Arc<ConnectionCounter> {
-        ConnectionCounter::new(ConnectionCaps {
+    fn caps(total: usize, per_ip: usize) -> ConnectionCaps {
+        let listener = |name: &str, peers| {
+            let caps = ListenerCaps {
+                peers,
+                ..ListenerCaps::default()
+            };
+            (name.to_owned(), caps)
+        };
+        ConnectionCaps {
             total,
+            descriptors: usize::MAX,
+            reserved_descriptors: 0,
             per_ip,
             overrides: HashMap::new(),
             per_second: u32::MAX,
-            listeners: HashMap::new(),
-        })
+            listeners: HashMap::from([
+                listener("BROKERS", Peers::Brokers),
+                listener("CONTROLLERS", Peers::Controllers),
+            ]),
+        }
+    }
+
+    fn counter(total: usize, per_ip: usize) -> Arc<ConnectionCounter> {
+        ConnectionCounter::new(caps(total, per_ip))
+    }
+
+    /// How many connections from one address each listener admits, in turn.
+    fn admitted(counter: &Arc<ConnectionCounter>) -> [usize; 3] {
+        let fill = |name: &str| {
+            let admit = || counter.admit(&Arc::from(name), [10, 0, 0, 1].into());
+            std::iter::from_fn(admit).take(100).collect::<Vec<_>>()
+        };
+        let permits = ["CLIENTS", "BROKERS", "CONTROLLERS"].map(fill);
+        permits.each_ref().map(Vec::len)
+    }
+
+    #[test]
+    fn clients_at_any_limit_leave_room_for_brokers_and_controllers() {
+        assert_eq!(admitted(&counter(5, 50)), [5, 5, 5]);
+        assert_eq!(admitted(&counter(50, 3)), [3, 3, 3]);
+        let few_descriptors = ConnectionCounter::new(ConnectionCaps {
+            descriptors: 10,
+            reserved_descriptors: 4,
+            ..caps(10, 50)
+        });
+        assert_eq!(admitted(&few_descriptors), [10, 2, 2]);
+        assert_eq!(admitted(&few_descriptors), [10, 2, 2], "after all closed");
     }
 
     #[test]

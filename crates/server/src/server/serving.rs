@@ -25,6 +25,14 @@ const LOGIN_SHARES: Shares = Shares {
     address_percent: 10,
 };
 
+/// Bytes of requests in memory on a broker's controller listener. It has a budget of its own, so
+/// that the broker's clients cannot delay the quorum.
+const CONTROLLER_REQUEST_BYTES_MAX: u64 = 32 << 20;
+const CONTROLLER_SHARES: Shares = Shares {
+    connection_percent: 25,
+    address_percent: 50,
+};
+
 /// A listener that is bound but not served yet.
 pub(super) struct Socket {
     pub(super) listener: tarn_transport::Listener,
@@ -123,7 +131,7 @@ pub(super) fn serve(served: &ServedNode, sockets: Vec<Socket>, serving: &Serving
             counters: serving.request_counters.clone(),
             answer_bytes_max: config.number(keys::RESPONSE_MAX_BYTES).max(0) as usize,
         };
-        let settings = ConnectionSettings {
+        let mut settings = ConnectionSettings {
             handshake: node.tls.handshake(&listener.name),
             listener: Arc::new(listener),
             sasl: socket.sasl.map(Arc::new),
@@ -133,6 +141,10 @@ pub(super) fn serve(served: &ServedNode, sockets: Vec<Socket>, serving: &Serving
             unread_bytes_max: config.number(keys::SOCKET_UNREAD_RESPONSE_MAX_BYTES).max(1) as usize,
             socket: settings::socket_options(config),
         };
+        if socket.controller && config.is_broker {
+            settings.requests = ByteBudget::new(CONTROLLER_REQUEST_BYTES_MAX, CONTROLLER_SHARES);
+            settings.logins = ByteBudget::new(LOGIN_BYTES_MAX, LOGIN_SHARES);
+        }
         if let Some(sasl) = settings.sasl.clone() {
             let follow = serving
                 .closing

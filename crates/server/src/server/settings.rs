@@ -21,7 +21,7 @@ use crate::live;
 use crate::memory_limit;
 use crate::net::budget::{ByteBudget, Shares};
 use crate::net::frames::ReadLimits;
-use crate::net::listener::{ConnectionCaps, ListenerCaps};
+use crate::net::listener::{ConnectionCaps, ListenerCaps, Peers};
 use crate::quotas::{Quotas, Windows};
 use std::time::Duration;
 
@@ -225,18 +225,28 @@ pub(crate) fn caps(config: &Config, image: &Image) -> ConnectionCaps {
     });
     let of_listener = |listener: &Listener| {
         let own = |key| live::number_of_listener(config, image, listener, key);
+        let peers = if config.controller_listeners.contains(listener) {
+            Peers::Controllers
+        } else if config.is_for_brokers_only(&listener.name) {
+            Peers::Brokers
+        } else {
+            Peers::Clients
+        };
         let caps = ListenerCaps {
             open: own(keys::MAX_CONNECTIONS).map(|cap| cap as usize),
             per_second: own(keys::MAX_CONNECTION_CREATION_RATE).map(|cap| cap as u32),
-            is_for_nodes: config.is_for_nodes_only(listener),
+            peers,
         };
         (listener.name.clone(), caps)
     };
     let listeners = config.listeners.iter().chain(&config.controller_listeners);
+    let shares = shares(config);
     ConnectionCaps {
         per_second: cap(keys::MAX_CONNECTION_CREATION_RATE) as u32,
         listeners: listeners.map(of_listener).collect(),
-        total: cap(keys::MAX_CONNECTIONS).min(shares(config).connections),
+        total: cap(keys::MAX_CONNECTIONS).min(shares.connections),
+        descriptors: shares.connections,
+        reserved_descriptors: shares.kept_back / 2,
         per_ip: cap(keys::MAX_CONNECTIONS_PER_IP),
         overrides: overrides.collect(),
     }

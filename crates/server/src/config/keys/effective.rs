@@ -113,10 +113,11 @@ pub(super) const KEYS: &[BrokerKey] = &[
          more wait to be accepted. Can also be set per listener."),
     dynamic("max.connections", Int, Some("2147483647"), AtLeast(0),
         "Maximum number of open connections, lowered to fit the open-file limit; more are closed. \
-         Can also be set per listener."),
+         Client, inter-broker and controller listeners are counted separately. Can also be set per \
+         listener."),
     dynamic("max.connections.per.ip", Int, Some("4096"), AtLeast(0),
         "Maximum number of connections from one IPv4 address or IPv6 /64 network; more are \
-         closed."),
+         closed. Client, inter-broker and controller listeners are counted separately."),
     dynamic("max.connections.per.ip.overrides", String, Some(""), Any,
         "Exceptions to max.connections.per.ip, as IP:COUNT pairs. Host names are not resolved."),
     read_only("max.incremental.fetch.session.cache.slots", Int, Some("1000"), AtLeast(0),
