@@ -110,7 +110,7 @@ pub(crate) static ROUTES: &[Route] = &[
     },
     route!(FetchRequest, in_handler, h::fetch::handle, Some(19)),
     route!(ListOffsetsRequest, topics::list_offsets, h::list_offsets::handle),
-    route!(MetadataRequest, in_handler, h::metadata::handle),
+    raw_route!(ApiKey::METADATA, h::metadata::handle),
     route!(OffsetCommitRequest, groups::commit, h::groups::offset_commit),
     route!(OffsetFetchRequest, groups::offsets, h::groups::offset_fetch),
     route!(FindCoordinatorRequest, groups::coordinator, h::find_coordinator::handle),

@@ -19,10 +19,12 @@ const QUOTA_ENTITIES: [&str; 3] = [USER, CLIENT_ID, IP];
 const MATCH_EXACT: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;
 const MATCH_ANY: i8 = 2;
+/// Encoded size of a quota value, or of a part of an entity without its name.
+const ELEMENT_BYTES: usize = 32;
 
 pub(crate) async fn handle(
     node: &Arc<Node>,
-    _call: &Call,
+    call: &Call,
     request: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
     if let Err((code, text)) = check_components(&request.components) {
@@ -50,6 +52,17 @@ pub(crate) async fn handle(
         entity_name,
         ..Default::default()
     };
+    let bytes = found.iter().map(|(entity, values)| {
+        let names = entity.iter().filter_map(|(_, name)| name.as_ref());
+        names.map(|name| name.len()).sum::<usize>() + (entity.len() + values.len()) * ELEMENT_BYTES
+    });
+    if let Err(code) = call.reserve_encoded(bytes.sum()) {
+        return DescribeClientQuotasResponse {
+            error_code: code.0,
+            entries: None,
+            ..Default::default()
+        };
+    }
     let entries = found.into_iter().map(|(entity, values)| EntryData {
         entity: entity.iter().cloned().map(part).collect(),
         values,

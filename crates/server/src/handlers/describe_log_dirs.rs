@@ -12,9 +12,12 @@ use tarn_wire::{ErrorCode, Str};
 use crate::dispatch::Call;
 use crate::node::Node;
 
+/// Encoded size of a partition.
+const PARTITION_BYTES: usize = 22;
+
 pub(crate) async fn handle(
     node: &Arc<Node>,
-    _call: &Call,
+    call: &Call,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
     // Named again, a partition is answered once, as Kafka does.
@@ -48,6 +51,13 @@ pub(crate) async fn handle(
                     });
             }
         }
+        let bytes = topics
+            .iter()
+            .map(|(name, partitions)| name.len() + partitions.len() * PARTITION_BYTES);
+        let reserved = call.reserve_encoded(bytes.sum());
+        if reserved.is_err() {
+            topics.clear();
+        }
         let topics = topics
             .into_iter()
             .map(|(name, partitions)| DescribeLogDirsTopic {
@@ -60,7 +70,7 @@ pub(crate) async fn handle(
         let error = if dir.offline.is_some() {
             ErrorCode::KAFKA_STORAGE_ERROR
         } else {
-            ErrorCode::NONE
+            reserved.err().unwrap_or(ErrorCode::NONE)
         };
         DescribeLogDirsResult {
             error_code: error.0,

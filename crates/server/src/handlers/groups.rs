@@ -84,10 +84,20 @@ pub(crate) async fn describe_groups(
 /// ListGroups (16).
 pub(crate) async fn list_groups(
     node: &Arc<Node>,
-    _call: &Call,
+    call: &Call,
     request: ListGroupsRequest,
 ) -> ListGroupsResponse {
-    node.groups.list_groups(request).await
+    /// Encoded size of a group without its id.
+    const GROUP_BYTES: usize = 40;
+    let response = node.groups.list_groups(request).await;
+    let groups = response.groups.iter();
+    match call.reserve_encoded(groups.map(|group| GROUP_BYTES + group.group_id.len()).sum()) {
+        Ok(()) => response,
+        Err(code) => ListGroupsResponse {
+            error_code: code.0,
+            ..ListGroupsResponse::default()
+        },
+    }
 }
 
 /// DeleteGroups (42).

@@ -22,6 +22,9 @@ const KINDS: [ResourceType; 6] = [
     ResourceType::MIRROR,
 ];
 
+/// Encoded size of a resource without its name.
+const RESOURCE_BYTES: usize = 4;
+
 pub(crate) async fn handle(
     node: &Arc<Node>,
     call: &Call,
@@ -67,6 +70,13 @@ pub(crate) async fn handle(
                 .map(|(name, _)| name.clone())
                 .collect(),
         };
+        if let Err(code) = call.reserve(names.iter().map(|name| RESOURCE_BYTES + name.len()).sum())
+        {
+            return ListConfigResourcesResponse {
+                error_code: code.0,
+                ..ListConfigResourcesResponse::default()
+            };
+        }
         config_resources.extend(names.into_iter().map(|resource_name| ConfigResource {
             resource_name,
             resource_type: kind.0,

@@ -3,7 +3,9 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use tarn_metadata::{Image, PartitionImage, TopicImage, check_topic_name};
 use tarn_security::acl::Operation::Describe;
 use tarn_security::acl::{Resource, Rights};
@@ -17,7 +19,7 @@ use tarn_wire::{ErrorCode, Str, Uuid};
 
 use super::create_topics;
 use crate::access::{self, OPERATIONS_OMITTED};
-use crate::dispatch::Call;
+use crate::dispatch::{Answer, Call, Refusal};
 use crate::node::Node;
 use crate::turn::Turn;
 
@@ -25,6 +27,15 @@ use crate::turn::Turn;
 const BY_ID_FROM: i16 = 12;
 /// First version that can forbid the creation of topics.
 const AUTO_CREATE_FLAG_FROM: i16 = 4;
+
+/// How long a large response waits for room in `queued.max.response.bytes`.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(30);
+/// Encoded size of a topic without its name and partitions.
+const TOPIC_BYTES: usize = 32;
+/// Encoded size of a partition without its replicas.
+const PARTITION_BYTES: usize = 26;
+/// A replica is listed twice: as a replica, and as in sync or offline.
+const REPLICA_BYTES: usize = 8;
 
 const DENIED: ErrorCode = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
 
@@ -47,11 +58,21 @@ impl View<'_> {
 }
 
 pub(crate) async fn handle(
+    node: Arc<Node>,
+    call: Call,
+    rights: Rights,
+    body: Bytes,
+) -> Result<Answer, Refusal> {
+    let response = respond(&node, &call, rights, call.decode(body)?).await?;
+    call.encode(&response).map(Answer::Ready)
+}
+
+async fn respond(
     node: &Arc<Node>,
     call: &Call,
     rights: Rights,
     request: MetadataRequest,
-) -> MetadataResponse {
+) -> Result<MetadataResponse, Refusal> {
     let asked = match &request.topics {
         Some(topics) if call.version == 0 && topics.is_empty() => None,
         topics => topics.as_ref(),
@@ -65,6 +86,13 @@ pub(crate) async fn handle(
     let create = call.version < AUTO_CREATE_FLAG_FROM || request.allow_auto_topic_creation;
     let (image, topics) = match asked {
         None => {
+            let bytes = node
+                .image()
+                .topics()
+                .iter()
+                .map(|topic| encoded_bytes(topic))
+                .sum();
+            wait_for_memory(node, call, bytes).await?;
             let image = node.image();
             let mut topics = Vec::with_capacity(image.topics().len());
             for topic in image.topics().iter() {
@@ -85,6 +113,7 @@ pub(crate) async fn handle(
             } else {
                 HashMap::new()
             };
+            wait_for_memory(node, call, named_bytes(&node.image(), &names, &ids)).await?;
             let image = node.image();
             let mut topics = Vec::with_capacity(names.len() + ids.len());
             for name in names {
@@ -100,7 +129,7 @@ pub(crate) async fn handle(
             (image, topics)
         }
     };
-    MetadataResponse {
+    Ok(MetadataResponse {
         brokers: brokers(node, &image, &call.connection.listener.name),
         cluster_id: Some(node.cluster_id.clone()),
         controller_id: node.id().0,
@@ -110,7 +139,43 @@ pub(crate) async fn handle(
             request.include_cluster_authorized_operations,
         ),
         ..MetadataResponse::default()
+    })
+}
+
+/// Waits instead of leaving topics out, because clients forget a topic that comes with an error.
+async fn wait_for_memory(node: &Node, call: &Call, bytes: usize) -> Result<(), Refusal> {
+    let charged = tokio::time::timeout(MEMORY_WAIT_MAX, call.connection.meter.wait_for(bytes));
+    tokio::select! {
+        biased;
+        charged = charged => charged.map_err(|_| {
+            call.connection.listener.counters.responses_over_budget.add(1);
+            Refusal::Close("queued.max.response.bytes has no room for the Metadata response")
+        }),
+        () = node.stop.cancelled() => Err(Refusal::Close("the server is shutting down")),
     }
+}
+
+/// About how large a topic is in a response.
+fn encoded_bytes(topic: &TopicImage) -> usize {
+    let replicas = topic
+        .partitions
+        .first()
+        .map_or(0, |first| first.replicas.len());
+    let partition_bytes = PARTITION_BYTES + replicas * REPLICA_BYTES;
+    TOPIC_BYTES + topic.name.len() + topic.partitions.len() * partition_bytes
+}
+
+/// About how large the requested topics are in a response, including those that do not exist.
+fn named_bytes(image: &Image, names: &[&Str], ids: &[Uuid]) -> usize {
+    let by_name = names.iter().map(|name| match image.topic(name) {
+        Some(topic) => encoded_bytes(topic),
+        None => TOPIC_BYTES + name.len(),
+    });
+    let by_id = ids.iter().map(|id| match image.topic_by_id(id) {
+        Some(topic) => encoded_bytes(topic),
+        None => TOPIC_BYTES,
+    });
+    by_name.chain(by_id).sum()
 }
 
 /// A topic that is named again is answered once, as Kafka does.

@@ -16,12 +16,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Bytes one permit stands for.
 const UNIT: u64 = 1024;
+/// Responses that may be between [`BudgetShare::begin_building`] and their encoding at a time.
+const BUILDING_MAX: usize = 2;
 
 /// Shared by all connections of a server.
 #[derive(Debug, Clone)]
 pub(crate) struct ByteBudget {
     total: Arc<Semaphore>,
     overdraft: Arc<Semaphore>,
+    building: Arc<Semaphore>,
     addresses: Arc<Mutex<HashMap<IpAddr, Weak<Semaphore>>>>,
     total_units: usize,
     address_units: usize,
@@ -55,6 +58,7 @@ impl ByteBudget {
         ByteBudget {
             total: Arc::new(Semaphore::new(units(bytes))),
             overdraft: Arc::new(Semaphore::new(1)),
+            building: Arc::new(Semaphore::new(BUILDING_MAX)),
             addresses: Arc::default(),
             total_units: units(bytes),
             address_units: part(shares.address_percent),
@@ -90,6 +94,7 @@ impl ByteBudget {
             address,
             total: self.total.clone(),
             overdraft: self.overdraft.clone(),
+            building: self.building.clone(),
         }))
     }
 }
@@ -100,6 +105,7 @@ struct Pools {
     address: Arc<Semaphore>,
     total: Arc<Semaphore>,
     overdraft: Arc<Semaphore>,
+    building: Arc<Semaphore>,
 }
 
 /// The budget as one connection sees it.
@@ -107,6 +113,13 @@ struct Pools {
 pub(crate) struct BudgetShare(Arc<Pools>);
 
 impl BudgetShare {
+    /// Waits for a turn to build a response that is charged only with its encoded size. Until it is
+    /// encoded it takes several times as much.
+    pub(crate) async fn begin_building(&self) -> Option<OwnedSemaphorePermit> {
+        // The semaphore is never closed.
+        self.0.building.clone().acquire_owned().await.ok()
+    }
+
     /// Nothing charged yet.
     pub(crate) fn charge(&self) -> Charge {
         Charge {

@@ -4,6 +4,7 @@
 
 use parking_lot::Mutex;
 use tarn_wire::ErrorCode;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::budget::{BudgetShare, Charge};
 
@@ -43,6 +44,7 @@ impl Size {
 struct Running {
     size: Size,
     charge: Option<Charge>,
+    _building: Option<OwnedSemaphorePermit>,
 }
 
 impl AnswerMeter {
@@ -75,6 +77,22 @@ impl AnswerMeter {
         }
         running.size = next;
         Ok(())
+    }
+
+    /// Waits until the budget has room for a whole response of `bytes`, and charges it. For a
+    /// response from which nothing can be left out; `response.max.bytes` does not apply.
+    pub(crate) async fn wait_for(&self, bytes: usize) {
+        if bytes <= FREE_BYTES {
+            return;
+        }
+        let mut charge = self.share.charge();
+        charge.grow(bytes).await;
+        let building = self.share.begin_building().await;
+        *self.running.lock() = Running {
+            size: Size::encoded(bytes),
+            charge: Some(charge),
+            _building: building,
+        };
     }
 
     /// The answer is made: gives what it was charged with, and begins anew.

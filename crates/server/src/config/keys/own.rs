@@ -97,7 +97,8 @@ pub(super) const KEYS: &[BrokerKey] = &[
          committed offsets. Entries that do not fit fail with POLICY_VIOLATION."),
     read_only("queued.max.response.bytes", Long, Some("-1"), Any,
         "Memory for large responses across all connections; -1 means an eighth of the host or \
-         cgroup memory. Entries that do not fit fail with THROTTLING_QUOTA_EXCEEDED."),
+         cgroup memory. Entries that do not fit fail with THROTTLING_QUOTA_EXCEEDED, and Metadata \
+         requests wait."),
     read_only("queued.max.percent.per.connection", Int, Some("25"), Between(1, 100),
         "Percentage of the request and response memory that one connection may use. A connection \
          at its limit is not read."),
