@@ -3,12 +3,15 @@
 //! Each case starts a cluster of its own and runs as long as its elections take.
 
 mod disks;
+mod drain;
 mod failover;
 mod growth;
 pub(crate) mod kills;
+mod log_dirs;
 pub(crate) mod mirror;
 mod network;
 mod operator;
+mod overload;
 mod power;
 mod reassign;
 mod rolling;
@@ -19,6 +22,7 @@ use std::time::Instant;
 use serde_json::json;
 use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster};
 use tarn_tests::load::{Load, Plan, assert_sound};
+use tarn_tests::raw::RawClient;
 use tarn_tests::wait;
 
 /// Creates a topic of which each write must be on the disks of two nodes.
@@ -29,6 +33,14 @@ fn create(cluster: &TarnCluster, topic: &str, partitions: i32, replicas: i32) {
         json!({"topic": topic, "partitions": partitions, "rf": replicas, "configs": configs}),
     );
     cluster.await_in_sync(topic);
+}
+
+/// Creates a topic with the default replication factor, without starting a Java client.
+fn create_raw(client: &mut RawClient, topic: &str, partitions: i32) {
+    let topic = json!({"Name": topic, "NumPartitions": partitions, "ReplicationFactor": -1});
+    let request = json!({"Topics": [topic], "timeoutMs": 30_000});
+    let response = client.call_json("CreateTopics", 4, &request).unwrap();
+    assert_eq!(response["Topics"][0]["ErrorCode"], 0, "{response}");
 }
 
 /// Creates a topic with three replicas and starts producers and a group on it.
