@@ -30,6 +30,7 @@ mod read_only;
 mod readd;
 mod readers;
 mod recovery;
+mod round_trips;
 mod scale;
 mod security;
 mod server;

@@ -93,11 +93,23 @@ public final class Driver {
         }
     }
 
+    /** Runs the commands that the driver does not know. */
+    public interface Extension {
+        void run(JsonNode command, ObjectNode answer, Admin admin) throws Exception;
+    }
+
+    private Extension extension;
+
     public static void main(String[] args) throws Exception {
+        serve(args, (c, a, admin) -> { throw new IllegalArgumentException("unknown op " + c.path("op").asText()); });
+    }
+
+    public static void serve(String[] args, Extension extension) throws Exception {
         PrintStream out = new PrintStream(System.out, false, StandardCharsets.UTF_8);
         System.setOut(System.err); // whatever a library prints must not mix with the answers
         BufferedReader in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         Driver driver = new Driver();
+        driver.extension = extension;
         ExecutorService workers = Executors.newCachedThreadPool(r -> {
             Thread t = new Thread(r);
             t.setDaemon(true);
@@ -178,7 +190,7 @@ public final class Driver {
             case "seek_to_end": seekToEnd(c, a); break;
             case "subscribe": subscribe(c, a); break;
             case "forget": forget(c); break;
-            default: throw new IllegalArgumentException("unknown op " + op);
+            default: extension.run(c, a, admin(c));
         }
     }
 

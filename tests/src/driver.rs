@@ -31,7 +31,7 @@ impl std::fmt::Display for DriverError {
     }
 }
 
-/// The shared driver process.
+/// A driver process.
 #[derive(Debug)]
 pub struct Driver {
     input: Mutex<(ChildStdin, u64)>,
@@ -49,11 +49,17 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// When the JVM cannot be started.
 pub fn driver() -> &'static Driver {
     static DRIVER: OnceLock<Driver> = OnceLock::new();
-    DRIVER.get_or_init(Driver::start)
+    DRIVER.get_or_init(|| Driver::start(KAFKA_CURRENT, "Driver"))
 }
 
 impl Driver {
-    fn start() -> Self {
+    /// Starts a driver with the jars of `version`. `main` is `Driver`, or the path of a Java source
+    /// file that extends it with more commands. The JVM ends when the value is dropped.
+    ///
+    /// # Panics
+    /// When the JVM cannot be started.
+    #[must_use]
+    pub fn start(version: &str, main: &str) -> Self {
         // Lives as long as the process; the files are tiny.
         let dir = tempfile::Builder::new()
             .prefix("tarn-test-driver-")
@@ -61,10 +67,10 @@ impl Driver {
             .expect("temporary folder")
             .keep();
         let logging = Logging::write(&dir, "ERROR");
-        let mut command = jars::java(KAFKA_CURRENT, 512, &logging);
+        let mut command = jars::java(version, 512, &logging);
         let log = std::fs::File::create(dir.join("driver.log")).expect("driver log");
         command
-            .arg("Driver")
+            .arg(main)
             .arg(&dir)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -426,7 +426,9 @@ pub fn consume(port: u16, topic: &Topic, partition: i32, committed: bool) -> Res
         } else {
             data.high_watermark
         };
-        let next = decode(&data, partition, offset, committed, &mut out)?;
+        let mut records = Vec::new();
+        let next = decode(&data, offset, committed, &mut records)?;
+        out.extend(records.iter().map(|record| text_of(partition, record)));
         if next >= end {
             return Ok(out);
         }
@@ -438,19 +440,35 @@ pub fn consume(port: u16, topic: &Topic, partition: i32, committed: bool) -> Res
     }
 }
 
-fn decode(
+fn text_of(partition: i32, record: &Record) -> String {
+    let headers = record.headers.iter();
+    canonical(
+        partition,
+        record.offset,
+        record.timestamp,
+        record.key.as_deref(),
+        record.value.as_deref(),
+        headers.map(|(name, value)| (name.as_str(), value.as_deref())),
+    )
+}
+
+/// Appends to `out` the records of a fetch that a consumer at offset `from` receives, and returns
+/// the next offset to fetch.
+///
+/// # Errors
+/// Records that do not decode.
+pub fn decode(
     data: &PartitionData,
-    partition: i32,
     from: i64,
     committed: bool,
-    out: &mut Vec<String>,
+    out: &mut Vec<Record>,
 ) -> Result<i64> {
     let mut records = data.records.clone().unwrap_or_default();
     let mut aborted = data.aborted_transactions.clone().unwrap_or_default();
     aborted.sort_by_key(|a| a.first_offset);
     let mut dropping = std::collections::BTreeSet::new();
     let mut next = from;
-    while records.len() > 61 {
+    while records.len() >= 61 {
         let length = 12 + usize::try_from(i32::from_be_bytes(records[8..12].try_into()?))?;
         if length > records.len() {
             break; // a batch cut off by the byte limit
@@ -477,18 +495,7 @@ fn decode(
             {
                 continue;
             }
-            let headers = record
-                .headers
-                .iter()
-                .map(|(name, value)| (name.as_str(), value.as_deref()));
-            out.push(canonical(
-                partition,
-                record.offset,
-                record.timestamp,
-                record.key.as_deref(),
-                record.value.as_deref(),
-                headers,
-            ));
+            out.push(record);
         }
     }
     Ok(next)

@@ -1,0 +1,346 @@
+//! The way from Tarn back to Kafka, by an operator who follows the remedies of the command.
+
+use std::sync::LazyLock;
+use std::thread::sleep;
+
+use serde_json::{Value, json};
+use tarn_tests::process::{self, Process};
+use tarn_tests::tarn::program;
+use tarn_tests::wait;
+
+use super::audit::Promise;
+use super::claims::Claim;
+use super::cluster::{LIMIT, items, text};
+use super::comparison::Comparison;
+use super::failover::Failover;
+use super::names::{Group, Topic};
+use super::plan::{Consent, Return, Step, Trip, Trouble};
+use super::scene::Scene;
+use super::snapshot::{Record, Snapshot, now_ms};
+use super::standby::{Outcome, PROBE_PAUSE, Standby};
+use crate::fixture::unique;
+
+/// `TARN_BIN` can name a release that lacks the flags.
+static HAS_CONSENT_FLAGS: LazyLock<bool> = LazyLock::new(|| {
+    let mut help = std::process::Command::new(program());
+    help.args(["mirror", "failback", "--help"]);
+    process::run(help, LIMIT)
+        .unwrap()
+        .stdout
+        .contains("--reconcile-tables")
+});
+
+struct Operator<'s, 'a> {
+    scene: &'s mut Scene<'a>,
+    consent: Consent,
+    /// The reader has a member on Kafka.
+    has_member: bool,
+    /// An earlier command, which may write to Kafka at any time.
+    earlier: Option<Process>,
+}
+
+pub(super) fn run(scene: &mut Scene<'_>, trip: &Trip, failover: &Failover) {
+    if trip.trouble == Some(Trouble::EarlyConsumer) {
+        let steps = [
+            Step::Append(Topic::Events, 2),
+            Step::Read(Topic::Events, usize::MAX),
+        ];
+        scene.workload.run(&scene.tarn, &steps);
+    }
+    let returned = restore_kafka(scene, trip);
+    let tarn = scene.tarn.settled(None);
+    let mut operator = Operator {
+        scene,
+        consent: if *HAS_CONSENT_FLAGS {
+            trip.consent
+        } else {
+            Consent::default()
+        },
+        has_member: false,
+        earlier: None,
+    };
+    let is_new = |topic: &String| !failover.tarn.topics.contains_key(topic);
+    operator.consent.new_topics &= tarn.topics.keys().any(is_new);
+    let mirrors = operator.scene.standby.mirrors.clone();
+    let previews = operator.fail_back(&mirrors, "--dry-run");
+    let is_rebuilt = previews
+        .iter()
+        .any(|preview| !items(&preview["rebuilt"]).is_empty());
+    let resumes = trip.resumes_at_once && !is_rebuilt && !operator.consent.new_topics;
+    if let Some(trouble) = trip.trouble {
+        operator.cause(trouble, &failover.tarn, &tarn, &returned);
+    }
+    let reports = operator.fail_back(&mirrors, if resumes { "--resume-mirroring" } else { "" });
+    operator.stop_member();
+    let comparison = Comparison {
+        failed_over: &failover.tarn,
+        tarn: &tarn,
+        returned: &returned,
+        kafka: &await_retention(operator.scene),
+        now_ms: now_ms(),
+        reports: &reports,
+        consent: operator.consent,
+    };
+    judge_reports(operator.scene, &previews, &reports);
+    comparison.judge(&mut operator.scene.claims);
+    operator.end_earlier_command(trip.trouble, comparison.kafka);
+    restart_applications(operator.scene, failover, &comparison);
+    if !resumes {
+        operator.resume_mirroring();
+    }
+}
+
+/// Brings Kafka back as the plan describes it, and returns its state.
+fn restore_kafka(scene: &Scene<'_>, trip: &Trip) -> Snapshot {
+    let kafka = &scene.kafka;
+    match trip.kafka_returns {
+        Return::Intact => {}
+        Return::LostTopic(topic, defaults) => {
+            kafka.delete_topics(&[scene.names.topic(topic)]);
+            kafka.set_defaults(&defaults);
+        }
+        Return::Rebuilt(defaults) => {
+            kafka.delete_topics(&kafka.topics());
+            kafka.set_defaults(&defaults);
+            for acl in &kafka.snapshot().acls {
+                kafka.set_acl(acl, false);
+            }
+        }
+    }
+    let reader = scene.names.group(Group::Reader);
+    let has_no_stale_offsets = |snapshot: &Snapshot| {
+        let mut partitions = snapshot.offsets.values().flat_map(|offsets| offsets.keys());
+        partitions.all(|partition| snapshot.log(partition).is_some())
+    };
+    let state = kafka.await_state("forgets deleted topics", None, has_no_stale_offsets);
+    if trip.offsets_expire && !state.offsets[&reader].is_empty() {
+        kafka.request("DeleteGroups", 1, json!({"GroupsNames": [reader]}));
+    }
+    scene.reconnect_kafka();
+    kafka.settled(None)
+}
+
+/// Waits until Kafka has deleted the logs that consist of expired records.
+fn await_retention(scene: &Scene<'_>) -> Snapshot {
+    scene
+        .kafka
+        .await_state("applies its retention", None, |snapshot| {
+            snapshot.logs().all(|(partition, log)| {
+                let expiry = snapshot.topics[&partition.topic].expiry(now_ms());
+                let newest = log.records.iter().map(|record| record.timestamp).max();
+                newest.is_none_or(|timestamp| timestamp >= expiry)
+            })
+        })
+}
+
+fn judge_reports(scene: &mut Scene<'_>, previews: &[Value], reports: &[Value]) {
+    for (preview, report) in previews.iter().zip(reports) {
+        assert_eq!(
+            report["verified"], true,
+            "exit code 0 without a verification: {report}"
+        );
+        for row in items(&report["leftBehind"]) {
+            println!("  left behind: {}", text(&row["detail"]));
+            let is_same =
+                |named: &Value| named["kind"] == row["kind"] && named["name"] == row["name"];
+            if !items(&preview["leftBehind"]).iter().any(is_same) {
+                scene
+                    .claims
+                    .violate(Claim::Preview, format!("the dry run did not name {row}"));
+            }
+        }
+    }
+}
+
+/// Results may be wrong for the records that only Kafka had, and in a table that was named.
+fn restart_applications(scene: &mut Scene<'_>, failover: &Failover, comparison: &Comparison<'_>) {
+    let topics = [Topic::Orders, Topic::Debits, Topic::Credits, Topic::Clicks];
+    let topics = topics.map(|topic| scene.names.topic(topic));
+    for (partition, log) in failover.kafka.logs() {
+        let copy = failover.tarn.log(&partition);
+        if let Some(copy) = copy.filter(|_| topics.contains(&partition.topic)) {
+            for record in log.records.iter().filter(|record| !copy.has(record.offset)) {
+                scene.auditor.excuse(record.number());
+            }
+        }
+    }
+    if comparison.is_left_behind("table", &scene.names.topic(Topic::Balances)) {
+        scene.auditor.excuse_total();
+    }
+    scene.workload.run_applications(&scene.kafka);
+    scene
+        .auditor
+        .judge(&scene.kafka, Promise::ExactlyOnce, &mut scene.claims);
+}
+
+impl Operator<'_, '_> {
+    fn line(&self, mirror: &str, mode: &str) -> String {
+        let is_first = mirror == self.scene.standby.mirrors[0];
+        let flags = [
+            (self.consent.tables, " --reconcile-tables"),
+            (self.consent.new_topics && is_first, " --copy-new-topics"),
+            (self.consent.configs, " --copy-configs"),
+            (self.consent.acls, " --copy-acls"),
+            (self.consent.removal, " --accept-removal"),
+        ];
+        let flags = flags
+            .map(|(is_given, flag)| if is_given { flag } else { "" })
+            .concat();
+        format!("failback {mirror} --all --quiet-period 0s --yes{flags} {mode}")
+    }
+
+    /// Returns the report for each mirror.
+    fn fail_back(&mut self, mirrors: &[&str], mode: &str) -> Vec<Value> {
+        Vec::from_iter(
+            mirrors
+                .iter()
+                .map(|mirror| self.run_until_accepted(mirror, mode)),
+        )
+    }
+
+    fn run_until_accepted(&mut self, mirror: &str, mode: &str) -> Value {
+        loop {
+            let (line, before) = (self.line(mirror, mode), self.scene.kafka.snapshot());
+            let Outcome { code, report } = self.scene.standby.run(&line);
+            if code == 0 && mode != "--dry-run" {
+                return report;
+            }
+            let written = self.scene.kafka.snapshot().written_since(&before);
+            if !written.is_empty() && self.earlier.is_none() {
+                let detail = format!("{line} exits with {code} after writing {written:?}");
+                self.scene.claims.violate(Claim::Rejection, detail);
+            }
+            match code {
+                0 => return report,
+                1 | 2 if self.has_member => self.stop_member(),
+                1 if *HAS_CONSENT_FLAGS && !self.consent.configs => self.consent.configs = true,
+                1 if *HAS_CONSENT_FLAGS && !self.consent.removal => self.consent.removal = true,
+                _ => panic!("{line} exits with {code}: {}\n{report}", report["error"]),
+            }
+        }
+    }
+
+    fn stop_member(&mut self) {
+        if std::mem::take(&mut self.has_member) {
+            self.scene.kafka.call("leave", json!({}));
+        }
+    }
+
+    fn cause(
+        &mut self,
+        trouble: Trouble,
+        failed_over: &Snapshot,
+        tarn: &Snapshot,
+        kafka: &Snapshot,
+    ) {
+        let names = &self.scene.names;
+        if trouble == Trouble::EarlyConsumer {
+            let (group, topic) = (names.group(Group::Reader), names.topic(Topic::Events));
+            self.has_member = kafka.topics.contains_key(&topic);
+            if self.has_member {
+                self.scene
+                    .kafka
+                    .call("join", json!({"group": group, "topic": topic}));
+            }
+            return;
+        }
+        // The open transaction keeps the command from ending.
+        let mirror = self.scene.standby.mirror_of(&names.topic(Topic::Debits));
+        self.scene.workload.run(&self.scene.tarn, &[Step::Hang]);
+        let standby = &self.scene.standby;
+        let command = standby.command(&self.line(mirror, ""));
+        let log = standby.node.dir().join(unique("failback.log"));
+        let mut earlier = Process::spawn("the earlier failback", command, &log).unwrap();
+        wait::until(LIMIT, "the earlier failback catches up", || {
+            sleep(PROBE_PAUSE);
+            earlier
+                .check_running()
+                .unwrap_or_else(|error| panic!("{error:#}"));
+            let now = self.scene.kafka.snapshot();
+            for (partition, log) in tarn.logs() {
+                let state = &tarn.topics[&partition.topic];
+                let is_copied = standby.mirror_of(&partition.topic) == mirror
+                    && failed_over.topics.contains_key(&partition.topic);
+                let is_rebuilt = !tarn.shares(kafka, &partition.topic);
+                let first = if is_rebuilt {
+                    0
+                } else {
+                    failed_over.end(&partition)
+                };
+                // Tarn may delete expired records and tombstones before they are copied.
+                let is_lasting = |record: &Record| {
+                    record.value.is_some() && record.timestamp >= state.expiry(now_ms())
+                };
+                let needs_copy = is_copied && log.since(first).last().is_some_and(is_lasting);
+                if needs_copy && now.end(&partition) == kafka.end(&partition) {
+                    return Err(partition.to_string());
+                }
+            }
+            Ok(())
+        });
+        if trouble == Trouble::Suspended {
+            sleep(PROBE_PAUSE);
+            earlier.freeze(true);
+        }
+        self.earlier = Some(earlier);
+        self.scene
+            .workload
+            .abort_hanging_transaction(&self.scene.tarn);
+    }
+
+    /// Lets the earlier command run until it exits or writes.
+    fn end_earlier_command(&mut self, trouble: Option<Trouble>, verified: &Snapshot) {
+        let Some(mut earlier) = self.earlier.take() else {
+            return;
+        };
+        earlier.freeze(false);
+        let (status, written) = wait::until(LIMIT, "the earlier failback ends", || {
+            let status = earlier.wait(PROBE_PAUSE).ok();
+            let written = self.scene.kafka.snapshot().written_since(verified);
+            let has_ended = status.is_some() || !written.is_empty();
+            has_ended
+                .then_some((status, written))
+                .ok_or_else(|| earlier.tail(5))
+        });
+        let code = status.and_then(|status| status.code());
+        // A command that was never suspended can end before the newer one starts.
+        let is_complete = code == Some(0) && trouble == Some(Trouble::Overlapping);
+        if !written.is_empty() || !(code == Some(2) || is_complete) {
+            let output = earlier.tail(2);
+            let detail = format!("it wrote {written:?}, and has the exit code {code:?}: {output}");
+            self.scene.claims.violate(Claim::Fencing, detail);
+        }
+    }
+
+    /// The applications are on Kafka already.
+    fn resume_mirroring(&mut self) {
+        let before = self.scene.kafka.settled(None);
+        let topics = Standby::delete_unrelated_topics(&before, &self.scene.tarn);
+        let standby = &self.scene.standby;
+        let mut mirrors = standby.mirrors.clone();
+        mirrors.retain(|mirror| {
+            topics
+                .iter()
+                .any(|topic| standby.mirror_of(topic) == *mirror)
+        });
+        self.consent.new_topics = false;
+        self.fail_back(&mirrors, "--resume-mirroring");
+        let after = self.scene.kafka.settled(None);
+        let written = after.written_since(&before);
+        if !written.is_empty() {
+            self.scene
+                .claims
+                .violate(Claim::Repetition, format!("it wrote {written:?}"));
+        }
+        for (group, offsets) in &after.offsets {
+            for partition in offsets.keys() {
+                let log = after.log(partition).expect("a partition with an offset");
+                let [old, new] = [&before, &after].map(|state| state.offset(group, partition));
+                if log.since(old) != log.since(new) {
+                    let detail = format!("it moved {group} from {old} to {new} in {partition}");
+                    self.scene.claims.violate(Claim::Repetition, detail);
+                }
+            }
+        }
+    }
+}
