@@ -23,7 +23,8 @@ use self::plan::{Plan, TRIPS_PER_SEED, Trip};
 use self::scene::{Primary, Scene};
 use crate::cluster::kills::number_of;
 
-const DEFAULT_SEED: usize = 0;
+/// Its first trip has an expired tombstone and a suspended command, its second a rebuilt Kafka.
+const DEFAULT_SEED: usize = 151;
 const DEFAULT_TRIPS: usize = 2;
 
 /// The plans that the environment selects.
@@ -45,19 +46,20 @@ fn run_trip(scene: &mut Scene<'_>, trip: &Trip) {
     let is_ready = failover::prepare(scene, trip);
     let failover = failover::run(scene, trip, is_ready);
     failback::run(scene, trip, &failover);
+    scene.standby.await_copy(&scene.kafka, &scene.tarn);
 }
 
 /// Panics if a claim was violated, which keeps Tarn's directory.
 fn run_plan(primary: &Primary, plan: &Plan) {
     println!("seed {}: {:?}", plan.seed, plan.setup);
     let mut scene = Scene::start(primary, plan);
+    scene.standby.await_copy(&scene.kafka, &scene.tarn);
     for (index, trip) in plan.trips.iter().enumerate() {
         println!("seed {}, trip {index}: {trip:?}", plan.seed);
         let started = Instant::now();
         run_trip(&mut scene, trip);
         println!("  the trip took {:.1?}", started.elapsed());
     }
-    scene.standby.await_copy(&scene.kafka, &scene.tarn);
     scene.claims.assert_kept();
 }
 

@@ -11,13 +11,14 @@ use tarn_tests::wait;
 
 use super::names::{Group, Names};
 use super::plan::Defaults;
-use super::snapshot::{Acl, Log, Partition, Record, Snapshot, Table, TopicState};
+use super::snapshot::{Acl, Config, Log, Partition, Record, Snapshot, TopicState};
 
 pub(super) const LIMIT: Duration = Duration::from_secs(90);
 /// The topic configs that snapshots contain.
 const CONFIGS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
 const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
+const SET_ON_TOPIC: i8 = 1;
 const ANY: i8 = 1;
 const LITERAL: i8 = 3;
 const READ: i8 = 3;
@@ -116,7 +117,7 @@ impl Cluster<'_> {
             ensure!(
                 configs
                     .iter()
-                    .all(|(name, value)| found.get(*name) == Some(value))
+                    .all(|(name, value)| found[*name].value == *value)
             );
             Ok(())
         });
@@ -216,7 +217,12 @@ fn read_offsets(client: &mut RawClient, group: &str) -> Result<BTreeMap<Partitio
     Ok(offsets)
 }
 
-fn read_configs(client: &mut RawClient, kind: i8, name: &str, keys: &[&str]) -> Result<Table> {
+fn read_configs(
+    client: &mut RawClient,
+    kind: i8,
+    name: &str,
+    keys: &[&str],
+) -> Result<BTreeMap<String, Config>> {
     let resource = json!({"ResourceType": kind, "ResourceName": name, "ConfigurationKeys": keys});
     let response = request(
         client,
@@ -226,8 +232,15 @@ fn read_configs(client: &mut RawClient, kind: i8, name: &str, keys: &[&str]) -> 
     )?;
     let configs = items(&response["Results"][0]["Configs"]).iter();
     Ok(configs
-        .map(|row| (text(&row["Name"]), text(&row["Value"])))
+        .map(|row| (text(&row["Name"]), config_of(row)))
         .collect())
+}
+
+fn config_of(row: &Value) -> Config {
+    Config {
+        value: text(&row["Value"]),
+        is_set_on_topic: row["ConfigSource"] == SET_ON_TOPIC,
+    }
 }
 
 fn read_acls(client: &mut RawClient) -> Result<BTreeSet<Acl>> {

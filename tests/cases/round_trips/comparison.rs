@@ -38,12 +38,8 @@ impl Comparison<'_> {
                 }
                 continue;
             };
-            if state.configs != copy.configs && !self.is_left_behind("config", name) {
-                let detail = format!(
-                    "{name} has {:?} instead of {:?}",
-                    copy.configs, state.configs
-                );
-                claims.violate(Claim::LeftBehind, detail);
+            if !self.is_left_behind("config", name) {
+                self.judge_configs(name, state, copy, claims);
             }
             if state.is_compacted() {
                 self.judge_table(name, state, copy, claims);
@@ -99,6 +95,26 @@ impl Comparison<'_> {
         match self.tarn.shares(self.returned, &partition.topic) {
             true => self.failed_over.end(partition),
             false => 0,
+        }
+    }
+
+    /// A broker default with which Kafka keeps records longer than Tarn is no difference.
+    fn judge_configs(
+        &self,
+        name: &str,
+        state: &TopicState,
+        copy: &TopicState,
+        claims: &mut Claims,
+    ) {
+        let keeps_longer = copy.expiry(self.now_ms) <= state.expiry(self.now_ms);
+        for (key, expected) in &state.configs {
+            let actual = &copy.configs[key];
+            let is_default = !expected.is_set_on_topic && !actual.is_set_on_topic;
+            let is_harmless = key == "retention.ms" && is_default && keeps_longer;
+            if actual.value != expected.value && !is_harmless {
+                let detail = format!("{key} of {name} is {actual:?} instead of {expected:?}");
+                claims.violate(Claim::LeftBehind, detail);
+            }
         }
     }
 

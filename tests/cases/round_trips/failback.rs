@@ -182,6 +182,8 @@ impl Operator<'_, '_> {
             (self.consent.configs, " --copy-configs"),
             (self.consent.acls, " --copy-acls"),
             (self.consent.removal, " --accept-removal"),
+            // The command waits this long for the member to leave.
+            (self.has_member, " --timeout 5s"),
         ];
         let flags = flags
             .map(|(is_given, flag)| if is_given { flag } else { "" })

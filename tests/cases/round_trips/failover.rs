@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::thread::sleep;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use tarn_tests::wait;
 
 use super::audit::Promise;
@@ -24,9 +24,13 @@ pub(super) struct Failover {
 
 /// Runs the mirrored steps and the readiness check. Returns whether it has passed.
 pub(super) fn prepare(scene: &mut Scene<'_>, trip: &Trip) -> bool {
+    let may_fail = scene.plan.setup.splits_bank();
+    if may_fail {
+        // The check can only know the ties of transactions that the mirrors have seen.
+        scene.workload.run_bank(&scene.kafka);
+    }
     scene.workload.run(&scene.kafka, &trip.mirrored);
     scene.standby.await_copy(&scene.kafka, &scene.tarn);
-    let may_fail = scene.plan.setup.splits_bank();
     let mut is_ready = true;
     for mirror in &scene.standby.mirrors {
         is_ready &= wait::until(LIMIT, "the check passes", || {
@@ -46,21 +50,20 @@ pub(super) fn prepare(scene: &mut Scene<'_>, trip: &Trip) -> bool {
 
 pub(super) fn run(scene: &mut Scene<'_>, trip: &Trip, is_ready: bool) -> Failover {
     let kafka = lose_kafka(scene, trip);
+    let needs_point = is_ready && !changes_topics(trip) && !scene.plan.setup.splits_bank();
     let (mut reports, mut is_consistent) = (Vec::new(), trip.is_consistent);
     for mirror in scene.standby.mirrors.clone() {
-        let consistent = trip
-            .is_consistent
-            .then(|| fail_over(scene, mirror, "--consistent"));
+        let consistent = trip.is_consistent.then(|| fail_over(scene, mirror, true));
         reports.push(match consistent {
             Some(Ok(report)) => report,
             rejected => {
-                if let Some(Err(reason)) = rejected.filter(|_| is_ready && !changes_topics(trip)) {
+                if let Some(Err(reason)) = rejected.filter(|_| needs_point) {
                     scene
                         .claims
                         .violate(Claim::Ready, format!("{mirror} has no point: {reason}"));
                 }
                 is_consistent = false;
-                let plain = fail_over(scene, mirror, "");
+                let plain = fail_over(scene, mirror, false);
                 plain.unwrap_or_else(|reason| panic!("the failover is rejected: {reason}"))
             }
         });
@@ -114,12 +117,21 @@ fn lose_kafka(scene: &mut Scene<'_>, trip: &Trip) -> Snapshot {
     scene.kafka.settled(None)
 }
 
-/// The figures of a report that a dry run predicts.
-fn predicted(report: &Value) -> Value {
-    let rows = items(&report["loss"]["partitions"]).iter();
-    let lossy = rows.filter(|row| row["lost"] != 0);
-    let lost = lossy.map(|row| (partition_of(row).to_string(), &row["lost"]));
-    json!({"lostAtLeast": report["loss"]["lostAtLeast"], "lost": BTreeMap::from_iter(lost)})
+/// The lost offsets of each partition. A dry run lists those that it would truncate separately.
+fn predicted(report: &Value, is_consistent: bool) -> BTreeMap<String, i64> {
+    let mut losses = BTreeMap::new();
+    for row in items(&report["loss"]["partitions"]) {
+        let partition = partition_of(row);
+        let mut points = items(&report["consistency"]["partitions"]).iter();
+        let point = points.find(|point| is_consistent && partition_of(point) == partition);
+        let after_point =
+            |point: &Value| Some(row["sourceEnd"].as_i64()? - point["offset"].as_i64()?);
+        let lost = row["lost"].as_i64().max(point.and_then(after_point));
+        if let Some(lost @ 1..) = lost {
+            losses.insert(partition.to_string(), lost);
+        }
+    }
+    losses
 }
 
 fn partition_of(row: &Value) -> Partition {
@@ -130,13 +142,14 @@ fn partition_of(row: &Value) -> Partition {
 }
 
 /// Returns the report, or the reason for a rejection.
-fn fail_over(scene: &mut Scene<'_>, mirror: &str, flag: &str) -> Result<Value, String> {
+fn fail_over(scene: &mut Scene<'_>, mirror: &str, is_consistent: bool) -> Result<Value, String> {
+    let flag = if is_consistent { "--consistent" } else { "" };
     let line = format!("failover {mirror} --all {flag}");
     // Tarn may still be processing the last responses of Kafka.
     let mut last = None;
     let preview = wait::until(LIMIT, "two dry runs agree", || {
         let preview = scene.standby.run(&format!("{line} --dry-run"));
-        let figures = (preview.code, predicted(&preview.report));
+        let figures = (preview.code, predicted(&preview.report, is_consistent));
         if last.replace(figures.clone()).as_ref() == Some(&figures) {
             return Ok(preview);
         }
@@ -144,10 +157,13 @@ fn fail_over(scene: &mut Scene<'_>, mirror: &str, flag: &str) -> Result<Value, S
         Err(format!("{figures:?}"))
     });
     let result = scene.standby.run(&format!("{line} --yes"));
-    let (expected, actual) = (predicted(&preview.report), predicted(&result.report));
+    let (expected, actual) = (
+        predicted(&preview.report, is_consistent),
+        predicted(&result.report, is_consistent),
+    );
     if preview.code != result.code || (result.code == 0 && expected != actual) {
         let codes = [preview.code, result.code];
-        let detail = format!("{line}: {expected} became {actual}, with exit codes {codes:?}");
+        let detail = format!("{line}: {expected:?} became {actual:?}, with exit codes {codes:?}");
         scene.claims.violate(Claim::Preview, detail);
     }
     match result.code {

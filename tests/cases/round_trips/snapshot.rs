@@ -23,10 +23,16 @@ pub(super) struct Log {
 }
 
 #[derive(Debug)]
+pub(super) struct Config {
+    /// The effective value.
+    pub(super) value: String,
+    pub(super) is_set_on_topic: bool,
+}
+
+#[derive(Debug)]
 pub(super) struct TopicState {
     pub(super) id: String,
-    /// Effective values.
-    pub(super) configs: Table,
+    pub(super) configs: BTreeMap<String, Config>,
     pub(super) logs: Vec<Log>,
 }
 
@@ -84,12 +90,13 @@ impl Log {
 
 impl TopicState {
     pub(super) fn is_compacted(&self) -> bool {
-        self.configs["cleanup.policy"] == "compact"
+        self.configs["cleanup.policy"].value == "compact"
     }
 
     /// The timestamp below which retention may delete records at the time `now_ms`.
     pub(super) fn expiry(&self, now_ms: i64) -> i64 {
         match self.configs["retention.ms"]
+            .value
             .parse::<i64>()
             .expect("a number")
         {

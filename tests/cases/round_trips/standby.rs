@@ -13,6 +13,7 @@ use super::cluster::{Cluster, LIMIT};
 use super::names::Names;
 use super::plan::Setup;
 use super::snapshot::{Snapshot, now_ms};
+use super::workload::ARCHIVE_AGE_MS;
 
 /// A comparison of both clusters is too expensive for the usual interval between probes.
 pub(super) const PROBE_PAUSE: Duration = Duration::from_millis(200);
@@ -149,7 +150,9 @@ fn compare_copy(source: &Snapshot, copy: &Snapshot) -> Result<(), String> {
     for (name, state) in &source.topics {
         let copied = &copy.topics[name];
         let has_other_table = state.is_compacted() && state.table() != copied.table();
-        if has_other_table || copied.expiry(now) > state.expiry(now) {
+        // A retention that was set on Tarn stays, and is longer than the age of any record.
+        let expires_earlier = copied.expiry(now) > state.expiry(now).max(now - 2 * ARCHIVE_AGE_MS);
+        if has_other_table || expires_earlier {
             return Err(format!("{name} is {copied:?} instead of {state:?}"));
         }
     }

@@ -13,7 +13,7 @@ use super::snapshot::{Acl, Partition, Snapshot, Table, TopicState, now_ms};
 
 const PARTITIONS: usize = 2;
 const ACCOUNTS: i64 = 4;
-const ARCHIVE_AGE_MS: i64 = 30 * DAY_MS;
+pub(super) const ARCHIVE_AGE_MS: i64 = 30 * DAY_MS;
 const METRICS_RETENTION_MS: u64 = 2_000;
 const TOMBSTONE_RETENTION_MS: u64 = 500;
 const IDLE: Duration = Duration::from_millis(METRICS_RETENTION_MS + 200);
@@ -95,6 +95,8 @@ impl Workload {
             Step::Append(Topic::Events, 4),
             Step::Read(Topic::Events, 1),
             Step::ToggleAcl(0),
+            // No plan revokes this one.
+            Step::ToggleAcl(2),
             Step::CreateTopic {
                 is_compacted: false,
             },
@@ -104,17 +106,17 @@ impl Workload {
         workload
     }
 
-    /// Gives the bank and Streams new input, and lets them process all that they have.
+    /// Gives the bank a new order, and lets it process all that it has.
+    pub(super) fn run_bank(&mut self, cluster: &Cluster<'_>) {
+        self.append(cluster, Topic::Orders, 1);
+        self.process_orders(cluster, false);
+    }
+
+    /// The same for the bank and Streams.
     pub(super) fn run_applications(&mut self, cluster: &Cluster<'_>) {
-        let steps = [
-            Step::Append(Topic::Orders, 1),
-            Step::Transfer {
-                aborts_first: false,
-            },
-            Step::Append(Topic::Clicks, 2),
-            Step::Count,
-        ];
-        self.run(cluster, &steps);
+        self.run_bank(cluster);
+        self.append(cluster, Topic::Clicks, 2);
+        self.run_streams(cluster, false);
     }
 
     pub(super) fn run(&mut self, cluster: &Cluster<'_>, steps: &[Step]) {
@@ -168,7 +170,7 @@ impl Workload {
                 let topic = self.names.topic(topic);
                 cluster.call("alter_topic", json!({"topic": topic, "set": {name: value}}));
                 await_topic(cluster, &topic, |state| {
-                    state.configs[name] == value.to_string()
+                    state.configs[name].value == value.to_string()
                 });
             }
             Step::ToggleAcl(user) => self.toggle_acl(cluster, user),
