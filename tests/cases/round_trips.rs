@@ -23,7 +23,7 @@ use self::plan::{Plan, TRIPS_PER_SEED, Trip};
 use self::scene::{Primary, Scene};
 use crate::cluster::kills::number_of;
 
-/// Its first trip has an expired tombstone and a suspended command, its second a rebuilt Kafka.
+/// Its first trip has a suspended command, and its second a rebuilt Kafka.
 const DEFAULT_SEED: usize = 151;
 const DEFAULT_TRIPS: usize = 2;
 
