@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use regex::{Regex, RegexBuilder};
-use tarn_group::AnswerBudget;
+use tarn_group::{Alphabet, AnswerBudget, Re2};
 use tarn_wire::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ListTransactionsRequest,
     ListTransactionsResponse, describe_transactions_response as described,
@@ -20,23 +19,15 @@ use crate::state::{State, Transaction};
 /// States that Kafka accepts in a filter, although no transaction is ever listed with them.
 const TRANSIENT_STATES: [&str; 2] = ["PrepareEpochFence", "Dead"];
 const PATTERN_BYTES_MAX: usize = 4 * 1024;
-const COMPILED_PATTERN_BYTES_MAX: usize = 1 << 20;
 /// The size of an entry of either response, without its names and partitions.
 const ENTRY_BYTES: usize = 48;
 
 /// Compiles a pattern that must match a whole id.
-fn compile(pattern: &str) -> Option<Regex> {
-    let build = |text: &str| {
-        RegexBuilder::new(text)
-            .size_limit(COMPILED_PATTERN_BYTES_MAX)
-            .build()
-            .ok()
-    };
+fn compile(pattern: &str) -> Option<Re2> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return None;
     }
-    // On its own first: `a)(b` would be valid within the group.
-    build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")))
+    Re2::new(pattern, Alphabet::Unicode).ok()
 }
 
 /// Runs the work of a pattern outside the async workers.
@@ -189,7 +180,7 @@ impl TransactionCoordinator {
             let mut found = found.map_err(|_| ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)?;
             if let Some(pattern) = pattern.clone() {
                 let keep_matches = move || {
-                    found.retain(|it| pattern.is_match(&it.transactional_id));
+                    found.retain(|it| pattern.matches(&it.transactional_id));
                     found
                 };
                 found = blocking(keep_matches).await?;
@@ -213,8 +204,10 @@ mod tests {
     #[test]
     fn a_pattern_matches_whole_ids_and_has_a_size_limit() {
         let pattern = compile("orders-.*|x").unwrap();
-        assert!(pattern.is_match("orders-1") && !pattern.is_match("my-orders-1"));
-        assert!(pattern.is_match("x") && !pattern.is_match("xy"));
+        assert!(pattern.matches("orders-1") && !pattern.matches("my-orders-1"));
+        assert!(pattern.matches("x") && !pattern.matches("xy"));
+        assert!(compile(r"app[\w-.]+").unwrap().matches("app-0.1"));
+        assert!(compile(r"\Qa.b\E.").unwrap().matches("a.bé"));
         for invalid in [
             "a(",
             "[z-a]",

@@ -1,13 +1,10 @@
 //! Subscriptions by regular expression, which the coordinator resolves to topic names.
 
-use regex::bytes::{Regex, RegexBuilder};
 use tarn_wire::{ErrorCode, Str};
 
 use super::{ConsumerGroup, records};
 use crate::managed::{GroupError, Turn};
-
-/// The limit of a compiled expression.
-const COMPILED_BYTES_MAX: usize = 1 << 20;
+use crate::re2::{Alphabet, Re2};
 
 /// Which topics the sender of a heartbeat may subscribe to.
 pub struct TopicAccess {
@@ -25,45 +22,13 @@ pub(super) struct Resolved {
     pub(super) metadata_offset: i64,
 }
 
-/// Compiles an RE2 expression that must match a whole topic name.
-pub(super) fn compile(pattern: &str) -> Result<Regex, GroupError> {
-    let unquoted = expand_quotes(pattern);
-    let build = |text: &str| {
-        let mut builder = RegexBuilder::new(text);
-        builder.size_limit(COMPILED_BYTES_MAX).unicode(false);
-        // Topic names are ASCII. Only `\p` classes need the much larger Unicode mode.
-        builder.build().or_else(|_| builder.unicode(true).build())
-    };
-    // On its own first: wrapping would make `a)(b` valid.
-    let compiled = build(&unquoted).and_then(|_| build(&format!("^(?:{unquoted})$")));
-    compiled.map_err(|error| {
-        let text = error.to_string();
-        let reason = text.lines().last().unwrap_or_default();
-        let reason = reason.trim_start_matches("error: ");
+pub(super) fn compile(pattern: &str) -> Result<Re2, GroupError> {
+    Re2::new(pattern, Alphabet::Ascii).map_err(|reason| {
         GroupError::new(
             ErrorCode::INVALID_REGULAR_EXPRESSION,
             format!("SubscribedTopicRegex `{pattern}` is invalid: {reason}"),
         )
     })
-}
-
-/// Replaces `\Q...\E`, which the `regex` crate lacks, with the escaped text.
-fn expand_quotes(pattern: &str) -> String {
-    let (mut expanded, mut rest) = (String::new(), pattern);
-    while let Some((plain, escaped)) = rest.split_once('\\') {
-        expanded.push_str(plain);
-        if let Some(quoted) = escaped.strip_prefix('Q') {
-            let literal;
-            (literal, rest) = quoted.split_once("\\E").unwrap_or((quoted, ""));
-            expanded.push_str(&regex::escape(literal));
-        } else {
-            let mut characters = escaped.chars();
-            expanded.push('\\');
-            expanded.extend(characters.next());
-            rest = characters.as_str();
-        }
-    }
-    expanded + rest
 }
 
 impl ConsumerGroup {
@@ -81,7 +46,7 @@ impl ConsumerGroup {
         }
         let regex = compile(pattern)?;
         let mut topics: Vec<Str> = (turn.image.topics().iter())
-            .filter(|topic| regex.is_match(topic.name.as_bytes()))
+            .filter(|topic| regex.matches(&topic.name))
             .filter(|topic| (access.may_describe)(&topic.name))
             .map(|topic| topic.name.clone())
             .collect();

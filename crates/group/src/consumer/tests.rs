@@ -339,7 +339,7 @@ proptest! {
             assert_eq!(error.code, ErrorCode::INVALID_REGULAR_EXPRESSION);
         }
         if !text.contains("\\E") {
-            assert!(pattern::compile(&format!("\\Q{text}\\E")).unwrap().is_match(text.as_bytes()));
+            assert!(pattern::compile(&format!("\\Q{text}\\E")).unwrap().matches(&text));
         }
     }
 }
@@ -370,9 +370,10 @@ fn range_gives_a_member_the_same_partitions_of_equal_topics() {
 
 #[test]
 fn an_expression_matches_whole_names_and_has_a_size_limit() {
-    let matches = |text, name: &str| pattern::compile(text).unwrap().is_match(name.as_bytes());
+    let matches = |text, name: &str| pattern::compile(text).unwrap().matches(name);
     assert!(matches("a|b\\w{1,249}", "bcd") && !matches("a|b", "ab"));
     assert!(matches("\\pL+", "abc") && !matches("\\Qa.\\E.", "abc"));
+    assert!(matches("orders[\\w-.]+", "orders-eu.1"));
     for invalid in ["a)(b", "(?=a)", "((a{1000}){1000}){1000}"] {
         assert!(pattern::compile(invalid).is_err(), "{invalid}");
     }
