@@ -1,7 +1,7 @@
 //! ListOffsets, OffsetForLeaderEpoch, DeleteRecords and DescribeProducers of one partition.
 
 use tarn_log::{ActiveProducer, TimestampAndOffset};
-use tarn_records::StreamPace;
+use tarn_records::{StreamPace, Unpaced};
 use tarn_types::LeaderEpoch;
 
 use crate::error::ReplicaError;
@@ -119,7 +119,8 @@ impl Partition {
         }
     }
 
-    /// ListOffsets of a follower: where the log begins, or ends.
+    /// ListOffsets of a follower: where the log begins, or ends, including what is not committed.
+    /// Any other timestamp is evaluated as by [`Partition::list_offset`], and may block.
     pub fn bound_for_replica(
         &self,
         timestamp: i64,
@@ -127,13 +128,16 @@ impl Partition {
     ) -> Result<ListedOffset, ReplicaError> {
         self.check_leader()?;
         self.check_epoch(current_leader_epoch)?;
-        let log = self.log();
+        let offset = match timestamp {
+            LATEST_TIMESTAMP => self.log().log_end_offset(),
+            EARLIEST_TIMESTAMP => self.log().log_start_offset(),
+            _ => {
+                let isolation = Isolation::ReadUncommitted;
+                return self.list_offset(timestamp, isolation, current_leader_epoch, &mut Unpaced);
+            }
+        };
         Ok(ListedOffset {
-            offset: match timestamp {
-                LATEST_TIMESTAMP => log.log_end_offset(),
-                EARLIEST_TIMESTAMP => log.log_start_offset(),
-                _ => return Ok(ListedOffset::NONE),
-            },
+            offset,
             ..ListedOffset::NONE
         })
     }

@@ -29,18 +29,21 @@ pub(crate) async fn handle(
     call: &Call,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
-    let isolation = Isolation::from_wire(request.isolation_level);
     let mut turn = Turn::default();
     let is_consumer = request.replica_id < 0 || !node.may_be_broker(call);
-    if is_consumer {
-        wait_visible(node, &request).await;
-    }
+    // As in Kafka, the isolation level applies only to consumers.
+    let isolation = match is_consumer {
+        true => Isolation::from_wire(request.isolation_level),
+        false => Isolation::ReadUncommitted,
+    };
+    wait_visible(node, &request, is_consumer).await;
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for asked in &topic.partitions {
             turn.spend(1).await;
-            partitions.push(if is_consumer {
+            let is_bound = matches!(asked.timestamp, LATEST_TIMESTAMP | EARLIEST_TIMESTAMP);
+            partitions.push(if is_consumer || !is_bound {
                 list(node, call, &topic.name, asked, isolation).await
             } else {
                 bound_for_replica(node, &topic.name, asked)
@@ -80,12 +83,12 @@ fn bound_for_replica(
 }
 
 /// Has brought to the disk what is acknowledged and not visible before, all partitions together.
-async fn wait_visible(node: &Node, request: &ListOffsetsRequest) {
+async fn wait_visible(node: &Node, request: &ListOffsetsRequest, is_consumer: bool) {
     let mut waits = Vec::new();
     for topic in &request.topics {
         for asked in &topic.partitions {
-            let ends_somewhere =
-                asked.timestamp == LATEST_TIMESTAMP || must_look_up(asked.timestamp);
+            let ends_somewhere = (is_consumer && asked.timestamp == LATEST_TIMESTAMP)
+                || must_look_up(asked.timestamp);
             if ends_somewhere
                 && let Ok(partition) = node.replicas.partition(&topic.name, asked.partition_index)
             {
