@@ -1,6 +1,6 @@
 //! Sends one request to add, fail over, pause or resume topics.
 
-use tarn_wire::{Str, messages as m};
+use tarn_wire::{ErrorCode, Str, messages as m};
 
 use crate::action::{Action, TopicChange};
 use crate::client::{Admin, ConfigChange, Implementation};
@@ -123,39 +123,54 @@ impl Admin {
         topics: &Topics,
         dry_run: bool,
     ) -> Vec<String> {
-        let config = self.mirror_config(mirror).await.unwrap_or_else(|e| {
+        let mut removed = topics.patterns();
+        if removed.is_empty() {
+            return removed;
+        }
+        // ALTER permits reading this one config, but not the others.
+        let include = self.mirror_config_value(mirror, INCLUDE_KEY).await;
+        let include = include.unwrap_or_else(|e| {
             self.events.warn(format!(
                 "Could not read {INCLUDE_KEY} of mirror {mirror}, so its patterns were not \
                  removed: {e}"
             ));
-            Vec::new()
+            None
         });
-        let Some((_, include)) = config.iter().find(|(key, _)| key == INCLUDE_KEY) else {
-            return Vec::new();
-        };
-        let (included, mut removed) = (comma_list(include), topics.patterns());
+        let included = comma_list(&include.unwrap_or_default());
         removed.retain(|it| included.contains(it));
         if removed.is_empty() || dry_run {
             return removed;
         }
-        // A stop needs only the permissions that stored the pattern. An alter needs more, and is
-        // for clusters that do not accept this July 2026 request.
-        if self.is_tarn() {
-            let stop = m::StopMirrorTopicsRequest {
-                mirror_name: mirror.into(),
-                patterns: removed.iter().map(Str::from).collect(),
-                ..Default::default()
-            };
-            if self.call(&stop).await.is_ok_and(|it| it.error_code == 0) {
-                return removed;
-            }
-        }
-        let subtract = ConfigChange::Subtract(INCLUDE_KEY.into(), removed.join(","));
-        if let Err(e) = self.alter_config(mirror, vec![subtract], false).await {
+        if let Err(e) = self.remove_from_include(mirror, &removed).await {
             self.events.warn(format!(
-                "Could not remove the pattern from {INCLUDE_KEY} of mirror {mirror}: {e}"
+                "Could not remove the pattern from {INCLUDE_KEY} of mirror {mirror}, so new \
+                 topics that match it will be mirrored: {e}"
             ));
         }
         removed
+    }
+
+    /// A stop needs only the permissions that stored the pattern. An alter needs more, and is for
+    /// clusters that do not accept this July 2026 request.
+    async fn remove_from_include(
+        &self,
+        mirror: &str,
+        patterns: &[String],
+    ) -> Result<(), AdminError> {
+        if self.is_tarn() {
+            let stop = m::StopMirrorTopicsRequest {
+                mirror_name: mirror.into(),
+                patterns: patterns.iter().map(Str::from).collect(),
+                ..Default::default()
+            };
+            if let Ok(response) = self.call(&stop).await {
+                let code = ErrorCode(response.error_code);
+                if code == ErrorCode::NONE || code == ErrorCode::TOPIC_AUTHORIZATION_FAILED {
+                    return self.check(code.0, response.error_message.as_ref());
+                }
+            }
+        }
+        let subtract = ConfigChange::Subtract(INCLUDE_KEY.into(), patterns.join(","));
+        self.alter_config(mirror, vec![subtract], false).await
     }
 }

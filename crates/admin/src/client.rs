@@ -241,7 +241,7 @@ impl Admin {
     }
 
     /// An error code other than 0 as an error.
-    fn check(&self, code: i16, text: Option<&Str>) -> Result<(), AdminError> {
+    pub(crate) fn check(&self, code: i16, text: Option<&Str>) -> Result<(), AdminError> {
         if code == 0 {
             Ok(())
         } else {
@@ -423,6 +423,20 @@ impl Admin {
             .await?;
         let pair = |c: Config| Some((c.name.to_string(), c.value?.to_string()));
         Ok(configs.into_iter().filter_map(pair).collect())
+    }
+
+    /// The value of one config, if it is set on the mirror.
+    pub(crate) async fn mirror_config_value(
+        &self,
+        mirror: &str,
+        key: &str,
+    ) -> Result<Option<Str>, AdminError> {
+        let keys = Some(vec![key.into()]);
+        let configs = self
+            .configs(MIRROR_RESOURCE, mirror, keys, MirrorDefaults::Omit)
+            .await?;
+        let found = configs.into_iter().find(|config| config.name == key);
+        Ok(found.and_then(|config| config.value))
     }
 
     /// The whole configuration of a mirror, defaults and secret keys included where the cluster

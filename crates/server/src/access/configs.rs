@@ -5,7 +5,10 @@ use std::collections::HashSet;
 
 use tarn_controller::{ApiError, ConfigUpdate, ConfigUpdateResult, ConfigUpdates};
 use tarn_metadata::ResourceType;
-use tarn_security::acl::Operation::{self, AlterConfigs, ClusterAction, Describe, DescribeConfigs};
+use tarn_mirror::config::TOPICS_INCLUDE;
+use tarn_security::acl::Operation::{
+    self, Alter, AlterConfigs, ClusterAction, Describe, DescribeConfigs,
+};
 use tarn_security::acl::Resource;
 use tarn_wire::{ErrorCode, Str, messages as m};
 
@@ -58,12 +61,26 @@ fn authorize_update(
     tarn_mirror::check_alteration(access.rights, &image, name, &update.effective_ops(&image))
 }
 
-/// DESCRIBE_CONFIGS.
+/// A failover removes its patterns from the include list, and must read that list first.
+fn reads_patterns_to_alter(
+    access: Access<'_>,
+    asked: &m::describe_configs_request::DescribeConfigsResource,
+) -> bool {
+    let keys = asked.configuration_keys.as_deref();
+    ResourceType(asked.resource_type) == ResourceType::MIRROR
+        && matches!(keys, Some([key]) if key.as_str() == TOPICS_INCLUDE)
+        && (access.rights).may(Alter, Resource::mirror(&asked.resource_name))
+}
+
+/// DESCRIBE_CONFIGS, or ALTER for nothing but a mirror's `mirror.topics.include`.
 pub(crate) fn describe(
     access: Access<'_>,
     request: &mut m::DescribeConfigsRequest,
 ) -> Verdict<m::DescribeConfigsResponse> {
     let refusal = |asked: &m::describe_configs_request::DescribeConfigsResource| {
+        if reads_patterns_to_alter(access, asked) {
+            return None;
+        }
         let (kind, name) = (asked.resource_type, &asked.resource_name);
         let error = authorize(access, DescribeConfigs, ResourceType(kind), name).err()?;
         Some(m::describe_configs_response::DescribeConfigsResult {
