@@ -20,6 +20,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use tarn_admin::{AdminError, Topics};
 
 pub(crate) use options::for_completion;
 use options::{Options, Parsed};
@@ -90,9 +91,31 @@ pub(crate) async fn run_line(style: ToolStyle, arguments: &[String]) -> Result<(
     }
 }
 
+/// Runs a query for the selected topics. A pattern without a match is left out with a warning,
+/// because earlier releases accepted it in a report.
+async fn query_selected<T, F>(
+    options: &Options,
+    query: impl Fn(Topics) -> F,
+) -> Result<T, AdminError>
+where
+    F: Future<Output = Result<T, AdminError>>,
+{
+    let unmatched = match query(options.selected()).await {
+        Err(AdminError::NoMatch(unmatched)) => unmatched,
+        outcome => return outcome,
+    };
+    let mut patterns = options.topics.clone();
+    patterns.retain(|pattern| !unmatched.contains(pattern));
+    eprintln!("Warning: {}", AdminError::NoMatch(unmatched));
+    query(Topics::Patterns(patterns)).await
+}
+
 async fn run(style: ToolStyle, options: &Options) -> Result<(), CliError> {
     if options.verbose {
         crate::logging::start(crate::logging::LogFormat::Text, "debug");
+    }
+    for warning in &options.warnings {
+        eprintln!("Warning: {warning}");
     }
     if let Some([first, second]) = options.own.values("offline") {
         return verify::offline(options, [first, second].map(Path::new));

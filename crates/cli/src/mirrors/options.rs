@@ -150,6 +150,8 @@ pub(crate) struct Options {
     pub(crate) verbose: bool,
     /// The options that belong to single verbs of Tarn.
     pub(crate) own: OwnOptions,
+    /// A line for each option that was given and is ignored.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Options {
@@ -213,6 +215,16 @@ const VERBS: [(&str, Verb); 19] = [
     ("failback", Verb::Failback),
 ];
 
+/// Whether the argument is a known option. Names of topics and mirrors can begin with `--` too.
+fn is_option(argument: &str) -> bool {
+    let name = argument.split_once('=').map_or(argument, |(name, _)| name);
+    let mut known = (FLAGS.into_iter().chain(["version"]))
+        .chain(VALUED.map(|(name, _)| name))
+        .chain(VERBS.map(|(name, _)| name))
+        .chain(own::OWN.iter().map(|(name, ..)| *name));
+    known.any(|option| name.strip_prefix("--") == Some(option))
+}
+
 /// The command line as it was given, before any check.
 #[derive(Debug, Default)]
 struct Given {
@@ -244,7 +256,7 @@ impl Given {
                 given.verbs.extend(verb.map(|(name, _)| *name));
             } else if let Some((name, repeats)) = VALUED.iter().find(|(n, _)| *n == name) {
                 // After an empty shell variable, the next option must not become the value.
-                let value = inline.or_else(|| rest.next_if(|it| !it.starts_with("--")).cloned());
+                let value = inline.or_else(|| rest.next_if(|next| !is_option(next)).cloned());
                 let value = value.ok_or_else(|| {
                     CliError::failed(format!("Option {name} requires an argument"))
                 })?;
@@ -289,6 +301,22 @@ impl Given {
         self.flags.contains(&flag)
     }
 
+    /// Whether the option was given, whatever its kind.
+    fn contains(&self, name: &str) -> bool {
+        self.has(name)
+            || self.value(name).is_some()
+            || self.own.iter().any(|(option, _)| option == name)
+    }
+
+    /// Returns whether the option was given.
+    fn remove(&mut self, name: &str) -> bool {
+        let was_given = self.contains(name);
+        self.flags.retain(|flag| *flag != name);
+        self.values.retain(|(option, _)| *option != name);
+        self.own.remove(name);
+        was_given
+    }
+
     fn verb(&self, style: ToolStyle) -> Result<Verb, CliError> {
         let mut verbs: Vec<Verb> = self
             .verbs
@@ -312,7 +340,7 @@ pub(crate) fn parse(style: ToolStyle, arguments: &[String]) -> Result<Parsed, Cl
     if arguments.is_empty() {
         return Ok(Parsed::Nothing);
     }
-    let given = Given::scan(arguments)?;
+    let mut given = Given::scan(arguments)?;
     if given.has("help") {
         return Ok(Parsed::Help);
     }
@@ -325,8 +353,8 @@ pub(crate) fn parse(style: ToolStyle, arguments: &[String]) -> Result<Parsed, Cl
     if !given.own.has("offline") {
         check(style, verb, &given)?;
     }
-    applicable::check(verb, &given)?;
-    Ok(Parsed::Run(Box::new(build(verb, &given)?)))
+    let warnings = applicable::remove_ignored(verb, &mut given)?;
+    Ok(Parsed::Run(Box::new(build(verb, &given, warnings)?)))
 }
 
 /// The checks of Kafka's tools in their order, then those of the options that only Tarn has.
@@ -399,7 +427,7 @@ fn check(style: ToolStyle, verb: Verb, given: &Given) -> Result<(), CliError> {
 }
 
 /// The options of a command line that passed [`check`]; values that do not parse are errors.
-fn build(verb: Verb, given: &Given) -> Result<Options, CliError> {
+fn build(verb: Verb, given: &Given, warnings: Vec<String>) -> Result<Options, CliError> {
     let number = |name: &str| {
         given.value(name).map(|text| {
             (
@@ -458,6 +486,7 @@ fn build(verb: Verb, given: &Given) -> Result<Options, CliError> {
         delete_config: given.all("delete-config").flat_map(comma_list).collect(),
         verbose: given.has("verbose"),
         own: given.own.clone(),
+        warnings,
     })
 }
 

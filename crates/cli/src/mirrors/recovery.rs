@@ -5,11 +5,12 @@ use std::path::Path;
 
 use serde_json::json;
 use tarn_admin::{
-    Admin, DEFAULT_DRILL_PREFIX, EVENT_KINDS, ExportTarget, HistoryQuery, PromoteOptions,
-    Truncations, comma_list,
+    Admin, AdminError, DEFAULT_DRILL_PREFIX, EVENT_KINDS, ExportTarget, HistoryQuery,
+    PromoteOptions, Truncations, comma_list,
 };
 
 use super::options::Options;
+use super::query_selected;
 use crate::drill::{self, DrillTest};
 use crate::render::{self, Layout};
 use crate::terminal::Interrupts;
@@ -17,6 +18,7 @@ use crate::{CliError, properties, values};
 
 /// How many events are shown without `--limit`.
 const HISTORY_LIMIT_DEFAULT: usize = 1_000;
+const NO_CUTS: &str = "No cuts found";
 
 pub(super) async fn promote(
     options: &Options,
@@ -116,9 +118,21 @@ pub(super) async fn truncated(options: &Options, admin: &Admin) -> Result<(), Cl
     let action = options.own.value("cut").unwrap_or_default();
     check_cut(options, action)?;
     let ids = options.own.value("id").map(comma_list).unwrap_or_default();
-    let mut list = admin
-        .truncations(options.mirror.as_deref(), &options.selected(), &ids)
-        .await?;
+    let (mirror, ids) = (options.mirror.as_deref(), &ids);
+    let query = |topics| async move { admin.truncations(mirror, &topics, ids).await };
+    let listed = match action {
+        "list" => query_selected(options, query).await,
+        _ => query(options.selected()).await,
+    };
+    let mut list = match listed {
+        // Earlier releases listed nothing for a mirror that has been deleted.
+        Err(error @ AdminError::UnknownMirror(_)) if action == "list" => {
+            eprintln!("Warning: {error}");
+            println!("{}", if options.json { "[]" } else { NO_CUTS });
+            return Ok(());
+        }
+        listed => listed?,
+    };
     match action {
         "export" => export(options, admin, &mut list).await.inspect_err(|_| {
             list.outcome()
@@ -129,7 +143,7 @@ pub(super) async fn truncated(options: &Options, admin: &Admin) -> Result<(), Cl
             deleted => println!("Deleted {} cut(s)", deleted.len()),
         },
         _ if options.json => println!("{:#}", json!(list.truncations)),
-        _ if list.truncations.is_empty() => println!("No cuts found"),
+        _ if list.truncations.is_empty() => println!("{NO_CUTS}"),
         _ => print!("{}", render::truncations(&list.truncations, Layout::Script)),
     }
     Ok(list.outcome()?)

@@ -12,7 +12,7 @@ use tarn_types::now_ms;
 
 use super::options::{Options, Verb};
 use super::tool_style::ToolStyle;
-use super::{check, consistent, failback, lag, recovery, report, verify};
+use super::{check, consistent, failback, lag, query_selected, recovery, report, verify};
 use crate::render::{self, Layout};
 use crate::{CliError, properties, terminal};
 
@@ -89,13 +89,13 @@ fn print_phase(phase: &PhaseReport, json: bool) {
 }
 
 async fn describe(style: ToolStyle, options: &Options, admin: &Admin) -> Result<(), CliError> {
+    let mirror = options.mirror.as_deref();
+    let query = |topics| async move { admin.describe_topics(mirror, &topics).await };
     let Description {
         mut rows,
         notices,
         unreachable_brokers,
-    } = admin
-        .describe_topics(options.mirror.as_deref(), &options.selected())
-        .await?;
+    } = query_selected(options, query).await?;
     let all_notices = options.own.has("notices");
     let problems = [
         report::stalled_lines(&rows, now_ms()),
@@ -123,9 +123,9 @@ async fn describe(style: ToolStyle, options: &Options, admin: &Admin) -> Result<
 }
 
 async fn describe_groups(options: &Options, admin: &Admin) -> Result<(), CliError> {
-    let mirrors = admin
-        .groups(options.mirror.as_deref(), &options.selected())
-        .await?;
+    let mirror = options.mirror.as_deref();
+    let query = |topics| async move { admin.groups(mirror, &topics).await };
+    let mirrors = query_selected(options, query).await?;
     if options.json {
         println!("{:#}", json!(mirrors));
     } else {
@@ -140,8 +140,17 @@ async fn describe_groups(options: &Options, admin: &Admin) -> Result<(), CliErro
 
 async fn describe_config(options: &Options, admin: &Admin) -> Result<(), CliError> {
     let mut rows = Vec::new();
-    for mirror in admin.list(options.mirror.as_deref()).await? {
-        rows.extend(admin.config_rows(&mirror.mirror).await?);
+    match admin.list(options.mirror.as_deref()).await {
+        // A mirror is listed only with DESCRIBE, which reading its configs does not need.
+        Err(AdminError::UnknownMirror(mirror)) => {
+            let found = admin.config_rows(&mirror).await;
+            rows = found.map_err(|_| AdminError::UnknownMirror(mirror))?;
+        }
+        listed => {
+            for mirror in listed? {
+                rows.extend(admin.config_rows(&mirror.mirror).await?);
+            }
+        }
     }
     match options.json {
         true => println!("{}", json!(rows)),

@@ -1,8 +1,10 @@
-//! Every option is obeyed or rejected, and typos are named.
+//! Every option is obeyed, rejected or ignored with a warning, and typos are named.
 
 use std::process::{Command, Stdio};
 
 use super::*;
+
+const MIRROR_RESOURCE: i8 = 8;
 
 #[test]
 fn empty_ignored_and_misspelt_options_change_nothing() {
@@ -22,21 +24,11 @@ fn empty_ignored_and_misspelt_options_change_nothing() {
             "--mirror must not be empty",
         ),
         ("--delete --topic a", "--topic is not valid with --delete"),
-        (
-            "--pause --topic a --add-config k=v",
-            "not valid with --pause",
-        ),
-        ("--promote --timeout-ms 5", "not valid with --promote"),
-        (
-            "--describe --groups --lag",
-            "--lag is not valid with --groups",
-        ),
         ("--add --topics c,typo", "'typo'"),
         ("--pause --topics a,typo", "'typo'"),
         ("--promote --topics a,typo", "'typo'"),
         ("--remove --topics a,typo --dry-run", "'typo'"),
         ("--recover --topic typo", "'typo'"),
-        ("--describe --topic typo", "'typo'"),
         ("--cut export --topic typo", "'typo'"),
         ("--cut export --mirror bakc", "Mirror 'bakc' not found"),
         ("--verify --from 5000", "--from is past the end"),
@@ -65,6 +57,123 @@ fn empty_ignored_and_misspelt_options_change_nothing() {
         1,
         &["Removed 1 topic", "'typo'"],
     );
+}
+
+#[test]
+fn what_earlier_releases_ignored_harmlessly_draws_only_a_warning() {
+    let (source, tarn) = (start(&[]), start(&[]));
+    mirror(source.port(), &tarn, &["a", "b"], &[]);
+    acls::create_topic(&mut admin(source.port()), "--c");
+    let file = tarn.mirror_config(
+        "m",
+        &source.bootstrap(),
+        &[("mirror.throttled.rate", "98765")],
+    );
+    let warns = |line: &str, stdout: &str, warning: &str| {
+        let output = tarn.mirrors(&arguments(line));
+        let is_expected = output.stdout.contains(stdout) && output.stderr.contains(warning);
+        assert!(output.code == 0 && is_expected, "{line}: {output:?}");
+    };
+    for (verb, stdout) in [
+        ("--add --topic --c --wait", "Added 1 topic(s)"),
+        ("--describe", "MIRRORING"),
+        ("--remove --topic b --wait", "Removed 1 topic(s)"),
+    ] {
+        let line = format!("{verb} --mirror-config {file}");
+        warns(&line, stdout, "--mirror-config has no effect");
+    }
+    assert!(!run(&tarn, "--describe --config", 0, &[]).contains("98765"));
+    warns("--describe --topics a,typo", "MIRRORING", "'typo'");
+    warns("--describe --groups --topic typo", "", "'typo'");
+    warns("--describe --topics ''", "STOPPED", "An empty --topics");
+    warns("--cut list --topic typo", "No cuts found", "'typo'");
+    warns("--cut list --json --mirror gone", "[]", "'gone' not found");
+    let line = format!("{PROMOTE} --topic a --timeout-ms 1");
+    warns(&line, "", "--timeout-ms has no effect with --promote");
+}
+
+/// With the permissions of docs/acls.md and no others, each command does all of its work.
+#[test]
+fn each_command_works_with_exactly_its_documented_permissions() {
+    let (source, node) = (start(&[]), Secured::start(&[]));
+    let tarn = &node.tarn;
+    let patterns = [("mirror.topics.include", "x-.*,y-.*,z-.*,kept-.*")];
+    mirror(source.port(), tarn, &["x-1", "y-1", "z-1"], &patterns);
+    acls::create_topic(&mut admin(source.port()), "t");
+    let config = with_settings(String::new(), &credentials("ops").pairs());
+    std::fs::write(tarn.dir().join("ops"), config).unwrap();
+    let address = format!("127.0.0.1:{}", node.users_port);
+    let stderr = |line: &str, code| {
+        let line = format!("{line} --command-config ops");
+        let output = Tarn::mirrors_at(&address, tarn.dir(), &arguments(&line));
+        assert_eq!(output.code, code, "{line}: {output:?}");
+        output.stderr
+    };
+    let allow = |rules: &str| {
+        node.revoke_all("ops");
+        // A filter for any resource type skips mirrors.
+        let mut on_mirrors = acls::acls_of("ops");
+        on_mirrors["ResourceTypeFilter"] = MIRROR_RESOURCE.into();
+        let request = json!({"Filters": [on_mirrors]});
+        acls::call_until(&mut admin(tarn.port()), 0, "DeleteAcls", 3, request);
+        let rules = Vec::from_iter(rules.split(", ").map(|rule| format!("allow {rule}")));
+        acls::grant(&mut admin(tarn.port()), "ops", &rules);
+    };
+    let promote = format!("{PROMOTE} --no-fence --topic y-.*");
+    let queries = "--list, --describe, --history, --drill list, --remove --topic z-.* --dry-run";
+    let changes = "--add --topic t --wait, --pause --topic t --wait, --resume --topic t --wait, \
+                   --remove --topic t --wait";
+    for (rules, lines) in [
+        ("describe mirror m", queries),
+        ("describe_configs mirror m", "--describe --config"),
+        ("describe mirror m, read topic z-1", "--verify --topic z-1"),
+        (
+            "describe mirror m, describe topic z-1",
+            "--cut list --topic z-1",
+        ),
+        ("alter mirror m, alter_configs topic t", changes),
+        (
+            "alter mirror m, alter_configs topic z-*",
+            "--remove --topic z-.* --wait",
+        ),
+        (
+            "alter mirror m, alter_configs topic y-*, read topic y-1",
+            &promote,
+        ),
+    ] {
+        allow(rules);
+        for line in lines.split(", ") {
+            let text = stderr(line, 0);
+            let is_denied = text.contains("Could not") || text.contains("authorized");
+            assert!(!is_denied, "{line}: {text}");
+        }
+    }
+    allow("alter mirror m, alter_configs topic x-1");
+    let text = stderr("--remove --topic x-.* --wait", 0);
+    assert!(text.contains("ALTER_CONFIGS on every topic"), "{text}");
+    stderr("--describe --config", 1);
+    let configs = run(tarn, "--describe --config --json", 0, &[]);
+    assert!(configs.contains(r#""x-.*,kept-.*""#), "{configs}");
+}
+
+/// kafka-python 3.0.0 to 3.0.11 send ReplicaId 0.
+#[test]
+fn a_search_by_time_is_evaluated_for_any_replica_id() {
+    let node = Secured::start(&[]);
+    let cluster = node.tarn.cluster();
+    cluster.create_topic("t", 1, json!({"retention.ms": "-1"}));
+    let records = [1000, 2000, 3000].map(|time| json!({"value": "v", "timestamp": time}));
+    cluster.produce("t", json!(records), json!({}));
+    let mut client = admin(node.tarn.port());
+    for (timestamp, expected) in [(2000, 1), (-3, 2), (3001, -1), (-1, 3), (-2, 0), (-4, 0)] {
+        for replica in [-1, 0] {
+            let topic = json!({"Name": "t", "Partitions": [{"Timestamp": timestamp}]});
+            let request = json!({"ReplicaId": replica, "Topics": [topic]});
+            let response = acls::call_until(&mut client, 0, "ListOffsets", 8, request);
+            let offset = &response["Topics"][0]["Partitions"][0]["Offset"];
+            assert_eq!(*offset, expected, "{timestamp} for replica {replica}");
+        }
+    }
 }
 
 #[test]

@@ -139,6 +139,10 @@ impl OwnOptions {
             .map(|(name, values)| (*name, values.as_slice()))
     }
 
+    pub(super) fn remove(&mut self, name: &str) {
+        self.0.retain(|(given, _)| *given != name);
+    }
+
     pub(crate) fn has(&self, name: &str) -> bool {
         self.values(name).is_some()
     }

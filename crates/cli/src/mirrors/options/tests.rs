@@ -268,3 +268,58 @@ fn the_usage_describes_every_option() {
         assert!(description(name).is_some(), "--{name}");
     }
 }
+
+#[test]
+fn an_option_without_effect_is_removed_with_a_warning() {
+    for (line, ignored) in [
+        ("--add --topic t", "--mirror-config file"),
+        ("--pause --topic t", "--add-config k=v"),
+        ("--create --mirror-config file", "--delete-config k"),
+        ("--create --mirror-config file", "--topic t"),
+        ("--alter --add-config k=v", "--allow-unreachable"),
+        ("--delete", "--mirror-config file"),
+        ("--list", "--topics="),
+        ("--resume --topic t", "--replication-factor 3"),
+        ("--promote", "--timeout-ms 5"),
+        ("--promote --lift-fence", "--deadline 1s"),
+        ("--describe --groups --topic t", "--config"),
+        ("--describe --config", "--topic t"),
+        ("--describe --notices", "--lag"),
+        ("--remove --topic t --dry-run --json", "--no-table"),
+        ("--verify --offline a b --topic t", "--all-topics"),
+        ("--verify --offline a b", "--wait"),
+        ("--history --topic t", "--topic="),
+        ("--history", "--kind="),
+    ] {
+        let line = format!("--bootstrap-server :1 --mirror m {line}");
+        let (mut with, without) = (options(&format!("{line} {ignored}")), options(&line));
+        let name = ignored.split([' ', '=']).next().unwrap();
+        let warnings = with.warnings.split_off(without.warnings.len());
+        assert!(
+            warnings.len() == 1 && warnings[0].contains(name),
+            "{line}: {warnings:?}"
+        );
+        assert_eq!(with, without);
+    }
+}
+
+#[test]
+fn an_option_is_rejected_if_the_command_would_do_more_without_it() {
+    for (line, expected) in [
+        ("--delete --topics t", "--topics is not valid with --delete"),
+        ("--promote --topics=", "--topics must not be empty"),
+        ("--cut delete --id=", "--id must not be empty"),
+        (
+            "--verify --continuous --topics=",
+            "--topics must not be empty",
+        ),
+        ("--drill --run=", "--run must not be empty"),
+        (
+            "--remove --topic --dry-run",
+            "Option topic requires an argument",
+        ),
+    ] {
+        let line = format!("--bootstrap-server :1 --mirror m {line}");
+        assert_eq!(text_of(ToolStyle::Mirrors, &line), expected);
+    }
+}
