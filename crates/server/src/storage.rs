@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 use tarn_controller::{Endpoint, InitialVoter, write_initial_users, write_initial_voters};
 use tarn_log::{LogError, MetaProperties};
-pub use tarn_metadata::FORMAT_VERSION;
 use tarn_metadata::Record;
+pub use tarn_metadata::{FORMAT_LATEST, FORMAT_VERSION};
 use tarn_types::NodeId;
 use tarn_wire::{Str, Uuid};
 
