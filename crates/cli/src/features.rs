@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use tarn_client::Handle;
-use tarn_server::storage::FORMAT_VERSION;
+use tarn_server::storage::{FORMAT_LATEST, FORMAT_VERSION};
 use tarn_wire::Str;
 use tarn_wire::messages::update_features_request::FeatureUpdateKey;
 use tarn_wire::messages::{ApiVersionsRequest, ApiVersionsResponse, UpdateFeaturesRequest};
@@ -81,29 +81,37 @@ async fn run(arguments: &FeaturesArguments) -> Result<(), CliError> {
 fn describe(features: &ApiVersionsResponse) -> String {
     let mut lines = Vec::new();
     for feature in &features.supported_features {
-        let mut finalized = features.finalized_features.iter();
-        let finalized = finalized.find(|other| other.name == feature.name);
         lines.push(format!(
             "Feature: {}\tSupportedMinVersion: {}\tSupportedMaxVersion: {}\t\
              FinalizedVersionLevel: {}",
             feature.name,
             feature.min_version,
             feature.max_version,
-            finalized.map_or(0, |finalized| finalized.max_version_level)
+            finalized_level(features, &feature.name)
         ));
     }
     lines.sort();
     lines.join("\n")
 }
 
+/// The newest level of the broker. A broker of an earlier release may have that level already, and
+/// confirming it would look as if the upgrade were finalized.
 fn newest_format(features: &ApiVersionsResponse) -> Result<i16, CliError> {
     let mut supported = features.supported_features.iter();
     let format = supported.find(|feature| feature.name == FORMAT_VERSION);
-    format.map(|feature| feature.max_version).ok_or_else(|| {
-        CliError::Failed(format!(
-            "The broker does not support {FORMAT_VERSION}: upgrade every node first"
-        ))
-    })
+    let newest = format.map_or(0, |feature| feature.max_version);
+    if newest < FORMAT_LATEST && newest <= finalized_level(features, FORMAT_VERSION) {
+        return Err(CliError::Failed(format!(
+            "The broker does not support {FORMAT_VERSION} {FORMAT_LATEST}: upgrade every node first"
+        )));
+    }
+    Ok(newest)
+}
+
+fn finalized_level(features: &ApiVersionsResponse, name: &str) -> i16 {
+    let mut finalized = features.finalized_features.iter();
+    let found = finalized.find(|feature| feature.name == name);
+    found.map_or(0, |feature| feature.max_version_level)
 }
 
 async fn upgrade(
@@ -128,4 +136,33 @@ async fn upgrade(
     }
     let verb = if dry_run { "can be" } else { "was" };
     Ok(format!("{name} {verb} upgraded to {level}."))
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_wire::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
+
+    use super::*;
+
+    #[test]
+    fn the_level_of_an_earlier_release_does_not_pass_for_a_finalized_upgrade() {
+        let level = |max_version, max_version_level| {
+            let features = ApiVersionsResponse {
+                supported_features: vec![SupportedFeatureKey {
+                    name: FORMAT_VERSION.into(),
+                    max_version,
+                    ..Default::default()
+                }],
+                finalized_features: vec![FinalizedFeatureKey {
+                    name: FORMAT_VERSION.into(),
+                    max_version_level,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            newest_format(&features).ok()
+        };
+        assert_eq!([level(3, 3), level(3, 0)], [None, Some(3)]);
+        assert_eq!(level(FORMAT_LATEST, FORMAT_LATEST), Some(FORMAT_LATEST));
+    }
 }
