@@ -13,7 +13,8 @@ set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 
 core='^(broker|crash|failover|fidelity|readd|cluster::(failover|mirror)|combined::(failover|requests))::'
-previous_release=4652932
+# The releases that a cluster can be upgraded from node by node.
+rolling_releases=(c2014736 4652932)
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 # Always the whole workspace: another selection changes the features of dependencies and rebuilds them.
@@ -149,14 +150,27 @@ memcheck() { # the tests of the log under valgrind
 # The storm's ceilings and the gates' counts hold for the release build only.
 storm() { TARN_BIN=${given_bin:-$target/release/tarn} cargo_test -q --workspace --test storm -- --nocapture --test-threads=1; }
 
-rolling_upgrade() {
-  local tree=$target/released/$previous_release
-  if [ -z "${TARN_TEST_FORMER_BIN:-}" ]; then
-    mkdir -p "$tree" && git archive "$previous_release" | tar -xC "$tree" &&
-      (cd "$tree" && CARGO_PROFILE_DEV_DEBUG=0 cargo build -q -p tarn-cli --target-dir target) || return 1
-  fi
-  TARN_TEST_FORMER_BIN=${TARN_TEST_FORMER_BIN:-$tree/target/debug/tarn} \
+rolling_upgrade_from() { # binary
+  TARN_TEST_FORMER_BIN=$1 \
     cases --include-ignored combined::upgrade::{rolling,quotas,start} one_node_becomes_three
+}
+
+build_former() { # commit, directory
+  mkdir -p "$2" && git archive "$1" | tar -xC "$2" &&
+    (cd "$2" && CARGO_PROFILE_DEV_DEBUG=0 cargo build -q -p tarn-cli --target-dir target)
+}
+
+rolling_upgrades() {
+  local release tree
+  if [ -n "${TARN_TEST_FORMER_BIN:-}" ]; then
+    phase "rolling upgrade" rolling_upgrade_from "$TARN_TEST_FORMER_BIN"
+    return
+  fi
+  for release in "${rolling_releases[@]}"; do
+    tree=$target/released/$release
+    phase "build $release" build_former "$release" "$tree" &&
+      phase "rolling upgrade from $release" rolling_upgrade_from "$tree/target/debug/tarn"
+  done
 }
 
 long_form() ( # a row of tests/soak.txt
@@ -207,7 +221,7 @@ case $#:${1:-} in
     [ "${2:-}" != --long ] || export STORM_REQUESTS=${STORM_REQUESTS:-5000000}
     prepare; build_release
     phase storm storm ;;
-  1:rolling-upgrade) prepare; build; phase "rolling upgrade" rolling_upgrade ;;
+  1:rolling-upgrade) prepare; build; rolling_upgrades ;;
   1:full)
     for part in "" lint remaining portable memcheck gates storm rolling-upgrade; do
       phase "bin/test.sh $part" bin/test.sh "$part"

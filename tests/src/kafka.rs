@@ -69,6 +69,30 @@ impl Kafka {
             .unwrap_or_else(|e| panic!("kafka {version}: {e:#}"))
     }
 
+    /// Starts the current version on the directory `data` that an earlier node left in `scratch`.
+    ///
+    /// # Panics
+    /// When it does not come up.
+    #[must_use]
+    pub fn start_on(scratch: Scratch, settings: &[(&str, &str)]) -> Self {
+        let (dir, alone) = (scratch.path(), placements(1).remove(0));
+        let logging = Logging::write(dir, "WARN");
+        let config = with_settings(kraft_config(dir, &alone, Jvm::Fast), settings);
+        fs::write(dir.join("server.properties"), config).expect("server.properties");
+        let process = launch(KAFKA_CURRENT, dir, &logging, Jvm::Fast, None, None, false);
+        let mut kafka = Self {
+            version: KAFKA_CURRENT.into(),
+            port: alone.port,
+            process: process.expect("kafka starts"),
+            logging,
+            scratch,
+            jvm: Jvm::Fast,
+            elsewhere: None,
+        };
+        kafka.await_ready();
+        kafka
+    }
+
     /// Starts the current version as a user would run it, for measurements: documented defaults,
     /// the JVM options of its own start script and 1 GB heap, without the settings that make tests
     /// fast; `settings` on top.

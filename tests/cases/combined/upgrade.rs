@@ -2,13 +2,16 @@
 
 mod compaction;
 mod configs;
+mod failback;
 mod features;
 pub(crate) mod fixtures;
 mod journal;
 mod quorum_recovery;
 mod quotas;
 mod rolling;
+mod standby;
 mod start;
+mod subcommands;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -110,6 +113,11 @@ fn former_program() -> PathBuf {
     let path = std::env::var_os("TARN_TEST_FORMER_BIN");
     path.expect("TARN_TEST_FORMER_BIN names the binary of an earlier release")
         .into()
+}
+
+/// Whether the former release has `tarn.format.version` and everything else that format 3 added.
+fn former_has_format_3() -> bool {
+    run(former_program(), Path::new("."), "features --help").code == 0
 }
 
 /// The node in this directory runs `program` from its next start on.

@@ -1,7 +1,8 @@
 //! Data directories and command output that earlier releases wrote, in `tests/releases`.
 //!
 //! Each release has a source, a destination that mirrors it, and `recorded.json` with what that
-//! release returned. [`record`] writes all three.
+//! release returned. [`record`] writes all three. From the third release on, the modules
+//! `standby` and `failback` add their own.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,19 +11,22 @@ use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeUserScramCredentialsRequest};
 use serde_json::{Value, json};
 use tarn_tests::cluster::{SETTLE_LIMIT, partitions};
+use tarn_tests::driver::Cluster;
 use tarn_tests::ports::placements;
 use tarn_tests::process::{Output, Scratch};
 use tarn_tests::raw::{self, Topic};
 use tarn_tests::tarn::{Tarn, program, write_config};
 use tarn_tests::wait;
 
+use super::subcommands::Tool;
 use super::{
-    add_scram_user, alter_brokers, call, features, format_level, former_program, install, run,
-    succeeds, text,
+    add_scram_user, alter_brokers, call, features, format_level, former_has_format_3,
+    former_program, install, run, succeeds, text,
 };
 
 pub(super) const FIRST: &str = "59f14b2";
 pub(crate) const SECOND: &str = "4652932";
+pub(super) const THIRD: &str = "c2014736";
 
 const MIRRORED: [&str; 3] = ["a-live", "b-paused", "stopped"];
 /// Commands that change nothing.
@@ -40,6 +44,27 @@ const QUERIES: [&str; 12] = [
     "mirrors --verify --mirror dr --topic a-live --json",
     "mirror-acls --list",
 ];
+/// The lag of the paused topic is as old as the archives.
+const CHECK: &str = "check dr --max-rpo 36500d";
+const CONSISTENT: &str = "failover dr a-live --consistent --dry-run";
+/// Queries of `tarn mirror`, from the third release on.
+const SUBCOMMANDS: [&str; 15] = [
+    "list",
+    "status",
+    "status dr a-live",
+    "status dr --groups",
+    "status missing",
+    CHECK,
+    "check dr --max-rpo 36500d --strict",
+    "history dr --kind command,failover",
+    "failover dr a-live --dry-run",
+    CONSISTENT,
+    "failover dr a-live",
+    "failover dr",
+    "failback dr a-live --dry-run",
+    "failback dr stopped --dry-run",
+    "verify dr a-live",
+];
 /// Commands that run in this order once the directories are archived.
 const CHANGES: [&str; 5] = [
     "mirrors --resume --mirror dr --topic b-paused --wait",
@@ -55,8 +80,31 @@ fn folder(release: &str) -> PathBuf {
         .join(release)
 }
 
+pub(super) fn read_json(release: &str, name: &str) -> Value {
+    let file = folder(release).join(format!("{name}.json"));
+    serde_json::from_slice(&fs::read(file).unwrap()).unwrap()
+}
+
+pub(super) fn write_json(release: &str, name: &str, value: &Value) {
+    let file = folder(release).join(format!("{name}.json"));
+    fs::write(file, format!("{value:#}\n")).unwrap();
+}
+
 pub(super) fn recorded(release: &str) -> Value {
-    serde_json::from_slice(&fs::read(folder(release).join("recorded.json")).unwrap()).unwrap()
+    read_json(release, "recorded")
+}
+
+pub(super) fn release_to_record() -> String {
+    std::env::var("TARN_TEST_RELEASE").expect("TARN_TEST_RELEASE")
+}
+
+/// Stores the directory `data` of the stopped node in `dir`.
+pub(super) fn archive(release: &str, side: &str, dir: &Path) {
+    let archive = format!("{side}.tar.gz");
+    let pack = format!("--sparse --numeric-owner --owner=0 --group=0 -czf {archive} data");
+    succeeds(run("tar", dir, &pack));
+    fs::create_dir_all(folder(release)).unwrap();
+    fs::copy(dir.join(&archive), folder(release).join(&archive)).unwrap();
 }
 
 fn start(scratch: Scratch, settings: &[(&str, &str)]) -> Tarn {
@@ -72,8 +120,17 @@ fn start(scratch: Scratch, settings: &[(&str, &str)]) -> Tarn {
     node
 }
 
-/// Starts this release on the `source` or `destination` of an earlier one.
+pub(super) fn start_former(scratch: Scratch, settings: &[(&str, &str)]) -> Tarn {
+    install(scratch.path(), &former_program());
+    start(scratch, settings)
+}
+
+/// Starts this release on an archive of an earlier one, such as its `source` or `destination`.
 pub(crate) fn open(release: &str, side: &str, settings: &[(&str, &str)]) -> Tarn {
+    start(unpack(release, side), settings)
+}
+
+pub(super) fn unpack(release: &str, side: &str) -> Scratch {
     let scratch = Scratch::new(side);
     let archive = format!("{side}.tar.gz");
     fs::copy(
@@ -82,7 +139,13 @@ pub(crate) fn open(release: &str, side: &str, settings: &[(&str, &str)]) -> Tarn
     )
     .unwrap();
     succeeds(run("tar", scratch.path(), &format!("-xzf {archive}")));
-    start(scratch, settings)
+    scratch
+}
+
+/// Events expire after 90 days by default, and the archives are kept for longer.
+pub(super) fn keep_history(node: &Tarn) {
+    let forever = json!({"topic": "__mirror_history", "set": {"retention.ms": "-1"}});
+    node.cluster().call("alter_topic", forever);
 }
 
 const AUTHORIZER: [(&str, &str); 2] = [
@@ -107,6 +170,14 @@ impl Pair {
             self.destination.bootstrap()
         );
         run(&self.program, self.destination.dir(), &command)
+    }
+
+    fn subcommands(&self) -> Tool<'_> {
+        Tool {
+            program: self.program.clone(),
+            node: &self.destination,
+            source: self.source.bootstrap(),
+        }
     }
 
     /// The exit code and the standard output, as JSON or as lines without padding.
@@ -147,6 +218,9 @@ impl Pair {
                 covers(&self.output(command), query)
             });
         }
+        if let Some(queries) = recorded.get("subcommands") {
+            self.subcommands().await_queries(queries);
+        }
         assert_eq!(self.content(), recorded["content"]);
     }
 }
@@ -184,8 +258,7 @@ fn covers(now: &Value, recorded: &Value) -> Result<(), String> {
     }
 }
 
-fn fill(node: &Tarn, topic: &str) {
-    let cluster = node.cluster();
+pub(super) fn fill(cluster: &Cluster, topic: &str) {
     cluster.create_topic(topic, 1, json!({"retention.ms": "-1"}));
     for codec in ["none", "gzip"] {
         cluster.produce_many(topic, 1, 2, 8, json!({"compression.type": codec}));
@@ -224,7 +297,7 @@ fn upgrade(release: &str, level: i16) -> Tarn {
 
     // The stored patterns still select, copying resumes, and a failed-over topic stays writable.
     for topic in ["a-new-tmp", "b-1", "a-new", "b-new"] {
-        fill(&pair.source, topic);
+        fill(&pair.source.cluster(), topic);
     }
     for topic in ["a-live", "b-paused", "a-new", "b-new"] {
         pair.source
@@ -264,6 +337,11 @@ fn data_users_and_commands_of_the_second_release_keep_working() {
     assert_eq!(call(&node, 0, &all).results[0].user.as_str(), "alice");
 }
 
+#[test]
+fn data_and_subcommands_of_the_third_release_keep_working() {
+    upgrade(THIRD, 3);
+}
+
 /// The broker configs that can be set at run time, each with a value that was accepted.
 fn settable_configs(node: &Tarn) -> Value {
     let broker = DescribeConfigsResource::default()
@@ -284,7 +362,7 @@ fn settable_configs(node: &Tarn) -> Value {
 fn populate(pair: &Pair, is_first: bool) {
     let (node, cluster) = (&pair.destination, pair.destination.cluster());
     for topic in MIRRORED.into_iter().chain(["extra"]) {
-        fill(&pair.source, topic);
+        fill(&pair.source.cluster(), topic);
     }
     let (include, exclude) = match is_first {
         true => (r"(?u)a-.*,b-\\p{L}+", "(?iu).*-TMP"),
@@ -305,7 +383,7 @@ fn populate(pair: &Pair, is_first: bool) {
     succeeds(pair.tool("mirrors --pause --mirror dr --topic b-paused --wait"));
     succeeds(pair.tool("mirrors --remove --mirror dr --topic stopped --wait"));
     cluster.produce_many("stopped", 1, 2, 8, json!({}));
-    fill(node, "local");
+    fill(&cluster, "local");
     let offset = json!({"group": "readers", "topic": "local", "partition": 0, "offset": 3});
     cluster.call("commit_offset", offset);
     if is_first {
@@ -323,21 +401,29 @@ fn populate(pair: &Pair, is_first: bool) {
 #[test]
 #[ignore = "rewrites tests/releases/$TARN_TEST_RELEASE with TARN_TEST_FORMER_BIN"]
 fn record() {
-    let release = std::env::var("TARN_TEST_RELEASE").expect("TARN_TEST_RELEASE");
-    let is_first = release == FIRST;
-    let former = |settings: &[(&str, &str)]| {
-        let scratch = Scratch::new("former");
-        install(scratch.path(), &former_program());
-        start(scratch, settings)
-    };
+    let release = release_to_record();
+    let (is_first, has_subcommands) = (release == FIRST, former_has_format_3());
+    let former = |settings: &[(&str, &str)]| start_former(Scratch::new("former"), settings);
     let mut pair = Pair {
         source: former(&[]),
         destination: former(if is_first { &[] } else { &AUTHORIZER }),
         program: former_program(),
     };
     populate(&pair, is_first);
-    let folder = folder(&release);
-    fs::create_dir_all(&folder).unwrap();
+    if has_subcommands {
+        keep_history(&pair.destination);
+        let offset = json!({"group": "synced", "topic": "a-live", "offset": 2});
+        pair.source.cluster().call("commit_offset", offset.clone());
+        wait::until(SETTLE_LIMIT, "the offset is synced", || {
+            let found = pair
+                .destination
+                .cluster()
+                .call("group_offset", offset.clone());
+            (found["offset"] == 2)
+                .then_some(())
+                .ok_or(found.to_string())
+        });
+    }
     // One directory of each kind: after a crash, and after a clean shutdown.
     pair.destination.kill();
     pair.source.stop();
@@ -345,10 +431,7 @@ fn record() {
         ("source", &mut pair.source),
         ("destination", &mut pair.destination),
     ] {
-        let archive = format!("{side}.tar.gz");
-        let pack = format!("--sparse --numeric-owner --owner=0 --group=0 -czf {archive} data");
-        succeeds(run("tar", node.dir(), &pack));
-        fs::copy(node.dir().join(&archive), folder.join(&archive)).unwrap();
+        archive(&release, side, node.dir());
         node.restart();
     }
     wait::until(SETTLE_LIMIT, "the mirror has reached the source", || {
@@ -359,11 +442,17 @@ fn record() {
     // The first release has neither verification nor ACLs.
     let queries = &QUERIES[..QUERIES.len() - if is_first { 2 } else { 0 }];
     let outputs = |commands: &[&str]| commands.iter().map(|c| pair.output(c)).collect::<Value>();
-    let recorded = json!({
-        "content": pair.content(),
-        "queries": outputs(queries),
-        "changes": outputs(&CHANGES),
-        "settable": settable_configs(&pair.source),
-    });
-    fs::write(folder.join("recorded.json"), format!("{recorded:#}\n")).unwrap();
+    let mut recorded = json!({"content": pair.content(), "queries": outputs(queries)});
+    if has_subcommands {
+        let tool = pair.subcommands();
+        wait::until(SETTLE_LIMIT, "the mirror is ready", || {
+            let outputs = [CHECK, CONSISTENT].map(|command| tool.run(command));
+            let is_ready = outputs.iter().all(|output| output.code == 0);
+            is_ready.then_some(()).ok_or(format!("{outputs:?}"))
+        });
+        recorded["subcommands"] = tool.record(&SUBCOMMANDS);
+    }
+    recorded["changes"] = outputs(&CHANGES);
+    recorded["settable"] = settable_configs(&pair.source);
+    write_json(&release, "recorded", &recorded);
 }

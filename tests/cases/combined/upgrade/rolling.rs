@@ -10,7 +10,9 @@ use tarn_tests::process::Scratch;
 use tarn_tests::tarn::{Tarn, program, write_config};
 use tarn_tests::{segments, wait};
 
-use super::{add_scram_user, fails, features, former_program, install, run, succeeds};
+use super::{
+    add_scram_user, fails, features, former_has_format_3, former_program, install, run, succeeds,
+};
 
 /// Three nodes with producers and a consumer group, which mirror a source that is under load too.
 struct Loaded {
@@ -137,6 +139,16 @@ impl Loaded {
     }
 }
 
+/// The former release does not start on the data of this stopped node.
+fn assert_former_is_locked_out(node: &Tarn) {
+    let arguments = "server --config server.properties";
+    let reason = match former_has_format_3() {
+        true => "which this release does not support",
+        false => "written by a newer",
+    };
+    fails(&run(former_program(), node.dir(), arguments), reason);
+}
+
 #[test]
 #[ignore = "needs the previous release in TARN_TEST_FORMER_BIN"]
 fn three_loaded_nodes_upgrade_and_finalizing_locks_the_old_release_out() {
@@ -153,12 +165,7 @@ fn three_loaded_nodes_upgrade_and_finalizing_locks_the_old_release_out() {
     let mut cluster = loaded.check();
     let node = cluster.node(3);
     node.stop();
-    let old = run(
-        former_program(),
-        node.dir(),
-        "server --config server.properties",
-    );
-    fails(&old, "written by a newer");
+    assert_former_is_locked_out(node);
     node.restart();
     cluster.assert_same_bytes("own", 3);
 }
@@ -255,12 +262,7 @@ fn a_single_node_rolls_back_until_it_is_finalized() {
     }
     succeeds(features(&node, "upgrade"));
     node.kill();
-    let old = run(
-        former_program(),
-        node.dir(),
-        "server --config server.properties",
-    );
-    fails(&old, "written by a newer");
+    assert_former_is_locked_out(&node);
     node.restart();
     assert_eq!(node.cluster().consume("a", 0, true).len(), 5);
 }

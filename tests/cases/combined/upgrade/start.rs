@@ -1,11 +1,12 @@
-//! `mirror.start.position` in a cluster that is rolled back to a release without it.
+//! `mirror.start.position` in a cluster that is rolled back. A release without it copies new topics
+//! whole.
 
 use serde_json::json;
 use tarn_tests::cluster::SETTLE_LIMIT;
 use tarn_tests::tarn::{Tarn, program};
 
 use super::fixtures::{SECOND, open};
-use super::{former_program, install};
+use super::{former_has_format_3, former_program, install};
 
 #[test]
 #[ignore = "needs TARN_TEST_FORMER_BIN"]
@@ -24,7 +25,7 @@ fn the_former_binary_continues_a_late_start_and_copies_new_topics_whole() {
     node.create_mirror("m", &origin.bootstrap(), &latest);
     for (binary, topic, start) in [
         (program(), "before", 1),
-        (former_program(), "during", 0),
+        (former_program(), "during", former_has_format_3().into()),
         (program(), "after", 1),
     ] {
         install(node.dir(), &binary);

@@ -1,0 +1,161 @@
+//! The JSON and the exit codes of `tarn mirror`, as a release printed them. Later releases may add
+//! fields, list items and warnings, but must keep everything else.
+
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+use tarn_tests::cluster::SETTLE_LIMIT;
+use tarn_tests::process::Output;
+use tarn_tests::tarn::Tarn;
+use tarn_tests::wait;
+
+use super::{run, succeeds};
+
+/// Recorded for a field that must exist, but whose value varies.
+const ANY: &str = "*";
+/// Fields that vary, besides times and durations. Texts for people are not stable.
+const VARYING: [&str; 9] = [
+    "time",
+    "text",
+    "message",
+    "reason",
+    "summary",
+    "remedy",
+    "omittedDetails",
+    "lagBytesEstimate",
+    "lagRecordsAtLeast",
+];
+/// Lists of such texts.
+const TEXT_LISTS: [&str; 4] = ["details", "problems", "notes", "warnings"];
+
+/// `tarn mirror` of one release, for one cluster.
+pub(super) struct Tool<'a> {
+    pub(super) program: PathBuf,
+    pub(super) node: &'a Tarn,
+    /// The mirror's `bootstrap.servers`.
+    pub(super) source: String,
+}
+
+impl Tool<'_> {
+    pub(super) fn run(&self, command: &str) -> Output {
+        let address = self.node.bootstrap();
+        let arguments = format!("mirror {command} --json --bootstrap-server {address}");
+        run(&self.program, self.node.dir(), &arguments)
+    }
+
+    /// The JSON of a command that must succeed.
+    #[track_caller]
+    pub(super) fn json(&self, command: &str) -> Value {
+        serde_json::from_str(&succeeds(self.run(command))).unwrap()
+    }
+
+    fn output(&self, command: &str) -> Value {
+        let output = self.run(command);
+        let stdout = output.stdout.replace(&self.source, "SOURCE");
+        let stdout: Value = serde_json::from_str(&stdout).expect(&output.stderr);
+        json!({"command": command, "code": output.code, "stdout": stdout})
+    }
+
+    /// Runs the commands, and returns what later releases must print too.
+    pub(super) fn record(&self, commands: &[&str]) -> Value {
+        let outputs = commands.iter().map(|command| self.output(command));
+        let mut recorded = Value::from_iter(outputs);
+        mask_varying(&mut recorded);
+        recorded
+    }
+
+    /// Repeats each recorded query until it matches, because a node loads its state after a start.
+    pub(super) fn await_queries(&self, recorded: &Value) {
+        for query in recorded.as_array().unwrap() {
+            let command = query["command"].as_str().unwrap();
+            wait::until(SETTLE_LIMIT, command, || {
+                let output = self.output(command);
+                includes(&output, query).map_err(|why| format!("{why}\n{output}"))
+            });
+        }
+    }
+
+    /// Runs each recorded command once.
+    pub(super) fn check_changes(&self, recorded: &Value) {
+        for change in recorded.as_array().unwrap() {
+            let output = self.output(change["command"].as_str().unwrap());
+            includes(&output, change).unwrap_or_else(|why| panic!("{why}\n{output}"));
+        }
+    }
+}
+
+fn mask_varying(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(mask_varying),
+        Value::Object(fields) => {
+            for (name, value) in fields {
+                let is_error_text = name == "error" && value.is_string();
+                if name.ends_with("Ms") || is_error_text || VARYING.contains(&name.as_str()) {
+                    *value = ANY.into();
+                } else if TEXT_LISTS.contains(&name.as_str()) && value.is_array() {
+                    *value = json!([]);
+                } else {
+                    mask_varying(value);
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Whether `now` has every recorded field, and every recorded list item in the recorded order.
+fn includes(now: &Value, recorded: &Value) -> Result<(), String> {
+    match (now, recorded) {
+        (Value::Object(now), Value::Object(recorded)) => {
+            recorded.iter().try_for_each(|(name, old)| {
+                let new = now.get(name).ok_or(format!("{name} is missing"))?;
+                let is_new_warning = (name == "status" && old == "pass" && new == "warn")
+                    || (name == "healthy" && old == true && new == false);
+                match is_new_warning {
+                    true => Ok(()),
+                    false => includes(new, old).map_err(|why| format!("{name}: {why}")),
+                }
+            })
+        }
+        (Value::Array(now), Value::Array(recorded)) => {
+            let mut rest = now.iter();
+            let mut is_missing = |old: &&Value| !rest.any(|new| includes(new, old).is_ok());
+            let missing = recorded.iter().find(&mut is_missing);
+            missing.map_or(Ok(()), |old| Err(format!("no item matches {old}")))
+        }
+        _ if now == recorded || recorded == ANY => Ok(()),
+        _ => Err(format!("{now} instead of {recorded}")),
+    }
+}
+
+#[test]
+fn additions_pass_and_removals_and_changes_fail() {
+    let mut recorded = json!({"code": 0, "atMs": 1, "notes": ["text"],
+        "items": [{"id": "a", "status": "pass"}, {"id": "b", "status": "warn"}]});
+    let original = recorded.clone();
+    mask_varying(&mut recorded);
+    let passes = |path: &str, value: Value| {
+        let mut now = original.clone();
+        *now.pointer_mut(path).unwrap() = value;
+        includes(&now, &recorded).is_ok()
+    };
+    let [a, b] = [0, 1].map(|index| &original["items"][index]);
+    assert!(passes("/atMs", json!(2)) && passes("/notes", json!([])));
+    assert!(passes("/items", json!([a, {"id": "new"}, b])));
+    assert!(passes(
+        "/items/0",
+        json!({"id": "a", "status": "warn", "new": 1})
+    ));
+    for (path, value) in [
+        ("/code", json!(4)),
+        ("/notes", json!("text")),
+        ("/items", json!([a])),
+        ("/items", json!([b, a])),
+        ("/items/0", json!({"id": "a"})),
+        ("/items/0/status", json!("fail")),
+        ("/items/1/status", json!("pass")),
+        ("", json!({"code": 0, "notes": [], "items": [a, b]})),
+    ] {
+        assert!(!passes(path, value.clone()), "{path} {value}");
+    }
+}
