@@ -164,8 +164,9 @@ impl PartitionLog {
         }
         let reason = format!(
             "the checkpoints show that offsets below {had} were on disk, but the partition \
-             directory or its segments are missing: restore them or delete the topic; to start \
-             with an empty log instead, stop the broker and remove the line for {} from {}",
+             directory or its segments are missing: if no other replica has the records, restore \
+             them or delete the topic; to start with an empty log instead, stop the broker and \
+             remove the line for {} from {}",
             names::partition_dir(&self.topic, self.partition),
             checkpoint::RECOVERY_POINTS
         );
