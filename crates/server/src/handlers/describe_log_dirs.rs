@@ -20,15 +20,7 @@ pub(crate) async fn handle(
     call: &Call,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
-    // Named again, a partition is answered once, as Kafka does.
-    let asked: Option<HashMap<&str, HashSet<i32>>> = request.topics.as_ref().map(|topics| {
-        let mut asked: HashMap<&str, HashSet<i32>> = HashMap::new();
-        for topic in topics {
-            let partitions = asked.entry(topic.topic.as_str()).or_default();
-            partitions.extend(&topic.partitions);
-        }
-        asked
-    });
+    let asked = requested(&request);
     let wanted = |topic: &str, partition: i32| {
         asked.as_ref().is_none_or(|asked| {
             asked
@@ -91,6 +83,17 @@ pub(crate) async fn handle(
         results,
         ..DescribeLogDirsResponse::default()
     }
+}
+
+/// The requested partitions by topic; `None` means all. Named again, a partition is answered once,
+/// as Kafka does.
+fn requested(request: &DescribeLogDirsRequest) -> Option<HashMap<&str, HashSet<i32>>> {
+    let mut asked: HashMap<&str, HashSet<i32>> = HashMap::new();
+    for topic in request.topics.as_ref()? {
+        let partitions = asked.entry(topic.topic.as_str()).or_default();
+        partitions.extend(&topic.partitions);
+    }
+    Some(asked)
 }
 
 /// Bytes of the file system and bytes left for us; −1 = unknown.

@@ -86,13 +86,7 @@ async fn respond(
     let create = call.version < AUTO_CREATE_FLAG_FROM || request.allow_auto_topic_creation;
     let (image, topics) = match asked {
         None => {
-            let bytes = node
-                .image()
-                .topics()
-                .iter()
-                .map(|topic| encoded_bytes(topic))
-                .sum();
-            wait_for_memory(node, call, bytes).await?;
+            wait_for_memory(node, call, all_bytes(&node.image())).await?;
             let image = node.image();
             let mut topics = Vec::with_capacity(image.topics().len());
             for topic in image.topics().iter() {
@@ -163,6 +157,15 @@ fn encoded_bytes(topic: &TopicImage) -> usize {
         .map_or(0, |first| first.replicas.len());
     let partition_bytes = PARTITION_BYTES + replicas * REPLICA_BYTES;
     TOPIC_BYTES + topic.name.len() + topic.partitions.len() * partition_bytes
+}
+
+/// About how large all topics are in a response.
+fn all_bytes(image: &Image) -> usize {
+    image
+        .topics()
+        .iter()
+        .map(|topic| encoded_bytes(topic))
+        .sum()
 }
 
 /// About how large the requested topics are in a response, including those that do not exist.
