@@ -59,7 +59,12 @@ pub(super) async fn compare(
     };
     let rules = config.acl_rules().map(|rules| AclRules::new(&rules));
     let rules = rules.transpose().map_err(AdminError::failed)?;
+    let has_none = on_tarn.is_empty();
     let found = differences(on_tarn, on_kafka, rules.as_ref(), topics);
+    if has_none && !found.is_empty() {
+        let reason = "Tarn has no ACL at all, so Kafka's may never have been synced";
+        return Ok(AclComparison::NotCompared(reason.into()));
+    }
     Ok(AclComparison::Compared(found))
 }
 
@@ -70,8 +75,6 @@ fn differences(
     topics: &BTreeSet<Str>,
 ) -> AclDifferences {
     use AclResourceType::{Group, Topic, TransactionalId};
-    // A cluster without any ACL has revoked nothing: its sync has never worked.
-    let synced = synced.filter(|_| !on_tarn.is_empty());
     let of_applications = |mut acls: Vec<Acl>| {
         drop_fences(&mut acls);
         acls.retain(|acl| match acl.resource_type {
@@ -215,6 +218,5 @@ mod tests {
         };
         assert_eq!(compare(&on_tarn, Some(&rules)), expected);
         assert_eq!(compare(&on_tarn, None).only_on_kafka, []);
-        assert!(compare(&[], Some(&rules)).is_empty());
     }
 }
