@@ -215,6 +215,11 @@ impl Preparation<'_> {
                     "the source log ends before the empty destination log".to_owned(),
                 );
             }
+            if self.request.reason == PrepareReason::Start && self.ends_after_local_writes(end) {
+                let reason = "the destination log is empty, and ends after offsets that were \
+                              written to this cluster";
+                return cut(0, reason.to_owned());
+            }
             return Ok(None);
         }
         let leader = self.leader().await?;
@@ -233,6 +238,16 @@ impl Preparation<'_> {
             Decision::Refuse(text) => Err(Stop::Fail(FailureKind::Permanent, text)),
             Decision::RetryLater(reason) => Err(Stop::Retry(reason)),
         }
+    }
+
+    /// Whether an empty log has got to `end` by writes that did not come from this source.
+    /// Continuing there would skip the source's records at their offsets.
+    fn ends_after_local_writes(&self, end: i64) -> bool {
+        let origin = &self.request.origin;
+        if origin.written_by_this_mirror {
+            return origin.last_mirror_offset.is_some_and(|offset| offset < end);
+        }
+        end > 0 && self.request.start_time_ms.is_none()
     }
 
     /// By what is on record, unless the content shows that more of the log can stay.

@@ -108,4 +108,10 @@ fn a_group_passes_the_records_that_only_kafka_has_even_if_tarn_has_deleted_what_
         let expected = [true, row["group"] == topic];
         assert_eq!([&row["exact"], &row["passesKafkaOnly"]], expected, "{row}");
     }
+
+    // Tarn's log is empty and ends at 20, but Kafka's offsets below 20 are other records.
+    target.produce_many(&topic, 1, 10, 40, json!({}));
+    failback(&tarn, "--all --resume-mirroring");
+    tarn.await_caught_up(&target, &topic, 1, SOON);
+    assert_eq!(read(&dr, &topic, 0, false), read(&target, &topic, 0, false));
 }
