@@ -15,7 +15,7 @@ use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::partition::FailureKind;
 use tarn_mirror_model::task::Task;
-use tarn_mirror_source::seam::{Source, SourceError, SourceTopic, TopicAnswer};
+use tarn_mirror_source::seam::{Reachability, Source, SourceError, SourceTopic, TopicAnswer};
 use tarn_types::{TimeMs, TopicIdPartition};
 use tarn_wire::{Str, Uuid};
 
@@ -277,6 +277,10 @@ impl Refresher {
         // Not a failed step, which would block a promote.
         let synced = self.sync_group_configs(mirror, source, config, found);
         if let Err(error) = ask::within(STEP_MS_MAX, synced).await {
+            // A source that is lost during this step is reported as such, not as a config problem.
+            if error.is_unreachable() && source.reachability() != Reachability::Reachable {
+                return;
+            }
             found.note(
                 ProblemKind::Group,
                 group_configs::ITEM,
