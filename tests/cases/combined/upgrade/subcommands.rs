@@ -88,6 +88,10 @@ fn mask_varying(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(mask_varying),
         Value::Object(fields) => {
+            // The result of this item depends on the free space of the machine.
+            if fields.get("id").is_some_and(|id| id == "disk") {
+                fields.insert("status".into(), ANY.into());
+            }
             for (name, value) in fields {
                 let is_error_text = name == "error" && value.is_string();
                 if name.ends_with("Ms") || is_error_text || VARYING.contains(&name.as_str()) {
