@@ -172,6 +172,9 @@ fn held_tombstones_expire_when_the_hold_has_passed_or_ended() {
         write(&log, None, "held", None);
         write(&log, Some(1), "aborted", Some("x"));
         end(&log, 1, false);
+        // A producer's latest marker never expires.
+        write(&log, Some(1), "committed", Some("x"));
+        end(&log, 1, true);
         close_segment(&log);
         let left = || Vec::from_iter((0..4).filter(|offset| has_record(&log, *offset)));
         clean(&log, held(NOW));
