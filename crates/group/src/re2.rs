@@ -112,9 +112,9 @@ fn translate(pattern: &str, alphabet: Alphabet) -> Option<String> {
 }
 
 /// The contents of a class with these code points. Surrogates occur in no name.
-fn range(first: u32, last: u32) -> String {
-    let first = char::from_u32(first).unwrap_or('\u{E000}');
-    let last = char::from_u32(last).unwrap_or('\u{D7FF}');
+fn range(code_points: std::ops::RangeInclusive<u32>) -> String {
+    let first = char::from_u32(*code_points.start()).unwrap_or('\u{E000}');
+    let last = char::from_u32(*code_points.end()).unwrap_or('\u{D7FF}');
     match first <= last {
         true => format!(r"\x{{{:X}}}-\x{{{:X}}}", u32::from(first), u32::from(last)),
         false => NOTHING.to_owned(),
@@ -385,7 +385,7 @@ impl<'a> Translator<'a> {
                     true => self.character().filter(|last| *last >= first)?,
                     false => first,
                 };
-                contents.push_str(&range(first, last));
+                contents.push_str(&range(first..=last));
             }
             if self.skip("]") {
                 self.class(&contents);

@@ -30,11 +30,15 @@ const NAMED_TOPICS_MAX: usize = 10;
 
 /// Serves FailbackMirrorTopics.
 pub struct Failbacks {
-    pub(crate) broker: Arc<Broker>,
-    pub(crate) history: History,
+    broker: Arc<Broker>,
+    history: History,
 }
 
 impl Failbacks {
+    pub(crate) fn new(broker: Arc<Broker>, history: History) -> Failbacks {
+        Failbacks { broker, history }
+    }
+
     /// Serves FailbackMirrorTopics.
     pub async fn serve(
         &self,

@@ -131,10 +131,7 @@ impl Recovery {
             checks,
             promotions,
             drills: Drills::start(broker.clone(), events.clone(), groups.clone()),
-            failbacks: Failbacks {
-                broker: broker.clone(),
-                history: events.clone(),
-            },
+            failbacks: Failbacks::new(broker.clone(), events.clone()),
             topics,
             history,
             groups,

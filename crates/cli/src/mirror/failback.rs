@@ -31,9 +31,9 @@ const COPY_OPTIONS: [&str; 11] = [
 ///
 /// Copies the committed records written since the failover exactly once, verifies them, follows
 /// until Tarn's producers and consumers stop, and translates group offsets. After an interruption,
-/// run it again; a new run stops an earlier one. Differences in compacted topics, new topics, configs
-/// and ACLs are listed, and each kind is copied only with its option. --timeout is how long a failing
-/// request is retried.
+/// run it again; a new run stops an earlier one. Differences in compacted topics, new topics,
+/// configs and ACLs are listed, and each kind is copied only with its option. --timeout is how long
+/// a failing request is retried.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   tarn mirror failback prod --all --dry-run

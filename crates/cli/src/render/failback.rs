@@ -8,9 +8,11 @@ use tarn_admin::failback::{
 
 use super::table::{Layout, number};
 
-const STORED_OFFSETS: &str = "\nKafka's offsets differ from Tarn's. Before an application that ran on Tarn \
-    starts on Kafka,\ndelete its Kafka Streams state directory, on every instance, and any offsets \
-    that it stores\noutside Kafka. Group configs, quotas and users were not compared.\n";
+const STORED_OFFSETS: &str = "
+Kafka's offsets differ from Tarn's. Before an application that ran on Tarn starts on Kafka,
+delete its Kafka Streams state directory, on every instance, and any offsets that it stores
+outside Kafka. Group configs, quotas and users were not compared.
+";
 
 /// What a failback would do.
 pub(crate) fn plan(report: &FailbackReport, resumes: bool, layout: Layout) -> String {

@@ -460,8 +460,8 @@ fn try_append(
     } else {
         Ok(())
     };
-    let appended = in_sync
-        .and_then(|()| append_batch(&partition, batches, part.checked, guard, acks, call.version));
+    let appended =
+        in_sync.and_then(|()| append_batch(&partition, batches, part.checked, guard, acks, call));
     match appended {
         Ok(info) => Ok((partition, info)),
         Err(error) => Err(append_refusal(node, call, &partition, &error)),
@@ -475,7 +475,7 @@ fn append_batch(
     prepared: Option<Result<Prepared, ReplicaError>>,
     guard: Option<VerificationGuard>,
     acks: i16,
-    version: i16,
+    call: &Call,
 ) -> Result<AppendInfo, ReplicaError> {
     let now = now_ms();
     let mut prepared = match prepared {
@@ -490,7 +490,7 @@ fn append_batch(
     if partition.syncs_before_ack(acks) {
         prepared.checked = prepared.checked.awaited();
     }
-    if guard.is_some() && version >= EPOCH_PER_TRANSACTION_FROM {
+    if guard.is_some() && call.version >= EPOCH_PER_TRANSACTION_FROM {
         prepared.checked = prepared.checked.with_epoch_per_transaction();
     }
     let bytes = prepared.recompressed.as_deref_mut().unwrap_or(batch);
