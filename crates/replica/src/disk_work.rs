@@ -70,7 +70,7 @@ pub(crate) struct OpenJob {
     pub(crate) index: i32,
     pub(crate) directory: Uuid,
     pub(crate) assignment: Assignment,
-    /// What is on disk is of no use: it is set aside, and copied anew from the leader.
+    /// The log on disk is corrupt. It is moved aside, and replicated again from the leader.
     pub(crate) is_damaged: bool,
     /// Membership in a mirror, and whether readers see only what is on disk while it lasts.
     pub(crate) membership: (Option<Arc<Membership>>, bool),

@@ -46,7 +46,7 @@ impl SlowFile {
 
 impl Drop for SlowFile {
     fn drop(&mut self) {
-        // Releases whoever still waits for the other end.
+        // Unblocks any thread that is still waiting to open the other end.
         let _both_ends = File::options().read(true).write(true).open(&self.path);
         let _ = fs::remove_file(&self.path);
     }
