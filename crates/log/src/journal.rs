@@ -1,7 +1,7 @@
 //! The write-ahead journal of a log directory: one sync makes small appends to many logs durable.
 //!
-//! An entry is a copy of bytes that are already in a segment file, with their position. After a
-//! crash, `replay` writes them there again before any log is opened. A checkpoint starts a new
+//! An entry is a copy of bytes in a segment file or its write buffer, with their position. After a
+//! crash, `replay` writes them to the file before any log is opened. A checkpoint starts a new
 //! generation in the other file, syncs the segments that the old one refers to, and frees it.
 //!
 //! This module knows files and names. `partition_log/journaled.rs` decides what is journaled.

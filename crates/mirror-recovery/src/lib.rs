@@ -1,7 +1,7 @@
 //! The recovery features of mirroring, on top of its control plane: consumer group offsets, loss
 //! reports, the event history, verification, repairs, promotions and drills. Each is a struct that
-//! receives the parts that it uses and serves its own requests. No failover depends on any of them
-//! succeeding.
+//! receives the parts that it uses and serves its own requests. A plain failover does not depend on
+//! any of them succeeding. A consistent failover needs `groups` and its tracker.
 
 pub mod check;
 mod configs;
