@@ -1,5 +1,5 @@
 //! Random sequences of commands, writes and faults on two clusters of real processes, compared
-//! with the model of `tarn-model`. See `docs/fault-testing.md`.
+//! with the model of `tarn-model`. See `docs/testing.md`.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,7 +17,7 @@ use tarn_tests::process::{self, Process};
 use tarn_tests::tarn::program;
 
 const REPLAY: &str = "TARN_TEST_SEQUENCE";
-/// The seeds of a default run. Each finds a fault in commit 4652932 (`docs/fault-testing.md`).
+/// The seeds of a default run. Each finds a fault in commit 4652932 (`docs/testing.md`).
 const SEEDS: [u64; 7] = [0, 1, 2, 17, 2634, 9014, 89444];
 /// Sequences mostly wait, so several share a CPU.
 const THREADS_PER_CPU: usize = 4;

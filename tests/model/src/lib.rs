@@ -2,7 +2,7 @@
 //!
 //! A seed determines a [`Scenario`] and a sequence of commands, writes and faults. [`run`] applies
 //! the sequence to two clusters on a [`Host`], using only the Kafka protocol, the command line and
-//! the data directories, and compares the results with a model. See `docs/fault-testing.md`.
+//! the data directories, and compares the results with a model. See `docs/testing.md`.
 
 mod cluster;
 mod generator;

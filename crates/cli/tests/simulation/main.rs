@@ -2,7 +2,7 @@
 //!
 //! Whole servers and the mirror tool run unchanged in one process. Time, random bytes, sockets and
 //! the order in which nodes run are simulated, so a seed always gives the same run. See
-//! `docs/fault-testing.md`.
+//! `docs/testing.md`.
 #![cfg(target_os = "linux")]
 
 mod host;
