@@ -164,9 +164,7 @@ impl ReplicaManager {
     }
 
     fn clean_options(&self, partition: &Partition) -> CleanOptions {
-        let hold = partition.mirror_hold();
-        let limit = hold.map_or(i64::MAX, |it| it.compact_below);
-        partition.log().limit_cleaner(limit);
+        partition.log().limit_cleaner(partition.compaction_limit());
         // Read before the ISR: the high watermark passes a replica only after it has left the ISR.
         let high_watermark = partition.high_watermark();
         let assignment = partition.assignment();

@@ -50,6 +50,31 @@ impl MirrorHold {
     }
 }
 
+/// For how long the cleaner has known of the transactions in a partition without a hold.
+#[derive(Debug, Default)]
+pub(crate) struct UnheldTransactions {
+    /// Those below this offset have had the time to get a hold.
+    waited_to: i64,
+    /// The end of later ones, and when the cleaner found them.
+    waiting: Option<(i64, Instant)>,
+}
+
+impl UnheldTransactions {
+    /// Notes that transactions end at `end`, and returns `waited_to`.
+    fn advance(&mut self, end: i64, now: Instant) -> i64 {
+        if let Some((end, _)) = self
+            .waiting
+            .take_if(|(_, found)| now >= *found + PROVISIONAL_HOLD)
+        {
+            self.waited_to = end;
+        }
+        if end > self.waited_to {
+            self.waiting.get_or_insert((end, now));
+        }
+        self.waited_to
+    }
+}
+
 impl Partition {
     /// Replaces the hold of this replica.
     pub fn set_mirror_hold(&self, hold: Option<MirrorHold>) {
@@ -64,6 +89,31 @@ impl Partition {
     /// Whether a hold keeps compaction from reaching `offset`.
     pub fn holds_compaction_below(&self, offset: i64) -> bool {
         (self.mirror_hold()).is_some_and(|it| it.compact_below < offset)
+    }
+
+    /// The offset from which the cleaner must leave the log as it is.
+    ///
+    /// A partition gets a hold only after the mirror's coordinator has scanned a transaction in it,
+    /// so the cleaner waits for that when it finds one.
+    pub fn compaction_limit(&self) -> i64 {
+        if let Some(hold) = self.mirror_hold() {
+            return hold.compact_below;
+        }
+        if self.membership().is_none_or(|member| member.stopped) {
+            return i64::MAX;
+        }
+        // Read first, so that a transaction which is appended now is beyond the limit.
+        let log_end = self.log().log_end_offset();
+        let transactional_end = self.log().transactional_end();
+        let waited_to = self
+            .unheld
+            .lock()
+            .advance(transactional_end, Instant::now());
+        if transactional_end <= waited_to {
+            log_end
+        } else {
+            waited_to
+        }
     }
 
     pub(crate) fn mirror_hold(&self) -> Option<MirrorHold> {
@@ -186,5 +236,19 @@ impl Drop for PartitionMirrorAppend {
     fn drop(&mut self) {
         drop(self.append.take());
         self.partition.count_mirror_append(-1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A log that is opened counts as transactional up to its end.
+    #[test]
+    fn a_transaction_after_an_earlier_wait_gets_its_own() {
+        let (mut unheld, start) = (UnheldTransactions::default(), Instant::now());
+        let mut at = |waits: u32, end| unheld.advance(end, start + waits * PROVISIONAL_HOLD);
+        assert_eq!([at(0, 100), at(1, 100), at(5, 100)], [0, 100, 100]);
+        assert_eq!([at(6, 120), at(7, 130), at(8, 130)], [100, 120, 130]);
     }
 }

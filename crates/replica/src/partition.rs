@@ -47,7 +47,7 @@ use crate::disk;
 use crate::durability::Durability;
 use crate::error::ReplicaError;
 use crate::guard::{self, DatedGuard, MirrorGuard};
-use crate::mirror_append::MirrorHold;
+use crate::mirror_append::{MirrorHold, UnheldTransactions};
 use crate::purgatory::WatchList;
 use crate::role::Role;
 use crate::shared::Shared;
@@ -113,6 +113,7 @@ pub struct Partition {
     follower_watchers: WatchList,
     verifications: transactional::Verifications,
     pub(crate) mirror_hold: Mutex<Option<MirrorHold>>,
+    pub(crate) unheld: Mutex<UnheldTransactions>,
 }
 
 #[derive(Debug)]
@@ -182,6 +183,7 @@ impl Partition {
             follower_watchers: WatchList::new(directory),
             verifications: Default::default(),
             mirror_hold: Mutex::new(mirror_hold),
+            unheld: Mutex::default(),
         });
         partition.store_config(config);
         {

@@ -149,3 +149,33 @@ async fn cuts_move_the_high_watermark_back_and_are_refused_on_ordinary_topics() 
     assert_eq!(partition.mirror_advance_log_start(52).expect("moves"), 52);
     assert_eq!(partition.mirror_advance_log_start(51).expect("stays"), 52);
 }
+
+#[tokio::test]
+async fn the_cleaner_waits_for_the_hold_of_a_first_transaction() {
+    let mut world = World::new().await;
+    let partition = world.topic("t").await;
+    world.join_mirror("t", false, 10).await;
+    mirror(&partition, &source_batch(0, 0, 3));
+    assert_eq!(partition.compaction_limit(), 3);
+
+    let transaction = tarn_records::BatchBuilder::new().base_offset(3);
+    let mut transaction = transaction
+        .leader_epoch(0)
+        .producer(7, 0, 0)
+        .transactional();
+    transaction.add(NOW, Some(b"key"), Some(b"value"), &[]);
+    mirror(&partition, &transaction.build().expect("builds"));
+    assert_eq!(partition.compaction_limit(), 0);
+    // A list of holds that was made before the transaction was scanned.
+    partition.set_mirror_hold(None);
+    assert_eq!(partition.compaction_limit(), 0);
+
+    partition.set_mirror_hold(Some(tarn_replica::MirrorHold {
+        compact_below: 3,
+        delete_below: 0,
+        until: tokio::time::Instant::now() + Duration::from_secs(600),
+    }));
+    assert_eq!(partition.compaction_limit(), 3);
+    world.join_mirror("t", true, 11).await;
+    assert_eq!(partition.compaction_limit(), i64::MAX);
+}
