@@ -6,7 +6,7 @@ use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
+use std::sync::{Once, OnceLock};
 
 /// The Kafka that serves as source, oracle and client unless a case says otherwise.
 pub const KAFKA_CURRENT: &str = "4.3.1";
@@ -39,13 +39,13 @@ fn cache() -> PathBuf {
         })
 }
 
-/// The class path of one version, with the compiled test classes in front.
+/// The class path of one version, followed by the compiled test classes.
 ///
 /// # Panics
 /// When the version is not in the cache: the text says what to run.
 #[must_use]
 pub fn class_path(version: &str) -> String {
-    format!("{}:{}/*", classes().display(), libs(version).display())
+    format!("{}/*:{}", libs(version).display(), classes().display())
 }
 
 /// Whether the jars of one version are in the cache.
@@ -122,10 +122,53 @@ pub fn java(version: &str, heap_mb: u32, logging: &Logging) -> Command {
     let mut command = Command::new("java");
     command
         .args(JVM_FAST)
+        .args(class_archive_option(version))
         .arg(format!("-Xmx{heap_mb}m"))
         .args(logging.options())
         .args(["-cp", &class_path(version)]);
     command
+}
+
+/// The class data sharing archive of the current Kafka, which fits only the JVM that made it.
+fn class_archive() -> &'static Path {
+    static ARCHIVE: OnceLock<PathBuf> = OnceLock::new();
+    ARCHIVE.get_or_init(|| {
+        let version = Command::new("java").arg("-version").output();
+        let mut hash = DefaultHasher::new();
+        version.expect("java runs").stderr.hash(&mut hash);
+        libs(KAFKA_CURRENT).hash(&mut hash);
+        libs(KAFKA_CURRENT).with_file_name(format!("classes-{:016x}.jsa", hash.finish()))
+    })
+}
+
+fn class_archive_option(version: &str) -> Option<String> {
+    let is_there = version == KAFKA_CURRENT && class_archive().exists();
+    is_there.then(|| format!("-XX:SharedArchiveFile={}", class_archive().display()))
+}
+
+/// Makes the archive unless it exists. It nearly halves the CPU time that a broker needs to start.
+/// `run_broker` gets the JVM option with which a broker lists the classes that it loads.
+pub(crate) fn prepare_class_archive(run_broker: impl FnOnce(&str)) {
+    static PREPARED: Once = Once::new();
+    PREPARED.call_once(|| {
+        if class_archive().exists() {
+            return;
+        }
+        let work = tempfile::tempdir_in(cache()).expect("a directory for the archive");
+        let [list, archive] = ["list", "archive"].map(|name| work.path().join(name));
+        run_broker(&format!("-XX:DumpLoadedClassList={}", list.display()));
+        let output = Command::new("java")
+            .args(["-Xshare:dump", "-XX:+UseSerialGC"])
+            .arg(format!("-XX:SharedClassListFile={}", list.display()))
+            .arg(format!("-XX:SharedArchiveFile={}", archive.display()))
+            .args(["-cp", &format!("{}/*", libs(KAFKA_CURRENT).display())])
+            .output()
+            .expect("java runs");
+        // Without the archive the cases are only slower.
+        if !output.status.success() || fs::rename(archive, class_archive()).is_err() {
+            eprintln!("cannot make the class archive: {output:?}");
+        }
+    });
 }
 
 /// What Kafka's own start scripts give to every JVM.

@@ -10,6 +10,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use serde_json::json;
 
 use crate::driver::Cluster;
 use crate::jars::{self, KAFKA_CURRENT, Logging};
@@ -138,6 +139,22 @@ impl Kafka {
         jvm: Jvm,
         delete_at_end: bool,
     ) -> Result<Self> {
+        if jvm == Jvm::Fast {
+            jars::prepare_class_archive(|option| {
+                let option = option.split_once('=').expect("an option with a value");
+                let kafka = Self::try_start_in(None, KAFKA_CURRENT, &[option], jvm, false);
+                let mut kafka = kafka.expect("kafka starts");
+                let cluster = kafka.cluster();
+                cluster.create_topic("t", 1, json!({}));
+                cluster.produce_many("t", 1, 1, 10, json!({}));
+                cluster.call(
+                    "commit_offset",
+                    json!({"group": "g", "topic": "t", "offset": 1}),
+                );
+                assert_eq!(cluster.consume("t", 0, true).len(), 1);
+                kafka.stop();
+            });
+        }
         Self::try_start_in(None, version, settings, jvm, delete_at_end)
     }
 
@@ -443,9 +460,9 @@ fn launch(
         }
     };
     let config = dir.join("server.properties");
-    // A setting that begins with `-D` is one that Kafka takes as a system property only.
+    // A setting that begins with `-` is an option of the JVM, such as a system property.
     let settings = fs::read_to_string(&config)?;
-    command.args(settings.lines().filter(|line| line.starts_with("-D")));
+    command.args(settings.lines().filter(|line| line.starts_with('-')));
     // The setting `LD_PRELOAD` becomes that environment variable.
     if let Some(library) = settings.lines().find_map(|l| l.strip_prefix("LD_PRELOAD=")) {
         command.env("LD_PRELOAD", library);
