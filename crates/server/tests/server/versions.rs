@@ -1,10 +1,8 @@
 //! What each announced version answers where versions differ.
 
-mod support;
-
 use std::time::Duration;
 
-use support::*;
+use crate::support::*;
 use tarn_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use tarn_wire::messages::metadata_request::MetadataRequestTopic;
 use tarn_wire::messages::*;

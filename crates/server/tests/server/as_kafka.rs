@@ -1,10 +1,8 @@
 //! Answers in which stock clients and tools noticed a difference from Kafka 4.3.1.
 
-mod support;
-
 use std::time::Duration;
 
-use support::*;
+use crate::support::*;
 use tarn_wire::messages::delete_acls_request::DeleteAclsFilter;
 use tarn_wire::messages::describe_client_quotas_request::ComponentData;
 use tarn_wire::messages::describe_configs_request::DescribeConfigsResource;

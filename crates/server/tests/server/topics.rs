@@ -1,8 +1,6 @@
 //! Metadata and the administration of topics and configurations.
 
-mod support;
-
-use support::*;
+use crate::support::*;
 use tarn_wire::messages::*;
 use tarn_wire::{Str, Uuid};
 

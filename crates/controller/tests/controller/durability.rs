@@ -1,12 +1,10 @@
 //! Guards: what was answered survives, whatever happens to the process or to a file.
 
-mod support;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use support::*;
+use crate::support::*;
 use tarn_controller::{ApiError, Controller, ControllerError};
 use tarn_metadata::{Change, ConfigResource, Image, Record};
 use tarn_wire::messages::*;

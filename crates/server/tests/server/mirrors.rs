@@ -1,9 +1,7 @@
 //! What the tools of the public prototype ask a server beside the mirror APIs, and how they are
 //! told apart on the wire.
 
-mod support;
-
-use support::*;
+use crate::support::*;
 use tarn_wire::messages::describe_configs_request::DescribeConfigsResource;
 use tarn_wire::messages::*;
 use tarn_wire::{ApiKey, Str, decode_exact, decode_response_header};

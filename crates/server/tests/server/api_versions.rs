@@ -1,8 +1,6 @@
 //! Negotiation of versions: fall-backs, header forms, and what is announced.
 
-mod support;
-
-use support::{Client, start, start_with};
+use crate::support::{Client, start, start_with};
 use tarn_wire::messages::{
     ApiVersionsRequest, ApiVersionsResponse, ListMirrorsRequest, MetadataRequest,
 };

@@ -1,8 +1,6 @@
 //! Guards creating, growing and deleting topics, epochs and elections.
 
-mod support;
-
-use support::*;
+use crate::support::*;
 use tarn_controller::plan::LEADER_EPOCH_MAX;
 use tarn_metadata::{DesiredState, Membership};
 use tarn_types::NodeId;

@@ -1,10 +1,8 @@
 //! Guards changes of configurations and features.
 
-mod support;
-
 use std::sync::Arc;
 
-use support::*;
+use crate::support::*;
 use tarn_controller::{ApiError, ConfigChange, ConfigOp, Controller};
 use tarn_metadata::{ConfigResource, ResourceType};
 use tarn_wire::messages::incremental_alter_configs_request::{

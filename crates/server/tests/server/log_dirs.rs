@@ -1,11 +1,9 @@
 //! Several log directories: what should be there is in the metadata, and absence is not emptiness.
 
-mod support;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use support::*;
+use crate::support::*;
 use tarn_server::{Config, Server, StartError};
 use tarn_wire::messages::delete_topics_request::DeleteTopicState;
 use tarn_wire::messages::{DeleteTopicsRequest, ProduceResponse};

@@ -1,10 +1,8 @@
 //! Produce and fetch over raw frames: bytes, limits, long polls, sessions.
 
-mod support;
-
 use std::time::{Duration, Instant};
 
-use support::*;
+use crate::support::*;
 use tarn_records::BatchBuilder;
 use tarn_types::now_ms;
 use tarn_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};

@@ -1,13 +1,11 @@
 //! Guards: a decision can be made on every node, and each is made exactly once, whatever becomes of
 //! the leader.
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use support::quorum::{Quorum, set};
-use support::registration;
+use crate::support::quorum::{Quorum, set};
+use crate::support::registration;
 use tarn_controller::{ApiError, Controller};
 use tarn_metadata::{ConfigResource, Image, ResourceType};
 use tarn_types::NodeId;
@@ -139,7 +137,7 @@ async fn a_node_without_a_vote_follows_and_decides() {
     quorum.add_observer(4).await;
     let observer = quorum.controller(4).clone();
     let caught_up = observer.wait_caught_up();
-    tokio::time::timeout(support::quorum::WAIT_MAX, caught_up)
+    tokio::time::timeout(crate::support::quorum::WAIT_MAX, caught_up)
         .await
         .unwrap();
     assert_eq!(count(&observer).await, 1);

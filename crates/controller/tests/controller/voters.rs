@@ -1,12 +1,10 @@
 //! Guards: who votes is what the directory, the log and the configuration say together, and
 //! requests about voters change nothing that they should not.
 
-mod support;
-
 use std::fs;
 use std::path::Path;
 
-use support::{CLUSTER, create_one, settings};
+use crate::support::{CLUSTER, create_one, settings};
 use tarn_client::HostPort;
 use tarn_controller::{Controller, Endpoint, InitialVoter, Settings, write_initial_voters};
 use tarn_types::NodeId;
@@ -58,7 +56,7 @@ fn format(dir: &Path, ids: &[i32]) {
 #[tokio::test]
 async fn a_lone_node_goes_on_when_its_file_names_bootstrap_servers_instead_of_voters() {
     let dir = tempfile::tempdir().unwrap();
-    let controller = support::started(dir.path()).await;
+    let controller = crate::support::started(dir.path()).await;
     create_one(&controller, "t", 1).await;
     controller.shutdown().await.unwrap();
     drop(controller);

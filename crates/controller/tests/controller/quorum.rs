@@ -1,11 +1,9 @@
 //! Guards: three controllers over real sockets agree on one history, whatever one of them does.
 
-mod support;
-
 use std::time::{Duration, Instant};
 
-use support::CLUSTER;
-use support::quorum::{Quorum, set};
+use crate::support::CLUSTER;
+use crate::support::quorum::{Quorum, set};
 use tarn_metadata::{ConfigResource, Image, ResourceType};
 use tarn_types::NodeId;
 use tarn_wire::messages::{
@@ -294,7 +292,7 @@ async fn only_nodes_of_the_cluster_read_the_metadata_log() {
     }
     // A lone node with both roles has nobody to serve it to.
     let dir = tempfile::tempdir().unwrap();
-    let alone = support::bare(dir.path()).await;
+    let alone = crate::support::bare(dir.path()).await;
     let response = alone.fetch_metadata(fetch(4, cluster)).await;
     assert_eq!(response.error_code, refused);
 }

@@ -1,11 +1,9 @@
 //! Garbage on every announced request: it is answered or the connection is closed, and a witness on
 //! another connection notices nothing.
 
-mod support;
-
 use std::net::SocketAddr;
 
-use support::*;
+use crate::support::*;
 use tarn_wire::messages::*;
 use tarn_wire::{Request, Str, request_frame};
 use tokio::io::AsyncWriteExt;

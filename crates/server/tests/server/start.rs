@@ -1,11 +1,9 @@
 //! Starts that fail say why, touch nothing, and leave the way free for the next one. Limits of
 //! connections.
 
-mod support;
-
 use std::time::{Duration, Instant};
 
-use support::*;
+use crate::support::*;
 use tarn_server::storage::{self, FirstVoters};
 use tarn_server::{Config, Server, StartError};
 use tarn_wire::messages::MetadataRequest;

@@ -1,13 +1,11 @@
 //! Guards: three nodes that are controllers only elect over their listeners, and the quorum is
 //! described as Kafka's tools expect it.
 
-mod support;
-
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use support::Client;
+use crate::support::Client;
 use tarn_server::storage::{self, FirstVoters};
 use tarn_server::{Config, Server};
 use tarn_wire::ErrorCode;

@@ -1,6 +1,5 @@
 //! A controller in a temporary directory, with one broker.
-#![allow(unreachable_pub, reason = "shared by several test crates")]
-#![allow(dead_code, reason = "each test file uses its part")]
+#![allow(unreachable_pub, reason = "shared by the test modules")]
 
 pub mod quorum;
 

@@ -1,9 +1,5 @@
 //! A started server in a temporary directory, and a client that speaks raw frames to it.
-#![allow(
-    dead_code,
-    unreachable_pub,
-    reason = "each test binary uses its own part"
-)]
+#![allow(unreachable_pub, reason = "shared by the test modules")]
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -28,7 +24,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(20);
 /// A server with its directory.
 pub struct Node {
     pub server: Server,
-    pub dir: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 /// Starts a server on free ports over `dir`, with more settings.
@@ -54,7 +50,7 @@ pub async fn start_in(dir: &Path, more: &[(&str, &str)]) -> Server {
 pub async fn start_with(more: &[(&str, &str)]) -> Node {
     let dir = tempfile::tempdir().unwrap();
     let server = start_in(dir.path(), more).await;
-    Node { server, dir }
+    Node { server, _dir: dir }
 }
 
 pub async fn start() -> Node {
