@@ -4,3 +4,4 @@ mod api;
 mod browser;
 mod scale;
 mod script;
+mod verdicts;

@@ -91,7 +91,7 @@ fn mirror_of(source: &str, topics: &str) -> Tarn {
         &format!("create m --source {source} --set mirror.groups.sync.interval.ms=1000"),
     );
     text(&tarn, &format!("add m {topics}"));
-    await_status(&tarn, "Lag:        0 records");
+    await_status(&tarn, "Lag:        0 offsets");
     tarn
 }
 
@@ -220,7 +220,7 @@ fn topics_are_literal_names_and_only_the_confirmed_ones_fail_over() {
     assert_eq!(refused["plan"]["topics"], json!([dash, dot]));
     let declined = on_terminal(tarn, "failover m --all", "echo n");
     assert_eq!(declined.code, 1, "{declined:?}");
-    assert_has(&declined.stdout, "A failover now loses at least 0 records");
+    assert_has(&declined.stdout, "A failover now loses nothing that");
     assert_has(&declined.stdout, "Not confirmed");
     assert_eq!(states(tarn), json!([mirroring, mirroring]));
 
@@ -300,7 +300,7 @@ fn a_mirror_is_verified_drilled_and_promoted() {
     let promote = "promote m --all --quiet-period 500ms";
     assert_has(
         &text(tarn, &format!("{promote} --dry-run")),
-        "the lag (now 0 records)",
+        "the lag (now 0 offsets)",
     );
     fails(tarn, promote, (1, "notConfirmed"));
     fails(
@@ -316,7 +316,7 @@ fn a_mirror_is_verified_drilled_and_promoted() {
         phases.join(" "),
         "begin catch-up fence quiet groups commit writable verify"
     );
-    assert_has(&text(tarn, promote), "Promoted 1 topic(s)");
+    assert_has(&text(tarn, promote), "Promoted 1 topic of");
     assert_eq!(json(tarn, "unfence m --all")["topics"], json!([]));
     source.cluster().produce_many(&topic, 1, 1, 10, json!({}));
     let late = fails(tarn, promote, (3, "different"));
@@ -340,7 +340,7 @@ fn a_failover_needs_no_source_and_the_failback_saves_what_it_truncates() {
     old.kill();
     assert_has(
         &text(new, "failover m t --dry-run"),
-        "loses at least 3 records",
+        "loses at least 3 offsets",
     );
     let first = json(new, "failover m t --yes");
     assert_eq!(
@@ -367,7 +367,7 @@ fn a_failover_needs_no_source_and_the_failback_saves_what_it_truncates() {
     assert_eq!(old.cluster().end_offset("t", 0), 13);
     let added = on_terminal(old, "add m t", "echo y");
     assert_eq!(added.code, 0, "{added:?}");
-    assert_has(&added.stdout, "Truncate 3 record(s)");
+    assert_has(&added.stdout, "Truncate 3 records");
     old.await_caught_up(&new.cluster(), "t", 1, SOON);
 
     let saved = json(old, "truncated list");

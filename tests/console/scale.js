@@ -64,7 +64,7 @@ async function anOpenPage() {
   const profile = await newProfile();
   const page = await profile.newPage();
   await page.goto(world.consoles[0]);
-  await shown(page, 'to fail over');
+  await shown(page, 'for a failover');
   const session = await profile.newCDPSession(page);
   await session.send('Performance.enable');
   const ofPage = async () => (await session.send('Performance.getMetrics')).metrics.find((it) => it.name === 'ProcessTime').value;

@@ -1,4 +1,4 @@
-// A mirror from its creation to a failover, as its operators see it.
+// A mirror from its creation to a failover and back, as its operators see it.
 
 import assert from 'node:assert/strict';
 import { ask, look, newProfile, run, world } from './harness.js';
@@ -8,6 +8,10 @@ import { ask, look, newProfile, run, world } from './harness.js';
 const HOSTILE = '<img src=x onerror=alert(1)>"\'</script>';
 const LONG_TOPIC = `audit.${'x'.repeat(200)}`;
 const TOPICS = { orders: 3, payments: 1, clicks: 2, [LONG_TOPIC]: 1 };
+
+/** @param {string} password */
+const credentials = (password) => 'security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config='
+  + `org.apache.kafka.common.security.plain.PlainLoginModule required username="mirror" password="${password}";`;
 
 const ann = await newProfile();
 let page = await ann.newPage();
@@ -105,15 +109,22 @@ async function createAndAdd() {
   const dialog = page.getByRole('dialog');
   await dialog.getByLabel('Name').fill('prod');
   await dialog.getByLabel('Bootstrap servers').fill(world.source);
-  await dialog.getByLabel('More configs').fill('mirror.groups.include=.*\nssl.truststore.password=source-secret');
+  await dialog.getByLabel('More configs').fill(credentials('wrong'));
   await look(page, 'create');
+  await click(dialog, 'Preview');
+  await click(dialog, 'Create mirror');
+  await see(dialog.getByRole('alert'), /authentication/i);
+  await click(dialog, 'Back');
+  assert.equal(await dialog.getByLabel('Bootstrap servers').inputValue(), world.source);
+  assert.equal(await dialog.getByLabel('More configs').inputValue(), credentials('wrong'));
+  await dialog.getByLabel('More configs').fill(`mirror.groups.include=.*\n${credentials('source-secret')}`);
   await click(dialog, 'Preview');
   await see(dialog, `tarn mirror create prod --source ${world.source} --config-file`);
   await complete('Create mirror', 'The mirror was created');
   await preview(page, 'Add topics', Object.keys(TOPICS).join(' '));
   await complete('Add topics', 'The topics are being mirrored');
-  await see(page, 'Everything that the source last reported has been copied');
-  await see(page, 'Ready to fail over');
+  await see(page, 'Mirror prod is up to date with its source');
+  await see(page, 'Ready for a failover');
   await look(page, 'overview');
 }
 
@@ -132,6 +143,33 @@ async function namesStayText() {
   await see(dialog.getByRole('alert'), '<img/src=x/onerror=alert(1)>');
   assert.equal(await page.locator('img[onerror]').count(), 0);
   await click(dialog, 'Cancel');
+}
+
+/** @param {string} password */
+async function setPassword(password) {
+  await click(page, 'Edit mirror…');
+  const dialog = page.getByRole('dialog');
+  await dialog.getByLabel('SASL user').fill('mirror');
+  await dialog.getByLabel('Its password').fill(password);
+  await dialog.getByText('Current configs').click();
+  await see(dialog.getByRole('row').filter({ hasText: 'sasl.jaas.config' }), '(hidden)');
+  await look(page, 'edit');
+  await click(dialog, 'Preview');
+  await see(dialog, 'tarn mirror config prod --config-file');
+  await complete('Edit mirror', 'The mirror was changed');
+}
+
+async function aWrongPasswordIsNoDisaster() {
+  await setPassword('wr"ong');
+  await see(page, 'The source of mirror prod is up, but the mirror cannot authenticate');
+  await look(page, 'rejected');
+  const dialog = await preview(page, 'Fail over');
+  await see(dialog, 'That is no reason to fail over');
+  await see(dialog, 'tarn mirror promote waits for them');
+  await look(page, 'needless-failover');
+  await click(dialog, 'Cancel');
+  await setPassword('source-secret');
+  await see(page, 'Mirror prod is up to date with its source');
 }
 
 async function problemsComeFirst() {
@@ -197,10 +235,15 @@ async function permissionsAreTheBrokers() {
   await see(tab, '<b>viewer</b>');
   assert.deepEqual((await api(tab, 'jobs')).jobs, []);
   const dialog = await preview(tab, 'Fail over', 'orders');
-  await dialog.getByLabel('to confirm').fill('prod');
-  await click(dialog, 'Fail over');
-  await see(dialog.getByRole('alert'), /authoriz/i);
+  await see(dialog, 'You lack the ALTER permission on mirror prod');
+  assert.ok(await dialog.getByRole('button', { name: 'Fail over', exact: true }).isDisabled());
+  const plan = await api(tab, 'plans', { action: 'failover', mirror: 'prod', topics: ['orders'] });
+  await api(tab, 'jobs', { plan: plan.id, confirmation: 'prod' });
   await look(tab, 'denied');
+  await tab.goto(`${world.consoles[0]}#/jobs`);
+  await tab.reload();
+  await click(tab, 'Fail over: prod');
+  await see(tab.getByRole('dialog').getByRole('alert'), /authoriz/i);
   assert.deepEqual((await api(tab, 'mirrors/prod/topics?search=orders')).rows[0].states, { MIRRORING: 3 });
   await profile.close();
 }
@@ -220,22 +263,14 @@ async function thePromoteHasCompleted() {
 
 async function theSourceAndThisNodeDie() {
   await ask('kafka', 'kill');
-  await see(page, 'The source is unreachable. You can fail over');
-  // As if another broker still reached it.
-  await page.route('**/api/v1/mirrors', async (route) => {
-    const response = await route.fetch();
-    const body = (await response.text()).replaceAll('"healthyPartitions":0', '"healthyPartitions":1');
-    await route.fulfill({ response, body });
-  });
-  await see(page, 'Only some brokers cannot reach the source');
-  await page.unrouteAll({ behavior: 'wait' });
+  await see(page, 'The source of mirror prod has been unreachable since');
   await ask('tarn', 'kill', { node: 1 });
   await see(page, 'This page is stale');
   await look(page, 'stale');
   await page.goto(world.consoles[1]);
   await logIn(page, 'ann');
   await see(page, 'Brokers that are down: 1');
-  await see(page, /A failover would lose .*whatever the source accepted after/);
+  await see(page, /A failover of all topics would lose .*whatever the source accepted after/);
   await look(page, 'disaster');
 }
 
@@ -248,10 +283,13 @@ async function failOver() {
   await dialog.getByLabel('to confirm').fill('prod');
   await look(page, 'failover');
   await complete('Fail over', 'The topics have failed over');
-  await page.getByRole('heading', { name: 'Failed over', exact: true }).waitFor();
+  await see(page, 'Mirror prod has failed over, and its topics accept writes');
+  await see(page, 'The failover lost nothing');
   await ask('tarn', 'produce', { topic: 'orders', partitions: 3, count: 3, size: 10, props: {} });
   assert.equal((await ask('tarn', 'offset', { topic: 'orders', partition: 0, at: 'latest' })).offset, 21);
   await follow('Details');
+  await see(page, /Restart the applications with bootstrap.servers=localhost:\d+/);
+  await look(page, 'failed-over');
   await follow('History');
   await page.getByLabel('Kind of events').selectOption('Commands');
   await see(page, 'remove by User:ann');
@@ -259,7 +297,30 @@ async function failOver() {
   assert.doesNotMatch(JSON.stringify(await api(page, 'mirrors/prod/history?limit=1000')), /source-secret/);
 }
 
+async function failBack() {
+  await ask('kafka', 'restart');
+  await click(page, 'Fail back…');
+  const dialog = page.getByRole('dialog');
+  await dialog.getByLabel('Resume mirroring').check();
+  await dialog.getByLabel('Client properties for Kafka').fill(credentials('source-secret'));
+  await look(page, 'failback-options');
+  await click(dialog, 'Preview');
+  await see(dialog, 'tarn mirror failback prod --all --resume-mirroring --to-command-config');
+  await see(dialog, 'Still to copy to Kafka');
+  await dialog.getByLabel('to confirm').fill('prod');
+  await look(page, 'failback');
+  await click(dialog, 'Fail back');
+  await dialog.getByRole('button', { name: 'Abort' }).waitFor();
+  await see(dialog, /\d+ of \d+ /);
+  await look(page, 'failback-progress');
+  await see(dialog, 'Copied and verified 3 records');
+  await look(page, 'failed-back');
+  await click(dialog, 'Close');
+  await see(page, 'Mirror prod is up to date with its source');
+  assert.equal((await ask('kafka', 'offset', { topic: 'orders', partition: 0, at: 'latest' })).offset, 21);
+}
+
 await run([
-  loginIsRequired, createAndAdd, namesStayText, problemsComeFirst, verifyAndDrill, closeTheTabDuringAPromote,
-  permissionsAreTheBrokers, thePromoteHasCompleted, theSourceAndThisNodeDie, failOver,
+  loginIsRequired, createAndAdd, namesStayText, aWrongPasswordIsNoDisaster, problemsComeFirst, verifyAndDrill,
+  closeTheTabDuringAPromote, permissionsAreTheBrokers, thePromoteHasCompleted, theSourceAndThisNodeDie, failOver, failBack,
 ]);

@@ -59,6 +59,8 @@ pub struct TopicChange {
     pub replication_factor: Option<i16>,
     /// Whether an add also stores its patterns, so that future topics join.
     pub store_patterns: bool,
+    /// Whether a failover goes back to the consistent point.
+    pub consistent: bool,
     /// Only report what would be done.
     pub dry_run: bool,
 }
@@ -73,6 +75,7 @@ impl TopicChange {
             exclude: Vec::new(),
             replication_factor: None,
             store_patterns: false,
+            consistent: false,
             dry_run: false,
         }
     }

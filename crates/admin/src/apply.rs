@@ -12,7 +12,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tarn_client::MetadataTopics;
-use tarn_mirror_model::config::{DeletionPolicy, MirrorConfig, TOPICS_EXCLUDE, TOPICS_INCLUDE};
+use tarn_mirror_model::config::{
+    DeletionPolicy, MirrorConfig, TOPICS_EXCLUDE, TOPICS_INCLUDE, canonical,
+};
 use tarn_mirror_model::state::MirrorState;
 use tarn_wire::{ErrorCode, Str};
 
@@ -165,6 +167,28 @@ impl Admin {
         }
         let current = Current::new(Vec::new(), &self.describe(None).await?.rows);
         self.check_no_rejoin(&MirrorConfig::default(), &config, &current)
+            .await
+    }
+
+    /// As [`Admin::check_new_patterns`], for configs that are set on a mirror or deleted from it.
+    pub async fn check_altered_patterns(
+        &self,
+        mirror: &str,
+        set: &[(String, String)],
+        unset: &[String],
+    ) -> Result<()> {
+        let altered = set.iter().map(|(key, _)| key).chain(unset);
+        let altered = Vec::from_iter(altered.map(|key| canonical(key)));
+        if !altered.contains(&TOPICS_INCLUDE) && !altered.contains(&TOPICS_EXCLUDE) {
+            return Ok(());
+        }
+        let before = self.mirror_config(mirror).await?;
+        let kept = before
+            .iter()
+            .filter(|(key, _)| !altered.contains(&canonical(key)));
+        let after = MirrorConfig::new(kept.chain(set).cloned());
+        let current = Current::new(Vec::new(), &self.describe(None).await?.rows);
+        self.check_no_rejoin(&MirrorConfig::new(before), &after, &current)
             .await
     }
 

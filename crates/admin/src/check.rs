@@ -3,7 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use serde::Serialize;
+use serde::{Serialize, Serializer};
+pub use tarn_mirror_model::check::{CheckStatus, Item};
 use tarn_types::NodeId;
 use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 use tarn_wire::messages::{CheckMirrorRequest, CheckMirrorResponse};
@@ -12,9 +13,12 @@ use crate::client::Admin;
 use crate::error::{AdminError, ErrorKind};
 use crate::format::known;
 use crate::retry::POLL;
+use crate::verdict::{MirrorVerdict, Situation};
 
 /// How long a check is retried while the mirror's coordinator moves.
 const RETRY_LIMIT: Duration = Duration::from_secs(20);
+/// A broker that hangs must not hide the report, which names it.
+const VERDICT_LIMIT: Duration = Duration::from_secs(5);
 
 /// Limits that replace those in the mirror's configs for one check.
 #[derive(Debug, Clone, Copy, Default)]
@@ -25,18 +29,8 @@ pub struct CheckOptions {
     pub max_verify_age: Option<Duration>,
 }
 
-/// The result of an item or a report, from best to worst.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub enum CheckStatus {
-    /// Nothing needs attention.
-    Pass,
-    /// A failover would work, with a risk.
-    Warn,
-    /// It could not be checked.
-    Unknown,
-    /// A failover would lose something or break applications.
-    Fail,
+fn status_name<S: Serializer>(status: &CheckStatus, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(status.name())
 }
 
 /// One subject of a check.
@@ -46,6 +40,7 @@ pub struct CheckItem {
     /// A stable name, such as `rpo`. Later releases may add items.
     pub id: String,
     /// Its result.
+    #[serde(serialize_with = "status_name")]
     pub status: CheckStatus,
     /// What was found, in one line.
     pub summary: String,
@@ -66,9 +61,12 @@ pub struct CheckReport {
     /// The name of the mirror.
     pub mirror: String,
     /// The worst status of any item.
+    #[serde(serialize_with = "status_name")]
     pub status: CheckStatus,
     /// When the check ran, in epoch ms.
     pub checked_at_ms: i64,
+    /// The verdict on the mirror; `None` if it could not be described in time.
+    pub verdict: Option<MirrorVerdict>,
     /// Every item.
     pub items: Vec<CheckItem>,
 }
@@ -77,12 +75,7 @@ impl From<MirrorCheckItem> for CheckItem {
     fn from(item: MirrorCheckItem) -> CheckItem {
         CheckItem {
             id: item.id.to_string(),
-            status: match item.status {
-                0 => CheckStatus::Pass,
-                1 => CheckStatus::Warn,
-                2 => CheckStatus::Fail,
-                _ => CheckStatus::Unknown,
-            },
+            status: CheckStatus::of(&item),
             summary: item.summary.to_string(),
             remedy: item.remedy.map(|it| it.to_string()),
             value_ms: known(item.value),
@@ -99,21 +92,32 @@ impl CheckReport {
         items.map(|it| it.id.as_str()).collect()
     }
 
+    /// The situation of the mirror, if it is known.
+    pub fn situation(&self) -> Option<Situation> {
+        Some(self.verdict.as_ref()?.situation)
+    }
+
     /// Why the mirror does not count as ready, if it does not. With `strict`, warnings fail.
     pub fn objection(&self, strict: bool) -> Option<(ErrorKind, String)> {
         let (mirror, mut failed) = (&self.mirror, self.ids(CheckStatus::Fail));
         if strict {
             failed.extend(self.ids(CheckStatus::Warn));
         }
-        if !failed.is_empty() {
+        let (kind, text) = if !failed.is_empty() {
             let text = format!("Mirror {mirror} is not ready: {}", failed.join(", "));
-            return Some((ErrorKind::NotReady, text));
-        }
-        (self.status == CheckStatus::Unknown).then(|| {
+            (ErrorKind::NotReady, text)
+        } else if self.status == CheckStatus::Unknown {
             let unknown = self.ids(CheckStatus::Unknown).join(", ");
             let text = format!("The readiness of mirror {mirror} is unknown: {unknown}");
             (ErrorKind::Undetermined, text)
-        })
+        } else {
+            return None;
+        };
+        if self.situation() == Some(Situation::SourceDown) {
+            let text = "The check cannot pass without the source. A failover does not need it";
+            return Some((kind, text.into()));
+        }
+        Some((kind, text))
     }
 }
 
@@ -144,7 +148,10 @@ impl Admin {
         };
         let items = Vec::from_iter(response.items.into_iter().map(CheckItem::from));
         let worst = items.iter().map(|it| it.status).max();
+        // After the check, which has just contacted the source.
+        let verdict = tokio::time::timeout(VERDICT_LIMIT, self.verdict(mirror)).await;
         Ok(CheckReport {
+            verdict: verdict.ok().and_then(Result::ok),
             mirror: mirror.to_owned(),
             status: worst.ok_or_else(|| AdminError::failed("The broker returned no items"))?,
             checked_at_ms: response.checked_at_ms,
@@ -188,6 +195,7 @@ mod tests {
                 mirror: "m".into(),
                 status: items.iter().map(|it| it.status).max().unwrap(),
                 checked_at_ms: 0,
+                verdict: None,
                 items,
             };
             report.objection(strict).map(|it| it.0)

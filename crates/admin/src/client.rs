@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tarn_client::{Cluster, ClusterOptions, ConnectionOptions, Handle, HostPort, MetadataTopics};
+use tarn_mirror_model::older_peers;
 use tarn_security::ClientSecurity;
 use tarn_types::NodeId;
 use tarn_wire::messages as m;
 use tarn_wire::{Message, Outcome, ProtocolRevision, Request, Str, decode_exact, encode_body};
 
 use crate::describe::{
-    ConfigRow, Description, MirrorRow, NoticeKind, NoticeRow, PartitionRow, TarnFields, known_time,
-    parse_state,
+    ConfigRow, Description, MirrorRow, NoticeRow, PartitionRow, TarnFields, parse_state,
 };
 use crate::error::AdminError;
 use crate::error_codes;
@@ -318,7 +318,17 @@ impl Admin {
         mirror: &str,
         topics: &Topics,
     ) -> Result<Vec<PartitionRow>, AdminError> {
-        let mut rows = self.describe(Some(mirror)).await?.rows;
+        let rows = self.describe(Some(mirror)).await?.rows;
+        self.select_partitions(mirror, rows, topics)
+    }
+
+    /// As [`Admin::partitions_of`], among the `rows` of a description.
+    pub(crate) fn select_partitions(
+        &self,
+        mirror: &str,
+        mut rows: Vec<PartitionRow>,
+        topics: &Topics,
+    ) -> Result<Vec<PartitionRow>, AdminError> {
         let topics = topics.choose(rows.iter().map(|row| row.topic.as_str()), &self.events)?;
         if topics.is_empty() {
             return Err(AdminError::Precondition(format!(
@@ -439,6 +449,20 @@ impl Admin {
         Ok(found.and_then(|config| config.value))
     }
 
+    /// As [`Admin::mirror_config_value`], by the metadata that one broker has replayed.
+    pub(crate) async fn mirror_config_at(
+        &self,
+        broker: NodeId,
+        mirror: &str,
+        key: &str,
+    ) -> Result<Option<Str>, AdminError> {
+        let keys = Some(vec![key.into()]);
+        let request = configs_request(MIRROR_RESOURCE, mirror, keys, MirrorDefaults::Omit);
+        let response = self.cluster.call_broker(broker, &request).await?;
+        let mut configs = self.config_entries(response)?.into_iter();
+        Ok(configs.find(|it| it.name == key).and_then(|it| it.value))
+    }
+
     /// The whole configuration of a mirror, defaults and secret keys included where the cluster
     /// names them; sorted by key.
     pub async fn config_rows(&self, mirror: &str) -> Result<Vec<ConfigRow>, AdminError> {
@@ -467,19 +491,16 @@ impl Admin {
         keys: Option<Vec<Str>>,
         defaults: MirrorDefaults,
     ) -> Result<Vec<Config>, AdminError> {
-        let resource = m::describe_configs_request::DescribeConfigsResource {
-            resource_type,
-            resource_name: name.into(),
-            configuration_keys: keys,
-            ..Default::default()
-        };
-        let request = m::DescribeConfigsRequest {
-            resources: vec![resource],
-            include_mirror_defaults: defaults == MirrorDefaults::Include,
-            ..Default::default()
-        };
+        let request = configs_request(resource_type, name, keys, defaults);
+        self.config_entries(self.call(&request).await?)
+    }
+
+    fn config_entries(
+        &self,
+        response: m::DescribeConfigsResponse,
+    ) -> Result<Vec<Config>, AdminError> {
         let mut configs = Vec::new();
-        for result in self.call(&request).await?.results {
+        for result in response.results {
             self.check(result.error_code, result.error_message.as_ref())?;
             configs.extend(result.configs);
         }
@@ -582,7 +603,11 @@ impl Admin {
         // Each Tarn broker reports what all of them know.
         let mut seen = BTreeSet::new();
         notices.retain(|n: &NoticeRow| {
-            seen.insert((n.mirror.clone(), n.kind.clone(), n.item.clone()))
+            seen.insert((
+                n.mirror.clone(),
+                n.notice.kind.clone(),
+                n.notice.item.clone(),
+            ))
         });
         Ok(Description {
             rows: rows.into_values().collect(),
@@ -609,10 +634,7 @@ impl Admin {
             )?;
             notices.extend(mirror.notices.iter().map(|n| NoticeRow {
                 mirror: mirror.mirror_name.to_string(),
-                kind: NoticeKind::parse(&n.kind),
-                item: n.item.to_string(),
-                text: n.text.to_string(),
-                since_ms: known_time(n.since_ms),
+                notice: older_peers::notice(n),
             }));
             for topic in mirror.topics {
                 rows.extend(topic.partitions.into_iter().map(|p| PartitionRow {
@@ -659,6 +681,10 @@ impl Admin {
                     lag: p.lag,
                     state: parse_state(&p.state_value),
                     retry_attempt: p.retry_attempt,
+                    tarn: TarnFields {
+                        source_fault: older_peers::fault_in_words(p.error_message.as_ref()),
+                        ..TarnFields::default()
+                    },
                     error_message: p.error_message.map(|t| t.to_string()),
                     ..PartitionRow::unknown(
                         &mirror.mirror_name,
@@ -669,6 +695,25 @@ impl Admin {
             }
         }
         Ok(rows)
+    }
+}
+
+fn configs_request(
+    resource_type: i8,
+    name: &str,
+    keys: Option<Vec<Str>>,
+    defaults: MirrorDefaults,
+) -> m::DescribeConfigsRequest {
+    let resource = m::describe_configs_request::DescribeConfigsResource {
+        resource_type,
+        resource_name: name.into(),
+        configuration_keys: keys,
+        ..Default::default()
+    };
+    m::DescribeConfigsRequest {
+        resources: vec![resource],
+        include_mirror_defaults: defaults == MirrorDefaults::Include,
+        ..Default::default()
     }
 }
 

@@ -210,7 +210,7 @@ impl Admin {
     }
 
     /// The point at which a consistent failover of `topics` would happen now.
-    pub async fn preview_consistent(
+    pub(crate) async fn preview_consistent(
         &self,
         mirror: &str,
         topics: &[String],
@@ -222,7 +222,7 @@ impl Admin {
 
     /// What a plain failover of `topics` tears, or has torn. `None` unless it is known within
     /// `limit`, because a plain failover never depends on it.
-    pub async fn torn_transactions(
+    pub(crate) async fn torn_transactions(
         &self,
         mirror: &str,
         topics: &[String],

@@ -3,14 +3,16 @@
 use std::fmt;
 
 use serde::Serialize;
-use tarn_mirror_model::failback::{FAILBACK_NOTICE, TOMBSTONES_NOTICE};
-use tarn_mirror_model::promotion::FENCE_NOTICE;
+use serde::ser::SerializeStruct;
+use tarn_client::ConnectFault;
+use tarn_mirror_model::notice::{Attention, Notice};
+use tarn_mirror_model::older_peers;
 use tarn_mirror_model::state::MirrorState;
 use tarn_types::NodeId;
 use tarn_wire::ProtocolRevision;
 use tarn_wire::messages::describe_mirrors_response::DescribedMirrorPartition;
 
-use crate::format::{as_text, known};
+use crate::format::{known, utc};
 
 /// The partitions of mirrors, merged from all brokers.
 pub struct Description {
@@ -20,6 +22,19 @@ pub struct Description {
     pub notices: Vec<NoticeRow>,
     /// One line for each broker that did not respond.
     pub unreachable_brokers: Vec<String>,
+}
+
+impl Description {
+    /// The part about one mirror.
+    pub(crate) fn of_mirror(&self, mirror: &str) -> Description {
+        let rows = self.rows.iter().filter(|row| row.mirror == mirror);
+        let notices = self.notices.iter().filter(|row| row.mirror == mirror);
+        Description {
+            rows: rows.cloned().collect(),
+            notices: notices.cloned().collect(),
+            unreachable_brokers: self.unreachable_brokers.clone(),
+        }
+    }
 }
 
 /// A partition of a mirror. A number is -1 if it is unknown.
@@ -68,6 +83,8 @@ pub struct TarnFields {
     pub throttle: Option<Throttle>,
     /// Since when the partition has its error, in epoch ms.
     pub error_since_ms: Option<i64>,
+    /// Why the partition's leader cannot use the source.
+    pub source_fault: Option<ConnectFault>,
     /// Offsets that the source deleted before they were mirrored.
     pub skipped_offsets: i64,
     /// Offsets that were truncated because the log diverged from the source.
@@ -97,13 +114,14 @@ impl TarnFields {
                 holds_back: p.throttled,
             }),
             error_since_ms: known_time(p.error_since_ms),
+            source_fault: older_peers::source_fault(p),
             skipped_offsets: p.skipped_offsets,
             truncated_offsets: p.truncated_offsets,
         }
     }
 }
 
-pub(crate) fn known_time(ms: i64) -> Option<i64> {
+fn known_time(ms: i64) -> Option<i64> {
     (ms > 0).then_some(ms)
 }
 
@@ -149,95 +167,47 @@ impl PartitionRow {
     }
 }
 
-/// The subject of a notice.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum NoticeKind {
-    /// A step of the metadata refresh fails, which concerns every topic.
-    Refresh,
-    /// Continuous verification: the last round of a broker, or a partition that differs.
-    Verify,
-    /// Broker configs of the source were set on the topic.
-    Carried,
-    /// A config of the source has no effect on the destination, by design.
-    Unused,
-    /// The topic is less durable than at the source.
-    Durability,
-    /// An included topic cannot join the mirror.
-    Join,
-    /// A promote has left the topic fenced at the source.
-    Fence,
-    /// A failback to Apache Kafka has begun or finished.
-    Failback,
-    /// The topic keeps tombstones for a failback.
-    Tombstones,
-    /// Any other problem, including those of later releases.
-    Other(String),
-}
-
-impl NoticeKind {
-    pub(crate) fn parse(name: &str) -> NoticeKind {
-        use NoticeKind::*;
-        let mut kinds = [
-            Refresh, Verify, Carried, Unused, Durability, Join, Fence, Failback, Tombstones,
-        ]
-        .into_iter();
-        kinds
-            .find(|it| it.name() == name)
-            .unwrap_or_else(|| Other(name.into()))
-    }
-
-    fn name(&self) -> &str {
-        match self {
-            NoticeKind::Refresh => "refresh",
-            NoticeKind::Verify => "verify",
-            NoticeKind::Carried => "carried",
-            NoticeKind::Unused => "unused",
-            NoticeKind::Durability => "durability",
-            NoticeKind::Join => "join",
-            NoticeKind::Fence => FENCE_NOTICE,
-            NoticeKind::Failback => FAILBACK_NOTICE,
-            NoticeKind::Tombstones => TOMBSTONES_NOTICE,
-            NoticeKind::Other(name) => name,
-        }
-    }
-
-    /// Whether it describes normal operation, and is shown only on request.
-    pub fn is_routine(&self) -> bool {
-        matches!(self, NoticeKind::Carried | NoticeKind::Unused)
-    }
-}
-
-impl fmt::Display for NoticeKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-/// Something that a broker reports about a mirror beyond the states of its partitions.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
+/// A notice about a mirror.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NoticeRow {
     /// The mirror.
-    #[serde(skip)]
     pub mirror: String,
-    /// The subject.
-    #[serde(serialize_with = "as_text")]
-    pub kind: NoticeKind,
-    /// The topic, partition, broker or refresh step.
-    pub item: String,
-    /// The broker's message.
-    pub text: String,
-    /// Since when it applies, in epoch ms.
-    pub since_ms: Option<i64>,
+    /// What a broker reports about it.
+    pub notice: Notice,
+}
+
+impl NoticeRow {
+    /// Whether it describes normal operation, and is shown only on request.
+    pub fn is_routine(&self) -> bool {
+        self.notice.cause.rule().attention == Attention::Routine
+    }
+
+    /// Whether it makes the mirror unhealthy.
+    pub fn is_problem(&self) -> bool {
+        self.notice.cause.rule().attention == Attention::Problem
+    }
+}
+
+impl Serialize for NoticeRow {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let notice = &self.notice;
+        let mut fields = serializer.serialize_struct("Notice", 5)?;
+        fields.serialize_field("kind", notice.kind.as_str())?;
+        fields.serialize_field("item", notice.item.as_str())?;
+        fields.serialize_field("text", &notice.text)?;
+        fields.serialize_field("sinceMs", &notice.since_ms)?;
+        fields.serialize_field("cause", notice.cause.rule().name)?;
+        fields.end()
+    }
 }
 
 impl fmt::Display for NoticeRow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of {}", self.kind, self.item)?;
-        if let Some(ms) = self.since_ms {
-            write!(f, " since {}", crate::format::utc(ms))?;
+        f.write_str(&self.notice.sentence())?;
+        match self.notice.since_ms {
+            Some(ms) => write!(f, " (since {})", utc(ms)),
+            None => Ok(()),
         }
-        write!(f, ": {}", self.text.replace(char::is_control, " "))
     }
 }
 

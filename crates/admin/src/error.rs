@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use tarn_client::ClientError;
+use tarn_mirror_model::older_peers::{Meaning, Text, interpret};
 use tarn_types::NodeId;
 use tarn_wire::ErrorCode;
 
@@ -38,13 +39,17 @@ pub enum AdminError {
     /// The mirror does not exist.
     #[error("Mirror '{0}' not found")]
     UnknownMirror(String),
+    /// The caller may not describe the mirror, which may or may not exist.
+    #[error("Cannot describe mirror '{0}': you lack the DESCRIBE permission on it")]
+    HiddenMirror(String),
     /// These topic names do not exist.
-    #[error("Topic(s) not found: {}", .0.join(", "))]
+    #[error("{} not found: {}", topic_or_topics(.0), .0.join(", "))]
     UnknownTopics(Vec<String>),
     /// The source does not list these topics.
     #[error(
-        "Topic(s) not found at the source: {}. Check the names, and that the mirror's principal \
-         has DESCRIBE on them",
+        "{} not found at the source: {}. Check the spelling, and the mirror's DESCRIBE permission \
+         there",
+        topic_or_topics(.0),
         .0.join(", ")
     )]
     NotAtSource(Vec<String>),
@@ -75,6 +80,10 @@ pub enum AdminError {
     /// Any other failure, such as a malformed response.
     #[error("{0}")]
     Failed(String),
+}
+
+fn topic_or_topics(names: &[String]) -> &'static str {
+    if names.len() == 1 { "Topic" } else { "Topics" }
 }
 
 /// The class of an [`AdminError`], from which a front end derives an exit code or a status.
@@ -115,7 +124,7 @@ impl AdminError {
             }
             Rejected { code, .. } if code.is_retriable() => ErrorKind::Unavailable,
             Rejected { .. } | Precondition(_) | Unsupported(_) => ErrorKind::Rejected,
-            UnknownMirror(_) | UnknownTopics(_) | NotAtSource(_) | NoMatch(_) => {
+            UnknownMirror(_) | HiddenMirror(_) | UnknownTopics(_) | NotAtSource(_) | NoMatch(_) => {
                 ErrorKind::NotFound
             }
             InvalidArgument(_) => ErrorKind::Usage,
@@ -124,6 +133,18 @@ impl AdminError {
             Incomplete(_) => ErrorKind::Incomplete,
             Interrupted | Failed(_) => ErrorKind::Failed,
         }
+    }
+
+    /// Whether a broker, in the protocol revision of April 2026, denied a permission.
+    pub fn is_denial(&self) -> bool {
+        const MIRROR_AUTHORIZATION_FAILED: ErrorCode = ErrorCode(143);
+        let denials = [
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+            ErrorCode::GROUP_AUTHORIZATION_FAILED,
+            ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+            MIRROR_AUTHORIZATION_FAILED,
+        ];
+        matches!(self, AdminError::Rejected { code, .. } if denials.contains(code))
     }
 
     /// `Ok` if there are no `problems`.
@@ -153,7 +174,7 @@ impl AdminError {
         let AdminError::Rejected { message, .. } = self else {
             return false;
         };
-        !self.is_retriable() && message.contains("unknown action")
+        !self.is_retriable() && interpret(Text::Error(message)) == Some(Meaning::UnknownAction)
     }
 }
 

@@ -7,6 +7,7 @@
 //! logs.
 
 mod acls;
+mod advice;
 mod batches;
 mod brokers;
 mod checkpoint;
@@ -33,6 +34,7 @@ use std::time::{Duration, Instant};
 use tarn_mirror_model::failback::FailbackAction;
 use tarn_security::ClientSecurity;
 
+pub use self::advice::STORED_OFFSETS;
 use self::brokers::{Key, Result};
 use self::checkpoint::Checkpoint;
 use self::follow::Follow;
@@ -56,6 +58,8 @@ pub struct FailbackOptions {
     pub bootstrap: Option<String>,
     /// How connections to Kafka are secured.
     pub security: ClientSecurity,
+    /// The only addresses of Kafka to connect to, as `HOST:PORT` patterns; any if empty.
+    pub allowed_addresses: Vec<String>,
     /// How long Kafka must receive no writes before the copy, and Tarn at its end.
     pub quiet_period: Duration,
     /// How long the copy may take, including the wait for producers and consumers.
@@ -83,6 +87,7 @@ impl Default for FailbackOptions {
         FailbackOptions {
             bootstrap: None,
             security: ClientSecurity::default(),
+            allowed_addresses: Vec::new(),
             quiet_period: Duration::from_secs(5),
             deadline: None,
             retry_limit: Duration::from_secs(60),

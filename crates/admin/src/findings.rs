@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use tarn_mirror_model::findings::{Finding, FindingKind};
+use tarn_mirror_model::findings::Finding;
+use tarn_mirror_model::older_peers::{Meaning, Text, interpret};
 
 use crate::topics::Topics;
 
@@ -22,10 +23,10 @@ pub(crate) fn selected(
     findings
 }
 
-/// Whether groups wait for a topic to be copied. The remedy of this finding keeps their offsets
-/// current for a failover, so it is of no use after one.
+/// Whether groups wait for a topic to be copied. Its remedy is of no use after a failover, but
+/// brokers of an earlier release still report it then.
 pub(crate) fn is_about_held_offsets(finding: &Finding) -> bool {
-    finding.kind == FindingKind::Group && finding.text.starts_with("Groups (waiting for ")
+    interpret(Text::Finding(&finding.text)) == Some(Meaning::HeldGroups)
 }
 
 /// One line for each of the sorted `findings`, up to a limit for each kind.

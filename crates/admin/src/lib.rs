@@ -20,6 +20,7 @@ pub mod failback;
 mod findings;
 mod format;
 mod groups;
+mod health;
 mod history;
 mod lag;
 mod loss;
@@ -27,6 +28,7 @@ mod mirrors;
 mod patterns;
 mod phases;
 mod plan;
+mod problems;
 mod promote;
 mod prototype;
 mod retry;
@@ -34,6 +36,7 @@ mod status;
 mod topic_results;
 mod topics;
 mod truncated;
+mod verdict;
 mod verify;
 mod verify_report;
 mod wait;
@@ -42,7 +45,7 @@ pub use action::{Action, TopicChange};
 pub use client::{Admin, ConfigChange, cluster_client};
 pub use consistent::{Consistency, TornTransaction, TruncatedPartition};
 pub use describe::{
-    ConfigRow, Description, MirrorRow, NoticeKind, NoticeRow, PartitionRow, TarnFields, Throttle,
+    ConfigRow, Description, MirrorRow, NoticeRow, PartitionRow, TarnFields, Throttle,
 };
 pub use drill::{DEFAULT_DRILL_PREFIX, Drill, DrillTopic};
 pub use error::{AdminError, ErrorKind};
@@ -50,24 +53,26 @@ pub use events::{Cancellation, Event, Events, Progress, ProgressUpdate};
 pub use findings::finding_lines;
 pub use format::{span, utc};
 pub use groups::{GroupOffset, GroupOffsets, MirrorGroups};
+pub use health::Health;
 pub use history::{EVENT_KINDS, History, HistoryEvent, HistoryQuery, RecordedLoss};
 pub use lag::Lag;
-pub use loss::{Loss, LossState, PartitionLoss, report_wait};
+pub use loss::{Loss, LossState, PartitionLoss};
 pub use mirrors::DeletePlan;
 pub use patterns::{check_pattern, comma_list};
 pub use phases::{LateRange, Phase, PhaseReport};
-pub use plan::{ChangePlan, ChangeReport, TopicFailure};
+pub use plan::{BeforeChange, ChangePlan, ChangeReport, Limits, TopicFailure};
+pub use problems::Problem;
 pub use promote::{PromoteOptions, PromotePlan};
-pub use status::{MirrorStatus, PartitionStatus, Problem, StateCounts, Status, TopicStatus};
+pub use status::{MirrorStatus, PartitionStatus, StateCounts, Status, TopicStatus};
 pub use tarn_mirror_model::state::MirrorState;
 pub use topic_results::TopicResult;
 pub use topics::{Selection, Topics};
 pub use truncated::{
     ExportReport, ExportTarget, PlannedTruncation, Truncation, TruncationPreview, Truncations,
 };
+pub use verdict::{MirrorVerdict, Situation, steps_after_failover};
 pub use verify::{VerifyOptions, VerifyStart};
 pub use verify_report::{Verdict, VerifyReport};
-pub use wait::EarlierFailures;
 
 /// A server runs the workflows on a multi-threaded runtime, so their futures must be `Send`.
 #[expect(dead_code, reason = "checked by the compiler")]

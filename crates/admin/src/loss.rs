@@ -31,7 +31,7 @@ const QUICK_WAIT: Duration = Duration::from_millis(300);
 const PAUSES_MS: [u64; 4] = [10, 30, 60, 120];
 
 /// How much longer its report may make a failover command.
-pub fn report_wait(has_waited: bool) -> Duration {
+pub(crate) fn report_wait(has_waited: bool) -> Duration {
     match has_waited {
         true => AFTER_WAITING_WAIT,
         false => AFTER_FAILOVER_WAIT,
@@ -81,7 +81,7 @@ async fn gather(
 
 impl Admin {
     /// The findings that one broker has at hand about `topics`. Never fails.
-    pub async fn quick_findings(&self, mirror: &str, topics: &Topics) -> BTreeSet<Finding> {
+    pub(crate) async fn quick_findings(&self, mirror: &str, topics: &Topics) -> BTreeSet<Finding> {
         let mut request = request(mirror, &[], 0);
         request.findings_only = true;
         match tokio::time::timeout(QUICK_WAIT, self.call_own(&request)).await {
@@ -91,7 +91,7 @@ impl Admin {
     }
 
     /// Warns of topics whose retention at the source is unknown. Call it after an add.
-    pub async fn warn_of_unknown_retention(&self, mirror: &str, topics: &Topics) {
+    pub(crate) async fn warn_of_unknown_retention(&self, mirror: &str, topics: &Topics) {
         let found = self.quick_findings(mirror, topics).await;
         for line in finding_lines(found.iter().filter(|it| it.kind == FindingKind::Retention)) {
             self.events.warn(line);
@@ -107,8 +107,15 @@ impl Admin {
         loss
     }
 
+    /// What the failovers of a mirror have lost. Never asks the source, and never fails.
+    pub(crate) async fn recorded_loss(&self, mirror: &str) -> Loss {
+        let (until, mut loss) = (Instant::now() + AFTER_FAILOVER_WAIT, Loss::default());
+        gather(self, &request(mirror, &[], 0), until, &mut loss).await;
+        loss
+    }
+
     /// What a failover of `topics`, which `change` has matched, would lose now. Never fails.
-    pub async fn preview_loss(&self, change: &TopicChange, topics: &[String]) -> Loss {
+    pub(crate) async fn preview_loss(&self, change: &TopicChange, topics: &[String]) -> Loss {
         let mut loss = Loss::default();
         if !topics.is_empty() {
             let request = request(&change.mirror, topics, SOURCE_WAIT_MS);
@@ -123,7 +130,7 @@ impl Admin {
 
     /// What the failover of `topics` has lost. Never asks the source, and never fails. `known` are
     /// the [`Admin::quick_findings`] from before the failover, which erases them.
-    pub async fn loss_after_failover(
+    pub(crate) async fn loss_after_failover(
         &self,
         change: &TopicChange,
         topics: &[String],

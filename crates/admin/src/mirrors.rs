@@ -2,12 +2,13 @@
 
 use serde::Serialize;
 use tarn_mirror_model::config::{self, start};
+use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::promotion::manual_lift_command;
 use tarn_mirror_model::state::MirrorState;
 use tarn_types::now_ms;
 
 use crate::client::Admin;
-use crate::describe::{Description, NoticeKind};
+use crate::describe::Description;
 use crate::error::AdminError;
 use crate::prototype;
 use crate::topics::Topics;
@@ -22,11 +23,9 @@ pub struct DeletePlan {
 }
 
 fn fenced(description: &Description) -> Vec<String> {
-    let fences = description
-        .notices
-        .iter()
-        .filter(|it| it.kind == NoticeKind::Fence);
-    fences.map(|it| it.item.clone()).collect()
+    let notices = description.notices.iter().map(|row| &row.notice);
+    let fences = notices.filter(|notice| notice.cause == Cause::Fence);
+    fences.map(|notice| notice.item.to_string()).collect()
 }
 
 impl Admin {

@@ -1,21 +1,18 @@
 //! The phases that a promote, a drill and a failback report when they complete.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::time::Duration;
 
 use serde::Serialize;
+use tarn_mirror_model::words::Wording;
 
 use crate::format::span;
 use crate::verify_report::VerifyReport;
 
-/// A completed phase. It serializes as its figures, and displays as one sentence.
+/// A completed phase. It serializes as its figures.
 #[derive(Debug, Clone, Serialize)]
 #[serde(untagged, rename_all_fields = "camelCase")]
-#[expect(
-    missing_docs,
-    reason = "the Display implementation explains the fields"
-)]
+#[expect(missing_docs, reason = "its text explains the fields")]
 pub enum Phase {
     /// The promotion is registered.
     Begin {
@@ -158,52 +155,42 @@ impl Phase {
         PhaseReport {
             phase,
             elapsed_ms: elapsed.as_millis() as i64,
-            text: self.to_string(),
+            text: self.text(Wording::Plain),
             figures: self,
         }
     }
 }
 
-impl fmt::Display for Phase {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Phase {
+    /// What the phase has done, in one line.
+    pub fn text(&self, wording: Wording) -> String {
         use Phase::*;
-        f.write_str(&match self {
-            Begin { topics, mirror } => format!("{} topic(s) of mirror {mirror}", topics.len()),
+        let of_topics = |count: usize| wording.count(count, "topic");
+        let (accept, have) = (["accepts", "accept"], ["has its", "have their"]);
+        match self {
+            Begin { topics, mirror } => format!("{} of mirror {mirror}", of_topics(topics.len())),
             CatchUp {
                 partitions,
                 lag_max,
             } => {
-                format!("{partitions} partition(s) at most {lag_max:?} behind the source")
+                let partitions = wording.count(*partitions, "partition");
+                format!("{partitions} at most {lag_max:?} behind the source")
             }
             Fence {
                 fenced,
                 topics,
                 problem,
-            } => {
-                let advice = problem
-                    .as_ref()
-                    .map(|it| format!("; stop the producers yourself: {it}"));
-                let advice = advice.unwrap_or_default();
-                format!("{fenced} of {topics} topic(s) fenced at the source{advice}")
-            }
-            Quiet { quiet_ms } => {
-                let period = span(*quiet_ms);
-                format!("no writes at the source for {period}, no open transactions, lag 0")
-            }
+            } => fence_text(*fenced, &of_topics(*topics), problem.as_deref()),
+            Quiet { quiet_ms } => quiet_text(*quiet_ms),
             GroupsSynced { groups, skipped } => {
-                format!("{groups} group(s) synced, {skipped} skipped")
+                wording.count(*groups, "group") + &format!(" synced, {skipped} skipped")
             }
-            Commit { topics, earlier } => {
-                let when = earlier.then_some(" by an earlier command");
-                let when = when.unwrap_or_default();
-                format!("{} topic(s) removed from the mirror{when}", topics.len())
+            Commit { topics, earlier } => commit_text(&of_topics(topics.len()), *earlier),
+            Abort { problem, .. } => abort_text(problem.as_deref()),
+            Writable { partitions } => {
+                wording.subject(*partitions, "partition", accept) + " writes"
             }
-            Abort { problem, .. } => match problem {
-                None => "this run removed no topic and leaves no fence".into(),
-                Some(problem) => format!("this run removed no topic; {}", still_fenced(problem)),
-            },
-            Writable { partitions } => format!("{partitions} partition(s) accept writes"),
-            Verify { tails, late } => verify_text(tails, late),
+            Verify { tails, late } => verify_text(tails, late, wording),
             Lift {} => "the topics are no longer fenced at the source".into(),
             Snapshot {
                 partitions,
@@ -211,14 +198,16 @@ impl fmt::Display for Phase {
                 copied_bytes,
                 aborted_transactions,
             } => format!(
-                "{partitions} partition(s), {linked_bytes} bytes linked, {copied_bytes} bytes \
-                 copied, {aborted_transactions} open transaction(s) aborted"
+                "{}, {linked_bytes} bytes linked, {copied_bytes} bytes copied, {} aborted",
+                wording.count(*partitions, "partition"),
+                wording.count(*aborted_transactions, "open transaction")
             ),
             Topics { topics, prefix } => {
-                format!("{} topic(s) accept writes as {prefix}TOPIC", topics.len())
+                let topics = wording.subject(topics.len(), "topic", accept);
+                format!("{topics} writes as {prefix}TOPIC")
             }
             GroupsCopied { groups, prefix, .. } => {
-                format!("{groups} group(s) copied as {prefix}GROUP")
+                wording.count(*groups, "group") + &format!(" copied as {prefix}GROUP")
             }
             Run { status, .. } => status.to_string(),
             Delete {
@@ -226,26 +215,64 @@ impl fmt::Display for Phase {
                 groups,
                 prefix,
             } => {
-                format!("{topics} topic(s) and {groups} group(s) under {prefix}")
+                let groups = wording.count(*groups, "group");
+                format!("{} and {groups} under {prefix}", of_topics(*topics))
             }
-            Created { topics } => format!("{} topic(s) created or extended on Kafka", topics.len()),
-            Copied { records, .. } => format!("{records} record(s) copied and read back"),
-            GroupsTranslated { groups } => format!("{groups} group(s) have their offsets on Kafka"),
-            Resumed { topics } => format!("{} topic(s) are mirrored again", topics.len()),
-        })
+            Created { topics } => of_topics(topics.len()) + " created or extended on Kafka",
+            Copied { records, .. } => wording.count(*records, "record") + " copied and read back",
+            GroupsTranslated { groups } => {
+                wording.subject(*groups, "group", have) + " offsets on Kafka"
+            }
+            Resumed { topics } => {
+                wording.subject(topics.len(), "topic", ["is", "are"]) + " mirrored again"
+            }
+        }
     }
 }
 
-fn verify_text(tails: &VerifyReport, late: &[LateRange]) -> String {
+fn fence_text(fenced: usize, topics: &str, problem: Option<&str>) -> String {
+    let text = format!("{fenced} of {topics} fenced at the source");
+    match problem {
+        Some(problem) => format!("{text}; stop the producers yourself: {problem}"),
+        None => text,
+    }
+}
+
+fn quiet_text(quiet_ms: i64) -> String {
+    let period = span(quiet_ms);
+    format!("no writes at the source for {period}, no open transactions, lag 0")
+}
+
+fn commit_text(topics: &str, is_earlier: bool) -> String {
+    let when = if is_earlier {
+        " by an earlier command"
+    } else {
+        ""
+    };
+    format!("{topics} removed from the mirror{when}")
+}
+
+fn abort_text(problem: Option<&str>) -> String {
+    match problem {
+        None => "this run removed no topic and leaves no fence".into(),
+        Some(problem) => format!("this run removed no topic; {}", still_fenced(problem)),
+    }
+}
+
+fn verify_text(tails: &VerifyReport, late: &[LateRange], wording: Wording) -> String {
     match (late.len(), tails.totals().unchecked_records) {
         (0, 0) => {
             "the last 1,000 offsets of each partition match; the source has no newer records".into()
         }
         (0, unchecked) => format!(
-            "no difference in the last 1,000 offsets, but {unchecked} compacted record(s) could \
-             not be compared; the source has no newer records"
+            "no difference in the last 1,000 offsets, but {} could not be compared; the source \
+             has no newer records",
+            wording.count(unchecked, "compacted record")
         ),
-        (count, _) => format!("{count} partition(s) have records that only the source has"),
+        (count, _) => {
+            let partitions = wording.subject(count, "partition", ["has", "have"]);
+            format!("{partitions} records that only the source has")
+        }
     }
 }
 

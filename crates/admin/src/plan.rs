@@ -1,12 +1,10 @@
-//! Topic changes in two steps: a plan that names the topics and changes nothing, and its execution,
-//! which changes those topics and no others.
+//! The first step of a topic change: a plan that names the topics and changes nothing. `preview`
+//! adds what it would cost, and `run` changes those topics and no others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Serialize;
-use tarn_mirror_model::consistent::ConsistentAction;
-use tarn_mirror_model::findings::Finding;
 use tarn_mirror_model::state::MirrorState;
 
 use crate::action::{Action, TopicChange};
@@ -14,11 +12,17 @@ use crate::client::Admin;
 use crate::consistent::Consistency;
 use crate::describe::PartitionRow;
 use crate::error::AdminError;
-use crate::loss::{Loss, report_wait};
+use crate::loss::Loss;
 use crate::patterns;
 use crate::topic_results::TopicResult;
 use crate::topics::Topics;
-use crate::wait::EarlierFailures;
+use crate::truncated::TruncationPreview;
+use crate::verdict::MirrorVerdict;
+
+mod preview;
+mod run;
+
+pub use self::run::{BeforeChange, Limits};
 
 /// How long a failover waits to learn which topics have failed over already.
 const FAILOVER_DESCRIBE_LIMIT: Duration = Duration::from_secs(2);
@@ -36,7 +40,14 @@ pub struct TopicFailure {
 
 /// The topics of a change by outcome, each list sorted.
 #[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct ChangeReport {
+    /// The verdict on the mirror before a failover.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<MirrorVerdict>,
+    /// Why the change may be a mistake.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// Topics that are changed, or would be.
     pub topics: Vec<String>,
     /// Topics that already have the requested state.
@@ -49,17 +60,39 @@ pub struct ChangeReport {
     /// What a failover does to transactions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: Option<Consistency>,
+    /// What an add would truncate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub truncation: Option<TruncationPreview>,
+    /// What remains to be done after a failover.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub next_steps: Vec<String>,
     /// Why the change stopped, or the new state was not reached.
     #[serde(skip)]
     error: Option<AdminError>,
 }
 
 impl ChangeReport {
+    /// The report of a request that has changed these sorted `topics`.
+    pub fn of_topics(topics: Vec<String>) -> ChangeReport {
+        ChangeReport {
+            topics,
+            ..ChangeReport::default()
+        }
+    }
+
     fn add(&mut self, TopicResult { topic, error }: TopicResult) {
         match error {
             None => self.topics.push(topic),
             Some(error) => self.failed.push(TopicFailure { topic, error }),
         }
+    }
+
+    fn add_verdict(&mut self, verdict: Option<MirrorVerdict>) {
+        if !self.topics.is_empty() {
+            let warning = verdict.as_ref().and_then(MirrorVerdict::failover_warning);
+            self.warnings.extend(warning);
+        }
+        self.verdict = verdict;
     }
 
     /// Fails unless every topic was accepted and has reached its state.
@@ -86,6 +119,15 @@ pub struct ChangePlan {
 }
 
 impl ChangePlan {
+    /// Fails if a topic is rejected. That does not hold up a plain failover of the others; any
+    /// other change is all or nothing.
+    pub fn check(&self) -> Result<(), AdminError> {
+        match self.change.action {
+            Action::Failover if !self.change.consistent => Ok(()),
+            action => self.expected.outcome(action),
+        }
+    }
+
     /// The topics of a consistent failover. If all have failed over already, the command reports
     /// whether that was consistent.
     pub fn consistent_topics(&self) -> &[String] {
@@ -135,14 +177,19 @@ fn effect(action: Action, member: Option<Member>) -> Effect {
 impl Admin {
     /// Resolves and validates a change. An entry that matches no topic is an error.
     pub async fn plan(&self, change: TopicChange) -> Result<ChangePlan, AdminError> {
-        let (action, describe) = (change.action, self.describe(Some(&change.mirror)));
-        let rows = match action {
+        let (action, mirror) = (change.action, change.mirror.as_str());
+        let describe = self.describe(Some(mirror));
+        let (rows, verdict) = match action {
             // A broker that hangs must not delay a failover, which is harmless to repeat.
-            Action::Failover => tokio::time::timeout(FAILOVER_DESCRIBE_LIMIT, describe)
-                .await
-                .ok()
-                .and_then(|it| Some(it.ok()?.rows)),
-            _ => Some(describe.await?.rows),
+            Action::Failover => match tokio::time::timeout(FAILOVER_DESCRIBE_LIMIT, describe).await
+            {
+                Ok(Ok(description)) => {
+                    let verdict = self.verdict_of(mirror, &description).await;
+                    (Some(description.rows), Some(verdict))
+                }
+                _ => (None, None),
+            },
+            _ => (Some(describe.await?.rows), None),
         };
         let members = members(rows.as_deref().unwrap_or_default());
         let mut candidates = self.candidates(&change).await?;
@@ -180,6 +227,7 @@ impl Admin {
             };
             expected.add(TopicResult { topic, error });
         }
+        expected.add_verdict(verdict);
         Ok(ChangePlan {
             change,
             expected,
@@ -203,126 +251,6 @@ impl Admin {
         };
         let results = self.change_topics(&dry_run).await?;
         Ok(results.into_iter().map(|it| (it.topic, it.error)).collect())
-    }
-
-    /// Applies `change` to `names` only, and adds a result for each to `report`.
-    async fn change_exactly(
-        &self,
-        change: &TopicChange,
-        names: &[String],
-        report: &mut ChangeReport,
-    ) -> Result<(), AdminError> {
-        let exact = TopicChange {
-            topics: Topics::Names(names.to_vec()),
-            exclude: Vec::new(),
-            ..change.clone()
-        };
-        let results = self.change_topics(&exact).await?;
-        let mut errors = BTreeMap::from_iter(results.into_iter().map(|it| (it.topic, it.error)));
-        for topic in names.iter().cloned() {
-            let omitted = || Some("it has changed since the plan was made".into());
-            let error = errors.remove(&topic).unwrap_or_else(omitted);
-            report.add(TopicResult { topic, error });
-        }
-        Ok(())
-    }
-
-    /// Changes the topics of the plan, and waits up to `wait` for their new state. See
-    /// [`ChangeReport::outcome`] for errors.
-    pub async fn apply(&self, plan: &ChangePlan, wait: Option<Duration>) -> ChangeReport {
-        let (change, expected) = (&plan.change, &plan.expected);
-        let is_failover = change.action == Action::Failover;
-        let mut report = ChangeReport {
-            unchanged: expected.unchanged.clone(),
-            failed: expected.failed.clone(),
-            ..ChangeReport::default()
-        };
-        let findings = match is_failover {
-            true => self.quick_findings(&change.mirror, &change.topics).await,
-            false => BTreeSet::new(),
-        };
-        let earlier = match wait {
-            Some(_) => self.earlier_failures(change).await,
-            None => None,
-        };
-        for names in expected.topics.chunks(NAMES_PER_REQUEST) {
-            report.error = self.change_exactly(change, names, &mut report).await.err();
-            if report.error.is_some() {
-                return report;
-            }
-        }
-        self.settle(plan, report, (findings, earlier), wait).await
-    }
-
-    /// Fails the topics of the plan over at a consistent point, all or none, and waits as
-    /// [`Admin::apply`] does. An unavailable cluster is retried for `limit`.
-    pub async fn apply_consistent(
-        &self,
-        plan: &ChangePlan,
-        wait: Option<Duration>,
-        limit: Duration,
-    ) -> Result<ChangeReport, AdminError> {
-        let (change, expected) = (&plan.change, &plan.expected);
-        let findings = self.quick_findings(&change.mirror, &change.topics).await;
-        let target = (change.mirror.as_str(), plan.consistent_topics());
-        let point = self
-            .consistent(target, ConsistentAction::FailOver, limit)
-            .await?;
-        let mut report = ChangeReport {
-            unchanged: expected.unchanged.clone(),
-            error: point.outcome().err(),
-            consistency: Some(point),
-            ..ChangeReport::default()
-        };
-        if report.error.is_some() {
-            return Ok(report);
-        }
-        report.topics.clone_from(&expected.topics);
-        Ok(self.settle(plan, report, (findings, None), wait).await)
-    }
-
-    /// Waits for the topics of the report, and adds what a failover has lost.
-    async fn settle(
-        &self,
-        ChangePlan { change, absent, .. }: &ChangePlan,
-        mut report: ChangeReport,
-        (findings, earlier): (BTreeSet<Finding>, Option<EarlierFailures>),
-        wait: Option<Duration>,
-    ) -> ChangeReport {
-        let (mirror, topics) = (change.mirror.as_str(), &change.topics);
-        let is_failover = change.action == Action::Failover;
-        if is_failover && !report.topics.is_empty() {
-            self.remove_stored_patterns(mirror, topics, false).await;
-        }
-        let mut settled = [report.topics.as_slice(), &report.unchanged].concat();
-        settled.retain(|it| !absent.contains(it));
-        if settled.is_empty() {
-            return report;
-        }
-        if let Some(limit) = wait {
-            report.error = self
-                .wait(change, &settled, limit, earlier.as_ref())
-                .await
-                .err();
-        }
-        if is_failover && self.is_tarn() {
-            // Earlier failovers are reported again only if there is no new one.
-            if !report.topics.is_empty() {
-                settled.retain(|it| report.topics.binary_search(it).is_ok());
-            }
-            let loss = self.loss_after_failover(change, &settled, findings, wait.is_some());
-            let plain = if report.consistency.is_none() {
-                &settled[..]
-            } else {
-                &[]
-            };
-            let torn = self.torn_transactions(mirror, plain, report_wait(wait.is_some()));
-            let (loss, torn) = tokio::join!(loss, torn);
-            (report.loss, report.consistency) = (Some(loss), report.consistency.or(torn));
-        } else if change.action == Action::Add {
-            self.warn_of_unknown_retention(mirror, topics).await;
-        }
-        report
     }
 }
 

@@ -19,15 +19,19 @@ use tarn_mirror_model::state::MirrorState;
 use tarn_wire::{Request, Str, Uuid, messages as m};
 
 use self::quiet::Ends;
+use crate::action::{Action, TopicChange};
 use crate::client::Admin;
 use crate::describe::PartitionRow;
 use crate::error::AdminError;
 use crate::error_codes::accepted;
 use crate::events::{Cancellation, Event, Progress};
 use crate::format::span;
+use crate::lag::Lag;
+use crate::loss::Loss;
 use crate::phases::{LateRange, Phase, still_fenced};
 use crate::retry::retry_for;
 use crate::topics::Topics;
+use crate::verdict::MirrorVerdict;
 use crate::verify;
 
 /// How long the abort, and each phase after the commit point, is retried.
@@ -68,12 +72,38 @@ pub struct PromotePlan {
     pub topics: BTreeSet<String>,
     /// All of them have left the mirror already, so only the final checks remain.
     pub is_committed: bool,
+    /// The verdict on the mirror when the plan was made.
+    pub verdict: Option<MirrorVerdict>,
+    /// The offsets that remain to be copied, if that is known.
+    pub lag: Option<i64>,
     /// A topic that is paused, for which the brokers will reject the promotion.
-    pub paused: Option<String>,
+    paused: Option<String>,
     mirror: String,
     /// Also selects findings about topics that have not joined the mirror.
     requested: Topics,
     options: PromoteOptions,
+}
+
+impl PromotePlan {
+    /// Fails if the brokers would reject the promotion.
+    pub fn check(&self) -> Result<(), AdminError> {
+        match &self.paused {
+            Some(topic) => Err(AdminError::Precondition(format!(
+                "Cannot promote topic {topic}: it is paused. Resume it first"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The verdict in one line, if the mirror cannot use its source.
+fn without_source(verdict: Option<&MirrorVerdict>) -> Option<String> {
+    let verdict = verdict.filter(|verdict| verdict.situation.lacks_source())?;
+    let command = verdict.command.as_deref().unwrap_or_default();
+    let (state, advice) = (&verdict.state, &verdict.advice);
+    Some(format!(
+        "A promote needs the source. {state} {advice} {command}"
+    ))
 }
 
 /// One run of a promotion.
@@ -112,13 +142,19 @@ impl Admin {
                 options.deadline, options.quiet_period
             )));
         }
-        let mut rows = self.partitions_of(mirror, topics).await?;
+        let description = self.describe(Some(mirror)).await?;
+        let verdict = self.verdict_of(mirror, &description).await;
+        let mut rows = self.select_partitions(mirror, description.rows, topics)?;
         let is_committed = rows.iter().all(PartitionRow::is_removed);
         rows.retain(|row| is_committed || !row.is_removed());
         let paused = rows
             .iter()
             .find(|row| row.desired_state == Some(MirrorState::Paused));
         Ok(PromotePlan {
+            lag: Lag::of(&rows)
+                .records
+                .filter(|_| !verdict.situation.lacks_source()),
+            verdict: Some(verdict),
             paused: paused.map(|row| row.topic.clone()),
             topics: rows.into_iter().map(|row| row.topic).collect(),
             is_committed,
@@ -126,6 +162,13 @@ impl Admin {
             requested: topics.clone(),
             options,
         })
+    }
+
+    /// What a failover would lose now, and what would differ after the promotion.
+    pub async fn preview_promote(&self, plan: &PromotePlan) -> Loss {
+        let change = TopicChange::new(&plan.mirror, Action::Failover, plan.requested.clone());
+        let topics = Vec::from_iter(plan.topics.iter().cloned());
+        self.preview_loss(&change, &topics).await
     }
 
     /// Runs the switchover. [`AdminError::NotReached`] means that everything is as before.
@@ -139,6 +182,9 @@ impl Admin {
         let connect = async { Ok(promotion.control.metadata(&MetadataTopics::None).await?) };
         cancellation.unless_aborted(connect).await?;
         if !plan.is_committed {
+            if let Some(warning) = without_source(plan.verdict.as_ref()) {
+                self.events.warn(warning);
+            }
             promotion.commit_or_abort(cancellation).await?;
         }
         promotion.report(Phase::Commit {
@@ -166,6 +212,8 @@ impl Admin {
         let plan = PromotePlan {
             topics: names,
             is_committed: true,
+            verdict: None,
+            lag: None,
             paused: None,
             mirror: mirror.into(),
             requested: topics.clone(),
@@ -259,7 +307,10 @@ impl<'a> Promotion<'a> {
             }
             () = tokio::time::sleep(deadline) => {
                 let (span, reason) = (span(deadline.as_millis() as i64), self.waits_for.lock());
-                AdminError::NotReached(format!("Not promoted within {span}: {reason}"))
+                AdminError::NotReached(format!(
+                    "Not promoted within {span}: {reason}\nA promote needs the source. If it is \
+                     lost, use tarn mirror failover"
+                ))
             }
             done = self.approach() => match done {
                 Ok(()) => return Ok(()),

@@ -1,21 +1,22 @@
 //! The health of mirrors: states and lag by mirror, topic and partition, and what needs attention.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use serde::Serialize;
+use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::state::MirrorState;
 use tarn_types::now_ms;
+use tarn_wire::messages::DescribeMirrorLossRequest;
 
 use crate::client::Admin;
-use crate::describe::{Description, MirrorRow, NoticeKind, NoticeRow, PartitionRow};
+use crate::describe::{Description, MirrorRow, NoticeRow, PartitionRow};
 use crate::error::AdminError;
-use crate::format::{as_text, known, utc};
+use crate::format::{as_text, known};
+use crate::health::Health;
 use crate::lag::Lag;
+use crate::problems::{Problem, is_covered, lost_offsets};
 use crate::topics::Topics;
-
-/// The prefix of a broker's error message for a partition whose source does not respond.
-const UNREACHABLE: &str = "source unreachable: ";
+use crate::verdict::MirrorVerdict;
 
 /// The status of one mirror or of all.
 #[derive(Debug, Serialize)]
@@ -35,6 +36,8 @@ pub struct MirrorStatus {
     pub mirror: String,
     /// The source's `bootstrap.servers`.
     pub source_bootstrap: String,
+    /// The verdict on the whole mirror, whichever topics are selected.
+    pub verdict: MirrorVerdict,
     /// Whether there are no `problems`.
     pub healthy: bool,
     /// The number of partitions in each state.
@@ -79,6 +82,12 @@ pub struct PartitionStatus {
     pub destination_offset: Option<i64>,
     /// Why it has failed or is stalled.
     pub error: Option<String>,
+    /// How much attention it needs.
+    #[serde(skip)]
+    pub health: Health,
+    /// Why its records are not being copied.
+    #[serde(skip)]
+    pub reason: Option<String>,
     /// The lag.
     #[serde(flatten)]
     pub lag: Lag,
@@ -103,187 +112,33 @@ impl Serialize for StateCounts {
     }
 }
 
-/// One line about a mirror that does not progress, or has lost records.
-#[derive(Debug, Clone)]
-pub struct Problem {
-    mirror: String,
-    text: String,
-}
-
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Mirror {}: {}", self.mirror, self.text)
-    }
-}
-
-fn is_active(row: &&PartitionRow) -> bool {
-    !matches!(row.state, MirrorState::Failed | MirrorState::Stopped)
-}
-
-fn unreachable_reason(row: &PartitionRow) -> Option<&str> {
-    row.error_message.as_deref()?.strip_prefix(UNREACHABLE)
-}
-
-impl Problem {
-    fn new(mirror: &str, text: &str) -> Problem {
-        Problem {
-            mirror: mirror.into(),
-            text: text.replace(char::is_control, " "),
-        }
-    }
-
-    /// One for each mirror whose source does not respond, dated by its latest successful fetch.
-    pub fn unreachable(rows: &[PartitionRow], now_ms: i64) -> Vec<Problem> {
-        let mut unreachable: BTreeMap<&str, (&str, i64)> = BTreeMap::new();
-        for row in rows.iter().filter(is_active) {
-            let Some(text) = unreachable_reason(row) else {
-                continue;
-            };
-            let age = row.last_fetch_age_ms;
-            let latest = unreachable.entry(&row.mirror).or_insert((text, age));
-            if age >= 0 && (latest.1 < 0 || age < latest.1) {
-                *latest = (text, age);
-            }
-        }
-        let problems = unreachable.into_iter().map(|(mirror, (reason, age))| {
-            let since = known(age).map_or("the first attempt".into(), |age| utc(now_ms - age));
-            Problem::new(
-                mirror,
-                &format!("source unreachable since {since}: {reason}"),
-            )
-        });
-        problems.collect()
-    }
-
-    /// One for each other reason why partitions that have not failed make no progress.
-    pub fn stalled(rows: &[PartitionRow]) -> Vec<Problem> {
-        Problem::by_reason(rows, |row| {
-            let is_stalled = is_active(&row) && unreachable_reason(row).is_none();
-            row.error_message.clone().filter(|_| is_stalled)
-        })
-    }
-
-    /// One for each reason, naming the first partition that has it.
-    fn by_reason(
-        rows: &[PartitionRow],
-        reason: impl Fn(&PartitionRow) -> Option<String>,
-    ) -> Vec<Problem> {
-        let mut reasons: BTreeMap<(&str, String), (&PartitionRow, usize)> = BTreeMap::new();
-        for (row, text) in rows.iter().filter_map(|row| Some((row, reason(row)?))) {
-            reasons.entry((&row.mirror, text)).or_insert((row, 0)).1 += 1;
-        }
-        let problems = reasons.into_iter().map(|((mirror, text), (row, count))| {
-            let more = match count - 1 {
-                0 => String::new(),
-                others => format!(" and {others} more"),
-            };
-            Problem::new(
-                mirror,
-                &format!("{}-{}{more}: {text}", row.topic, row.partition),
-            )
-        });
-        problems.collect()
-    }
-
-    /// One for each notice, except routine ones and those that [`Problem::unreachable`] covers.
-    pub fn of_notices(notices: &[NoticeRow], rows: &[PartitionRow]) -> Vec<Problem> {
-        let is_covered = |notice: &NoticeRow| {
-            let mut rows = rows.iter().filter(|row| row.mirror == notice.mirror);
-            notice.kind == NoticeKind::Refresh && rows.any(|row| unreachable_reason(row).is_some())
-        };
-        let shown = notices
-            .iter()
-            .filter(|it| !it.kind.is_routine() && it.kind != NoticeKind::Tombstones)
-            .filter(|it| !is_covered(it));
-        shown
-            .map(|it| Problem::new(&it.mirror, &it.to_string()))
-            .collect()
-    }
-
-    /// One for each partition whose offsets were skipped or truncated.
-    pub fn lost_offsets(rows: &[PartitionRow]) -> Vec<Problem> {
-        let problems = rows.iter().flat_map(|row| {
-            let lost = lost_offsets(row).into_iter();
-            lost.map(|(_, text)| {
-                Problem::new(
-                    &row.mirror,
-                    &format!("{}-{}: {text}", row.topic, row.partition),
-                )
-            })
-        });
-        problems.collect()
-    }
-}
-
-/// The kind and text of a notice for the skipped and for the truncated offsets of a partition.
-fn lost_offsets(row: &PartitionRow) -> Vec<(&'static str, String)> {
-    let skipped = "were deleted at the source before they could be mirrored";
-    let truncated = "were truncated because the log diverged from the source";
-    let counts = [
-        ("skipped", row.tarn.skipped_offsets, skipped),
-        ("truncated", row.tarn.truncated_offsets, truncated),
-    ];
-    let lost = counts.into_iter().filter(|it| it.1 > 0);
-    lost.map(|(kind, count, what)| (kind, format!("{count} offsets {what}")))
-        .collect()
-}
-
-fn needs_attention(notice: &NoticeRow) -> bool {
-    match notice.kind {
-        NoticeKind::Carried
-        | NoticeKind::Unused
-        | NoticeKind::Durability
-        | NoticeKind::Fence
-        | NoticeKind::Failback
-        | NoticeKind::Tombstones => false,
-        // The summary of a round names a broker. A difference names its partition.
-        NoticeKind::Verify => !notice.item.starts_with("broker "),
-        NoticeKind::Refresh | NoticeKind::Join | NoticeKind::Other(_) => true,
-    }
-}
-
-/// Why a partition is not protected, where neither of the other problems says so.
-fn not_mirroring(row: &PartitionRow) -> Option<String> {
-    match (row.state, &row.error_message) {
-        (MirrorState::Failed, error) => {
-            Some(format!("FAILED: {}", error.as_deref().unwrap_or("-")))
-        }
-        (MirrorState::Paused, _) => Some("paused".into()),
-        (MirrorState::Unknown, None) => Some("no leader has reported its state".into()),
-        (MirrorState::Mirroring, None) if row.tarn.lag_unknown_since_ms.is_some() => {
-            Some("the lag is unknown because the source has not responded".into())
-        }
-        _ => None,
-    }
-}
-
 impl MirrorStatus {
     /// The status of `mirror`, from its sorted `rows` and its `notices`.
-    pub fn new(mirror: MirrorRow, rows: &[PartitionRow], notices: Vec<NoticeRow>) -> MirrorStatus {
+    pub fn new(
+        mirror: MirrorRow,
+        verdict: MirrorVerdict,
+        rows: &[PartitionRow],
+        notices: Vec<NoticeRow>,
+    ) -> MirrorStatus {
         let (urgent, mut notices): (Vec<_>, Vec<_>) =
-            notices.into_iter().partition(needs_attention);
-        let problems = [
-            Problem::unreachable(rows, now_ms()),
-            Problem::by_reason(rows, not_mirroring),
+            notices.into_iter().partition(NoticeRow::is_problem);
+        let of_partitions = [
+            Problem::of_source(rows, now_ms()),
+            Problem::not_mirroring(rows),
             Problem::stalled(rows),
-            Problem::of_notices(&urgent, rows),
         ];
-        let problems = Vec::from_iter(problems.into_iter().flatten().map(|it| it.text));
-        for row in rows {
-            notices.extend(lost_offsets(row).into_iter().map(|(kind, text)| NoticeRow {
-                mirror: row.mirror.clone(),
-                kind: NoticeKind::Other(kind.into()),
-                item: format!("{}-{}", row.topic, row.partition),
-                text,
-                since_ms: None,
-            }));
-        }
+        let mut problems = Vec::from_iter(of_partitions.concat().into_iter().map(|it| it.text));
+        let urgent = urgent.iter().filter(|notice| !is_covered(notice, rows));
+        problems.extend(urgent.map(NoticeRow::to_string));
+        notices.extend(rows.iter().flat_map(lost_offsets));
         let partition = |row: &PartitionRow| PartitionStatus {
             partition: row.partition,
             state: row.state,
             source_offset: known(row.source_offset),
             destination_offset: known(row.destination_offset),
             error: row.error_message.clone(),
+            health: row.health().0,
+            reason: row.health().1.map(String::from),
             lag: Lag::of(std::slice::from_ref(row)),
         };
         let topics = rows
@@ -297,6 +152,7 @@ impl MirrorStatus {
         MirrorStatus {
             mirror: mirror.mirror,
             source_bootstrap: mirror.source_bootstrap,
+            verdict,
             healthy: problems.is_empty(),
             states: StateCounts::of(rows),
             lag: Lag::of(rows),
@@ -315,21 +171,30 @@ impl Admin {
         topics: &Topics,
     ) -> Result<Description, AdminError> {
         let mut description = self.describe(mirror).await?;
-        let Description { rows, notices, .. } = &mut description;
-        if mirror.is_some() && rows.is_empty() {
+        if mirror.is_some() && description.rows.is_empty() {
             // The prototype describes a mirror that does not exist as one without partitions.
             self.list(mirror).await?;
         }
-        let unjoined = notices.iter().filter(|it| it.kind == NoticeKind::Join);
-        let known = rows
-            .iter()
-            .map(|it| &it.topic)
-            .chain(unjoined.map(|it| &it.item));
-        let known: BTreeSet<String> = known.cloned().collect();
-        let topics = topics.choose(known.iter().map(String::as_str), &self.events)?;
-        rows.retain(|it| topics.contains(&it.topic));
-        notices.retain(|it| topics.contains(&it.item) || !known.contains(&it.item));
+        self.select_topics(&mut description, topics)?;
         Ok(description)
+    }
+
+    fn select_topics(
+        &self,
+        Description { rows, notices, .. }: &mut Description,
+        topics: &Topics,
+    ) -> Result<(), AdminError> {
+        let unjoined = notices.iter().map(|row| &row.notice);
+        let unjoined = unjoined.filter(|notice| notice.cause == Cause::Unjoined);
+        let mut known = BTreeSet::from_iter(unjoined.map(|notice| notice.item.to_string()));
+        known.extend(rows.iter().map(|row| row.topic.clone()));
+        let topics = topics.choose(known.iter().map(String::as_str), &self.events)?;
+        rows.retain(|row| topics.contains(&row.topic));
+        notices.retain(|row| {
+            let item = row.notice.item.as_str();
+            topics.contains(item) || !known.contains(item)
+        });
+        Ok(())
     }
 
     /// The status of one mirror, or of all.
@@ -338,22 +203,38 @@ impl Admin {
         mirror: Option<&str>,
         topics: &Topics,
     ) -> Result<Status, AdminError> {
-        let mirrors = self.list(mirror).await?;
-        let Description {
-            mut rows,
-            mut notices,
-            unreachable_brokers,
-        } = self.describe_topics(mirror, topics).await?;
-        let mirrors = mirrors.into_iter().map(|mirror| {
-            let rows = Vec::from_iter(rows.extract_if(.., |it| it.mirror == mirror.mirror));
-            let notices = notices
-                .extract_if(.., |it| it.mirror == mirror.mirror)
-                .collect();
-            MirrorStatus::new(mirror, &rows, notices)
+        let listed = match self.list(mirror).await {
+            Err(AdminError::UnknownMirror(name)) => return Err(self.why_unlisted(name).await),
+            listed => listed?,
+        };
+        let mut description = self.describe(mirror).await?;
+        let mut verdicts = Vec::new();
+        for row in &listed {
+            let own = description.of_mirror(&row.mirror);
+            verdicts.push(self.verdict_of(&row.mirror, &own).await);
+        }
+        self.select_topics(&mut description, topics)?;
+        let mirrors = listed.into_iter().zip(verdicts).map(|(row, verdict)| {
+            let own = description.of_mirror(&row.mirror);
+            MirrorStatus::new(row, verdict, &own.rows, own.notices)
         });
         Ok(Status {
             mirrors: mirrors.collect(),
-            unreachable_brokers,
+            unreachable_brokers: description.unreachable_brokers,
         })
+    }
+
+    /// A list omits the mirrors that the caller may not describe. This request rejects the caller
+    /// instead, whether or not the mirror exists.
+    async fn why_unlisted(&self, mirror: String) -> AdminError {
+        let request = DescribeMirrorLossRequest {
+            mirror_name: mirror.as_str().into(),
+            findings_only: true,
+            ..Default::default()
+        };
+        match self.call_own(&request).await {
+            Err(error) if error.is_denial() => AdminError::HiddenMirror(mirror),
+            _ => AdminError::UnknownMirror(mirror),
+        }
     }
 }

@@ -110,7 +110,8 @@ impl VerifyReport {
                 && it.error_code == 0
                 && failed.contains(&(it.topic.to_string(), it.partition_index))
             {
-                let text = format!("it is FAILED and lacks {missing} offset(s); see its status");
+                let missing = tarn_mirror_model::words::count(missing, "offset");
+                let text = format!("it is FAILED and lacks {missing}; see its status");
                 it.error_code = ErrorCode::OFFSET_NOT_AVAILABLE.0;
                 it.error_message = Some(text.into());
             }
@@ -303,7 +304,7 @@ mod tests {
         report.reject_uncopied(&[1, 2].map(|it| ("t".to_owned(), it)).into());
         assert_eq!(
             report.outcome().unwrap_err().to_string(),
-            "t-2 could not be compared: it is FAILED and lacks 3 offset(s); see its status"
+            "t-2 could not be compared: it is FAILED and lacks 3 offsets; see its status"
         );
     }
 }

@@ -15,7 +15,7 @@ use crate::retry::POLL;
 const REASONS_MAX: usize = 5;
 
 /// The failures from before a command, which the leaders still report for a moment after it.
-pub struct EarlierFailures {
+pub(crate) struct EarlierFailures {
     /// Topic, partition and time of each.
     failures: BTreeSet<(String, i32, Option<i64>)>,
     attempts_max: i64,
@@ -46,7 +46,7 @@ fn reasons<'a>(rows: impl Iterator<Item = &'a PartitionRow>) -> String {
 
 impl Admin {
     /// Call this before a change that will be waited for. `None` if no failure ends that wait.
-    pub async fn earlier_failures(&self, change: &TopicChange) -> Option<EarlierFailures> {
+    pub(crate) async fn earlier_failures(&self, change: &TopicChange) -> Option<EarlierFailures> {
         if change.action.target_state() != MirrorState::Mirroring {
             return None;
         }
@@ -62,7 +62,7 @@ impl Admin {
     }
 
     /// Waits until all partitions of `topics` are in the target state of `change`.
-    pub async fn wait(
+    pub(crate) async fn wait(
         &self,
         change: &TopicChange,
         topics: &[String],

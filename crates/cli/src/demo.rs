@@ -12,7 +12,9 @@ mod screen;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use tarn_admin::{Admin, Events, MirrorRow, MirrorState, MirrorStatus, PartitionRow};
+use tarn_admin::{
+    Admin, Events, MirrorRow, MirrorState, MirrorStatus, MirrorVerdict, PartitionRow,
+};
 use tarn_security::ClientSecurity;
 use tarn_wire::ProtocolRevision;
 use tokio::signal::unix::{SignalKind, signal};
@@ -170,10 +172,9 @@ impl View {
             source_bootstrap: self.source.clone(),
             ..MirrorRow::default()
         };
-        render::status(
-            &MirrorStatus::new(mirror, rows, Vec::new()),
-            Layout::Summary,
-        )
+        let verdict = MirrorVerdict::new(MIRROR, rows, &[], &self.mirror_address);
+        let status = MirrorStatus::new(mirror, verdict, rows, Vec::new());
+        render::status(&status, Layout::Summary)
     }
 
     /// Redraws until Ctrl-C or SIGTERM. `console` is the line with the web console's address.

@@ -5,15 +5,15 @@ pub(crate) mod apply;
 pub(crate) mod check;
 mod consistency;
 pub(crate) mod failback;
+pub(crate) mod failover;
 mod history;
 mod recovery;
 mod status;
 mod table;
 
-pub(crate) use consistency::{consistent_point, torn_transactions};
 pub(crate) use history::{history, history_notes};
 pub(crate) use recovery::{
-    drills, late_ranges, loss, phase, truncation_preview, truncations, verify, verify_summary,
+    drills, late_ranges, phase, truncation_preview, truncations, verify, verify_summary,
 };
 pub(crate) use status::{group_notes, groups, lag_records, status};
 pub(crate) use table::{Layout, number, or_dash, table};

@@ -183,7 +183,7 @@ impl Cluster {
     /// right one at none, else [`ClientError::NoBroker`] with the reason of every address that was
     /// tried.
     pub async fn any(&self) -> Result<Handle> {
-        let mut reasons: Vec<String> = Vec::new();
+        let mut reasons = Vec::new();
         let mut wrong = None;
         let attempt = |peer: Peer| async move { self.connect(&peer).await };
         let attempts = self.candidates().into_iter().map(attempt).collect();
@@ -194,11 +194,10 @@ impl Cluster {
         for error in errors {
             match error {
                 ClientError::WrongCluster { .. } => wrong = Some(error),
-                _ => reasons.push(error.to_string()),
+                _ => reasons.push(error),
             }
         }
-        reasons.dedup();
-        Err(wrong.unwrap_or_else(|| ClientError::NoBroker(reasons.join("; "))))
+        Err(wrong.unwrap_or(ClientError::NoBroker(reasons)))
     }
 
     /// Addresses in the order they should be tried: open connections, then nodes and bootstrap
@@ -321,7 +320,7 @@ impl Cluster {
         if let Some((error, until)) = &state.failed
             && Instant::now() < *until
         {
-            return Err(ClientError::BackingOff(error.to_string()));
+            return Err(ClientError::BackingOff(Box::new(error.clone())));
         }
         match self.open_boxed(peer).await {
             Ok(handle) => {
@@ -415,7 +414,7 @@ impl Cluster {
                 other => return other,
             }
         }
-        Err(last.unwrap_or_else(|| ClientError::NoBroker(String::new())))
+        Err(last.unwrap_or(ClientError::NoBroker(Vec::new())))
     }
 
     /// Sends a request to this node.
@@ -460,7 +459,7 @@ impl Cluster {
                 }
             }
         }
-        Err(last.unwrap_or_else(|| ClientError::NoBroker(String::new())))
+        Err(last.unwrap_or(ClientError::NoBroker(Vec::new())))
     }
 
     /// Forgets all brokers and shared connections, leaving the bootstrap addresses (KIP-1102).

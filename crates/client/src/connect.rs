@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tarn_security::ClientSecurity;
 use tarn_security::tls::cause_at_client;
-use tarn_transport::{SocketOptions, Transport};
+use tarn_transport::{SocketOptions, TlsError, Transport};
 
 use crate::address::plain;
 use crate::{ClientError, HostPort, Peer, Result};
@@ -50,13 +50,17 @@ pub(crate) async fn connect(
     let work = async {
         let target = match &security.tls {
             Some(tls) => Some(tls.target(&peer.address.host).await.ok_or_else(|| {
-                ClientError::tls(peer, "its host is neither a DNS name nor an IP address")
+                let detail = "its host is neither a DNS name nor an IP address";
+                ClientError::tls(peer, detail, false)
             })?),
             None => None,
         };
         let connected = Transport::connect(address, target.as_ref(), &options).await;
         connected.map_err(|e| match cause_at_client(&e) {
-            Some(cause) => ClientError::tls(peer, cause),
+            Some(cause) => {
+                let is_closed = matches!(TlsError::within(&e), Some(TlsError::ClosedInHandshake));
+                ClientError::tls(peer, cause, !is_closed)
+            }
             None => ClientError::Connect {
                 peer: peer.clone(),
                 detail: plain(&e),

@@ -243,12 +243,12 @@ impl Connection {
 
     fn not_kafka(&self, detail: impl ToString) -> ClientError {
         if self.options.security.tls.is_some() {
-            return ClientError::tls(&self.peer, detail);
+            return ClientError::tls(&self.peer, detail, false);
         }
         if self.inbound.is_tls_alert() {
             let cause =
                 "it expects TLS but received plaintext; set security.protocol to SSL or SASL_SSL";
-            return ClientError::tls(&self.peer, cause);
+            return ClientError::tls(&self.peer, cause, true);
         }
         ClientError::NotKafka {
             peer: self.peer.clone(),
@@ -264,7 +264,11 @@ impl Connection {
         }
         let limit = Some(Limit::from_now(limit));
         match self.inbound.fill(&mut self.stream, &self.peer, limit).await {
-            Err(ClientError::Closed { detail, .. }) => ClientError::tls(&self.peer, detail),
+            Err(ClientError::Closed {
+                detail,
+                is_tls_error,
+                ..
+            }) => ClientError::tls(&self.peer, detail, is_tls_error),
             _ => error,
         }
     }
@@ -282,8 +286,16 @@ impl Connection {
             .receive_frame(HANDSHAKE_BYTES_MAX)
             .await
             .map_err(|e| match e {
-                ClientError::Closed { detail, .. } => {
-                    self.not_kafka(format!("it closed the connection: {detail}"))
+                ClientError::Closed {
+                    detail,
+                    is_tls_error,
+                    ..
+                } => {
+                    let detail = format!("it closed the connection: {detail}");
+                    match is_tls_error {
+                        true => ClientError::tls(&self.peer, detail, true),
+                        false => self.not_kafka(detail),
+                    }
                 }
                 ClientError::TooLarge { .. } | ClientError::Garbage { .. } => {
                     self.not_kafka("its response is not a Kafka frame")

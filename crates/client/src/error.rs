@@ -63,6 +63,8 @@ pub enum ClientError {
         peer: Peer,
         /// The cause, and what to do.
         detail: String,
+        /// Whether the peer sent anything. A load balancer without a backend only closes.
+        has_responded: bool,
     },
     /// The connection ended while an answer was due.
     #[error("{peer} closed the connection: {detail}")]
@@ -71,6 +73,8 @@ pub enum ClientError {
         peer: Peer,
         /// What was seen.
         detail: String,
+        /// Whether it ended with an error of TLS, such as an alert about the client's certificate.
+        is_tls_error: bool,
     },
     /// The broker refused the login, or there is nothing to log in with.
     #[error("authentication with {peer} failed: {detail}")]
@@ -146,11 +150,37 @@ pub enum ClientError {
         expected: Str,
     },
     /// Every address was tried in vain.
-    #[error("no broker in the cluster is reachable: {0}")]
-    NoBroker(String),
+    #[error("no broker in the cluster is reachable: {}", reasons(.0))]
+    NoBroker(Vec<ClientError>),
     /// Connecting to this address failed a moment ago and is not tried again yet.
     #[error("{0}")]
-    BackingOff(String),
+    BackingOff(Box<ClientError>),
+}
+
+/// Why there is no connection, in the order of how much it says. The numbers are used on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(i8)]
+pub enum ConnectFault {
+    /// The peer is down, or cannot be reached.
+    NoResponse = 1,
+    /// The client's own credentials cannot be loaded, so it did not try.
+    Credentials = 2,
+    /// The peer is up, but authentication or the TLS handshake fails.
+    Rejected = 3,
+}
+
+impl ConnectFault {
+    /// `None` for 0, and for the numbers of later releases.
+    pub fn from_wire(number: i8) -> Option<ConnectFault> {
+        let all = [Self::NoResponse, Self::Credentials, Self::Rejected];
+        all.into_iter().find(|fault| *fault as i8 == number)
+    }
+}
+
+fn reasons(errors: &[ClientError]) -> String {
+    let mut reasons = Vec::from_iter(errors.iter().map(ClientError::to_string));
+    reasons.dedup();
+    reasons.join("; ")
 }
 
 /// Longest text of a peer that is kept, in bytes: enough to read, too little to hurt whoever
@@ -198,6 +228,24 @@ impl ClientError {
             )
     }
 
+    /// Classifies an error for which [`ClientError::is_connectivity`] is true.
+    pub fn fault(&self) -> ConnectFault {
+        match self {
+            ClientError::Login { .. }
+            | ClientError::Tls {
+                has_responded: true,
+                ..
+            } => ConnectFault::Rejected,
+            ClientError::Credentials(_) => ConnectFault::Credentials,
+            ClientError::BackingOff(error) => error.fault(),
+            ClientError::NoBroker(errors) => {
+                let faults = errors.iter().map(ClientError::fault);
+                faults.max().unwrap_or(ConnectFault::NoResponse)
+            }
+            _ => ConnectFault::NoResponse,
+        }
+    }
+
     /// The error code of the broker, when it answered with one.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
@@ -206,10 +254,11 @@ impl ClientError {
         }
     }
 
-    pub(crate) fn tls(peer: &Peer, detail: impl ToString) -> Self {
+    pub(crate) fn tls(peer: &Peer, detail: impl ToString, has_responded: bool) -> Self {
         ClientError::Tls {
             peer: peer.clone(),
             detail: detail.to_string(),
+            has_responded,
         }
     }
 
@@ -217,6 +266,7 @@ impl ClientError {
         ClientError::Closed {
             peer: peer.clone(),
             detail: detail.to_string(),
+            is_tls_error: false,
         }
     }
 
@@ -256,5 +306,20 @@ impl ClientError {
             code,
             detail,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_rejection_among_the_addresses_shows_that_the_cluster_is_up() {
+        let peer = Peer::bootstrap("127.0.0.1:1".parse().unwrap());
+        let closed = || ClientError::tls(&peer, "closed", false);
+        let rejected = ClientError::BackingOff(Box::new(ClientError::tls(&peer, "alert", true)));
+        let fault = |errors| ClientError::NoBroker(errors).fault();
+        assert_eq!(fault(vec![closed()]), ConnectFault::NoResponse);
+        assert_eq!(fault(vec![closed(), rejected]), ConnectFault::Rejected);
     }
 }

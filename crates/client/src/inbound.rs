@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use tarn_transport::TlsError;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
 
@@ -94,7 +95,11 @@ impl Inbound {
                 .await
                 .map_err(|_| ClientError::timed_out(peer, "respond", length))?,
         };
-        let n = outcome.map_err(|e| ClientError::closed(peer, plain(&e)))?;
+        let n = outcome.map_err(|e| ClientError::Closed {
+            peer: peer.clone(),
+            detail: plain(&e),
+            is_tls_error: matches!(TlsError::within(&e), Some(TlsError::Protocol(_))),
+        })?;
         if n == 0 {
             return Err(ClientError::closed(peer, "end of stream"));
         }

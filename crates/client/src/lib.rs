@@ -31,7 +31,7 @@ pub use backoff::Backoff;
 pub use cluster::{BrokerNode, Cluster, ClusterOptions, ClusterView, MetadataTopics};
 pub use connect::refuses;
 pub use connection::{Connection, ConnectionOptions};
-pub use error::{ClientError, FOREIGN_TEXT_BYTES_MAX, text_cut};
+pub use error::{ClientError, ConnectFault, FOREIGN_TEXT_BYTES_MAX, text_cut};
 pub use handle::Handle;
 pub use lookup::CoordinatorKind;
 pub use rate_limiter::RateLimiter;

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use tarn_admin::{DEFAULT_DRILL_PREFIX, Topics, check_pattern};
+use tarn_security::properties_file;
 
 use crate::error::ApiError;
 
@@ -10,6 +11,7 @@ use crate::error::ApiError;
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Verb {
     Create,
+    Configure,
     Add,
     Pause,
     Resume,
@@ -18,9 +20,21 @@ pub(crate) enum Verb {
     DeleteDrill,
     Promote,
     Failover,
+    Failback,
 }
 
-/// The body of a request for a plan. It has no `Debug`, because `config` may contain passwords.
+/// The flags of `tarn mirror failback` that the console has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum FailbackOption {
+    ResumeMirroring,
+    ReconcileTables,
+    CopyConfigs,
+    CopyAcls,
+    AcceptRemoval,
+}
+
+/// The body of a request for a plan. It has no `Debug`, because it may contain passwords.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct ActionRequest {
@@ -33,8 +47,17 @@ pub(crate) struct ActionRequest {
     #[serde(default)]
     pub(crate) all: bool,
     pub(crate) source: Option<String>,
-    /// Mirror configs in the format of a properties file.
+    /// In the format of a properties file: mirror configs, or a failback's client properties.
     pub(crate) config: Option<String>,
+    /// Mirror configs to delete.
+    #[serde(default)]
+    pub(crate) unset: Vec<String>,
+    /// The mirror's SASL user and password at the source.
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<String>,
+    /// The options of a failback.
+    #[serde(default)]
+    pub(crate) options: Vec<FailbackOption>,
     pub(crate) prefix: Option<String>,
     #[serde(default)]
     pub(crate) consistent: bool,
@@ -49,9 +72,20 @@ impl ActionRequest {
         let is = |verbs: &[Verb]| verbs.contains(&self.action);
         let selects = self.all || self.regex || !self.topics.is_empty();
         for (field, is_set, applies) in [
-            ("a topic selection", selects, !is(&[Create, DeleteDrill])),
-            ("source", self.source.is_some(), is(&[Create])),
-            ("config", self.config.is_some(), is(&[Create])),
+            (
+                "a topic selection",
+                selects,
+                !is(&[Create, Configure, DeleteDrill]),
+            ),
+            ("source", self.source.is_some(), is(&[Create, Configure])),
+            (
+                "config",
+                self.config.is_some(),
+                is(&[Create, Configure, Failback]),
+            ),
+            ("unset", !self.unset.is_empty(), is(&[Configure])),
+            ("user", self.user.is_some(), is(&[Configure])),
+            ("options", !self.options.is_empty(), is(&[Failback])),
             ("prefix", self.prefix.is_some(), is(&[Drill, DeleteDrill])),
             ("consistent", self.consistent, is(&[Failover])),
             ("force", self.force, is(&[Drill, Promote])),
@@ -61,6 +95,9 @@ impl ActionRequest {
                     "This action does not take {field}"
                 )));
             }
+        }
+        if self.user.is_some() != self.password.is_some() {
+            return Err(ApiError::usage("Specify both a user and a password"));
         }
         if self.mirror.is_empty() || self.prefix().is_empty() {
             return Err(ApiError::usage(
@@ -81,6 +118,25 @@ impl ActionRequest {
             }
             _ => Err(ApiError::usage("Specify either some topics or all")),
         }
+    }
+
+    /// The entries of `config`. A key that occurs twice has its last value.
+    pub(crate) fn properties(&self) -> Result<Vec<(String, String)>, ApiError> {
+        let text = self.config.as_deref().unwrap_or_default();
+        let entries = properties_file::parse(text.as_bytes()).map_err(|error| {
+            let (line, message) = (error.line, error.message);
+            ApiError::usage(format!("Line {line} of the configs: {message}"))
+        })?;
+        let mut properties: Vec<(String, String)> = Vec::new();
+        for entry in entries {
+            properties.retain(|(key, _)| *key != entry.key);
+            properties.push((entry.key, entry.value));
+        }
+        Ok(properties)
+    }
+
+    pub(crate) fn has(&self, option: FailbackOption) -> bool {
+        self.options.contains(&option)
     }
 
     pub(crate) fn prefix(&self) -> &str {

@@ -34,6 +34,7 @@ const FILES: &[(&str, &str)] = files![
     "jobs.js",
     "dialog.js",
     "verbs.js",
+    "verdict.js",
 ];
 
 pub(crate) async fn get(uri: Uri) -> Result<Response, ApiError> {

@@ -1,5 +1,8 @@
 //! The `tarn mirror` command that is equivalent to an action.
 
+use crate::action::FailbackOption::{
+    AcceptRemoval, CopyAcls, CopyConfigs, ReconcileTables, ResumeMirroring,
+};
 use crate::action::{ActionRequest, Verb};
 use crate::client::Client;
 
@@ -12,10 +15,10 @@ fn quoted(word: &str) -> String {
     }
 }
 
-/// Configs are left to a file, because they may be secrets.
-pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
-    let verb = match it.action {
+fn subcommand(verb: Verb) -> &'static str {
+    match verb {
         Verb::Create => "create",
+        Verb::Configure => "config",
         Verb::Add => "add",
         Verb::Pause => "pause",
         Verb::Resume => "resume",
@@ -24,7 +27,13 @@ pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
         Verb::DeleteDrill => "drill delete",
         Verb::Promote => "promote",
         Verb::Failover => "failover",
-    };
+        Verb::Failback => "failback",
+    }
+}
+
+/// Configs are left to a file, because they may be secrets.
+pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
+    let verb = subcommand(it.action);
     let is_secured = client.security.login.is_some() || client.security.tls.is_some();
     let flags = [
         // These two apply to all topics by default.
@@ -35,13 +44,28 @@ pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
         ("--regex", it.regex),
         ("--consistent", it.consistent),
         ("--force", it.force),
+        ("--resume-mirroring", it.has(ResumeMirroring)),
+        ("--reconcile-tables", it.has(ReconcileTables)),
+        ("--copy-configs", it.has(CopyConfigs)),
+        ("--copy-acls", it.has(CopyAcls)),
+        ("--accept-removal", it.has(AcceptRemoval)),
     ];
-    let values = [
-        ("--source", it.source.as_deref()),
-        (
-            "--config-file",
-            it.config.as_ref().map(|_| "mirror.properties"),
+    let new_source = (it.source.as_ref()).map(|source| format!("bootstrap.servers={source}"));
+    let source = match it.action {
+        Verb::Configure => ("--set", new_source.as_deref()),
+        _ => ("--source", it.source.as_deref()),
+    };
+    let has_file = it.config.is_some() || it.password.is_some();
+    let file = match it.action {
+        Verb::Failback => (
+            "--to-command-config",
+            has_file.then_some("kafka.properties"),
         ),
+        _ => ("--config-file", has_file.then_some("mirror.properties")),
+    };
+    let values = [
+        source,
+        file,
         ("--prefix", it.prefix.as_deref()),
         ("--bootstrap-server", Some(client.bootstrap.as_str())),
         (
@@ -50,9 +74,10 @@ pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
         ),
     ];
     let flags = flags.iter().filter(|it| it.1).map(|it| it.0.to_owned());
-    let values = values.iter().filter_map(|(name, value)| {
-        let separator = if (*value)?.starts_with('-') { '=' } else { ' ' };
-        Some(format!("{name}{separator}{}", quoted((*value)?)))
+    let unset = it.unset.iter().map(|key| ("--unset", Some(key.as_str())));
+    let values = unset.chain(values).filter_map(|(name, value)| {
+        let separator = if value?.starts_with('-') { '=' } else { ' ' };
+        Some(format!("{name}{separator}{}", quoted(value?)))
     });
     let options = Vec::from_iter(flags.chain(values)).join(" ");
     let names = Vec::from_iter(

@@ -5,10 +5,6 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tarn_admin::{AdminError, ErrorKind};
-use tarn_wire::ErrorCode;
-
-/// MIRROR_AUTHORIZATION_FAILED in the protocol revision that the console uses.
-const MIRROR_AUTHORIZATION_FAILED: ErrorCode = ErrorCode(143);
 
 /// A JSON response.
 pub(crate) struct Json(pub(crate) Value);
@@ -69,15 +65,9 @@ impl ApiError {
 
 impl From<AdminError> for ApiError {
     fn from(error: AdminError) -> ApiError {
-        let denials = [
-            ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
-            ErrorCode::GROUP_AUTHORIZATION_FAILED,
-            ErrorCode::TOPIC_AUTHORIZATION_FAILED,
-            MIRROR_AUTHORIZATION_FAILED,
-        ];
-        let kind = match &error {
-            AdminError::Rejected { code, .. } if denials.contains(code) => Kind::Forbidden,
-            _ => error.kind().into(),
+        let kind = match error.is_denial() {
+            true => Kind::Forbidden,
+            false => error.kind().into(),
         };
         ApiError::new(kind, error.to_string())
     }

@@ -261,11 +261,6 @@ async fn run(
     cancellation: Cancellation,
 ) {
     let mut report = Value::Null;
-    let outcome = match client.connect(events).await {
-        Ok(admin) => plan.run(&admin, &cancellation, &mut report).await,
-        Err(error) => Err(error),
-    };
-    table
-        .lock()
-        .finish(&plan.id, report, outcome.err().map(ApiError::from));
+    let outcome = plan.run(&client, events, &cancellation, &mut report).await;
+    table.lock().finish(&plan.id, report, outcome.err());
 }

@@ -7,17 +7,17 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tarn_admin::{
-    Action, Admin, AdminError, Cancellation, ChangePlan, DrillTopic, ErrorKind, PromoteOptions,
-    PromotePlan, TopicChange, Topics, TruncationPreview, VerifyOptions, report_wait,
+    Action, Admin, AdminError, Cancellation, ChangePlan, ConfigChange, DrillTopic, ErrorKind,
+    Events, Limits, PromoteOptions, PromotePlan, TopicChange, Topics, VerifyOptions,
 };
-use tarn_mirror_model::config::unknown::is_harmless;
-use tarn_security::properties_file;
 use tarn_wire::Uuid;
 
 use crate::action::{ActionRequest, Verb};
+use crate::client::Client;
 use crate::error::ApiError;
-use crate::json::{first, merged};
-use crate::reports;
+use crate::failback::{FailbackPlan, Failbacks};
+use crate::json::first;
+use crate::{configure, reports};
 
 /// Plans that a session keeps.
 const PLANS_MAX: usize = 4;
@@ -30,10 +30,10 @@ const POINT_WAIT: Duration = Duration::from_secs(20);
 
 enum Work {
     Create(Vec<(String, String)>),
-    Change(ChangePlan),
-    Add(ChangePlan, TruncationPreview),
-    ConsistentFailover(ChangePlan),
-    Promote(PromotePlan),
+    Configure(Vec<ConfigChange>),
+    Change(Box<ChangePlan>),
+    Promote(Box<PromotePlan>),
+    Failback(Box<FailbackPlan>),
     Verify(Topics),
     Drill(BTreeSet<String>),
     DeleteDrill(Vec<DrillTopic>),
@@ -84,11 +84,25 @@ fn changed_since_preview() -> AdminError {
 impl Plan {
     /// The plan and its preview.
     pub(crate) async fn new(
-        admin: &Admin,
+        client: &Client,
+        events: Events,
+        failbacks: &Failbacks,
         request: ActionRequest,
     ) -> Result<(Plan, Value), ApiError> {
+        let admin = &client.connect(events.clone()).await?;
         let (work, preview) = match request.action {
-            Verb::Create => create(admin, &request).await?,
+            Verb::Create => {
+                let (configs, preview) = configure::create(admin, &request).await?;
+                (Work::Create(configs), preview)
+            }
+            Verb::Configure => {
+                let (changes, preview) = configure::alter(admin, &request).await?;
+                (Work::Configure(changes), preview)
+            }
+            Verb::Failback => {
+                let (plan, preview) = failbacks.plan(client, &request, events).await?;
+                (Work::Failback(Box::new(plan)), preview)
+            }
             Verb::Add => change(admin, &request, Action::Add).await?,
             Verb::Pause => change(admin, &request, Action::Pause).await?,
             Verb::Resume => change(admin, &request, Action::Resume).await?,
@@ -108,33 +122,54 @@ impl Plan {
 
     /// What the user must type if the action cannot be undone, or stops producers.
     pub(crate) fn confirmation(&self) -> Option<&str> {
-        // The preview has a row for each partition that the destination already has.
-        let ends_writes = matches!(&self.work, Work::Add(_, it) if !it.partitions.is_empty());
-        let is_final = [Verb::Failover, Verb::Promote, Verb::DeleteDrill];
-        (ends_writes || is_final.contains(&self.request.action)).then_some(&self.request.mirror)
+        let is_irreversible = match &self.work {
+            Work::Change(plan) => plan.is_irreversible(),
+            Work::Promote(_) | Work::Failback(_) | Work::DeleteDrill(_) => true,
+            Work::Create(_) | Work::Configure(_) | Work::Verify(_) | Work::Drill(_) => false,
+        };
+        is_irreversible.then_some(&self.request.mirror)
     }
 
     /// The other actions are a few requests, which a cancellation would leave half done.
     pub(crate) fn is_cancellable(&self) -> bool {
         matches!(
             self.work,
-            Work::Promote(_) | Work::Verify(_) | Work::Drill(_)
+            Work::Promote(_) | Work::Failback(_) | Work::Verify(_) | Work::Drill(_)
         )
     }
 
     /// Sets `report` if there is one, which may be so after an error too.
     pub(crate) async fn run(
         &self,
-        admin: &Admin,
+        client: &Client,
+        events: Events,
         cancellation: &Cancellation,
         report: &mut Value,
-    ) -> Result<(), AdminError> {
+    ) -> Result<(), ApiError> {
         let (mirror, prefix) = (self.request.mirror.as_str(), self.request.prefix());
-        let (plan, changed) = match &self.work {
-            Work::Create(configs) => {
-                return admin.create_mirror(mirror, configs.clone(), false).await;
+        let admin = client.connect(events.clone()).await?;
+        match &self.work {
+            Work::Create(configs) => admin.create_mirror(mirror, configs.clone(), false).await?,
+            Work::Configure(changes) => admin.alter_config(mirror, changes.clone(), false).await?,
+            Work::Change(plan) => {
+                if !admin.is_preview_current(plan).await? {
+                    return Err(changed_since_preview().into());
+                }
+                let limits = Limits {
+                    wait: Some(WAIT_MAX),
+                    retry: WAIT_MAX,
+                };
+                let changed = admin.run(plan, limits).await?;
+                *report = reports::change(&changed);
+                changed.outcome(plan.change.action)?;
             }
-            Work::Promote(plan) => return admin.promote(plan, cancellation).await,
+            Work::Promote(plan) => {
+                admin.promote(plan, cancellation).await?;
+                let address = admin.client_address();
+                let step = format!("Start the applications with bootstrap.servers={address}.");
+                *report = json!({"nextSteps": [step]});
+            }
+            Work::Failback(plan) => plan.run(events, cancellation.clone(), report).await?,
             Work::Verify(topics) => {
                 let options = VerifyOptions {
                     rejects_failed: true,
@@ -144,147 +179,65 @@ impl Plan {
                 let verified = cancellation.unless_aborted(verify).await?;
                 let outcome = verified.outcome();
                 *report = json!({"verification": reports::verification(verified)});
-                return outcome;
+                outcome?;
             }
             Work::Drill(topics) => {
                 let mut drill = admin.drill(mirror, prefix);
-                return drill.create(topics, self.request.force, cancellation).await;
+                drill
+                    .create(topics, self.request.force, cancellation)
+                    .await?;
             }
             Work::DeleteDrill(topics) => {
                 let drill = admin.drill(mirror, prefix);
-                return match drill.list().await? == *topics {
-                    true => drill.delete().await,
-                    false => Err(changed_since_preview()),
-                };
-            }
-            Work::Add(plan, previewed) => {
-                let now = admin
-                    .preview_truncation(mirror, &plan.expected.topics)
-                    .await?;
-                now.outcome()?;
-                if now.records() > 0 && now != *previewed {
-                    return Err(changed_since_preview());
+                if drill.list().await? != *topics {
+                    return Err(changed_since_preview().into());
                 }
-                (plan, admin.apply(plan, Some(WAIT_MAX)).await)
+                drill.delete().await?;
             }
-            Work::Change(plan) => (plan, admin.apply(plan, Some(WAIT_MAX)).await),
-            Work::ConsistentFailover(plan) => (
-                plan,
-                admin
-                    .apply_consistent(plan, Some(WAIT_MAX), WAIT_MAX)
-                    .await?,
-            ),
-        };
-        *report = reports::change(&changed);
-        changed.outcome(plan.change.action)
+        }
+        Ok(())
     }
 }
 
 type Planned = Result<(Work, Value), ApiError>;
 
-async fn create(admin: &Admin, request: &ActionRequest) -> Planned {
-    let text = request.config.as_deref().unwrap_or_default();
-    let entries = properties_file::parse(text.as_bytes()).map_err(|error| {
-        ApiError::usage(format!(
-            "Line {} of the configs: {}",
-            error.line, error.message
-        ))
-    })?;
-    let source = request
-        .source
-        .clone()
-        .map(|it| ("bootstrap.servers".to_owned(), it));
-    let mut configs: Vec<(String, String)> = Vec::new();
-    for (key, value) in entries
-        .into_iter()
-        .map(|it| (it.key, it.value))
-        .chain(source)
-    {
-        configs.retain(|it| it.0 != key);
-        configs.push((key, value));
-    }
-    for (key, _) in configs.extract_if(.., |it| is_harmless(&it.0)) {
-        admin.events().warn(format!(
-            "{key} is ignored, because a mirror does not use it"
-        ));
-    }
-    admin.check_create(&request.mirror, &configs).await?;
-    admin.check_new_patterns(&configs).await?;
-    // Only the names: values may be secrets.
-    let preview = json!({"configs": first(configs.iter().map(|it| &it.0))});
-    Ok((Work::Create(configs), preview))
-}
-
 async fn change(admin: &Admin, request: &ActionRequest, action: Action) -> Planned {
-    let mirror = &request.mirror;
-    let mut plan = admin
-        .plan(TopicChange::new(mirror, action, request.topics()?))
-        .await?;
-    // A rejected topic does not hold up a plain failover. Other changes are all or nothing.
-    if action != Action::Failover || request.consistent {
-        plan.expected.outcome(action)?;
-    }
-    let topics = &plan.expected.topics;
-    if action == Action::Failover {
-        let transactions = async {
-            if !request.consistent {
-                return Ok(admin
-                    .torn_transactions(mirror, topics, report_wait(true))
-                    .await);
-            }
-            let topics = plan.consistent_topics();
-            let point = admin.preview_consistent(mirror, topics, POINT_WAIT).await?;
-            point.outcome().map(|()| Some(point))
-        };
-        let (loss, transactions) =
-            tokio::join!(admin.preview_loss(&plan.change, topics), transactions);
-        (plan.expected.loss, plan.expected.consistency) = (Some(loss), transactions?);
+    let change = TopicChange {
+        consistent: request.consistent,
+        ..TopicChange::new(&request.mirror, action, request.topics()?)
+    };
+    let mut plan = admin.plan(change).await?;
+    plan.check()?;
+    admin.preview(&mut plan, POINT_WAIT).await?;
+    for warning in &plan.expected.warnings {
+        admin.events().warn(warning);
     }
     let preview = reports::change(&plan.expected);
-    if action == Action::Add {
-        let truncation = admin
-            .preview_truncation(mirror, &plan.expected.topics)
-            .await?;
-        truncation.outcome()?;
-        let existing = BTreeSet::from_iter(truncation.partitions.iter().map(|it| &it.topic));
-        if let Some(topic) = existing.first() {
-            admin.events().warn(format!(
-                "{} topic(s), such as {topic}, already exist on this cluster. Once they are added, \
-                 they reject writes",
-                existing.len()
-            ));
-        }
-        let more = json!({"truncation": reports::truncation(&truncation)});
-        return Ok((Work::Add(plan, truncation), merged(preview, more)));
-    }
-    match request.consistent {
-        true => Ok((Work::ConsistentFailover(plan), preview)),
-        false => Ok((Work::Change(plan), preview)),
-    }
+    Ok((Work::Change(Box::new(plan)), preview))
 }
 
 async fn promote(admin: &Admin, request: &ActionRequest) -> Planned {
-    let change = TopicChange::new(&request.mirror, Action::Failover, request.topics()?);
     let options = PromoteOptions {
         force: request.force,
         ..PromoteOptions::default()
     };
+    let topics = request.topics()?;
     let plan = admin
-        .plan_promote(&change.mirror, &change.topics, options)
+        .plan_promote(&request.mirror, &topics, options)
         .await?;
-    if let Some(topic) = &plan.paused {
-        let message = format!("Cannot promote topic {topic}: it is paused. Resume it first");
-        return Err(ApiError::new(ErrorKind::Rejected, message));
-    }
+    plan.check()?;
     if plan.is_committed {
         admin
             .events()
             .warn("These topics have failed over already. They are only verified");
     }
-    let topics = Vec::from_iter(plan.topics.iter().cloned());
-    let loss = admin.preview_loss(&change, &topics).await;
-    let preview = json!({"topics": first(&topics), "loss": reports::loss(&loss)});
-    Ok((Work::Promote(plan), preview))
+    let preview = json!({
+        "verdict": plan.verdict,
+        "topics": first(&plan.topics),
+        "lag": plan.lag,
+        "loss": reports::loss(&admin.preview_promote(&plan).await),
+    });
+    Ok((Work::Promote(Box::new(plan)), preview))
 }
 
 async fn verify(admin: &Admin, request: &ActionRequest) -> Planned {

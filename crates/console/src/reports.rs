@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 
 use serde_json::{Value, json};
 use tarn_admin::{
-    ChangeReport, Consistency, GroupOffsets, History, Loss, MirrorGroups, TruncationPreview,
-    Verdict, VerifyReport, finding_lines,
+    ChangeReport, Consistency, GroupOffsets, History, Loss, MirrorGroups, RecordedLoss,
+    TruncationPreview, Verdict, VerifyReport, finding_lines,
 };
 
 use crate::json::{Page, ROWS_MAX, first, merged};
@@ -26,6 +26,7 @@ pub(crate) fn loss(loss: &Loss) -> Value {
         "lostAtLeast": lost,
         "unknownPartitions": rows.iter().filter(|it| it.lost.is_none()).count(),
         "partial": loss.is_partial,
+        "denied": loss.is_denied(),
         "summary": loss.summary(),
         "warnings": first(warnings),
         "partitions": first(rows),
@@ -43,13 +44,19 @@ pub(crate) fn truncation(it: &TruncationPreview) -> Value {
 }
 
 pub(crate) fn change(it: &ChangeReport) -> Value {
-    json!({
+    let report = json!({
+        "verdict": it.verdict,
+        "nextSteps": it.next_steps,
         "topics": first(&it.topics),
         "unchanged": first(&it.unchanged),
         "failed": first(&it.failed),
         "loss": it.loss.as_ref().map(loss),
         "consistency": it.consistency.as_ref().map(consistency),
-    })
+    });
+    match &it.truncation {
+        Some(preview) => merged(report, json!({"truncation": truncation(preview)})),
+        None => report,
+    }
 }
 
 pub(crate) fn verification(mut it: VerifyReport) -> Value {
@@ -113,7 +120,11 @@ pub(crate) fn groups(all: &[MirrorGroups], page: &Page) -> Value {
 
 /// Newest first.
 pub(crate) fn history(history: &History) -> Value {
-    let events = history.events.iter().rev().map(|it| {
+    // Each broker records the loss of its own partitions. The first event gets the sum.
+    let mut losses = Vec::from_iter(&history.losses);
+    let events = history.events.iter().map(|it| {
+        let is_first = |table: &&RecordedLoss| it.loss.is_some() && table.time == it.time;
+        let loss = losses.iter().position(is_first).map(|at| losses.remove(at));
         json!({
             "timeMs": it.time_ms,
             "broker": it.broker,
@@ -121,11 +132,13 @@ pub(crate) fn history(history: &History) -> Value {
             "topic": it.topic,
             "partitions": first(&it.partitions),
             "text": it.text,
-            "loss": it.loss.as_ref().map(Loss::summary),
+            "loss": loss.map(|table| table.loss.summary()),
         })
     });
+    let mut events = Vec::from_iter(events);
+    events.reverse();
     let (has_older, unreadable) = (history.has_older, history.unreadable);
-    json!({"events": Vec::from_iter(events), "hasOlder": has_older, "unreadable": unreadable})
+    json!({"events": events, "hasOlder": has_older, "unreadable": unreadable})
 }
 
 #[cfg(test)]

@@ -16,11 +16,13 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tarn_admin::check::CheckOptions;
 use tarn_admin::{Admin, EVENT_KINDS, Events, HistoryQuery, Topics};
+use tarn_mirror_model::config::definition;
 use tarn_server::ConsoleSettings;
 
 use crate::action::ActionRequest;
 use crate::command::command;
 use crate::error::{ApiError, ApiResult, Json, Kind, within};
+use crate::failback::Failbacks;
 use crate::jobs::{Jobs, Log};
 use crate::json::{Page, first};
 use crate::plan::Plan;
@@ -38,6 +40,7 @@ pub(crate) struct App {
     settings: ConsoleSettings,
     cluster_id: String,
     sessions: Sessions,
+    failbacks: Failbacks,
     pub(crate) jobs: Jobs,
 }
 
@@ -50,6 +53,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/mirrors/{mirror}/topics", get(topics))
         .route("/mirrors/{mirror}/topics/{topic}", get(partitions))
         .route("/mirrors/{mirror}/check", get(check))
+        .route("/mirrors/{mirror}/configs", get(configs))
         .route("/mirrors/{mirror}/groups", get(groups))
         .route("/mirrors/{mirror}/history", get(history))
         .route("/mirrors/{mirror}/drills", get(drills))
@@ -82,6 +86,7 @@ impl App {
     pub(crate) fn new(settings: ConsoleSettings, cluster_id: String) -> App {
         App {
             sessions: Sessions::new(settings.clone()),
+            failbacks: Failbacks::new(settings.source_addresses.clone()),
             jobs: Jobs::new(),
             settings,
             cluster_id,
@@ -244,6 +249,20 @@ async fn check(user: User, Path(mirror): Path<String>) -> ApiResult {
     )))
 }
 
+/// The configs that are set on the mirror, without the values of secrets.
+async fn configs(user: User, Path(mirror): Path<String>) -> ApiResult {
+    let mut configs = user.admin().await?.config_rows(&mirror).await?;
+    configs.retain(|config| config.is_set);
+    // A broker can be configured to disclose secrets, and then does not mark them.
+    for config in &mut configs {
+        if definition(&config.key).is_none_or(|definition| definition.sensitive) {
+            config.value = None;
+            config.is_secret = true;
+        }
+    }
+    Ok(Json(json!({"configs": configs})))
+}
+
 async fn groups(user: User, Path(mirror): Path<String>, Query(page): Query<Page>) -> ApiResult {
     let groups = user
         .admin()
@@ -300,11 +319,14 @@ async fn drills(user: User, Path(mirror): Path<String>) -> ApiResult {
     Ok(Json(json!({"drills": Vec::from_iter(drills)})))
 }
 
-async fn plan(User(session): User, Body(request): Body<ActionRequest>) -> ApiResult {
+async fn plan(
+    State(app): Shared,
+    User(session): User,
+    Body(request): Body<ActionRequest>,
+) -> ApiResult {
     request.check()?;
     let (log, events) = Log::new();
-    let admin = session.client.connect(events).await?;
-    let (plan, preview) = Plan::new(&admin, request).await?;
+    let (plan, preview) = Plan::new(&session.client, events, &app.failbacks, request).await?;
     let response = json!({
         "id": plan.id,
         "command": command(&plan.request, &session.client),

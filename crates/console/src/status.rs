@@ -4,11 +4,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use serde::Serialize;
 use serde_json::{Value, json};
 use tarn_admin::{
-    Admin, AdminError, Events, MirrorState, MirrorStatus, PartitionStatus, Status, TopicStatus,
-    Topics,
+    Admin, AdminError, Events, Health, MirrorState, MirrorStatus, PartitionStatus, Situation,
+    Status, TopicStatus, Topics, steps_after_failover,
 };
 
 use crate::client::Client;
@@ -21,6 +20,8 @@ const LINES_MAX: usize = 50;
 
 pub(crate) struct Snapshot {
     status: Status,
+    /// The address of this cluster for clients.
+    address: String,
     time_ms: i64,
     began: Instant,
     /// How often to poll. It grows with the partitions, which keeps the cost of a page constant.
@@ -51,7 +52,8 @@ impl StatusCache {
                 None => client.connect(Events::default()).await?,
             };
             let began = Instant::now();
-            let snapshot = Snapshot::new(admin.status(None, &Topics::All).await?, began);
+            let status = admin.status(None, &Topics::All).await?;
+            let snapshot = Snapshot::new(status, admin.client_address(), began);
             *connected = Some(admin);
             Ok::<_, AdminError>(latest.insert(Arc::new(snapshot)).clone())
         };
@@ -59,31 +61,8 @@ impl StatusCache {
     }
 }
 
-/// How much attention a partition needs, most first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "camelCase")]
-enum Health {
-    Failed,
-    Stalled,
-    Paused,
-    Changing,
-    Ok,
-    FailedOver,
-}
-
 fn health(it: &PartitionStatus) -> (Health, Option<&str>) {
-    match (it.state, it.error.as_deref()) {
-        (MirrorState::Failed, error) => (Health::Failed, error),
-        (MirrorState::Stopped, _) => (Health::FailedOver, None),
-        (MirrorState::Paused, _) => (Health::Paused, Some("paused: new records are not copied")),
-        (_, Some(error)) => (Health::Stalled, Some(error)),
-        (MirrorState::Unknown, _) => (Health::Stalled, Some("no leader has reported its state")),
-        (MirrorState::Mirroring, _) if it.lag.unknown_since_ms.is_some() => {
-            (Health::Stalled, Some("the source has not responded"))
-        }
-        (MirrorState::Mirroring, _) => (Health::Ok, None),
-        _ => (Health::Changing, None),
-    }
+    (it.health, it.reason.as_deref())
 }
 
 fn topic_health(topic: &TopicStatus) -> (Health, Option<&str>) {
@@ -95,15 +74,21 @@ fn partitions(mirror: &MirrorStatus) -> impl Iterator<Item = &PartitionStatus> {
     mirror.topics.iter().flat_map(|it| &it.partitions)
 }
 
-fn summary(it: &MirrorStatus) -> Value {
+fn summary(it: &MirrorStatus, address: &str) -> Value {
+    let next_steps = match it.verdict.situation {
+        Situation::FailedOver => steps_after_failover(&it.mirror, address),
+        _ => Vec::new(),
+    };
     // Not the partitions that have failed over: local producers write to those.
     let active = partitions(it).filter(|it| it.state != MirrorState::Stopped);
     let mut offsets = active.map(|it| it.destination_offset);
     let offset_sum = offsets.try_fold(0_i64, |sum, it| Some(sum.saturating_add(it?)));
-    let notices = it.notices.iter().filter(|it| !it.kind.is_routine());
+    let notices = it.notices.iter().filter(|it| !it.is_routine());
     let fields = json!({
         "mirror": it.mirror,
         "sourceBootstrap": it.source_bootstrap,
+        "verdict": it.verdict,
+        "nextSteps": next_steps,
         "healthy": it.healthy,
         "topics": it.topics.len(),
         "partitions": partitions(it).count(),
@@ -119,10 +104,11 @@ fn summary(it: &MirrorStatus) -> Value {
 }
 
 impl Snapshot {
-    fn new(status: Status, began: Instant) -> Snapshot {
+    fn new(status: Status, address: String, began: Instant) -> Snapshot {
         let count = status.mirrors.iter().flat_map(partitions).count() as u64;
         Snapshot {
             status,
+            address,
             time_ms: tarn_types::now_ms(),
             began,
             refresh: Duration::from_millis(count.clamp(2_000, 60_000)),
@@ -143,9 +129,10 @@ impl Snapshot {
     }
 
     pub(crate) fn overview(&self) -> Value {
+        let mirrors = self.status.mirrors.iter();
         self.dated(json!({
             "unreachableBrokers": self.status.unreachable_brokers,
-            "mirrors": Vec::from_iter(self.status.mirrors.iter().map(summary)),
+            "mirrors": Vec::from_iter(mirrors.map(|it| summary(it, &self.address))),
         }))
     }
 
@@ -200,7 +187,7 @@ impl Snapshot {
 
 #[cfg(test)]
 mod tests {
-    use tarn_admin::{MirrorRow, PartitionRow};
+    use tarn_admin::{MirrorRow, MirrorVerdict, PartitionRow};
 
     use super::*;
 
@@ -212,10 +199,15 @@ mod tests {
         }));
         (rows[9_999].state, rows[9_999].error_message) = (MirrorState::Failed, Some("Why".into()));
         let status = Status {
-            mirrors: vec![MirrorStatus::new(MirrorRow::default(), &rows, Vec::new())],
+            mirrors: vec![MirrorStatus::new(
+                MirrorRow::default(),
+                MirrorVerdict::new("", &rows, &[], ""),
+                &rows,
+                Vec::new(),
+            )],
             unreachable_brokers: Vec::new(),
         };
-        let snapshot = Snapshot::new(status, Instant::now());
+        let snapshot = Snapshot::new(status, String::new(), Instant::now());
         let page = |query| serde_json::from_value::<Page>(query).unwrap();
         let topics = snapshot.topics("", &page(json!({}))).unwrap();
         assert_eq!(topics["rows"].as_array().unwrap().len(), 50);

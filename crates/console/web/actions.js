@@ -1,12 +1,23 @@
 // The dialog of an action: its options, then its preview and confirmation. jobs.js shows the rest.
 
-import { call } from './api.js';
+import { call, mirrorPath } from './api.js';
 import { closeDialog, dialogForm, openDialog } from './dialog.js';
 import { h, inputOf, redraw } from './dom.js';
 import { showJob } from './jobs.js';
+import { use } from './poll.js';
 import { report } from './reports.js';
 import { VERBS } from './verbs.js';
-import { button, commandLine, note } from './widgets.js';
+import { verdictNote } from './verdict.js';
+import { button, commandLine, loaded, note, table } from './widgets.js';
+
+/** @type {[FailbackOption, string, string][]} */
+const FAILBACK_OPTIONS = [
+  ['resumeMirroring', 'Resume mirroring', 'Afterwards, truncate the copied records here and mirror the topics again.'],
+  ['reconcileTables', 'Reconcile tables', "Write this cluster's value for each key of a compacted topic that differs on Kafka."],
+  ['copyConfigs', 'Copy configs', 'Set the topic configs of this cluster on Kafka.'],
+  ['copyAcls', 'Copy ACLs', "Make the applications' ACLs on Kafka equal to those here."],
+  ['acceptRemoval', 'Accept removal', "Continue although Kafka's retention or compaction will remove copied records."],
+];
 
 class ActionDialog {
   /** @type {Plan | undefined} */
@@ -19,7 +30,7 @@ class ActionDialog {
   constructor(request) {
     this.request = request;
     this.verb = VERBS[request.action];
-    this.hasTopics = !['create', 'deleteDrill'].includes(request.action);
+    this.hasTopics = !['create', 'configure', 'deleteDrill'].includes(request.action);
   }
 
   /**
@@ -50,20 +61,31 @@ class ActionDialog {
   async start(plan) {
     /** @type {Job | undefined} */
     const job = await this.post('jobs', { plan: plan.id, confirmation: this.typed });
-    if (job) showJob(job);
+    if (job) showJob(job, () => this.open());
+  }
+
+  /** Shows the options, with what was entered before. */
+  open() {
+    Object.assign(this, { plan: undefined, problem: '' });
+    openDialog(() => this.render());
   }
 
   /**
    * @param {string} label
-   * @param {'mirror' | 'source' | 'prefix' | 'config'} name
+   * @param {'mirror' | 'source' | 'prefix' | 'config' | 'user' | 'password'} name
    * @param {string} placeholder
    */
   field(label, name, placeholder) {
-    const oninput = (/** @type {Event} */ event) => Object.assign(this.request, { [name]: inputOf(event).value.trim() || undefined });
+    const oninput = (/** @type {Event} */ event) => {
+      const { value } = inputOf(event);
+      Object.assign(this.request, { [name]: (name === 'password' ? value : value.trim()) || undefined });
+    };
     const [value, common] = [this.request[name], { placeholder, oninput, spellcheck: 'false', autocomplete: 'off' }];
+    // A password stays out of the attributes.
+    if (name === 'password') return h('label.field', {}, label, h('input', { type: 'password', oninput, autocomplete: 'new-password', placeholder: value ? 'As entered before' : '' }));
     return h('label.field', {}, label, name === 'config'
       ? h('textarea', { ...common, rows: 4 }, value ?? '')
-      : h('input', { ...common, value, required: name !== 'prefix', autofocus: name === 'mirror' }));
+      : h('input', { ...common, value, required: this.request.action === 'create', autofocus: name === 'mirror' }));
   }
 
   /**
@@ -78,6 +100,37 @@ class ActionDialog {
     };
     return h('label.check', {}, h('input', { type: 'checkbox', checked: this.request[name], onchange }),
       h('span', {}, label, hint && h('span.hint', {}, hint)));
+  }
+
+  configureFields() {
+    /** @type {import('./poll.js').Resource<{configs: Config[]}>} */
+    const current = use(mirrorPath(this.request.mirror, 'configs'), 60_000);
+    const oninput = (/** @type {Event} */ event) => {
+      this.request.unset = inputOf(event).value.split(/\s+/).filter(Boolean);
+    };
+    return [
+      this.field('SASL user at the source', 'user', ''),
+      this.field('Its password', 'password', ''),
+      this.field('Bootstrap servers of the source', 'source', ''),
+      this.field('Configs to set, as in a properties file', 'config', 'mirror.groups.include=.*'),
+      h('label.field', {}, 'Configs to delete, separated by spaces', h('input', { oninput, spellcheck: 'false', value: this.request.unset?.join(' ') })),
+      h('details.rows', {}, h('summary', {}, 'Current configs'), loaded(current, ({ configs }) => table(configs, [
+        ['Config', (it) => it.key],
+        ['Value', (it) => it.value ?? '(hidden)', 'wide'],
+      ]))),
+    ];
+  }
+
+  failbackFields() {
+    const boxes = FAILBACK_OPTIONS.map(([option, label, hint]) => {
+      const onchange = (/** @type {Event} */ event) => {
+        const others = this.request.options?.filter((it) => it !== option) ?? [];
+        this.request.options = inputOf(event).checked ? [...others, option] : others;
+      };
+      return h('label.check', {}, h('input', { type: 'checkbox', checked: this.request.options?.includes(option), onchange }),
+        h('span', {}, label, h('span.hint', {}, hint)));
+    });
+    return [boxes, this.field('Client properties for Kafka, if it needs TLS or SASL', 'config', 'security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512')];
   }
 
   topicFields() {
@@ -101,7 +154,9 @@ class ActionDialog {
         this.field('Bootstrap servers of the source', 'source', 'kafka-1:9092,kafka-2:9092'),
         this.field('More configs, as in a properties file (optional)', 'config', 'security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512'),
       ],
+      action === 'configure' && this.configureFields(),
       this.hasTopics && this.topicFields(),
+      action === 'failback' && this.failbackFields(),
       action === 'drill' && this.field('Prefix', 'prefix', 'drill.'),
       action === 'drill' && this.checkbox('Force', 'force', 'Leave out groups whose offsets cannot be copied.'),
       action === 'promote' && this.checkbox('Force', 'force', 'Continue although groups, ACLs or configs cannot be synced.'),
@@ -112,16 +167,14 @@ class ActionDialog {
   previewStep(plan) {
     const { action, consistent } = this.request;
     const isIdle = plan.report.topics?.total === 0;
-    const isReady = !isIdle && !this.isBusy && (plan.confirmation === null || plan.confirmation === this.typed);
+    const isBlocked = isIdle || Boolean(plan.report.loss?.denied);
+    const isReady = !isBlocked && !this.isBusy && (plan.confirmation === null || plan.confirmation === this.typed);
     const oninput = (/** @type {Event} */ event) => {
       this.typed = inputOf(event).value;
       redraw();
     };
-    const back = () => {
-      Object.assign(this, { plan: undefined, problem: '' });
-      redraw();
-    };
     return dialogForm(plan.id, this.title(), [
+      plan.report.verdict && verdictNote(plan.report.verdict),
       h('p', {}, this.verb.help),
       isIdle && note('info', 'There is nothing to do.'),
       plan.warnings.map((text) => note('warn', text)),
@@ -129,10 +182,10 @@ class ActionDialog {
       commandLine(plan.command),
     ], [
       this.problem !== '' && note('bad', this.problem),
-      plan.confirmation !== null && !isIdle && h('label.field.confirm', {},
+      plan.confirmation !== null && !isBlocked && h('label.field.confirm', {},
         h('span', {}, 'This cannot be undone. Type ', h('code', {}, plan.confirmation), ' to confirm.'),
         h('input', { oninput, autofocus: true, autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })),
-      button('Back', back, 'quiet'),
+      button('Back', () => this.open(), 'quiet'),
       button('Cancel', closeDialog),
       h(`button.${plan.confirmation === null ? 'primary' : 'danger'}`, { disabled: !isReady, autofocus: true }, this.verb.label),
     ], () => void this.start(plan));
@@ -161,7 +214,7 @@ class ActionDialog {
 export function actionButton(action, mirror, style = 'plain', preset = {}) {
   const open = () => {
     const dialog = new ActionDialog({ action, mirror, all: action !== 'add', ...preset });
-    openDialog(() => dialog.render());
+    dialog.open();
     if (action === 'deleteDrill') void dialog.preview();
   };
   return button(`${VERBS[action].label}…`, open, style);

@@ -41,8 +41,11 @@ function details(job) {
     commandLine(job.command));
 }
 
-/** @param {JobSummary} summary */
-export function showJob(summary) {
+/**
+ * @param {JobSummary} summary
+ * @param {() => void} [back] Returns to the options of the action.
+ */
+export function showJob(summary, back) {
   let latest = summary;
   const cancel = async () => {
     await call('POST', `jobs/${summary.id}/cancel`, {});
@@ -54,6 +57,7 @@ export function showJob(summary) {
     if (job.data && job.data.endedMs !== latest.endedMs) reloadAll();
     latest = job.data ?? latest;
     return dialogForm(summary.id, title(summary), loaded(job, details), [
+      back && latest.state === 'failed' && button('Back', back, 'quiet'),
       latest.cancellable && latest.state === 'running' && button('Abort', () => void cancel()),
       h('button.primary', { type: 'button', autofocus: true, onclick: closeDialog }, 'Close'),
     ]);

@@ -38,8 +38,9 @@ export function mirrorPage(name, tab, topic) {
       h('div.heading', {},
         h('div.title', {}, h('h1', {}, name), h('span.hint', {}, `from ${mirror.sourceBootstrap}`)),
         h('div.tools', {},
-          mirror.partitions > 0 && actionButton('add', name),
-          isActive(mirror) && [actionButton('pause', name), actionButton('resume', name)])),
+          actionButton('configure', name),
+          isActive(mirror) && [actionButton('add', name), actionButton('pause', name), actionButton('resume', name)],
+          isActive(mirror) && mirror.states.STOPPED > 0 && actionButton('failback', name))),
       verdict(mirror, check),
       h('nav.tabs', { 'aria-label': 'Mirror' }, TABS.map(([path, label]) =>
         h('a', { href: `#/${mirrorPath(name, path)}`, 'aria-current': path === current && 'page' }, label))),

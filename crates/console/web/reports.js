@@ -2,6 +2,7 @@
 
 import { h } from './dom.js';
 import { bytes, capitalized, count, dateTime, duration, number } from './format.js';
+import { stepList } from './verdict.js';
 import { badge, more, note, table } from './widgets.js';
 
 /** @param {{topic: string, partition: number}} row */
@@ -26,18 +27,16 @@ function partitions(list, columns) {
   return list.total > 0 && h('details.rows', {}, h('summary', {}, count(list.total, 'partition')), table(list.rows, columns), more(list));
 }
 
-/**
- * @param {Loss} loss
- * @param {boolean} waitsForLag Whether the action copies the rest first.
- */
-function lossReport(loss, waitsForLag) {
-  const warnings = [loss.warnings.rows.map((text) => note('warn', capitalized(text))), more(loss.warnings)];
-  if (waitsForLag) return [note('info', `Records still to copy: ${loss.unknownPartitions ? 'unknown' : number(loss.lostAtLeast)}.`), warnings];
+/** @param {Loss} loss */
+const lossWarnings = (loss) => [loss.warnings.rows.map((text) => note('warn', capitalized(text))), more(loss.warnings)];
+
+/** @param {Loss} loss */
+function lossReport(loss) {
   return [
     loss.summary.length > 0 && note(loss.lostAtLeast || loss.unknownPartitions ? 'bad' : 'info',
       h('strong', {}, loss.summary[0]), loss.summary.slice(1).map((text) => h('p', {}, text))),
     loss.partial && note('warn', 'This report is incomplete, because a partition leader has not responded or is still stopping.'),
-    warnings,
+    lossWarnings(loss),
     partitions(loss.partitions, [
       ['Partition', (it) => [partitionName(it), it.groups.length > 0 && h('div.reason.warn', {}, `Lost records were read by ${it.groups.join(', ')}`)], 'wide'],
       ['Source end', (it) => number(it.sourceEnd), 'number optional'],
@@ -64,10 +63,11 @@ function consistentPoint(point) {
 }
 
 /** @param {Consistency} it */
-function tornTransactions({ tornCount, torn, unmatchedCommits }) {
+function tornTransactions({ available, tornCount, torn, unmatchedCommits }) {
   return [
     tornCount !== null && tornCount > 0 && note('warn', h('strong', {}, `A plain failover tears ${count(tornCount, 'transaction')}.`),
-      torn.map((it) => h('p', {}, `${it.transactionalId ?? '(hidden)'}: committed in ${it.committedIn.join(', ')}; missing in ${it.missingIn.join(', ')}`))),
+      torn.map((it) => h('p', {}, `${it.transactionalId ?? '(hidden)'}: committed in ${it.committedIn.join(', ')}; missing in ${it.missingIn.join(', ')}`)),
+      available && h('p', {}, 'With the option Consistent, every transaction is kept whole or not at all.')),
     unmatchedCommits > 0 && note('warn', `The transactions of ${count(unmatchedCommits, 'commit marker')} are unknown and may be torn.`),
   ];
 }
@@ -82,6 +82,31 @@ function truncationReport(truncation) {
       ['Truncate to', (it) => number(it.firstOffset), 'number'],
       ['Records', (it) => number(it.records), 'number'],
     ]),
+  ];
+}
+
+/**
+ * @param {string} title
+ * @param {Rows<StateItem>} list
+ */
+function stateItems(title, list) {
+  return list.total > 0 && note('warn', h('strong', {}, title),
+    list.rows.map(({ kind, name, detail }) => h('p', {}, `${kind === 'acl' ? 'ACL' : capitalized(kind)} ${name}: ${detail}`)), more(list));
+}
+
+/** @param {Failback} it */
+function failbackReport(it) {
+  const headline = it.verified
+    ? `Copied and verified ${count(it.copiedRecords, 'record')} on Kafka at ${it.target}.`
+    : `Still to copy to Kafka at ${it.target}: ${count(it.remainingOffsets, 'offset')}.`;
+  return [
+    note('info', h('strong', {}, headline),
+      it.kafkaOnlyRecords > 0 && h('p', {}, `Kafka has ${count(it.kafkaOnlyRecords, 'record')} that this cluster does not. They stay.`)),
+    it.warnings.map((text) => note('warn', capitalized(text))),
+    stateItems('Changes on Kafka', it.changes),
+    stateItems('Left behind', it.leftBehind),
+    !it.verified && names('Groups that must stop on Kafka first', it.activeOnKafka),
+    names('Topics to create or extend on Kafka', it.created),
   ];
 }
 
@@ -110,11 +135,15 @@ export function report(it, action, isConsistent) {
   return h('div.stack', {},
     it.failed?.rows.map(({ topic, error }) => note('bad', `${topic}: ${error}`)),
     it.failed && more(it.failed),
-    it.loss && lossReport(it.loss, action === 'promote'),
+    it.nextSteps && it.nextSteps.length > 0 && h('div', {}, h('h3', {}, 'Next steps'), stepList(it.nextSteps)),
     it.consistency && (isConsistent ? consistentPoint(it.consistency) : tornTransactions(it.consistency)),
+    it.lag !== undefined && note('info', `Offsets still to copy: ${it.lag === null ? 'unknown' : number(it.lag)}.`),
+    it.loss && (action === 'promote' ? lossWarnings(it.loss) : lossReport(it.loss)),
+    it.failback && failbackReport(it.failback),
     it.truncation && truncationReport(it.truncation),
     it.verification && verification(it.verification),
     names('Configs', it.configs),
+    names('Configs to delete', it.unset),
     names('Topics', it.topics),
     names('Already in this state', it.unchanged));
 }

@@ -7,6 +7,7 @@ import { h } from './dom.js';
 import { UNKNOWN, atLeast, bytes, capitalized, compact, count, duration, number, time } from './format.js';
 import { use } from './poll.js';
 import { samplesOf } from './samples.js';
+import { SITUATIONS, stepList, verdictDetails } from './verdict.js';
 import { badge, card, icon, loaded, more, stateBadges } from './widgets.js';
 
 /** @typedef {import('./poll.js').Resource<Check>} CheckResource */
@@ -29,14 +30,11 @@ function worstFirst(items) {
 /** @param {Mirror} mirror */
 export const isActive = (mirror) => mirror.partitions > (mirror.states.STOPPED ?? 0);
 
-/** @param {Mirror} mirror */
-const missesSource = (mirror) => mirror.problems.some((it) => it.startsWith('source unreachable'));
+/** @type {Partial<Record<Situation, string>>} The situations in which no broker can use the source. */
+const SOURCE_STATES = { sourceDown: 'Unreachable', rejected: 'Cannot authenticate', credentialsUnusable: 'Not contacted' };
 
-/**
- * One broker can lose its route to a source that still accepts writes.
- * @param {Mirror} mirror
- */
-const isSourceDown = (mirror) => missesSource(mirror) && mirror.healthyPartitions === 0;
+/** @param {Mirror} mirror */
+const lacksSource = (mirror) => mirror.verdict.situation in SOURCE_STATES;
 
 /**
  * A check is expensive, so it is repeated rarely unless the status changes.
@@ -45,42 +43,26 @@ const isSourceDown = (mirror) => missesSource(mirror) && mirror.healthyPartition
  * @returns {CheckResource}
  */
 export function useCheck(mirror, overview) {
-  const version = JSON.stringify([mirror.states, mirror.healthy, isSourceDown(mirror), overview.unreachableBrokers.length]);
+  const version = JSON.stringify([mirror.states, mirror.healthy, mirror.verdict.situation, overview.unreachableBrokers.length]);
   return use(`${mirrorPath(mirror.mirror)}/check`, 8 * overview.refreshMs, version);
 }
 
 /**
+ * What the check adds to the verdict. Without the source, only this cluster can be checked.
  * @param {Mirror} mirror
  * @param {CheckResource} check
- * @returns {[Tone, string]}
+ * @returns {[Tone, string] | undefined}
  */
-function headline(mirror, { data, error, isStale }) {
-  if (mirror.partitions === 0) return ['muted', 'No topics are mirrored yet'];
-  if (!isActive(mirror)) return ['info', 'Failed over'];
+function readiness(mirror, { data, error, isStale }) {
+  if (!isActive(mirror)) return undefined;
   if (!isStale && data?.items.some((it) => it.id === 'brokers' && it.status === 'fail')) {
     return ['bad', 'This cluster needs attention before a failover'];
   }
-  if (isSourceDown(mirror)) return ['bad', 'The source is unreachable. You can fail over'];
-  if (missesSource(mirror)) return ['bad', 'Only some brokers cannot reach the source. It may still be up'];
-  if ((mirror.states.PAUSED ?? 0) + (mirror.states.STOPPED ?? 0) === mirror.partitions) return ['warn', 'Paused. New records are not copied'];
+  if (lacksSource(mirror)) return undefined;
   if (!data && !error) return ['muted', 'Checking readiness…'];
   if (!data || isStale || data.status === 'unknown') return ['muted', 'Readiness is unknown'];
-  if (data.status === 'fail') return ['bad', 'You can fail over, but not cleanly'];
-  return data.status === 'warn' || !mirror.healthy ? ['warn', 'Ready to fail over, with warnings'] : ['good', 'Ready to fail over'];
-}
-
-/** @param {Mirror} mirror */
-function lossSentence(mirror) {
-  if (mirror.partitions === 0) return 'Add topics of the source to start copying them.';
-  if (!isActive(mirror)) return 'The topics accept writes on this cluster. The history shows what was lost.';
-  if (mirror.lagRecords === 0) return 'Everything that the source last reported has been copied.';
-  if (mirror.lagRecords !== null) {
-    const age = mirror.lagMs ? `, the oldest written ${duration(mirror.lagMs)} ago` : '';
-    return `A failover now would lose ${count(mirror.lagRecords, 'record')}${age}.`;
-  }
-  const known = mirror.lagRecordsAtLeast ? `at least ${count(mirror.lagRecordsAtLeast, 'record')}` : '';
-  if (mirror.lagUnknownSinceMs === null) return `The lag of some partitions is unknown.${known && ` A failover would lose ${known}.`}`;
-  return `A failover would lose ${known && `${known}, and `}whatever the source accepted after ${time(mirror.lagUnknownSinceMs)}.`;
+  if (data.status === 'fail') return ['bad', 'Not ready for a failover'];
+  return data.status === 'warn' ? ['warn', 'Ready for a failover, with warnings'] : ['good', 'Ready for a failover'];
 }
 
 /**
@@ -88,14 +70,15 @@ function lossSentence(mirror) {
  * @param {CheckResource} check
  */
 export function verdict(mirror, check) {
-  const [tone, text] = headline(mirror, check);
-  return h(`div.verdict.${tone}`, {}, icon(tone),
-    h('div', { role: 'status' }, h('h2', {}, text)),
-    h('p', {}, lossSentence(mirror)),
-    h('div.tools', {},
-      mirror.partitions === 0 && actionButton('add', mirror.mirror, 'primary'),
-      isActive(mirror) && !isSourceDown(mirror) && actionButton('promote', mirror.mirror),
-      isActive(mirror) && actionButton('failover', mirror.mirror, 'danger')));
+  const { situation, state } = mirror.verdict;
+  const [{ tone, actions }, ready] = [SITUATIONS[situation], readiness(mirror, check)];
+  const worst = tone === 'good' && ready ? ready[0] : tone;
+  /** @type {Partial<ActionRequest>} */
+  const preset = situation === 'failedBack' ? { options: ['resumeMirroring'] } : {};
+  return h(`div.verdict.${worst}`, {}, icon(worst),
+    h('div', { role: 'status' }, h('h2', {}, state)),
+    h('div.details', {}, verdictDetails(mirror.verdict), ready && h('p', {}, badge(...ready))),
+    h('div.tools', {}, actions.map(([action, style]) => actionButton(action, mirror.mirror, style, preset))));
 }
 
 /**
@@ -128,16 +111,19 @@ function healthTile(label, { data, isStale }, ids, healthy, problem) {
 export function figures(mirror, overview, check) {
   const samples = samplesOf(mirror.mirror);
   const rate = samples.at(-1)?.rate ?? null;
+  const source = SOURCE_STATES[mirror.verdict.situation];
   const down = overview.unreachableBrokers.length;
   const lag = mirror.lagRecords !== null ? number(mirror.lagRecords) : isActive(mirror) ? atLeast(mirror.lagRecordsAtLeast) : UNKNOWN;
   const size = mirror.lagBytesEstimate ? `About ${bytes(mirror.lagBytesEstimate)}` : mirror.lagRecords === 0 ? 'Caught up' : '';
   return [
     h('dl.tiles', {},
-      tile('Records not copied', lag, mirror.throttledPartitions ? `${count(mirror.throttledPartitions, 'partition')} throttled` : size),
-      tile('Partitions', [number(mirror.partitions), stateBadges(mirror.states, isSourceDown(mirror))], `In ${count(mirror.topics, 'topic')}`),
-      healthTile('Source', check, ['source'], 'Reachable', isSourceDown(mirror) && ['Unreachable', mirror.sourceBootstrap]),
+      tile('Offsets not copied', lag, mirror.throttledPartitions ? `${count(mirror.throttledPartitions, 'partition')} throttled` : size),
+      tile('Partitions', [number(mirror.partitions), stateBadges(mirror.states, lacksSource(mirror))], `In ${count(mirror.topics, 'topic')}`),
+      mirror.partitions > 0 && !isActive(mirror)
+        ? tile('Source', 'Not in use', mirror.sourceBootstrap)
+        : healthTile('Source', check, ['source'], 'Reachable', source !== undefined && [source, mirror.sourceBootstrap]),
       healthTile('This cluster', check, CLUSTER_ITEMS, 'Healthy', down > 0 && ['Degraded', `No response from ${count(down, 'broker')}`])),
-    isActive(mirror) && (!isSourceDown(mirror) || samples.some((it) => it.rpoMs !== null)) && h('div.charts', {},
+    isActive(mirror) && (!lacksSource(mirror) || samples.some((it) => it.rpoMs !== null)) && h('div.charts', {},
       chart('RPO', mirror.lagMs === null ? 'unknown' : duration(mirror.lagMs), samples.map((it) => [it.timeMs, it.rpoMs]), { least: 1000, format: duration }),
       chart('Throughput', rate === null ? UNKNOWN : `${number(rate)} records/s`, samples.map((it) => [it.timeMs, it.rate]), { least: 10, format: compact })),
   ];
@@ -146,7 +132,7 @@ export function figures(mirror, overview, check) {
 /** @param {Mirror} mirror */
 export function problems(mirror) {
   return h('ul.findings', {},
-    mirror.problems.map((text) => h('li.finding', {}, icon(text.endsWith(': paused') ? 'warn' : 'bad'), h('strong', {}, 'Problem'), h('span', {}, text))),
+    mirror.problems.map((text) => h('li.finding', {}, icon(SITUATIONS[mirror.verdict.situation].tone === 'bad' ? 'bad' : 'warn'), h('strong', {}, 'Problem'), h('span', {}, text))),
     mirror.problemCount > mirror.problems.length && h('li', {}, more({ total: mirror.problemCount, rows: mirror.problems })));
 }
 
@@ -187,6 +173,7 @@ export function briefFindings({ items }) {
 export function summaryTab(mirror, overview, check) {
   const notices = mirror.notices.map((it) => h('li.finding', {}, badge('muted', it.kind), h('span', {}, `${it.item}: ${it.text}`)));
   return [
+    mirror.nextSteps.length > 0 && card('Next steps', null, stepList(mirror.nextSteps)),
     h('section.card', {}, figures(mirror, overview, check), problems(mirror)),
     isActive(mirror) && card('Readiness', check.data && h('span.hint', {}, `Checked at ${time(check.data.checkedAtMs)}`),
       loaded(check, (it) => findings(it.items, true))),

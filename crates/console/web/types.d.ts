@@ -3,7 +3,10 @@
 type Tone = 'good' | 'warn' | 'bad' | 'info' | 'muted';
 type Child = Node | string | number | false | null | undefined | Child[];
 type States = Record<string, number>;
-type Verb = 'create' | 'add' | 'pause' | 'resume' | 'verify' | 'drill' | 'deleteDrill' | 'promote' | 'failover';
+type Verb = 'create' | 'configure' | 'add' | 'pause' | 'resume' | 'verify' | 'drill' | 'deleteDrill' | 'promote' | 'failover' | 'failback';
+type FailbackOption = 'resumeMirroring' | 'reconcileTables' | 'copyConfigs' | 'copyAcls' | 'acceptRemoval';
+type Situation = 'empty' | 'healthy' | 'needsAttention' | 'lagging' | 'paused' | 'stalled' | 'rejected' | 'credentialsUnusable'
+  | 'partlyUnreachable' | 'sourceDown' | 'failedOver' | 'splitBrain' | 'failingBack' | 'failedBack';
 type CheckStatus = 'pass' | 'warn' | 'unknown' | 'fail';
 type Health = 'failed' | 'stalled' | 'paused' | 'changing' | 'ok' | 'failedOver';
 
@@ -19,8 +22,13 @@ interface Lag {
   throttledPartitions: number;
 }
 
+interface Verdict { situation: Situation; state: string; loss: string | null; advice: string; command: string | null }
+interface Config { key: string; value: string | null }
+
 interface Mirror extends Lag {
   mirror: string;
+  verdict: Verdict;
+  nextSteps: string[];
   sourceBootstrap: string;
   healthy: boolean;
   topics: number;
@@ -96,6 +104,7 @@ interface Loss {
   lostAtLeast: number | null;
   unknownPartitions: number;
   partial: boolean;
+  denied: boolean;
   summary: string[];
   warnings: Rows<string>;
   partitions: Rows<PartitionLoss>;
@@ -131,7 +140,27 @@ interface Verification {
   }>;
 }
 
+interface StateItem { kind: string; name: string; detail: string }
+
+interface Failback {
+  target: string;
+  verified: boolean;
+  copiedRecords: number;
+  remainingOffsets: number;
+  kafkaOnlyRecords: number;
+  created: Rows<string>;
+  activeOnKafka: Rows<string>;
+  changes: Rows<StateItem>;
+  leftBehind: Rows<StateItem>;
+  warnings: string[];
+}
+
 interface ActionReport {
+  verdict?: Verdict | null;
+  nextSteps?: string[];
+  failback?: Failback;
+  lag?: number | null;
+  unset?: Rows<string>;
   configs?: Rows<string>;
   topics?: Rows<string>;
   unchanged?: Rows<string>;
@@ -150,6 +179,10 @@ interface ActionRequest {
   all?: boolean;
   source?: string;
   config?: string;
+  unset?: string[];
+  user?: string;
+  password?: string;
+  options?: FailbackOption[];
   prefix?: string;
   consistent?: boolean;
   force?: boolean;

@@ -7,6 +7,11 @@ export const VERBS = {
     done: 'The mirror was created. Add topics to start copying.',
     help: 'A mirror is a connection to a source cluster. It copies the topics that you add, and those that match mirror.topics.include.',
   },
+  configure: {
+    label: 'Edit mirror',
+    done: 'The mirror was changed. It reconnects with the new configs.',
+    help: 'Changes the address of the source, the password or other configs. What you leave empty stays as it is.',
+  },
   add: {
     label: 'Add topics',
     done: 'The topics are being mirrored.',
@@ -39,13 +44,19 @@ export const VERBS = {
   },
   promote: {
     label: 'Promote',
-    done: 'The topics were promoted and accept writes. Point your clients at this cluster.',
+    done: 'The topics were promoted and accept writes.',
     help: 'A planned switchover, which needs a running source. It waits until the lag is 0, syncs groups and makes the topics writable here. '
       + 'Producers are fenced only if the source has ACLs and the mirror may alter them; otherwise stop them yourself.',
   },
   failover: {
     label: 'Fail over',
-    done: 'The topics have failed over and accept writes. Point your clients at this cluster.',
+    done: 'The topics have failed over and accept writes.',
     help: 'Stops mirroring at once and makes the topics writable here. It does not need the source. Records that have not been copied are lost.',
+  },
+  failback: {
+    label: 'Fail back',
+    done: 'The failback is complete.',
+    help: 'Copies the records written since the failover to Kafka, verifies them and translates group offsets. '
+      + 'It ends once the producers and consumers on this cluster have stopped. After an interruption, run it again.',
   },
 };

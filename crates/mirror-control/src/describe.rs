@@ -11,9 +11,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tarn_client::ConnectFault;
 use tarn_metadata::{DesiredState, Image, Membership, TopicImage};
 use tarn_mirror_model::config::{BOOTSTRAP_SERVERS, MirrorConfig, TOPICS_INCLUDE};
-use tarn_mirror_model::notice::Notice;
+use tarn_mirror_model::notice::{Cause, Notice, Subject, fault_prefix};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_source::seam::{DataPlane, FetchProgress, Reachability};
@@ -25,7 +26,6 @@ use self::lag::LagDetail;
 use crate::broker::Broker;
 use crate::commands::{carried_configs, retention};
 use crate::lifecycle::{LifeCycle, PartitionStatus};
-use crate::refresh::problems::ProblemKind;
 use crate::refresh::{MirrorStatus, Refresher};
 use crate::replicas::led_by;
 use crate::store::StateStore;
@@ -58,6 +58,8 @@ pub struct DescribedPartition {
     pub retry_attempt: i16,
     /// Why it is FAILED, or what holds it up.
     pub error: Option<String>,
+    /// Why its leader cannot use the source.
+    pub source_fault: Option<ConnectFault>,
     /// Since when, epoch ms; −1 = not known or nothing is wrong.
     pub error_since_ms: i64,
     /// Offsets that were gone at the source before they could be copied, since this broker fetches
@@ -107,46 +109,23 @@ impl Describer {
                     .get(TOPICS_INCLUDE)
                     .is_some_and(|list| !list.is_empty())
         };
-        let source = status
-            .error
-            .iter()
-            .filter(|_| is_needed())
-            .map(|failure| Notice {
-                kind: Str::from_static(ProblemKind::Refresh.name()),
-                item: Str::from("source"),
-                text: failure.text.clone(),
-                since_ms: failure.since_ms,
-            });
-        let problems = status.problems.iter().map(|((kind, item), p)| Notice {
-            kind: Str::from_static(kind.name()),
-            item: item.clone(),
-            text: p.text.clone(),
-            since_ms: p.since_ms,
+        let source = status.error.iter().filter(|_| is_needed()).map(|failure| {
+            let subject = Subject::Mirror(Str::from_static("source"));
+            Notice::new(failure.cause, subject, failure.text.as_str()).since(failure.since_ms)
         });
         let carried = image.members_of(mirror).filter_map(|(topic, _)| {
             let carried = carried_configs(&image, mirror, topic);
             let pairs: Vec<String> = carried.iter().map(|(k, v)| format!("{k}={v}")).collect();
-            (!pairs.is_empty()).then(|| Notice {
-                kind: Str::from_static("carried"),
-                item: topic.clone(),
-                text: pairs.join(" "),
-                since_ms: -1,
-            })
+            (!pairs.is_empty())
+                .then(|| Notice::of_topic(Cause::CarriedConfigs, topic, pairs.join(" ")))
         });
-        let durability = status.less_durable.iter().map(|(topic, text)| Notice {
-            kind: Str::from_static("durability"),
-            item: topic.clone(),
-            text: text.clone(),
-            since_ms: -1,
-        });
-        let unused = status.unused.iter().map(|(item, text)| Notice {
-            kind: Str::from_static("unused"),
-            item: item.clone(),
-            text: text.clone(),
-            since_ms: -1,
+        let durability = (status.less_durable.iter())
+            .map(|(topic, text)| Notice::of_topic(Cause::LessDurable, topic, text));
+        let unused = status.unused.iter().map(|(config, text)| {
+            Notice::new(Cause::UnusedConfig, Subject::Mirror(config.clone()), text)
         });
         source
-            .chain(problems)
+            .chain(status.problems.notices())
             .chain(unused)
             .chain(durability)
             .chain(carried)
@@ -159,18 +138,14 @@ impl Describer {
 /// One notice for each topic, beyond [`NOTICES_MAX`] too: a promote must not miss any.
 fn unknown_retention(image: &Image, mirror: &str) -> Vec<Notice> {
     const TEXT: &str = "the source's retention is unknown, so every record is kept after a \
-        failover unless you set the topic's retention; grant DESCRIBE_CONFIGS at the source, or \
-        add retention.ms to mirror.topic.properties.exclude to use the local retention";
+        failover unless you set the topic's retention; if the source denies reading it, grant \
+        DESCRIBE_CONFIGS there, or add retention.ms to mirror.topic.properties.exclude to use the \
+        local retention";
     let members = image.members_of(mirror);
     members
         .filter(|(_, member)| member.desired != DesiredState::Stopped)
         .filter(|(topic, _)| retention::is_unknown(image, mirror, topic))
-        .map(|(topic, _)| Notice {
-            kind: Str::from_static("retention"),
-            item: topic.clone(),
-            text: TEXT.to_owned(),
-            since_ms: -1,
-        })
+        .map(|(topic, _)| Notice::of_topic(Cause::UnknownRetention, topic, TEXT))
         .collect()
 }
 
@@ -330,6 +305,7 @@ fn blank(partition: i32, desired: DesiredState, leader: NodeId) -> DescribedPart
         desired,
         retry_attempt: 0,
         error: None,
+        source_fault: None,
         error_since_ms: -1,
         skipped_offsets: 0,
         truncated_offsets: 0,
@@ -427,6 +403,7 @@ impl View<'_> {
             return;
         }
         shown.lag_detail = LagDetail::of(progress);
+        shown.source_fault = self.source_fault();
         if let Some(source) = progress.source_high_watermark {
             shown.source_offset = source;
             shown.lag = (source - shown.destination_offset).max(0);
@@ -440,6 +417,25 @@ impl View<'_> {
         shown.last_fetch_age_ms = since.map_or(-1, |ms| (self.now_ms - ms).max(0));
     }
 
+    fn source_fault(&self) -> Option<ConnectFault> {
+        match self.reachability {
+            Reachability::Unreachable { fault, .. } => Some(fault),
+            Reachability::Untried | Reachability::Reachable => None,
+        }
+    }
+
+    /// Why this broker cannot use the source, and since when.
+    fn source_error(&self) -> Option<(String, i64)> {
+        match &self.reachability {
+            Reachability::Unreachable {
+                since_ms,
+                reason,
+                fault,
+            } => Some((format!("{}: {reason}", fault_prefix(*fault)), *since_ms)),
+            Reachability::Untried | Reachability::Reachable => None,
+        }
+    }
+
     /// Why a partition that is not FAILED does not get to the desired state, and since when.
     fn hindrance(
         &self,
@@ -447,8 +443,8 @@ impl View<'_> {
         status: Option<&PartitionStatus>,
         progress: &FetchProgress,
     ) -> Option<(String, i64)> {
-        if let Reachability::Unreachable { reason, since_ms } = &self.reachability {
-            return Some((format!("source unreachable: {reason}"), *since_ms));
+        if let Some(error) = self.source_error() {
+            return Some(error);
         }
         if let Some(delay) = status.and_then(|s| s.delay.clone()) {
             return Some(delay);
@@ -456,7 +452,7 @@ impl View<'_> {
         let fetching = progress.error.as_ref();
         let fetching = fetching.map(|e| (e.to_string(), progress.error_since_ms.unwrap_or(-1)));
         let refresh = || {
-            let problem = self.status.problems.get(ProblemKind::Topic, topic)?;
+            let problem = self.status.problems.get(Cause::TopicRefresh, topic)?;
             Some((problem.text.clone(), problem.since_ms))
         };
         fetching.or_else(refresh)
@@ -466,12 +462,8 @@ impl View<'_> {
     fn wanted(&self, topic: &Str, member: &Membership) -> Vec<DescribedPartition> {
         let wanted = self.status.wanted.get(topic).cloned().unwrap_or_default();
         let refused = wanted.partitions.is_some() && wanted.error.is_some();
-        let error = wanted.error.or_else(|| match &self.reachability {
-            Reachability::Unreachable { reason, .. } => {
-                Some(format!("source unreachable: {reason}"))
-            }
-            _ => None,
-        });
+        let source_fault = self.source_fault().filter(|_| wanted.error.is_none());
+        let error = wanted.error.or_else(|| Some(self.source_error()?.0));
         (0..wanted.partitions.unwrap_or(1).max(1))
             .map(|p| DescribedPartition {
                 state: if refused {
@@ -480,6 +472,7 @@ impl View<'_> {
                     MirrorState::Unknown
                 },
                 error: error.clone(),
+                source_fault,
                 ..blank(p, member.desired, NodeId::NONE)
             })
             .collect()

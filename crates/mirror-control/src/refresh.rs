@@ -8,7 +8,7 @@
 mod acls;
 pub mod ask;
 mod configs;
-pub mod counting;
+mod counting;
 mod discovery;
 mod fences;
 mod group_configs;
@@ -27,6 +27,7 @@ use parking_lot::Mutex;
 use tarn_metadata::Image;
 use tarn_mirror_model::config::{MirrorConfig, SourceSettings};
 use tarn_mirror_model::counters::RefreshCounters;
+use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::task::Task;
 use tarn_mirror_source::seam::{DataPlane, Source};
 use tarn_wire::Str;
@@ -62,6 +63,8 @@ pub struct MirrorStatus {
 /// Why a source cannot be asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefreshFailure {
+    /// The class of the reason.
+    pub cause: Cause,
     /// The reason.
     pub text: String,
     /// Since when, epoch ms.

@@ -2,10 +2,6 @@
 
 /// The start of the names of the groups that hold the checkpoints of failbacks.
 pub const CHECKPOINT_GROUP_PREFIX: &str = "tarn-failback-";
-/// The kind of the notice about a failback that has begun.
-pub const FAILBACK_NOTICE: &str = "failback";
-/// The kind of the notice about tombstones that are kept for a failback.
-pub const TOMBSTONES_NOTICE: &str = "tombstones";
 
 /// The actions of FailbackMirrorTopics, with their numbers on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -27,13 +27,15 @@ pub enum FindingKind {
     Access,
     /// Group offsets and configs.
     Group,
+    /// The caller lacks a permission that the change needs.
+    Permission,
     /// Anything else, including kinds of later releases.
     Other,
 }
 
 impl FindingKind {
     /// The names on the wire. Where a notice has the same subject, it has the same name.
-    const NAMES: [(FindingKind, &str); 8] = [
+    const NAMES: [(FindingKind, &str); 9] = [
         (FindingKind::Join, "join"),
         (FindingKind::Retention, "retention"),
         (FindingKind::Repair, "repair"),
@@ -42,6 +44,7 @@ impl FindingKind {
         (FindingKind::Acl, "acl"),
         (FindingKind::Access, "access"),
         (FindingKind::Group, "group"),
+        (FindingKind::Permission, "permission"),
     ];
 
     /// The name on the wire and in JSON.
@@ -98,24 +101,6 @@ impl Finding {
     pub fn unjoined(topic: &str, reason: &str) -> Finding {
         let text = format!("Topic {topic} is included but has not been mirrored: {reason}");
         Finding::blocker(FindingKind::Join, text).about(topic)
-    }
-
-    /// `None` if the notice says nothing about the state of a topic after a failover.
-    pub fn of_notice(kind: &str, item: &str, text: &str) -> Option<Finding> {
-        let kind = FindingKind::named(kind);
-        let of_topic = || format!("Topic {item}: {text}");
-        match kind {
-            FindingKind::Join => Some(Finding::unjoined(item, text)),
-            FindingKind::Retention => Some(Finding::blocker(kind, of_topic()).about(item)),
-            FindingKind::Configs => Some(Finding::warning(kind, of_topic()).about(item)),
-            FindingKind::Group => Some(Finding::warning(kind, format!("Groups ({item}): {text}"))),
-            FindingKind::Repair | FindingKind::Verify => {
-                // The summary of a verification round names a broker, not a partition.
-                let (topic, _) = item.rsplit_once('-')?;
-                Some(Finding::blocker(kind, format!("Partition {item}: {text}")).about(topic))
-            }
-            _ => None,
-        }
     }
 }
 

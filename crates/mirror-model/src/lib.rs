@@ -2,6 +2,7 @@
 //! transitions, the configs of a mirror, the types that brokers and tools share, and the task type
 //! of all background work. It has no access to logs, sources or the controller.
 
+pub mod check;
 pub mod config;
 pub mod consistent;
 pub mod counters;
@@ -9,6 +10,7 @@ pub mod drill;
 pub mod failback;
 pub mod findings;
 pub mod notice;
+pub mod older_peers;
 pub mod partition;
 pub mod promotion;
 pub mod state;
@@ -16,3 +18,4 @@ pub mod stop_point;
 pub mod task;
 pub mod transition;
 pub mod verify;
+pub mod words;

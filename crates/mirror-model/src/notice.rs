@@ -1,17 +1,175 @@
-//! What describe reports about a mirror besides the states of its partitions.
+//! What a broker reports about a mirror besides the states of its partitions.
+//!
+//! A notice has a [`Cause`] and a [`Subject`]. Everything that follows from it, in the status, the
+//! readiness check, a failover and a promote, is in the [`Rule`] of its cause. Its text is only for
+//! people.
 
+#[cfg(test)]
+mod page;
+mod rules;
+
+use tarn_client::ConnectFault;
+use tarn_security::acl::Resource;
+use tarn_types::NodeId;
 use tarn_wire::Str;
+use tarn_wire::messages::describe_mirrors_response::MirrorNotice;
 
-/// Something about a mirror or one of its topics that an operator should know, beyond the state of
-/// partitions.
+pub use self::rules::{Attention, Cause, Promote, Rule, Visibility};
+use crate::findings::{Finding, FindingKind};
+
+/// What a notice is about.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Subject {
+    /// A part of the mirror: its source, a refresh step, a config, an ACL, a quota or a task.
+    Mirror(Str),
+    /// A topic.
+    Topic(Str),
+    /// A topic and the number of a partition.
+    Partition(Str, i32),
+    /// A broker of the destination.
+    Broker(NodeId),
+}
+
+impl Subject {
+    /// The topic, if the subject is one or is a partition.
+    pub fn topic(&self) -> Option<&Str> {
+        match self {
+            Subject::Topic(topic) | Subject::Partition(topic, _) => Some(topic),
+            Subject::Mirror(_) | Subject::Broker(_) => None,
+        }
+    }
+}
+
+/// Something that an operator should know about a mirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
-    /// `refresh`, `topic`, `configs`, `join`: something does not work. `carried`: a fact.
+    /// What is the case.
+    pub cause: Cause,
+    /// What it is about.
+    pub subject: Subject,
+    /// The name of the cause in released output. Several causes share one.
     pub kind: Str,
-    /// The topic, or the step of the refresh.
+    /// The subject in released output.
     pub item: Str,
-    /// The text for the operator.
+    /// The details, for the operator.
     pub text: String,
-    /// Since when, epoch ms; −1 = not known.
-    pub since_ms: i64,
+    /// Since when it applies, in epoch ms.
+    pub since_ms: Option<i64>,
+}
+
+impl Notice {
+    /// A notice without a time.
+    pub fn new(cause: Cause, subject: Subject, text: impl Into<String>) -> Notice {
+        let item = match &subject {
+            Subject::Topic(topic) if cause == Cause::HeldGroups => {
+                format!("waiting for {topic}").into()
+            }
+            Subject::Mirror(name) | Subject::Topic(name) => name.clone(),
+            Subject::Partition(topic, partition) => format!("{topic}-{partition}").into(),
+            Subject::Broker(id) => format!("broker {id}").into(),
+        };
+        Notice {
+            cause,
+            subject,
+            kind: Str::from_static(cause.rule().kind),
+            item,
+            text: text.into(),
+            since_ms: None,
+        }
+    }
+
+    /// A notice about a topic.
+    pub fn of_topic(cause: Cause, topic: &Str, text: impl Into<String>) -> Notice {
+        Notice::new(cause, Subject::Topic(topic.clone()), text)
+    }
+
+    /// Sets the time. The protocol's -1 means that it is unknown.
+    pub fn since(mut self, ms: i64) -> Notice {
+        self.since_ms = (ms > 0).then_some(ms);
+        self
+    }
+
+    /// The subject and the text, as one line.
+    pub fn sentence(&self) -> String {
+        let item = &self.item;
+        let label = match (self.cause, &self.subject) {
+            (Cause::HeldGroups | Cause::GroupConfigs | Cause::DisabledProtocol, _) => {
+                format!("Groups ({item})")
+            }
+            (Cause::SourceUnreachable | Cause::SourceRejects | Cause::SourceUnusable, _) => {
+                "Source".to_owned()
+            }
+            (Cause::RefreshStep | Cause::AclSync, _) => format!("Refresh of {item}"),
+            (Cause::InvalidConfig | Cause::UnusedConfig, _) => format!("Config {item}"),
+            (Cause::Quota, _) => format!("Quota {item}"),
+            (Cause::Acl, _) => format!("ACL {item}"),
+            (Cause::Task, _) => format!("Task {item}"),
+            (Cause::VerifyRound, _) => format!("Verification on {item}"),
+            (_, Subject::Topic(_)) => format!("Topic {item}"),
+            (_, Subject::Partition(..)) => format!("Partition {item}"),
+            (_, Subject::Mirror(_) | Subject::Broker(_)) => format!("{item} ({})", self.kind),
+        };
+        format!("{label}: {}", self.text).replace(char::is_control, " ")
+    }
+
+    /// What a caller must be allowed to describe to see the text in a readiness check.
+    pub fn resource(&self) -> Resource<'_> {
+        match (self.cause.rule().visibility, self.subject.topic()) {
+            (Visibility::Topic, Some(topic)) => Resource::topic(topic),
+            (Visibility::Groups, _) => Resource::group("*"),
+            (Visibility::Topic | Visibility::Cluster, _) => Resource::CLUSTER,
+        }
+    }
+
+    /// What a promote or a failover reports; `None` if the notice does not concern them.
+    pub fn finding(&self) -> Option<Finding> {
+        let rule = self.cause.rule();
+        let text = match (self.cause, &self.subject) {
+            (Cause::Unjoined, Subject::Topic(topic)) => {
+                return Some(Finding::unjoined(topic, &self.text));
+            }
+            _ => self.sentence(),
+        };
+        let kind = rule.failover.unwrap_or(FindingKind::Other);
+        let finding = match rule.promote {
+            Promote::Proceeds => return None,
+            Promote::Warns => Finding::warning(kind, text),
+            Promote::Stops => Finding::blocker(kind, text),
+        };
+        Some(match self.subject.topic() {
+            // The groups that wait for a topic may read any other.
+            Some(topic) if self.cause != Cause::HeldGroups => finding.about(topic),
+            _ => finding,
+        })
+    }
+}
+
+impl From<Notice> for MirrorNotice {
+    fn from(notice: Notice) -> MirrorNotice {
+        let (topic, index) = match notice.subject {
+            Subject::Mirror(_) => (Str::EMPTY, -1),
+            Subject::Topic(topic) => (topic, -1),
+            Subject::Partition(topic, partition) => (topic, partition),
+            Subject::Broker(id) => (Str::EMPTY, id.0),
+        };
+        MirrorNotice {
+            kind: notice.kind,
+            item: notice.item,
+            text: notice.text.into(),
+            since_ms: notice.since_ms.unwrap_or(-1),
+            cause: Str::from_static(notice.cause.rule().name),
+            topic,
+            index,
+            ..Default::default()
+        }
+    }
+}
+
+/// The start of the error message of a partition whose leader cannot use the source.
+pub fn fault_prefix(fault: ConnectFault) -> &'static str {
+    match fault {
+        ConnectFault::NoResponse => "source unreachable",
+        ConnectFault::Credentials => "cannot load the credentials for the source",
+        ConnectFault::Rejected => "cannot authenticate with the source",
+    }
 }

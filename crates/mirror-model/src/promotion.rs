@@ -34,6 +34,3 @@ impl PromoteAction {
         all.into_iter().find(|it| *it as i8 == number)
     }
 }
-
-/// Kind of the notice about a topic that is fenced at the source.
-pub const FENCE_NOTICE: &str = "fence";

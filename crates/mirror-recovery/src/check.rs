@@ -10,7 +10,6 @@ mod facts;
 mod gather;
 mod groups;
 mod local;
-mod notices;
 mod report;
 mod security;
 mod survey;
@@ -27,9 +26,11 @@ use tarn_mirror_control::access::{need, need_broker};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::revision::Caller;
+pub use tarn_mirror_model::check::CheckStatus;
 use tarn_mirror_model::config::check::CheckSettings;
 use tarn_mirror_model::config::comparison::compared_broker_configs;
 use tarn_mirror_model::findings::Finding;
+use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::task::{Task, blocking};
 use tarn_security::acl::Operation::Describe;
 use tarn_security::acl::{Resource, Rights};
@@ -40,7 +41,6 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use self::facts::Facts;
 pub use self::local::{LocalNode, LogDirSpace, Logins};
-pub use self::report::CheckStatus;
 use self::report::Report;
 use self::survey::Survey;
 use crate::verify::results::Results;
@@ -281,6 +281,16 @@ fn evaluate(facts: &Facts, report: &mut Report) {
     cluster::brokers(facts, report);
     cluster::replication(facts, report);
     cluster::node_ids(facts, report);
-    notices::check(facts, report);
+    notices(facts, report);
     configs::check(facts, report);
+}
+
+fn notices(facts: &Facts, report: &mut Report) {
+    for notice in &facts.notices {
+        let is_ignored = notice.cause == Cause::Unjoined && facts.ignored.matches(&notice.item);
+        if !is_ignored && let Some(problem) = notice.cause.rule().problem() {
+            let text = format_args!("{}: {}", notice.item, notice.text);
+            report.add(problem, &[notice.resource()], text);
+        }
+    }
 }

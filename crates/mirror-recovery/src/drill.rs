@@ -24,6 +24,7 @@ use tarn_mirror_control::{durable, stop};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::drill::{DrillAction, PARTITIONS_PER_DECISION};
 use tarn_mirror_model::task::{Task, blocking};
+use tarn_mirror_model::words;
 use tarn_records::mirror_pid_reset;
 use tarn_replica::{AppendOrigin, Partition};
 use tarn_security::acl::Operation::{Alter, Create, Delete, Describe, Read};
@@ -95,9 +96,9 @@ impl Drills {
                 answer.partitions = on_partitions(broker, action, request).await?
             }
             DrillAction::Create => {
-                let count = request.partitions.len();
+                let count = words::count(request.partitions.len(), "partition");
                 let text = format!(
-                    "created {count} partition(s) under the prefix {} by {} from {}",
+                    "created {count} under the prefix {} by {} from {}",
                     request.prefix, caller.principal, caller.address
                 );
                 let creator = caller.principal.clone();
@@ -190,8 +191,8 @@ async fn list_or_delete(
         });
         let ids = found.iter().map(|it| it.topic.id).collect();
         let text = format!(
-            "deleted {} topic(s) under the prefix {} by {} from {}",
-            found.len(),
+            "deleted {} under the prefix {} by {} from {}",
+            words::count(found.len(), "topic"),
             request.prefix,
             caller.principal,
             caller.address

@@ -14,10 +14,8 @@ use tarn_mirror_control::durable::STORE_FAILBACK;
 use tarn_mirror_control::error::{MirrorError, unknown_action};
 use tarn_mirror_control::history::{Event, EventKind, History};
 use tarn_mirror_control::revision::Caller;
-use tarn_mirror_model::failback::{
-    CHECKPOINT_GROUP_PREFIX, FAILBACK_NOTICE, FailbackAction, TOMBSTONES_NOTICE,
-};
-use tarn_mirror_model::notice::Notice;
+use tarn_mirror_model::failback::{CHECKPOINT_GROUP_PREFIX, FailbackAction};
+use tarn_mirror_model::notice::{Cause, Notice};
 use tarn_security::acl::Operation::{Alter, Describe, Read};
 use tarn_security::acl::{Resource, Rights};
 use tarn_types::topics::is_internal;
@@ -174,37 +172,33 @@ pub(crate) fn notices(broker: &Broker, mirror: &Str) -> Vec<Notice> {
             continue;
         }
         let state = FailbackState::of(&image, mirror, topic);
-        if state.is_released {
+        // The applications stay on Kafka, also after a release.
+        if state.is_released && state.phase != FailbackPhase::Finished {
             continue;
         }
         let progress = match state.phase {
             FailbackPhase::NotBegun => None,
-            FailbackPhase::Begun | FailbackPhase::Copying => Some(
+            FailbackPhase::Begun | FailbackPhase::Copying => Some((
+                Cause::FailbackUnfinished,
                 "the failback to Kafka has not finished; if its command is no longer running, run \
                  it again",
-            ),
-            FailbackPhase::Finished => Some(
+            )),
+            FailbackPhase::Finished => Some((
+                Cause::FailbackVerified,
                 "the copy on Kafka is verified, and Kafka's new records are not mirrored yet; the \
                  failback command prints how to resume",
-            ),
+            )),
         };
-        notices.extend(progress.map(|text| Notice {
-            kind: Str::from_static(FAILBACK_NOTICE),
-            item: topic.clone(),
-            text: text.into(),
-            since_ms: state.since_ms,
-        }));
-        if hold_ms > 0 && broker.replicas.is_compacted(&image, topic) {
-            notices.push(Notice {
-                kind: Str::from_static(TOMBSTONES_NOTICE),
-                item: topic.clone(),
-                text: format!(
-                    "tombstones written since the failover are kept {} longer than \
-                     delete.retention.ms, for a failback; tarn mirror failback --release ends this",
-                    span(hold_ms)
-                ),
-                since_ms: -1,
-            });
+        if let Some((cause, text)) = progress {
+            notices.push(Notice::of_topic(cause, topic, text).since(state.since_ms));
+        }
+        if hold_ms > 0 && !state.is_released && broker.replicas.is_compacted(&image, topic) {
+            let text = format!(
+                "tombstones written since the failover are kept {} longer than \
+                 delete.retention.ms, for a failback; tarn mirror failback --release ends this",
+                span(hold_ms)
+            );
+            notices.push(Notice::of_topic(Cause::Tombstones, topic, text));
         }
     }
     notices

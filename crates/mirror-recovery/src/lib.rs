@@ -14,7 +14,7 @@ mod loss;
 mod outlook;
 mod promotion;
 mod readiness;
-pub mod repair;
+mod repair;
 mod topics;
 mod tracker;
 pub mod verify;
@@ -40,7 +40,7 @@ use self::hooks::RecoveryHooks;
 pub use self::loss::Losses;
 pub use self::promotion::Promotions;
 pub use self::readiness::Readiness;
-use self::repair::Repairs;
+pub use self::repair::Repairs;
 pub use self::topics::RecordTopics;
 use self::verify::Verifier;
 

@@ -8,6 +8,7 @@ use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::cuts::Truncations;
 use tarn_mirror_control::replicas::led_by;
 use tarn_mirror_model::findings::{Finding, FindingKind};
+use tarn_mirror_model::words;
 use tarn_wire::Str;
 
 use crate::configs::has_local_retention;
@@ -42,9 +43,10 @@ pub(crate) fn expiring_records<'a>(
         let count = Some(counts.sum::<i64>()).filter(|count| *count > 0)?;
         let limits = logs.first()?.config();
         let text = format!(
-            "Topic {name}: after the failover, retention will delete up to {count} copied \
-             record(s) on broker {}. To keep them, raise retention.ms ({}) or retention.bytes \
+            "Topic {name}: after the failover, retention will delete up to {} on broker {}. \
+             To keep them, raise retention.ms ({}) or retention.bytes \
              ({}) on the destination",
+            words::count(count, "copied record"),
             broker.id(),
             limits.retention_ms,
             limits.retention_bytes

@@ -23,6 +23,7 @@ use tarn_mirror_control::revision::Caller;
 use tarn_mirror_control::store::StateStore;
 use tarn_mirror_model::promotion::PromoteAction;
 use tarn_mirror_model::promotion::fence::SourceFences;
+use tarn_mirror_model::words;
 use tarn_mirror_source::seam::{Source, SourceError};
 use tarn_security::acl::Operation::{Alter, Describe, Read};
 use tarn_security::acl::{Resource, Rights};
@@ -169,7 +170,7 @@ impl Promotions {
             let text = format!("{what} by {} from {}", caller.principal, caller.address);
             self.note_promotion(
                 mirror,
-                format!("{text} ({} topic(s) named)", run.topics.len()),
+                format!("{text} ({} named)", words::count(run.topics.len(), "topic")),
             );
         };
         let step = |name, decision: Step| self.promotion_step(name, &run, decision);
@@ -283,7 +284,8 @@ impl Promotions {
             if let Err(error) = within(PREFLIGHT_MS_MAX, source.create_acls(acls)).await {
                 return failed(error);
             }
-            let text = format!("fenced {} topic(s) at the source", fenced.topics.len());
+            let topics = words::count(fenced.topics.len(), "topic");
+            let text = format!("fenced {topics} at the source");
             self.note_promotion(&run.mirror, text);
             // An abort may have overtaken this request. After an error `leases` tries again.
             let _ = self.lift_released(&run.mirror).await;
@@ -319,7 +321,7 @@ impl Promotions {
             .await?;
             self.note_promotion(
                 mirror,
-                format!("lifted the fence of {} topic(s)", ours.len()),
+                format!("lifted the fence of {}", words::count(ours.len(), "topic")),
             );
         }
         Ok(ours)

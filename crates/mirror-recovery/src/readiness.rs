@@ -12,10 +12,10 @@ use tarn_mirror_control::describe::Describer;
 use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_model::findings::{Finding, FindingKind};
-use tarn_mirror_model::notice::Notice;
-use tarn_mirror_model::promotion::{FENCE_NOTICE, fence};
+use tarn_mirror_model::notice::{Cause, Notice, Subject};
+use tarn_mirror_model::promotion::fence;
 use tarn_mirror_model::task::{Task, blocking};
-use tarn_security::acl::Operation::Describe;
+use tarn_security::acl::Operation::{Alter, Describe};
 use tarn_security::acl::{Resource, Rights};
 use tarn_wire::Str;
 use tarn_wire::messages::describe_mirror_loss_response::FailoverFinding;
@@ -35,6 +35,12 @@ const SOURCE_WAIT_MS_MAX: i32 = 10_000;
 const DISK_WAIT_MIN: Duration = Duration::from_millis(200);
 /// A task that fails for less than this is not reported; a leader election causes such failures.
 const TASK_FAILURE_MIN: Duration = Duration::from_secs(60);
+
+/// The finding of a notice that the preview and the report of a failover list.
+pub(crate) fn failover_finding(notice: &Notice) -> Option<Finding> {
+    notice.cause.rule().failover?;
+    notice.finding()
+}
 
 /// Collects the notices and findings of this broker.
 pub struct Readiness {
@@ -63,15 +69,8 @@ impl Readiness {
         notices.extend(self.repairs.notices(mirror));
         notices.extend(self.verifier.notices(mirror));
         let fences = self.describer.refresher.fences(mirror).into_iter();
-        notices.extend(fences.map(|(item, text)| Notice {
-            kind: Str::from_static(FENCE_NOTICE),
-            item,
-            text,
-            since_ms: -1,
-        }));
-        if self.describer.store.is_name_coordinator(mirror) {
-            notices.extend(crate::failback::notices(&self.broker, mirror));
-        }
+        notices.extend(fences.map(|(topic, text)| Notice::of_topic(Cause::Fence, &topic, text)));
+        notices.extend(crate::failback::notices(&self.broker, mirror));
         let tasks = self.broker.tasks.running();
         notices.extend(tasks.iter().filter_map(|it| self.task_notice(it)));
         notices
@@ -82,12 +81,10 @@ impl Readiness {
     fn task_notice(&self, task: &Task) -> Option<Notice> {
         let failure = task.failure().filter(|_| task.mirror().is_none())?;
         let age = Some(failure.since.elapsed()).filter(|it| *it >= TASK_FAILURE_MIN)?;
-        Some(Notice {
-            kind: Str::from_static("task"),
-            item: format!("{} on broker {}", task.name(), self.broker.id()).into(),
-            text: format!("this background task is failing: {}", failure.reason),
-            since_ms: self.broker.now_ms() - age.as_millis() as i64,
-        })
+        let name = format!("{} on broker {}", task.name(), self.broker.id());
+        let text = format!("this background task is failing: {}", failure.reason);
+        let notice = Notice::new(Cause::Task, Subject::Mirror(name.into()), text);
+        Some(notice.since(self.broker.now_ms() - age.as_millis() as i64))
     }
 
     /// Serves DescribeMirrorLoss for the partitions that this broker leads.
@@ -136,7 +133,8 @@ impl Readiness {
             of_logs,
         );
         hide_groups(&mut response, &caller.rights);
-        response.findings = self.findings(&caller.rights, mirror, &unjoined);
+        let is_preview = !wait.is_zero();
+        response.findings = self.findings(&caller.rights, mirror, &unjoined, is_preview);
         let more = of_configs.into_iter().chain(of_logs);
         response.findings.extend(more.map(FailoverFinding::from));
         Ok(response)
@@ -195,11 +193,24 @@ impl Readiness {
     }
 
     /// Covers all topics of the mirror; the tool selects.
-    fn findings(&self, rights: &Rights, mirror: &Str, unjoined: &[Str]) -> Vec<FailoverFinding> {
-        let notices = self.notices(mirror).into_iter();
-        let mut all: Vec<_> = notices
-            .filter_map(|it| Finding::of_notice(&it.kind, &it.item, &it.text))
-            .collect();
+    fn findings(
+        &self,
+        rights: &Rights,
+        mirror: &Str,
+        unjoined: &[Str],
+        is_preview: bool,
+    ) -> Vec<FailoverFinding> {
+        let mut notices = self.notices(mirror);
+        // Its remedy keeps offsets current for a failover, so it is of no use after one.
+        notices.retain(|notice| is_preview || notice.cause != Cause::HeldGroups);
+        let mut all = Vec::from_iter(notices.iter().filter_map(failover_finding));
+        if is_preview && !rights.may(Alter, Resource::mirror(mirror)) {
+            let text = format!(
+                "You lack the ALTER permission on mirror {mirror}, so the cluster will reject a \
+                 failover or a promote"
+            );
+            all.push(Finding::blocker(FindingKind::Permission, text));
+        }
         let explained = all.iter().filter(|it| it.kind == FindingKind::Join);
         let explained: BTreeSet<Str> = explained.filter_map(|it| it.topic.clone()).collect();
         let new = unjoined.iter().filter(|it| !explained.contains(*it));

@@ -20,7 +20,7 @@ use tarn_log::Integrity;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::history::History;
 use tarn_mirror_control::replicas::led_by;
-use tarn_mirror_model::notice::Notice;
+use tarn_mirror_model::notice::{Cause, Notice, Subject};
 use tarn_mirror_model::task::Task;
 use tarn_mirror_source::seam::DataPlane;
 use tarn_replica::Partition;
@@ -31,9 +31,6 @@ use tokio::task::{JoinError, JoinSet};
 use tracing::{debug, warn};
 
 use self::attempt::Attempt;
-
-/// The kind of the notices, and the label of their count in `tarn_mirror_problems`.
-pub const KIND: &str = "repair";
 
 /// The shortest and the longest time between two checks of the compacted logs.
 const SCAN_INTERVAL: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
@@ -236,15 +233,10 @@ impl Repairs {
             let pending = topic.iter().filter(|it| self.is_pending(it));
             notices.extend(pending.take(room.max(1)).map(|it| self.notice(it)));
             if is_undecided && room > 0 && replicas.keeps_history(&topic[0]) {
-                notices.push(Notice {
-                    kind: Str::from_static("compaction"),
-                    item: topic[0].topic().clone(),
-                    text: "the mirror topic is not compacted, because the mirror predates \
-                        tarn.format.version 3. Finalize the upgrade and set \
-                        mirror.local.compaction to true, or to false to keep the full history"
-                        .into(),
-                    since_ms: -1,
-                });
+                let text = "the mirror topic is not compacted, because the mirror predates \
+                    tarn.format.version 3. Finalize the upgrade and set mirror.local.compaction to \
+                    true, or to false to keep the full history";
+                notices.push(Notice::of_topic(Cause::Uncompacted, topic[0].topic(), text));
             }
         }
         notices
@@ -253,15 +245,12 @@ impl Repairs {
     fn notice(&self, partition: &Partition) -> Notice {
         let running = self.running.lock();
         let status = running.get(&key(partition));
-        Notice {
-            kind: Str::from_static(KIND),
-            item: format!("{}-{}", partition.topic(), partition.index()).into(),
-            text: format!(
-                "compaction removed records that this replica may need, so it may lack keys or \
-                 serve deleted or aborted values until it is repaired: {}",
-                status.map_or("starting", |it| &it.text)
-            ),
-            since_ms: status.map_or(-1, |it| it.since_ms),
-        }
+        let subject = Subject::Partition(partition.topic().clone(), partition.index());
+        let text = format!(
+            "compaction removed records that this replica may need, so it may lack keys or serve \
+             deleted or aborted values until it is repaired: {}",
+            status.map_or("starting", |it| &it.text)
+        );
+        Notice::new(Cause::Repair, subject, text).since(status.map_or(-1, |it| it.since_ms))
     }
 }

@@ -170,6 +170,8 @@ pub enum Reachability {
         since_ms: i64,
         /// The last reason, e.g. `advertised address nohost:9092 of node 1 does not resolve`.
         reason: Str,
+        /// The class of that reason.
+        fault: tarn_client::ConnectFault,
     },
 }
 

@@ -139,12 +139,13 @@ impl Reach {
     }
 
     /// No address of the source could be talked to.
-    pub(crate) fn failed(&self, reason: &str, now_ms: i64) {
+    pub(crate) fn failed(&self, error: &ClientError, now_ms: i64) {
         let mut state = self.0.lock();
         let since_ms = *state.failing_since_ms.get_or_insert(now_ms);
         state.shown = Reachability::Unreachable {
             since_ms,
-            reason: Str::from(text_cut(reason)),
+            reason: Str::from(text_cut(&error.to_string())),
+            fault: error.fault(),
         };
     }
 
@@ -213,7 +214,7 @@ impl SourceClient {
         if let Err(e) = &outcome
             && e.is_connectivity()
         {
-            self.reach.failed(&e.to_string(), now_ms());
+            self.reach.failed(e, now_ms());
         }
         self.note_answer(outcome)
     }
@@ -338,7 +339,12 @@ fn positive_ms(ms: i64) -> Option<Duration> {
 pub fn source_error(e: &ClientError) -> SourceError {
     let text = text_cut(&e.to_string()).to_string();
     match e {
-        ClientError::Unsupported { .. } => SourceError::Unsupported(text),
+        ClientError::Unsupported {
+            api,
+            wanted,
+            offered,
+            ..
+        } => SourceError::Unsupported(format!("{api} {wanted} (it supports {offered})")),
         ClientError::Refused { code, .. } if is_denial(*code) => SourceError::Denied(text),
         e if e.is_connectivity() => SourceError::Unreachable(text),
         _ => SourceError::Other(text),
@@ -480,10 +486,14 @@ mod tests {
         reach.answered();
         reach.broker_failed(10);
         assert_eq!(reach.get(), Reachability::Reachable);
-        reach.failed("nobody answers", 20);
-        let reason = Str::from("nobody answers");
-        let since_ms = 10;
-        assert_eq!(reach.get(), Reachability::Unreachable { since_ms, reason });
+        let error = ClientError::NoBroker(Vec::new());
+        reach.failed(&error, 20);
+        let expected = Reachability::Unreachable {
+            since_ms: 10,
+            reason: error.to_string().into(),
+            fault: tarn_client::ConnectFault::NoResponse,
+        };
+        assert_eq!(reach.get(), expected);
         reach.answered();
         assert_eq!(reach.get(), Reachability::Reachable);
     }
@@ -491,14 +501,14 @@ mod tests {
     /// Whatever a source says is cut before it is kept.
     #[test]
     fn a_long_text_of_a_source_is_cut_at_the_door() {
-        let text = "\u{20ac}".repeat(20_000);
+        let error = ClientError::BadAddress("\u{20ac}".repeat(20_000));
         let reach = Reach::new();
-        reach.failed(&text, 1);
+        reach.failed(&error, 1);
         let Reachability::Unreachable { reason, .. } = reach.get() else {
             panic!("unreachable");
         };
         assert!(reason.len() <= 1024 && reason.len() > 1000);
-        let error = source_error(&ClientError::NoBroker(text));
+        let error = source_error(&error);
         assert!(error.to_string().len() <= 1024);
     }
 }

@@ -21,7 +21,7 @@ mod scram;
 mod tests;
 
 pub use authenticator::{Authenticator, Identity, Rejection, ServerExchange, ServerStep};
-pub use jaas::options as jaas_options;
+pub use jaas::{options as jaas_options, with_password as jaas_with_password};
 pub use login::{ClientExchange, Login, LoginError};
 pub use mechanism::Mechanism;
 pub use rules::LoginRules;

@@ -247,6 +247,12 @@ impl Config {
         value_of(&self.set, key.name())?.as_i64()
     }
 
+    /// `mirror.source.allowed.addresses`.
+    pub(crate) fn source_addresses(&self) -> Vec<String> {
+        let addresses = self.text(keys::MIRROR_SOURCE_ALLOWED_ADDRESSES);
+        tarn_metadata::config::split_list(addresses.unwrap_or_default())
+    }
+
     /// Value of an integer key.
     pub(crate) fn number(&self, key: Key<i64>) -> i64 {
         let number = value_of(&self.set, key.name()).and_then(|value| value.as_i64());

@@ -45,6 +45,8 @@ pub struct ConsoleSettings {
     pub broker_tls: Option<ClientTls>,
     /// Its password mechanisms; none if it does not authenticate.
     pub mechanisms: Vec<Mechanism>,
+    /// `mirror.source.allowed.addresses`.
+    pub source_addresses: Vec<String>,
 }
 
 impl ConsoleListener {
@@ -85,6 +87,7 @@ impl ConsoleListener {
             },
             broker_tls,
             mechanisms: console.mechanisms.clone(),
+            source_addresses: config.source_addresses(),
         };
         let http = HttpListener {
             name: CONSOLE_LISTENER_NAME,

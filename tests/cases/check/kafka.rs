@@ -141,7 +141,10 @@ fn each_planted_fault_changes_its_item_and_a_healthy_mirror_has_no_warning() {
 
 fn healthy(world: &World) {
     let tool = &world.tool;
-    tool.expect_details("verify=warn", &[("verify", "orders: 1 partition(s) never")]);
+    tool.expect_details(
+        "verify=warn",
+        &[("verify", "orders: 1 partition was never")],
+    );
     assert_eq!(tool.run("check m --strict").code, 4);
     tool.ok("verify m");
     assert_eq!(tool.check("").item("verify")["status"], "pass");
@@ -153,7 +156,7 @@ fn healthy(world: &World) {
     assert!(report.has("node-ids", "Shared ids: 1"), "{}", report.0);
     let text = tool.ok("check m --strict");
     assert!(
-        text.starts_with("Mirror m is ready for a failover\n"),
+        text.contains("\n\nMirror m is ready for a failover\n"),
         "{text}"
     );
     assert!(
@@ -314,10 +317,7 @@ fn a_difference(world: &World) {
     file.write_all_at(b"rotten", 100).unwrap();
     assert_eq!(tool.run("verify m").code, 3);
     file.write_all_at(&good, 0).unwrap();
-    tool.expect_details(
-        "verify=fail",
-        &[("verify", "orders: 1 partition(s) differ")],
-    );
+    tool.expect_details("verify=fail", &[("verify", "orders: 1 partition differs")]);
     tool.ok("verify m --from 9");
     tool.expect("verify=fail");
     tool.ok("verify m");

@@ -16,10 +16,10 @@ use crate::security::acls::create_topic;
 const JSON: &str = "Host: localhost\r\nContent-Type: application/json";
 
 /// The port of a console.
-struct Console(u16);
+pub(super) struct Console(u16);
 
 impl Console {
-    fn start() -> (Tarn, Console) {
+    pub(super) fn start() -> (Tarn, Console) {
         let console = Console(free_port());
         let tarn = Tarn::start_with(&[
             (
@@ -27,6 +27,7 @@ impl Console {
                 &format!("http://127.0.0.1:{}", console.0),
             ),
             ("console.allowed.hosts", "dr.example"),
+            ("mirror.describe.configs.sensitive.values", "true"),
             ("mirror.state.topic.num.partitions", "1"),
             ("offsets.topic.num.partitions", "1"),
         ]);
@@ -47,14 +48,14 @@ impl Console {
     }
 
     /// The body, or the error with its status.
-    fn call(&self, method: &str, path: &str, body: &str) -> Result<Value, String> {
+    pub(super) fn call(&self, method: &str, path: &str, body: &str) -> Result<Value, String> {
         match self.send(&format!("{method} /api/v1/{path}"), JSON, body) {
             (200, _, body) => Ok(serde_json::from_str(&body).unwrap()),
             (status, _, body) => Err(format!("{status} {body}")),
         }
     }
 
-    fn post(&self, path: &str, body: Value) -> Result<Value, String> {
+    pub(super) fn post(&self, path: &str, body: Value) -> Result<Value, String> {
         self.call("POST", path, &body.to_string())
     }
 
@@ -175,6 +176,21 @@ fn requests_from_other_sites_and_bad_input_are_rejected() {
             r#""action":"create","all":"secret""#,
             "Invalid value at line 1",
         ),
+        (r#""action":"configure""#, "a config to set or to delete"),
+        (
+            r#""action":"configure","password":"secret""#,
+            "both a user and a password",
+        ),
+        // A failback neither reaches another address nor reads a file of the node.
+        (
+            r#""action":"failback","all":true,"source":"localhost:1""#,
+            "does not take source",
+        ),
+        (
+            r#""action":"failback","all":true,
+                "config":"security.protocol=SSL\nssl.truststore.location=/server.pem""#,
+            "only inline values",
+        ),
         (&" ".repeat(256 << 10), "413"),
     ] {
         let error = console.call("POST", "plans", &format!(r#"{{"mirror":"m",{fields}}}"#));
@@ -238,6 +254,9 @@ fn a_job_runs_once_needs_its_confirmation_and_rolls_back_at_a_shutdown() {
     let create = json!({"action": "create", "mirror": "n", "source": source.bootstrap(),
         "config": config});
     let rejected = console.post("plans", create).unwrap_err();
+    assert!(rejected.contains("on the destination: own"), "{rejected}");
+    let edit = json!({"action": "configure", "mirror": "m", "config": config});
+    let rejected = console.post("plans", edit).unwrap_err();
     assert!(rejected.contains("on the destination: own"), "{rejected}");
 
     // Adding it again truncates what was written here, but never more than the preview showed.

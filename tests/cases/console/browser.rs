@@ -3,6 +3,7 @@
 
 use serde_json::{Value, json};
 use tarn_tests::cluster::TarnCluster;
+use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::pki::{Authority, Store};
 use tarn_tests::ports::{free_port, placements};
@@ -53,20 +54,30 @@ fn start_nodes(authority: &Authority, ports: [u16; 3]) -> TarnCluster {
 }
 
 #[test]
-fn an_operator_fails_over_from_a_killed_kafka_in_a_browser() {
+fn an_operator_fails_over_from_a_killed_kafka_and_back_in_a_browser() {
     let Some(browser) = Browser::install() else {
         return;
     };
     let (authority, ports) = (Authority::new("ca"), [(); 3].map(|()| free_port()));
-    let (mut kafka, mut nodes) = (Kafka::start(), start_nodes(&authority, ports));
+    let source = Settings::default()
+        .listener("USERS", "SASL_PLAINTEXT")
+        .set("sasl.enabled.mechanisms", "PLAIN")
+        .set(
+            "listener.name.users.plain.sasl.jaas.config",
+            "org.apache.kafka.common.security.plain.PlainLoginModule required \
+             user_mirror=\"source-secret\";",
+        );
+    let mut kafka = Kafka::start_with(KAFKA_CURRENT, &source.pairs());
+    let mut nodes = start_nodes(&authority, ports);
     let world = json!({
         "consoles": ports.map(|port| format!("https://localhost:{port}/")),
-        "source": kafka.bootstrap(),
+        "source": source.bootstrap("USERS"),
         "password": PASSWORD,
     });
     browser.run("scenario.js", &world, |cluster, operation, fields| {
         match (cluster, operation) {
             ("kafka", "kill") => kafka.kill(),
+            ("kafka", "restart") => kafka.restart(),
             ("tarn", "kill") => nodes.node(fields["node"].as_i64().unwrap() as i32).kill(),
             ("kafka", _) => return kafka.cluster().call(operation, fields),
             _ => return nodes.cluster().call(operation, fields),

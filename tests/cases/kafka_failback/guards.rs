@@ -263,6 +263,8 @@ fn the_documented_permissions_are_enough() {
                 .ok_or(text)
         });
     };
+    let status = format!("status m --command-config {file}");
+    await_output(&status, 1, "you lack the DESCRIBE permission");
     let on_topics = ["read topic t*", "describe_configs topic t*"];
     allow(tarn.port(), &on_topics);
     allow(
@@ -277,7 +279,7 @@ fn the_documented_permissions_are_enough() {
     allow(kafka.port(), &["read group app"]);
     await_output(&line, 1, "on Kafka: TOPIC_AUTHORIZATION_FAILED");
     allow(kafka.port(), &["write topic t*"]);
-    await_output(&line, 0, "Copied and verified 10 record(s)");
+    await_output(&line, 0, "Copied and verified 10 records");
     assert_eq!(committed(&kafka.cluster(), "app", (&topic, 0)), 15);
     allow(tarn.port(), &["alter mirror m", "alter_configs mirror m"]);
     allow(

@@ -221,6 +221,6 @@ fn memory_does_not_grow_with_partitions_or_records() {
     });
     let output = running.output();
     println!("peak {peak} KiB\n{output}");
-    assert!(output.contains(&format!("Copied and verified {records} record(s)")));
+    assert!(output.contains(&format!("Copied and verified {records} records")));
     assert!((1..128 << 10).contains(&peak));
 }

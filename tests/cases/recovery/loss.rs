@@ -306,13 +306,13 @@ fn the_loss_is_known_after_restarts_and_a_leader_change_and_exact_when_the_sourc
     let preview = run(&cluster, "--remove --topic t --dry-run");
     assert_eq!(preview.stdout, "t\n");
     assert!(
-        preview.stderr.contains("now loses at least 764 records"),
+        preview.stderr.contains("now loses at least 764 offsets"),
         "{preview:?}"
     );
     // The table waits only briefly; a remove can be repeated.
     wait::until(SETTLE_LIMIT, "the table follows the failover", || {
         let said = run(&cluster, "--remove --topic t --wait").stderr;
-        said.contains("The failover lost at least 764 records")
+        said.contains("The failover lost at least 764 offsets")
             .then_some(())
             .ok_or(said)
     });
@@ -326,7 +326,7 @@ fn the_loss_is_known_after_restarts_and_a_leader_change_and_exact_when_the_sourc
     }
     let history = run(&cluster, "--history").stdout;
     assert!(
-        history.contains("Only at the source: 769 records"),
+        history.contains("Only at the source: 769 offsets"),
         "{history}"
     );
     println!("{}{history}", preview.stderr);

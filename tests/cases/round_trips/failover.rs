@@ -117,21 +117,12 @@ fn lose_kafka(scene: &mut Scene<'_>, trip: &Trip) -> Snapshot {
     scene.kafka.settled(None)
 }
 
-/// The lost offsets of each partition. A dry run lists those that it would truncate separately.
-fn predicted(report: &Value, is_consistent: bool) -> BTreeMap<String, i64> {
-    let mut losses = BTreeMap::new();
-    for row in items(&report["loss"]["partitions"]) {
-        let partition = partition_of(row);
-        let mut points = items(&report["consistency"]["partitions"]).iter();
-        let point = points.find(|point| is_consistent && partition_of(point) == partition);
-        let after_point =
-            |point: &Value| Some(row["sourceEnd"].as_i64()? - point["offset"].as_i64()?);
-        let lost = row["lost"].as_i64().max(point.and_then(after_point));
-        if let Some(lost @ 1..) = lost {
-            losses.insert(partition.to_string(), lost);
-        }
-    }
-    losses
+/// The lost offsets of each partition.
+fn predicted(report: &Value) -> BTreeMap<String, i64> {
+    let rows = items(&report["loss"]["partitions"]).iter();
+    let losses =
+        rows.filter_map(|row| Some((partition_of(row).to_string(), row["lost"].as_i64()?)));
+    losses.filter(|(_, lost)| *lost > 0).collect()
 }
 
 fn partition_of(row: &Value) -> Partition {
@@ -149,7 +140,7 @@ fn fail_over(scene: &mut Scene<'_>, mirror: &str, is_consistent: bool) -> Result
     let mut last = None;
     let preview = wait::until(LIMIT, "two dry runs agree", || {
         let preview = scene.standby.run(&format!("{line} --dry-run"));
-        let figures = (preview.code, predicted(&preview.report, is_consistent));
+        let figures = (preview.code, predicted(&preview.report));
         if last.replace(figures.clone()).as_ref() == Some(&figures) {
             return Ok(preview);
         }
@@ -157,10 +148,7 @@ fn fail_over(scene: &mut Scene<'_>, mirror: &str, is_consistent: bool) -> Result
         Err(format!("{figures:?}"))
     });
     let result = scene.standby.run(&format!("{line} --yes"));
-    let (expected, actual) = (
-        predicted(&preview.report, is_consistent),
-        predicted(&result.report, is_consistent),
-    );
+    let (expected, actual) = (predicted(&preview.report), predicted(&result.report));
     if preview.code != result.code || (result.code == 0 && expected != actual) {
         let codes = [preview.code, result.code];
         let detail = format!("{line}: {expected:?} became {actual:?}, with exit codes {codes:?}");

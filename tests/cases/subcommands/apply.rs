@@ -51,7 +51,7 @@ fn a_file_is_checked_whole_shown_as_a_diff_and_applied_once() {
     );
     assert!(!json(tarn, &dry_run).to_string().contains("s3cret"));
     assert_eq!(json(tarn, "list"), json!({"mirrors": []}));
-    assert_eq!(text(tarn, APPLY), format!("{diff}Changed 1 mirror(s).\n"));
+    assert_eq!(text(tarn, APPLY), format!("{diff}Changed 1 mirror.\n"));
     assert_eq!(states(tarn), json!([{"MIRRORING": 1}]));
     tarn.await_caught_up(&kafka.cluster(), &first, 1, SOON);
     let secret = json!({"key": "ssl.key.password", "change": "rewrite", "from": null, "to": null,
@@ -91,7 +91,7 @@ fn a_file_is_checked_whole_shown_as_a_diff_and_applied_once() {
     );
     assert_eq!(
         text(tarn, APPLY),
-        format!("{diff}{rest}Changed 1 mirror(s).\n")
+        format!("{diff}{rest}Changed 1 mirror.\n")
     );
     assert_eq!(
         text(tarn, APPLY),

@@ -75,7 +75,7 @@ fn starts_at_a_time(kafka: &Kafka) {
     wait::until(SOON, "the group in the preview of a failover", || {
         let preview = shell(&tarn, "tarn mirror failover m --all --dry-run");
         let preview = preview.stdout + &preview.stderr;
-        let is_named = preview.contains("groups skip up to 1 offset(s)");
+        let is_named = preview.contains("groups skip up to 1 offset before");
         is_named.then_some(()).ok_or(preview)
     });
     assert_has(

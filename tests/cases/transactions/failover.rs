@@ -290,7 +290,7 @@ fn a_plain_failover_names_what_it_tears() {
             .tarn
             .mirrors_ok(&["--history", "--mirror", "m", "--kind", "failover"]);
         history
-            .contains("torn 1 transaction(s)")
+            .contains("torn 1 transaction:")
             .then_some(())
             .ok_or(history)
     });

@@ -172,7 +172,13 @@ impl Failback<'_> {
     /// Connects to Kafka, and adds the topics that were created on Tarn.
     async fn plan_topics(&mut self, selection: &Topics) -> Result<Brokers> {
         let (target, security) = (&self.report.target, &self.options.security);
-        let cluster = target::connect(target, security, &self.mirror).await?;
+        let cluster = target::connect(
+            target,
+            security,
+            &self.options.allowed_addresses,
+            &self.mirror,
+        )
+        .await?;
         let id = cluster.options().cluster_id.as_ref();
         self.report.target_cluster_id = id.map(Str::to_string);
         let (kafka, fence) = (self.brokers("Kafka", cluster), self.fence.clone());

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use tarn_mirror_model::state::MirrorState;
+use tarn_mirror_model::words::subject;
 
 use super::brokers::{Brokers, Key, Result, label};
 use super::checkpoint::{self, Checkpoint};
@@ -55,9 +56,9 @@ impl Resume<'_> {
         match cancellation.unless_aborted(finish).await?.len() {
             0 => Ok(()),
             count => Err(AdminError::Differs(format!(
-                "Mirroring has resumed, but {count} partition(s) were written to on Tarn after the \
-                 verification. Kafka does not have these records. Export them with: tarn mirror \
-                 truncated export {}",
+                "Mirroring has resumed, but {} written to on Tarn after the verification. Kafka \
+                 does not have these records. Export them with: tarn mirror truncated export {}",
+                subject(count, "partition", ["was", "were"]),
                 self.mirror
             ))),
         }
@@ -89,16 +90,27 @@ impl Resume<'_> {
         // An abort waits for the response, or the withdrawal could overtake this request.
         let consent = self.alter(ConfigChange::Set(CONSENT.into(), "true".into()));
         cancellation.unless_abandoned(consent).await?;
-        let add = self.tarn.retrying(|| async {
-            // A broker that asks for the consent has not replayed it yet.
-            self.add(names, verified).await.map_err(|error| {
-                match error.to_string().contains(CONSENT) {
-                    true => error.into_retriable(),
-                    false => error,
-                }
-            })
-        });
+        let add = async {
+            self.tarn.retrying(|| self.check_consent()).await?;
+            self.tarn.retrying(|| self.add(names, verified)).await
+        };
         cancellation.unless_aborted(add).await
+    }
+
+    /// Fails while a broker has not replayed the consent. One that is down replays it before it
+    /// leads a partition again.
+    async fn check_consent(&self) -> Result<()> {
+        for broker in self.admin.brokers().await? {
+            let value = self.admin.mirror_config_at(broker, self.mirror, CONSENT);
+            if value
+                .await
+                .is_ok_and(|value| value.as_deref() != Some("true"))
+            {
+                let text = format!("broker {broker} has not replayed {CONSENT}");
+                return Err(AdminError::Retriable(text));
+            }
+        }
+        Ok(())
     }
 
     async fn add(&self, names: &[String], verified: &BTreeMap<Key, Checkpoint>) -> Result<()> {

@@ -27,9 +27,16 @@ const QUOTA_SECONDS_PER_BATCH: f64 = 2.0;
 pub(super) async fn connect(
     bootstrap: &str,
     security: &ClientSecurity,
+    allowed_addresses: &[String],
     mirror: &MirrorRow,
 ) -> Result<Cluster> {
-    let probe = cluster_client(bootstrap, security).map_err(|_| {
+    let client = |bootstrap| {
+        Result::Ok(Cluster::new(ClusterOptions {
+            allowed_addresses: allowed_addresses.to_vec(),
+            ..cluster_client(bootstrap, security)?.options().clone()
+        }))
+    };
+    let probe = client(bootstrap).map_err(|_| {
         let message = format!("Invalid --to-bootstrap-server: '{bootstrap}' is not HOST:PORT");
         AdminError::InvalidArgument(message)
     })?;
@@ -52,7 +59,7 @@ pub(super) async fn connect(
     let found = cluster_id(&probe).await.map_err(unreachable)?;
     let expected = mirror.source_cluster_id.as_str();
     if found.as_deref() != Some(expected) && bootstrap != mirror.source_bootstrap {
-        let source = cluster_client(&mirror.source_bootstrap, security)?;
+        let source = client(&mirror.source_bootstrap)?;
         let id = tokio::time::timeout(SOURCE_PROBE_LIMIT, cluster_id(&source)).await;
         if matches!(id, Ok(Ok(Some(id))) if id.as_str() == expected) {
             return Err(AdminError::Precondition(format!(

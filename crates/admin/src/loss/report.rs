@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::Serialize;
-use tarn_mirror_model::findings::{Finding, MISSING_STATE};
+use tarn_mirror_model::findings::{Finding, FindingKind, MISSING_STATE};
 use tarn_mirror_model::state::MirrorState;
+use tarn_mirror_model::words::count;
 use tarn_wire::Str;
 use tarn_wire::messages::DescribeMirrorLossResponse;
 use tarn_wire::messages::describe_mirror_loss_response::MirrorLossPartition;
 
+use crate::consistent::Consistency;
 use crate::describe::parse_state;
 use crate::format::{known, span, utc};
 
@@ -192,40 +194,77 @@ impl Loss {
         self.rows.len() - self.known_rows().count()
     }
 
-    /// The totals, one sentence a line.
-    pub fn summary(&self) -> Vec<String> {
-        let (all, mut lines) = (self.rows.len(), Vec::new());
-        let oldest_ms = self
-            .known_rows()
-            .map(|row| row.source_end_at_ms.unwrap_or(-1))
-            .min();
-        if let Some((lost, as_of)) = self.lost().zip(oldest_ms.map(utc)) {
-            let behind = self.known_rows().filter(|row| row.lost > Some(0)).count();
-            let loss = format!("{lost} records in {behind} of {all} partitions, as of {as_of}.");
-            let blind = span(
-                self.known_rows()
-                    .filter_map(|row| row.blind_ms)
-                    .max()
-                    .unwrap_or(-1),
-            );
-            if self.partitions().all(|row| row.exact) {
-                lines.push(format!("Only at the source: {loss}"));
-            } else {
-                let (verb, until) = match self.has_failed_over() {
-                    true => ("The failover lost", "the failover"),
-                    false => ("A failover now loses", "now"),
-                };
-                lines.push(format!("{verb} at least {loss}"));
-                lines.push(format!(
-                    "Records that the source acknowledged after that ({blind} until {until}) are \
-                     not counted."
-                ));
+    /// Counts what a consistent failover at `point` would truncate as lost.
+    pub(crate) fn truncate_to(&mut self, point: &Consistency) {
+        for truncated in &point.partitions {
+            let key = (Str::from(&truncated.topic), truncated.partition);
+            let Some(row) = self.rows.get_mut(&key) else {
+                continue;
+            };
+            if row.local_end > Some(truncated.offset) {
+                row.local_end = Some(truncated.offset);
+                row.lost = (row.source_end).and_then(|end| distance(truncated.offset..end));
+                row.lost_ms = None;
             }
         }
-        if let unknown @ 1.. = self.unknown() {
+    }
+
+    /// Whether the caller lacks a permission, so that the cluster will reject the change.
+    pub fn is_denied(&self) -> bool {
+        let mut findings = self.findings.iter();
+        findings.any(|finding| finding.kind == FindingKind::Permission)
+    }
+
+    fn is_exact(&self) -> bool {
+        self.partitions().all(|row| row.exact)
+    }
+
+    /// The total in one sentence; `None` if the loss of no partition is known.
+    pub fn headline(&self) -> Option<String> {
+        let times = self.known_rows().map(|row| row.source_end_at_ms);
+        let as_of = utc(times.min()?.unwrap_or(-1));
+        let behind = self.known_rows().filter(|row| row.lost > Some(0)).count();
+        let (lost, all) = (self.lost()?, count(self.rows.len(), "partition"));
+        let loss = format!(
+            "{} in {behind} of {all}, as of {as_of}.",
+            count(lost, "offset")
+        );
+        let verb = match self.has_failed_over() {
+            true => "The failover lost",
+            false => "A failover now loses",
+        };
+        Some(match lost {
+            0 if self.is_exact() => format!("Nothing is only at the source, as of {as_of}."),
+            _ if self.is_exact() => format!("Only at the source: {loss}"),
+            0 if self.unknown() > 0 => {
+                format!("{verb} nothing in the partitions whose loss is known, as of {as_of}.")
+            }
+            0 => format!("{verb} nothing that the source had reported by {as_of}."),
+            _ => format!("{verb} at least {loss}"),
+        })
+    }
+
+    /// The totals, one sentence a line.
+    pub fn summary(&self) -> Vec<String> {
+        let all = count(self.rows.len(), "partition");
+        let mut lines = Vec::from_iter(self.headline());
+        if !lines.is_empty() && !self.is_exact() {
+            let blind_ms = self.known_rows().filter_map(|row| row.blind_ms).max();
+            let blind = span(blind_ms.unwrap_or(-1));
+            let until = match self.has_failed_over() {
+                true => "the failover",
+                false => "now",
+            };
             lines.push(format!(
-                "The loss of {unknown} of {all} partitions is not known."
+                "Records that the source acknowledged after that ({blind} until {until}) are not \
+                 counted."
             ));
+        }
+        if self.lost() > Some(0) {
+            lines.push("Offsets include transaction markers and aborted records.".into());
+        }
+        if let unknown @ 1.. = self.unknown() {
+            lines.push(format!("The loss of {unknown} of {all} is not known."));
         }
         if !self.has_all_leaders() {
             lines.push("Where STATE is -, no leader of the partition has responded.".into());

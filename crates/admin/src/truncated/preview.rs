@@ -68,6 +68,8 @@ pub struct TruncationPreview {
     pub partitions: Vec<PlannedTruncation>,
     #[serde(skip)]
     problems: Vec<String>,
+    #[serde(skip)]
+    mirror: String,
 }
 
 impl TruncationPreview {
@@ -79,6 +81,14 @@ impl TruncationPreview {
     /// Fails if a partition could not be previewed, or would be blocked.
     pub fn outcome(&self) -> Result<(), AdminError> {
         let mut problems = self.problems.clone();
+        let mut rows = self.partitions.iter();
+        if rows.any(|row| row.obstacle.is_some() && row.records > Some(0)) {
+            problems.push(format!(
+                "This cluster has records that the source does not have. If they were written \
+                 after a failover, return them to Kafka first: tarn mirror failback {} --all",
+                self.mirror
+            ));
+        }
         for row in &self.partitions {
             let name = format!("{}-{}", row.topic, row.partition);
             problems.extend(
@@ -110,6 +120,7 @@ impl Admin {
         Ok(TruncationPreview {
             partitions,
             problems,
+            mirror: mirror.into(),
         })
     }
 }

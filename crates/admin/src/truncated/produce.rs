@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use tarn_client::{Cluster, MetadataTopics};
+use tarn_mirror_model::words::count;
 use tarn_records::{BatchBuilder, BatchHeader, Header, Record};
 use tarn_types::NodeId;
 use tarn_wire::messages::ProduceRequest;
@@ -111,8 +112,10 @@ impl Producer {
         while let Err(why) = self.attempt(index, &request).await {
             if !why.is_retriable() || Instant::now() >= deadline {
                 return Err(AdminError::failed(format!(
-                    "Cannot produce truncation {} to {}-{index} after {} record(s) in all: {why}",
-                    saved.id, self.topic, self.produced
+                    "Cannot produce truncation {} to {}-{index} after {} in all: {why}",
+                    saved.id,
+                    self.topic,
+                    count(self.produced, "record")
                 )));
             }
             tokio::time::sleep(RETRY_PAUSE).await;

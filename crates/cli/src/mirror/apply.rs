@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use serde_json::json;
 use tarn_admin::apply::MirrorsFile;
+use tarn_mirror_model::words::count;
 
 use super::arguments::Common;
 use super::console::Console;
@@ -66,7 +67,7 @@ pub(super) async fn run(it: &Apply, common: &Common, console: &Console) -> Resul
     }
     match changed {
         0 => console.report((), "No changes.\n"),
-        _ => console.report((), &format!("Changed {changed} mirror(s).\n")),
+        _ => console.report((), &format!("Changed {}.\n", count(changed, "mirror"))),
     }
     Ok(())
 }

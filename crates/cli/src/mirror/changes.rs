@@ -2,9 +2,10 @@
 
 use serde_json::json;
 use tarn_admin::{
-    Action, AdminError, ChangePlan, ChangeReport, ErrorKind, Loss, PromoteOptions, TopicChange,
-    Topics, TruncationPreview, finding_lines, report_wait,
+    Action, AdminError, ChangePlan, ErrorKind, Limits, Loss, PromoteOptions, PromotePlan,
+    TopicChange, Topics, finding_lines,
 };
+use tarn_mirror_model::words::count;
 
 use super::arguments::{Add, Failover, Promote, Reversible, Target, Unfence};
 use super::session::{Session, within};
@@ -49,11 +50,10 @@ impl Session<'_> {
         self.summary(plan, words(plan.change.action)[0], &plan.expected.topics)
     }
 
-    /// Plans a change that is all or nothing: one rejected topic rejects it.
-    async fn plan_all(&self, change: TopicChange, dry_run: bool) -> Result<ChangePlan, CliError> {
+    async fn plan(&self, change: TopicChange, dry_run: bool) -> Result<ChangePlan, CliError> {
         self.begin_change(&change.mirror, dry_run);
         let plan = self.step(self.admin.plan(change)).await?;
-        if let Err(error) = plan.expected.outcome(plan.change.action) {
+        if let Err(error) = plan.check() {
             self.console
                 .record(json!({"topics": [], "failed": plan.expected.failed}));
             return Err(unchanged(&error));
@@ -61,38 +61,30 @@ impl Session<'_> {
         Ok(plan)
     }
 
-    async fn apply(&self, plan: &ChangePlan, no_wait: bool) -> Result<(), CliError> {
-        let wait = (!no_wait).then(|| self.step_limit());
-        let apply = async { Ok(self.admin.apply(plan, wait).await) };
-        // The wait has its own limit and a better message, so this one must not end it.
-        let limit = self
-            .step_limit()
-            .saturating_mul(2)
-            .saturating_add(LOSS_REPORT_TIME);
-        self.report_change(plan, &within(Some(limit), apply).await?, String::new())
-    }
-
-    /// `details` follow the summary of the topics.
-    fn report_change(
-        &self,
-        plan: &ChangePlan,
-        report: &ChangeReport,
-        details: String,
-    ) -> Result<(), CliError> {
-        let (action, torn) = (plan.change.action, report.consistency.as_ref());
-        let mut text = self.summary(plan, words(action)[1], &report.topics) + &details;
-        text += &render::torn_transactions(torn, self.console.layout);
-        if let Some(loss) = &report.loss {
-            text += &render::loss(loss, self.console.layout);
-            if loss.is_partial {
-                let mirror = &plan.change.mirror;
-                text += &format!(
-                    "For the final report: tarn mirror history {mirror} --kind failover\n"
-                );
-            }
+    async fn run(&self, plan: &ChangePlan, no_wait: bool) -> Result<(), CliError> {
+        let (change, retry) = (&plan.change, self.step_limit());
+        let wait = (!no_wait).then_some(retry);
+        // The wait and the retries have their own limits and better messages, so this one must not
+        // end them.
+        let limit = retry.saturating_mul(2).saturating_add(LOSS_REPORT_TIME);
+        let run = self.admin.run(plan, Limits { wait, retry });
+        let report = within((!change.consistent).then_some(limit), run).await?;
+        if change.consistent
+            && let Some(unknown) = report.consistency.as_ref().filter(|it| !it.available)
+        {
+            self.console.record(&report);
+            unknown.outcome()?;
         }
-        self.console.report(report, &text);
-        Ok(report.outcome(action)?)
+        let mut text = self.summary(plan, words(change.action)[1], &report.topics);
+        text += &render::failover::cost(&report, change.consistent, self.console.layout);
+        if report.loss.as_ref().is_some_and(|loss| loss.is_partial) {
+            let mirror = &change.mirror;
+            text +=
+                &format!("For the final report: tarn mirror history {mirror} --kind failover\n");
+        }
+        text += &render::failover::next_steps(&report);
+        self.console.report(&report, &text);
+        Ok(report.outcome(change.action)?)
     }
 
     pub(super) async fn pause_or_resume(
@@ -100,16 +92,16 @@ impl Session<'_> {
         it: &Reversible,
         action: Action,
     ) -> Result<(), CliError> {
-        let plan = self
-            .plan_all(change(&it.target, action)?, it.dry_run)
-            .await?;
+        let plan = self.plan(change(&it.target, action)?, it.dry_run).await?;
         if it.dry_run {
             self.console.dry_run(&plan.expected, &self.plan_text(&plan));
             return Ok(());
         }
-        self.apply(&plan, it.no_wait).await
+        self.run(&plan, it.no_wait).await
     }
 
+    /// Its previews take as long as there are partitions, so only an explicit `--timeout` limits
+    /// them.
     pub(super) async fn add(&self, it: &Add) -> Result<(), CliError> {
         it.exclude
             .iter()
@@ -119,110 +111,80 @@ impl Session<'_> {
             replication_factor: it.replication_factor,
             ..change(&it.target, Action::Add)?
         };
-        let plan = self.plan_all(change, it.confirm.dry_run).await?;
-        let preview = self.preview_truncation(&plan).await?;
-        self.console.record(json!({"truncation": preview}));
-        let cost = match preview.records() {
+        let mut plan = self.plan(change, it.confirm.dry_run).await?;
+        let preview = self.admin.preview(&mut plan, self.step_limit());
+        let previewed = within(self.timeout, preview).await;
+        let Some(truncation) = &plan.expected.truncation else {
+            return previewed;
+        };
+        self.console.record(json!({"truncation": truncation}));
+        let cost = match truncation.records() {
             0 => String::new(),
             records => format!(
-                "Truncate {records} record(s) that the source does not have.\nThey are saved \
-                 first, unless mirror.cut.max.bytes is 0: see 'tarn mirror truncated'.\n\n{}",
-                render::truncation_preview(&preview, self.console.layout)
+                "Truncate {} that the source does not have.\nThey are saved first, unless \
+                 mirror.cut.max.bytes is 0: see 'tarn mirror truncated'.\n\n{}",
+                count(records, "record"),
+                render::truncation_preview(truncation, self.console.layout)
             ),
         };
-        if let Err(error) = preview.outcome() {
+        if let Err(error) = truncation.outcome() {
             eprint!("{cost}");
             return Err(unchanged(&error));
         }
         if it.confirm.dry_run || !cost.is_empty() {
-            let text = self.plan_text(&plan) + &cost;
+            let text = render::failover::lead(&plan.expected) + &self.plan_text(&plan) + &cost;
             if !self.console.approve(&it.confirm, &plan.expected, &text)? {
                 return Ok(());
             }
             if it.confirm.yes {
                 eprint!("{cost}");
-            } else if self.preview_truncation(&plan).await? != preview {
+            } else if !within(self.timeout, self.admin.is_preview_current(&plan)).await? {
                 let message = "The logs changed while you confirmed. Nothing was changed. Stop the \
                                producers and run the command again.";
                 return Err(CliError::new(ErrorKind::NotConfirmed, message));
             }
         }
-        self.apply(&plan, it.no_wait).await
+        self.run(&plan, it.no_wait).await
     }
 
-    /// It takes as long as there are partitions, so only an explicit `--timeout` limits it.
-    async fn preview_truncation(&self, plan: &ChangePlan) -> Result<TruncationPreview, CliError> {
-        let (mirror, topics) = (&plan.change.mirror, &plan.expected.topics);
-        within(self.timeout, self.admin.preview_truncation(mirror, topics)).await
-    }
-
-    /// A rejected topic does not hold up the others, and neither does an incomplete loss report.
     pub(super) async fn failover(&self, it: &Failover) -> Result<(), CliError> {
-        if it.consistent {
-            return self.consistent_failover(it).await;
-        }
-        self.begin_change(&it.target.mirror, it.confirm.dry_run);
-        let mut plan = self
-            .step(self.admin.plan(change(&it.target, Action::Failover)?))
-            .await?;
+        let change = TopicChange {
+            consistent: it.consistent,
+            ..change(&it.target, Action::Failover)?
+        };
+        let mut plan = self.plan(change, it.confirm.dry_run).await?;
         // With --yes the preview would only add the wait for a dead source to the RTO.
-        if it.confirm.dry_run || !(it.confirm.yes || plan.expected.topics.is_empty()) {
-            let (admin, topics) = (&self.admin, &plan.expected.topics);
-            let torn = admin.torn_transactions(&it.target.mirror, topics, report_wait(true));
-            let (loss, torn) = tokio::join!(admin.preview_loss(&plan.change, topics), torn);
-            let text = self.plan_text(&plan)
-                + &render::torn_transactions(torn.as_ref(), self.console.layout)
-                + &render::loss(&loss, self.console.layout);
-            let is_partial = loss.is_partial;
-            (plan.expected.loss, plan.expected.consistency) = (Some(loss), torn);
-            if !self.console.approve(&it.confirm, &plan.expected, &text)? {
-                plan.expected.outcome(Action::Failover)?;
-                let message = "The loss report is incomplete: a partition leader did not respond";
-                return match is_partial {
-                    true => Err(CliError::new(ErrorKind::Incomplete, message)),
-                    false => Ok(()),
-                };
+        if !it.confirm.dry_run && (it.confirm.yes || plan.expected.topics.is_empty()) {
+            for warning in &plan.expected.warnings {
+                self.admin.events().warn(warning);
             }
+            return self.run(&plan, it.no_wait).await;
         }
-        self.apply(&plan, it.no_wait).await
-    }
-
-    async fn consistent_failover(&self, it: &Failover) -> Result<(), CliError> {
-        let change = change(&it.target, Action::Failover)?;
-        let mut plan = self.plan_all(change, it.confirm.dry_run).await?;
-        let (admin, layout, limit) = (&self.admin, self.console.layout, self.step_limit());
-        if it.confirm.dry_run || !(it.confirm.yes || plan.expected.topics.is_empty()) {
-            let (loss, point) = tokio::join!(
-                admin.preview_loss(&plan.change, &plan.expected.topics),
-                admin.preview_consistent(&it.target.mirror, plan.consistent_topics(), limit)
-            );
-            let point = point?;
-            self.console.record(json!({"consistency": point}));
-            point.outcome()?;
-            let text = self.plan_text(&plan)
-                + &render::consistent_point(&point, layout)
-                + &render::loss(&loss, layout);
-            (plan.expected.loss, plan.expected.consistency) = (Some(loss), Some(point));
-            if !self.console.approve(&it.confirm, &plan.expected, &text)? {
-                return Ok(());
-            }
+        let previewed = self.admin.preview(&mut plan, self.step_limit()).await;
+        let expected = &plan.expected;
+        if it.consistent && expected.consistency.is_some() {
+            self.console
+                .record(json!({"consistency": expected.consistency}));
         }
-        let report = admin.apply_consistent(&plan, (!it.no_wait).then_some(limit), limit);
-        let report = report.await?;
-        let point = report.consistency.as_ref();
-        if let Some(unknown) = point.filter(|it| !it.available) {
-            self.console.record(&report);
-            unknown.outcome()?;
+        previewed?;
+        let text = render::failover::lead(expected)
+            + &self.plan_text(&plan)
+            + &render::failover::cost(expected, it.consistent, self.console.layout);
+        if self.console.approve(&it.confirm, expected, &text)? {
+            return self.run(&plan, it.no_wait).await;
         }
-        let point = point.filter(|_| !report.topics.is_empty());
-        let details = point.map(|it| render::consistent_point(it, layout));
-        self.report_change(&plan, &report, details.unwrap_or_default())
+        expected.outcome(Action::Failover)?;
+        if !it.consistent && expected.loss.as_ref().is_some_and(|loss| loss.is_partial) {
+            let message = "The loss report is incomplete: a partition leader did not respond";
+            return Err(CliError::new(ErrorKind::Incomplete, message));
+        }
+        Ok(())
     }
 
     pub(super) async fn promote(&self, it: &Promote) -> Result<(), CliError> {
         let (console, default) = (self.console, PromoteOptions::default());
-        let change = change(&it.target, Action::Failover)?;
-        let (mirror, place) = (&change.mirror, format!("of mirror {}", change.mirror));
+        let (mirror, topics) = (&it.target.mirror, it.target.topics()?);
+        let place = format!("of mirror {mirror}");
         self.begin_change(mirror, it.confirm.dry_run);
         let options = PromoteOptions {
             deadline: self.timeout.unwrap_or(default.deadline),
@@ -232,22 +194,23 @@ impl Session<'_> {
             force: it.force,
         };
         let plan = self
-            .step(self.admin.plan_promote(mirror, &change.topics, options))
+            .step(self.admin.plan_promote(mirror, &topics, options))
             .await?;
-        if let Some(topic) = &plan.paused {
-            let message = format!("Cannot promote topic {topic}: it is paused. Resume it first");
-            return Err(CliError::new(ErrorKind::Rejected, message));
-        }
+        plan.check()?;
+        let verdict = render::failover::verdict(plan.verdict.as_ref());
         if plan.is_committed && it.confirm.dry_run {
             let text = console.topics("Verify", "that have already failed over", &plan.topics);
-            console.dry_run(json!({"topics": plan.topics}), &text);
+            let fields = json!({"topics": plan.topics, "verdict": plan.verdict});
+            console.dry_run(fields, &(verdict + &text));
             return Ok(());
         }
         if it.confirm.dry_run || !(it.confirm.yes || plan.is_committed) {
-            let topics = Vec::from_iter(plan.topics.iter().cloned());
-            let loss = self.admin.preview_loss(&change, &topics).await;
-            let text = console.topics("Promote", &place, &topics) + &self.promote_cost(it, &loss);
-            if !console.approve(&it.confirm, json!({"topics": topics, "loss": loss}), &text)? {
+            let loss = self.admin.preview_promote(&plan).await;
+            let text = verdict
+                + &console.topics("Promote", &place, &plan.topics)
+                + &self.promote_cost(it, &plan, &loss);
+            let fields = json!({"topics": plan.topics, "loss": loss, "verdict": plan.verdict});
+            if !console.approve(&it.confirm, fields, &text)? {
                 return Ok(());
             }
         }
@@ -255,13 +218,19 @@ impl Session<'_> {
         self.admin
             .promote(&plan, &Interrupts::listen()?.cancellation)
             .await?;
-        console.report((), &console.topics("Promoted", &place, &plan.topics));
+        let (promoted, address) = (
+            console.topics("Promoted", &place, &plan.topics),
+            self.admin.client_address(),
+        );
+        let text = format!("{promoted}Start the applications with bootstrap.servers={address}\n");
+        console.report((), &text);
         Ok(())
     }
 
-    fn promote_cost(&self, it: &Promote, loss: &Loss) -> String {
-        let lag = loss.partitions().map(|it| it.lost).sum::<Option<i64>>();
-        let lag = lag.map_or("unknown".into(), |it| format!("{it} records"));
+    fn promote_cost(&self, it: &Promote, plan: &PromotePlan, loss: &Loss) -> String {
+        let lag = plan
+            .lag
+            .map_or("unknown".into(), |lag| count(lag, "offset"));
         let producers = match it.no_fence {
             true => "Stop the producers at the source yourself",
             false => {

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use tarn_admin::{ErrorKind, Events};
+use tarn_mirror_model::words;
 
 use super::arguments::{Common, Confirm};
 use crate::error::CliError;
@@ -102,7 +103,7 @@ impl Console {
         Err(CliError::new(ErrorKind::NotConfirmed, reason))
     }
 
-    /// A sentence about topics, such as `Paused 2 topic(s) of mirror m: a, b`.
+    /// A sentence about topics, such as `Paused 2 topics of mirror m: a, b`.
     pub(super) fn topics<'a>(
         &self,
         verb: &str,
@@ -117,7 +118,8 @@ impl Console {
         }
         let separator = if names.is_empty() { "" } else { ": " };
         format!(
-            "{verb} {count} topic(s) {place}{separator}{}\n",
+            "{verb} {} {place}{separator}{}\n",
+            words::count(count, "topic"),
             names.join(", ")
         )
     }
@@ -126,7 +128,11 @@ impl Console {
     pub(super) fn events(&self) -> Events {
         let console = self.clone();
         terminal::events(move |phase| {
-            eprint!("{}\n{}", render::phase(&phase), render::late_ranges(&phase));
+            eprint!(
+                "{}\n{}",
+                render::phase(&phase, console.layout),
+                render::late_ranges(&phase)
+            );
             let mut document = console.document.lock();
             if let Value::Array(phases) = document.entry("phases").or_insert(json!([])) {
                 phases.push(json!(phase));

@@ -97,6 +97,7 @@ impl Session<'_> {
                 "--to-command-config",
                 it.to_command_config.as_deref(),
             )?,
+            allowed_addresses: Vec::new(),
             quiet_period: (it.quiet_period).unwrap_or(FailbackOptions::default().quiet_period),
             deadline: it.deadline,
             retry_limit: self.step_limit(),
@@ -111,7 +112,10 @@ impl Session<'_> {
         let topics = it.target.topics()?;
         let mut failback = self.admin.plan_failback(mirror, &topics, options).await?;
         let plan = failback.report().await;
-        let text = render::failback::plan(&plan, it.resume_mirroring, layout);
+        let verdict = self.step(self.admin.verdict(mirror)).await.ok();
+        self.console.record(json!({"verdict": verdict}));
+        let text = render::failover::verdict(verdict.as_ref())
+            + &render::failback::plan(&plan, it.resume_mirroring, layout);
         let asks = it.confirm.dry_run || !plan.topics.is_empty();
         if asks && !self.console.approve(&it.confirm, &plan, &text)? {
             return Ok(());

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal, Write};
 
 use serde_json::json;
 use tarn_admin::{AdminError, ConfigChange, ErrorKind, Topics, utc};
+use tokio::time::timeout;
 
 use super::arguments::{Config, Configs, Create, Delete, Status};
 use super::console::Console;
@@ -33,10 +34,19 @@ fn names(configs: &[(String, String)]) -> Vec<String> {
 }
 
 impl Session<'_> {
+    /// Only a warning: a reverse mirror between two Tarn clusters is meant to add such topics.
+    async fn warn_of_rejoin(&self, check: impl Future<Output = Result<(), AdminError>>) {
+        if let Ok(Err(AdminError::Precondition(text))) = timeout(self.step_limit(), check).await {
+            self.admin.events().warn(text);
+        }
+    }
+
     pub(super) async fn create(&self, it: &Create) -> Result<(), CliError> {
         let (mirror, configs) = (&it.mirror, read(&it.configs, it.source.as_deref())?);
         let set = names(&configs);
         self.begin_change(mirror, it.dry_run);
+        self.warn_of_rejoin(self.admin.check_new_patterns(&configs))
+            .await;
         if it.dry_run {
             self.step(self.admin.check_create(mirror, &configs)).await?;
             let plan = format!("Create mirror {mirror} with {}\n", set.join(", "));
@@ -60,6 +70,10 @@ impl Session<'_> {
         }
         let (console, set) = (self.console, names(&configs));
         self.begin_change(mirror, it.confirm.dry_run);
+        let patterns = self
+            .admin
+            .check_altered_patterns(mirror, &configs, &it.unset);
+        self.warn_of_rejoin(patterns).await;
         let excluded = self
             .step(self.admin.excluded_topics(mirror, &configs))
             .await?;

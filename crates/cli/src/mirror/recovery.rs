@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 
 use serde_json::json;
 use tarn_admin::{ErrorKind, ExportTarget, HistoryQuery, Truncations, VerifyOptions};
+use tarn_mirror_model::words::count;
 
 use super::arguments::{
     Drill, DrillCreate, DrillDelete, Export, History, Saved, Truncated, TruncatedDelete, Verify,
@@ -177,8 +178,9 @@ impl Session<'_> {
         let records: i64 = list.iter().map(|it| it.records).sum();
         let table = render::truncations(list, self.console.layout);
         format!(
-            "{verb} {records} saved record(s) of {} truncation(s)\n\n{table}",
-            list.len()
+            "{verb} {} of {}\n\n{table}",
+            count(records, "saved record"),
+            count(list.len(), "truncation")
         )
     }
 
@@ -222,13 +224,13 @@ impl Session<'_> {
         };
         let report = within(self.timeout, self.admin.export_truncated(&mut list, target)).await?;
         console.record(&list);
-        let (count, left_out) = (report.exported, report.left_out);
+        let (records, left_out) = (count(report.exported, "record"), report.left_out);
         let text = match (&it.to_topic, &it.output) {
             (Some(topic), _) => format!(
-                "Produced {count} record(s) to {topic}; skipped {left_out} of aborted or open \
+                "Produced {records} to {topic}; skipped {left_out} of aborted or open \
                  transactions\n"
             ),
-            (_, Some(path)) => format!("Wrote {count} record(s) to {}\n", path.display()),
+            (_, Some(path)) => format!("Wrote {records} to {}\n", path.display()),
             _ => String::new(),
         };
         console.report(report, &text);
@@ -254,8 +256,8 @@ impl Session<'_> {
             let deleted = self.step(delete).await?;
             console.record(&list);
             let text = format!(
-                "Deleted the saved records of {} truncation(s)\n",
-                deleted.len()
+                "Deleted the saved records of {}\n",
+                count(deleted.len(), "truncation")
             );
             console.report(json!({"deleted": deleted}), &text);
         }

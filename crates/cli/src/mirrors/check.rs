@@ -16,7 +16,10 @@ pub(super) async fn run(options: &Options, admin: &Admin, mirror: &str) -> Resul
     let report = admin.check_readiness(mirror, limits).await?;
     match options.json {
         true => println!("{}", json!(report)),
-        false => print!("{}", render::check::check(&report, Layout::Script)),
+        false => {
+            eprint!("{}", render::failover::verdict(report.verdict.as_ref()));
+            print!("{}", render::check::check(&report, Layout::Script));
+        }
     }
     let objection = report.objection(options.own.has("strict"));
     objection.map_or(Ok(()), |(kind, text)| Err(CliError::new(kind, text)))

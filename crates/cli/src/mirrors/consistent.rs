@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tarn_admin::{Action, Admin, TopicChange};
+use tarn_admin::{Action, Admin, Limits, TopicChange};
 
 use super::options::Options;
 use super::tool_style::ToolStyle;
@@ -20,36 +20,42 @@ pub(super) async fn run(
     admin: &Admin,
     mirror: &str,
 ) -> Result<(), CliError> {
-    let change = TopicChange::new(mirror, Action::Failover, options.selected());
-    let (plan, limit) = (
-        admin.plan(change).await?,
-        options.timeout.unwrap_or(RETRY_LIMIT),
-    );
-    plan.expected.outcome(Action::Failover)?;
-    let topics = plan.consistent_topics();
+    let change = TopicChange {
+        consistent: true,
+        ..TopicChange::new(mirror, Action::Failover, options.selected())
+    };
+    let mut plan = admin.plan(change).await?;
+    plan.check()?;
+    let retry = options.timeout.unwrap_or(RETRY_LIMIT);
     if options.dry_run {
-        let point = admin.preview_consistent(mirror, topics, limit).await?;
-        if options.json {
-            println!("{:#}", json!({"topics": topics, "consistency": point}));
-        } else if point.available {
+        let previewed = admin.preview(&mut plan, retry).await;
+        let (topics, expected) = (plan.consistent_topics(), &plan.expected);
+        if options.json && expected.consistency.is_some() {
+            let report = json!({
+                "topics": topics,
+                "consistency": expected.consistency,
+                "loss": expected.loss,
+                "verdict": expected.verdict,
+            });
+            println!("{report:#}");
+        } else if previewed.is_ok() {
             print!("{}", Layout::Script.lines("", topics));
-            eprint!("{}", render::consistent_point(&point, Layout::Script));
+            let cost = render::failover::cost(expected, true, Layout::Script);
+            eprint!("{}{cost}", render::failover::lead(expected));
         }
-        return Ok(point.outcome()?);
+        return Ok(previewed?);
     }
-    let report = admin.apply_consistent(&plan, options.wait, limit).await?;
-    if let Some(point) = report.consistency.as_ref().filter(|it| it.available) {
+    let wait = options.wait;
+    let mut report = admin.run(&plan, Limits { wait, retry }).await?;
+    if report.consistency.as_ref().is_some_and(|it| it.available) {
+        let topics = plan.consistent_topics();
         println!("{}", style.done(options.verb, mirror, topics));
-        if !report.topics.is_empty() {
-            eprint!("{}", render::consistent_point(point, Layout::Script));
-        }
     }
-    if let Some(loss) = report
-        .loss
-        .as_ref()
-        .filter(|_| !options.own.has("no-table"))
-    {
-        eprint!("{}", render::loss(loss, Layout::Script));
+    if options.own.has("no-table") {
+        report.loss = None;
+        report.next_steps.clear();
     }
+    let cost = render::failover::cost(&report, true, Layout::Script);
+    eprint!("{cost}{}", render::failover::next_steps(&report));
     Ok(report.outcome(Action::Failover)?)
 }

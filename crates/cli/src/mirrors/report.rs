@@ -4,9 +4,8 @@
 //! Not here: the texts that differ between the two tools (`tool_style`).
 
 use serde_json::{Value, json};
-use tarn_admin::{
-    ConfigRow, MirrorRow, MirrorState, NoticeKind, NoticeRow, PartitionRow, Problem, utc,
-};
+use tarn_admin::{ConfigRow, MirrorRow, MirrorState, NoticeRow, PartitionRow, Problem, utc};
+use tarn_mirror_model::notice::{Cause, Subject};
 
 use super::tool_style::ToolStyle;
 use crate::render::{number, or_dash, table};
@@ -28,15 +27,15 @@ const STALLED_LINES_MAX: usize = 10;
 const NOTICE_LINES_MAX: usize = 20;
 
 /// Whether the notice belongs in the JSON of a partition.
-fn is_about(notice: &NoticeRow, row: &PartitionRow) -> bool {
-    notice.mirror == row.mirror
-        && match notice.kind {
-            NoticeKind::Verify => {
-                notice.item == format!("broker {}", row.leader)
-                    || notice.item == format!("{}-{}", row.topic, row.partition)
+fn is_about(NoticeRow { mirror, notice }: &NoticeRow, row: &PartitionRow) -> bool {
+    *mirror == row.mirror
+        && match (notice.cause, &notice.subject) {
+            (Cause::VerifyRound, Subject::Broker(broker)) => *broker == row.leader,
+            (Cause::Difference, Subject::Partition(topic, partition)) => {
+                *topic == *row.topic && *partition == row.partition
             }
-            NoticeKind::Refresh => true,
-            _ => notice.item == row.topic,
+            _ if notice.kind == Cause::RefreshStep.rule().kind => true,
+            _ => notice.item == *row.topic,
         }
 }
 
@@ -51,7 +50,7 @@ fn limited(problems: &[Problem], max: usize, what: &str) -> Vec<String> {
 
 /// One line for every mirror whose source does not respond, and for each reason for a stall.
 pub(crate) fn stalled_lines(rows: &[PartitionRow], now_ms: i64) -> Vec<String> {
-    let unreachable = Problem::unreachable(rows, now_ms);
+    let unreachable = Problem::of_source(rows, now_ms);
     let stalled = limited(&Problem::stalled(rows), STALLED_LINES_MAX, "more reasons");
     unreachable
         .iter()
@@ -61,11 +60,11 @@ pub(crate) fn stalled_lines(rows: &[PartitionRow], now_ms: i64) -> Vec<String> {
 }
 
 pub(crate) fn notice_lines(notices: &[NoticeRow], rows: &[PartitionRow]) -> Vec<String> {
-    let problems = [
-        Problem::of_notices(notices, rows),
-        Problem::lost_offsets(rows),
-    ];
-    limited(&problems.concat(), NOTICE_LINES_MAX, "more")
+    limited(
+        &Problem::of_notices(notices, rows),
+        NOTICE_LINES_MAX,
+        "more",
+    )
 }
 
 /// The output of `--describe --notices`: all that the brokers say about the mirrors beyond states.
@@ -78,9 +77,15 @@ pub(crate) fn notices_report(notices: &[NoticeRow], as_json: bool) -> String {
         };
         return format!("{:#}\n", notices.iter().map(with_mirror).collect::<Value>());
     }
-    let rows = notices.iter().cloned().map(|n| {
-        let since = n.since_ms.map_or("-".into(), utc);
-        [n.mirror, n.kind.to_string(), n.item, since, n.text]
+    let rows = notices.iter().cloned().map(|NoticeRow { mirror, notice }| {
+        let since = notice.since_ms.map_or("-".into(), utc);
+        [
+            mirror,
+            notice.kind.into(),
+            notice.item.into(),
+            since,
+            notice.text,
+        ]
     });
     table(["MIRROR", "KIND", "ITEM", "SINCE", "TEXT"], rows)
 }
@@ -218,15 +223,15 @@ pub(crate) fn describe_json(
     objects.extend(
         notices
             .iter()
-            .filter(|n| n.kind == NoticeKind::Join)
+            .filter(|n| n.notice.cause == Cause::Unjoined)
             .map(|n| {
                 json!({
                     "mirror": n.mirror,
-                    "topic": n.item,
+                    "topic": n.notice.item.as_str(),
                     "partition": -1,
                     "state": "UNKNOWN",
-                    "errorMessage": n.text,
-                    "errorSinceMs": n.since_ms,
+                    "errorMessage": n.notice.text,
+                    "errorSinceMs": n.notice.since_ms,
                     "notices": [n],
                 })
             }),

@@ -1,12 +1,10 @@
 //! Runs a checked command line: calls the admin crate, and prints results to standard output and
 //! problems to standard error.
 
-use std::collections::BTreeSet;
-
 use serde_json::json;
 use tarn_admin::{
-    Action, Admin, AdminError, ConfigChange, Description, MirrorState, PhaseReport, TopicChange,
-    TopicResult, report_wait,
+    Action, Admin, AdminError, ChangeReport, ConfigChange, Description, MirrorState, PhaseReport,
+    TopicChange, TopicResult,
 };
 use tarn_types::now_ms;
 
@@ -82,8 +80,17 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
 
 fn print_phase(phase: &PhaseReport, json: bool) {
     match json {
-        true => println!("{}", json!(phase)),
-        false => println!("{}", render::phase(phase)),
+        true => {
+            let text = phase.figures.text(Layout::Script.wording());
+            println!(
+                "{}",
+                json!(PhaseReport {
+                    text,
+                    ..phase.clone()
+                })
+            );
+        }
+        false => println!("{}", render::phase(phase, Layout::Script)),
     }
     eprint!("{}", render::late_ranges(phase));
 }
@@ -182,14 +189,8 @@ async fn change_topics(
         admin.check_patterns(change).await?;
     }
     let reports_loss = options.json || (admin.is_tarn() && !options.own.has("no-table"));
-    let known = match is_failover && reports_loss && !options.dry_run {
-        true => admin.quick_findings(mirror, topics).await,
-        false => BTreeSet::new(),
-    };
-    let earlier = match options.wait {
-        Some(_) => admin.earlier_failures(change).await,
-        None => None,
-    };
+    let reads_loss = reports_loss && !options.dry_run;
+    let before = admin.before_change(change, options.wait, reads_loss).await;
     let results = admin.change_topics(change).await?;
     if results.is_empty() {
         return print_no_topics(options, change);
@@ -210,32 +211,22 @@ async fn change_topics(
         preview(options, admin, change, &done, reports_loss).await?;
     } else if !done.is_empty() {
         println!("{}", style.done(options.verb, mirror, &done));
-        let waited = match options.wait {
-            Some(limit) => admin.wait(change, &done, limit, earlier.as_ref()).await,
-            None => Ok(()),
-        };
-        if is_failover && reports_loss {
-            let loss = admin.loss_after_failover(change, &done, known, options.wait.is_some());
-            let torn = admin.torn_transactions(mirror, &done, report_wait(options.wait.is_some()));
-            let (loss, torn) = tokio::join!(loss, torn);
-            print_final_loss(mirror, &loss);
-            let torn = render::torn_transactions(torn.as_ref(), Layout::Script);
-            eprint!("{torn}");
-        } else if admin.is_tarn() && action == Action::Add {
-            admin.warn_of_unknown_retention(mirror, topics).await;
-        }
-        waited?;
+        let mut report = ChangeReport::of_topics(done);
+        admin.settle(change, before, &mut report).await;
+        print_cost(mirror, &report);
+        report.outcome(action)?;
     }
     let is_complete = all_done && (store_patterns || unmatched.is_none());
     is_complete.then_some(()).ok_or(CliError::Partly)
 }
 
 /// It goes to standard error, because scripts read the lines of standard output.
-fn print_final_loss(mirror: &str, loss: &tarn_admin::Loss) {
-    eprint!("{}", render::loss(loss, Layout::Script));
-    if loss.is_partial {
+fn print_cost(mirror: &str, report: &ChangeReport) {
+    eprint!("{}", render::failover::cost(report, false, Layout::Script));
+    if report.loss.as_ref().is_some_and(|loss| loss.is_partial) {
         eprintln!("The final table of this failover will be in --history --mirror {mirror}");
     }
+    eprint!("{}", render::failover::next_steps(report));
 }
 
 /// `--dry-run` for the topics that it matched.
@@ -249,21 +240,18 @@ async fn preview(
     let names = Layout::Script.lines("", topics);
     match change.action {
         Action::Failover if reports_loss => {
-            let torn = admin.torn_transactions(&change.mirror, topics, report_wait(true));
-            let (loss, torn) = tokio::join!(admin.preview_loss(change, topics), torn);
+            let preview = admin.preview_failover(change, topics).await;
             if options.json {
-                let mut report = json!(loss);
-                report["consistency"] = json!(torn);
+                let mut report = json!(preview.loss);
+                report["consistency"] = json!(preview.consistency);
+                report["verdict"] = json!(preview.verdict);
                 println!("{report:#}");
             } else {
                 print!("{names}");
-                eprint!("{}", render::loss(&loss, Layout::Script));
-                eprint!(
-                    "{}",
-                    render::torn_transactions(torn.as_ref(), Layout::Script)
-                );
+                let cost = render::failover::cost(&preview, false, Layout::Script);
+                eprint!("{}{cost}", render::failover::lead(&preview));
             }
-            if loss.is_partial {
+            if preview.loss.is_some_and(|loss| loss.is_partial) {
                 return Err(CliError::Partly);
             }
         }

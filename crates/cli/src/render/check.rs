@@ -1,7 +1,8 @@
 //! The report of `check` as text.
 
-use tarn_admin::check::{CheckItem, CheckReport, CheckStatus};
+use tarn_admin::check::{CheckItem, CheckReport, CheckStatus, Item};
 
+use super::failover::verdict;
 use super::{Layout, table};
 
 /// Maximum number of details of an item in a summary.
@@ -16,23 +17,56 @@ fn label(status: CheckStatus) -> &'static str {
     }
 }
 
-/// A table of all items, followed by the details and remedies. Only `--full` shows the details of
-/// passing items.
+/// The verdict on the mirror, a table of the items, and their details and remedies. Only `--full`
+/// shows the details of passing items.
 pub(crate) fn check(report: &CheckReport, layout: Layout) -> String {
-    let verdict = match report.status {
+    let lead = match layout {
+        Layout::Script => String::new(),
+        _ => verdict(report.verdict.as_ref()),
+    };
+    // Then the check cannot pass, and the verdict has said why.
+    let is_explained = (report.situation())
+        .is_some_and(|situation| situation.lacks_source() || situation.is_after_failover());
+    match layout {
+        Layout::Summary if is_explained => lead + &brief(report),
+        Layout::Full if is_explained => lead + &items(report.items.iter(), layout),
+        _ => {
+            let (mirror, items) = (&report.mirror, items(report.items.iter(), layout));
+            format!("{lead}Mirror {mirror} {}\n\n{items}", readiness(report))
+        }
+    }
+}
+
+fn readiness(report: &CheckReport) -> &'static str {
+    match report.status {
         CheckStatus::Pass => "is ready for a failover",
         CheckStatus::Warn => "is ready for a failover, with warnings",
         CheckStatus::Unknown => "could not be checked completely",
         CheckStatus::Fail => "is not ready for a failover",
-    };
+    }
+}
+
+/// Leaves out what passes, the RPO, and the details of the items that repeat the source's error.
+fn brief(report: &CheckReport) -> String {
+    let shown = report.items.iter().filter(|item| {
+        matches!(item.status, CheckStatus::Fail | CheckStatus::Warn) && item.id != Item::Rpo.id()
+    });
+    let mut text = items(shown, Layout::Summary);
+    let unknown = report.ids(CheckStatus::Unknown).join(", ");
+    if !unknown.is_empty() {
+        text += &format!("\nNot checked (--full shows why): {unknown}\n");
+    }
+    text
+}
+
+fn items<'a>(items: impl Iterator<Item = &'a CheckItem> + Clone, layout: Layout) -> String {
     let row = |it: &CheckItem| [label(it.status).into(), it.id.clone(), it.summary.clone()];
-    let rows = table(["STATUS", "ITEM", "SUMMARY"], report.items.iter().map(row));
-    let mut items = Vec::from_iter(report.items.iter().filter(|it| {
+    let rows = table(["STATUS", "ITEM", "SUMMARY"], items.clone().map(row));
+    let mut detailed = Vec::from_iter(items.filter(|it| {
         it.status != CheckStatus::Pass || (layout == Layout::Full && !it.details.is_empty())
     }));
-    items.sort_by_key(|it| std::cmp::Reverse(it.status));
-    let sections = String::from_iter(items.into_iter().map(|it| section(it, layout)));
-    format!("Mirror {} {verdict}\n\n{rows}{sections}", report.mirror)
+    detailed.sort_by_key(|it| std::cmp::Reverse(it.status));
+    rows + &String::from_iter(detailed.into_iter().map(|it| section(it, layout)))
 }
 
 fn section(item: &CheckItem, layout: Layout) -> String {

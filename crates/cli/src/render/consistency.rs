@@ -29,14 +29,14 @@ pub(crate) fn consistent_point(it: &Consistency, layout: Layout) -> String {
         ]
     });
     format!(
-        "Consistent point: {}, {} before the newest copied commit.\nIt truncates {} offset(s) in \
-         {} partition(s). They are saved: see 'tarn mirror truncated'.\nA transaction that \
-         starts before TRUNCATE-TO and is not kept is aborted, and counts in OPEN-TXNS.\n\n\
+        "Consistent point: {}, {} before the newest copied commit.\nIt truncates {} in {}. The \
+         records are saved: see 'tarn mirror truncated'.\nA transaction that starts \
+         before TRUNCATE-TO and is not kept is aborted, and counts in OPEN-TXNS.\n\n\
          {table}\n",
         utc(time_ms),
         span(back_ms),
-        it.truncated_offsets,
-        it.partitions.len()
+        layout.wording().count(it.truncated_offsets, "offset"),
+        layout.wording().count(it.partitions.len(), "partition")
     )
 }
 
@@ -61,14 +61,16 @@ pub(crate) fn torn_transactions(it: Option<&Consistency>, layout: Layout) -> Str
     let Some(it) = it else { return String::new() };
     let mut text = String::new();
     if let Some(count @ 1..) = it.torn_count {
-        text += &format!("Warning: a plain failover tears {count} transaction(s):\n");
+        let transactions = layout.wording().count(count, "transaction");
+        text += &format!("Warning: a plain failover tears {transactions}:\n");
         text += &layout.lines("  ", torn_lines(&it.torn));
     }
     if it.unmatched_commits > 0 {
         text += &format!(
-            "Warning: the transactions of {} copied commit marker(s) are unknown and may be \
-             torn.\n",
-            it.unmatched_commits
+            "Warning: the transactions of {} are unknown and may be torn.\n",
+            layout
+                .wording()
+                .count(it.unmatched_commits, "copied commit marker")
         );
     }
     if !text.is_empty() && it.available {

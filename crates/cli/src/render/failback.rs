@@ -1,18 +1,11 @@
 //! The report of `failback` as text.
 
-use std::collections::BTreeSet;
-
 use tarn_admin::failback::{
-    FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback, StateItem, StateKind,
+    FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback, STORED_OFFSETS, StateItem,
+    StateKind,
 };
 
 use super::table::{Layout, number};
-
-const STORED_OFFSETS: &str = "
-Kafka's offsets differ from Tarn's. Before an application that ran on Tarn starts on Kafka,
-delete its Kafka Streams state directory, on every instance, and any offsets that it stores
-outside Kafka. Group configs, quotas and users were not compared.
-";
 
 /// What a failback would do.
 pub(crate) fn plan(report: &FailbackReport, resumes: bool, layout: Layout) -> String {
@@ -21,9 +14,11 @@ pub(crate) fn plan(report: &FailbackReport, resumes: bool, layout: Layout) -> St
         return text + &left_behind(report, layout);
     }
     text += &format!(
-        "Copy up to {} record(s) of {} topic(s) to Kafka at {} (cluster {}).\n",
-        sum(report, PartitionFailback::remaining),
-        report.topics.len(),
+        "Copy up to {} of {} to Kafka at {} (cluster {}).\n",
+        layout
+            .wording()
+            .count(report.sum(PartitionFailback::remaining), "record"),
+        layout.wording().count(report.topics.len(), "topic"),
         report.target,
         report.target_cluster_id.as_deref().unwrap_or("-")
     );
@@ -36,7 +31,7 @@ pub(crate) fn plan(report: &FailbackReport, resumes: bool, layout: Layout) -> St
         "The copy cannot start until these groups have no members on Kafka",
         &report.active_on_kafka,
     );
-    text += &(kafka_only(report) + "\n" + &partitions(report, layout));
+    text += &(kafka_only(report, layout) + "\n" + &partitions(report, layout));
     text += &items("To be made equal to Tarn", &report.changes, layout);
     text + &left_behind(report, layout)
 }
@@ -74,34 +69,36 @@ pub(crate) fn result(report: &FailbackReport, mirror: &str, is_ok: bool, layout:
             false => "The failback is incomplete. So far it has copied",
         };
         text += &format!(
-            "{verdict} {} record(s) of {} topic(s) to Kafka at {}.\n",
-            sum(report, |it| it.copied_records),
-            report.topics.len(),
+            "{verdict} {} of {} to Kafka at {}.\n",
+            layout
+                .wording()
+                .count(report.sum(|it| it.copied_records), "record"),
+            layout.wording().count(report.topics.len(), "topic"),
             report.target
         );
-        text += &match sum(report, |it| it.reconciled_keys) {
+        text += &match report.sum(|it| it.reconciled_keys) {
             0 => String::new(),
             1 => "Reconciled 1 key of a compacted topic.\n".into(),
             keys => format!("Reconciled {keys} keys of compacted topics.\n"),
         };
-        text += &(kafka_only(report) + "\n" + &partitions(report, layout));
+        text += &(kafka_only(report, layout) + "\n" + &partitions(report, layout));
     }
     if !report.groups.is_empty() {
         text += &format!("\n{}", groups(&report.groups, layout));
     }
-    text += &layout.lines("Warning: ", warnings(report));
+    text += &layout.lines("Warning: ", report.warnings());
     if is_ok {
         text += &items("Made equal to Tarn", &report.changes, layout);
     }
     text += &left_behind(report, layout);
     if report.verified {
-        text += STORED_OFFSETS;
+        text += &format!("\n{STORED_OFFSETS}\n");
     }
     if report.resumed {
         let topics = [report.resuming.as_slice(), &report.topics].concat();
         text += &list("Mirroring again", &topics);
     } else if is_ok && !report.topics.is_empty() {
-        text += &next_steps(report, mirror);
+        text += &format!("\n{}", report.next_steps(mirror));
     }
     text
 }
@@ -117,14 +114,13 @@ fn unchanged(report: &FailbackReport) -> String {
     list("Not failed over, so nothing to copy", &report.unchanged)
 }
 
-fn sum(report: &FailbackReport, figure: fn(&PartitionFailback) -> i64) -> i64 {
-    report.partitions.iter().map(figure).sum()
-}
-
-fn kafka_only(report: &FailbackReport) -> String {
-    match sum(report, |it| it.kafka_only_records) {
+fn kafka_only(report: &FailbackReport, layout: Layout) -> String {
+    match report.sum(|it| it.kafka_only_records) {
         0 => String::new(),
-        records => format!("Kafka has {records} record(s) that Tarn does not. They stay.\n"),
+        records => {
+            let records = layout.wording().count(records, "record");
+            format!("Kafka has {records} that Tarn does not. They stay.\n")
+        }
     }
 }
 
@@ -190,60 +186,4 @@ fn groups(rows: &[GroupTranslation], layout: Layout) -> String {
             result.into(),
         ]
     })
-}
-
-fn warnings(report: &FailbackReport) -> Vec<String> {
-    let warning = |applies: fn(&GroupTranslation) -> bool, text: &str| {
-        let rows = report.groups.iter().filter(|it| applies(it));
-        let names = Vec::from_iter(BTreeSet::from_iter(rows.map(|it| it.group.as_str())));
-        (!names.is_empty()).then(|| format!("{text}: {}", names.join(", ")))
-    };
-    let expired = sum(report, |it| it.expired_offsets);
-    let duplicates = sum(report, |it| it.duplicate_records);
-    let is_reconciled = sum(report, |it| it.reconciled_keys) > 0;
-    let ahead = warning(
-        |it| it.kafka_offset > it.translated_offset,
-        "these groups had read further on Kafka than on Tarn, and the reconciled tables lack the \
-         effect of those records",
-    );
-    let warnings = [
-        (duplicates > 0).then(|| format!("Kafka has {duplicates} of the copied records twice")),
-        ahead.filter(|_| is_reconciled),
-        (expired > 0).then(|| format!("Tarn deleted {expired} offset(s) before they were copied")),
-        warning(
-            |it| it.passes_kafka_only,
-            "these groups continue after records that only Kafka has, without having read them",
-        ),
-        warning(
-            |it| !it.exact,
-            "these groups may receive some records again",
-        ),
-        warning(
-            |it| it.outcome == GroupOutcome::ShareGroup,
-            "set the start offsets of these share groups with kafka-share-groups.sh",
-        ),
-    ];
-    warnings.into_iter().flatten().collect()
-}
-
-fn next_steps(report: &FailbackReport, mirror: &str) -> String {
-    if report.rebuilt.is_empty() {
-        return "\nStart the applications on Kafka. To mirror the topics again, repeat the command \
-                with --resume-mirroring.\n"
-            .into();
-    }
-    format!(
-        "\nStart the applications on Kafka. A new topic has another ID and other offsets, so Tarn \
-         must mirror it from the start:\n  \
-         1. Delete these topics on Tarn with kafka-topics.sh: {topics}\n  \
-         2. If Kafka is a new cluster: tarn mirror delete {mirror}, then tarn mirror create \
-         {mirror} --source {} with its former configs\n  \
-         3. tarn mirror add {mirror} {topics}\n{others}",
-        report.target,
-        topics = report.rebuilt.join(" "),
-        others = match report.topics.len() > report.rebuilt.len() {
-            true => "To mirror the other topics again, fail them back with --resume-mirroring.\n",
-            false => "",
-        }
-    )
 }

@@ -59,9 +59,10 @@ fn loss_cells(it: &PartitionLoss) -> [String; 10] {
 }
 
 /// One line, without its line break.
-pub(crate) fn phase(report: &PhaseReport) -> String {
+pub(crate) fn phase(report: &PhaseReport, layout: Layout) -> String {
     let name = format!("{}:", report.phase);
-    format!("{name:<10}{} ({})", report.text, span(report.elapsed_ms))
+    let text = report.figures.text(layout.wording());
+    format!("{name:<10}{text} ({})", span(report.elapsed_ms))
 }
 
 /// The offsets that were written at the source after a promote, if the phase found any.
@@ -114,7 +115,7 @@ pub(crate) fn verify_summary(report: &VerifyReport, details: &str, layout: Layou
     let totals = format!(
         "Compared in {}: {}\n",
         span(report.elapsed_ms),
-        report.totals()
+        report.totals().text(layout.wording())
     );
     match layout {
         Layout::Script => format!("{details}{totals}"),

@@ -4,6 +4,7 @@ use tarn_admin::{
     GroupOffset, GroupOffsets, Lag, MirrorGroups, MirrorState, MirrorStatus, StateCounts,
     TopicStatus, span,
 };
+use tarn_mirror_model::words::count;
 
 use super::table::{Layout, number, or_dash, table};
 
@@ -32,12 +33,12 @@ fn total_lag(mirror: &MirrorStatus) -> String {
     let lag = &mirror.lag;
     let mut text = match (lag.records, lag.records_at_least) {
         _ if mirror.states.0.keys().all(|it| *it == MirrorState::Stopped) => "-".into(),
-        (Some(records), _) => format!("{records} records, {}", lag_time(lag)),
+        (Some(records), _) => format!("{}, {}", count(records, "offset"), lag_time(lag)),
         (None, 0) => "unknown".into(),
-        (None, records) => format!("unknown, at least {records} records"),
+        (None, records) => format!("unknown, at least {}", count(records, "offset")),
     };
-    if let count @ 1.. = lag.throttled_partitions {
-        text += &format!(" ({count} partition(s) throttled)");
+    if let throttled @ 1.. = lag.throttled_partitions {
+        text += &format!(" ({} throttled)", count(throttled, "partition"));
     }
     text
 }
@@ -47,10 +48,11 @@ pub(crate) fn status(mirror: &MirrorStatus, layout: Layout) -> String {
         0 if mirror.topics.is_empty() => "no topics".into(),
         0 if mirror.states.0.keys().all(|it| *it == MirrorState::Stopped) => "failed over".into(),
         0 => "healthy".into(),
-        count => format!("{count} problem(s)"),
+        problems => count(problems, "problem"),
     };
     let mut text = format!(
-        "Mirror {}: {health}\nSource:     {}\nTopics:     {}\nPartitions: {}\nLag:        {}\n",
+        "{}\nMirror {}: {health}\nSource:     {}\nTopics:     {}\nPartitions: {}\nLag:        {}\n",
+        mirror.verdict,
         mirror.mirror,
         or_dash(&mirror.source_bootstrap),
         mirror.topics.len(),
@@ -60,7 +62,7 @@ pub(crate) fn status(mirror: &MirrorStatus, layout: Layout) -> String {
     let notices = mirror
         .notices
         .iter()
-        .filter(|it| layout == Layout::Full || !it.kind.is_routine());
+        .filter(|it| layout == Layout::Full || !it.is_routine());
     for (title, lines) in [
         ("Problems", layout.lines("  ", &mirror.problems)),
         ("Notices", layout.lines("  ", notices)),
@@ -169,11 +171,9 @@ pub(crate) fn groups(mirrors: &[MirrorGroups], layout: Layout) -> String {
         }
     }
     let skipped = rows.iter().filter(|row| row.3.is_some()).count();
-    let count: usize = mirrors.iter().map(|it| it.groups.len()).sum();
-    let totals = format!(
-        "{count} group(s), {} offset(s), {skipped} not synced\n",
-        rows.len()
-    );
+    let groups: usize = mirrors.iter().map(|it| it.groups.len()).sum();
+    let (groups, offsets) = (count(groups, "group"), count(rows.len(), "offset"));
+    let totals = format!("{groups}, {offsets}, {skipped} not synced\n");
     let table = layout.table(
         heads,
         rows,
@@ -217,7 +217,7 @@ pub(crate) fn group_notes(mirror: &MirrorGroups) -> String {
 
 #[cfg(test)]
 mod tests {
-    use tarn_admin::{MirrorRow, PartitionRow};
+    use tarn_admin::{MirrorRow, MirrorVerdict, PartitionRow};
 
     use super::*;
 
@@ -237,20 +237,25 @@ mod tests {
                 source_cluster_id: String::new(),
                 source_bootstrap: "s:1".into(),
             };
-            status(&MirrorStatus::new(mirror, rows, Vec::new()), layout)
+            let verdict = MirrorVerdict::new("m", rows, &[], "d:1");
+            status(
+                &MirrorStatus::new(mirror, verdict, rows, Vec::new()),
+                layout,
+            )
         };
-        assert!(render(&rows, Layout::Summary).starts_with("Mirror m: healthy\n"));
+        assert!(render(&rows, Layout::Summary).contains("\n\nMirror m: healthy\n"));
         (rows[499].state, rows[499].lag) = (MirrorState::Failed, -1);
         rows[499].error_message = Some("boom".into());
         let text = render(&rows, Layout::Summary);
         let lines = Vec::from_iter(text.lines());
-        assert_eq!(lines[0], "Mirror m: 1 problem(s)");
+        assert_eq!(lines[0], "Mirror m is not copying 1 of 500 partitions.");
+        assert_eq!(lines[4], "Mirror m: 1 problem");
         assert_eq!(
-            lines[3..5],
+            lines[7..9],
             ["Partitions: 499 MIRRORING, 1 FAILED", "Lag:        unknown"]
         );
-        assert_eq!(lines[7], "  t499-0: FAILED: boom");
-        assert!(lines[10].starts_with("t499") && lines.len() <= 24, "{text}");
+        assert_eq!(lines[11], "  t499-0: FAILED: boom");
+        assert!(lines[14].starts_with("t499") && lines.len() <= 25, "{text}");
         assert!(render(&rows, Layout::Full).lines().count() > 500);
     }
 }

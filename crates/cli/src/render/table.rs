@@ -1,5 +1,7 @@
 //! Tables, and how many of their rows are shown.
 
+use tarn_mirror_model::words::Wording;
+
 /// Maximum number of rows of a table in a summary.
 const SUMMARY_ROWS_MAX: usize = 10;
 
@@ -15,6 +17,13 @@ pub(crate) enum Layout {
 }
 
 impl Layout {
+    pub(crate) fn wording(self) -> Wording {
+        match self {
+            Layout::Script => Wording::Script,
+            Layout::Summary | Layout::Full => Wording::Plain,
+        }
+    }
+
     /// The table of `items`. A summary shows those with the highest `urgency`.
     pub(crate) fn table<T, K: Ord, const N: usize>(
         self,

@@ -6,6 +6,7 @@
 //! the same shape, so that parsing, validation, DescribeConfigs and the documentation all read one
 //! table. Does not own where values are stored ([`crate::Image`]) nor how they take effect.
 
+use std::num::IntErrorKind;
 use std::ops::RangeInclusive;
 
 mod synonym;
@@ -253,6 +254,14 @@ fn parse_kind(kind: ConfigType, raw: &str) -> Result<ConfigValue, String> {
 fn parse_integer(raw: &str, range: RangeInclusive<i64>) -> Result<ConfigValue, String> {
     match raw.parse::<i64>() {
         Ok(number) if range.contains(&number) => Ok(ConfigValue::Integer(number)),
+        Err(error)
+            if matches!(
+                error.kind(),
+                IntErrorKind::Empty | IntErrorKind::InvalidDigit
+            ) =>
+        {
+            Err("must be an integer, without a unit".to_owned())
+        }
         _ => Err(format!(
             "must be an integer between {} and {}",
             range.start(),

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tarn_metadata::{DesiredState, Image, Membership, TopicImage};
+use tarn_mirror_model::older_peers;
 use tarn_mirror_model::state::MirrorState;
 use tarn_types::NodeId;
 use tarn_wire::messages::describe_mirrors_response::{DescribedMirror, DescribedMirrorPartition};
@@ -86,19 +87,13 @@ fn topics_of<'a>(
 
 fn parts(answer: m::DescribeMirrorsResponse) -> BTreeMap<Str, Part> {
     let part = |mirror: DescribedMirror| {
-        let notice = |n: m::describe_mirrors_response::MirrorNotice| Notice {
-            kind: n.kind.detach(),
-            item: n.item.detach(),
-            text: n.text.to_string(),
-            since_ms: n.since_ms,
-        };
         let topics = mirror.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.into_iter().map(partition);
             (topic.topic_name.detach(), partitions.collect())
         });
         let part = Part {
             topics: topics.collect(),
-            notices: mirror.notices.into_iter().map(notice).collect(),
+            notices: mirror.notices.iter().map(older_peers::notice).collect(),
         };
         (mirror.mirror_name.detach(), part)
     };
@@ -126,6 +121,7 @@ fn partition(p: DescribedMirrorPartition) -> DescribedPartition {
         leader: NodeId(p.leader),
         desired: desired(&p.desired_state).unwrap_or(DesiredState::Mirroring),
         retry_attempt: p.retry_attempt,
+        source_fault: older_peers::source_fault(&p),
         error: p.error_message.map(|text| text.to_string()),
         error_since_ms: p.error_since_ms,
         skipped_offsets: p.skipped_offsets,

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::acl_rules::AclRules;
+use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::promotion::fence::drop_fences;
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::seam::{Source, SourceError};
@@ -18,7 +19,7 @@ use tarn_wire::{Str, Uuid};
 
 use self::plan::{AclChange, AclSync};
 use super::Refresher;
-use super::problems::{Found, ProblemKind};
+use super::problems::Found;
 use crate::commands::{Decision, Planner};
 use crate::durable;
 
@@ -56,7 +57,7 @@ impl Refresher {
         drop_fences(&mut acls.valid);
         self.adopt_acls(mirror, source, config, &acls.valid).await?;
         for (acl, why) in &acls.invalid {
-            found.note(ProblemKind::Acl, acl, &format!("not copied: {why}"));
+            found.note(Cause::Acl, acl, &format!("not copied: {why}"));
         }
         let (image, name) = (self.broker.image(), mirror.clone());
         let plan = blocking(move || {
@@ -69,7 +70,7 @@ impl Refresher {
         });
         let plan = plan.await.map_err(SourceError::Other)?;
         for acl in &plan.skipped {
-            found.note(ProblemKind::Acl, &acl.to_string(), NEEDS_OWN_RULE);
+            found.note(Cause::Acl, &acl.to_string(), NEEDS_OWN_RULE);
         }
         *missing = plan.missing;
         let holds = |image: &Image, mirror: &str| follows_source(image, mirror) == Ok(true);

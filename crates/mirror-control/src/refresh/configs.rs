@@ -6,12 +6,13 @@ use tarn_client::text_cut;
 use tarn_metadata::Image;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::exclusions::Exclusions;
+use tarn_mirror_model::notice::Cause;
 use tarn_mirror_source::seam::{Source, SourceError, SourceTopicConfigs};
 use tarn_wire::Str;
 
 use super::Refresher;
 use super::ask::{self, InheritedConfigs, NAMES_PER_REQUEST_MAX};
-use super::problems::{Found, ProblemKind};
+use super::problems::Found;
 use crate::commands::{ConfigChanges, Decision, Planner, sync_configs, synced_keys};
 use crate::durable;
 
@@ -89,13 +90,13 @@ fn changes_of(
     let usable = ask::usable_configs(entries.ok(), |key| exclusion(key).is_some(), here);
     if let Err(reason) = entries {
         let text = format!("the topic's configs cannot be read at the source ({reason})");
-        found.note(ProblemKind::Configs, name, &text);
+        found.note(Cause::TopicConfigs, name, &text);
     } else if !usable.skipped.is_empty() {
         let text = format!(
             "not synced: {}; to accept this, add these configs to mirror.topic.properties.exclude",
             usable.skipped.join("; ")
         );
-        found.note(ProblemKind::Configs, name, &text);
+        found.note(Cause::TopicConfigs, name, &text);
     }
     ConfigChanges {
         topic: name.detach(),

@@ -4,15 +4,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_mirror_model::counters::RefreshCounters;
+use tarn_mirror_model::notice::Cause;
 
-use super::problems::ProblemKind;
 use super::{Refresher, Running};
 
 /// Names of the steps whose failures have counters.
 pub(super) const TOPICS_STEP: &str = "topics";
 pub(super) const CONFIGS_STEP: &str = "topic configs";
-/// The name of the step that syncs ACLs.
-pub const ACLS_STEP: &str = "ACLs";
+pub(super) const ACLS_STEP: &str = "ACLs";
+
+/// The cause under which a failure of this step is reported.
+pub(super) fn step_cause(step: &str) -> Cause {
+    match step {
+        ACLS_STEP => Cause::AclSync,
+        _ => Cause::RefreshStep,
+    }
+}
 
 impl Running {
     pub(super) fn count_refresh(&self, took: Duration) {
@@ -23,11 +30,11 @@ impl Running {
             return counters.metadata_errors.add(1);
         }
         for (errors, step, kind) in [
-            (&counters.metadata_errors, TOPICS_STEP, ProblemKind::Topic),
-            (&counters.config_errors, CONFIGS_STEP, ProblemKind::Configs),
-            (&counters.acl_errors, ACLS_STEP, ProblemKind::Acl),
+            (&counters.metadata_errors, TOPICS_STEP, Cause::TopicRefresh),
+            (&counters.config_errors, CONFIGS_STEP, Cause::TopicConfigs),
+            (&counters.acl_errors, ACLS_STEP, Cause::Acl),
         ] {
-            let failed = status.problems.get(ProblemKind::Refresh, step).is_some()
+            let failed = status.problems.get(step_cause(step), step).is_some()
                 || status.problems.iter().any(|(key, _)| key.0 == kind);
             errors.add(failed.into());
         }

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::config::{MirrorConfig, TOPICS_EXCLUDE};
+use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::seam::{Source, SourceError, SourceTopic};
 use tarn_wire::{Str, Uuid};
 
-use super::problems::{Found, ProblemKind};
+use super::problems::Found;
 use super::{Refresher, ask};
 use crate::commands::{AddTopic, AddTopics, Planner, TopicAtSource, add_topics};
 use crate::durable;
@@ -84,7 +85,7 @@ impl Refresher {
                         None => self.record(mirror, &result.name, "discovered by pattern"),
                         Some(error) => {
                             let text = error.to_string();
-                            found.note(ProblemKind::Join, &result.name, &text);
+                            found.note(Cause::Unjoined, &result.name, &text);
                         }
                     }
                 }

@@ -9,13 +9,15 @@ use std::sync::Arc;
 use tarn_metadata::{Configs, GROUP_FORMAT, Image};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::patterns::Patterns;
+use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::task::blocking;
+use tarn_mirror_model::words::count;
 use tarn_mirror_source::seam::groups::{GroupConfigQuery, SourceGroupConfigs};
 use tarn_mirror_source::seam::{Source, SourceError};
 use tarn_wire::Str;
 
 use super::Refresher;
-use super::problems::{Found, ProblemKind};
+use super::problems::Found;
 use crate::commands::group_configs::{GroupConfigSync, copied_groups};
 use crate::commands::{Decision, Planner};
 use crate::durable;
@@ -42,7 +44,7 @@ impl Tally {
     }
 
     fn texts(self) -> impl Iterator<Item = (Str, String)> {
-        let text = |(count, why)| format!("not copied for {count} group(s): {why}");
+        let text = |(groups, why)| format!("not copied for {}: {why}", count(groups, "group"));
         self.0.into_iter().map(move |(item, it)| (item, text(it)))
     }
 }
@@ -114,7 +116,7 @@ impl Refresher {
             .await?;
         if read.is_incomplete {
             found.note(
-                ProblemKind::Group,
+                Cause::GroupConfigs,
                 ITEM,
                 "a source broker did not list its groups",
             );
@@ -125,7 +127,7 @@ impl Refresher {
         });
         let compared = compared.await.unwrap_or_default();
         for (item, text) in compared.rejected.texts() {
-            found.note(ProblemKind::Group, &item, &text);
+            found.note(Cause::GroupConfigs, &item, &text);
         }
         found.unused.extend(compared.overridden.texts());
         for groups in compared.changed.chunks(GROUPS_PER_DECISION_MAX) {

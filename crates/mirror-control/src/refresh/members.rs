@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use tarn_metadata::Image;
 use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::notice::Cause;
 use tarn_mirror_source::seam::{Source, SourceError};
 use tarn_wire::{Str, Uuid};
 use tracing::warn;
 
 use super::plan::RefreshPlan;
-use super::problems::{Found, ProblemKind};
+use super::problems::Found;
 use super::{Refresher, Running, WantedStatus, ask};
 use crate::commands::{
     AddTopic, Change, ChangeTopics, Decision, Planner, adopt_source_id, change_topics,
@@ -38,7 +39,7 @@ impl Refresher {
                 Err(error) => {
                     let text =
                         format!("cannot increase the partition count to {partitions}: {error}");
-                    found.note(ProblemKind::Topic, topic, &text);
+                    found.note(Cause::TopicRefresh, topic, &text);
                 }
             }
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use tarn_metadata::{DesiredState, Image, Membership};
 use tarn_mirror_model::config::DeletionPolicy;
+use tarn_mirror_model::words::count;
 use tarn_mirror_source::seam::{SourceTopic, TopicAnswer};
 use tarn_types::{LeaderEpoch, TopicIdPartition};
 use tarn_wire::{Str, Uuid};
@@ -131,9 +132,9 @@ pub(crate) fn plan(
                 };
                 if plan.is_missing(name, absences, rule) {
                     let text = format!(
-                        "The source topic was re-created: it now has only {} partition(s); fail \
-                         over '{name}' (--remove), delete it on the destination, and add it again",
-                        topic.partitions.len()
+                        "The source topic was re-created: it now has only {}; fail over '{name}' \
+                         (--remove), delete it on the destination, and add it again",
+                        count(topic.partitions.len(), "partition")
                     );
                     plan.fail.push((member.topic_id, text));
                 } else {

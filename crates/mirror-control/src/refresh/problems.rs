@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use tarn_client::text_cut;
+use tarn_mirror_model::notice::{Cause, Notice, Subject, Visibility};
 use tarn_wire::Str;
 
 use crate::history::{Event, EventKind};
@@ -21,40 +22,6 @@ const LOG_LINES_MAX: usize = 20;
 /// Shortest time between two log lines about the same problem when only its text changes.
 const LOG_AGAIN_MS: i64 = 60_000;
 
-/// What a problem is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ProblemKind {
-    /// A step of the refresh; the item is the step.
-    Refresh,
-    /// A member topic that could not be looked at or changed; the item is the topic.
-    Topic,
-    /// Configs of a member topic that do not follow the source; the item is the topic.
-    Configs,
-    /// A topic that matches the patterns and cannot join; the item is the topic.
-    Join,
-    /// A client quota that does not follow the source; the item is the quota.
-    Quota,
-    /// An ACL that does not follow the source; the item is the ACL.
-    Acl,
-    /// Group configs that do not follow the source; the item is a config, or all of them.
-    Group,
-}
-
-impl ProblemKind {
-    /// As it is shown.
-    pub fn name(self) -> &'static str {
-        match self {
-            ProblemKind::Refresh => "refresh",
-            ProblemKind::Topic => "topic",
-            ProblemKind::Configs => "configs",
-            ProblemKind::Join => "join",
-            ProblemKind::Quota => "quota",
-            ProblemKind::Acl => "acl",
-            ProblemKind::Group => "group",
-        }
-    }
-}
-
 /// One problem.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
@@ -66,7 +33,7 @@ pub struct Problem {
 }
 
 /// Kind and item.
-pub(crate) type ProblemKey = (ProblemKind, Str);
+pub(crate) type ProblemKey = (Cause, Str);
 
 /// The problems of one mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,14 +43,14 @@ pub struct Problems(BTreeMap<ProblemKey, Problem>);
 #[derive(Debug, Default)]
 pub(crate) struct Found {
     problems: BTreeMap<ProblemKey, String>,
-    looked_at: Vec<ProblemKind>,
+    looked_at: Vec<Cause>,
     /// Settings of the source that by intent have no effect here, each with the reason.
     pub unused: BTreeMap<Str, String>,
 }
 
 impl Found {
     /// Notes a problem. What is beyond the limit is left out.
-    pub(crate) fn note(&mut self, kind: ProblemKind, item: &str, text: &str) {
+    pub(crate) fn note(&mut self, kind: Cause, item: &str, text: &str) {
         if self.problems.len() < PROBLEMS_MAX {
             let key = (kind, Str::from(text_cut(item)));
             self.problems.insert(key, text_cut(text).to_owned());
@@ -91,7 +58,7 @@ impl Found {
     }
 
     /// This kind was checked completely: problems that were not noted are over.
-    pub(crate) fn complete(&mut self, kind: ProblemKind) {
+    pub(crate) fn complete(&mut self, kind: Cause) {
         self.looked_at.push(kind);
     }
 }
@@ -102,8 +69,15 @@ impl Problems {
         self.0.iter()
     }
 
+    /// One notice for each.
+    pub fn notices(&self) -> impl Iterator<Item = Notice> {
+        self.iter().map(|(key, problem)| {
+            Notice::new(key.0, subject(key), problem.text.as_str()).since(problem.since_ms)
+        })
+    }
+
     /// The problem of this kind with this item.
-    pub(crate) fn get(&self, kind: ProblemKind, item: &str) -> Option<&Problem> {
+    pub(crate) fn get(&self, kind: Cause, item: &str) -> Option<&Problem> {
         self.0.get(&(kind, Str::from(item)))
     }
 
@@ -149,22 +123,31 @@ impl Problems {
     }
 }
 
-fn event(mirror: &str, (kind, item): &ProblemKey, text: &str) -> Event {
-    let name = kind.name();
-    match kind {
-        ProblemKind::Topic | ProblemKind::Configs | ProblemKind::Join => {
-            Event::of_topic(mirror, item, EventKind::Refresh, format!("{name}: {text}"))
-        }
-        ProblemKind::Acl => Event::of_mirror(mirror, EventKind::Acl, format!("{item}: {text}")),
-        _ => Event::of_mirror(mirror, EventKind::Refresh, format!("{item}: {text}")),
+fn subject((cause, item): &ProblemKey) -> Subject {
+    match cause.rule().visibility {
+        Visibility::Topic => Subject::Topic(item.clone()),
+        Visibility::Groups | Visibility::Cluster => Subject::Mirror(item.clone()),
     }
+}
+
+fn event(mirror: &str, key: &ProblemKey, text: &str) -> Event {
+    let (cause, item) = key;
+    if let Subject::Topic(topic) = subject(key) {
+        let text = format!("{}: {text}", cause.rule().kind);
+        return Event::of_topic(mirror, &topic, EventKind::Refresh, text);
+    }
+    let kind = match cause {
+        Cause::Acl => EventKind::Acl,
+        _ => EventKind::Refresh,
+    };
+    Event::of_mirror(mirror, kind, format!("{item}: {text}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn found(list: &[(ProblemKind, &str, &str)], complete: &[ProblemKind]) -> Found {
+    fn found(list: &[(Cause, &str, &str)], complete: &[Cause]) -> Found {
         let mut found = Found::default();
         for (kind, item, text) in list {
             found.note(*kind, item, text);
@@ -175,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_problem_keeps_its_beginning_until_it_is_over() {
-        use ProblemKind::{Configs, Join};
+        use Cause::{TopicConfigs as Configs, Unjoined as Join};
         let mut problems = Problems::default();
         problems.take("m", found(&[(Configs, "t", "denied")], &[Configs]), 10);
         problems.take(
@@ -197,7 +180,7 @@ mod tests {
     fn problems_are_bounded() {
         let mut all = Found::default();
         for n in 0..2 * PROBLEMS_MAX {
-            all.note(ProblemKind::Join, &format!("t{n}"), &"x".repeat(40_000));
+            all.note(Cause::Unjoined, &format!("t{n}"), &"x".repeat(40_000));
         }
         let mut problems = Problems::default();
         problems.take("m", all, 1);

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use tarn_metadata::quota::ENFORCE_COPIES;
 use tarn_metadata::{ConfigResource, DesiredState, Image, ResourceType};
 use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::seam::{Source, SourceError};
 use tarn_wire::Str;
 
 use super::Refresher;
-use super::problems::{Found, ProblemKind};
+use super::problems::Found;
 use crate::commands::{Decision, Planner, quotas};
 use crate::durable;
 
@@ -54,7 +55,7 @@ impl Refresher {
         }
         let plan = blocking(move || quotas::plan(&image, &name, &wanted)).await;
         for (quota, why) in &plan.skipped {
-            found.note(ProblemKind::Quota, quota, why);
+            found.note(Cause::Quota, quota, why);
         }
         for quota in plan.overridden.iter().take(OVERRIDDEN_SHOWN_MAX) {
             let text = "not copied: this cluster has its own value";

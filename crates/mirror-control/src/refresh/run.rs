@@ -10,9 +10,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_client::text_cut;
+use tarn_client::{ConnectFault, text_cut};
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::partition::FailureKind;
 use tarn_mirror_model::task::Task;
 use tarn_mirror_source::seam::{Reachability, Source, SourceError, SourceTopic, TopicAnswer};
@@ -20,10 +21,10 @@ use tarn_types::{TimeMs, TopicIdPartition};
 use tarn_wire::{Str, Uuid};
 
 use super::ask::{self, NAMES_PER_REQUEST_MAX};
-use super::counting::{ACLS_STEP, CONFIGS_STEP, TOPICS_STEP};
+use super::counting::{ACLS_STEP, CONFIGS_STEP, TOPICS_STEP, step_cause};
 use super::group_configs;
 use super::plan::{Absence, DeletionRule, RefreshPlan, plan};
-use super::problems::{Found, ProblemKind};
+use super::problems::Found;
 use super::{MirrorStatus, RefreshFailure, Refresher, Running, wrong_cluster_text};
 use crate::commands::{Decision, Planner, TopicResult, set_cluster_id};
 use crate::durable;
@@ -205,14 +206,14 @@ impl Refresher {
         state.coordinated = is_coordinator;
         let plan = std::mem::take(&mut state.plan);
         if step(&mut found, TOPICS_STEP, asked) {
-            found.complete(ProblemKind::Topic);
+            found.complete(Cause::TopicRefresh);
             running
                 .status
                 .lock()
                 .less_durable
                 .clone_from(&plan.less_durable);
             for (topic, text) in &plan.unknown {
-                found.note(ProblemKind::Topic, topic, text);
+                found.note(Cause::TopicRefresh, topic, text);
             }
             if is_coordinator {
                 self.change(mirror, &plan, &mut found).await;
@@ -225,7 +226,7 @@ impl Refresher {
             let discovered = self.discover(mirror, source, &config, &image, &mut found);
             let discovered = ask::within(STEP_MS_MAX, discovered).await;
             if step(&mut found, "discovery", discovered) {
-                found.complete(ProblemKind::Join);
+                found.complete(Cause::Unjoined);
             }
             self.settings(mirror, source, (&config, &plan.healthy), state, &mut found)
                 .await;
@@ -233,15 +234,17 @@ impl Refresher {
         } else {
             state.missing_acls.clear();
             // The coordinator tells them now.
-            found.complete(ProblemKind::Quota);
-            found.complete(ProblemKind::Group);
-            found.complete(ProblemKind::Acl);
-            found.complete(ProblemKind::Join);
-            found.complete(ProblemKind::Configs);
+            found.complete(Cause::Quota);
+            found.complete(Cause::GroupConfigs);
+            found.complete(Cause::Acl);
+            found.complete(Cause::Unjoined);
+            found.complete(Cause::TopicConfigs);
             running.status.lock().wanted.clear();
         }
         running.status.lock().unused = std::mem::take(&mut found.unused);
-        found.complete(ProblemKind::Refresh);
+        for cause in [Cause::RefreshStep, Cause::AclSync, Cause::InvalidConfig] {
+            found.complete(cause);
+        }
         self.take_problems(mirror, running, found);
         let looping = &mut state.looping;
         self.fail_loops(source, &config, &names, looping).await;
@@ -261,18 +264,18 @@ impl Refresher {
         let synced = self.sync_configs(mirror, source, config, topics, found);
         let synced = ask::within(STEP_MS_MAX, synced).await;
         if step(found, CONFIGS_STEP, synced) {
-            found.complete(ProblemKind::Configs);
+            found.complete(Cause::TopicConfigs);
         }
         let missing = &mut state.missing_acls;
         let synced = self.sync_acls(mirror, source, config, missing, found);
         let synced = ask::within(STEP_MS_MAX, synced).await;
         if step(found, ACLS_STEP, synced) {
-            found.complete(ProblemKind::Acl);
+            found.complete(Cause::Acl);
         }
         let synced = self.sync_quotas(mirror, source, config, found);
         let synced = ask::within(STEP_MS_MAX, synced).await;
         if step(found, "quotas", synced) {
-            found.complete(ProblemKind::Quota);
+            found.complete(Cause::Quota);
         }
         // Not a failed step, which would block a promote.
         let synced = self.sync_group_configs(mirror, source, config, found);
@@ -282,12 +285,12 @@ impl Refresher {
                 return;
             }
             found.note(
-                ProblemKind::Group,
+                Cause::GroupConfigs,
                 group_configs::ITEM,
                 &format!("not copied: {error}"),
             );
         }
-        found.complete(ProblemKind::Group);
+        found.complete(Cause::GroupConfigs);
     }
 
     /// Refreshes single topics whose fetching met something that fresh metadata may explain.
@@ -448,6 +451,7 @@ impl Refresher {
     /// in rate when it changes.
     fn note(&self, mirror: &Str, running: &Running, error: Option<&SourceError>) {
         let now_ms = self.broker.now_ms();
+        let reachability = self.source(mirror).map(|source| source.reachability());
         let mut status = running.status.lock();
         let Some(error) = error else {
             if status.error.take().is_some() {
@@ -465,7 +469,17 @@ impl Refresher {
             let event = Event::of_mirror(mirror, EventKind::Refresh, text);
             self.history.record(event.warning());
         }
+        let fault = match reachability {
+            Some(Reachability::Unreachable { fault, .. }) => fault,
+            _ => ConnectFault::NoResponse,
+        };
         status.error = Some(RefreshFailure {
+            cause: match fault {
+                _ if !error.is_unreachable() => Cause::SourceUnusable,
+                ConnectFault::NoResponse => Cause::SourceUnreachable,
+                ConnectFault::Credentials => Cause::SourceUnusable,
+                ConnectFault::Rejected => Cause::SourceRejects,
+            },
             text,
             since_ms: known.as_ref().map_or(now_ms, |k| k.since_ms),
             logged_ms: known.filter(|_| !is_news).map_or(now_ms, |k| k.logged_ms),
@@ -476,7 +490,7 @@ impl Refresher {
 /// Notes a step that failed; true when it did not.
 fn step(found: &mut Found, name: &str, outcome: Result<(), SourceError>) -> bool {
     if let Err(error) = &outcome {
-        found.note(ProblemKind::Refresh, name, &error.to_string());
+        found.note(step_cause(name), name, &error.to_string());
     }
     outcome.is_ok()
 }
@@ -485,7 +499,7 @@ fn step(found: &mut Found, name: &str, outcome: Result<(), SourceError>) -> bool
 async fn note_unusable(config: MirrorConfig, found: &mut Found) {
     for key in tarn_mirror_model::task::blocking(move || config.unusable()).await {
         let text = "the stored value is invalid in this release; set or delete it";
-        found.note(ProblemKind::Refresh, &key, text);
+        found.note(Cause::InvalidConfig, &key, text);
     }
 }
 

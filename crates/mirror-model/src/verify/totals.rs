@@ -4,6 +4,7 @@
 use std::fmt;
 
 use super::VerifiedPartition;
+use crate::words::Wording;
 
 /// The results of partitions, added up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,17 +56,28 @@ impl Totals {
 
 impl fmt::Display for Totals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let all = self.partitions;
+        self.write(f, Wording::Plain)
+    }
+}
+
+impl Totals {
+    /// The totals as one line.
+    pub fn text(&self, wording: Wording) -> String {
+        let mut text = String::new();
+        // Writing to a string cannot fail.
+        let _ = self.write(&mut text, wording);
+        text
+    }
+
+    fn write(&self, f: &mut dyn fmt::Write, wording: Wording) -> fmt::Result {
+        let all = wording.count(self.partitions, "partition");
+        let is_singular = self.different == 1 && wording == Wording::Plain;
+        let differ = if is_singular { "differs" } else { "differ" };
         match (self.different, self.incomplete) {
-            (0, 0) => write!(f, "no difference in {all} partition(s)"),
-            (0, open) => write!(f, "{open} of {all} partition(s) could not be compared"),
-            (some, 0) => write!(f, "{some} of {all} partition(s) differ"),
-            (some, open) => {
-                write!(
-                    f,
-                    "{some} of {all} partition(s) differ, {open} could not be compared"
-                )
-            }
+            (0, 0) => write!(f, "no difference in {all}"),
+            (0, open) => write!(f, "{open} of {all} could not be compared"),
+            (some, 0) => write!(f, "{some} of {all} {differ}"),
+            (some, open) => write!(f, "{some} of {all} {differ}, {open} could not be compared"),
         }?;
         write!(f, "; {} batches ({} bytes) match", self.batches, self.bytes)?;
         if self.compacted_batches > 0 {

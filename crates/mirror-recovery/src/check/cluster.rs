@@ -2,6 +2,7 @@
 //! reports.
 
 use tarn_metadata::{ConfigResource, TopicImage};
+use tarn_mirror_model::words::count;
 use tarn_security::acl::Resource;
 use tarn_types::topics::{MIRROR_HISTORY, is_internal};
 
@@ -29,8 +30,8 @@ const UNDER_REPLICATED: Problem = Replication.warn(
 );
 
 pub(super) fn brokers(facts: &Facts, report: &mut Report) {
-    let count = facts.brokers.len();
-    report.passing(Brokers, format!("{count} broker(s) and the quorum are up"));
+    let brokers = count(facts.brokers.len(), "broker");
+    report.passing(Brokers, format!("{brokers} and the quorum are up"));
     report.passing(Disk, "Every log directory has enough free space");
     report.passing(Certificates, "No certificate expires soon");
     if let Some(error) = &facts.quorum_error {
@@ -110,7 +111,7 @@ pub(super) fn node_ids(facts: &Facts, report: &mut Report) {
     if shared.is_empty() {
         return report.passing(NodeIds, "The clusters have no broker id in common");
     }
-    let summary = "The clusters share broker ids: restart librdkafka consumers after a failover";
+    let summary = "The clusters share broker ids, which affects only clients that are moved by DNS";
     report.passing(NodeIds, summary);
     let text = format!(
         "A running librdkafka consumer that is moved by DNS never rejoins its group if the new \

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use tarn_metadata::config::topic;
 use tarn_mirror_model::config::comparison::Effect;
+use tarn_mirror_model::words::subject;
 use tarn_mirror_source::seam::SourceError;
 use tarn_security::acl::Resource;
 use tarn_wire::Str;
@@ -108,8 +109,9 @@ fn carried_defaults(facts: &Facts, report: &mut Report) {
         } else {
             Configs.note()
         };
+        let topics = subject(*topics, "topic", ["has", "have"]);
         let text = format!(
-            "{topics} topic(s) have {}={value} only because the mirror set it. If it is removed, \
+            "{topics} {}={value} only because the mirror set it. If it is removed, \
              the destination will {}. Set {}={value} on the brokers",
             difference.name, difference.effect, synonym.name
         );

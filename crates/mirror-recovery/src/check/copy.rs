@@ -1,8 +1,11 @@
 //! The items about the copy itself: `source`, `partitions` and `rpo`.
 
+use tarn_client::ConnectFault;
 use tarn_metadata::DesiredState;
 use tarn_mirror_control::describe::DescribedPartition;
 use tarn_mirror_model::state::MirrorState;
+use tarn_mirror_model::words;
+use tarn_mirror_source::seam::Reachability;
 use tarn_security::acl::Resource;
 
 use super::facts::Facts;
@@ -14,10 +17,18 @@ const UNREACHABLE: Problem = Source.warn(
     "A failover does not need the source. If it is up, check the network and the mirror's \
      bootstrap.servers and credentials.",
 );
+const NOT_AUTHENTICATED: Problem = Source.warn(
+    "The mirror cannot authenticate with the source",
+    "Correct the mirror's credentials with tarn mirror config. This is no reason to fail over.",
+);
 const SEE_STATUS: &str = "tarn mirror status shows the cause.";
 const EMPTY: Problem = Partitions.fail(
     "The mirror has no topic to fail over",
     "Add topics with tarn mirror add.",
+);
+const ALL_FAILED_OVER: Problem = Partitions.fail(
+    "Every topic of the mirror has failed over",
+    "When the source is back, return the topics with tarn mirror failback.",
 );
 const FAILED: Problem = Partitions.fail(
     "Failed partitions:",
@@ -26,7 +37,7 @@ const FAILED: Problem = Partitions.fail(
 const PAUSED: Problem = Partitions.warn("Paused topics:", "Run tarn mirror resume.");
 const FAILED_OVER: Problem = Partitions.warn(
     "Topics that have already failed over:",
-    "Fail them back, or add them to mirror.check.ignore.names.",
+    "Return them with tarn mirror failback, or add them to mirror.check.ignore.names.",
 );
 const NOT_FETCHING: Problem = Partitions.warn("Partitions that are not mirroring:", SEE_STATUS);
 const NO_STATE: Problem = Partitions.unknown("Partitions in an unknown state:", SEE_STATUS);
@@ -44,7 +55,14 @@ const NO_LAG: Problem = Rpo.unknown("Partitions whose lag is unknown:", SEE_STAT
 pub(super) fn source(facts: &Facts, report: &mut Report) {
     report.passing(Source, "The source responds");
     if let Some(error) = &facts.survey.broker_ids.error {
-        report.add(UNREACHABLE, &[], error);
+        let problem = match facts.reachability {
+            Reachability::Unreachable {
+                fault: ConnectFault::Credentials | ConnectFault::Rejected,
+                ..
+            } => NOT_AUTHENTICATED,
+            _ => UNREACHABLE,
+        };
+        report.add(problem, &[], error);
     }
 }
 
@@ -52,7 +70,14 @@ pub(super) fn partitions(facts: &Facts, report: &mut Report) {
     let mut count = 0;
     if facts.mirrored.is_empty() {
         let text = "No topic of the mirror is being mirrored or paused";
-        report.add(EMPTY, &[], text);
+        let mut members = facts.image.members_of(&facts.mirror);
+        let has_failed_over = members.any(|(_, member)| member.desired == DesiredState::Stopped);
+        let problem = if has_failed_over {
+            ALL_FAILED_OVER
+        } else {
+            EMPTY
+        };
+        report.add(problem, &[], text);
     }
     for topic in &facts.described {
         let (name, named) = (&topic.name, &[Resource::topic(&topic.name)]);
@@ -82,8 +107,11 @@ pub(super) fn partitions(facts: &Facts, report: &mut Report) {
             report.add(problem, named, text);
         }
     }
-    let topics = facts.mirrored.len();
-    let summary = format!("{count} partition(s) of {topics} topic(s) are mirroring");
+    let (partitions, topics) = (words::count(count, "partition"), facts.mirrored.len());
+    let summary = format!(
+        "Mirroring {partitions} of {}",
+        words::count(topics, "topic")
+    );
     report.passing(Partitions, summary);
 }
 

@@ -9,8 +9,8 @@ use tarn_mirror_control::describe::DescribedTopic;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::check::CheckSettings;
 use tarn_mirror_model::config::patterns::Patterns;
-use tarn_mirror_model::findings::Finding;
 use tarn_mirror_model::notice::Notice;
+use tarn_mirror_source::seam::Reachability;
 use tarn_types::NodeId;
 use tarn_wire::Str;
 use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
@@ -20,6 +20,7 @@ use super::report::Item;
 use super::survey::Survey;
 use crate::configs::{Comparison, ReadErrors};
 use crate::groups::GroupSyncStats;
+use crate::groups::promotion::GroupFinding;
 use crate::groups::status::SyncStatus;
 
 /// The state of one mirror, its source and this cluster.
@@ -36,13 +37,15 @@ pub(super) struct Facts {
     /// The topics that a failover would move: those that exist here and have not failed over.
     pub mirrored: BTreeSet<Str>,
     pub survey: Survey,
+    /// What this broker has last seen of the source.
+    pub reachability: Reachability,
     pub comparison: Comparison,
     pub config_errors: ReadErrors,
     pub described: Vec<DescribedTopic>,
     /// Of all brokers.
     pub notices: Vec<Notice>,
     /// What a promote would report about groups.
-    pub group_findings: Result<Vec<Finding>, String>,
+    pub group_findings: Result<Vec<GroupFinding>, String>,
     pub group_stats: Option<GroupSyncStats>,
     pub sync_status: Option<SyncStatus>,
     /// What each active broker reports about itself.

@@ -8,7 +8,6 @@ use tarn_mirror_control::describe::{DescribedTopic, stored_until};
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::config::check::CheckSettings;
 use tarn_mirror_model::config::patterns::Patterns;
-use tarn_mirror_model::findings::Finding;
 use tarn_mirror_model::notice::Notice;
 use tarn_mirror_model::task::{blocking, join_all};
 use tarn_security::acl::Rights;
@@ -22,7 +21,7 @@ use super::facts::{Facts, mirrored_topics};
 use super::survey::Survey;
 use super::{Checks, local, verified};
 use crate::configs::ReadErrors;
-use crate::groups::promotion::{self, Purpose};
+use crate::groups::promotion::{self, GroupFinding, Purpose};
 
 /// How long another broker or the controller has to respond.
 const PEER_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -93,6 +92,7 @@ impl Checks {
             ignored: ignored.unwrap_or_default(),
             mirrored,
             survey,
+            reachability: source.reachability(),
             comparison,
             config_errors,
             described,
@@ -112,7 +112,7 @@ impl Checks {
         mirror: &Str,
         rights: &Rights,
         topics: &BTreeSet<Str>,
-    ) -> Result<Vec<Finding>, MirrorError> {
+    ) -> Result<Vec<GroupFinding>, MirrorError> {
         let run = PromoteTopics {
             mirror: mirror.clone(),
             id: Uuid::ZERO,

@@ -2,12 +2,13 @@
 
 use tarn_metadata::{FORMAT_LATEST, FORMAT_VERSION, TRANSACTION_VERSION};
 use tarn_mirror_model::config::patterns::Patterns;
+use tarn_mirror_model::words::subject;
 use tarn_security::acl::Resource;
 
 use super::facts::Facts;
 use super::report::Item::{ConsistentPoint, Features, Groups};
 use super::report::{Problem, Report, span};
-use crate::groups::promotion::NO_GROUPS;
+use crate::groups::promotion::Risk;
 use crate::groups::status::NoPoint;
 
 /// How much longer than three intervals the last complete sync may be ago.
@@ -62,15 +63,21 @@ const NO_TRANSACTIONS: Problem = Features.fail(
 
 pub(super) fn groups(facts: &Facts, report: &mut Report) {
     let count = facts.group_stats.map_or(0, |it| it.groups);
-    report.passing(Groups, format!("{count} group(s) are synced"));
+    let groups = subject(count, "group", ["is", "are"]);
+    report.passing(Groups, format!("{groups} synced"));
     match &facts.group_findings {
         Err(error) => report.add(NOT_COMPARED, &[], error),
         // The findings hide the names that the caller may not describe.
-        Ok(findings) => findings.iter().for_each(|it| match it.blocking {
-            true => report.add(NOT_SYNCED, &[], &it.text),
-            false if it.text == NO_GROUPS => report.add(Groups.note(), &[], &it.text),
-            false => report.add(DIFFERENT, &[], &it.text),
-        }),
+        Ok(findings) => {
+            for finding in findings {
+                let problem = match finding.risk {
+                    Risk::None => Groups.note(),
+                    Risk::MayDiffer => DIFFERENT,
+                    Risk::NotSynced => NOT_SYNCED,
+                };
+                report.add(problem, &[], &finding.text);
+            }
+        }
     }
     if let Some(at_ms) = facts.group_stats.and_then(|it| it.last_complete_ms) {
         let interval = facts.config.group_sync_interval(&facts.broker.settings);

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::fmt::Display;
 
 use tarn_client::text_cut;
+pub(super) use tarn_mirror_model::check::{CheckStatus, Item, Problem};
 use tarn_mirror_model::config::check::ITEM_IDS;
 use tarn_security::acl::Operation::Describe;
 use tarn_security::acl::{Resource, Rights};
@@ -12,135 +13,6 @@ use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 
 /// Maximum number of details of one problem.
 const DETAILS_MAX: usize = 50;
-
-/// The items, in the order of [`ITEM_IDS`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Item {
-    Source,
-    Partitions,
-    Rpo,
-    Topics,
-    RelatedTopics,
-    Groups,
-    ConsistentPoint,
-    Features,
-    Credentials,
-    Acls,
-    Configs,
-    Brokers,
-    Replication,
-    Disk,
-    Certificates,
-    Verify,
-    Fences,
-    NodeIds,
-}
-
-/// The result of an item, from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum CheckStatus {
-    /// Nothing needs attention.
-    Pass,
-    /// A failover would work, with a risk.
-    Warn,
-    /// The item could not be checked.
-    Unknown,
-    /// A failover would lose something or break applications.
-    Fail,
-}
-
-impl CheckStatus {
-    /// Every status, at the index that is its number on the wire.
-    pub const ALL: [CheckStatus; 4] = [Self::Pass, Self::Warn, Self::Fail, Self::Unknown];
-
-    /// The label in metrics.
-    pub fn name(self) -> &'static str {
-        ["pass", "warn", "fail", "unknown"][self.code() as usize]
-    }
-
-    fn code(self) -> i8 {
-        Self::ALL.iter().position(|it| *it == self).unwrap_or(0) as i8
-    }
-
-    pub(super) fn of(item: &MirrorCheckItem) -> CheckStatus {
-        let known = usize::try_from(item.status).ok();
-        known.map_or(Self::Unknown, |at| {
-            *Self::ALL.get(at).unwrap_or(&Self::Unknown)
-        })
-    }
-}
-
-/// One kind of problem. Its texts contain no names, because every caller sees them.
-#[derive(Clone, Copy)]
-pub(super) struct Problem {
-    item: Item,
-    status: CheckStatus,
-    /// If it ends with a colon, the number of occurrences is appended.
-    summary: &'static str,
-    remedy: &'static str,
-}
-
-impl Item {
-    const fn problem(
-        self,
-        status: CheckStatus,
-        summary: &'static str,
-        remedy: &'static str,
-    ) -> Problem {
-        Problem {
-            item: self,
-            status,
-            summary,
-            remedy,
-        }
-    }
-
-    pub(super) const fn fail(self, summary: &'static str, remedy: &'static str) -> Problem {
-        self.problem(CheckStatus::Fail, summary, remedy)
-    }
-
-    pub(super) const fn warn(self, summary: &'static str, remedy: &'static str) -> Problem {
-        self.problem(CheckStatus::Warn, summary, remedy)
-    }
-
-    pub(super) const fn unknown(self, summary: &'static str, remedy: &'static str) -> Problem {
-        self.problem(CheckStatus::Unknown, summary, remedy)
-    }
-
-    /// A number that a broker reports to the mirror's coordinator. It has no details.
-    pub(super) fn measurement(self, value: i64) -> MirrorCheckItem {
-        MirrorCheckItem {
-            id: Str::from_static(self.id()),
-            value,
-            ..Default::default()
-        }
-    }
-
-    pub(super) fn id(self) -> &'static str {
-        ITEM_IDS[self as usize]
-    }
-
-    /// A detail that does not affect the status.
-    pub(super) const fn note(self) -> Problem {
-        self.problem(CheckStatus::Pass, "", "")
-    }
-}
-
-impl Problem {
-    /// One occurrence, as a broker reports it to the mirror's coordinator. The second detail names
-    /// the topic that a caller must be allowed to describe; without it, that is the cluster.
-    pub(super) fn to_wire(self, topic: Option<&Str>, detail: String) -> MirrorCheckItem {
-        let details = [Str::from(detail)].into_iter().chain(topic.cloned());
-        MirrorCheckItem {
-            id: Str::from_static(self.item.id()),
-            status: self.status.code(),
-            summary: Str::from_static(self.summary),
-            remedy: Some(Str::from_static(self.remedy)),
-            details: details.collect(),
-            ..Default::default()
-        }
-    }
-}
 
 /// The occurrences of one problem.
 struct Found {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_mirror_model::config::SOURCE_CLUSTER_ID;
-use tarn_mirror_model::findings::FindingKind;
+use tarn_mirror_model::notice::Cause;
 use tarn_security::acl::Resource;
 use tarn_wire::Str;
 
@@ -201,9 +201,11 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
         transactions.unwrap_or_default(),
     );
     let (include, exclude) = facts.config.topic_patterns().unwrap_or_default();
-    let join = FindingKind::Join.name();
-    let rejected = facts.notices.iter().filter(|it| it.kind == join);
-    let rejected = BTreeSet::from_iter(rejected.map(|it| &it.item));
+    let rejected = facts
+        .notices
+        .iter()
+        .filter(|it| it.cause == Cause::Unjoined);
+    let rejected = BTreeSet::from_iter(rejected.filter_map(|it| it.subject.topic()));
     let source_id = |mirror: &str| image.mirror(mirror)?.get(SOURCE_CLUSTER_ID);
     for (name, count) in source {
         let named = &[Resource::topic(name)];

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_model::config::check::CheckSettings;
+use tarn_mirror_model::words::subject;
 use tarn_types::TopicIdPartition;
 use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 
@@ -48,9 +49,18 @@ pub(super) fn check(
         let age_ms = known.iter().map(|it| now_ms - it.at_ms).fold(0, i64::max);
         oldest_ms = oldest_ms.filter(|_| missing == 0).map(|it| age_ms.max(it));
         let (at, problem, text) = if different > 0 {
-            (0, DIFFERENT, format!("{different} partition(s) differ"))
+            (
+                0,
+                DIFFERENT,
+                subject(different, "partition", ["differs", "differ"]),
+            )
         } else if missing > 0 {
-            (1, NEVER, format!("{missing} partition(s) never verified"))
+            let partitions = subject(missing, "partition", ["was", "were"]);
+            (
+                1,
+                NEVER,
+                format!("{partitions} never verified after catching up"),
+            )
         } else if age_ms > settings.verify_age_ms_max {
             (2, OLD, format!("last verified {} ago", span(age_ms)))
         } else {

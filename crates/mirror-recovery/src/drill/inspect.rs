@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use tarn_metadata::Image;
 use tarn_mirror_control::commands::drill::DrillTarget;
 use tarn_mirror_control::error::{MirrorError, unavailable};
+use tarn_mirror_model::words;
 use tarn_security::acl::Operation::{Describe, Read};
 use tarn_security::acl::{Resource, Rights};
 use tarn_wire::Str;
@@ -54,7 +55,8 @@ pub(super) async fn run(
         });
     }
     if hidden > 0 {
-        let text = format!("{hidden} group(s) are omitted: you lack READ on their drill groups");
+        let hidden = words::subject(hidden, "group", ["is", "are"]);
+        let text = format!("{hidden} omitted: you lack READ on their drill groups");
         response.warnings.push(text.into());
     }
     let stateful = names

@@ -17,7 +17,7 @@ use super::requests::{in_turn, round};
 use super::round::{BothSides, SOURCE_LIMIT, Summary};
 use super::{GroupSync, plan};
 
-pub(crate) const NO_GROUPS: &str = "No group with offsets on these topics is visible at the \
+const NO_GROUPS: &str = "No group with offsets on these topics is visible at the \
     source. If there are any, check mirror.groups.include and the mirror's DESCRIBE permission";
 
 /// Why the groups are compared.
@@ -30,13 +30,39 @@ pub(crate) enum Purpose {
     FinalSync,
 }
 
+/// What a difference between the groups of the clusters means for a failover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Risk {
+    /// No group of the source loses anything.
+    None,
+    /// A group may resume at other offsets.
+    MayDiffer,
+    /// A group cannot get its offsets.
+    NotSynced,
+}
+
+/// One difference.
+pub(crate) struct GroupFinding {
+    pub risk: Risk,
+    pub text: String,
+}
+
+impl From<GroupFinding> for Finding {
+    fn from(finding: GroupFinding) -> Finding {
+        match finding.risk {
+            Risk::NotSynced => Finding::blocker(FindingKind::Group, finding.text),
+            Risk::None | Risk::MayDiffer => Finding::warning(FindingKind::Group, finding.text),
+        }
+    }
+}
+
 /// Reports the groups that cannot be synced. Only the final sync writes the others.
 pub(crate) async fn run(
     sync: &GroupSync,
     rights: &Rights,
     run: &PromoteTopics,
     purpose: Purpose,
-) -> Result<Vec<Finding>, MirrorError> {
+) -> Result<Vec<GroupFinding>, MirrorError> {
     let mut round = round(sync, &run.mirror)?;
     round.finds_hidden = true;
     let (image, rights) = (sync.broker.image(), rights.clone());
@@ -73,7 +99,12 @@ pub(crate) async fn run(
     }
 }
 
-fn findings(sides: &BothSides, bounds: &Bounds, rights: &Rights, purpose: Purpose) -> Vec<Finding> {
+fn findings(
+    sides: &BothSides,
+    bounds: &Bounds,
+    rights: &Rights,
+    purpose: Purpose,
+) -> Vec<GroupFinding> {
     let ids: BTreeSet<&Str> = sides
         .source
         .groups
@@ -92,7 +123,10 @@ fn findings(sides: &BothSides, bounds: &Bounds, rights: &Rights, purpose: Purpos
         .values()
         .any(|it| matches!(it, SourceGroup::Offsets(_)))
     {
-        findings.push(Finding::warning(FindingKind::Group, NO_GROUPS));
+        findings.push(GroupFinding {
+            risk: Risk::None,
+            text: NO_GROUPS.into(),
+        });
     }
     findings
 }
@@ -103,7 +137,7 @@ fn finding(
     rights: &Rights,
     purpose: Purpose,
     id: &str,
-) -> Option<Finding> {
+) -> Option<GroupFinding> {
     let pairs = sides.pairs(id);
     let group = sides.here.groups.get(id);
     let has_members = group.is_some_and(|it| it.has_members);
@@ -116,43 +150,47 @@ fn finding(
     let skips_records = pairs.iter().any(|(key, pair)| {
         (pair.source.zip(bounds.get(key))).is_some_and(|(it, log)| precedes_copy(log, it.offset))
     });
-    let (blocking, reason) = match sides.source.groups.get(id) {
+    let (risk, reason) = match sides.source.groups.get(id) {
         Some(SourceGroup::Denied) => (
-            true,
+            Risk::NotSynced,
             "the mirror lacks DESCRIBE on it at the source. Grant it, or add the group to \
              mirror.groups.exclude",
         ),
         // It may not read these topics at all.
-        Some(SourceGroup::Skipped(reason)) => (false, reason.as_str()),
+        Some(SourceGroup::Skipped(reason)) => (Risk::MayDiffer, reason.as_str()),
         // The notice about the protocol says what to do.
-        _ if sides.is_disabled(id) => (false, "share groups are disabled on the destination"),
+        _ if sides.is_disabled(id) => (
+            Risk::MayDiffer,
+            "share groups are disabled on the destination",
+        ),
         _ if sides.has_other_type(id) => (
-            true,
+            Risk::NotSynced,
             "it is a share group on only one of the clusters. Delete it on the destination, or \
              add it to mirror.groups.exclude",
         ),
         _ if has_members && differs => (
-            true,
+            Risk::NotSynced,
             "it has members on the destination. Stop them, or add the group to \
              mirror.groups.exclude",
         ),
         _ if differs && group.is_some_and(|it| it.has_pending_offsets) => (
-            true,
+            Risk::NotSynced,
             "an open transaction has pending offsets for it on the destination. End it, or add \
              the group to mirror.groups.exclude",
         ),
         _ if skips_records => (
-            true,
+            Risk::NotSynced,
             "it has not read records that only the source has, because of mirror.start.position \
              or local retention. Let it catch up, or add the group to mirror.groups.exclude",
         ),
-        _ if pairs.values().any(|it| it.source.is_none()) => (
-            false,
-            "it has offsets on the destination that the source does not have",
-        ),
         _ if purpose == Purpose::Readiness && pairs.values().any(|it| it.here.is_none()) => (
-            false,
+            Risk::MayDiffer,
             "some of its partitions have no offset on the destination yet",
+        ),
+        // It was deleted at the source, or reads only on the destination.
+        _ if pairs.values().any(|it| it.source.is_none()) => (
+            Risk::None,
+            "it has offsets on the destination that the source does not have",
         ),
         _ => return None,
     };
@@ -161,8 +199,5 @@ fn finding(
         false => "(name hidden: you lack DESCRIBE on it)",
     };
     let text = format!("Group {name} is not synced: {reason}");
-    Some(Finding {
-        blocking,
-        ..Finding::warning(FindingKind::Group, text)
-    })
+    Some(GroupFinding { risk, text })
 }

@@ -2,9 +2,8 @@
 
 use tarn_metadata::{GROUP_VERSION, GroupType, SHARE_VERSION, STREAMS_VERSION};
 use tarn_mirror_control::broker::Broker;
-use tarn_mirror_model::findings::FindingKind;
-use tarn_mirror_model::notice::Notice;
-use tarn_wire::Str;
+use tarn_mirror_model::notice::{Cause, Notice, Subject};
+use tarn_mirror_model::words;
 
 /// The notice about `count` groups of one type; `None` if they can run here.
 pub(super) fn notice(broker: &Broker, kind: GroupType, count: usize) -> Option<Notice> {
@@ -20,13 +19,10 @@ pub(super) fn notice(broker: &Broker, kind: GroupType, count: usize) -> Option<N
         _ if is_configured => return None,
         _ => format!("add {name} to group.coordinator.rebalance.protocols"),
     };
-    Some(Notice {
-        kind: Str::from_static(FindingKind::Group.name()),
-        item: format!("{name} protocol").into(),
-        text: format!(
-            "the source has {count} {name} group(s), but their protocol is disabled on this \
-             cluster; {remedy}"
-        ),
-        since_ms: -1,
-    })
+    let text = format!(
+        "the source has {}, but that protocol is disabled on this cluster; {remedy}",
+        words::count(count, &format!("{name} group"))
+    );
+    let subject = Subject::Mirror(format!("{name} protocol").into());
+    Some(Notice::new(Cause::DisabledProtocol, subject, text))
 }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tarn_mirror_model::findings::FindingKind;
-use tarn_mirror_model::notice::Notice;
+use tarn_mirror_model::notice::{Cause, Notice};
+use tarn_mirror_model::words::count;
 use tarn_wire::Str;
 
 use crate::tracker::point::Wait;
@@ -72,17 +72,14 @@ impl SyncStatus {
         }
         let notice = |(topic, groups): (&Str, Vec<&HeldGroup>)| {
             let longest = groups.iter().map(|it| it.held_for).max();
-            Notice {
-                kind: Str::from_static(FindingKind::Group.name()),
-                item: format!("waiting for {topic}").into(),
-                text: format!(
-                    "the offsets of {} group(s) are held back because {}; see tarn mirror status \
-                     --groups, and set mirror.groups.outputs for groups that do not write to it",
-                    groups.len(),
-                    groups[0].reason
-                ),
-                since_ms: now_ms - longest.unwrap_or_default().as_millis() as i64,
-            }
+            let text = format!(
+                "the offsets of {} are held back because {}; see tarn mirror status --groups, and \
+                 set mirror.groups.outputs for groups that do not write to it",
+                count(groups.len(), "group"),
+                groups[0].reason
+            );
+            let since_ms = now_ms - longest.unwrap_or_default().as_millis() as i64;
+            Notice::of_topic(Cause::HeldGroups, topic, text).since(since_ms)
         };
         by_topic.into_iter().map(notice).collect()
     }

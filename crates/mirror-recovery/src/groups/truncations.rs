@@ -10,6 +10,7 @@ use tarn_metadata::DesiredState;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::commands::rejoin::has_rejoined;
 use tarn_mirror_model::partition::MirrorPartition;
+use tarn_mirror_model::words;
 use tarn_types::TopicIdPartition;
 use tarn_wire::messages::WriteGroupOffsetsRequest;
 use tarn_wire::messages::read_group_offsets_response::StoredOffset;
@@ -107,10 +108,10 @@ impl Truncations {
             }
             if !in_doubt.is_empty() {
                 round.record(format!(
-                    "{} partition(s) continued before all group coordinators had responded: a \
+                    "{} continued before all group coordinators had responded: a \
                      group that had consumed truncated records (tarn mirror truncated list, or \
                      --cut list) may skip records; reset its offsets",
-                    in_doubt.len()
+                    words::count(in_doubt.len(), "partition")
                 ));
             }
         }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use tarn_metadata::Image;
 use tarn_mirror_control::refresh::ask;
-use tarn_mirror_model::findings::{Finding, FindingKind, MISSING_STATE};
+use tarn_mirror_model::findings::MISSING_STATE;
+use tarn_mirror_model::notice::{Cause, Notice};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_source::seam::LogEndsByPartition;
 use tarn_wire::Str;
@@ -109,9 +110,7 @@ pub(super) async fn notes(losses: &Losses, mirror: &Str) -> Vec<Str> {
             .await;
         others.take_notices(mirror, &mut notices);
     }
-    let findings = notices
-        .iter()
-        .filter_map(|it| Finding::of_notice(&it.kind, &it.item, &it.text));
-    let unjoined = findings.filter(|it| it.kind == FindingKind::Join);
+    notices.retain(|notice| notice.cause == Cause::Unjoined);
+    let unjoined = notices.iter().filter_map(Notice::finding);
     unjoined.take(NOTES_MAX).map(|it| it.text.into()).collect()
 }

@@ -4,12 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tarn_client::ConnectFault;
 use tarn_metadata::Membership;
 use tarn_mirror_control::error::unavailable;
 use tarn_mirror_model::findings::MISSING_STATE;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::stop_point;
 use tarn_mirror_model::transition::PartitionRecord;
+use tarn_mirror_source::seam::Reachability;
 use tarn_wire::Str;
 use tarn_wire::messages::DescribeMirrorLossResponse;
 
@@ -74,9 +76,15 @@ impl Losses {
         let mut answer = table::table(&rows, counts.collect(), losses.broker.now_ms());
         answer.notes.extend(skipped);
         if let Err(error) = fresh {
-            answer
-                .notes
-                .push(format!("The source did not respond: {error}").into());
+            let source = losses.describer.refresher.source(mirror);
+            let note = match source.map(|source| source.reachability()) {
+                Some(Reachability::Unreachable {
+                    fault: ConnectFault::Credentials | ConnectFault::Rejected,
+                    ..
+                }) => format!("The mirror cannot authenticate with the source: {error}"),
+                _ => format!("The source did not respond: {error}"),
+            };
+            answer.notes.push(note.into());
         }
         if let Err(error) = loaded.unwrap_or_else(|_| Err(unavailable("the request timed out"))) {
             answer

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use tarn_mirror_control::history::{Event, EventKind};
-use tarn_mirror_model::notice::Notice;
+use tarn_mirror_model::notice::{Cause, Notice};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_wire::Str;
 
@@ -94,15 +94,11 @@ fn current(losses: &Losses, mirror: &Str) -> Vec<(Str, SplitBrain)> {
 
 impl Losses {
     pub(crate) fn split_brain_notices(&self, mirror: &Str) -> Vec<Notice> {
-        let notice = |all: &[(Str, SplitBrain)]| Notice {
-            kind: Str::from_static("split-brain"),
-            item: all[0].0.clone(),
-            text: text(
-                all.iter()
-                    .map(|it| it.1.offsets)
-                    .fold(0, i64::saturating_add),
-            ),
-            since_ms: all.iter().map(|it| it.1.since_ms).min().unwrap_or(-1),
+        let notice = |all: &[(Str, SplitBrain)]| {
+            let offsets = all.iter().map(|(_, split)| split.offsets);
+            let since_ms = all.iter().map(|(_, split)| split.since_ms).min();
+            let text = text(offsets.fold(0, i64::saturating_add));
+            Notice::of_topic(Cause::SplitBrain, &all[0].0, text).since(since_ms.unwrap_or(-1))
         };
         current(self, mirror)
             .chunk_by(|a, b| a.0 == b.0)

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::state::MirrorState;
+use tarn_mirror_model::words;
 use tarn_wire::Str;
 use tarn_wire::messages::DescribeMirrorLossResponse as Table;
 use tarn_wire::messages::describe_mirror_loss_response::MirrorLossTopic;
@@ -73,9 +74,10 @@ fn skipped_note(losses: &Losses, rows: &Rows, found: &LastKnown) -> Option<Str> 
         Some(range.end - range.start.max(*offset))
     });
     let (most, broker) = (skipped.max()?, losses.broker.id());
+    let most = words::count(most, "offset");
     let note = format!(
-        "In partitions led by broker {broker}, groups skip up to {most} offset(s) that are before \
-         the first copied record. They are not counted as lost; see tarn mirror status --groups"
+        "In partitions led by broker {broker}, groups skip up to {most} before the first copied \
+         record. That is not counted as lost; see tarn mirror status --groups"
     );
     Some(note.into())
 }

@@ -10,8 +10,6 @@ use tarn_mirror_control::commands::rejoin::has_rejoined;
 use tarn_mirror_control::commands::{carried_configs, synced_keys};
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::refresh::ask::within;
-use tarn_mirror_control::refresh::counting::ACLS_STEP;
-use tarn_mirror_control::refresh::problems::ProblemKind;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::promotion::PromoteAction;
@@ -24,6 +22,7 @@ use tarn_wire::messages::PromoteMirrorTopicsResponse;
 use super::{Promotions, unanswered};
 use crate::configs::ConfigDifference;
 use crate::groups;
+use crate::readiness::failover_finding;
 
 /// Time limit of the refresh and the ACL sync. With the groups it stays below the tool's timeout.
 const SETTINGS_MS_MAX: u64 = 30_000;
@@ -71,18 +70,15 @@ impl Promotions {
             ));
         }
         others.take_notices(mirror, &mut notices);
-        findings.extend(
-            notices
-                .iter()
-                .filter_map(|it| Finding::of_notice(&it.kind, &it.item, &it.text)),
-        );
+        findings.extend(notices.iter().filter_map(failover_finding));
         findings.extend(self.readiness.access_findings(rights, run.topics.iter()));
         let is_final = action == PromoteAction::FinalSync;
         let purpose = match is_final {
             true => groups::promotion::Purpose::FinalSync,
             false => groups::promotion::Purpose::Preview,
         };
-        findings.extend(groups::promotion::run(&self.groups, rights, run, purpose).await?);
+        let of_groups = groups::promotion::run(&self.groups, rights, run, purpose).await?;
+        findings.extend(of_groups.into_iter().map(Finding::from));
         // The tool decides whether its patterns select a topic that is not in the mirror.
         findings.retain(|it| {
             it.kind == FindingKind::Join
@@ -164,23 +160,10 @@ impl Promotions {
         if let Some(failure) = status.error {
             return Err(SourceError::Other(failure.text));
         }
-        let failures = status
-            .problems
-            .iter()
-            .filter_map(|((kind, item), problem)| {
-                let text = format!("The refresh of {item} failed: {}", problem.text);
-                match kind {
-                    ProblemKind::Refresh if *item != ACLS_STEP => {
-                        Some(Finding::blocker(FindingKind::Other, text))
-                    }
-                    ProblemKind::Topic => {
-                        Some(Finding::blocker(FindingKind::Other, text).about(item))
-                    }
-                    ProblemKind::Quota => Some(Finding::warning(FindingKind::Other, text)),
-                    _ => None,
-                }
-            });
-        Ok(failures.collect())
+        // The others are collected from all brokers.
+        let notices = status.problems.notices();
+        let own = notices.filter(|notice| notice.cause.rule().failover.is_none());
+        Ok(own.filter_map(|notice| notice.finding()).collect())
     }
 
     /// Configs that topics kept when they rejoined and that the source does not set. The sync

@@ -11,7 +11,7 @@ use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_control::replicas::led_by;
 use tarn_mirror_model::config::MirrorConfig;
-use tarn_mirror_model::notice::Notice;
+use tarn_mirror_model::notice::{Cause, Notice, Subject};
 use tarn_mirror_model::task::Task;
 use tarn_mirror_model::verify::Schedule;
 use tarn_wire::messages::VerifyMirrorRequest;
@@ -116,12 +116,8 @@ impl Verifier {
             return Vec::new();
         };
         let summary = findings.summary.clone().map(|text| {
-            let broker = format!("broker {}", self.broker.id());
-            notice(
-                broker.into(),
-                text,
-                findings.counts.last_round_ms.unwrap_or(-1),
-            )
+            let notice = Notice::new(Cause::VerifyRound, Subject::Broker(self.broker.id()), text);
+            notice.since(findings.counts.last_round_ms.unwrap_or(-1))
         });
         let differences = findings.differences.values().map(|it| it.1.clone());
         differences.take(NAMED_MAX).chain(summary).collect()
@@ -138,15 +134,6 @@ impl Verifier {
                 .map(|_| (mirror.clone(), findings.counts.clone()))
         });
         counts.collect()
-    }
-}
-
-fn notice(item: Str, text: String, since_ms: i64) -> Notice {
-    Notice {
-        kind: Str::from_static("verify"),
-        item,
-        text,
-        since_ms,
     }
 }
 
@@ -248,7 +235,9 @@ impl Rounds {
                     let event = Event::of_topic(&self.mirror, &key.0, EventKind::Verify, text);
                     self.verifier.history.record(event);
                 }
-                let shown = notice(name.into(), text, self.verifier.broker.now_ms());
+                let subject = Subject::Partition(key.0.clone(), key.1);
+                let shown = Notice::new(Cause::Difference, subject, text);
+                let shown = shown.since(self.verifier.broker.now_ms());
                 findings.differences.insert(key, (difference.offset, shown));
             }
         } else if result.error_code == 0

@@ -56,12 +56,20 @@ pub(super) fn is_from_start(scope: &VerifyMirrorRequest) -> bool {
     scope.from_offset <= 0 && scope.from_timestamp_ms < 0 && scope.tail_offsets < 0
 }
 
+/// Whether the copy had at least 90 % of the source's offsets. Under load it never has all.
+fn is_caught_up(result: &VerifiedPartition) -> bool {
+    let uncopied = result.source_end_offset - result.end_offset;
+    uncopied <= (result.source_end_offset - result.source_start_offset).max(0) / 10
+}
+
 impl Outcomes {
-    /// A partition that could not be compared has no outcome.
+    /// A partition that could not be compared has no outcome, and neither has a match of a copy
+    /// that had not caught up.
     pub(super) fn add(&mut self, image: &Image, results: &[VerifiedPartition], from_start: bool) {
         self.0.extend(results.iter().filter_map(|it| {
             let outcome = match it.error_code {
                 _ if !it.differences.is_empty() => Outcome::Different,
+                0 if !is_caught_up(it) => return None,
                 0 if from_start && it.unsampled_offsets == 0 => Outcome::Equal,
                 0 => Outcome::PartlyEqual,
                 _ => return None,
@@ -173,6 +181,20 @@ impl Results {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_copy_that_lacks_most_of_the_source_has_not_caught_up() {
+        let is_caught_up = |source: std::ops::Range<i64>, end_offset| {
+            is_caught_up(&VerifiedPartition {
+                source_start_offset: source.start,
+                source_end_offset: source.end,
+                end_offset,
+                ..Default::default()
+            })
+        };
+        assert!(is_caught_up(0..0, 0) && is_caught_up(7..7, 7) && is_caught_up(0..30_000, 29_900));
+        assert!(!is_caught_up(0..30_000, 0) && !is_caught_up(90_000..100_000, 95_000));
+    }
 
     #[test]
     fn only_a_complete_comparison_clears_a_difference() {

@@ -426,7 +426,10 @@ impl MirrorFetcherManager {
         let Some(limit) = self.mirror.settings().fetch.disconnect_fail_after_ms else {
             return false;
         };
-        let Reachability::Unreachable { since_ms, reason } = self.source.reach().get() else {
+        let Reachability::Unreachable {
+            since_ms, reason, ..
+        } = self.source.reach().get()
+        else {
             return false;
         };
         if now_ms() - since_ms < limit {

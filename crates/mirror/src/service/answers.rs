@@ -9,7 +9,7 @@ use tarn_mirror_control::describe::{self, DescribedPartition, DescribedTopic};
 use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_control::store::table::{Entry, StateKey};
 use tarn_mirror_model::config::MirrorConfig;
-use tarn_mirror_model::notice::Notice;
+use tarn_mirror_model::notice::{Cause, Notice};
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_source::LookupAnswer;
 use tarn_security::acl::{Operation, Resource, Rights};
@@ -345,7 +345,7 @@ impl MirrorService {
 fn hide_acls(rights: &Rights, mirrors: &mut [Described]) {
     if !rights.may(Operation::Describe, Resource::CLUSTER) {
         for mirror in mirrors {
-            mirror.notices.retain(|notice| notice.kind != "acl");
+            mirror.notices.retain(|notice| notice.cause != Cause::Acl);
         }
     }
 }
@@ -421,14 +421,7 @@ fn april_mirror(
         .filter(|t| !t.partitions.is_empty())
         .map(topic)
         .collect();
-    let notice = |n: Notice| april::MirrorNotice {
-        kind: n.kind,
-        item: n.item,
-        text: Str::from(n.text),
-        since_ms: n.since_ms,
-        ..Default::default()
-    };
-    let notices: Vec<_> = mirror.notices.into_iter().map(notice).collect();
+    let notices: Vec<_> = mirror.notices.into_iter().map(Into::into).collect();
     (!topics.is_empty() || !notices.is_empty()).then(|| april::DescribedMirror {
         notices,
         mirror_name: mirror.name,
@@ -458,6 +451,7 @@ fn april_partition(
         skipped_offsets: p.skipped_offsets,
         truncated_offsets: p.truncated_offsets,
         error_since_ms: p.error_since_ms,
+        source_fault: p.source_fault.map_or(0, |fault| fault as i8),
         ..p.lag_detail.into_wire()
     }
 }

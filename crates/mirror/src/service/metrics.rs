@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_control::lifecycle::PartitionStatus;
-use tarn_mirror_control::refresh::problems::ProblemKind;
 use tarn_mirror_control::replicas::led_by;
 use tarn_mirror_model::counters::{FetchCounters, RefreshCounters};
+use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::task::TaskState;
 use tarn_mirror_recovery::check::LastCheck;
@@ -156,13 +156,15 @@ impl MirrorService {
         let repairs = self.recovery.repairs.pending(name);
         metrics
             .problems
-            .extend((repairs > 0).then_some((tarn_mirror_recovery::repair::KIND, repairs)));
+            .extend((repairs > 0).then_some((Cause::Repair.rule().kind, repairs)));
         let status = self.refresher.status(name);
         let fails = usize::from(status.error.is_some() && needs_source);
-        metrics.problems.insert(ProblemKind::Refresh.name(), fails);
+        metrics
+            .problems
+            .insert(Cause::RefreshStep.rule().kind, fails);
         if status.error.is_none() || needs_source {
-            for ((kind, _), _) in status.problems.iter() {
-                *metrics.problems.entry(kind.name()).or_default() += 1;
+            for ((cause, _), _) in status.problems.iter() {
+                *metrics.problems.entry(cause.rule().kind).or_default() += 1;
             }
         }
         metrics

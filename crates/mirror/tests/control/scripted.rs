@@ -191,6 +191,7 @@ impl Source for Scripted {
             Some(reason) => Reachability::Unreachable {
                 since_ms: 1,
                 reason: Str::from(reason.as_str()),
+                fault: tarn_client::ConnectFault::NoResponse,
             },
             None => Reachability::Reachable,
         }

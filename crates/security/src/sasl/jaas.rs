@@ -39,6 +39,14 @@ pub(super) fn module_of(mechanism: Mechanism) -> &'static str {
     }
 }
 
+/// The value of `sasl.jaas.config` for a user and a password; `None` if the mechanism has neither.
+pub fn with_password(mechanism: Mechanism, user: &str, password: &str) -> Option<String> {
+    let escape = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
+    let (module, user, password) = (module_of(mechanism), escape(user), escape(password));
+    matches!(mechanism, Mechanism::Plain | Mechanism::Scram(_))
+        .then(|| format!("{module} required username=\"{user}\" password=\"{password}\";"))
+}
+
 /// The options of the module; none when the key is not set.
 pub fn options(properties: &Properties, mechanism: Mechanism) -> Result<Properties, InvalidKey> {
     let Some(text) = properties.get(KEY) else {
@@ -149,4 +157,18 @@ fn escaped(chars: &mut std::str::Chars<'_>) -> Option<char> {
         'v' => '\x0b',
         other => other,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_written_password_is_read_back_unchanged() {
+        for password in ["", r#"a"b\c\"; \101 // '"#, "\u{e9}\n"] {
+            let text = with_password(Mechanism::Plain, "u", password).unwrap();
+            let read = options(&Properties::from_iter([(KEY, &*text)]), Mechanism::Plain);
+            assert_eq!(read.unwrap().get("password"), Some(password));
+        }
+    }
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use tarn_controller::{Controller, Rules};
 use tarn_group::GroupCoordinator;
 use tarn_metadata::ResourceType;
-use tarn_metadata::config::split_list;
 use tarn_mirror::FetchPlane;
 use tarn_mirror::RetryPolicy;
 use tarn_mirror::config::BrokerSettings;
@@ -124,8 +123,7 @@ fn broker_settings(config: &Config, cluster_id: &str) -> BrokerSettings {
     settings.callers_max = config.number(keys::MIRROR_WIRE_DIALECT_CALLERS_MAX) as usize;
     settings.show_sensitive = config.flag(keys::MIRROR_DESCRIBE_CONFIGS_SENSITIVE_VALUES);
     settings.remote_rules = config.remote_rules.clone();
-    let addresses = config.text(keys::MIRROR_SOURCE_ALLOWED_ADDRESSES);
-    settings.allowed_addresses = split_list(addresses.unwrap_or_default());
+    settings.allowed_addresses = config.source_addresses();
     settings.defaults = mirror_defaults(config);
     settings
 }

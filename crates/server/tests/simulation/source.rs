@@ -205,6 +205,7 @@ impl Source for Way {
             true => Reachability::Unreachable {
                 since_ms: TIME,
                 reason: Str::from_static("the source is down"),
+                fault: tarn_client::ConnectFault::NoResponse,
             },
             false => Reachability::Reachable,
         }

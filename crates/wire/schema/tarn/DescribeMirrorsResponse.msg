@@ -37,8 +37,16 @@ fields
         ThrottleRate int64 0+ tag=123 default=-1
 # The partition is behind and waits for that rate.
         Throttled bool 0+ tag=124 default=false
+# Why the leader cannot use the source: 0 it can, 1 no response, 2 its credentials cannot be loaded,
+# 3 authentication or the TLS handshake fails.
+        SourceFault int8 0+ tag=125 default=0
     Notices []MirrorNotice 0+ tag=100
       Kind string 0+
       Item string 0+
       Text string 0+
       SinceMs int64 0+ default=-1
+# More specific than Kind; empty from an earlier release.
+      Cause string 0+ tag=0
+# The subject: a topic, a topic and a partition, or a broker id alone. With neither, it is Item.
+      Topic string 0+ tag=1
+      Index int32 0+ tag=2 default=-1

@@ -80,7 +80,17 @@ fn without_source() -> Vec<(&'static str, &'static str)> {
 
 #[test]
 fn a_killed_standby_of_the_third_release_keeps_its_state_and_fails_over_consistently() {
-    let recorded = fixtures::read_json(THIRD, "standby");
+    let mut recorded = fixtures::read_json(THIRD, "standby");
+    // That release left the truncation out of the preview's loss. Its result had the right figures.
+    let result = recorded["changes"][0]["stdout"]["loss"].clone();
+    let preview = &mut recorded["queries"][QUERIES.len() - 1]["stdout"]["loss"];
+    for figure in [
+        "/lostAtLeast",
+        "/partitions/1/localEnd",
+        "/partitions/1/lost",
+    ] {
+        *preview.pointer_mut(figure).unwrap() = result.pointer(figure).unwrap().clone();
+    }
     let mut node = open(THIRD, "standby", &without_source());
     fn tool<'a>(node: &'a Tarn, recorded: &Value) -> Tool<'a> {
         Tool {

@@ -131,7 +131,7 @@ fn configs_follow(kafka: &Kafka, tarn: &Tarn) {
         alter(there, "shared", &format!("{COMMITTED} {duration}=1000")),
         0
     );
-    await_notice(tarn, duration, "not copied for 1 group(s)");
+    await_notice(tarn, duration, "not copied for 1 group:");
     await_own(here, "shared", COMMITTED);
     assert_eq!(alter(there, "shared", duration), 0);
     await_notice(tarn, duration, "");
@@ -310,7 +310,7 @@ fn source_groups_of_a_disabled_protocol_are_reported() {
     );
     let preview = tarn.mirrors(&["--remove", "--mirror", "m", "--topic", "t", "--dry-run"]);
     let printed = preview.stdout + &preview.stderr;
-    assert!(printed.contains("1 share group(s)"), "{printed}");
+    assert!(printed.contains("1 share group,"), "{printed}");
     set_level(1);
     await_start_offset(&mut here, "shared", 5);
     await_notice(&tarn, "share protocol", "");

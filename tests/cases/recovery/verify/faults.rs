@@ -187,7 +187,7 @@ fn continuous_rounds_show_a_fault_while_it_is_there() {
     let fault = Fault::new(&tarn.partition_dir(&topic, 0), size, "checksum");
     let text = "differs at offset 500: the batch does not match its checksum (destination)";
     shows("--describe", text);
-    shows("--describe", "1 of 1 partition(s) differ");
+    shows("--describe", "1 of 1 partition differs");
     shows("--history", text);
     let said = tarn.mirrors(&["--verify", "--mirror", "m"]);
     println!("{}{}", said.stdout, said.stderr);

@@ -145,6 +145,7 @@ fn an_unreachable_source_is_told_once_a_mirror_with_the_last_good_answer() {
         Some("source unreachable: cannot connect to 127.0.0.1:1".into()),
         9_000,
     );
+    old.tarn.source_fault = Some(tarn_client::ConnectFault::NoResponse);
     let mut young = old.clone();
     (young.partition, young.last_fetch_age_ms) = (1, 4_000);
     let mut failed = old.clone();
@@ -177,18 +178,21 @@ fn times_are_right_around_leap_days() {
 /// standard error.
 #[test]
 fn notices_are_fields_of_the_json_and_lines_on_standard_error() {
-    let notice = |kind, item: &str, text: &str| NoticeRow {
+    let notice = |cause, subject, text: &str| NoticeRow {
         mirror: "my-mirror".into(),
-        kind,
-        item: item.into(),
-        text: text.into(),
-        since_ms: Some(1_700_000_000_000),
+        notice: tarn_mirror_model::notice::Notice::new(cause, subject, text)
+            .since(1_700_000_000_000),
     };
+    let topic = |name: &str| Subject::Topic(name.into());
     let notices = [
-        notice(NoticeKind::Other("configs".into()), "foo", "denied"),
-        notice(NoticeKind::Refresh, "discovery", "no answer"),
-        notice(NoticeKind::Carried, "foo", "retention.ms=-1"),
-        notice(NoticeKind::Join, "bar", "belongs to another mirror"),
+        notice(Cause::TopicConfigs, topic("foo"), "denied"),
+        notice(
+            Cause::RefreshStep,
+            Subject::Mirror("discovery".into()),
+            "no answer",
+        ),
+        notice(Cause::CarriedConfigs, topic("foo"), "retention.ms=-1"),
+        notice(Cause::Unjoined, topic("bar"), "belongs to another mirror"),
     ];
     let mut rows = [row("foo", 0, (9, 9, 0), MirrorState::Mirroring)];
     rows[0].tarn.skipped_offsets = 50;

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tarn_metadata::{DesiredState, Image};
-use tarn_mirror_control::refresh::problems::ProblemKind;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::patterns::Patterns;
+use tarn_mirror_model::notice::Cause;
 use tarn_types::topics::is_internal;
 use tarn_wire::Str;
 
@@ -106,7 +106,7 @@ impl Cycle<'_> {
         let rejected = LazyCell::new(|| {
             let status = round.sync.refresher.status(round.mirror);
             let keys = status.problems.iter().map(|(key, _)| key);
-            let joins = keys.filter(|(kind, _)| *kind == ProblemKind::Join);
+            let joins = keys.filter(|(kind, _)| *kind == Cause::Unjoined);
             BTreeSet::from_iter(joins.map(|(_, topic)| topic.clone()))
         });
         let tracker = &mut follower.tracker;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tarn_metadata::DesiredState;
 use tarn_mirror_control::history::{Event, EventKind};
+use tarn_mirror_model::words;
 use tarn_types::TopicIdPartition;
 use tarn_types::topics::is_internal;
 use tarn_wire::Str;
@@ -40,8 +41,8 @@ impl Cycle<'_> {
                 format!("producer {} lacks {missing}", it.producer.id)
             });
             let text = format!(
-                "the failover has torn {} transaction(s): {}",
-                torn.len(),
+                "the failover has torn {}: {}",
+                words::count(torn.len(), "transaction"),
                 Vec::from_iter(named).join(", ")
             );
             let event = Event::of_mirror(self.round.mirror, EventKind::Failover, text);

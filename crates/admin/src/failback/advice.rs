@@ -1,0 +1,80 @@
+//! What the operator is told after a failback.
+
+use std::collections::BTreeSet;
+
+use tarn_mirror_model::words::count;
+
+use super::report::{FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback};
+
+/// What to do before applications start on Kafka, after any failback.
+pub const STORED_OFFSETS: &str = "\
+Kafka's offsets differ from Tarn's. Before an application that ran on Tarn starts on Kafka,
+delete its Kafka Streams state directory, on every instance, and any offsets that it stores
+outside Kafka. Group configs, quotas and users were not compared.";
+
+impl FailbackReport {
+    /// The sum of a figure over all partitions.
+    pub fn sum(&self, figure: fn(&PartitionFailback) -> i64) -> i64 {
+        self.partitions.iter().map(figure).sum()
+    }
+
+    /// What the operator must know about the result.
+    pub fn warnings(&self) -> Vec<String> {
+        let warning = |applies: fn(&GroupTranslation) -> bool, text: &str| {
+            let rows = self.groups.iter().filter(|it| applies(it));
+            let names = Vec::from_iter(BTreeSet::from_iter(rows.map(|it| it.group.as_str())));
+            (!names.is_empty()).then(|| format!("{text}: {}", names.join(", ")))
+        };
+        let expired = self.sum(|it| it.expired_offsets);
+        let duplicates = self.sum(|it| it.duplicate_records);
+        let is_reconciled = self.sum(|it| it.reconciled_keys) > 0;
+        let ahead = warning(
+            |it| it.kafka_offset > it.translated_offset,
+            "these groups had read further on Kafka than on Tarn, and the reconciled tables lack \
+             the effect of those records",
+        );
+        let warnings = [
+            (duplicates > 0).then(|| format!("Kafka has {duplicates} of the copied records twice")),
+            ahead.filter(|_| is_reconciled),
+            (expired > 0)
+                .then(|| format!("Tarn deleted {} before the copy", count(expired, "offset"))),
+            warning(
+                |it| it.passes_kafka_only,
+                "these groups continue after records that only Kafka has, without having read them",
+            ),
+            warning(
+                |it| !it.exact,
+                "these groups may receive some records again",
+            ),
+            warning(
+                |it| it.outcome == GroupOutcome::ShareGroup,
+                "set the start offsets of these share groups with kafka-share-groups.sh",
+            ),
+        ];
+        warnings.into_iter().flatten().collect()
+    }
+
+    /// What remains to be done after a failback that has not resumed mirroring.
+    pub fn next_steps(&self, mirror: &str) -> String {
+        if self.rebuilt.is_empty() {
+            return "Start the applications on Kafka. To mirror the topics again, repeat the \
+                    command with --resume-mirroring.\n"
+                .into();
+        }
+        format!(
+            "Start the applications on Kafka. A new topic has another ID and other offsets, so \
+             Tarn must mirror it from the start:\n  \
+             1. Delete these topics on Tarn with kafka-topics.sh: {topics}\n  \
+             2. If Kafka is a new cluster: tarn mirror delete {mirror}, then tarn mirror create \
+             {mirror} --source {} with its former configs\n  \
+             3. tarn mirror add {mirror} {topics}\n{others}",
+            self.target,
+            topics = self.rebuilt.join(" "),
+            others = match self.topics.len() > self.rebuilt.len() {
+                true =>
+                    "To mirror the other topics again, fail them back with --resume-mirroring.\n",
+                false => "",
+            }
+        )
+    }
+}

@@ -1,0 +1,193 @@
+//! Runs a planned change, waits for the new state, and reports what a failover has lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tarn_mirror_model::consistent::ConsistentAction;
+use tarn_mirror_model::findings::Finding;
+
+use super::{ChangePlan, ChangeReport, NAMES_PER_REQUEST};
+use crate::action::{Action, TopicChange};
+use crate::client::Admin;
+use crate::error::AdminError;
+use crate::loss::report_wait;
+use crate::topic_results::TopicResult;
+use crate::topics::Topics;
+use crate::verdict::steps_after_failover;
+use crate::wait::EarlierFailures;
+
+/// How long a change may take.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// How long to wait for the new state; `None` does not wait.
+    pub wait: Option<Duration>,
+    /// How long a consistent failover is retried while the cluster is unavailable.
+    pub retry: Duration,
+}
+
+/// What must be read before a change, because the change erases it.
+pub struct BeforeChange {
+    wait: Option<Duration>,
+    /// `None` unless the loss of a failover is reported.
+    findings: Option<BTreeSet<Finding>>,
+    failures: Option<EarlierFailures>,
+}
+
+impl Admin {
+    /// Changes the topics of the plan. See [`ChangeReport::outcome`] for further errors.
+    pub async fn run(&self, plan: &ChangePlan, limits: Limits) -> Result<ChangeReport, AdminError> {
+        match plan.change.consistent {
+            true => self.apply_consistent(plan, limits).await,
+            false => Ok(self.apply(plan, limits.wait).await),
+        }
+    }
+
+    /// Call it before a change, and [`Admin::settle`] after it.
+    pub async fn before_change(
+        &self,
+        change: &TopicChange,
+        wait: Option<Duration>,
+        reports_loss: bool,
+    ) -> BeforeChange {
+        let mut before = BeforeChange {
+            wait,
+            findings: None,
+            failures: None,
+        };
+        if reports_loss && change.action == Action::Failover {
+            before.findings = Some(self.quick_findings(&change.mirror, &change.topics).await);
+        }
+        if wait.is_some() && !change.consistent {
+            before.failures = self.earlier_failures(change).await;
+        }
+        before
+    }
+
+    /// Waits for the topics of the report, and adds what a failover has lost.
+    pub async fn settle(
+        &self,
+        change: &TopicChange,
+        before: BeforeChange,
+        report: &mut ChangeReport,
+    ) {
+        let topics = [report.topics.as_slice(), &report.unchanged].concat();
+        self.settle_topics(change, before, topics, report).await;
+    }
+
+    /// Applies `change` to `names` only, and adds a result for each to `report`.
+    async fn change_exactly(
+        &self,
+        change: &TopicChange,
+        names: &[String],
+        report: &mut ChangeReport,
+    ) -> Result<(), AdminError> {
+        let exact = TopicChange {
+            topics: Topics::Names(names.to_vec()),
+            exclude: Vec::new(),
+            ..change.clone()
+        };
+        let results = self.change_topics(&exact).await?;
+        let mut errors = BTreeMap::from_iter(results.into_iter().map(|it| (it.topic, it.error)));
+        for topic in names.iter().cloned() {
+            let omitted = || Some("it has changed since the plan was made".into());
+            let error = errors.remove(&topic).unwrap_or_else(omitted);
+            report.add(TopicResult { topic, error });
+        }
+        Ok(())
+    }
+
+    /// Any change but a consistent failover.
+    pub(crate) async fn apply(&self, plan: &ChangePlan, wait: Option<Duration>) -> ChangeReport {
+        let (change, expected) = (&plan.change, &plan.expected);
+        let mut report = ChangeReport {
+            unchanged: expected.unchanged.clone(),
+            failed: expected.failed.clone(),
+            ..ChangeReport::default()
+        };
+        let before = self.before_change(change, wait, self.is_tarn()).await;
+        for names in expected.topics.chunks(NAMES_PER_REQUEST) {
+            report.error = self.change_exactly(change, names, &mut report).await.err();
+            if report.error.is_some() {
+                return report;
+            }
+        }
+        self.finish(plan, before, report).await
+    }
+
+    /// Fails the topics over at a consistent point, all or none.
+    async fn apply_consistent(
+        &self,
+        plan: &ChangePlan,
+        limits: Limits,
+    ) -> Result<ChangeReport, AdminError> {
+        let (change, expected) = (&plan.change, &plan.expected);
+        let before = self.before_change(change, limits.wait, true).await;
+        let target = (change.mirror.as_str(), plan.consistent_topics());
+        let failover = self.consistent(target, ConsistentAction::FailOver, limits.retry);
+        let point = failover.await?;
+        let mut report = ChangeReport {
+            unchanged: expected.unchanged.clone(),
+            error: point.outcome().err(),
+            consistency: Some(point),
+            ..ChangeReport::default()
+        };
+        if report.error.is_some() {
+            return Ok(report);
+        }
+        report.topics.clone_from(&expected.topics);
+        Ok(self.finish(plan, before, report).await)
+    }
+
+    async fn finish(
+        &self,
+        ChangePlan { change, absent, .. }: &ChangePlan,
+        before: BeforeChange,
+        mut report: ChangeReport,
+    ) -> ChangeReport {
+        if change.action == Action::Failover && !report.topics.is_empty() {
+            let (mirror, topics) = (&change.mirror, &change.topics);
+            self.remove_stored_patterns(mirror, topics, false).await;
+        }
+        let mut topics = [report.topics.as_slice(), &report.unchanged].concat();
+        topics.retain(|topic| !absent.contains(topic));
+        self.settle_topics(change, before, topics, &mut report)
+            .await;
+        report
+    }
+
+    async fn settle_topics(
+        &self,
+        change: &TopicChange,
+        before: BeforeChange,
+        mut topics: Vec<String>,
+        report: &mut ChangeReport,
+    ) {
+        let (mirror, has_waited) = (change.mirror.as_str(), before.wait.is_some());
+        if topics.is_empty() {
+            return;
+        }
+        if let Some(limit) = before.wait {
+            let waited = self.wait(change, &topics, limit, before.failures.as_ref());
+            report.error = waited.await.err();
+        }
+        if change.action == Action::Add && self.is_tarn() {
+            self.warn_of_unknown_retention(mirror, &change.topics).await;
+        }
+        let Some(findings) = before.findings else {
+            return;
+        };
+        // Earlier failovers are reported again only if there is no new one.
+        if !report.topics.is_empty() {
+            topics.retain(|topic| report.topics.binary_search(topic).is_ok());
+        }
+        let loss = self.loss_after_failover(change, &topics, findings, has_waited);
+        let plain = if change.consistent { &[] } else { &topics[..] };
+        let torn = self.torn_transactions(mirror, plain, report_wait(has_waited));
+        let (loss, torn) = tokio::join!(loss, torn);
+        report.loss = Some(loss);
+        report.consistency = report.consistency.take().or(torn);
+        if report.error.is_none() {
+            report.next_steps = steps_after_failover(mirror, &self.client_address());
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! Previews and runs a failback on this node.
+//!
+//! It connects only to the mirror's own source, and its client properties cannot name files or
+//! providers, because a user of the console must not get the node's credentials or network.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tarn_admin::failback::{FailbackOptions, FailbackReport, PartitionFailback, STORED_OFFSETS};
+use tarn_admin::{AdminError, Cancellation, Events, Topics};
+use tarn_security::Credentials;
+use tokio::sync::Semaphore;
+
+use crate::action::{ActionRequest, FailbackOption};
+use crate::client::Client;
+use crate::error::{ApiError, Kind};
+use crate::json::first;
+
+/// Below the limit of a request.
+const PREVIEW_TIME_MAX: Duration = Duration::from_secs(45);
+/// Previews and failbacks at a time. Each holds batches and tables in the node's memory.
+const RUNNING_MAX: usize = 2;
+
+/// What the failbacks of one node share.
+#[derive(Clone)]
+pub(crate) struct Failbacks {
+    /// `mirror.source.allowed.addresses`.
+    source_addresses: Vec<String>,
+    running: Arc<Semaphore>,
+}
+
+/// A failback that has been previewed.
+#[derive(Clone)]
+pub(crate) struct FailbackPlan {
+    node: Failbacks,
+    client: Client,
+    mirror: String,
+    topics: Topics,
+    options: FailbackOptions,
+}
+
+impl Failbacks {
+    pub(crate) fn new(source_addresses: Vec<String>) -> Failbacks {
+        let running = Arc::new(Semaphore::new(RUNNING_MAX));
+        Failbacks {
+            source_addresses,
+            running,
+        }
+    }
+
+    /// The plan, which is limited to the previewed topics, and its preview.
+    pub(crate) async fn plan(
+        &self,
+        client: &Client,
+        request: &ActionRequest,
+        events: Events,
+    ) -> Result<(FailbackPlan, Value), ApiError> {
+        let mut plan = FailbackPlan {
+            node: self.clone(),
+            client: client.clone(),
+            mirror: request.mirror.clone(),
+            topics: request.topics()?,
+            options: self.options(request).await?,
+        };
+        let own = plan.clone();
+        let preview = self.on_own_thread(async move || {
+            let survey = async {
+                let admin = own.client.connect(events).await?;
+                let failback = admin.plan_failback(&own.mirror, &own.topics, own.options);
+                let report = failback.await?.report().await;
+                Ok((report, admin.verdict(&own.mirror).await.ok()))
+            };
+            let late = "The preview takes too long for the console. Use tarn mirror failback";
+            let survey = tokio::time::timeout(PREVIEW_TIME_MAX, survey).await;
+            survey.unwrap_or_else(|_| Err(AdminError::Retriable(late.into())))
+        });
+        let (report, verdict) = preview.await??;
+        let topics = [report.topics.as_slice(), &report.resuming].concat();
+        let preview = json!({
+            "verdict": verdict,
+            "topics": first(&topics),
+            "failback": summary(&report),
+        });
+        plan.topics = Topics::Names(topics);
+        Ok((plan, preview))
+    }
+
+    async fn options(&self, request: &ActionRequest) -> Result<FailbackOptions, ApiError> {
+        let written = request.properties()?.into_iter().collect();
+        let credentials = Credentials::new(written, Arc::default());
+        let security = credentials.current().await.map_err(|error| {
+            ApiError::usage(format!("{error}. The console accepts only inline values"))
+        })?;
+        Ok(FailbackOptions {
+            security,
+            allowed_addresses: self.source_addresses.clone(),
+            resume_mirroring: request.has(FailbackOption::ResumeMirroring),
+            reconcile_tables: request.has(FailbackOption::ReconcileTables),
+            copy_configs: request.has(FailbackOption::CopyConfigs),
+            copy_acls: request.has(FailbackOption::CopyAcls),
+            accept_removal: request.has(FailbackOption::AcceptRemoval),
+            ..FailbackOptions::default()
+        })
+    }
+
+    /// A failback compresses and compares records, which would stall the console's only thread.
+    async fn on_own_thread<T: Send + 'static>(
+        &self,
+        work: impl AsyncFnOnce() -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let busy = |_| ApiError::new(Kind::TooMany, "Other failbacks are running on this node");
+        let permit = self.running.clone().try_acquire_owned().map_err(busy)?;
+        let done = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            let mut runtime = tokio::runtime::Builder::new_current_thread();
+            let runtime = runtime.enable_all().build()?;
+            Ok::<_, std::io::Error>(runtime.block_on(work()))
+        });
+        let done = done.await.unwrap_or_else(|panic| Err(panic.into()));
+        done.map_err(|error| AdminError::Failed(error.to_string()).into())
+    }
+}
+
+impl FailbackPlan {
+    /// Sets `report` once Kafka has been compared, also if the failback then fails.
+    pub(crate) async fn run(
+        &self,
+        events: Events,
+        cancellation: Cancellation,
+        report: &mut Value,
+    ) -> Result<(), ApiError> {
+        let own = self.clone();
+        let run = self.node.on_own_thread(async move || {
+            let admin = own.client.connect(events).await?;
+            let plan = admin.plan_failback(&own.mirror, &own.topics, own.options);
+            let mut failback = cancellation.unless_aborted(plan).await?;
+            let outcome = failback.run(&cancellation).await;
+            Ok::<_, AdminError>((failback.report().await, outcome))
+        });
+        let (result, outcome) = run.await??;
+        let mut steps = Vec::new();
+        if outcome.is_ok() && result.verified {
+            steps.push(STORED_OFFSETS.to_owned());
+            steps.push(match result.resumed {
+                true => "Start the applications on Kafka.".to_owned(),
+                false => result.next_steps(&self.mirror),
+            });
+        }
+        *report = json!({
+            "topics": first(&result.topics),
+            "failback": summary(&result),
+            "nextSteps": steps,
+        });
+        Ok(outcome?)
+    }
+}
+
+fn summary(report: &FailbackReport) -> Value {
+    json!({
+        "target": report.target,
+        "verified": report.verified,
+        "copiedRecords": report.sum(|partition| partition.copied_records),
+        "remainingOffsets": report.sum(PartitionFailback::remaining),
+        "kafkaOnlyRecords": report.sum(|partition| partition.kafka_only_records),
+        "created": first(&report.created),
+        "activeOnKafka": first(&report.active_on_kafka),
+        "changes": first(&report.changes),
+        "leftBehind": first(&report.left_behind),
+        "warnings": report.warnings(),
+    })
+}

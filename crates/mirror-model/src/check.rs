@@ -1,0 +1,146 @@
+//! The items of the readiness check, and the problems that they report.
+
+use tarn_wire::Str;
+use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
+
+use crate::config::check::ITEM_IDS;
+
+/// The items, in the order of [`ITEM_IDS`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "docs/readiness.md describes each item")]
+pub enum Item {
+    Source,
+    Partitions,
+    Rpo,
+    Topics,
+    RelatedTopics,
+    Groups,
+    ConsistentPoint,
+    Features,
+    Credentials,
+    Acls,
+    Configs,
+    Brokers,
+    Replication,
+    Disk,
+    Certificates,
+    Verify,
+    Fences,
+    NodeIds,
+}
+
+/// The result of an item, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CheckStatus {
+    /// Nothing needs attention.
+    Pass,
+    /// A failover would work, with a risk.
+    Warn,
+    /// The item could not be checked.
+    Unknown,
+    /// A failover would lose something or break applications.
+    Fail,
+}
+
+impl CheckStatus {
+    /// Every status, at the index that is its number on the wire.
+    pub const ALL: [CheckStatus; 4] = [Self::Pass, Self::Warn, Self::Fail, Self::Unknown];
+
+    /// The name in metrics and JSON.
+    pub fn name(self) -> &'static str {
+        ["pass", "warn", "fail", "unknown"][self.code() as usize]
+    }
+
+    /// The number on the wire.
+    pub fn code(self) -> i8 {
+        Self::ALL.iter().position(|it| *it == self).unwrap_or(0) as i8
+    }
+
+    /// A status of a later release is unknown.
+    pub fn of(item: &MirrorCheckItem) -> CheckStatus {
+        let known = usize::try_from(item.status).ok();
+        known.map_or(Self::Unknown, |at| {
+            *Self::ALL.get(at).unwrap_or(&Self::Unknown)
+        })
+    }
+}
+
+/// One kind of problem. Its texts contain no names, because every caller sees them.
+#[derive(Clone, Copy, Debug)]
+pub struct Problem {
+    /// The item that reports it.
+    pub item: Item,
+    /// The status that it gives that item.
+    pub status: CheckStatus,
+    /// If it ends with a colon, the number of occurrences is appended.
+    pub summary: &'static str,
+    /// What to do about it.
+    pub remedy: &'static str,
+}
+
+impl Item {
+    /// A problem of this item.
+    pub const fn problem(
+        self,
+        status: CheckStatus,
+        summary: &'static str,
+        remedy: &'static str,
+    ) -> Problem {
+        Problem {
+            item: self,
+            status,
+            summary,
+            remedy,
+        }
+    }
+
+    /// A problem that fails this item.
+    pub const fn fail(self, summary: &'static str, remedy: &'static str) -> Problem {
+        self.problem(CheckStatus::Fail, summary, remedy)
+    }
+
+    /// A problem that is a warning of this item.
+    pub const fn warn(self, summary: &'static str, remedy: &'static str) -> Problem {
+        self.problem(CheckStatus::Warn, summary, remedy)
+    }
+
+    /// A problem that prevents the check of this item.
+    pub const fn unknown(self, summary: &'static str, remedy: &'static str) -> Problem {
+        self.problem(CheckStatus::Unknown, summary, remedy)
+    }
+
+    /// A number that a broker reports to the mirror's coordinator. It has no details.
+    pub fn measurement(self, value: i64) -> MirrorCheckItem {
+        MirrorCheckItem {
+            id: Str::from_static(self.id()),
+            value,
+            ..Default::default()
+        }
+    }
+
+    /// The name in reports and configs.
+    pub fn id(self) -> &'static str {
+        ITEM_IDS[self as usize]
+    }
+
+    /// A detail that does not affect the status.
+    pub const fn note(self) -> Problem {
+        self.problem(CheckStatus::Pass, "", "")
+    }
+}
+
+impl Problem {
+    /// One occurrence, as a broker reports it to the mirror's coordinator. The second detail names
+    /// the topic that a caller must be allowed to describe; without it, that is the cluster.
+    pub fn to_wire(self, topic: Option<&Str>, detail: String) -> MirrorCheckItem {
+        let details = [Str::from(detail)].into_iter().chain(topic.cloned());
+        MirrorCheckItem {
+            id: Str::from_static(self.item.id()),
+            status: self.status.code(),
+            summary: Str::from_static(self.summary),
+            remedy: Some(Str::from_static(self.remedy)),
+            details: details.collect(),
+            ..Default::default()
+        }
+    }
+}
