@@ -11,16 +11,15 @@ use crate::fixture::{SOON, assert_same_bytes, batches, mirrored, sample_topic};
 fn an_unchanged_log_is_taken_up_where_it_ended() {
     let source = Kafka::shared();
     let topic = sample_topic(source, "readd", 1, 20);
-    let mut tarn = mirrored(source, &[(&topic, 1)]);
+    let tarn = mirrored(source, &[(&topic, 1)]);
     tarn.mirrors_ok(&["--remove", "--mirror", "m", "--topic", &topic, "--wait"]);
     source.cluster().produce_many(&topic, 1, 10, 100, json!({}));
     tarn.mirrors_ok(&["--add", "--mirror", "m", "--topic", &topic, "--wait"]);
     tarn.await_caught_up(&source.cluster(), &topic, 1, SOON);
     assert_same_bytes(source, &tarn, &topic, 0);
-    assert!(
-        !tarn.process().output().contains("to offset 0"),
-        "the log was cut to its start"
-    );
+    // Whatever an add truncates is saved first.
+    assert_eq!(tarn.mirrors_ok(&["--cut", "export"]), "");
+    assert_eq!(tarn.describe("m")[0]["truncatedOffsets"], 0);
 }
 
 #[test]

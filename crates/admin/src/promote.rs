@@ -87,12 +87,14 @@ pub struct PromotePlan {
 impl PromotePlan {
     /// Fails if the brokers would reject the promotion.
     pub fn check(&self) -> Result<(), AdminError> {
-        match &self.paused {
-            Some(topic) => Err(AdminError::Precondition(format!(
-                "Cannot promote topic {topic}: it is paused. Resume it first"
-            ))),
-            None => Ok(()),
-        }
+        let Some(topic) = &self.paused else {
+            return Ok(());
+        };
+        let advice = without_source(self.verdict.as_ref());
+        let advice = advice.as_deref().unwrap_or("Resume it first");
+        Err(AdminError::Precondition(format!(
+            "Cannot promote topic {topic}: it is paused. {advice}"
+        )))
     }
 }
 

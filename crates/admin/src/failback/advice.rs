@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tarn_mirror_model::words::count;
 
-use super::report::{FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback};
+use super::report::{FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback, StateKind};
 
 /// What to do before applications start on Kafka, after any failback.
 pub const STORED_OFFSETS: &str = "\
@@ -56,6 +56,18 @@ impl FailbackReport {
 
     /// What remains to be done after a failback that has not resumed mirroring.
     pub fn next_steps(&self, mirror: &str) -> String {
+        let mut left_behind = self.left_behind.iter();
+        let tables = match left_behind.any(|item| item.kind == StateKind::Table) {
+            true => {
+                "To keep Tarn's values in the tables that differ, first repeat the command with \
+                 --reconcile-tables. After the next steps, Kafka's values stay.\n"
+            }
+            false => "",
+        };
+        tables.to_owned() + &self.steps_to_mirror_again(mirror)
+    }
+
+    fn steps_to_mirror_again(&self, mirror: &str) -> String {
         if self.rebuilt.is_empty() {
             return "Start the applications on Kafka. To mirror the topics again, repeat the \
                     command with --resume-mirroring.\n"

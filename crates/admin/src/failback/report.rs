@@ -97,7 +97,8 @@ impl FailbackReport {
             if reconciles {
                 self.changes.push(item(detail));
             } else {
-                let hint = "--reconcile-tables writes Tarn's values, until applications use Kafka";
+                let hint = "--reconcile-tables writes Tarn's values, but only before applications \
+                            start on Kafka and before mirroring resumes";
                 self.left_behind.push(item(format!("{detail}; {hint}")));
             }
         }

@@ -221,8 +221,12 @@ impl Loss {
 
     /// The total in one sentence; `None` if the loss of no partition is known.
     pub fn headline(&self) -> Option<String> {
-        let times = self.known_rows().map(|row| row.source_end_at_ms);
-        let as_of = utc(times.min()?.unwrap_or(-1));
+        // A partition whose loss is exact does not date the others.
+        let times = |is_exact| {
+            let rows = self.known_rows().filter(move |row| row.exact == is_exact);
+            rows.map(|row| row.source_end_at_ms.unwrap_or(-1))
+        };
+        let as_of = utc(times(false).min().or_else(|| times(true).max())?);
         let behind = self.known_rows().filter(|row| row.lost > Some(0)).count();
         let (lost, all) = (self.lost()?, count(self.rows.len(), "partition"));
         let loss = format!(

@@ -43,6 +43,11 @@ impl Facts<'_> {
         rows.map(|row| row.topic.as_str()).collect()
     }
 
+    fn failed_over_topics(&self) -> BTreeSet<&str> {
+        let rows = self.rows.iter().filter(|row| !is_active(row));
+        rows.map(|row| row.topic.as_str()).collect()
+    }
+
     /// Such as `1 of 8 partitions`.
     fn share(&self, healths: &[Health]) -> String {
         let matching = self
@@ -60,6 +65,18 @@ impl Facts<'_> {
     }
 
     pub(super) fn state(&self) -> String {
+        let (headline, all) = (self.headline(), self.topics().len());
+        match self.failed_over_topics().len() {
+            topics if topics == 0 || topics == all => headline,
+            topics => {
+                let is = if topics == 1 { "is" } else { "are" };
+                let topics = subject(topics, "topic", ["has", "have"]);
+                format!("{headline} {topics} failed over, and {is} not mirrored.")
+            }
+        }
+    }
+
+    fn headline(&self) -> String {
         let mirror = self.mirror;
         let source = format!("The source of mirror {mirror}");
         let predicate = match self.situation {
@@ -104,7 +121,9 @@ impl Facts<'_> {
                 let back = self.topics_with_notice(Cause::FailbackVerified).len();
                 match self.topics().len() {
                     all if all == back => "has failed back to Kafka".into(),
-                    all => format!("has failed back {back} of {all} topics to Kafka"),
+                    all => {
+                        format!("has failed back only {back} of {all} failed-over topics to Kafka")
+                    }
                 }
             }
         };
@@ -119,7 +138,7 @@ impl Facts<'_> {
                 return Some("Kafka may still lack records written since the failover.".into());
             }
             Situation::FailedBack => {
-                return Some("Kafka's new records are not mirrored, so they have no copy.".into());
+                return Some("What either cluster has accepted since then has no copy.".into());
             }
             Situation::Healthy => vec!["only the records that are still being copied".into()],
             Situation::NeedsAttention => vec!["at least the records still being copied".into()],
@@ -131,7 +150,10 @@ impl Facts<'_> {
                 count(unjoined, "topic")
             ));
         }
-        let lost = parts.join(", and ");
+        let lost = match &parts[..] {
+            [first @ .., last] if !first.is_empty() => format!("{}, and {last}", first.join(", ")),
+            _ => parts.concat(),
+        };
         Some(format!("A failover of all topics would lose {lost}."))
     }
 
@@ -183,6 +205,10 @@ impl Facts<'_> {
         let failback = |cause| self.command("failback", &self.topics_with_notice(cause));
         let (advice, command) = match self.situation {
             Situation::Empty => ("To copy the topics of the source:", of_all("add")),
+            Situation::Healthy if !self.failed_over_topics().is_empty() => (
+                "Promote the other topics too, or return these to Kafka:",
+                self.command("failback", &self.failed_over_topics()),
+            ),
             Situation::Healthy | Situation::Lagging => {
                 ("To switch over without loss:", of_all("promote"))
             }
@@ -209,7 +235,7 @@ impl Facts<'_> {
                 of_all("failover"),
             ),
             Situation::FailedOver => {
-                let advice = format!("Point the applications at {address}. When Kafka is back:");
+                let advice = format!("Point the applications at {address}. To return to Kafka:");
                 return (advice, Some(of_all("failback")));
             }
             Situation::SplitBrain => {

@@ -55,7 +55,7 @@ fn each_situation_names_its_next_command_and_only_a_disaster_has_no_safer_step()
     let cases = [
         (vec![], None, Empty, Some("add"), false),
         (vec![ok(), behind(100)], Some(Cause::Fence), Healthy, Some("promote"), true),
-        (vec![ok(), stopped("b")], None, Healthy, Some("promote"), true),
+        (vec![ok(), stopped("b")], None, Healthy, Some("failback"), true),
         (vec![ok()], Some(Cause::Unjoined), NeedsAttention, None, true),
         (vec![ok(), behind(9_000)], None, Lagging, Some("promote"), true),
         (vec![paused(), behind(0)], None, Paused, Some("resume"), true),
@@ -101,6 +101,13 @@ fn a_command_names_only_the_topics_that_it_is_for() {
     let command = |rows: &[PartitionRow], causes| verdict(rows, causes).command.unwrap();
     let rows = [row("a", Paused), row("b", Failed)];
     assert_eq!(command(&rows, &[]), "tarn mirror resume m b");
+    let rows = [row("a", MirrorState::Mirroring), row("b", Stopped)];
+    assert_eq!(command(&rows, &[]), "tarn mirror failback m b");
+    assert!(
+        verdict(&rows, &[])
+            .state
+            .ends_with("1 topic has failed over, and is not mirrored.")
+    );
     let rows = [row("a", Stopped), row("b", Stopped)];
     let unfinished = command(&rows, &[Cause::FailbackUnfinished]);
     assert_eq!(unfinished, "tarn mirror failback m a");

@@ -31,7 +31,14 @@ pub(crate) fn plan(report: &FailbackReport, resumes: bool, layout: Layout) -> St
         "The copy cannot start until these groups have no members on Kafka",
         &report.active_on_kafka,
     );
-    text += &(kafka_only(report, layout) + "\n" + &partitions(report, layout));
+    text += &kafka_only(report, layout);
+    if layout != Layout::Script {
+        if report.sum(|it| it.kafka_only_records) > 0 {
+            text += "A group that has read Tarn's new records will skip those.\n";
+        }
+        text += "The copy ends once the applications on Tarn have stopped.\n";
+    }
+    text += &("\n".to_owned() + &partitions(report, layout));
     text += &items("To be made equal to Tarn", &report.changes, layout);
     text + &left_behind(report, layout)
 }
@@ -88,7 +95,7 @@ pub(crate) fn result(report: &FailbackReport, mirror: &str, is_ok: bool, layout:
     }
     text += &layout.lines("Warning: ", report.warnings());
     if is_ok {
-        text += &items("Made equal to Tarn", &report.changes, layout);
+        text += &items("Differences that were removed", &report.changes, layout);
     }
     text += &left_behind(report, layout);
     if report.verified {

@@ -307,7 +307,8 @@ pub static KEYS: &[ConfigDef] = &[
         "Items of the readiness check that pass whatever they find."),
     key("mirror.check.ignore.names", List, Some(""), GROUP_REGEXES,
         "Source topics, groups and principals that the readiness check does not expect on the \
-         destination. A consistent failover accepts these topics in another mirror."),
+         destination, and configs that may differ. A consistent failover accepts these topics in \
+         another mirror."),
     key("mirror.lme.lookup.timeout.ms", Long, Some("60000"), AtLeast(0),
         "How long a failback waits for a source that tracks the last mirrored epoch but cannot \
          report it yet."),

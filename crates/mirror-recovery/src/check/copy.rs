@@ -26,19 +26,15 @@ const EMPTY: Problem = Partitions.fail(
     "The mirror has no topic to fail over",
     "Add topics with tarn mirror add.",
 );
-const ALL_FAILED_OVER: Problem = Partitions.fail(
-    "Every topic of the mirror has failed over",
-    "When the source is back, return the topics with tarn mirror failback.",
-);
+const RETURN: &str = "Return the topics with tarn mirror failback, or add them to \
+                      mirror.check.ignore.names.";
+const ALL_FAILED_OVER: Problem = Partitions.fail("No topic is mirrored", RETURN);
 const FAILED: Problem = Partitions.fail(
     "Failed partitions:",
     "Resolve the error, and then run tarn mirror resume.",
 );
 const PAUSED: Problem = Partitions.warn("Paused topics:", "Run tarn mirror resume.");
-const FAILED_OVER: Problem = Partitions.warn(
-    "Topics that have already failed over:",
-    "Return them with tarn mirror failback, or add them to mirror.check.ignore.names.",
-);
+const FAILED_OVER: Problem = Partitions.warn("Topics that have already failed over:", RETURN);
 const NOT_FETCHING: Problem = Partitions.warn("Partitions that are not mirroring:", SEE_STATUS);
 const NO_STATE: Problem = Partitions.unknown("Partitions in an unknown state:", SEE_STATUS);
 const BEHIND: Problem = Rpo.fail(
