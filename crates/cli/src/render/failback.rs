@@ -34,7 +34,7 @@ pub(crate) fn plan(report: &FailbackReport, resumes: bool, layout: Layout) -> St
     text += &kafka_only(report, layout);
     if layout != Layout::Script {
         if report.sum(|it| it.kafka_only_records) > 0 {
-            text += "A group that has read Tarn's new records will skip those.\n";
+            text += "Groups that have read past the failover on Tarn will skip these records.\n";
         }
         text += "The copy ends once the applications on Tarn have stopped.\n";
     }
