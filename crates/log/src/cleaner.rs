@@ -24,11 +24,11 @@ pub(crate) use filter::{AbortedRanges, BATCH_BYTES_MAX, Expiry, Filter, Verdict,
 pub(crate) use offset_map::OffsetMap;
 pub(crate) use plan::{Bounds, ClosedSegment, Plan, groups, plan};
 
+use crate::disk::file::FileHandle;
+use crate::disk::state::LogDirState;
 use crate::error::LogError;
-use crate::file::FileHandle;
 use crate::names;
 use crate::scan::{Scanner, Stop};
-use crate::state::LogDirState;
 
 /// Brings an interrupted run of the cleaner to an end, before the directory of a log is listed:
 /// what was not finished goes, what was finished replaces it.

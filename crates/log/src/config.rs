@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tarn_records::Compressor;
 use tarn_types::defaults;
 
-use crate::state::LogDirState;
+use crate::disk::state::LogDirState;
 
 /// `message.timestamp.type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -7,6 +7,7 @@
 //! bears them out.
 
 mod replay;
+mod snapshots;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
@@ -20,6 +21,7 @@ use tarn_types::topics;
 use crate::checkpoint;
 use crate::config::{LogConfig, OpenOptions};
 use crate::descriptors::is_shortage;
+use crate::disk::state::LogDirState;
 use crate::error::LogError;
 use crate::journal::{self, Replay};
 use crate::meta_properties::MetaProperties;
@@ -30,7 +32,6 @@ use crate::partition_log::{
 };
 use crate::partition_metadata::PartitionMetadata;
 use crate::private;
-use crate::state::LogDirState;
 
 const LOCK: &str = ".lock";
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";

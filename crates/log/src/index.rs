@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::RwLock;
 use tarn_types::TimeMs;
 
+use crate::disk::file::FileHandle;
+use crate::disk::state::LogDirState;
 use crate::error::LogError;
-use crate::file::FileHandle;
-use crate::state::LogDirState;
 
 /// Entries held in memory before they are written out (8 KiB of log per KiB of index at most is at
 /// stake in a crash, and recovery rebuilds it).

@@ -117,7 +117,14 @@ impl<T: Clone> Journal<T> {
         if !self.frame.append((name, topic_id), extent, read) {
             return false;
         }
-        if !self.current.contains_key(name) {
+        if let Some(held) = self.current.get(name) {
+            crate::invariant!(
+                "L-8",
+                held.first_segment <= extent.segment_base,
+                "{name} went back to segment {} without a release",
+                extent.segment_base
+            );
+        } else {
             let held = Held {
                 log: log.clone(),
                 first_segment: extent.segment_base,
@@ -218,6 +225,11 @@ impl<T: Clone> Journal<T> {
 
     /// Starts a new generation in the other data file.
     pub(crate) fn switch(&mut self) -> Result<(), JournalError> {
+        crate::invariant!(
+            "L-9",
+            self.can_switch(),
+            "a new generation would overwrite entries that have no checkpoint"
+        );
         self.write(0, |files| {
             let id = FrameId {
                 generation: files.next.generation + 1,

@@ -25,15 +25,17 @@
 //! * L-6 log start offset ≤ high watermark ≤ log end offset.
 //! * L-7 the leader epochs of a log's batches never go back.
 //! * L-8 no journal entry outlives a change of the bytes that it copies.
+//! * L-9 a journal file is reused only after the checkpoint of its entries.
 
 mod checkpoint;
 mod cleaner;
 mod config;
 mod descriptors;
 mod dir;
+mod disk;
 mod epochs;
 mod error;
-mod file;
+mod file_io;
 mod index;
 mod invariant;
 mod journal;
@@ -41,7 +43,6 @@ mod listing;
 mod meta_properties;
 mod mirror;
 mod names;
-mod open_files;
 mod partition_log;
 mod partition_metadata;
 pub mod private;
@@ -51,8 +52,6 @@ mod rewrite;
 mod roll;
 mod scan;
 mod segment;
-mod stall;
-mod state;
 mod sync;
 #[cfg(test)]
 mod tests;
@@ -64,12 +63,14 @@ pub use cleaner::TombstoneHold;
 pub use config::{LogConfig, OpenOptions, TimestampType};
 pub use descriptors::{DescriptorShares, is_shortage, raise_descriptor_limit};
 pub use dir::{LogDir, PartitionDir, take_lock};
+pub use disk::open_files::{open_files, set_open_files_max};
+pub use disk::stall::{OFFLINE_AFTER, Responsiveness, WaitPermit, WorkerGroup};
+pub use disk::state::{DirCounters, LogDirState};
 pub use error::{LogError, Rejection};
 pub use invariant::{InvariantCheck, invariants_broken};
 pub use listing::{ListedLog, list_logs};
 pub use meta_properties::MetaProperties;
 pub use mirror::{MirrorAppend, MirrorAppendInfo, MirrorBounds};
-pub use open_files::{open_files, set_open_files_max};
 pub use partition_log::snapshot::{SnapshotInfo, SnapshotOptions};
 pub use partition_log::{
     CheckedBatch, CleanOptions, CleanerPause, Damage, Generation, Marker, PRODUCED_BYTES_MAX,
@@ -77,8 +78,6 @@ pub use partition_log::{
     keep_log_starts,
 };
 pub use partition_metadata::Integrity;
-pub use stall::{OFFLINE_AFTER, Responsiveness, WaitPermit, WorkerGroup};
-pub use state::{DirCounters, LogDirState};
 pub use sync::{AllSynced, SyncDone, SyncFailures, SyncPolicy, Syncer};
 pub use types::{
     AbortedTxn, ActiveProducer, AppendInfo, AppendOrigin, CleanOutcome, EpochEndOffset, EpochEntry,

@@ -11,6 +11,7 @@ mod append;
 mod clean;
 mod end;
 mod flush;
+mod flush_state;
 mod integrity;
 mod journaled;
 mod maintain;
@@ -44,39 +45,35 @@ pub(crate) use recover::{CONTROL_BATCH_BYTES_MAX, control_or_unknown};
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU32, AtomicU64, Ordering, fence};
+use std::sync::atomic::{AtomicI32, AtomicI64, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tarn_types::LeaderEpoch;
 
+use self::clean::CleanerState;
 use self::end::{LogEnd, SharedEnd};
+use self::flush_state::FlushState;
 use crate::checkpoint;
 use crate::config::LogConfig;
+use crate::disk::stall::{self, Responsiveness, WaitPermit};
+use crate::disk::state::{LogDirState, Member};
 use crate::epochs::EpochCache;
 use crate::error::LogError;
 use crate::names;
 use crate::producers::Producers;
 use crate::roll::RollBudget;
 use crate::segment::Segment;
-use crate::stall::{self, Responsiveness, WaitPermit};
-use crate::state::LogDirState;
 use crate::types::{ActiveProducer, EpochEndOffset, EpochEntry, OpenTransaction};
-
-/// What is called when more of a log is on disk.
-#[derive(Clone)]
-struct DurableNews(Arc<dyn Fn() + Send + Sync>);
-
-impl std::fmt::Debug for DurableNews {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("DurableNews")
-    }
-}
 
 /// One partition's log. Share it in an `Arc`; every method takes `&self`. One writer at a time (an
 /// inner lock); readers never wait for it. Clamp and order rules are the invariants in the crate
 /// documentation.
+///
+/// Lock order: `removing`, [`FlushState::running`], [`CleanerState::swapping`], `writer`. After
+/// those come either `metadata` and `tracking`, or the directory's journal and
+/// [`FlushState::durable`].
 #[derive(Debug)]
 pub struct PartitionLog {
     dir: PathBuf,
@@ -89,26 +86,13 @@ pub struct PartitionLog {
     end: SharedEnd,
     log_start: AtomicI64,
     high_watermark: AtomicI64,
-    recovery_point: AtomicI64,
-    /// Never below the recovery point; above it for appends in the journal, and while a full disk
-    /// has no space for the epoch checkpoint.
-    durable_end: AtomicI64,
-    durable: Mutex<journaled::Durable>,
-    /// The cleaner has seen everything below.
-    cleaned_to: AtomicI64,
-    /// The cleaner leaves everything at or above alone.
-    clean_limit: AtomicI64,
+    flush_state: FlushState,
+    cleaner: CleanerState,
     /// See [`PartitionLog::transactional_end`].
     transactional_end: AtomicI64,
     recent: recent::RecentBatches,
-    /// When everything that the last cleaner run left to expire has expired, epoch milliseconds.
-    delete_horizon: AtomicI64,
-    /// The same for the tombstones under a hold, without the time that the hold adds.
-    held_delete_horizon: AtomicI64,
     tracking: Mutex<integrity::Tracking>,
-    /// Keeps a truncation apart from a swap of the cleaner. Locked before `writer`.
-    swapping: Mutex<()>,
-    /// Shared while old segments are removed by path, exclusive for a replacement. Locked first.
+    /// Shared while old segments are removed by path, exclusive for a replacement.
     removing: RwLock<()>,
     /// Held while a replacement is put in place.
     reloading: Mutex<()>,
@@ -117,26 +101,16 @@ pub struct PartitionLog {
     /// First offset of an undecided transaction, `i64::MAX` for none.
     first_unstable: AtomicI64,
     latest_epoch: AtomicI32,
-    unflushed_bytes: AtomicU64,
-    /// The part of the unflushed bytes that is in the journal.
-    journaled_bytes: AtomicU64,
-    /// Whether the syncer watches its age.
-    aging: AtomicBool,
     epochs: RwLock<EpochCache>,
     producers: Mutex<Producers>,
     writer: Mutex<Writer>,
-    /// One flush at a time: a second one must not report what the first has not synced yet. Holds
-    /// what is left to a running syncfs.
-    flushing: Mutex<Option<flush::Flushing>>,
     /// One rebuilding of transaction indexes at a time.
     rebuilding: Mutex<()>,
     /// Held while the epoch checkpoint is written: writer and flush both do.
     epochs_file: Mutex<()>,
     /// Itself, for who must find it later.
-    me: OnceLock<Weak<PartitionLog>>,
-    /// Called when the durable end moved.
-    durable_news: RwLock<Option<DurableNews>>,
-    /// `partition.metadata`; locked behind `writer` where both are.
+    me: OnceLock<Weak<dyn Member>>,
+    /// `partition.metadata`.
     metadata: Mutex<side_files::Metadata>,
 }
 
@@ -305,47 +279,6 @@ impl PartitionLog {
     /// Current settings.
     pub fn config(&self) -> Arc<LogConfig> {
         self.config.load_full()
-    }
-    /// Everything below is on disk, and so is what is derived from it: a recovery begins here.
-    pub fn recovery_point(&self) -> i64 {
-        self.recovery_point.load(Ordering::Acquire)
-    }
-    /// Every batch below is on disk: what may be acknowledged and shown. What is derived from them
-    /// may still have to be rebuilt.
-    pub fn durable_end(&self) -> i64 {
-        self.durable_end.load(Ordering::Acquire)
-    }
-    /// Has `news` called whenever the durable end moved, on the thread that synced; the last call
-    /// counts.
-    pub fn on_durable(&self, news: impl Fn() + Send + Sync + 'static) {
-        *self.durable_news.write() = Some(DurableNews(Arc::new(news)));
-    }
-    /// Bytes appended since the last flush.
-    pub fn unflushed_bytes(&self) -> u64 {
-        self.unflushed_bytes.load(Ordering::Acquire)
-    }
-    /// Bytes appended since the last flush that are not in the journal.
-    pub fn unsynced_bytes(&self) -> u64 {
-        let journaled = self.journaled_bytes.load(Ordering::Relaxed);
-        self.unflushed_bytes().saturating_sub(journaled)
-    }
-    fn announce_durable(&self) {
-        let news = self.durable_news.read().clone();
-        if let Some(news) = news {
-            (news.0)();
-        }
-    }
-    /// Whether a sync by age is to come that covers everything appended before this call.
-    pub(crate) fn is_aging(&self) -> bool {
-        // Pairs with the fence below: either the syncer sees the bytes, or this sees that it has
-        // looked already.
-        fence(Ordering::SeqCst);
-        self.aging.load(Ordering::Relaxed)
-    }
-    /// Set to false before the unsynced bytes are read.
-    pub(crate) fn set_aging(&self, aging: bool) {
-        self.aging.store(aging, Ordering::Relaxed);
-        fence(Ordering::SeqCst);
     }
     /// Producers known, by id.
     pub fn active_producers(&self) -> Vec<ActiveProducer> {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use tarn_records::{BatchHeader, Crc32c, HEADER_BYTES, RecordsError};
 
+use crate::disk::file::FileHandle;
 use crate::error::LogError;
-use crate::file::FileHandle;
 
 const HEADER_READ_BYTES: usize = 4 * 1024;
 const BODY_READ_BYTES: usize = 256 * 1024;

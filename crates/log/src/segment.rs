@@ -12,13 +12,13 @@ use parking_lot::Mutex;
 use tarn_records::{BatchHeader, NO_TIMESTAMP};
 use tarn_types::TimeMs;
 
+use crate::disk::file::FileHandle;
+use crate::disk::state::LogDirState;
 use crate::error::LogError;
-use crate::file::FileHandle;
 use crate::index::{OffsetIndex, TimeIndex};
 use crate::names;
 use crate::reserve::Reserve;
 use crate::scan::{Found, Scanner, Stop};
-use crate::state::LogDirState;
 use crate::txn_index::{TxnFiles, TxnIndex};
 use crate::types::AbortedTxn;
 

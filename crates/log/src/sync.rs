@@ -22,9 +22,9 @@ use tarn_types::driven::{self, Progress};
 
 pub use self::waiter::{AllSynced, SyncDone, SyncFailures};
 use self::waiter::{Group, Waiter, address};
+use crate::disk::state::LogDirState;
 use crate::error::LogError;
 use crate::partition_log::{PartitionLog, TOGETHER_MIN, checkpoint_journal, commit, flush_all};
-use crate::state::LogDirState;
 
 /// Most syncer threads.
 const THREADS_MAX: usize = 64;

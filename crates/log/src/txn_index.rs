@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::RwLock;
 use tarn_records::crc32c;
 
+use crate::disk::file::FileHandle;
+use crate::disk::state::LogDirState;
 use crate::error::LogError;
-use crate::file::FileHandle;
 use crate::names;
-use crate::state::LogDirState;
 use crate::types::AbortedTxn;
 
 const ENTRY_BYTES: usize = 34;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tarn_types::LeaderEpoch;
 
-use crate::LogError;
+use crate::error::LogError;
 
 /// Who appends to a partition. The checks of an append follow from it; who may append is for
 /// `tarn_replica`.
@@ -87,7 +87,7 @@ impl Slice {
             return Ok(copy.clone());
         }
         let mut buf = vec![0u8; usize::try_from(self.len).unwrap_or(usize::MAX)];
-        let n = crate::file::read_full(&self.file, &mut buf, self.position).map_err(|e| {
+        let n = crate::file_io::read_full(&self.file, &mut buf, self.position).map_err(|e| {
             LogError::Io {
                 context: "cannot read",
                 path: PathBuf::from("segment"),

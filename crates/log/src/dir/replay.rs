@@ -10,10 +10,12 @@ use std::sync::atomic::Ordering;
 use parking_lot::MutexGuard;
 
 use super::{Key, LogDir};
+use crate::disk::stall;
+use crate::disk::state::Member;
 use crate::error::LogError;
 use crate::journal::{self, Replay, Replayed};
-use crate::partition_log::{TOGETHER_MIN, discard_entries};
-use crate::{names, stall};
+use crate::names;
+use crate::partition_log::{PartitionLog, TOGETHER_MIN, discard_entries};
 
 /// With less free space a replay is not retried, because each attempt rewrites what it had applied.
 const RETRY_FREE_BYTES_MIN: u64 = 64 << 10;
@@ -73,7 +75,8 @@ impl LogDir {
             "the disk has no space for the journaled records of some partitions; they are offline \
              until space is freed. Do not delete the journal"
         );
-        let resumed = self.state.journal.lock().resume(&replay, &Weak::new());
+        let no_log: Weak<dyn Member> = Weak::<PartitionLog>::new();
+        let resumed = self.state.journal.lock().resume(&replay, &no_log);
         resumed.map_err(|e| LogError::reading("cannot open the journal in", &self.path, e))?;
         *self.replay.lock() = Some(replay);
         Ok(())

@@ -15,13 +15,13 @@ use super::journaled::Mark;
 use super::produce::PRODUCED_BYTES_MAX;
 use super::{PartitionLog, Writer};
 use crate::config::{LogConfig, TimestampType};
+use crate::disk::stall;
 use crate::error::LogError;
 use crate::names;
 use crate::private;
 use crate::producers::Check;
 use crate::roll;
 use crate::segment::{SEGMENT_BYTES_MAX, Segment};
-use crate::stall;
 use crate::types::{AppendInfo, AppendOrigin};
 
 /// One checked batch of an append, not written yet or just written.
@@ -401,7 +401,9 @@ impl PartitionLog {
             next_offset > end,
             "an append moved the log end offset from {end} to {next_offset}"
         );
-        self.unflushed_bytes.fetch_add(bytes, Ordering::AcqRel);
+        self.flush_state
+            .unflushed_bytes
+            .fetch_add(bytes, Ordering::AcqRel);
         if segment.take_reserved()
             && let Some(me) = self.me.get()
         {

@@ -9,8 +9,9 @@ use std::io::{self, BufWriter, Write};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicI64, Ordering};
 
+use parking_lot::Mutex;
 use tarn_records::{BatchHeader, BatchView};
 use tarn_types::TimeMs;
 
@@ -26,6 +27,33 @@ use crate::segment::Segment;
 use crate::types::CleanOutcome;
 
 const OUTPUT_BUFFER_BYTES: usize = 1 << 20;
+
+/// The cleaner's state for one log.
+#[derive(Debug)]
+pub(super) struct CleanerState {
+    /// The cleaner has seen everything below.
+    pub(super) cleaned_to: AtomicI64,
+    /// The cleaner leaves everything at or above alone.
+    limit: AtomicI64,
+    /// When everything that the last run left to expire has expired, epoch milliseconds.
+    delete_horizon: AtomicI64,
+    /// The same for the tombstones under a hold, without the time that the hold adds.
+    held_delete_horizon: AtomicI64,
+    /// Keeps a truncation apart from a swap of segments.
+    pub(super) swapping: Mutex<()>,
+}
+
+impl Default for CleanerState {
+    fn default() -> CleanerState {
+        CleanerState {
+            cleaned_to: AtomicI64::new(0),
+            limit: AtomicI64::new(i64::MAX),
+            delete_horizon: AtomicI64::new(i64::MAX),
+            held_delete_horizon: AtomicI64::new(i64::MAX),
+            swapping: Mutex::new(()),
+        }
+    }
+}
 
 /// One run.
 struct Run<'a> {
@@ -106,22 +134,22 @@ impl PartitionLog {
     /// Whether everything that the last run left to expire can be removed now.
     fn has_expired(&self, options: CleanOptions) -> bool {
         let held_ms = options.tombstone_hold.map_or(0, |hold| hold.extra_ms);
-        let held_until = self.held_delete_horizon.load(Ordering::Acquire);
-        let horizon = self.delete_horizon.load(Ordering::Acquire);
+        let held_until = self.cleaner.held_delete_horizon.load(Ordering::Acquire);
+        let horizon = self.cleaner.delete_horizon.load(Ordering::Acquire);
         horizon.min(held_until.saturating_add(held_ms)) <= options.now_ms
             && options.replicated_to >= self.first_dirty().max(1)
     }
 
     /// Keeps the cleaner from changing the log until the result is dropped. Blocks on disk.
     pub fn pause_cleaner(&self) -> CleanerPause<'_> {
-        let _no_swap = self.wait_for(&self.swapping);
+        let _no_swap = self.wait_for(&self.cleaner.swapping);
         self.tracking.lock().cleaner_pauses += 1;
         CleanerPause(self)
     }
 
     /// Later runs of the cleaner neither change the records from `offset` on nor use their keys.
     pub fn limit_cleaner(&self, offset: i64) {
-        self.clean_limit.store(offset, Ordering::Release);
+        self.cleaner.limit.store(offset, Ordering::Release);
     }
 
     fn is_cleaner_paused(&self) -> bool {
@@ -219,18 +247,24 @@ impl PartitionLog {
         }
         let w = self.lock_writer();
         if w.truncations == truncations {
-            self.cleaned_to.store(run.filter.seen_to, Ordering::Release);
+            self.cleaner
+                .cleaned_to
+                .store(run.filter.seen_to, Ordering::Release);
             let horizon = run.filter.expiry.pending.unwrap_or(i64::MAX);
-            self.delete_horizon.store(horizon, Ordering::Release);
+            self.cleaner
+                .delete_horizon
+                .store(horizon, Ordering::Release);
             let held = run.filter.expiry.pending_held.unwrap_or(i64::MAX);
-            self.held_delete_horizon.store(held, Ordering::Release);
+            self.cleaner
+                .held_delete_horizon
+                .store(held, Ordering::Release);
         }
         Ok(outcome)
     }
 
     fn first_dirty(&self) -> i64 {
         let (start, end) = (self.log_start_offset(), self.log_end_offset());
-        let cleaned_to = self.cleaned_to.load(Ordering::Acquire);
+        let cleaned_to = self.cleaner.cleaned_to.load(Ordering::Acquire);
         match (start..=end).contains(&cleaned_to) {
             true => cleaned_to,
             false => start,
@@ -259,7 +293,7 @@ impl PartitionLog {
             stable: self
                 .last_stable_offset()
                 .min(self.recovery_point())
-                .min(self.clean_limit.load(Ordering::Acquire)),
+                .min(self.cleaner.limit.load(Ordering::Acquire)),
             newest_timestamp: match self.config.load().min_compaction_lag_ms {
                 0 => i64::MAX,
                 lag => now_ms.saturating_sub(lag),
@@ -365,8 +399,8 @@ impl PartitionLog {
         run: &Run<'_>,
     ) -> Result<bool, LogError> {
         // Neither a flush nor a deletion works in the directory meanwhile.
-        let _no_flush = self.flushing.lock();
-        let _no_truncation = self.swapping.lock();
+        let _no_flush = self.flush_state.running.lock();
+        let _no_truncation = self.cleaner.swapping.lock();
         let name = |extension| names::segment_file(&self.dir, new.base_offset, extension);
         let (cleaned, swap) = (name(names::CLEANED), name(names::SWAP));
         {

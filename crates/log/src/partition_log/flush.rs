@@ -12,10 +12,10 @@ use tarn_types::driven;
 
 use super::PartitionLog;
 use super::journaled::Mark;
+use crate::disk::state::LogDirState;
 use crate::error::LogError;
 use crate::partition_metadata;
 use crate::segment::Segment;
-use crate::state::LogDirState;
 
 /// When at least this many logs are flushed, one sync of their file system is cheaper: each
 /// fdatasync of a file that grew writes that file's metadata, and the journal where there is one,
@@ -137,7 +137,7 @@ impl PartitionLog {
     /// end. A failure takes the directory offline. Does not hold the writer lock while it waits for
     /// the disk, and does not wait for a syncfs that includes this log.
     pub fn flush(&self) -> Result<i64, LogError> {
-        let mut left_to_syncfs = self.flushing.lock();
+        let mut left_to_syncfs = self.flush_state.running.lock();
         if let Some(flushing) = left_to_syncfs.take() {
             self.keep_dirty(&flushing);
         }
@@ -194,8 +194,8 @@ impl PartitionLog {
         if w.deleted {
             return Ok(None);
         }
-        self.unflushed_bytes.store(0, Ordering::Release);
-        self.journaled_bytes.store(0, Ordering::Relaxed);
+        self.flush_state.unflushed_bytes.store(0, Ordering::Release);
+        self.flush_state.journaled_bytes.store(0, Ordering::Relaxed);
         Ok(Some(Flushing {
             mark: self.active().map(|it| Mark::At(it.base_offset, it.size())),
             dirty: std::mem::take(&mut w.dirty),
@@ -209,7 +209,7 @@ impl PartitionLog {
     }
     /// Hands everything to the file system, for a sync of all of it.
     fn before_syncfs(&self) -> Result<(), LogError> {
-        let mut left_to_syncfs = self.flushing.lock();
+        let mut left_to_syncfs = self.flush_state.running.lock();
         let Some(mut flushing) = self.begin_flush()? else {
             return Ok(());
         };
@@ -224,7 +224,7 @@ impl PartitionLog {
     }
     /// Ends the flush that [`Self::before_syncfs`] began, unless another flush took it back.
     fn after_syncfs(&self, synced: &Result<(), LogError>) -> Result<i64, LogError> {
-        let mut left_to_syncfs = self.flushing.lock();
+        let mut left_to_syncfs = self.flush_state.running.lock();
         let flushing = left_to_syncfs.take();
         let w = self.lock_writer();
         if w.deleted {
@@ -270,13 +270,16 @@ impl PartitionLog {
             // A segment that was made during the flush may begin behind epochs that the checkpoint
             // on the disk lacks.
             if !w.epochs_unsynced {
-                self.recovery_point
+                self.flush_state
+                    .recovery_point
                     .fetch_max(flushing.end, Ordering::AcqRel);
             }
             if let Some(mark) = flushing.mark {
                 self.mark_durable(&mut w, mark);
             }
-            self.durable_end.fetch_max(flushing.end, Ordering::AcqRel)
+            self.flush_state
+                .durable_end
+                .fetch_max(flushing.end, Ordering::AcqRel)
         };
         if before < flushing.end {
             self.announce_durable();

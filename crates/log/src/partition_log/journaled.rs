@@ -4,21 +4,22 @@
 //! Only the end of the active segment is journaled, and only if everything before it is durable.
 //! After a roll, a truncation or a recovery, the log is flushed once.
 //!
-//! Lock order: writer, journal, [`Durable`]. A commit takes no writer lock.
+//! A commit takes no writer lock.
 //!
 //! Guards L-8: no journal entry outlives a change of the bytes that it copies.
 
+use std::any::Any;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use super::flush::flush_in_dir;
 use super::{PartitionLog, Writer};
+use crate::disk::stall;
+use crate::disk::state::{LogDirState, Member};
 use crate::error::LogError;
 use crate::journal::{self, Extent, Journal, JournalError};
 use crate::partition_metadata;
 use crate::segment::Segment;
-use crate::stall;
-use crate::state::LogDirState;
 
 /// Larger appends are flushed instead: writing them twice costs more than a sync of their own.
 pub(crate) const JOURNALED_BYTES_MAX: u32 = 128 << 10;
@@ -48,7 +49,7 @@ struct Tail<'a> {
     releases: u64,
 }
 
-type DirJournal = Journal<Weak<PartitionLog>>;
+type DirJournal = Journal<Weak<dyn Member>>;
 
 impl PartitionLog {
     fn name(&self) -> &str {
@@ -58,7 +59,7 @@ impl PartitionLog {
 
     /// Everything before `mark` is durable. The writer lock keeps a release from intervening.
     pub(super) fn mark_durable(&self, _: &mut Writer, mark: Mark) {
-        let mut durable = self.durable.lock();
+        let mut durable = self.flush_state.durable.lock();
         durable.mark = durable.mark.max(Some(mark));
     }
 
@@ -69,7 +70,7 @@ impl PartitionLog {
 
     /// Whether the journal holds bytes that were appended since the last flush.
     pub(crate) fn uses_journal(&self) -> bool {
-        self.journaled_bytes.load(Ordering::Relaxed) > 0
+        self.flush_state.journaled_bytes.load(Ordering::Relaxed) > 0
     }
 
     /// Whether an append that is synced before its acknowledgement should be buffered.
@@ -88,7 +89,7 @@ impl PartitionLog {
         if !self.state.is_journal_enabled() {
             return None;
         }
-        let durable = self.durable.lock();
+        let durable = self.flush_state.durable.lock();
         let (segment_base, position, creates_log) = match durable.mark? {
             Mark::NewLog(base) => (base, 0, true),
             Mark::At(base, position) => (base, position, false),
@@ -167,10 +168,10 @@ impl PartitionLog {
     }
 
     fn stop_commits(&self) {
-        let mut durable = self.durable.lock();
+        let mut durable = self.flush_state.durable.lock();
         durable.mark = None;
         durable.releases += 1;
-        self.journaled_bytes.store(0, Ordering::Relaxed);
+        self.flush_state.journaled_bytes.store(0, Ordering::Relaxed);
     }
 }
 
@@ -230,7 +231,7 @@ impl Tail<'_> {
     fn add_to(&self, journal: &mut DirJournal) -> bool {
         let (log, extent) = (self.log, self.extent);
         // A release that starts after this check waits for the journal, and then sees the entry.
-        let is_current = log.durable.lock().releases == self.releases;
+        let is_current = log.flush_state.durable.lock().releases == self.releases;
         let active = log.active();
         let segment = active.filter(|it| is_current && it.base_offset == extent.segment_base);
         let (Some(segment), Some(me)) = (segment, log.me.get()) else {
@@ -247,14 +248,17 @@ impl Tail<'_> {
         let (log, extent) = (self.log, self.extent);
         let bytes = u64::from(extent.bytes);
         let before = {
-            let mut durable = log.durable.lock();
+            let mut durable = log.flush_state.durable.lock();
             if durable.releases != self.releases {
                 return;
             }
             let mark = Mark::At(extent.segment_base, extent.position + bytes);
             durable.mark = durable.mark.max(Some(mark));
-            log.journaled_bytes.fetch_add(bytes, Ordering::Relaxed);
-            log.durable_end
+            log.flush_state
+                .journaled_bytes
+                .fetch_add(bytes, Ordering::Relaxed);
+            log.flush_state
+                .durable_end
                 .fetch_max(extent.end_offset, Ordering::AcqRel)
         };
         if before < extent.end_offset {
@@ -305,6 +309,18 @@ fn sync_journal<T>(
     })
 }
 
+/// The log behind a journal entry, unless it has been dropped.
+fn open_log(member: &Weak<dyn Member>) -> Option<Arc<PartitionLog>> {
+    let member: Arc<dyn Any + Send + Sync> = member.upgrade()?;
+    let log = member.downcast().ok();
+    crate::invariant!(
+        "L-9",
+        log.is_some(),
+        "a checkpoint cannot flush a journaled log"
+    );
+    log
+}
+
 /// Flushes the logs that have entries in the journal, and frees those entries. Blocks on disk.
 pub(crate) fn checkpoint_journal(state: &LogDirState) -> Result<(), LogError> {
     let _one_at_a_time = state.checkpointing.lock();
@@ -318,7 +334,7 @@ pub(crate) fn checkpoint_journal(state: &LogDirState) -> Result<(), LogError> {
             None => return Ok(()),
         }
     };
-    let logs: Vec<Arc<PartitionLog>> = logs.iter().filter_map(Weak::upgrade).collect();
+    let logs: Vec<Arc<PartitionLog>> = logs.iter().filter_map(open_log).collect();
     let logs: Vec<&PartitionLog> = logs.iter().map(Arc::as_ref).collect();
     for flushed in flush_in_dir(state, &logs, u64::MAX) {
         flushed?;

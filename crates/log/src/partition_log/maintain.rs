@@ -9,10 +9,10 @@ use std::sync::atomic::Ordering;
 use tarn_types::TimeMs;
 
 use super::{LogEnd, PartitionLog, Writer};
+use crate::disk::state::{LogDirState, Member};
 use crate::error::LogError;
 use crate::names;
 use crate::segment::Segment;
-use crate::state::LogDirState;
 use crate::types::{RetentionOutcome, RetentionRule};
 
 impl PartitionLog {
@@ -22,7 +22,7 @@ impl PartitionLog {
     /// transactions are rolled back too.
     pub fn truncate_to(&self, offset: i64) -> Result<i64, LogError> {
         let offset = offset.max(0);
-        let no_swap = self.wait_for(&self.swapping);
+        let no_swap = self.wait_for(&self.cleaner.swapping);
         let mut w = self.lock_writer();
         self.check_writable(&w)?;
         self.supersede_mirror(&mut w)?;
@@ -93,7 +93,7 @@ impl PartitionLog {
 
     /// Drops everything; log start = log end = high watermark = `offset`.
     pub fn truncate_fully_and_start_at(&self, offset: i64) -> Result<(), LogError> {
-        let _no_swap = self.wait_for(&self.swapping);
+        let _no_swap = self.wait_for(&self.cleaner.swapping);
         let mut w = self.lock_writer();
         self.check_writable(&w)?;
         self.supersede_mirror(&mut w)?;
@@ -143,9 +143,13 @@ impl PartitionLog {
         self.note_truncation(offset)?;
         self.recent.stop();
         w.truncations += 1;
-        self.cleaned_to.fetch_min(offset, Ordering::AcqRel);
-        self.recovery_point.fetch_min(offset, Ordering::AcqRel);
-        self.durable_end.fetch_min(offset, Ordering::AcqRel);
+        self.cleaner.cleaned_to.fetch_min(offset, Ordering::AcqRel);
+        self.flush_state
+            .recovery_point
+            .fetch_min(offset, Ordering::AcqRel);
+        self.flush_state
+            .durable_end
+            .fetch_min(offset, Ordering::AcqRel);
         self.state
             .lower_recovery_point(&self.topic, self.partition, offset)
     }
@@ -314,15 +318,6 @@ impl PartitionLog {
         Ok(now_ms.saturating_sub(newest) > retention_ms)
     }
 
-    /// Gives reserved blocks back when nothing was appended since the last call; gives whether some
-    /// are left.
-    pub(crate) fn give_back_if_idle(&self) -> bool {
-        self.give_back_unless_busy(|active| active.give_back_if_idle())
-    }
-    /// Gives reserved blocks back, unless the log is being written to; gives whether some are left.
-    pub(crate) fn give_back_now(&self) -> bool {
-        self.give_back_unless_busy(|active| active.give_back().map(|()| false))
-    }
     fn give_back_unless_busy(
         &self,
         give_back: impl FnOnce(&Segment) -> Result<bool, LogError>,
@@ -403,7 +398,7 @@ impl PartitionLog {
     /// once, then removed.
     pub fn delete(&self) -> Result<(), LogError> {
         // A flush under way works in the directory that is about to move.
-        let _no_flush = self.flushing.lock();
+        let _no_flush = self.flush_state.running.lock();
         self.close_dirty();
         self.lock_writer().deleted = true;
         self.discard_journal()?;
@@ -416,13 +411,23 @@ impl PartitionLog {
 
     /// Closes the log for good and leaves its files, which the caller is about to move.
     pub(crate) fn abandon(&self) -> Result<(), LogError> {
-        let _no_flush = self.flushing.lock();
+        let _no_flush = self.flush_state.running.lock();
         self.close_dirty();
         let mut w = self.lock_writer();
         w.deleted = true;
         // The files are kept only for inspection, so a failed sync must not keep the entries.
         let released = self.release_journal(&mut w);
         released.or_else(|_| self.discard_journal())
+    }
+}
+
+impl Member for PartitionLog {
+    fn give_back_if_idle(&self) -> bool {
+        self.give_back_unless_busy(|active| active.give_back_if_idle())
+    }
+
+    fn give_back_now(&self) -> bool {
+        self.give_back_unless_busy(|active| active.give_back().map(|()| false))
     }
 }
 

@@ -10,8 +10,8 @@ use tarn_types::LeaderEpoch;
 
 use super::PartitionLog;
 use super::produce::PRODUCED_BYTES_MAX;
+use crate::disk::file::FileHandle;
 use crate::error::LogError;
-use crate::file::FileHandle;
 use crate::scan::{Found, Scanner};
 use crate::segment::Segment;
 use crate::types::{Slice, TimestampAndOffset};

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
@@ -19,6 +19,8 @@ use tarn_records::{ControlRecord, ControlType, parse_control_record};
 use tarn_types::{LeaderEpoch, TimeMs};
 
 use super::append::Incoming;
+use super::clean::CleanerState;
+use super::flush_state::FlushState;
 use super::journaled::Mark;
 use super::salvage;
 use super::{LogEnd, PartitionLog, Writer};
@@ -81,39 +83,28 @@ impl PartitionLog {
             end: Default::default(),
             log_start: AtomicI64::new(0),
             high_watermark: AtomicI64::new(0),
-            recovery_point: AtomicI64::new(0),
-            durable_end: AtomicI64::new(0),
-            durable: Mutex::default(),
-            cleaned_to: AtomicI64::new(0),
-            clean_limit: AtomicI64::new(i64::MAX),
+            flush_state: FlushState::default(),
+            cleaner: CleanerState::default(),
             transactional_end: AtomicI64::new(0),
             recent: Default::default(),
-            delete_horizon: AtomicI64::new(i64::MAX),
-            held_delete_horizon: AtomicI64::new(i64::MAX),
             tracking: Mutex::default(),
-            swapping: Mutex::new(()),
             removing: RwLock::new(()),
             reloading: Mutex::new(()),
             replaced: 0.into(),
             first_unstable: AtomicI64::new(i64::MAX),
             latest_epoch: AtomicI32::new(LeaderEpoch::NONE.0),
-            unflushed_bytes: AtomicU64::new(0),
-            journaled_bytes: AtomicU64::new(0),
-            aging: AtomicBool::new(false),
             epochs: RwLock::default(),
             producers: Mutex::default(),
             writer: Mutex::new(Writer::default()),
-            flushing: Mutex::new(None),
             rebuilding: Mutex::new(()),
             epochs_file: Mutex::new(()),
             me: OnceLock::new(),
-            durable_news: RwLock::new(None),
             metadata: Mutex::default(),
         };
         log.load(&options)?;
         log.note_transactional(log.log_end_offset());
         let log = Arc::new(log);
-        let _ = log.me.set(Arc::downgrade(&log));
+        let _ = log.me.set(Arc::<PartitionLog>::downgrade(&log));
         Ok(log)
     }
 
@@ -202,8 +193,10 @@ impl PartitionLog {
         }
         self.refuse_gaps(segments)?;
         *self.producers.lock() = self.replay_producers(w, segments, end)?;
-        self.recovery_point.store(end, Ordering::Release);
-        self.durable_end.store(end, Ordering::Release);
+        self.flush_state
+            .recovery_point
+            .store(end, Ordering::Release);
+        self.flush_state.durable_end.store(end, Ordering::Release);
         self.mark_durable(w, Mark::At(last.base_offset, last.size()));
         Ok(Some(end))
     }
@@ -263,8 +256,10 @@ impl PartitionLog {
         if recovery_point.is_some() {
             self.rewrite_segments(w, point.max(start))?;
         }
-        self.recovery_point.store(point, Ordering::Release);
-        self.durable_end.store(point, Ordering::Release);
+        self.flush_state
+            .recovery_point
+            .store(point, Ordering::Release);
+        self.flush_state.durable_end.store(point, Ordering::Release);
         Ok(next)
     }
 

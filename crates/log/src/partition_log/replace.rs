@@ -15,11 +15,11 @@ use tarn_types::TimeMs;
 use super::integrity::Generation;
 use super::{PartitionLog, Writer};
 use crate::config::{LogConfig, OpenOptions};
+use crate::disk::state::LogDirState;
 use crate::epochs::EpochCache;
 use crate::error::LogError;
 use crate::partition_metadata::{Integrity, PartitionMetadata};
 use crate::segment::Segment;
-use crate::state::LogDirState;
 use crate::txn_index::TxnFiles;
 use crate::{names, private};
 
@@ -178,7 +178,7 @@ impl Replacement {
             staged.flush()?;
         }
         let _no_removal = live.removing.write();
-        let _no_flush = live.flushing.lock();
+        let _no_flush = live.flush_state.running.lock();
         let mut w = live.lock_writer();
         live.check_writable(&w)?;
         self.copy_tail()?;
@@ -271,7 +271,7 @@ impl Replacement {
         w.truncations += 1;
         w.dirty.clear();
         w.snapshots = staged.lock_writer().snapshots.clone();
-        live.cleaned_to.store(0, Ordering::Release);
+        live.cleaner.cleaned_to.store(0, Ordering::Release);
         *live.epochs.write() = staged.epochs.read().clone();
         let mut producers = live.producers.lock();
         *producers = staged.producers.lock().clone();

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use tarn_records::BatchView;
 
+use crate::disk::state::LogDirState;
 use crate::error::LogError;
 use crate::names;
 use crate::private;
 use crate::segment::Segment;
-use crate::state::LogDirState;
 
 /// How far behind the damage a whole batch is searched for.
 const SEARCH_BYTES_MAX: u64 = 16 << 20;

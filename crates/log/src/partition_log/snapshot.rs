@@ -7,22 +7,22 @@
 //! `FileHandle::unshare` first. Not here: producer snapshots, and which topics exist.
 
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use tarn_types::{LeaderEpoch, TimeMs};
 
 use super::PartitionLog;
 use crate::config::{LogConfig, OpenOptions};
+use crate::disk::state::LogDirState;
 use crate::error::LogError;
+use crate::file_io::copy_synced;
 use crate::partition_metadata::{self, PartitionMetadata};
 use crate::segment::Segment;
-use crate::state::LogDirState;
-use crate::{LogDir, checkpoint, names, private};
+use crate::{checkpoint, names, private};
 
-const FOLDER: &str = "snapshots";
+pub(crate) const FOLDER: &str = "snapshots";
 /// A smaller active segment is copied, so that drills leave no trail of tiny segments.
 const CLOSED_BYTES_MIN: u64 = 256 << 10;
 /// What belongs to a closed segment beside its batches.
@@ -61,7 +61,7 @@ pub struct SnapshotInfo {
 }
 
 /// A snapshot that fails takes no directory offline.
-fn failed(path: &Path) -> impl Fn(io::Error) -> LogError {
+pub(crate) fn failed(path: &Path) -> impl Fn(io::Error) -> LogError {
     move |e| LogError::reading("cannot take a snapshot in", path, e)
 }
 
@@ -236,14 +236,6 @@ fn check_space(folder: &Path, bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Copies the first bytes of a file that was just opened.
-pub(crate) fn copy_synced(from: &File, to: &Path, bytes_max: u64) -> io::Result<u64> {
-    let mut copy = private::options().write(true).create_new(true).open(to)?;
-    let bytes = io::copy(&mut from.take(bytes_max), &mut copy)?;
-    copy.sync_data()?;
-    Ok(bytes)
-}
-
 fn publish(work: &Path, done: &Path) -> io::Result<()> {
     done.parent().map_or(Ok(()), private::create_dir_all)?;
     fs::rename(work, done)?;
@@ -256,50 +248,4 @@ fn publish(work: &Path, done: &Path) -> io::Result<()> {
 pub(crate) fn waiting_folder(root: &Path, topic_id: &str, topic: &str, partition: i32) -> PathBuf {
     let of_topic = root.join(FOLDER).join(topic_id);
     of_topic.join(names::partition_dir(topic, partition))
-}
-
-impl LogDir {
-    /// Makes a waiting snapshot the folder of its partition; gives its log end.
-    pub(crate) fn adopt_snapshot(
-        &self,
-        topic: &str,
-        partition: i32,
-        topic_id: &str,
-    ) -> Result<Option<i64>, LogError> {
-        let waiting = waiting_folder(self.path(), topic_id, topic, partition);
-        let folder = self.path().join(names::partition_dir(topic, partition));
-        if !waiting.is_dir() || folder.exists() {
-            return Ok(None);
-        }
-        let mut end = 0;
-        for entry in fs::read_dir(&waiting).map_err(failed(&waiting))? {
-            let name = entry.map_err(failed(&waiting))?.file_name();
-            if let Some((base, names::LOG)) = name.to_str().and_then(names::parse_segment_file) {
-                end = end.max(base);
-            }
-        }
-        self.state().begin_log(topic, partition)?;
-        fs::rename(&waiting, &folder).map_err(failed(&waiting))?;
-        // Only with the last partition of the topic.
-        let _ = waiting.parent().map(fs::remove_dir);
-        Ok(Some(end))
-    }
-
-    /// Removes the waiting and unfinished snapshots that `which` selects, by their topic id and the
-    /// time of their last change.
-    pub fn discard_snapshots(&self, which: impl Fn(&str, SystemTime) -> bool) -> io::Result<()> {
-        let entries = match fs::read_dir(self.path().join(FOLDER)) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-            entries => entries?,
-        };
-        for entry in entries {
-            let entry = entry?;
-            let name = entry.file_name().to_string_lossy().into_owned();
-            let changed = entry.metadata().and_then(|it| it.modified());
-            if changed.is_ok_and(|at| which(name.split('.').next().unwrap_or_default(), at)) {
-                fs::remove_dir_all(entry.path())?;
-            }
-        }
-        Ok(())
-    }
 }

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use tarn_types::LeaderEpoch;
 
 use super::*;
-use crate::file::FileHandle;
-use crate::open_files::OpenFiles;
+use crate::disk::file::FileHandle;
+use crate::disk::open_files::OpenFiles;
 use crate::roll::BURST;
 
 const LAST_OFFSET_DELTA: std::ops::Range<usize> = 23..27;

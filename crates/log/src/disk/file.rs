@@ -12,12 +12,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 
+use crate::disk::open_files::{Idle, Purpose, Touched};
+use crate::disk::stall;
+use crate::disk::state::LogDirState;
 use crate::error::LogError;
-use crate::open_files::{Idle, Purpose, Touched};
-use crate::partition_log::snapshot::copy_synced;
+use crate::file_io::{copy_synced, read_full};
 use crate::rewrite::rewrite;
-use crate::stall;
-use crate::state::LogDirState;
 use crate::write_buffer::{Buffered, WriteBuffer};
 
 /// Unit in which the system counts the blocks of a file, whatever the file system's is.
@@ -413,18 +413,4 @@ fn open_without_atime(path: &Path, create: bool) -> io::Result<File> {
         Err(e) if e.kind() == io::ErrorKind::PermissionDenied => options.custom_flags(0).open(path),
         opened => opened,
     }
-}
-
-/// Reads until `buf` is full or the file ends.
-pub(crate) fn read_full(file: &File, buf: &mut [u8], position: u64) -> io::Result<usize> {
-    let mut n = 0;
-    while n < buf.len() {
-        match file.read_at(&mut buf[n..], position + n as u64) {
-            Ok(0) => break,
-            Ok(k) => n += k,
-            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-            Err(e) => return Err(e),
-        }
-    }
-    Ok(n)
 }

@@ -2,6 +2,7 @@
 //! points. Every failure of a write or sync of this crate is judged here, so that "a broken disk
 //! says so" has one home. Not here: files (`file`).
 
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
@@ -15,15 +16,23 @@ use tarn_types::{Counter, DurationHistogram};
 
 use crate::checkpoint;
 use crate::descriptors::{DescriptorShares, is_shortage};
+use crate::disk::open_files::OpenFiles;
+use crate::disk::stall::{self, Health, Responsiveness};
 use crate::error::{LogError, is_out_of_space};
 use crate::journal::Journal;
-use crate::open_files::OpenFiles;
-use crate::partition_log::PartitionLog;
-use crate::stall::{self, Health, Responsiveness};
 use crate::write_buffer::WriteBuffers;
 
+/// A log, as its directory refers to it.
+pub(crate) trait Member: Any + Send + Sync {
+    /// Frees the reserved blocks if nothing was appended since the last call. Returns whether some
+    /// are left.
+    fn give_back_if_idle(&self) -> bool;
+    /// Frees the reserved blocks unless a write is in progress. Returns whether some are left.
+    fn give_back_now(&self) -> bool;
+}
+
 /// Logs of a directory that may hold reserved blocks.
-type Reserving = Mutex<Vec<Weak<PartitionLog>>>;
+type Reserving = Mutex<Vec<Weak<dyn Member>>>;
 
 /// The list of a directory: one, however many states it has. The metadata log has its own, and is
 /// full when the others are.
@@ -74,7 +83,7 @@ pub struct LogDirState {
     recovery: Option<RecoveryPoints>,
     /// Held while many logs are flushed together.
     pub(crate) flushing_many: Mutex<()>,
-    pub(crate) journal: Mutex<Journal<Weak<PartitionLog>>>,
+    pub(crate) journal: Mutex<Journal<Weak<dyn Member>>>,
     journal_enabled: AtomicBool,
     pub(crate) write_buffers: WriteBuffers,
     /// The journal may have entries of a deleted log.
@@ -233,12 +242,12 @@ impl LogDirState {
     pub(crate) fn want_repair(&self) {
         self.repair.store(true, Ordering::Release);
     }
-    /// Whether a log of the directory has a wrong index ([`PartitionLog::repair_indexes`]); it
-    /// counts as repaired.
+    /// Whether a log of the directory has a wrong index ([`crate::PartitionLog::repair_indexes`]);
+    /// it counts as repaired.
     pub fn take_repair(&self) -> bool {
         self.repair.load(Ordering::Relaxed) && self.repair.swap(false, Ordering::AcqRel)
     }
-    pub(crate) fn note_reserving(&self, log: &Weak<PartitionLog>) {
+    pub(crate) fn note_reserving(&self, log: &Weak<dyn Member>) {
         let mut all = self.reserving.lock();
         if !all.iter().any(|l| l.ptr_eq(log)) {
             all.push(log.clone());
@@ -255,11 +264,11 @@ impl LogDirState {
     }
     /// Calls `each` on the logs that may hold reserved blocks; keeps those that say true. Gives
     /// whether there were any.
-    fn give_back(&self, each: impl Fn(&PartitionLog) -> bool) -> bool {
+    fn give_back(&self, each: impl Fn(&dyn Member) -> bool) -> bool {
         // Not under the lock: a log that gives back may be told of a full disk itself.
         let mut all = std::mem::take(&mut *self.reserving.lock());
         let any = !all.is_empty();
-        all.retain(|log| log.upgrade().is_some_and(|log| each(&log)));
+        all.retain(|log| log.upgrade().is_some_and(|log| each(&*log)));
         for log in &all {
             self.note_reserving(log);
         }

@@ -11,9 +11,9 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 
 use crate::descriptors::{self, DescriptorShares};
-use crate::file::FileHandle;
-use crate::stall::Responsiveness;
-use crate::state::LogDirState;
+use crate::disk::file::FileHandle;
+use crate::disk::stall::Responsiveness;
+use crate::disk::state::LogDirState;
 
 /// Readers get no descriptor above this share of the budget, in eighths: answers that nobody takes
 /// must not keep producers out.

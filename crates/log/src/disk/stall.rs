@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::state::LogDirState;
+use crate::disk::state::LogDirState;
 
 /// A call that takes longer makes its directory slow.
 pub(crate) const SLOW_AFTER: Duration = Duration::from_millis(75);
