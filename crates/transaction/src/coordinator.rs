@@ -198,7 +198,11 @@ impl TransactionCoordinator {
             let completed = self.completion(id).notified();
             let (id, decide) = (id.clone(), decide.clone());
             let turn = move |shard: &mut TransactionShard, now_ms: i64| {
-                let step = decide(shard.transactions.get(&id), Context { now_ms, fresh_id })?;
+                let stored = shard.transactions.get(&id);
+                let step = decide(stored, Context { now_ms, fresh_id })?;
+                if let (Some(stored), Some(next)) = (stored, &step.next) {
+                    stored.check_replacement(next);
+                }
                 let record = step.next.map(|next| records::encode(&id, Some(&next)));
                 let record = record.transpose().map_err(|_| ErrorCode::INVALID_REQUEST)?;
                 Ok::<_, Rejection>((Vec::from_iter(record), step.answer))

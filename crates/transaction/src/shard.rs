@@ -140,6 +140,14 @@ impl TransactionShard {
             return None;
         }
         let transaction = self.transactions.get(&prepared.id)?;
+        tarn_log::invariant!(
+            "T-2",
+            transaction.state.outcome() == Some(prepared.marker.committed)
+                && transaction.producer == prepared.marker.producer,
+            "the markers of producer {} do not belong to its transaction in state {}",
+            prepared.marker.producer.id,
+            transaction.state.name()
+        );
         records::encode(&prepared.id, Some(&transaction.completed(now_ms))).ok()
     }
 

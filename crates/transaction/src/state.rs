@@ -344,6 +344,26 @@ impl Transaction {
         }
     }
 
+    /// Asserts that a request may replace this state with `next`.
+    pub(crate) fn check_replacement(&self, next: &Transaction) {
+        let is_allowed = match self.state {
+            // Only the marker writer completes a transaction.
+            State::PrepareCommit | State::PrepareAbort => false,
+            State::Ongoing => next.partitions.is_superset(&self.partitions),
+            State::Empty | State::CompleteCommit | State::CompleteAbort => {
+                next.state.outcome() != Some(true) || self.state == next.state
+            }
+        };
+        tarn_log::invariant!(
+            "T-1",
+            is_allowed,
+            "a request moved producer {} from {} to {}",
+            self.producer.id,
+            self.state.name(),
+            next.state.name()
+        );
+    }
+
     pub(crate) fn is_timed_out(&self, now_ms: i64) -> bool {
         self.state == State::Ongoing
             && self.started_ms.saturating_add(self.timeout_ms.into()) < now_ms

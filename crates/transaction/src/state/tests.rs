@@ -55,6 +55,9 @@ impl Machine {
         loop {
             match decide(self.stored.as_ref(), context) {
                 Ok(step) => {
+                    if let (Some(stored), Some(next)) = (&self.stored, &step.next) {
+                        stored.check_replacement(next);
+                    }
                     step.next.into_iter().for_each(|next| self.store(next));
                     return step.answer;
                 }
