@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use serde::{Serialize, Serializer};
 pub use tarn_mirror_model::check::{CheckStatus, Item};
-use tarn_types::NodeId;
 use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 use tarn_wire::messages::{CheckMirrorRequest, CheckMirrorResponse};
 
@@ -163,17 +162,8 @@ impl Admin {
         &self,
         request: &CheckMirrorRequest,
     ) -> Result<CheckMirrorResponse, AdminError> {
-        let mut response = self.call_own(request).await?;
-        if let Some(coordinator) = NodeId(response.coordinator_id).known() {
-            self.brokers().await?;
-            response = self.call_own_at(coordinator, request).await?;
-        }
-        match response.coordinator_id {
-            ..0 => Ok(response),
-            _ => Err(AdminError::Retriable(
-                "The mirror's coordinator is moving".into(),
-            )),
-        }
+        self.call_coordinator(request, |response| response.coordinator_id)
+            .await
     }
 }
 

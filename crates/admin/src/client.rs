@@ -1,6 +1,8 @@
 //! The client of a destination cluster. It detects which revision of the mirror protocol the
 //! cluster supports, and sends single requests in that revision.
 
+mod own_requests;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -10,8 +12,9 @@ use tarn_mirror_model::older_peers;
 use tarn_security::ClientSecurity;
 use tarn_types::NodeId;
 use tarn_wire::messages as m;
-use tarn_wire::{Message, Outcome, ProtocolRevision, Request, Str, decode_exact, encode_body};
+use tarn_wire::{Message, ProtocolRevision, Request, Str, decode_exact, encode_body};
 
+pub(crate) use self::own_requests::call_own_on;
 use crate::describe::{
     ConfigRow, Description, MirrorRow, NoticeRow, PartitionRow, TarnFields, parse_state,
 };
@@ -121,17 +124,6 @@ fn decode<M: Message>(body: Bytes) -> Result<M, AdminError> {
 /// Sends a request and decodes the response, which must be in the same revision.
 async fn call_on<R: Request>(handle: &Handle, request: &R) -> Result<R::Response, AdminError> {
     decode(call_raw(handle, request).await?)
-}
-
-/// Sends a request that only Tarn supports. A top-level error code is an error.
-pub(crate) async fn call_own_on<R>(handle: &Handle, request: &R) -> Result<R::Response, AdminError>
-where
-    R: Request<Response: Outcome>,
-{
-    if handle.versions().range(R::KEY).is_none() {
-        return Err(AdminError::Unsupported(R::KEY.name()));
-    }
-    error_codes::accepted(call_on(handle, request).await?)
 }
 
 /// One key in a response to DescribeConfigs.
@@ -270,29 +262,6 @@ impl Admin {
     pub(crate) async fn brokers(&self) -> Result<Vec<NodeId>, AdminError> {
         self.cluster.metadata(&MetadataTopics::None).await?;
         Ok(self.cluster.view().brokers.into_keys().collect())
-    }
-
-    /// Sends a request that only Tarn has to any broker. A top-level error code is an error.
-    pub(crate) async fn call_own<R>(&self, request: &R) -> Result<R::Response, AdminError>
-    where
-        R: Request<Response: Outcome>,
-    {
-        let handle = self.cluster.any().await?;
-        call_own_on(&handle, request).await
-    }
-
-    /// As [`Admin::call_own`], to this broker.
-    pub(crate) async fn call_own_at<R>(
-        &self,
-        broker: NodeId,
-        request: &R,
-    ) -> Result<R::Response, AdminError>
-    where
-        R: Request<Response: Outcome>,
-    {
-        let handle = self.cluster.broker(broker).await;
-        let handle = handle.map_err(|e| AdminError::BrokerUnreachable(broker, e.into()))?;
-        call_own_on(&handle, request).await
     }
 
     /// Selects among the topics of records that outlive their topic. An entry that matches only a

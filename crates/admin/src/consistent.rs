@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tarn_mirror_model::consistent::ConsistentAction;
-use tarn_types::NodeId;
 use tarn_wire::Str;
 use tarn_wire::messages::{ConsistentMirrorFailoverRequest, ConsistentMirrorFailoverResponse};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -172,17 +171,8 @@ impl Admin {
             topics: topics.iter().map(Str::from).collect(),
             ..Default::default()
         };
-        let mut response = self.call_own(&request).await?;
-        if let Some(coordinator) = NodeId(response.coordinator_id).known() {
-            self.brokers().await?;
-            response = self.call_own_at(coordinator, &request).await?;
-        }
-        match response.coordinator_id {
-            ..0 => Ok(response),
-            _ => Err(AdminError::Retriable(
-                "the mirror's coordinator is moving".into(),
-            )),
-        }
+        self.call_coordinator(&request, |response| response.coordinator_id)
+            .await
     }
 
     /// Retries for `limit` while the cluster is unavailable. Repeating a failover is harmless.

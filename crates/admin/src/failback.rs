@@ -15,6 +15,7 @@ mod configs;
 mod fence;
 mod follow;
 mod groups;
+mod kafka_offset;
 mod key_table;
 mod lanes;
 mod offsets;

@@ -21,9 +21,9 @@ mod error;
 mod handle;
 mod inbound;
 mod lookup;
+mod operations;
 mod race;
 mod rate_limiter;
-mod share_offsets;
 mod versions;
 
 pub use address::{HostPort, Peer};
@@ -34,6 +34,10 @@ pub use connection::{Connection, ConnectionOptions};
 pub use error::{ClientError, ConnectFault, FOREIGN_TEXT_BYTES_MAX, text_cut};
 pub use handle::Handle;
 pub use lookup::CoordinatorKind;
+pub use operations::{
+    Bound, Commit, FETCH_VERSIONS, FetchOptions, FetchResult, Fetched, PartitionError,
+    PartitionKey, PerPartition, Read, Retention, fetch_request,
+};
 pub use rate_limiter::RateLimiter;
 pub use tarn_security::ClientSecurity;
 pub use versions::Versions;

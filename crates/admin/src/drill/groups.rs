@@ -5,18 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use tarn_client::{Commit, Retention};
 use tarn_types::NodeId;
 use tarn_wire::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
 use tarn_wire::messages::drill_mirror_topics_response::{DrillGroup, DrillOffset};
 use tarn_wire::messages::list_groups_response::ListedGroup;
-use tarn_wire::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use tarn_wire::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use tarn_wire::messages::offset_fetch_response::OffsetFetchResponseGroup;
-use tarn_wire::{ErrorCode, Request, Str, VersionRange, messages as m};
+use tarn_wire::{ErrorCode, Str, messages as m};
 
 use crate::client::Admin;
 use crate::error::AdminError;
@@ -35,19 +32,6 @@ fn check(group: &str, code: i16) -> Result<(), AdminError> {
             code.name()
         ))),
     }
-}
-
-/// OffsetFetch or OffsetCommit, in a version that names topics.
-async fn by_name<R: Request>(
-    admin: &Admin,
-    broker: NodeId,
-    request: &R,
-) -> Result<R::Response, AdminError> {
-    let handle = admin.cluster.broker(broker).await?;
-    handle
-        .call_within(request, VersionRange::new(8..=9))
-        .await
-        .map_err(AdminError::from)
 }
 
 /// The groups that begin with `prefix` and have an offset on one of `topics`.
@@ -76,16 +60,9 @@ async fn reading(
             groups.extend(part);
         }
         for part in listed.groups.chunks(GROUPS_PER_REQUEST_MAX) {
-            let asked = part.iter().map(|it| OffsetFetchRequestGroup {
-                group_id: it.group_id.clone(),
-                topics: None,
-                ..Default::default()
-            });
-            let request = m::OffsetFetchRequest {
-                groups: asked.collect(),
-                ..Default::default()
-            };
-            groups.extend(by_name(admin, broker, &request).await?.groups);
+            let ids = Vec::from_iter(part.iter().map(|group| group.group_id.clone()));
+            let handle = admin.cluster.broker(broker).await?;
+            groups.extend(handle.committed_offsets_of_all(&ids).await?);
         }
         for group in groups {
             // Who may describe the cluster is told of groups that are not theirs.
@@ -182,13 +159,10 @@ async fn copy_start_offsets(
     }
     let response = admin.cluster.call_broker(broker, &request).await?;
     let results = response.responses.iter().flat_map(|it| &it.partitions);
-    Ok(first_error(
-        results.map(|it| it.error_code).chain([response.error_code]),
-    ))
-}
-
-fn first_error(mut codes: impl Iterator<Item = i16>) -> ErrorCode {
-    ErrorCode(codes.find(|code| *code != 0).unwrap_or(0))
+    let mut codes = results.map(|it| it.error_code).chain([response.error_code]);
+    Ok(codes
+        .find(|code| *code != 0)
+        .map_or(ErrorCode::NONE, ErrorCode))
 }
 
 /// Commits the offsets of any other group for its twin.
@@ -198,27 +172,20 @@ async fn commit(
     prefix: &str,
     group: &DrillGroup,
 ) -> Result<ErrorCode, AdminError> {
-    let mut request = m::OffsetCommitRequest {
-        group_id: format!("{prefix}{}", group.group_id).into(),
-        ..Default::default()
-    };
-    for offsets in group.offsets.chunk_by(|a, b| a.topic_name == b.topic_name) {
-        let partitions = offsets.iter().map(|it| OffsetCommitRequestPartition {
-            partition_index: it.partition_index,
-            committed_offset: it.offset,
-            committed_leader_epoch: it.leader_epoch,
-            committed_metadata: Some(it.metadata.clone()),
-            ..Default::default()
-        });
-        request.topics.push(OffsetCommitRequestTopic {
-            name: format!("{prefix}{}", offsets[0].topic_name).into(),
-            partitions: partitions.collect(),
-            ..Default::default()
-        });
-    }
-    let response = by_name(admin, broker, &request).await?;
-    let results = response.topics.iter().flat_map(|it| &it.partitions);
-    Ok(first_error(results.map(|it| it.error_code)))
+    let twin = Str::from(format!("{prefix}{}", group.group_id));
+    let commits = Vec::from_iter(group.offsets.iter().map(|offset| Commit {
+        key: (
+            format!("{prefix}{}", offset.topic_name).into(),
+            offset.partition_index,
+        ),
+        offset: offset.offset,
+        leader_epoch: offset.leader_epoch,
+        metadata: offset.metadata.clone(),
+    }));
+    let handle = admin.cluster.broker(broker).await?;
+    Ok(handle
+        .commit_offsets(&twin, &commits, Retention::Default)
+        .await?)
 }
 
 /// Copies the offsets of `group` to its twin. An error is worth a retry.

@@ -3,13 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tarn_client::MetadataTopics;
+use tarn_client::{Bound, MetadataTopics, PartitionKey};
 use tarn_mirror_model::drill::{DrillAction, PARTITIONS_PER_DECISION};
 use tarn_types::NodeId;
+use tarn_wire::Str;
 use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
 use tarn_wire::messages::drill_mirror_topics_response::DrillPartitionResult;
-use tarn_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use tarn_wire::{Str, messages as m};
 use tokio::task::JoinSet;
 
 use super::{Drill, STEP_LIMIT};
@@ -21,8 +20,6 @@ use crate::retry::retry_for;
 
 /// Partitions in one request to a replica.
 const PARTITIONS_PER_REQUEST_MAX: usize = 500;
-/// The timestamp of ListOffsets that asks for the high watermark.
-const LATEST: i64 = -1;
 
 /// Where the snapshots end, by drill topic and partition.
 type Ends = BTreeMap<(Str, i32), i64>;
@@ -161,40 +158,20 @@ impl Drill<'_> {
 
     async fn check_served(&self, mut ends: Ends, progress: &Progress) -> Result<(), AdminError> {
         let (total, topics) = (ends.len(), ends.keys().map(|it| it.0.clone()).collect());
-        let mut by_leader: BTreeMap<i32, Vec<ListOffsetsTopic>> = BTreeMap::new();
-        for it in self.locate(&topics).await? {
-            let partition = ListOffsetsPartition {
-                partition_index: it.partition_index,
-                timestamp: LATEST,
-                ..Default::default()
-            };
-            let topic = ListOffsetsTopic {
-                name: it.topic_name,
-                partitions: vec![partition],
-                ..Default::default()
-            };
-            let leader = it.replicas.first().copied().unwrap_or(NodeId::NONE.0);
-            by_leader.entry(leader).or_default().push(topic);
+        let mut by_leader: BTreeMap<NodeId, Vec<PartitionKey>> = BTreeMap::new();
+        for partition in self.locate(&topics).await? {
+            let leader = partition
+                .replicas
+                .first()
+                .copied()
+                .map_or(NodeId::NONE, NodeId);
+            let key = (partition.topic_name, partition.partition_index);
+            by_leader.entry(leader).or_default().push(key);
         }
-        for (leader, topics) in by_leader {
-            let request = m::ListOffsetsRequest {
-                replica_id: NodeId::NONE.0,
-                topics,
-                ..Default::default()
-            };
-            let response = self
-                .admin
-                .cluster
-                .call_broker(NodeId(leader), &request)
-                .await;
-            for topic in response?.topics {
-                for it in topic.partitions.iter().filter(|it| it.error_code == 0) {
-                    let key = (topic.name.clone(), it.partition_index);
-                    if ends.get(&key).is_some_and(|end| it.offset >= *end) {
-                        ends.remove(&key);
-                    }
-                }
-            }
+        for (leader, keys) in by_leader {
+            let broker = self.admin.cluster.broker(leader).await?;
+            let served = broker.list_offsets(&keys, Bound::HighWatermark).await?;
+            ends.retain(|key, end| !matches!(served.get(key), Some(Ok(offset)) if *offset >= *end));
         }
         progress.of(total as u64).set((total - ends.len()) as u64);
         ends.pop_first().map_or(Ok(()), |((topic, index), end)| {

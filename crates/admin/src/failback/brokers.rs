@@ -5,33 +5,20 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tarn_client::{Backoff, Cluster, CoordinatorKind, Handle, MetadataTopics, text_cut};
+use tarn_client::{
+    Backoff, Bound, Cluster, CoordinatorKind, Handle, MetadataTopics, PartitionError, PartitionKey,
+    PerPartition, text_cut,
+};
 use tarn_types::NodeId;
-use tarn_wire::messages as m;
 use tarn_wire::{ErrorCode, Request, Str, Uuid};
 
 use crate::error::AdminError;
 
-/// The replica ID for which ListOffsets returns the log end instead of the high watermark.
-const DEBUGGING_REPLICA_ID: i32 = -2;
-
 pub(super) type Result<T> = std::result::Result<T, AdminError>;
-/// A topic and a partition.
-pub(super) type Key = (Str, i32);
+pub(super) type Key = PartitionKey;
 
 pub(super) fn label((topic, partition): &Key) -> String {
     format!("{topic}-{partition}")
-}
-
-/// Groups items by topic, as requests do.
-pub(super) fn by_topic<'a, T>(
-    items: impl IntoIterator<Item = (&'a Key, T)>,
-) -> impl Iterator<Item = (Str, Vec<T>)> {
-    let mut topics: BTreeMap<Str, Vec<T>> = BTreeMap::new();
-    for (key, item) in items {
-        topics.entry(key.0.clone()).or_default().push(item);
-    }
-    topics.into_iter()
 }
 
 /// Limits how long one step is retried.
@@ -72,15 +59,6 @@ pub(super) struct TopicInfo {
     pub(super) id: Uuid,
     pub(super) partitions: i32,
     pub(super) replicas: usize,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Bound {
-    LogStart,
-    LastStable,
-    HighWatermark,
-    /// The leader's log end, which includes what is not replicated yet.
-    LogEnd,
 }
 
 pub(super) struct Brokers {
@@ -138,13 +116,28 @@ impl Brokers {
         if code.is_none() {
             return Ok(());
         }
-        let text = text_cut(text.map_or(code.message(), Str::as_str));
-        let (what, name) = (what(), code.name());
-        Err(AdminError::Rejected {
+        let message = text.map(|text| text_cut(text).into());
+        Err(self.rejected(&PartitionError { code, message }, &what()))
+    }
+
+    fn rejected(&self, error: &PartitionError, what: &str) -> AdminError {
+        let (cluster, code) = (self.name, error.code);
+        AdminError::Rejected {
             code,
-            message: format!("Cannot {what} on {}: {name}: {text}", self.name),
+            message: format!("Cannot {what} on {cluster}: {}: {error}", code.name()),
             exception: None,
-        })
+        }
+    }
+
+    /// Takes the result for `key` out of a response. `action` precedes the partition in an error.
+    pub(super) fn take<T>(
+        &self,
+        results: &mut PerPartition<T>,
+        key: &Key,
+        action: &str,
+    ) -> Result<T> {
+        let result = results.remove(key).ok_or_else(|| self.omitted(key))?;
+        result.map_err(|error| self.rejected(&error, &format!("{action} {}", label(key))))
     }
 
     pub(super) fn omitted(&self, key: &Key) -> AdminError {
@@ -228,62 +221,35 @@ impl Brokers {
         })
     }
 
-    pub(super) fn by_leader<'a, T>(
+    /// Groups `items` by the leader of their partition.
+    pub(super) fn by_leader<T>(
         &self,
-        items: impl IntoIterator<Item = (&'a Key, T)>,
-    ) -> Result<BTreeMap<NodeId, Vec<(&'a Key, T)>>> {
-        let mut leaders: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
-        for (key, item) in items {
-            let of_leader = leaders.entry(self.leader(key)?).or_default();
-            of_leader.push((key, item));
+        items: impl IntoIterator<Item = T>,
+        key: impl Fn(&T) -> &Key,
+    ) -> Result<BTreeMap<NodeId, Vec<T>>> {
+        let mut leaders: BTreeMap<NodeId, Vec<T>> = BTreeMap::new();
+        for item in items {
+            leaders
+                .entry(self.leader(key(&item))?)
+                .or_default()
+                .push(item);
         }
         Ok(leaders)
     }
 
-    /// One offset for each key, in their order.
+    /// One offset for each key, in their order. The keys must be distinct.
     pub(super) async fn offsets(&self, keys: &[Key], bound: Bound) -> Result<Vec<i64>> {
         self.retrying(|| self.list_offsets(keys, bound)).await
     }
 
     pub(super) async fn list_offsets(&self, keys: &[Key], bound: Bound) -> Result<Vec<i64>> {
-        use m::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-        let partition = |key: &Key| ListOffsetsPartition {
-            partition_index: key.1,
-            timestamp: if bound == Bound::LogStart { -2 } else { -1 },
-            ..Default::default()
-        };
-        let leaders = self.by_leader(keys.iter().zip(keys.iter().map(partition)))?;
-        let mut found = BTreeMap::new();
-        for (leader, partitions) in leaders {
-            let topics = by_topic(partitions).map(|(name, partitions)| ListOffsetsTopic {
-                name,
-                partitions,
-                ..Default::default()
-            });
-            let request = m::ListOffsetsRequest {
-                replica_id: if bound == Bound::LogEnd {
-                    DEBUGGING_REPLICA_ID
-                } else {
-                    -1
-                },
-                isolation_level: i8::from(bound == Bound::LastStable),
-                topics: topics.collect(),
-                ..Default::default()
-            };
-            for topic in self.cluster.call_broker(leader, &request).await?.topics {
-                for it in topic.partitions {
-                    let key = (topic.name.clone(), it.partition_index);
-                    self.check(it.error_code, None, || {
-                        format!("list the offsets of {}", label(&key))
-                    })?;
-                    found.insert(key, it.offset);
-                }
-            }
+        let mut found = PerPartition::new();
+        for (leader, keys) in self.by_leader(keys.to_vec(), |key| key)? {
+            let broker = self.cluster.broker(leader).await?;
+            found.extend(broker.list_offsets(&keys, bound).await?);
         }
-        let offset = |key| found.get(key).copied().filter(|it| *it >= 0);
-        keys.iter()
-            .map(|key| offset(key).ok_or_else(|| self.omitted(key)))
-            .collect()
+        let offset = |key| self.take(&mut found, key, "list the offsets of");
+        keys.iter().map(offset).collect()
     }
 
     /// For each leader epoch, the latest one at or below it and its end offset, if there is one.
@@ -298,39 +264,16 @@ impl Brokers {
         &self,
         epochs: &BTreeMap<Key, i32>,
     ) -> Result<BTreeMap<Key, (i32, i64)>> {
-        use m::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
-        let mut found = BTreeMap::new();
-        for (leader, epochs) in self.by_leader(epochs)? {
-            let partitions = epochs.into_iter().map(|(key, epoch)| {
-                let partition = OffsetForLeaderPartition {
-                    partition: key.1,
-                    leader_epoch: *epoch,
-                    ..Default::default()
-                };
-                (key, partition)
-            });
-            let topics = by_topic(partitions).map(|(topic, partitions)| OffsetForLeaderTopic {
-                topic,
-                partitions,
-                ..Default::default()
-            });
-            let request = m::OffsetForLeaderEpochRequest {
-                replica_id: -1,
-                topics: topics.collect(),
-                ..Default::default()
-            };
-            for topic in self.cluster.call_broker(leader, &request).await?.topics {
-                for it in topic.partitions {
-                    let key = (topic.topic.detach(), it.partition);
-                    self.check(it.error_code, None, || {
-                        format!("read the leader epochs of {}", label(&key))
-                    })?;
-                    if it.leader_epoch >= 0 && it.end_offset >= 0 {
-                        found.insert(key, (it.leader_epoch, it.end_offset));
-                    }
+        let mut ends = BTreeMap::new();
+        for (leader, epochs) in self.by_leader(epochs.clone(), |(key, _)| key)? {
+            let broker = self.cluster.broker(leader).await?;
+            let mut found = broker.epoch_ends(&epochs).await?;
+            for (key, _) in epochs {
+                if let Some(end) = self.take(&mut found, &key, "read the leader epochs of")? {
+                    ends.insert(key, end);
                 }
             }
         }
-        Ok(found)
+        Ok(ends)
     }
 }

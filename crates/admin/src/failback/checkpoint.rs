@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 use tarn_mirror_model::failback::CHECKPOINT_GROUP_PREFIX;
 use tarn_wire::{Str, Uuid};
 
+use super::kafka_offset::KafkaOffset;
+
 /// The upper half of the producer IDs that reconcile tables: "tarr" in ASCII.
 const RECONCILING: i64 = 0x7461_7272;
 /// With more, a checkpoint would exceed the default of `offset.metadata.max.bytes`.
@@ -64,17 +66,17 @@ impl Intent {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KafkaOnly {
     pub(super) records: i64,
-    pub(super) from: i64,
-    pub(super) to: i64,
+    pub(super) from: KafkaOffset,
+    pub(super) to: KafkaOffset,
 }
 
 impl KafkaOnly {
     pub(super) fn add(&mut self, header: &tarn_records::BatchHeader) {
         if self.records == 0 {
-            self.from = header.base_offset;
+            self.from = KafkaOffset::reported(header.base_offset);
         }
         self.records += i64::from(header.record_count);
-        self.to = header.next_offset();
+        self.to = KafkaOffset::reported(header.next_offset());
     }
 }
 
@@ -95,9 +97,9 @@ pub(super) struct Checkpoint {
     /// Offsets that Tarn deleted before they were copied.
     pub(super) expired: i64,
     /// The offset on Kafka of the first copied record, and the one after the last.
-    pub(super) copy: Option<(i64, i64)>,
+    pub(super) copy: Option<(KafkaOffset, KafkaOffset)>,
     /// Kafka's log has been read up to this offset.
-    pub(super) kafka_next: i64,
+    pub(super) kafka_next: KafkaOffset,
     pub(super) kafka_only: KafkaOnly,
     pub(super) intent: Option<Intent>,
     /// The topic is being added to the mirror again.
@@ -105,7 +107,7 @@ pub(super) struct Checkpoint {
     /// Kafka's log end when the copy was first complete. What others write after it is newer than
     /// everything on Tarn.
     #[serde(default)]
-    pub(super) returned_at: Option<i64>,
+    pub(super) returned_at: Option<KafkaOffset>,
     /// The keys of a table whose values differ, if it was compared.
     #[serde(default)]
     pub(super) differing_keys: Option<i64>,
@@ -143,7 +145,7 @@ impl Checkpoint {
     }
 
     /// Records that Kafka has the batch `copied` at `base_offset`.
-    pub(super) fn advance(&mut self, copied: Intent, base_offset: i64) {
+    pub(super) fn advance(&mut self, copied: Intent, base_offset: KafkaOffset) {
         self.kafka_next = base_offset + i64::from(copied.records);
         let first = self.copy.map_or(base_offset, |it| it.0);
         self.copy = Some((first, self.kafka_next));
@@ -163,13 +165,14 @@ impl Checkpoint {
     pub(super) fn skip_duplicate(&mut self, header: &tarn_records::BatchHeader) {
         self.duplicates += i64::from(header.last_offset_delta) + 1;
         self.sequence = header.last_sequence().wrapping_add(1) & i32::MAX;
-        self.copy = self.copy.map(|(first, _)| (first, header.next_offset()));
+        let end = KafkaOffset::reported(header.next_offset());
+        self.copy = self.copy.map(|(first, _)| (first, end));
     }
 
     /// The offset on Kafka for a consumer that has passed a record written since the failover,
     /// and has at most `unread` copied records left. Also whether it is exact, provided that
     /// `unread` is.
-    pub(super) fn translate(&self, unread: u64) -> (i64, bool) {
+    pub(super) fn translate(&self, unread: u64) -> (KafkaOffset, bool) {
         let unread = i64::try_from(unread).unwrap_or(i64::MAX);
         match self.copy {
             // Tarn has removed everything that the consumer read.
@@ -177,7 +180,10 @@ impl Checkpoint {
             Some((_, end)) if unread == 0 => (end, true),
             Some((first, _)) if unread >= self.records => (first, true),
             // Other writers can only have moved a record to a higher offset.
-            Some((first, end)) => (first + self.records - unread, end - first == self.records),
+            Some((first, end)) => (
+                first + self.records - unread,
+                end.since(first) == self.records,
+            ),
         }
     }
 }
@@ -191,6 +197,10 @@ mod tests {
         "start":100,"next":{"offset":112,"epoch":4},"records":10,"expired":0,"copy":[120,130],
         "kafkaNext":130,"kafkaOnly":{"records":20,"from":100,"to":120},"intent":null,
         "isResuming":false}"#;
+
+    fn on_kafka(offset: i64) -> KafkaOffset {
+        KafkaOffset::reported(offset)
+    }
 
     fn stored() -> Checkpoint {
         let offsets = [(0, (112, STORED.into())), (1, (0, "{}".into()))];
@@ -208,11 +218,11 @@ mod tests {
     #[test]
     fn a_group_that_read_new_records_continues_after_those_that_only_kafka_has() {
         let mut state = stored();
-        assert_eq!(state.translate(10), (120, true));
-        assert_eq!(state.translate(9), (121, true));
-        assert_eq!(state.translate(0), (130, true));
-        (state.copy, state.records, state.returned_at) = (None, 0, Some(120));
-        assert_eq!(state.translate(0), (120, true));
+        assert_eq!(state.translate(10), (on_kafka(120), true));
+        assert_eq!(state.translate(9), (on_kafka(121), true));
+        assert_eq!(state.translate(0), (on_kafka(130), true));
+        (state.copy, state.records, state.returned_at) = (None, 0, Some(on_kafka(120)));
+        assert_eq!(state.translate(0), (on_kafka(120), true));
     }
 
     #[test]
@@ -234,8 +244,8 @@ mod tests {
             records: 5,
             digest: 0,
         };
-        state.advance(intent, 133);
-        assert_eq!(state.translate(4), (131, false));
-        assert_eq!(state.translate(0), (138, true));
+        state.advance(intent, on_kafka(133));
+        assert_eq!(state.translate(4), (on_kafka(131), false));
+        assert_eq!(state.translate(0), (on_kafka(138), true));
     }
 }

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use tarn_client::Bound;
 use tarn_mirror_model::failback::FailbackAction;
 use tarn_wire::Str;
 
-use super::brokers::{Bound, Brokers, Key, Result, label};
+use super::brokers::{Brokers, Key, Result, label};
 use super::fence::Fence;
 use super::groups::Groups;
 use super::lanes::{Lanes, Meter};

@@ -3,14 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tarn_client::{Bound, Retention};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::failback::CHECKPOINT_GROUP_PREFIX;
 use tarn_wire::{ErrorCode, Str};
 
-use super::brokers::{Bound, Brokers, Key, Result};
+use super::brokers::{Brokers, Key, Result};
 use super::checkpoint::{Checkpoint, TRANSLATIONS_MAX, translation_id};
 use super::fence::Fence;
+use super::kafka_offset::KafkaOffset;
 use super::lanes::{Lane, Lanes, topics_of};
 use super::offsets::{Group, Offsets};
 use super::report::{GroupOutcome, GroupTranslation};
@@ -25,7 +27,7 @@ pub(super) struct Groups {
 }
 
 /// By partition and offset on Tarn: the offset on Kafka, and whether it is exact.
-type Translated = BTreeMap<(Key, i64), (i64, bool)>;
+type Translated = BTreeMap<(Key, i64), (KafkaOffset, bool)>;
 
 impl Groups {
     pub(super) fn new(config: &MirrorConfig, topics: Vec<Str>) -> Result<Groups> {
@@ -185,7 +187,7 @@ async fn translate_lane(lane: &Lane, wanted: &BTreeMap<Key, Vec<i64>>) -> Result
         let results = partition.translate(offsets, &lane.tarn).await?;
         for (offset, (result, is_exact)) in offsets.iter().zip(results) {
             // Below the log start, auto.offset.reset could move a consumer to the end.
-            let result = (result.max(log_start), is_exact);
+            let result = (result.max(KafkaOffset::reported(log_start)), is_exact);
             translated.insert((partition.key.clone(), *offset), result);
         }
     }
@@ -207,7 +209,11 @@ async fn apply(
     for (key, (offset, metadata)) in offsets {
         let omitted = || kafka.omitted(&key);
         let (target, exact) = *translated.get(&(key.clone(), offset)).ok_or_else(omitted)?;
-        let (before, only) = (current.get(&key).map(|it| it.0), states[&key].kafka_only);
+        let before = current
+            .get(&key)
+            .map(|(offset, _)| KafkaOffset::reported(*offset));
+        let only = states[&key].kafka_only;
+        let shared_end = KafkaOffset::shared(states[&key].start);
         let id = translation_id(&group.id, offset);
         let has_moved = states[&key].translated.contains(&id);
         let (outcome, position) = match before {
@@ -215,22 +221,22 @@ async fn apply(
             Some(before) if before >= target || has_moved => (GroupOutcome::Unchanged, before),
             _ => (GroupOutcome::Committed, target),
         };
-        let unread_from = before.unwrap_or(offset.min(states[&key].start));
+        let unread_from = before.unwrap_or(KafkaOffset::shared(offset.min(states[&key].start)));
         rows.push(GroupTranslation {
             group: group.id.to_string(),
             topic: key.0.to_string(),
             partition: key.1,
             tarn_offset: offset,
-            kafka_offset: position,
-            translated_offset: target,
+            kafka_offset: position.get(),
+            translated_offset: target.get(),
             exact,
             passes_kafka_only: only.records > 0
                 && unread_from.max(only.from) < position.min(only.to)
-                && position > states[&key].start,
+                && position > shared_end,
             outcome,
         });
         if outcome == GroupOutcome::Committed {
-            commits.insert(key, (target, metadata));
+            commits.insert(key, (target.get(), metadata));
         }
     }
     if !commit_unless_active(kafka, &group.id, &commits).await? {
@@ -245,7 +251,7 @@ async fn apply(
 
 /// Returns false if the group has members.
 async fn commit_unless_active(kafka: &Brokers, group: &Str, offsets: &Offsets) -> Result<bool> {
-    match kafka.commit(group, offsets).await {
+    match kafka.commit(group, offsets, Retention::Default).await {
         Err(AdminError::Rejected {
             code: ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::REBALANCE_IN_PROGRESS,
             ..

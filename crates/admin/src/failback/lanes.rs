@@ -10,17 +10,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use tarn_client::{Bound, Read, Retention};
 use tarn_wire::Str;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinSet;
 
 use super::batches::{Outgoing, pack};
-use super::brokers::{Bound, Brokers, Key, Result, Retry, label};
+use super::brokers::{Brokers, Key, Result, Retry, label};
 use super::checkpoint::Position;
 use super::fence::Fence;
 use super::offsets::Offsets;
 use super::partition::{Partition, SCAN_BYTES};
-use super::records::Read;
 use crate::error::AdminError;
 use crate::events::Progress;
 
@@ -154,7 +154,7 @@ impl Lane {
             .offsets(&self.keys(), Bound::HighWatermark)
             .await?;
         let mut moved = Vec::from_iter(0..ends.len());
-        moved.retain(|index| ends[*index] != self.partitions[*index].state.kafka_next);
+        moved.retain(|index| ends[*index] != self.partitions[*index].state.kafka_next.get());
         self.read_back(moved).await
     }
 
@@ -171,7 +171,7 @@ impl Lane {
             let asked = Vec::from_iter(ends.keys().copied().take(FETCH_PARTITIONS));
             let reads = Vec::from_iter(asked.iter().map(|index| Read {
                 key: self.partitions[*index].key.clone(),
-                offset: self.partitions[*index].state.kafka_next,
+                offset: self.partitions[*index].state.kafka_next.get(),
                 max_bytes: SCAN_BYTES,
             }));
             let mut has_advanced = false;
@@ -180,7 +180,7 @@ impl Lane {
                 let has_more =
                     partition.read_back(fetched, end.or_default(), (&self.tarn, &self.kafka));
                 let has_more = has_more.await?;
-                has_advanced |= !has_more || partition.state.kafka_next > reads[at].offset;
+                has_advanced |= !has_more || partition.state.kafka_next.get() > reads[at].offset;
                 if !has_more {
                     ends.remove(&asked[at]);
                 }
@@ -329,7 +329,9 @@ impl Lane {
     /// Stores checkpoints on Tarn, unless the run is fenced.
     async fn store(&self, checkpoints: &Offsets) -> Result<()> {
         self.fence.confirm(&topics_of(checkpoints)).await?;
-        self.tarn.commit_permanently(&self.group, checkpoints).await
+        self.tarn
+            .commit(&self.group, checkpoints, Retention::Unlimited)
+            .await
     }
 }
 

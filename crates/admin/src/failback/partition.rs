@@ -7,6 +7,7 @@ use tarn_records::RecordsError;
 use super::batches::{Batch, Digest, TopicRules};
 use super::brokers::{Brokers, Key, Result, label};
 use super::checkpoint::{self, Checkpoint, Intent, Position};
+use super::kafka_offset::KafkaOffset;
 use super::records::Fetched;
 use crate::error::AdminError;
 
@@ -68,7 +69,7 @@ impl Partition {
         (tarn, kafka): (&Brokers, &Brokers),
     ) -> Result<bool> {
         if let Some(log_start) = fetched.deleted_to {
-            self.state.kafka_next = log_start;
+            self.state.kafka_next = KafkaOffset::reported(log_start);
             // Kafka may have deleted the batch, yet remember its sequence numbers.
             if self.state.intent.take().is_some() {
                 self.state.producer_id += 1;
@@ -83,7 +84,8 @@ impl Partition {
                     self.state.skip_duplicate(header);
                 } else {
                     let copied = self.verify(batch, tarn).await?;
-                    self.state.advance(copied, header.base_offset);
+                    self.state
+                        .advance(copied, KafkaOffset::reported(header.base_offset));
                 }
             } else if checkpoint::is_reconciling(header.producer_id) {
                 self.state.reconciled_keys += i64::from(header.record_count);
@@ -94,14 +96,14 @@ impl Partition {
                     self.state.kafka_only.add(header);
                 }
             }
-            self.state.kafka_next = header.next_offset();
+            self.state.kafka_next = KafkaOffset::reported(header.next_offset());
         }
         let end = *end.get_or_insert(fetched.high_watermark);
-        if (fetched.last_stable..fetched.high_watermark).contains(&self.state.kafka_next) {
+        if (fetched.last_stable..fetched.high_watermark).contains(&self.state.kafka_next.get()) {
             self.other_writer = Some(OtherWriter::OpenTransaction(fetched.last_stable));
             return Ok(false);
         }
-        Ok(self.state.kafka_next < end)
+        Ok(self.state.kafka_next.get() < end)
     }
 
     /// Whether a batch repeats an earlier one. Kafka forgets a producer whose last timestamp is
@@ -112,7 +114,10 @@ impl Partition {
         let Some((distance, (_, copy_end))) = distance.zip(self.state.copy) else {
             return Ok(false);
         };
-        let earlier = kafka.read(&self.key, copy_end - distance, 1).await?.batches;
+        let earlier = kafka
+            .read(&self.key, (copy_end - distance).get(), 1)
+            .await?
+            .batches;
         let Some(earlier) = earlier.first() else {
             return Ok(false);
         };
@@ -258,7 +263,7 @@ impl Partition {
         &self,
         offsets: &[i64],
         tarn: &Brokers,
-    ) -> Result<Vec<(i64, bool)>> {
+    ) -> Result<Vec<(KafkaOffset, bool)>> {
         let (state, end) = (&self.state, self.state.next.offset);
         let inside = offsets
             .iter()
@@ -284,7 +289,7 @@ impl Partition {
         let translate = |(offset, unread): (&i64, i64)| {
             if end.min(*offset) <= first_new {
                 // It has read nothing new, so it receives the records that only Kafka has.
-                return (state.start.min(*offset), true);
+                return (KafkaOffset::shared(state.start.min(*offset)), true);
             }
             // Records that were copied, may be at or above the offset, and are gone from Tarn.
             let removed = match *offset {

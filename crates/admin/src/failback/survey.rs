@@ -3,15 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tarn_client::Bound;
 use tarn_metadata::failback::FailbackPhase;
 use tarn_mirror_model::state::MirrorState;
 use tarn_records::BatchHeader;
 use tarn_wire::Str;
 
 use super::batches::Batch;
-use super::brokers::{Bound, Brokers, Key, Result, label};
+use super::brokers::{Brokers, Key, Result, label};
 use super::checkpoint::{self, Checkpoint, KafkaOnly, Position};
 use super::fence::Fence;
+use super::kafka_offset::KafkaOffset;
 use super::lanes::Lane;
 use super::partition::{OtherWriter, Partition};
 use super::target::{TargetTopics, Topic};
@@ -133,7 +135,7 @@ fn initial(clusters: &[&str; 2], key: &Key, topic: &Topic, failover: &Failover) 
         records: 0,
         expired: 0,
         copy: None,
-        kafka_next: start,
+        kafka_next: KafkaOffset::shared(start),
         kafka_only: KafkaOnly::default(),
         intent: None,
         is_resuming: false,
@@ -152,7 +154,7 @@ pub(super) fn infer_return(state: &mut Checkpoint, phase: FailbackPhase) {
     state.returned_at = state.returned_at.or(match phase {
         FailbackPhase::NotBegun => copy_end,
         FailbackPhase::Begun | FailbackPhase::Copying => None,
-        FailbackPhase::Finished => copy_end.or(Some(state.start)),
+        FailbackPhase::Finished => copy_end.or(Some(KafkaOffset::shared(state.start))),
     });
 }
 
@@ -205,7 +207,9 @@ pub(super) async fn restore(lane: &mut Lane, known: &Known) -> Result<bool> {
             check_common_prefix(partition, start, tarn, kafka).await?;
         }
         let state = &mut partition.state;
-        (state.start, state.kafka_next) = (start, start.max(kafka_starts[index]));
+        state.start = start;
+        state.kafka_next =
+            KafkaOffset::shared(start).max(KafkaOffset::reported(kafka_starts[index]));
         state.next.offset = if is_new { tarn_starts[index] } else { start };
         if start > 0 {
             count_torn_transactions(partition, tarn, kafka).await?;
@@ -265,10 +269,10 @@ async fn current_checkpoints(lane: &Lane, known: &Known) -> Result<BTreeMap<Key,
 /// Whether Kafka still has what the checkpoint says. It can lose records in a crash.
 async fn is_on_kafka(state: &Checkpoint, key: &Key, end: i64, kafka: &Brokers) -> Result<bool> {
     match state.copy {
-        _ if end < state.kafka_next => Ok(false),
+        _ if end < state.kafka_next.get() => Ok(false),
         None => Ok(true),
         Some((_, copy_end)) => {
-            let last = batch_at(kafka, key, copy_end - 1).await?;
+            let last = batch_at(kafka, key, copy_end.get() - 1).await?;
             Ok(last.is_none_or(|it| it.producer_id == state.producer_id))
         }
     }

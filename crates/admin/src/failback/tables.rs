@@ -100,7 +100,7 @@ async fn has_later_writes(partition: &Partition, kafka: &Brokers) -> Result<bool
             || checkpoint::is_reconciling(header.producer_id);
         !is_own && !header.is_control()
     };
-    let mut offset = state.kafka_next;
+    let mut offset = state.kafka_next.get();
     loop {
         let fetched = kafka.read(&partition.key, offset, SCAN_BYTES).await?;
         if fetched.deleted_to.is_some() || fetched.batches.iter().any(is_foreign) {
@@ -119,7 +119,7 @@ async fn count(lane: &mut Lane, index: usize) -> Result<i64> {
     let partition = &lane.partitions[index];
     let (mut table, mut keys) = (KeyTable::new(), 0);
     // The copy into an empty log starts with Tarn's first record.
-    while partition.state.kafka_next > 0 && table.needs_pass() {
+    while partition.state.kafka_next.get() > 0 && table.needs_pass() {
         keys += pass(lane, partition, &mut table).await?.keys();
     }
     let partition = &mut lane.partitions[index];
@@ -141,7 +141,7 @@ async fn pass(lane: &Lane, partition: &Partition, table: &mut KeyTable) -> Resul
     };
     let on_tarn = partition.scan(&lane.tarn, 0..tarn_end, |batch| add(Side::Tarn, batch));
     let tarn_log_start = on_tarn.await?;
-    let kafka_range = 0..state.kafka_next;
+    let kafka_range = 0..state.kafka_next.get();
     let on_kafka = partition.scan(&lane.kafka, kafka_range, |batch| add(Side::Kafka, batch));
     let kafka_log_start = on_kafka.await?;
     Ok(table.end_pass(&Extent {

@@ -5,11 +5,9 @@ use std::time::{Duration, Instant};
 
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::promotion::PromoteAction;
-use tarn_types::NodeId;
 
 use super::Promotion;
 use crate::error::AdminError;
-use crate::error_codes::accepted;
 use crate::findings::{self, finding_lines};
 use crate::verify;
 
@@ -88,21 +86,11 @@ impl Promotion<'_> {
 
     /// Has the mirror's coordinator run the check or the final sync.
     pub(super) async fn findings(&self, step: PromoteAction) -> Result<Findings, AdminError> {
-        let cluster = &self.admin.cluster;
-        let mut response = self.send(cluster, step).await;
-        if let Some(node) = response
-            .as_ref()
-            .ok()
-            .and_then(|it| NodeId(it.coordinator_id).known())
-        {
-            let brokers = self.admin.brokers().await;
-            brokers.map_err(AdminError::into_retriable)?;
-            response = accepted(cluster.call_broker(node, &self.request(step)).await?);
-        }
-        match response {
-            Ok(moved) if moved.coordinator_id >= 0 => Err(AdminError::Retriable(
-                "the mirror's coordinator is moving".into(),
-            )),
+        let request = self.request(step);
+        let response = self
+            .admin
+            .call_coordinator(&request, |response| response.coordinator_id);
+        match response.await {
             Err(error) if error.is_unknown_action() => {
                 let text = "A broker runs an earlier release: ACLs and configs get no final sync, \
                             and skipped groups do not stop the promote";

@@ -2,16 +2,14 @@
 //! is lost is sent again, so each record carries its origin in a header.
 
 use std::collections::BTreeMap;
-
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use tarn_client::{Cluster, MetadataTopics};
 use tarn_mirror_model::words::count;
 use tarn_records::{BatchBuilder, BatchHeader, Header, Record};
 use tarn_types::NodeId;
-use tarn_wire::messages::ProduceRequest;
-use tarn_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use tarn_wire::{ErrorCode, Records, Str, VersionRange};
+use tarn_wire::{ErrorCode, Str};
 
 use super::Truncation;
 use crate::error::AdminError;
@@ -23,9 +21,6 @@ const BATCH_BYTES: usize = 256 << 10;
 /// How long one batch of an export is tried.
 const DELIVERY_TIME_MAX: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-const PRODUCE_TIMEOUT_MS: i32 = 15_000;
-/// The versions of Produce that have record batches and name topics by name.
-const BY_NAME: VersionRange = VersionRange::new(3..=12);
 
 pub(super) struct Producer {
     cluster: Cluster,
@@ -91,25 +86,9 @@ impl Producer {
         }
         let batch = std::mem::replace(&mut self.batch, BatchBuilder::new());
         let index = saved.partition % self.partitions;
-        let data = PartitionProduceData {
-            index,
-            records: Some(Records::Bytes(
-                batch.build().map_err(AdminError::failed)?.into(),
-            )),
-            ..Default::default()
-        };
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: PRODUCE_TIMEOUT_MS,
-            topic_data: vec![TopicProduceData {
-                name: self.topic.clone(),
-                partition_data: vec![data],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let bytes = Bytes::from(batch.build().map_err(AdminError::failed)?);
         let deadline = Instant::now() + DELIVERY_TIME_MAX;
-        while let Err(why) = self.attempt(index, &request).await {
+        while let Err(why) = self.attempt(index, &bytes).await {
             if !why.is_retriable() || Instant::now() >= deadline {
                 return Err(AdminError::failed(format!(
                     "Cannot produce truncation {} to {}-{index} after {} in all: {why}",
@@ -127,31 +106,21 @@ impl Producer {
         Ok(())
     }
 
-    async fn attempt(&self, index: i32, request: &ProduceRequest) -> Result<(), AdminError> {
+    async fn attempt(&self, index: i32, batch: &Bytes) -> Result<(), AdminError> {
         let leader = self.leaders.get(&index).copied().unwrap_or(NodeId::NONE);
-        let response = self
-            .cluster
-            .broker(leader)
-            .await?
-            .call_within(request, BY_NAME)
-            .await?;
-        let mut results = response
-            .responses
-            .iter()
-            .flat_map(|it| &it.partition_responses);
-        let omitted = || AdminError::Retriable("the response omits the partition".into());
-        let result = results.next().ok_or_else(omitted)?;
-        match ErrorCode(result.error_code) {
-            ErrorCode::NONE => Ok(()),
-            code => Err(AdminError::Rejected {
-                code,
-                message: result
-                    .error_message
-                    .as_deref()
-                    .unwrap_or(code.message())
-                    .into(),
+        let key = (self.topic.clone(), index);
+        let broker = self.cluster.broker(leader).await?;
+        let mut results = broker.produce(&[(key.clone(), batch.clone())]).await?;
+        match results.remove(&key) {
+            Some(Ok(_)) => Ok(()),
+            Some(Err(error)) => Err(AdminError::Rejected {
+                code: error.code,
+                message: error.to_string(),
                 exception: None,
             }),
+            None => Err(AdminError::Retriable(
+                "the response omits the partition".into(),
+            )),
         }
     }
 }

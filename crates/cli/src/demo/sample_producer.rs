@@ -11,10 +11,9 @@ use parking_lot::Mutex;
 use tarn_client::{Cluster, ClusterOptions, HostPort};
 use tarn_records::BatchBuilder;
 use tarn_types::now_ms;
+use tarn_wire::ErrorCode;
+use tarn_wire::messages::CreateTopicsRequest;
 use tarn_wire::messages::create_topics_request::CreatableTopic;
-use tarn_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use tarn_wire::messages::{CreateTopicsRequest, ProduceRequest};
-use tarn_wire::{ErrorCode, Message, Records, VersionRange};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -24,10 +23,6 @@ use crate::CliError;
 const PAUSE: Duration = Duration::from_millis(40);
 /// Records in each batch.
 const RECORDS_PER_BATCH: u64 = 10;
-/// `timeout_ms` of the requests.
-const PRODUCE_TIMEOUT_MS: i32 = 10_000;
-/// The last version of Produce that names topics; later ones give their ids.
-const VERSION_BY_NAME_MAX: i16 = 12;
 
 /// What the producer's task tells the demo.
 #[derive(Debug, Default)]
@@ -167,40 +162,11 @@ async fn send(cluster: &Cluster, topic: &str, partition: i32, first: u64) -> Res
         batch.add(now, Some(key.as_bytes()), Some(value.as_bytes()), &[]);
     }
     let records = batch.build().map_err(|e| e.to_string())?;
-    let data = PartitionProduceData {
-        index: partition,
-        records: Some(Records::Bytes(records.into())),
-        ..Default::default()
-    };
-    let request = ProduceRequest {
-        acks: 1,
-        timeout_ms: PRODUCE_TIMEOUT_MS,
-        topic_data: vec![TopicProduceData {
-            name: topic.into(),
-            partition_data: vec![data],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    let versions = VersionRange {
-        min: <ProduceRequest as Message>::VERSIONS.min,
-        max: VERSION_BY_NAME_MAX,
-    };
+    let batches = [((topic.into(), partition), records.into())];
     let handle = cluster.any().await.map_err(|e| e.to_string())?;
-    let answer = handle
-        .call_within(&request, versions)
-        .await
-        .map_err(|e| e.to_string())?;
-    match answer
-        .responses
-        .iter()
-        .flat_map(|t| &t.partition_responses)
-        .find(|p| p.error_code != 0)
-    {
-        Some(refused) => Err(format!(
-            "{topic}-{partition}: {}",
-            ErrorCode(refused.error_code).message()
-        )),
+    let results = handle.produce(&batches).await.map_err(|e| e.to_string())?;
+    match results.into_values().find_map(Result::err) {
+        Some(error) => Err(format!("{topic}-{partition}: {error}")),
         None => Ok(()),
     }
 }

@@ -4,21 +4,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tarn_client::{ClientError, Cluster, MetadataTopics};
+use tarn_client::{Bound, ClientError, Cluster, MetadataTopics};
 use tarn_types::NodeId;
-use tarn_wire::messages::ListOffsetsRequest;
-use tarn_wire::{Message, Str, Uuid};
+use tarn_wire::{Str, Uuid};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::offsets::bounds_request;
 use super::topics::{NAMES_CHUNK, named};
 use super::{SourceClient, SourceError, source_topic};
 use crate::seam::{LogEndsByPartition, StableEnd, TopicAnswer};
 use crate::source::believed_bound;
 
-const READ_UNCOMMITTED: i8 = 0;
-const READ_COMMITTED: i8 = 1;
 /// How long the leaders may take for each of the two questions of [`stable`].
 const STABLE_WAIT_MAX: Duration = Duration::from_secs(6);
 
@@ -28,7 +24,7 @@ pub(super) async fn of_topics(
     topics: Vec<(Str, Option<Uuid>)>,
     wait: Duration,
 ) -> Result<LogEndsByPartition, SourceError> {
-    with_isolation(client, topics, wait, READ_UNCOMMITTED).await
+    list_bound(client, topics, wait, Bound::HighWatermark).await
 }
 
 /// See [`crate::seam::Source::stable_ends`].
@@ -39,7 +35,7 @@ pub(super) async fn stable(
     let names = topics.iter().map(|(name, _)| name.clone()).collect();
     let answers = named(client, names).await?;
     // In this order two equal offsets prove that no transaction was open at that end.
-    let stable = with_isolation(client, topics.clone(), STABLE_WAIT_MAX, READ_COMMITTED).await?;
+    let stable = list_bound(client, topics.clone(), STABLE_WAIT_MAX, Bound::LastStable).await?;
     let high = of_topics(client, topics.clone(), STABLE_WAIT_MAX).await?;
     let mut ends = Vec::new();
     for ((name, id), answer) in topics.into_iter().zip(answers) {
@@ -69,11 +65,11 @@ pub(super) async fn stable(
     Ok(ends)
 }
 
-async fn with_isolation(
+async fn list_bound(
     client: &SourceClient,
     topics: Vec<(Str, Option<Uuid>)>,
     wait: Duration,
-    isolation_level: i8,
+    bound: Bound,
 ) -> Result<LogEndsByPartition, SourceError> {
     let until = Instant::now() + wait;
     let late = |_| SourceError::Unreachable(format!("no response within {} ms", wait.as_millis()));
@@ -86,7 +82,7 @@ async fn with_isolation(
             client.cluster()?.clone(),
             leader,
             partitions,
-            isolation_level,
+            bound,
         ));
     }
     let mut ends = BTreeMap::new();
@@ -133,29 +129,17 @@ async fn leaders(
 async fn at_leader(
     cluster: Cluster,
     leader: NodeId,
-    mut partitions: Vec<(Str, i32)>,
-    isolation_level: i8,
+    partitions: Vec<(Str, i32)>,
+    bound: Bound,
 ) -> Result<LogEndsByPartition, ClientError> {
-    partitions.sort();
-    let request = ListOffsetsRequest {
-        isolation_level,
-        ..bounds_request(&partitions, true)
-    };
     let handle = cluster.broker(leader).await?;
-    let answer = handle
-        .call_within(&request, ListOffsetsRequest::VERSIONS)
-        .await?;
+    let mut offsets = handle.list_offsets(&partitions, bound).await?;
     let mut ends = BTreeMap::new();
-    for topic in &answer.topics {
-        for it in topic
-            .partitions
-            .iter()
-            .filter(|it| it.error_code == 0 && it.offset >= 0)
+    for key in partitions {
+        if let Some(Ok(offset)) = offsets.remove(&key)
+            && let Ok(end) = believed_bound(offset)
         {
-            let asked = partitions.binary_search(&(topic.name.clone(), it.partition_index));
-            if let (Ok(index), Ok(end)) = (asked, believed_bound(it.offset)) {
-                ends.insert(partitions[index].clone(), end);
-            }
+            ends.insert(key, end);
         }
     }
     Ok(ends)

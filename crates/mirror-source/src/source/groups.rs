@@ -10,23 +10,15 @@ use tarn_client::{ClientError, Cluster, Handle, MetadataTopics, text_cut};
 use tarn_metadata::GroupType;
 use tarn_mirror_model::task::join_all;
 use tarn_types::{NodeId, TopicIdPartition};
+use tarn_wire::messages::ListGroupsRequest;
 use tarn_wire::messages::list_groups_response::ListedGroup;
-use tarn_wire::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use tarn_wire::messages::offset_fetch_response::{
-    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
-    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
-};
-use tarn_wire::messages::{ListGroupsRequest, OffsetFetchRequest};
-use tarn_wire::{ApiKey, ErrorCode, Str, VersionRange};
+use tarn_wire::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use tarn_wire::{ApiKey, ErrorCode, Str};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{SourceClient, is_denial, source_error};
 use crate::seam::groups::{GroupOffset, GroupQuery, SourceGroup, SourceGroups};
 
-/// OffsetFetch of several groups, with topics by name.
-const BATCHED: VersionRange = VersionRange::new(8..=9);
-/// OffsetFetch of all topics of one group.
-const SINGLE: VersionRange = VersionRange::new(2..=7);
 /// Groups of one broker whose offsets are on their way at a time.
 const GROUPS_IN_FLIGHT_MAX: usize = 250;
 /// Groups in one OffsetFetch.
@@ -215,11 +207,13 @@ async fn ask_broker(
     }
     let (shared, wanted) = answers.lock().listed(listed.groups, query);
     let versions = handle.versions();
-    let is_batched = versions.common::<OffsetFetchRequest>(BATCHED).is_some();
+    let is_batched = handle.has_batched_offsets();
     for groups in wanted.chunks(GROUPS_IN_FLIGHT_MAX) {
         let fetched = if is_batched {
             let batches = groups.chunks(GROUPS_PER_REQUEST_MAX);
-            let asked: Vec<_> = batches.map(|ids| fetch_many(&handle, ids)).collect();
+            let asked: Vec<_> = batches
+                .map(|ids| handle.committed_offsets_of_all(ids))
+                .collect();
             join_all(asked).await
         } else {
             let asked: Vec<_> = groups.iter().map(|id| fetch_one(&handle, id)).collect();
@@ -265,46 +259,9 @@ fn assume_log_start(group: &mut OffsetFetchResponseGroup) {
 
 type Fetched = Result<Vec<OffsetFetchResponseGroup>, ClientError>;
 
-async fn fetch_many(handle: &Handle, ids: &[Str]) -> Fetched {
-    let group = |id: &Str| OffsetFetchRequestGroup {
-        group_id: id.clone(),
-        topics: None,
-        ..Default::default()
-    };
-    let request = OffsetFetchRequest {
-        groups: ids.iter().map(group).collect(),
-        ..Default::default()
-    };
-    Ok(handle.call_within(&request, BATCHED).await?.groups)
-}
-
-/// For sources before 3.0; gives the answer in the newer form.
+/// For sources before 3.0.
 async fn fetch_one(handle: &Handle, id: &Str) -> Fetched {
-    let request = OffsetFetchRequest {
-        group_id: id.clone(),
-        topics: None,
-        ..Default::default()
-    };
-    let answer = handle.call_within(&request, SINGLE).await?;
-    let partition = |it: OffsetFetchResponsePartition| OffsetFetchResponsePartitions {
-        partition_index: it.partition_index,
-        committed_offset: it.committed_offset,
-        committed_leader_epoch: it.committed_leader_epoch,
-        metadata: it.metadata,
-        error_code: it.error_code,
-        ..Default::default()
-    };
-    let topic = |it: OffsetFetchResponseTopic| OffsetFetchResponseTopics {
-        name: it.name,
-        partitions: it.partitions.into_iter().map(partition).collect(),
-        ..Default::default()
-    };
-    Ok(vec![OffsetFetchResponseGroup {
-        group_id: id.clone(),
-        topics: answer.topics.into_iter().map(topic).collect(),
-        error_code: answer.error_code,
-        ..Default::default()
-    }])
+    Ok(vec![handle.committed_offsets(id).await?])
 }
 
 #[cfg(test)]

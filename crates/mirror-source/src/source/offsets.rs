@@ -24,7 +24,7 @@ const READ_COMMITTED: i8 = 1;
 /// The versions of ListOffsets that have an isolation level.
 const WITH_ISOLATION: VersionRange = VersionRange::new(2..=ListOffsetsRequest::VERSIONS.max);
 
-pub(super) fn bounds_request(partitions: &[(Str, i32)], end: bool) -> ListOffsetsRequest {
+fn bounds_request(partitions: &[(Str, i32)], end: bool) -> ListOffsetsRequest {
     tarn_fetch::bounds_request(CONSUMER, partitions, end)
 }
 

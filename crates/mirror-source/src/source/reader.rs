@@ -4,19 +4,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tarn_client::Connection;
-use tarn_fetch::{fetch_name, push_partition};
+use tarn_client::{Connection, FetchOptions, Read};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_types::BoxFuture;
-use tarn_wire::messages::FetchRequest;
-use tarn_wire::messages::fetch_request::FetchPartition;
-use tarn_wire::{ErrorCode, VersionRange};
 
 use super::{REMOTE_READ_WAIT_MS, SourceClient, source_error};
 use crate::seam::{PartitionAssignment, Source, SourceError, SourceLog, TopicAnswer};
 
-/// Every source supports one of these. The topic id is checked in the metadata.
-const VERSIONS: VersionRange = VersionRange::new(4..=12);
 const FETCH_BYTES_MAX: i32 = 4 << 20;
 const THROTTLE_MS_MAX: i32 = 30_000;
 
@@ -62,46 +56,33 @@ impl SourceReader {
     }
 
     async fn fetch(&mut self, offset: i64) -> Result<Bytes, SourceError> {
-        let mut request = FetchRequest {
-            replica_id: -1,
-            max_wait_ms: REMOTE_READ_WAIT_MS,
+        let key = (self.partition.topic.clone(), self.partition.partition);
+        let reads = [Read {
+            key: key.clone(),
+            offset,
             max_bytes: self.fetch_bytes,
-            session_epoch: -1,
-            ..Default::default()
+        }];
+        let options = FetchOptions {
+            max_wait_ms: REMOTE_READ_WAIT_MS,
+            leader_epoch: self.leader_epoch,
+            ..FetchOptions::new(self.fetch_bytes)
         };
-        let partition = FetchPartition {
-            partition: self.partition.partition,
-            current_leader_epoch: self.leader_epoch,
-            fetch_offset: offset,
-            partition_max_bytes: self.fetch_bytes,
-            ..Default::default()
+        let response = self.connection.fetch(&reads, options).await;
+        let mut response = response.map_err(|e| source_error(&e))?;
+        let batches = match response.partitions.remove(&key) {
+            Some(result) => result.map(|data| data.records).map_err(|error| error.code),
+            None if response.code.is_none() => Ok(Bytes::new()),
+            None => Err(response.code),
         };
-        let name = fetch_name(&self.partition.topic, None, false);
-        push_partition(&mut request.topics, name, partition);
-        let connection = &mut self.connection;
-        let version = connection
-            .versions()
-            .require::<FetchRequest>(connection.peer(), VERSIONS);
-        let version = version.map_err(|e| source_error(&e))?;
-        let response = connection.call_at(&request, version).await;
-        let response = response.map_err(|e| source_error(&e))?;
-        let data = response
-            .responses
-            .first()
-            .and_then(|it| it.partitions.first());
-        let code = ErrorCode(data.map_or(response.error_code, |it| it.error_code));
-        if code != ErrorCode::NONE {
-            return Err(other(format!("the source rejected Fetch: {}", code.name())));
-        }
-        let batches = data.and_then(|it| it.records.as_ref()?.as_bytes().cloned());
-        let batches = batches.unwrap_or_default();
+        let batches =
+            batches.map_err(|code| other(format!("the source rejected Fetch: {}", code.name())))?;
         // A quota withholds a response that is too large.
         self.fetch_bytes = match batches.is_empty() {
             true => (self.fetch_bytes / 8).max(1),
             false => (self.fetch_bytes * 2).min(FETCH_BYTES_MAX),
         };
-        if response.throttle_time_ms > 0 {
-            let throttle_ms = response.throttle_time_ms.min(THROTTLE_MS_MAX);
+        if response.throttle_ms > 0 {
+            let throttle_ms = response.throttle_ms.min(THROTTLE_MS_MAX);
             tokio::time::sleep(Duration::from_millis(throttle_ms as u64)).await;
         }
         Ok(batches)
