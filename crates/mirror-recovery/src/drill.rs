@@ -39,7 +39,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::groups::GroupSync;
+use crate::offsets::GroupSync;
 
 /// How long an answer waits for those logs, so that decisions do not pile up.
 const LOGS_WAIT_MAX: Duration = Duration::from_secs(30);

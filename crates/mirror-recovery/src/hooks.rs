@@ -7,8 +7,8 @@ use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::transition::PartitionRecord;
 use tarn_types::BoxFuture;
 
-use crate::groups::GroupSync;
 use crate::loss::Losses;
+use crate::offsets::GroupSync;
 
 /// Connects the life cycle to the recovery features.
 pub(crate) struct RecoveryHooks {

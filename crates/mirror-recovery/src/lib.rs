@@ -1,43 +1,49 @@
 //! The recovery features of mirroring, on top of its control plane: consumer group offsets, loss
 //! reports, the event history, verification, repairs, promotions and drills. Each is a struct that
 //! receives the parts that it uses and serves its own requests. A plain failover does not depend on
-//! any of them succeeding. A consistent failover needs `groups` and its tracker.
+//! any of them succeeding. A consistent failover needs `consistent` and `offsets`.
 
 pub mod check;
 mod configs;
+mod consistent;
 mod drill;
 mod failback;
-pub mod groups;
 mod history;
 mod hooks;
 mod loss;
+mod offsets;
 mod outlook;
 mod promotion;
 mod readiness;
 mod repair;
 mod topics;
-mod tracker;
 pub mod verify;
 
 use std::sync::Arc;
 
 use tarn_coordinator::TopicCreator;
+use tarn_metadata::Image;
 use tarn_mirror_control::access::need_broker;
 use tarn_mirror_control::describe::Describer;
 use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_control::history::History;
 use tarn_mirror_control::revision::Caller;
 use tarn_types::topics::{MIRROR_HISTORY, MIRROR_SOURCE_ENDS};
-use tarn_wire::messages::{WriteMirrorRecordsRequest, WriteMirrorRecordsResponse};
+use tarn_wire::messages::{
+    DescribeMirrorGroupsRequest, DescribeMirrorGroupsResponse, WriteMirrorRecordsRequest,
+    WriteMirrorRecordsResponse,
+};
 
 use self::check::Checks;
 use self::configs::ConfigComparer;
+use self::consistent::ConsistentPoints;
 pub use self::drill::Drills;
 pub use self::failback::Failbacks;
-use self::groups::{GroupSync, LocalGroups};
 pub use self::history::HistoryLog;
 use self::hooks::RecoveryHooks;
 pub use self::loss::Losses;
+use self::offsets::GroupSync;
+pub use self::offsets::{GroupSyncStats, LocalGroups};
 pub use self::promotion::Promotions;
 pub use self::readiness::Readiness;
 pub use self::repair::Repairs;
@@ -52,6 +58,8 @@ pub struct Recovery {
     pub history: Arc<HistoryLog>,
     /// Consumer group offsets.
     pub groups: Arc<GroupSync>,
+    /// Consistent failovers.
+    pub points: Arc<ConsistentPoints>,
     /// Loss reports.
     pub losses: Arc<Losses>,
     /// Repairs of compacted replicas.
@@ -68,6 +76,16 @@ pub struct Recovery {
     pub drills: Drills,
     /// Failbacks to Apache Kafka.
     pub failbacks: Failbacks,
+}
+
+fn new_verifier(describer: &Describer, events: &History) -> Arc<Verifier> {
+    Verifier::new(
+        describer.broker.clone(),
+        describer.store.clone(),
+        describer.life.clone(),
+        events.clone(),
+        describer.data.clone(),
+    )
 }
 
 impl Recovery {
@@ -90,7 +108,8 @@ impl Recovery {
             creator,
         };
         let history = HistoryLog::start(topics.clone(), events.clone(), &data.threads());
-        let groups = GroupSync::new(describer, events.clone(), topics.clone(), local_groups);
+        let groups = GroupSync::new(describer, events.clone(), local_groups);
+        let points = ConsistentPoints::new(groups.clone(), topics.clone());
         let losses = Losses::start(
             describer.clone(),
             groups.clone(),
@@ -98,18 +117,13 @@ impl Recovery {
             topics.clone(),
         );
         let repairs = Repairs::start(broker.clone(), data.clone(), events.clone());
-        let verifier = Verifier::new(
-            broker.clone(),
-            store.clone(),
-            life.clone(),
-            events.clone(),
-            data.clone(),
-        );
+        let verifier = new_verifier(describer, events);
         let readiness = Arc::new(Readiness {
             broker: broker.clone(),
             describer: describer.clone(),
             losses: losses.clone(),
             groups: groups.clone(),
+            points: points.clone(),
             repairs: repairs.clone(),
             verifier: verifier.clone(),
             configs: ConfigComparer::new(broker.clone()),
@@ -135,11 +149,34 @@ impl Recovery {
             topics,
             history,
             groups,
+            points,
             losses,
             repairs,
             verifier,
             readiness,
         }
+    }
+
+    /// Starts and stops the offset sync and the transaction tracking of the image's mirrors.
+    pub fn apply_groups(&self, image: &Image) {
+        self.groups.apply(image);
+        self.points.apply(image);
+    }
+
+    /// Writes what is pending and closes the internal topics. Call it after the tasks have ended.
+    pub async fn shutdown(&self) {
+        self.losses.shutdown().await;
+        self.points.checkpoints.shutdown().await;
+    }
+
+    /// Serves DescribeMirrorGroups.
+    pub async fn describe_groups(
+        &self,
+        caller: &Caller,
+        request: DescribeMirrorGroupsRequest,
+    ) -> Result<DescribeMirrorGroupsResponse, MirrorError> {
+        let held = self.points.held_groups(&request.mirror_name);
+        self.groups.describe(caller, &request, held).await
     }
 
     /// Serves WriteMirrorRecords, with which other brokers write to the internal topics.

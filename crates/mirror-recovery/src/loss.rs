@@ -32,8 +32,8 @@ use tarn_types::topics::MIRROR_SOURCE_ENDS;
 
 use self::known::{Known, merge, observed};
 use self::store::{PARTITIONS_PER_REQUEST_MAX, SourceEnds};
-use crate::groups::GroupSync;
 use crate::history::HistoryLog;
+use crate::offsets::GroupSync;
 use crate::topics::{self, RecordTopics};
 
 #[derive(Default)]

@@ -36,7 +36,7 @@ use tarn_wire::{ErrorCode, Str};
 use tokio::runtime::Handle;
 
 use crate::check::Checks;
-use crate::groups::GroupSync;
+use crate::offsets::GroupSync;
 use crate::readiness::Readiness;
 
 /// The leases that a caller may ask for.

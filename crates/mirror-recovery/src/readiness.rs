@@ -22,9 +22,10 @@ use tarn_wire::messages::describe_mirror_loss_response::FailoverFinding;
 use tarn_wire::messages::{DescribeMirrorLossRequest, DescribeMirrorLossResponse};
 
 use crate::configs::{ConfigComparer, is_active};
-use crate::groups::GroupSync;
+use crate::consistent::ConsistentPoints;
 use crate::history::hide_groups;
 use crate::loss::Losses;
+use crate::offsets::GroupSync;
 use crate::outlook;
 use crate::repair::Repairs;
 use crate::verify::Verifier;
@@ -52,6 +53,8 @@ pub struct Readiness {
     pub losses: Arc<Losses>,
     /// Reports groups that cannot run on this cluster.
     pub groups: Arc<GroupSync>,
+    /// Reports groups that wait for their output.
+    pub points: Arc<ConsistentPoints>,
     /// Reports pending repairs.
     pub repairs: Arc<Repairs>,
     /// Reports differences from the source.
@@ -66,6 +69,7 @@ impl Readiness {
         let mut notices = self.losses.split_brain_notices(mirror);
         notices.extend(self.describer.notices(mirror));
         notices.extend(self.groups.notices(mirror));
+        notices.extend(self.points.notices(mirror));
         notices.extend(self.repairs.notices(mirror));
         notices.extend(self.verifier.notices(mirror));
         let fences = self.describer.refresher.fences(mirror).into_iter();

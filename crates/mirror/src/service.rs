@@ -37,9 +37,9 @@ use tarn_mirror_control::store::StateStore;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::config::{BrokerSettings, DescribedKey, MirrorConfig};
 use tarn_mirror_model::task::{Task, Tasks};
+use tarn_mirror_recovery::LocalGroups;
 use tarn_mirror_recovery::Recovery;
 use tarn_mirror_recovery::check::LocalNode;
-use tarn_mirror_recovery::groups::LocalGroups;
 use tarn_mirror_recovery::verify::Verification;
 use tarn_mirror_source::seam::{DataPlane, FetchEvents};
 use tarn_mirror_source::throttles::ThrottleSettings;
@@ -186,7 +186,7 @@ impl MirrorService {
     /// Ends every task. The stored states are resumed at the next start.
     pub async fn shutdown(&self) {
         self.broker.tasks.shutdown().await;
-        self.recovery.losses.shutdown().await;
+        self.recovery.shutdown().await;
         self.store.runtime().shutdown().await;
     }
 
@@ -200,7 +200,7 @@ impl MirrorService {
         while let Some((image, delta)) = task.idle(images.next()).await {
             self.replicas_caught_up(image.offset()).await;
             self.store.runtime().apply(&image, self.broker.id());
-            self.recovery.groups.apply(&image);
+            self.recovery.apply_groups(&image);
             // Before any partition of this image is fetched.
             let throttles =
                 ThrottleSettings::of(&image, &self.broker.settings, &self.broker.replicas);

@@ -19,9 +19,9 @@ use super::local::LocalNode;
 use super::report::Item;
 use super::survey::Survey;
 use crate::configs::{Comparison, ReadErrors};
-use crate::groups::GroupSyncStats;
-use crate::groups::promotion::GroupFinding;
-use crate::groups::status::SyncStatus;
+use crate::consistent::status::SyncStatus;
+use crate::offsets::GroupSyncStats;
+use crate::offsets::promotion::GroupFinding;
 
 /// The state of one mirror, its source and this cluster.
 pub(super) struct Facts {

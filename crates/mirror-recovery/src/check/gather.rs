@@ -21,7 +21,7 @@ use super::facts::{Facts, mirrored_topics};
 use super::survey::Survey;
 use super::{Checks, local, verified};
 use crate::configs::ReadErrors;
-use crate::groups::promotion::{self, GroupFinding, Purpose};
+use crate::offsets::promotion::{self, GroupFinding, Purpose};
 
 /// How long another broker or the controller has to respond.
 const PEER_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -99,7 +99,7 @@ impl Checks {
             notices,
             group_findings,
             group_stats: groups.stats(mirror),
-            sync_status: groups.status(mirror),
+            sync_status: self.readiness.points.status(mirror),
             brokers,
             quorum_error: quorum.err(),
             is_coordinator: self.is_coordinator(mirror),

@@ -8,8 +8,8 @@ use tarn_security::acl::Resource;
 use super::facts::Facts;
 use super::report::Item::{ConsistentPoint, Features, Groups};
 use super::report::{Problem, Report, span};
-use crate::groups::promotion::Risk;
-use crate::groups::status::NoPoint;
+use crate::consistent::status::NoPoint;
+use crate::offsets::promotion::Risk;
 
 /// How much longer than three intervals the last complete sync may be ago.
 const SYNC_SLACK_MS: i64 = 30_000;

@@ -146,7 +146,6 @@ impl Losses {
         let writes = async { tokio::join!(self.history.flush(), write_news(self)) };
         let _ = tokio::time::timeout(LAST_WRITES_WAIT, writes).await;
         self.runtime.shutdown().await;
-        self.groups.checkpoints.shutdown().await;
     }
 }
 

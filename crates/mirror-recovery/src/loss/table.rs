@@ -14,7 +14,7 @@ use tarn_wire::messages::describe_mirror_loss_response::MirrorLossTopic;
 
 use super::known::{Known, complete_until_ms};
 use super::{Losses, log_of};
-use crate::groups::{LastKnown, assumed_source_start};
+use crate::offsets::{LastKnown, assumed_source_start};
 pub(super) use tarn_wire::messages::describe_mirror_loss_response::MirrorLossPartition as Row;
 
 /// Most groups that a row names; it counts all.

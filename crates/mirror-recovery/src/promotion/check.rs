@@ -21,7 +21,7 @@ use tarn_wire::messages::PromoteMirrorTopicsResponse;
 
 use super::{Promotions, unanswered};
 use crate::configs::ConfigDifference;
-use crate::groups;
+use crate::offsets;
 use crate::readiness::failover_finding;
 
 /// Time limit of the refresh and the ACL sync. With the groups it stays below the tool's timeout.
@@ -74,10 +74,10 @@ impl Promotions {
         findings.extend(self.readiness.access_findings(rights, run.topics.iter()));
         let is_final = action == PromoteAction::FinalSync;
         let purpose = match is_final {
-            true => groups::promotion::Purpose::FinalSync,
-            false => groups::promotion::Purpose::Preview,
+            true => offsets::promotion::Purpose::FinalSync,
+            false => offsets::promotion::Purpose::Preview,
         };
-        let of_groups = groups::promotion::run(&self.groups, rights, run, purpose).await?;
+        let of_groups = offsets::promotion::run(&self.groups, rights, run, purpose).await?;
         findings.extend(of_groups.into_iter().map(Finding::from));
         // The tool decides whether its patterns select a topic that is not in the mirror.
         findings.retain(|it| {

@@ -8,6 +8,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tarn_client::Read;
 use tarn_fetch::LogBounds;
 use tarn_log::{LogError, PartitionLog};
 use tarn_mirror_source::source::{NoValue, is_denial};
@@ -20,7 +21,7 @@ use tokio::time::Instant;
 use super::batches::{Fault, FileRange, InFiles, InMemory};
 use super::compare::{Compaction, Comparison, Side, Stop};
 use super::copied::Copied;
-use super::fetch::{Answer, FETCH_BYTES_MAX, Fetched, Wanted};
+use super::fetch::{Answer, FETCH_BYTES_MAX, Fetched};
 use super::keys::DroppedKeys;
 use super::{ALL_PPM, BatchDifference, VerifiedPartition};
 
@@ -196,7 +197,7 @@ impl Cursor {
     }
 
     /// What to ask for while `last` is being compared. A wrong guess costs one Fetch.
-    pub(super) fn wanted(&self, last: &Fetched) -> Option<Wanted> {
+    pub(super) fn wanted(&self, last: &Fetched) -> Option<Read> {
         let mut offset = self.is_running().then(|| self.offset())?;
         let whole = |it| batches(last.records(it)).map_while(Result::ok).last();
         if let Some(batch) = self.answer(last).and_then(whole) {
@@ -205,12 +206,10 @@ impl Cursor {
                 return None;
             }
         }
-        let (topic, partition) = self.key();
-        Some(Wanted {
-            topic,
-            partition,
+        Some(Read {
+            key: self.key(),
             offset,
-            bytes: self.fetch_bytes,
+            max_bytes: self.fetch_bytes,
         })
     }
 

@@ -5,14 +5,14 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use tarn_client::{ClientError, Connection, RateLimiter};
-use tarn_fetch::{fetch_name, push_partition};
+use tarn_client::{
+    ClientError, Connection, FETCH_VERSIONS, FetchOptions, RateLimiter, Read, fetch_request,
+};
 use tarn_mirror_source::source::{REMOTE_READ_WAIT_MS, source_error};
 use tarn_records::BatchView;
 use tarn_wire::fetch_stream::{FetchEvent, FetchLimits};
 use tarn_wire::messages::FetchRequest;
-use tarn_wire::messages::fetch_request::FetchPartition;
-use tarn_wire::{ErrorCode, Str, VersionRange};
+use tarn_wire::{ErrorCode, Str};
 use tokio::time::Instant;
 
 use super::batches::BATCH_BYTES_MAX;
@@ -23,16 +23,6 @@ pub(super) const FETCH_BYTES_MAX: i32 = 8 << 20;
 const FETCHES_PER_SECOND: i64 = 8;
 /// The longest pause that a quota of the source can ask for.
 const THROTTLE_MS_MAX: i32 = 30_000;
-/// Every source has one of these. They name topics by name; ids are checked in the metadata.
-const VERSIONS: VersionRange = VersionRange::new(4..=12);
-
-/// What is asked for one partition.
-pub(super) struct Wanted {
-    pub(super) topic: Str,
-    pub(super) partition: i32,
-    pub(super) offset: i64,
-    pub(super) bytes: i32,
-}
 
 /// What came for one partition.
 pub(super) struct Answer {
@@ -130,7 +120,7 @@ impl Fetcher {
     pub(super) async fn fetch(
         &mut self,
         connection: &mut Connection,
-        wanted: Vec<Wanted>,
+        wanted: Vec<Read>,
         into: &mut Fetched,
     ) -> Result<(), String> {
         into.clear();
@@ -138,25 +128,12 @@ impl Fetcher {
             return Ok(());
         }
         let allowed = self.limiter.rate() as i64 / FETCHES_PER_SECOND;
-        let mut request = FetchRequest {
-            replica_id: -1,
+        let options = FetchOptions {
             max_wait_ms: REMOTE_READ_WAIT_MS,
-            max_bytes: allowed.clamp(1, self.bytes_max.into()) as i32,
-            session_epoch: -1,
-            ..Default::default()
+            ..FetchOptions::new(allowed.clamp(1, self.bytes_max.into()) as i32)
         };
+        let request = fetch_request(&wanted, options);
         for wanted in wanted {
-            let partition = FetchPartition {
-                partition: wanted.partition,
-                fetch_offset: wanted.offset,
-                partition_max_bytes: wanted.bytes,
-                ..Default::default()
-            };
-            push_partition(
-                &mut request.topics,
-                fetch_name(&wanted.topic, None, false),
-                partition,
-            );
             let left_out = Answer {
                 offset: wanted.offset,
                 code: None,
@@ -164,8 +141,7 @@ impl Fetcher {
                 last_stable_offset: -1,
                 records: 0..0,
             };
-            into.answers
-                .insert((wanted.topic, wanted.partition), left_out);
+            into.answers.insert(wanted.key, left_out);
         }
         // A timer that is due at once would still wait for the next tick.
         if self.not_before > Instant::now() {
@@ -174,7 +150,7 @@ impl Fetcher {
         let sent = Instant::now();
         let version = connection
             .versions()
-            .require::<FetchRequest>(connection.peer(), VERSIONS);
+            .require::<FetchRequest>(connection.peer(), FETCH_VERSIONS);
         connection
             .send_fetch(&request, version.map_err(text)?)
             .await

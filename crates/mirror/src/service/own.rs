@@ -37,12 +37,12 @@ macro_rules! routes {
 
 routes! {
     CheckMirrorRequest => recovery.checks.serve,
-    ConsistentMirrorFailoverRequest => recovery.groups.fail_over,
+    ConsistentMirrorFailoverRequest => recovery.points.fail_over,
     DeleteMirrorCutsRequest => truncations.delete,
-    DescribeMirrorGroupsRequest => recovery.groups.describe,
+    DescribeMirrorGroupsRequest => recovery.describe_groups,
     DescribeMirrorLossRequest => recovery.readiness.describe_loss,
     DrillMirrorTopicsRequest => recovery.drills.serve,
-    ExchangeMirrorCheckpointRequest => recovery.groups.checkpoints.serve,
+    ExchangeMirrorCheckpointRequest => recovery.points.checkpoints.serve,
     FailbackMirrorTopicsRequest => recovery.failbacks.serve,
     ListMirrorCutsRequest => truncations.list,
     ListSourceEndsRequest => recovery.promotions.list_source_ends,

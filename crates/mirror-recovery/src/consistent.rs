@@ -1,0 +1,141 @@
+//! Consistent failover (docs/mirror-internals.md).
+//!
+//! The coordinator of each mirror runs a loop ([`cycle`]). It reads the source's internal topics
+//! ([`follower`]), matches their transactions with the copied logs ([`tracker`]), and stores the
+//! resulting point ([`checkpoint`]). The same loop writes the offsets of the regular sync, so that
+//! they are never ahead of the stored point. A failover runs between two of its steps.
+
+mod checkpoint;
+mod cycle;
+mod follower;
+mod requests;
+mod source_logs;
+pub(crate) mod status;
+mod tracker;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tarn_metadata::Image;
+use tarn_mirror_model::notice::Notice;
+use tarn_mirror_model::task::Task;
+use tarn_wire::Str;
+use tokio::sync::mpsc;
+
+use self::checkpoint::Checkpoints;
+use self::cycle::{Context, Shared};
+use self::status::SyncStatus;
+use crate::offsets::round::Round;
+use crate::offsets::{GroupSync, LocalGroups, MirrorGroups, schedule};
+use crate::topics::RecordTopics;
+
+/// The consistent points of the mirrors that this broker coordinates.
+pub struct ConsistentPoints {
+    sync: Arc<GroupSync>,
+    /// The stored points.
+    pub checkpoints: Checkpoints,
+    mirrors: Mutex<BTreeMap<Str, RunningLoop>>,
+}
+
+struct RunningLoop {
+    shared: Arc<Mutex<Shared>>,
+    task: Task,
+}
+
+/// What the task of one mirror owns.
+#[derive(Clone)]
+struct MirrorLoop {
+    points: Arc<ConsistentPoints>,
+    local: Arc<dyn LocalGroups>,
+    mirror: Str,
+    groups: Arc<MirrorGroups>,
+    shared: Arc<Mutex<Shared>>,
+}
+
+impl MirrorLoop {
+    /// Never ends.
+    async fn run(self, task: Task) {
+        let round = Round::new(&self.points.sync, &self.local, &self.mirror);
+        let context = Context {
+            round: &round,
+            checkpoints: &self.points.checkpoints,
+            groups: &self.groups,
+            shared: &self.shared,
+        };
+        let (polls, polled) = mpsc::channel(1);
+        tokio::select! {
+            () = schedule::run(&round, &self.groups, &task, polls) => {}
+            () = cycle::run(context, polled) => {}
+        }
+    }
+}
+
+impl ConsistentPoints {
+    pub(crate) fn new(sync: Arc<GroupSync>, topics: RecordTopics) -> Arc<ConsistentPoints> {
+        Arc::new(ConsistentPoints {
+            sync,
+            checkpoints: Checkpoints::new(topics),
+            mirrors: Mutex::default(),
+        })
+    }
+
+    /// Starts and stops the loops. [`GroupSync::apply`] must have seen the same image.
+    pub(crate) fn apply(self: &Arc<Self>, image: &Image) {
+        let Some(local) = &self.sync.local else {
+            return;
+        };
+        self.checkpoints.apply(image);
+        let mut mirrors = self.mirrors.lock();
+        for (name, deleted) in mirrors.extract_if(.., |name, _| image.mirror(name).is_none()) {
+            deleted.task.stop();
+            let points = self.clone();
+            let delete = async move { points.checkpoints.delete(&name).await };
+            self.sync.broker.tasks.spawn(delete);
+        }
+        for (name, _) in image.mirrors() {
+            if !mirrors.contains_key(name)
+                && let Some(groups) = self.sync.of(name)
+            {
+                mirrors.insert(name.clone(), self.start(local, name, groups));
+            }
+        }
+    }
+
+    fn start(
+        self: &Arc<Self>,
+        local: &Arc<dyn LocalGroups>,
+        mirror: &Str,
+        groups: Arc<MirrorGroups>,
+    ) -> RunningLoop {
+        let shared = Arc::<Mutex<Shared>>::default();
+        let mirror_loop = MirrorLoop {
+            points: self.clone(),
+            local: local.clone(),
+            mirror: mirror.clone(),
+            groups,
+            shared: shared.clone(),
+        };
+        let run = move |task| mirror_loop.clone().run(task);
+        let threads = self.sync.data.threads();
+        let tasks = &self.sync.broker.tasks;
+        let task = tasks.start("group-sync", Some(mirror.clone()), &threads, run);
+        RunningLoop { shared, task }
+    }
+
+    fn shared(&self, mirror: &str) -> Option<Arc<Mutex<Shared>>> {
+        Some(self.mirrors.lock().get(mirror)?.shared.clone())
+    }
+
+    /// Held offsets and the consistent point; `None` unless this broker coordinates the mirror.
+    pub(crate) fn status(&self, mirror: &str) -> Option<SyncStatus> {
+        self.shared(mirror)?.lock().status.clone()
+    }
+
+    /// Warns of held groups, if this broker coordinates the mirror.
+    pub(crate) fn notices(&self, mirror: &str) -> Vec<Notice> {
+        let now_ms = self.sync.broker.now_ms();
+        let notices = self.status(mirror).map(|status| status.notices(now_ms));
+        notices.unwrap_or_default()
+    }
+}

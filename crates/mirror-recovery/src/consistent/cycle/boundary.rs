@@ -1,0 +1,148 @@
+//! The boundary of the consistent point: what becomes of the source topics that it does not track.
+
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tarn_metadata::{DesiredState, Image};
+use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::config::patterns::Patterns;
+use tarn_mirror_model::notice::Cause;
+use tarn_types::topics::is_internal;
+use tarn_wire::Str;
+
+use super::Cycle;
+use crate::consistent::source_logs::Listed;
+use crate::consistent::status::NoPoint;
+use crate::consistent::tracker::Tracker;
+use crate::offsets::round::Round;
+
+/// The topic patterns of one mirror.
+struct Selector {
+    mirror: Str,
+    include: Arc<Patterns>,
+    exclude: Arc<Patterns>,
+}
+
+/// What the mirrors of one source select.
+pub(super) struct Boundary {
+    own: Selector,
+    others: Vec<Selector>,
+    /// `mirror.check.ignore.names`.
+    ignored: Arc<Patterns>,
+}
+
+/// Which mirror has a source topic, or is about to discover it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Place<'a> {
+    ThisMirror,
+    FailedOver,
+    OtherMirror(&'a Str),
+    NotMirrored,
+}
+
+/// A list that cannot be compiled selects nothing, as in the metadata refresh.
+async fn compiled(list: Vec<String>) -> Arc<Patterns> {
+    Patterns::prepared(list).await.unwrap_or_default()
+}
+
+impl Selector {
+    async fn new(mirror: &Str, config: &MirrorConfig) -> Selector {
+        let (include, exclude) = config.topic_lists();
+        Selector {
+            mirror: mirror.clone(),
+            include: compiled(include).await,
+            exclude: compiled(exclude).await,
+        }
+    }
+}
+
+impl Boundary {
+    pub(super) async fn new(round: &Round<'_>, image: &Image, own: &MirrorConfig) -> Boundary {
+        let mut others = Vec::new();
+        let names = image.mirrors().map(|(name, _)| name);
+        for name in Vec::from_iter(names.filter(|name| *name != round.mirror)) {
+            let config = MirrorConfig::of(image, name, &round.broker.settings);
+            if config.source_cluster_id() == own.source_cluster_id() {
+                others.push(Selector::new(name, &config).await);
+            }
+        }
+        Boundary {
+            own: Selector::new(round.mirror, own).await,
+            others,
+            ignored: compiled(own.check_settings().ignored_names).await,
+        }
+    }
+
+    fn place(&self, image: &Image, topic: &str) -> Place<'_> {
+        let member = image.membership(topic);
+        let selects = |selector: &Selector| match member {
+            Some(member) => member.mirror == selector.mirror,
+            None => {
+                !is_internal(topic)
+                    && selector.include.matches(topic)
+                    && !selector.exclude.matches(topic)
+            }
+        };
+        if !selects(&self.own) {
+            let other = self.others.iter().find(|other| selects(other));
+            other.map_or(Place::NotMirrored, |it| Place::OtherMirror(&it.mirror))
+        } else if member.is_some_and(|it| it.desired == DesiredState::Stopped) {
+            Place::FailedOver
+        } else {
+            Place::ThisMirror
+        }
+    }
+}
+
+impl Cycle<'_> {
+    /// Tells the tracker which topics and groups count. A topic counts from its creation, unless it
+    /// is known that it cannot join.
+    pub(super) fn apply_boundary(&mut self) {
+        let Some(follower) = self.follower.as_mut().filter(|it| it.tracks) else {
+            return;
+        };
+        let (round, view, logs) = (self.round, &self.view, &self.logs);
+        let rejected = LazyCell::new(|| {
+            let status = round.sync.refresher.status(round.mirror);
+            let keys = status.problems.iter().map(|(key, _)| key);
+            let joins = keys.filter(|(kind, _)| *kind == Cause::Unjoined);
+            BTreeSet::from_iter(joins.map(|(_, topic)| topic.clone()))
+        });
+        let tracker = &mut follower.tracker;
+        tracker.await_topics(|topic| {
+            view.boundary.place(&view.image, topic) == Place::ThisMirror
+                && logs.listed(topic) != Some(&Listed::Denied)
+                && !rejected.contains(topic)
+        });
+        tracker.exclude_groups(|group| view.selection.rejects(group).is_some());
+        let awaited = tracker.awaited_topics().map(Str::from);
+        self.offsets.barrier.set_awaited(awaited.collect());
+    }
+
+    /// Fails if this cluster has a copy of a partner of the `selected` topics, which would then end
+    /// at another point.
+    pub(super) fn check_partners(
+        &self,
+        tracker: &Tracker,
+        selected: &impl Fn(&str) -> bool,
+    ) -> Result<(), NoPoint> {
+        let boundary = &self.view.boundary;
+        for (partner, topic) in tracker.partners(selected) {
+            let problem = match boundary.place(&self.view.image, partner) {
+                Place::ThisMirror | Place::NotMirrored => continue,
+                _ if boundary.ignored.matches(partner) => continue,
+                Place::FailedOver => "has already failed over".to_owned(),
+                Place::OtherMirror(mirror) => {
+                    format!("is in mirror {mirror}, and a point covers only one mirror")
+                }
+            };
+            return Err(NoPoint::Unproven(format!(
+                "topic {topic} has transactions in common with topic {partner}, which {problem}. \
+                 To accept that these transactions can be torn, add {partner} to \
+                 mirror.check.ignore.names"
+            )));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,303 @@
+//! Previews and performs a consistent failover, between two steps of the loop.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tarn_metadata::DesiredState;
+use tarn_mirror_control::commands::consistent::{self, ConsistentFailover};
+use tarn_mirror_control::durable;
+use tarn_mirror_control::error::{MirrorError, unavailable};
+use tarn_mirror_source::seam::groups::{SourceGroup, SourceGroups};
+use tarn_types::TopicIdPartition;
+use tarn_wire::Str;
+use tarn_wire::messages::ConsistentMirrorFailoverResponse;
+use tarn_wire::messages::consistent_mirror_failover_response::{
+    ConsistentPartition, TornTransaction,
+};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+use super::Cycle;
+use super::local::CHECKPOINT_UNREAD;
+use super::source::group_offset;
+use crate::consistent::status::NoPoint;
+use crate::consistent::tracker::{LogId, Tracker};
+use crate::offsets::barrier::Offsets;
+use crate::offsets::round::{BothSides, Summary};
+use crate::offsets::{bounds, plan};
+
+/// How long a source that was responding gets for a last step. The report of a plain failover
+/// waits for a quarter of it.
+const SOURCE_LIMIT: Duration = Duration::from_millis(500);
+/// How long a backlog of markers is scanned before the point is taken as it is.
+const SCAN_LIMIT: Duration = Duration::from_secs(5);
+const TORN_MAX: usize = 100;
+const PARTITIONS_NAMED_MAX: usize = 20;
+
+/// An authorized preview or failover.
+pub(in crate::consistent) struct PointRequest {
+    /// Members of the mirror.
+    pub topics: BTreeSet<Str>,
+    pub commits: bool,
+    pub done: oneshot::Sender<Result<ConsistentMirrorFailoverResponse, MirrorError>>,
+}
+
+fn describe_torn(tracker: &Tracker, topics: &BTreeSet<Str>) -> ConsistentMirrorFailoverResponse {
+    let (torn, unmatched) = tracker.torn(&|topic| topics.contains(topic));
+    let names = |logs: &[LogId]| {
+        let named = logs.iter().take(PARTITIONS_NAMED_MAX);
+        named.map(|it| tracker.name_of(*it).into()).collect()
+    };
+    let described = torn.iter().take(TORN_MAX).map(|it| TornTransaction {
+        transactional_id: Some(it.id.into()),
+        producer_id: it.producer.id,
+        producer_epoch: it.producer.epoch,
+        committed_in: names(&it.committed_in),
+        missing_in: names(&it.missing_in),
+        ..Default::default()
+    });
+    ConsistentMirrorFailoverResponse {
+        torn: described.collect(),
+        torn_count: if tracker.is_started() {
+            torn.len() as i32
+        } else {
+            -1
+        },
+        unmatched_commits: unmatched as i32,
+        is_stopping: !tracker.stopped_topics().1,
+        ..Default::default()
+    }
+}
+
+impl Cycle<'_> {
+    pub(super) async fn serve(&mut self, request: PointRequest) {
+        // A caller that has given up must not cause a failover later.
+        if !request.done.is_closed() {
+            let response = self.respond(&request.topics, request.commits).await;
+            let _ = request.done.send(response);
+        }
+    }
+
+    async fn respond(
+        &mut self,
+        topics: &BTreeSet<Str>,
+        commits: bool,
+    ) -> Result<ConsistentMirrorFailoverResponse, MirrorError> {
+        if self.stored.is_restoring() {
+            return Err(unavailable(CHECKPOINT_UNREAD));
+        }
+        if !self.pace.is_source_down {
+            self.pace.is_source_busy = true;
+            let is_over = topics.iter().any(|it| !self.view.active.contains_key(it));
+            let limit = if is_over {
+                SOURCE_LIMIT / 4
+            } else {
+                SOURCE_LIMIT
+            };
+            if timeout(limit, self.read_source(false)).await.is_err() {
+                // The next step finds out whether the source was only slow.
+                (self.pace.is_source_down, self.leaders_due) = (true, Instant::now());
+            }
+        }
+        let (began, mut problems) = (Instant::now(), BTreeSet::new());
+        while self.tracker().is_some() {
+            problems.clear();
+            let has_more = self.scan(false, &mut problems).await;
+            if !has_more || began.elapsed() > SCAN_LIMIT {
+                break;
+            }
+        }
+        let tracker = self.tracker();
+        let mut response = tracker
+            .map(|it| describe_torn(it, topics))
+            .unwrap_or_default();
+        let image = self.view.image.clone();
+        let has_point = |topic: &Str| {
+            let key = image.topic(topic).map(|it| TopicIdPartition::new(it.id, 0));
+            key.is_some_and(|key| consistent::point(&image, key).is_some())
+        };
+        if !topics.is_empty() && topics.iter().all(has_point) {
+            return Ok(ConsistentMirrorFailoverResponse {
+                committed: true,
+                torn_count: 0,
+                ..Default::default()
+            });
+        }
+        let failover = match self.plan(topics, &mut response)? {
+            Ok(failover) => failover,
+            Err(why) => {
+                response.unknown_because = Some(why.to_string().into());
+                return Ok(response);
+            }
+        };
+        if let Err(why) = self.write_kept_offsets(topics, commits).await? {
+            response.unknown_because = Some(why.to_string().into());
+        } else if commits {
+            self.is_undecided = true;
+            let decide = move |image: &_| failover.records(image);
+            let broker = self.round.broker;
+            broker
+                .decide_records(durable::CHANGE_TOPICS, decide)
+                .await?;
+            (response.committed, response.torn_count) = (true, 0);
+            (response.unmatched_commits, response.torn) = (0, Vec::new());
+        }
+        Ok(response)
+    }
+
+    /// The decision, or why there is no point. The outer error is worth a retry.
+    fn plan(
+        &self,
+        topics: &BTreeSet<Str>,
+        response: &mut ConsistentMirrorFailoverResponse,
+    ) -> Result<Result<ConsistentFailover, NoPoint>, MirrorError> {
+        let (image, selected) = (&self.view.image, |topic: &str| topics.contains(topic));
+        let mut members = topics.iter().filter_map(|it| image.membership(it));
+        if let Some(stopped) = members.find(|it| it.desired == DesiredState::Stopped) {
+            let text = format!(
+                "topic {} has already failed over without one",
+                stopped.topic
+            );
+            return Ok(Err(NoPoint::Unproven(text)));
+        }
+        let tracker = match self.check(&selected) {
+            Ok(tracker) => tracker,
+            Err(why) => return Ok(Err(why)),
+        };
+        let awaited = BTreeSet::from_iter(tracker.awaited_topics());
+        for partner in tracker.partners(&selected).into_keys() {
+            match awaited.contains(partner) {
+                true => response.awaited_topics.push(partner.into()),
+                false => response.uncovered_topics.push(partner.into()),
+            }
+        }
+        let mut points = BTreeMap::new();
+        for it in tracker.point(&selected) {
+            let id = self.view.active.get(it.topic).copied().unwrap_or_default();
+            let (key, name) = (
+                TopicIdPartition::new(id, it.partition),
+                (it.topic, it.partition),
+            );
+            let log = self.bounds.get(&key);
+            let log =
+                log.ok_or_else(|| unavailable(format!("{}-{} has no leader", name.0, name.1)))?;
+            if bounds::stable_offset(log).is_none() {
+                let text = format!("{}-{} is being compared with the source", name.0, name.1);
+                return Ok(Err(NoPoint::Unproven(text)));
+            }
+            let truncated = it.truncated_ms.map(|(first, last)| ConsistentPartition {
+                topic: it.topic.into(),
+                partition: it.partition,
+                offset: it.offset,
+                end_offset: log.log_end_offset,
+                timestamp_ms: first,
+                end_timestamp_ms: last,
+                ..Default::default()
+            });
+            response.partitions.extend(truncated);
+            points.insert(key, (it.offset, it.commits));
+        }
+        Ok(Ok(ConsistentFailover {
+            mirror: self.round.mirror.clone(),
+            coordinator: self.term,
+            metadata_offset: image.offset(),
+            topics: topics.clone(),
+            points,
+        }))
+    }
+
+    /// The offsets of the point in `topics`, and those of them that are only a lower bound.
+    fn kept_offsets(&self, topics: &BTreeSet<Str>) -> (Offsets, Vec<(Str, TopicIdPartition)>) {
+        let (mut offsets, mut lower_bounds) = (Offsets::new(), Vec::new());
+        let Some(tracker) = self.tracker() else {
+            return (offsets, lower_bounds);
+        };
+        for (group, input, kept) in tracker.kept_offsets() {
+            let topic = tracker.topic_of(input);
+            let Some(id) = self.view.active.get(topic) else {
+                continue;
+            };
+            if topics.contains(topic) && self.view.selection.rejects(group).is_none() {
+                let key = TopicIdPartition::new(*id, input.partition);
+                lower_bounds.extend(kept.committed.is_replaced.then(|| (Str::from(group), key)));
+                let of_group = offsets.entry(group.into()).or_default();
+                of_group.insert(key, group_offset(&kept.committed));
+            }
+        }
+        (offsets, lower_bounds)
+    }
+
+    /// Gives every transactional group exactly the offsets of the point; without `commits`, only
+    /// checks that it can. Those offsets are right for a plain failover too.
+    async fn write_kept_offsets(
+        &mut self,
+        topics: &BTreeSet<Str>,
+        commits: bool,
+    ) -> Result<Result<(), NoPoint>, MirrorError> {
+        let (mut offsets, lower_bounds) = self.kept_offsets(topics);
+        // A point that a preview has shown must survive a restart, if only as an earlier one.
+        let stored = self.store_point(false).await;
+        if commits || self.stored.bytes().is_empty() {
+            stored.map_err(unavailable)?;
+        }
+        if offsets.is_empty() {
+            return Ok(Ok(()));
+        }
+        let ids = Vec::from_iter(
+            topics
+                .iter()
+                .filter_map(|it| self.view.active.get(it))
+                .copied(),
+        );
+        let here = self.round.coordinators.read(&ids).await;
+        for (group, key) in lower_bounds {
+            let mut stored = here
+                .groups
+                .get(&group)
+                .into_iter()
+                .flat_map(|it| &it.offsets);
+            let stored = stored.find(|it| plan::key(it) == key).map(|it| it.offset);
+            let of_group = offsets.get_mut(&group).into_iter();
+            of_group.for_each(|it| it.retain(|at, kept| *at != key || stored < Some(kept.offset)));
+        }
+        let groups = offsets
+            .into_iter()
+            .map(|(id, it)| (id, SourceGroup::Offsets(it)));
+        let sides = BothSides {
+            selection: self.view.selection.clone(),
+            source: Arc::new(SourceGroups {
+                groups: groups.collect(),
+                ..Default::default()
+            }),
+            here,
+        };
+        if let Some(problem) = sides.here.problems.first() {
+            return Err(unavailable(problem));
+        }
+        for id in sides.source.groups.keys() {
+            let mut pairs = sides.pairs(id).into_values();
+            let differs = pairs.any(|it| {
+                it.source
+                    .is_some_and(|source| Some(source.offset) != it.here.map(|it| it.offset))
+            });
+            if let Some(why) = sides.skipped_because(id).filter(|_| differs) {
+                return Ok(Err(NoPoint::Unproven(format!(
+                    "the offsets of a transactional group cannot be set, because {why}; see tarn \
+                     mirror status --groups"
+                ))));
+            }
+        }
+        let groups = sides.writes(&mut Summary::default(), |key, pair| {
+            plan::exact(pair.source?, pair.here, self.bounds.get(&key)?).filter(|_| commits)
+        });
+        let written = self
+            .round
+            .coordinators
+            .write(self.view.image.offset(), groups);
+        let mut problems = written.await.problems;
+        problems
+            .pop_first()
+            .map_or(Ok(Ok(())), |it| Err(unavailable(it)))
+    }
+}

@@ -1,0 +1,228 @@
+//! Decodes the records of the source's internal topics. Pure; the bytes are not trusted.
+
+use bytes::Bytes;
+use tarn_coordinator::partition_for_key;
+use tarn_mirror_source::seam::groups::GroupOffset;
+use tarn_records::{BatchView, ControlType, Record, RecordsError, batches, parse_control_record};
+use tarn_wire::messages::{
+    LegacyOffsetCommitKey, OffsetCommitKey, OffsetCommitValue, TransactionLogKey,
+    TransactionLogValue,
+};
+use tarn_wire::{Message, RecordMessage, Str, WireError};
+
+use super::{Broken, Internal, Progress};
+use crate::consistent::tracker::{Committed, Marker, Prepared, Producer, StateChange, Tracker};
+
+const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+/// `TransactionStatus` of a commit whose markers are about to be written.
+const PREPARE_COMMIT: i8 = 2;
+/// The same once they are written.
+const COMPLETE_COMMIT: i8 = 4;
+/// `ClientTransactionVersion` of KIP-890.
+const EPOCH_PER_TRANSACTION: i16 = 2;
+
+/// An offset that was committed outside of a transaction.
+#[derive(Debug)]
+pub(crate) struct PlainCommit {
+    pub group: Str,
+    pub topic: Str,
+    pub partition: i32,
+    pub offset: GroupOffset,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Malformed {
+    #[error(transparent)]
+    Batch(#[from] RecordsError),
+    #[error(transparent)]
+    Record(#[from] WireError),
+    #[error("unknown version {0}")]
+    Version(i16),
+}
+
+/// How far one response has been read.
+pub(super) struct Read {
+    pub next_offset: i64,
+    pub time_ms: Option<i64>,
+    pub has_gap: bool,
+}
+
+/// Passes the records of one partition to the tracker.
+pub(super) struct Reader<'a> {
+    pub tracker: &'a mut Tracker,
+    pub topic: Internal,
+    pub partition: i32,
+    /// The partition count of the topic, while its history is being read.
+    pub history_partitions: Option<i32>,
+    pub now_ms: i64,
+    pub progress: &'a mut Progress,
+}
+
+/// Splits off the type of a key or the version of a value.
+fn prefixed(bytes: &Bytes) -> Result<(i16, tarn_wire::Reader), WireError> {
+    let mut reader = tarn_wire::Reader::new(bytes.clone());
+    Ok((reader.i16()?, reader))
+}
+
+fn decode_value<M: Message>(record: &Record) -> Result<Option<M>, Malformed> {
+    let Some((version, mut reader)) = record.value.as_ref().map(prefixed).transpose()? else {
+        return Ok(None);
+    };
+    if !M::VERSIONS.contains(version) {
+        return Err(Malformed::Version(version));
+    }
+    Ok(Some(M::decode(&mut reader, version)?))
+}
+
+impl Reader<'_> {
+    /// Reads the whole batches of `records` from offset `from` on.
+    pub(super) fn read(&mut self, records: &[u8], from: i64) -> Result<Read, Broken> {
+        let (topic, mut read) = (
+            self.topic,
+            Read {
+                next_offset: from,
+                time_ms: None,
+                has_gap: false,
+            },
+        );
+        let unreadable = |e: Malformed| Broken::Unreadable(topic, e.to_string());
+        for batch in batches(records) {
+            let batch = match batch {
+                Err(RecordsError::Truncated { .. }) => break,
+                batch => batch.map_err(|e| unreadable(e.into()))?,
+            };
+            let header = batch.header;
+            if header.next_offset() <= read.next_offset {
+                continue;
+            }
+            read.has_gap |= header.base_offset > read.next_offset
+                || header.record_count <= header.last_offset_delta;
+            self.batch(&batch, read.next_offset).map_err(unreadable)?;
+            (read.next_offset, read.time_ms) = (header.next_offset(), Some(header.max_timestamp));
+        }
+        Ok(read)
+    }
+
+    fn batch(&mut self, batch: &BatchView<'_>, from: i64) -> Result<(), Malformed> {
+        batch.check_crc()?;
+        let header = &batch.header;
+        let producer = header.is_transactional().then_some(Producer {
+            id: header.producer_id,
+            epoch: header.producer_epoch,
+        });
+        for record in batch.records(DECOMPRESSED_BYTES_MAX)? {
+            let record = record?;
+            match (self.topic, producer) {
+                _ if record.offset < from => {}
+                (Internal::Offsets, Some(producer)) if header.is_control() => {
+                    self.marker(&record, producer)?;
+                }
+                _ if header.is_control() => {}
+                (Internal::Offsets, _) => self.offset(&record, producer)?,
+                (Internal::State, _) => self.state(&record)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn marker(&mut self, record: &Record, producer: Producer) -> Result<(), Malformed> {
+        let kind = parse_control_record(record)?.kind;
+        if let ControlType::Commit | ControlType::Abort = kind {
+            let marker = Marker {
+                producer,
+                offset: record.offset,
+                committed: kind == ControlType::Commit,
+                time_ms: record.timestamp,
+            };
+            self.tracker.offsets_ended(self.partition, marker);
+            self.progress.has_news = true;
+        }
+        Ok(())
+    }
+
+    fn offset(&mut self, record: &Record, producer: Option<Producer>) -> Result<(), Malformed> {
+        let Some((LegacyOffsetCommitKey::TYPE | OffsetCommitKey::TYPE, mut key)) =
+            record.key.as_ref().map(prefixed).transpose()?
+        else {
+            return Ok(());
+        };
+        let key = OffsetCommitKey::decode(&mut key, 0)?;
+        let value = decode_value::<OffsetCommitValue>(record)?.filter(|it| it.offset >= 0);
+        if let (Some(producer), Some(value)) = (producer, &value) {
+            let input = self.tracker.log_id(&key.topic, key.partition);
+            // The history is read in no order, so the group may have later offsets elsewhere.
+            let count = self.history_partitions;
+            let has_moved =
+                count.is_some_and(|it| partition_for_key(&key.group, it) != self.partition);
+            let committed = Committed {
+                offset: value.offset,
+                leader_epoch: value.leader_epoch.max(-1),
+                metadata: value.metadata.to_string(),
+                position: record.offset,
+                is_replaced: has_moved,
+            };
+            let at = (self.partition, producer.id);
+            self.tracker
+                .offset_added(at, (&key.group, input), committed);
+        } else if producer.is_none() {
+            let input = self.tracker.find(&key.topic, key.partition);
+            let offset = value.as_ref().map(|it| it.offset);
+            self.tracker.offset_replaced((&key.group, input), offset);
+            self.progress.plain.extend(value.map(|it| PlainCommit {
+                group: key.group,
+                topic: key.topic,
+                partition: key.partition,
+                offset: GroupOffset {
+                    offset: it.offset,
+                    leader_epoch: it.leader_epoch.max(-1),
+                    metadata: it.metadata,
+                },
+            }));
+        }
+        Ok(())
+    }
+
+    fn prepared(&mut self, value: &TransactionLogValue, time_ms: i64) -> Prepared {
+        let mut partitions = Vec::new();
+        for topic in value.transaction_partitions.iter().flatten() {
+            let indexes = topic.partition_ids.iter();
+            partitions.extend(indexes.map(|index| self.tracker.log_id(&topic.topic, *index)));
+        }
+        partitions.sort_unstable();
+        partitions.dedup();
+        Prepared {
+            producer: Producer {
+                id: value.producer_id,
+                epoch: value.producer_epoch,
+            },
+            has_own_epoch: value.client_transaction_version >= EPOCH_PER_TRANSACTION,
+            partitions,
+            time_ms,
+        }
+    }
+
+    fn state(&mut self, record: &Record) -> Result<(), Malformed> {
+        let Some((TransactionLogKey::TYPE, mut key)) =
+            record.key.as_ref().map(prefixed).transpose()?
+        else {
+            return Ok(());
+        };
+        let id = TransactionLogKey::decode(&mut key, 0)?.transactional_id;
+        let value = decode_value::<TransactionLogValue>(record)?;
+        let change = match value {
+            Some(value) if value.transaction_status == PREPARE_COMMIT => {
+                StateChange::PrepareCommit(self.prepared(&value, record.timestamp))
+            }
+            Some(value) if value.transaction_status == COMPLETE_COMMIT => {
+                StateChange::CompleteCommit
+            }
+            _ => StateChange::Other,
+        };
+        self.tracker.state_changed(&id, change, self.now_ms);
+        self.progress.has_news = true;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

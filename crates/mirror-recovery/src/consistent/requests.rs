@@ -1,0 +1,179 @@
+//! Serves ConsistentMirrorFailover: checks permissions, and hands the work to the mirror's loop.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tarn_metadata::DesiredState;
+use tarn_mirror_control::access::{need, need_broker, need_topic};
+use tarn_mirror_control::commands::TopicResult;
+use tarn_mirror_control::error::{MirrorError, unavailable};
+use tarn_mirror_control::history::commands::Command;
+use tarn_mirror_control::revision::Caller;
+use tarn_mirror_model::consistent::ConsistentAction;
+use tarn_security::acl::Operation::{Alter, Describe};
+use tarn_security::acl::{Resource, Rights};
+use tarn_wire::Str;
+use tarn_wire::messages::consistent_mirror_failover_response::HeldMirrorGroup;
+use tarn_wire::messages::{
+    ConsistentMirrorFailoverRequest as Request, ConsistentMirrorFailoverResponse as Response,
+};
+use tokio::sync::oneshot;
+
+use super::ConsistentPoints;
+use super::cycle::failover::PointRequest;
+
+const REQUEST_LIMIT: Duration = Duration::from_secs(25);
+/// How long a description of groups waits for the coordinator's reasons.
+const HELD_GROUPS_LIMIT: Duration = Duration::from_secs(1);
+const HELD_GROUPS_MAX: usize = 100_000;
+/// The most uncovered topics in a response, and the most awaited ones.
+const PARTNERS_MAX: usize = 1_000;
+
+impl ConsistentPoints {
+    /// Serves ConsistentMirrorFailover.
+    pub async fn fail_over(
+        &self,
+        caller: &Caller,
+        request: Request,
+    ) -> Result<Response, MirrorError> {
+        let action = ConsistentAction::from_code(request.action);
+        let action = action.ok_or_else(|| MirrorError::InvalidRequest("unknown action".into()))?;
+        let is_peer = caller.is_broker && need_broker::<Request>(caller).is_ok();
+        let rights = match is_peer && action == ConsistentAction::Describe {
+            true => &Rights::ALL,
+            false => &caller.rights,
+        };
+        let (mirror, commits) = (&request.mirror_name, action == ConsistentAction::FailOver);
+        let operation = if commits { Alter } else { Describe };
+        need(rights, operation, Resource::mirror(mirror))?;
+        let image = self.sync.broker.image();
+        if image.mirror(mirror).is_none() {
+            return Err(MirrorError::UnknownMirror(mirror.to_string()));
+        }
+        let coordinator = self.sync.store.name_coordinator(&image, mirror);
+        if let Some(other) = coordinator.filter(|it| *it != self.sync.broker.id()) {
+            return Ok(Response {
+                coordinator_id: other.0,
+                ..Default::default()
+            });
+        }
+        let mut response = match action {
+            ConsistentAction::Describe => self.last_known_point(mirror)?,
+            _ => {
+                let command = Command::begin(&self.sync.history, caller);
+                let topics = self.members(&request, commits.then_some(rights))?;
+                let done = Vec::from_iter(topics.iter().map(TopicResult::done));
+                let response = self.in_loop(mirror, topics, commits).await?;
+                let verb = (commits && response.committed).then_some("consistent remove");
+                command.of_topics(mirror, verb, &Ok(done));
+                response
+            }
+        };
+        let held = &mut response.held_groups;
+        held.retain(|it| rights.may(Describe, Resource::group(&it.group_id)));
+        for topics in [&mut response.uncovered_topics, &mut response.awaited_topics] {
+            topics.truncate(PARTNERS_MAX);
+            for topic in topics {
+                if !rights.may(Describe, Resource::topic(topic)) {
+                    *topic = Str::from_static("(hidden)");
+                }
+            }
+        }
+        for it in &mut response.torn {
+            let id = &mut it.transactional_id;
+            id.take_if(|id| !rights.may(Describe, Resource::transactional_id(id)));
+        }
+        Ok(response)
+    }
+
+    /// The topics of a request. `rights` are those of a caller who wants to fail them over.
+    fn members(
+        &self,
+        request: &Request,
+        rights: Option<&Rights>,
+    ) -> Result<BTreeSet<Str>, MirrorError> {
+        let (image, mirror) = (self.sync.broker.image(), &request.mirror_name);
+        let mut topics = BTreeSet::from_iter(request.topics.iter().map(Str::detach));
+        if topics.is_empty() {
+            let members = image.members_of(mirror);
+            let active = members.filter(|it| it.1.desired != DesiredState::Stopped);
+            topics.extend(active.map(|it| it.0.clone()));
+        }
+        for topic in &topics {
+            rights.map_or(Ok(()), |rights| need_topic(rights, topic))?;
+            if image
+                .membership(topic)
+                .is_none_or(|it| it.mirror != *mirror)
+            {
+                return Err(MirrorError::TopicNotInMirror(format!(
+                    "Topic '{}' is not in mirror '{mirror}'",
+                    tarn_client::text_cut(topic)
+                )));
+            }
+        }
+        Ok(topics)
+    }
+
+    async fn in_loop(
+        &self,
+        mirror: &str,
+        topics: BTreeSet<Str>,
+        commits: bool,
+    ) -> Result<Response, MirrorError> {
+        let (done, response) = oneshot::channel();
+        let request = PointRequest {
+            topics,
+            commits,
+            done,
+        };
+        let requests = self
+            .shared(mirror)
+            .and_then(|shared| shared.lock().requests.clone());
+        let sent = requests.and_then(|it| it.try_send(request).ok());
+        sent.ok_or_else(|| unavailable("the mirror's coordinator is loading or busy"))?;
+        match tokio::time::timeout(REQUEST_LIMIT, response).await {
+            Ok(Ok(response)) => response,
+            _ => Err(unavailable(
+                "the mirror's coordinator did not finish the request",
+            )),
+        }
+    }
+
+    fn last_known_point(&self, mirror: &str) -> Result<Response, MirrorError> {
+        let status = self.status(mirror);
+        let status = status.ok_or_else(|| unavailable("the mirror's coordinator is loading"))?;
+        let held = status.held_groups.into_iter().take(HELD_GROUPS_MAX);
+        let held = held.map(|it| HeldMirrorGroup {
+            group_id: it.group,
+            reason: it.reason.into(),
+            ..Default::default()
+        });
+        Ok(Response {
+            unknown_because: status.point.err().map(|it| it.to_string().into()),
+            held_groups: held.collect(),
+            ..Default::default()
+        })
+    }
+
+    /// The groups that the mirror's coordinator holds back; none if it does not respond.
+    pub(crate) async fn held_groups(&self, mirror: &Str) -> Vec<HeldMirrorGroup> {
+        let request = Request {
+            mirror_name: mirror.clone(),
+            action: ConsistentAction::Describe as i8,
+            ..Default::default()
+        };
+        let response = match self
+            .sync
+            .store
+            .name_coordinator(&self.sync.broker.image(), mirror)
+        {
+            Some(node) if node != self.sync.broker.id() => {
+                let call = self.sync.broker.call(node, &request);
+                let response = tokio::time::timeout(HELD_GROUPS_LIMIT, call).await;
+                response.ok().and_then(Result::ok)
+            }
+            _ => self.last_known_point(mirror).ok(),
+        };
+        response.map(|it| it.held_groups).unwrap_or_default()
+    }
+}

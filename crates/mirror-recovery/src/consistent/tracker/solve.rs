@@ -1,0 +1,205 @@
+//! Decides which transactions are kept: the largest set in which every transaction
+//!
+//! 1. has its marker in each partition that it lists and that the mirror selects,
+//! 2. has no record after the first marker of a transaction that is not kept,
+//! 3. follows only kept commits of its transactional id,
+//! 4. has read only plain, aborted and kept records, and
+//! 5. follows only kept commits of the same group and input partition.
+//!
+//! A partition with a gap keeps its earlier cut until the point can pass the gap ([`super::gap`]).
+//!
+//! More evidence only enlarges that set, so its transactions are final. Guards M-14.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use super::log::{Commit, Log, Owner};
+use super::{Listing, LogId, Match, Tracker};
+
+/// For each transaction that is not kept, the log that it ultimately waits for.
+type Blocked = BTreeMap<u64, LogId>;
+
+/// An offset that a log cannot pass, and the log that is responsible.
+#[derive(Clone, Copy)]
+struct Limit {
+    offset: i64,
+    cause: LogId,
+}
+
+impl Limit {
+    fn blocks(self, end: i64) -> Option<LogId> {
+        (end > self.offset).then_some(self.cause)
+    }
+
+    fn lower(&mut self, offset: i64, cause: LogId) {
+        if offset < self.offset {
+            *self = Limit { offset, cause };
+        }
+    }
+}
+
+/// [`Log::cut`] and [`Log::stable`], if all matched transactions but the blocked ones were kept.
+#[derive(Clone, Copy)]
+struct Limits {
+    cut: Limit,
+    stable: Limit,
+}
+
+fn cause_of(commit: &Commit, log: LogId, blocked: &Blocked) -> Option<LogId> {
+    match commit.owner {
+        Owner::Unmatched => Some(log),
+        Owner::Transaction(sequence) => blocked.get(&sequence).copied(),
+        Owner::Kept => None,
+    }
+}
+
+fn limits(id: LogId, log: &Log, blocked: &Blocked) -> Limits {
+    let at = |offset| Limit { offset, cause: id };
+    let (mut cut, mut stable) = (at(log.known_end()), at(log.first_open()));
+    for commit in &log.commits {
+        if let (Some(records), Some(cause)) = (&commit.records, cause_of(commit, id, blocked)) {
+            cut.lower(commit.marker, cause);
+            stable.lower(records.start, cause);
+        }
+    }
+    Limits { cut, stable }
+}
+
+/// The log that keeps the point of `id` before its gap, if one does.
+fn gap_cause(tracker: &Tracker, id: LogId, log: &Log, blocked: &Blocked) -> Option<LogId> {
+    let own = limits(id, log, blocked).cut.blocks(log.floor);
+    own.or_else(|| tracker.gap_blocker(id, log, blocked))
+}
+
+fn point_limits(tracker: &Tracker, id: LogId, log: &Log, blocked: &Blocked) -> Limits {
+    if let Some(point) = &log.before_gap
+        && let Some(cause) = gap_cause(tracker, id, log, blocked)
+    {
+        let [cut, stable] = [point.cut, point.stable].map(|offset| Limit { offset, cause });
+        return Limits { cut, stable };
+    }
+    limits(id, log, blocked)
+}
+
+/// One application of the rules.
+struct Pass<'a> {
+    tracker: &'a Tracker,
+    limits: HashMap<LogId, Limits>,
+    blocked: &'a mut Blocked,
+}
+
+impl Pass<'_> {
+    /// Applies `rule` to a log of the mirror. A partition that only the source has yet blocks, and
+    /// one that the source has deleted does not.
+    fn check(
+        &mut self,
+        id: LogId,
+        rule: impl FnOnce(&Log, Limits) -> Option<LogId>,
+    ) -> Option<LogId> {
+        let tracker = self.tracker;
+        let cause = match tracker.logs.get(&id) {
+            Some(log) => {
+                let limits = || point_limits(tracker, id, log, self.blocked);
+                rule(log, *self.limits.entry(id).or_insert_with(limits))
+            }
+            None => (id.is_offsets() || tracker.is_undiscovered(id)).then_some(id),
+        };
+        cause.filter(|cause| !tracker.is_deleted(*cause))
+    }
+
+    fn check_listing(&mut self, listing: &Listing) -> Option<LogId> {
+        let id = listing.log;
+        match listing.state {
+            Match::Joining => self.check(id, |log, limits| limits.cut.blocks(log.floor)),
+            Match::Waiting => self.check(id, |_, _| Some(id)),
+            Match::Found { with, .. } if self.blocked.contains_key(&with) => {
+                self.blocked.get(&with).copied()
+            }
+            // Offsets are applied one by one, so nothing is truncated there.
+            Match::Found { .. } if id.is_offsets() => None,
+            Match::Found { records_end, .. } => {
+                self.check(id, |_, limits| limits.cut.blocks(records_end))
+            }
+        }
+    }
+
+    /// Rules 1 to 3.
+    fn check_records(&mut self) {
+        let mut blocked_ids = HashMap::new();
+        for (sequence, transaction) in &self.tracker.transactions {
+            let known = self.blocked.get(sequence);
+            let known = known.or(blocked_ids.get(&transaction.id)).copied();
+            let mut listings = transaction.listings.iter();
+            if let Some(cause) = known.or_else(|| listings.find_map(|it| self.check_listing(it))) {
+                self.blocked.insert(*sequence, cause);
+                blocked_ids.entry(&transaction.id).or_insert(cause);
+            }
+        }
+    }
+
+    /// Rules 4 and 5, for one partition of `__consumer_offsets`.
+    fn check_offsets(&mut self, id: LogId, log: &Log) {
+        let mut blocked_inputs = HashMap::new();
+        for commit in log.commits.iter().filter(|it| it.owner != Owner::Kept) {
+            let cause = cause_of(commit, id, self.blocked).or_else(|| {
+                commit.offsets.iter().find_map(|it| {
+                    let earlier = blocked_inputs.get(&(&it.group, it.input)).copied();
+                    earlier.or_else(|| self.check(it.input, |_, at| at.stable.blocks(it.read_to)))
+                })
+            });
+            let Some(cause) = cause else { continue };
+            if let Owner::Transaction(sequence) = commit.owner {
+                self.blocked.insert(sequence, cause);
+            }
+            for it in &commit.offsets {
+                blocked_inputs.entry((&it.group, it.input)).or_insert(cause);
+            }
+        }
+    }
+}
+
+impl Tracker {
+    /// Asserts rules 1 and 3 for the transactions that are about to be kept.
+    pub(super) fn check_kept(&self) {
+        let mut blocked_ids = HashSet::new();
+        for (sequence, transaction) in &self.transactions {
+            if self.blocked.contains_key(sequence) {
+                blocked_ids.insert(&transaction.id);
+                continue;
+            }
+            let lacks_marker = transaction.listings.iter().any(|listing| {
+                listing.state == Match::Waiting
+                    && self.logs.contains_key(&listing.log)
+                    && !self.is_deleted(listing.log)
+            });
+            tarn_log::invariant!(
+                "M-14",
+                !lacks_marker && !blocked_ids.contains(&transaction.id),
+                "a transaction of producer {} is kept without a marker or its predecessor",
+                transaction.producer.id
+            );
+        }
+    }
+
+    /// Also returns the partitions whose point passes their gap.
+    pub(super) fn solve(&self) -> (Blocked, Vec<LogId>) {
+        let mut blocked = Blocked::new();
+        loop {
+            let before = blocked.len();
+            let mut pass = Pass {
+                tracker: self,
+                limits: HashMap::new(),
+                blocked: &mut blocked,
+            };
+            pass.check_records();
+            for (id, log) in self.logs.iter().take_while(|it| it.0.is_offsets()) {
+                pass.check_offsets(*id, log);
+            }
+            if blocked.len() == before {
+                let gaps = self.logs.iter().filter(|it| it.1.before_gap.is_some());
+                let passed = gaps.filter(|it| gap_cause(self, *it.0, it.1, &blocked).is_none());
+                let passed = passed.map(|it| *it.0).collect();
+                return (blocked, passed);
+            }
+        }
+    }
+}

@@ -1,0 +1,330 @@
+//! Keeps group offsets from running ahead of their output (docs/consumer-groups.md). Pure.
+//!
+//! An application writes its output before it commits, so that output is below the high watermarks
+//! that the source reports after the commit. An offset waits until the copy has reached those.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::time::Duration;
+
+use tarn_mirror_model::config::output_rules::OutputRules;
+use tarn_mirror_source::seam::groups::GroupOffset;
+use tarn_types::TopicIdPartition;
+use tarn_wire::messages::read_group_offsets_response::StoredOffset;
+use tarn_wire::{Str, Uuid};
+use tokio::time::Instant;
+
+use super::coordinators::GroupsHere;
+use super::plan;
+
+/// A longer queue loses every second entry, which only makes progress coarser.
+const QUEUE_MAX: usize = 32;
+/// With more waiting offsets than this, each queue keeps only its ends.
+const WAITING_MAX: usize = 1_000_000;
+
+/// Offsets by group and partition.
+pub(crate) type Offsets = BTreeMap<Str, BTreeMap<TopicIdPartition, GroupOffset>>;
+
+/// Counts the requests for high watermarks.
+type Round = u64;
+
+fn push_bounded<T>(queue: &mut VecDeque<T>, entry: T, len_max: usize) {
+    if queue.len() >= len_max {
+        let mut keeps = false;
+        queue.retain(|_| {
+            keeps = !keeps;
+            keeps
+        });
+    }
+    queue.push_back(entry);
+}
+
+/// The high watermarks of one partition that the copy has not reached.
+#[derive(Clone, Debug, Default)]
+struct Watermarks {
+    reached: Round,
+    ahead: VecDeque<(Round, i64)>,
+}
+
+#[derive(Clone, Debug)]
+struct Topic {
+    name: Str,
+    /// Empty until the source has listed the topic.
+    partitions: Vec<Watermarks>,
+    /// The last round in which the source did not have it.
+    absent: Round,
+}
+
+impl Topic {
+    fn reached(&self) -> Round {
+        let lowest = self.partitions.iter().map(|it| it.reached).min();
+        lowest.unwrap_or(0).max(self.absent)
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Waiting {
+    offset: GroupOffset,
+    /// It waits for the high watermarks of this round; for none if it is 0.
+    round: Round,
+    since: Instant,
+    /// The source has reported it since the last release, so it may move a group backward.
+    is_fresh: bool,
+}
+
+/// The offsets that wait, and how far each topic is copied.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Barrier {
+    round: Round,
+    /// The round that the newest offset waits for.
+    needed: Round,
+    topics: HashMap<Uuid, Topic>,
+    /// The topics that have output, and have not joined the mirror yet.
+    awaited: Vec<Str>,
+    waiting: BTreeMap<Str, BTreeMap<TopicIdPartition, VecDeque<Waiting>>>,
+    len: usize,
+    /// The topic that each group waited for at the last release, and since when.
+    held: BTreeMap<Str, (Str, Instant)>,
+}
+
+impl Barrier {
+    /// Sets the topics that can be output. Offsets that wait for a topic that leaves are dropped,
+    /// because their output will never be copied.
+    pub(crate) fn set_topics(&mut self, topics: &HashMap<Str, Uuid>) {
+        let left = self
+            .topics
+            .extract_if(|id, it| topics.get(&it.name) != Some(id));
+        if let Some(reached) = left.map(|it| it.1.reached()).min() {
+            for queue in self.waiting.values_mut().flat_map(|it| it.values_mut()) {
+                queue.retain(|it| it.round <= reached);
+            }
+        }
+        for (name, id) in topics {
+            self.topics.entry(*id).or_insert_with(|| Topic {
+                name: name.clone(),
+                partitions: Vec::new(),
+                absent: 0,
+            });
+        }
+    }
+
+    /// Sets the topics that offsets wait for although nothing of them is copied.
+    pub(crate) fn set_awaited(&mut self, topics: Vec<Str>) {
+        self.awaited = topics;
+    }
+
+    /// Adds an offset that the source has just reported.
+    pub(crate) fn offer(&mut self, group: &Str, key: TopicIdPartition, offset: GroupOffset) {
+        self.needed = self.round + 1;
+        let (round, len_max) = (
+            self.needed,
+            if self.len < WAITING_MAX { QUEUE_MAX } else { 2 },
+        );
+        let queue = self.queue(group, key);
+        queue.retain(|it| it.offset.offset <= offset.offset);
+        match queue.back_mut() {
+            Some(last) if last.offset.offset == offset.offset || last.round == round => {
+                (last.offset, last.is_fresh) = (offset, true);
+            }
+            _ => push_bounded(queue, Waiting::new(offset, round, true), len_max),
+        }
+    }
+
+    /// Adds an offset whose output is known to be copied.
+    pub(crate) fn offer_proven(
+        &mut self,
+        (group, key): (&Str, TopicIdPartition),
+        offset: GroupOffset,
+    ) {
+        let queue = self.queue(group, key);
+        queue.retain(|it| it.round > 0 && it.offset.offset > offset.offset);
+        queue.push_front(Waiting::new(offset, 0, false));
+    }
+
+    fn queue(&mut self, group: &Str, key: TopicIdPartition) -> &mut VecDeque<Waiting> {
+        let offsets = self.waiting.entry(group.clone()).or_default();
+        offsets.entry(key).or_default()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// The number of waiting offsets after the last release.
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Since when an offset of this group and partition has waited.
+    pub(crate) fn waits_since(&self, group: &str, key: TopicIdPartition) -> Option<Instant> {
+        Some(self.waiting.get(group)?.get(&key)?.front()?.since)
+    }
+
+    /// Drops all waiting offsets.
+    pub(crate) fn clear(&mut self) {
+        (self.waiting, self.held, self.len) = Default::default();
+    }
+
+    /// Whether an offset waits for high watermarks that have not been read.
+    pub(crate) fn needs_source(&self) -> bool {
+        let is_read =
+            |it: &Watermarks| it.ahead.back().map_or(it.reached, |it| it.0) >= self.needed;
+        let is_read = |it: &Topic| {
+            it.absent >= self.needed
+                || !it.partitions.is_empty() && it.partitions.iter().all(is_read)
+        };
+        !self.is_empty() && !self.topics.values().all(is_read)
+    }
+
+    /// Takes high watermarks that were requested after all offsets so far were read. A topic has an
+    /// empty list if the source has deleted it, and `None` if it is unknown.
+    pub(crate) fn observe<'a>(&mut self, ends: impl Fn(&str) -> Option<&'a [Option<i64>]>) {
+        self.round += 1;
+        for topic in self.topics.values_mut() {
+            let Some(ends) = ends(&topic.name) else {
+                continue;
+            };
+            if ends.is_empty() {
+                topic.absent = self.round;
+            }
+            // A partition that did not exist in earlier rounds had no output then.
+            let new = Watermarks {
+                reached: topic.reached(),
+                ..Watermarks::default()
+            };
+            let count = ends.len().max(topic.partitions.len());
+            topic.partitions.resize(count, new);
+            for (partition, end) in topic.partitions.iter_mut().zip(ends) {
+                match (*end, partition.ahead.back_mut()) {
+                    (None, _) => {}
+                    (Some(0), _) => (partition.reached, partition.ahead) = (self.round, [].into()),
+                    (Some(end), Some(last)) if last.1 == end => last.0 = self.round,
+                    (Some(end), _) => {
+                        // The source may have lost records in an unclean election.
+                        partition.ahead.retain(|it| it.1 < end);
+                        push_bounded(&mut partition.ahead, (self.round, end), QUEUE_MAX);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Everything below `offset` is copied, and is in no transaction that a failover could abort.
+    pub(crate) fn copied(&mut self, key: TopicIdPartition, offset: i64) {
+        let topic = self.topics.get_mut(&key.topic_id);
+        let Some(partition) = topic.and_then(|it| it.partitions.get_mut(key.partition as usize))
+        else {
+            return;
+        };
+        while let Some((round, _)) = partition.ahead.pop_front_if(|it| it.1 <= offset) {
+            partition.reached = round;
+        }
+    }
+
+    /// Takes the offsets that may be written over those `here`. A group that has no offset there
+    /// and has waited for `patience` gets the log start, so that it does not begin at the end.
+    pub(crate) fn release(
+        &mut self,
+        rules: &OutputRules,
+        here: &GroupsHere,
+        patience: Duration,
+    ) -> Offsets {
+        let topics = self
+            .topics
+            .iter()
+            .map(|(id, it)| (it.reached(), id, &it.name));
+        let topics = topics.chain(self.awaited.iter().map(|name| (0, &Uuid::ZERO, name)));
+        let mut lagging = Vec::from_iter(topics.filter(|it| it.0 < self.needed));
+        lagging.sort_by_key(|it| (it.0, it.2));
+        let mut released = Offsets::new();
+        self.held.clear();
+        for (group, queues) in self.waiting.iter_mut().filter(|it| here.knows(it.0)) {
+            let stored = here
+                .groups
+                .get(group)
+                .into_iter()
+                .flat_map(|it| &it.offsets);
+            let stored = HashMap::<_, _>::from_iter(stored.map(|it| (plan::key(it), it)));
+            let outputs = rules.of(group);
+            let ruled = outputs.map(|outputs| {
+                let is_output = |name: &Str| outputs.iter().any(|it| it.matches(name));
+                lagging.iter().find(|it| is_output(it.2))
+            });
+            for (key, queue) in queues {
+                let other = || lagging.iter().find(|it| *it.1 != key.topic_id);
+                let slowest = ruled.unwrap_or_else(other);
+                let reached = slowest.map_or(Round::MAX, |it| it.0);
+                if let Some(offset) = take(queue, reached, stored.get(key).copied(), patience) {
+                    let offsets = released.entry(group.clone()).or_default();
+                    offsets.insert(*key, offset);
+                }
+                if let Some((oldest, slowest)) = queue.front().zip(slowest) {
+                    let held = (slowest.2.clone(), oldest.since);
+                    let entry = self.held.entry(group.clone()).or_insert(held);
+                    entry.1 = entry.1.min(oldest.since);
+                }
+            }
+        }
+        self.waiting.retain(|_, queues| {
+            queues.retain(|key, it| !it.is_empty() && self.topics.contains_key(&key.topic_id));
+            !queues.is_empty()
+        });
+        let queues = self.waiting.values().flat_map(BTreeMap::values);
+        self.len = queues.map(VecDeque::len).sum();
+        released
+    }
+
+    /// The groups that still waited at the last release: for which topic, and since when.
+    pub(crate) fn held(&self) -> &BTreeMap<Str, (Str, Instant)> {
+        &self.held
+    }
+}
+
+impl Waiting {
+    fn new(offset: GroupOffset, round: Round, is_fresh: bool) -> Waiting {
+        Waiting {
+            offset,
+            round,
+            since: Instant::now(),
+            is_fresh,
+        }
+    }
+}
+
+/// The offset to write for one partition, whose outputs have been copied up to round `reached`.
+fn take(
+    queue: &mut VecDeque<Waiting>,
+    reached: Round,
+    stored: Option<&StoredOffset>,
+    patience: Duration,
+) -> Option<GroupOffset> {
+    let newest = queue.back_mut()?;
+    let is_fresh = std::mem::take(&mut newest.is_fresh);
+    let synced = stored.filter(|it| it.mirrored && it.source_offset >= 0);
+    let in_force = stored
+        .map(|it| it.offset)
+        .max(synced.map(|it| it.source_offset));
+    if is_fresh && Some(newest.offset.offset) <= in_force {
+        return queue.drain(..).next_back().map(|it| it.offset);
+    }
+    let count = queue.partition_point(|it| it.round <= reached);
+    let ready = queue.drain(..count).next_back().map(|it| it.offset);
+    // A switchover may have synced a newer offset meanwhile.
+    let ready = ready.filter(|it| synced.is_none_or(|synced| it.offset >= synced.source_offset));
+    ready.or_else(|| match (stored, synced) {
+        (None, _) => (queue.front()?.since.elapsed() >= patience).then(|| GroupOffset {
+            offset: 0,
+            leader_epoch: -1,
+            metadata: Str::EMPTY,
+        }),
+        // The previous offset must not expire while the next one waits.
+        (_, Some(it)) if it.renewal_due => Some(GroupOffset {
+            offset: it.source_offset,
+            leader_epoch: it.source_leader_epoch,
+            metadata: it.metadata.clone(),
+        }),
+        _ => None,
+    })
+}
+
+#[cfg(test)]
+mod tests;
