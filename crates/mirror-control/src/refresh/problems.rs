@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use tarn_client::text_cut;
 use tarn_mirror_model::notice::{Cause, Notice, Subject, Visibility};
+use tarn_mirror_source::seam::SourceError;
 use tarn_wire::Str;
 
 use crate::history::{Event, EventKind};
@@ -46,6 +47,8 @@ pub(crate) struct Found {
     looked_at: Vec<Cause>,
     /// Settings of the source that by intent have no effect here, each with the reason.
     pub unused: BTreeMap<Str, String>,
+    /// The error of the first step that could not reach the source.
+    pub unreachable: Option<SourceError>,
 }
 
 impl Found {

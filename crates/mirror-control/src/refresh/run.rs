@@ -241,6 +241,12 @@ impl Refresher {
             found.complete(Cause::TopicConfigs);
             running.status.lock().wanted.clear();
         }
+        // A source that is lost during the refresh is one problem, not one for each step.
+        if let Some(error) = found.unreachable.take()
+            && matches!(source.reachability(), Reachability::Unreachable { .. })
+        {
+            return Err(error);
+        }
         running.status.lock().unused = std::mem::take(&mut found.unused);
         for cause in [Cause::RefreshStep, Cause::AclSync, Cause::InvalidConfig] {
             found.complete(cause);
@@ -489,10 +495,14 @@ impl Refresher {
 
 /// Notes a step that failed; true when it did not.
 fn step(found: &mut Found, name: &str, outcome: Result<(), SourceError>) -> bool {
-    if let Err(error) = &outcome {
-        found.note(step_cause(name), name, &error.to_string());
+    let Err(error) = outcome else {
+        return true;
+    };
+    found.note(step_cause(name), name, &error.to_string());
+    if error.is_unreachable() {
+        found.unreachable.get_or_insert(error);
     }
-    outcome.is_ok()
+    false
 }
 
 /// Reports configs that another release stored and this one cannot interpret.

@@ -269,6 +269,26 @@ async fn set_topic_config(world: &World, topic: &str, key: &str, value: &str) {
     assert_eq!(alter_of(world, (2, topic), key, value).await, (0, None));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_source_that_is_lost_during_a_refresh_is_one_notice() {
+    let dir = tempfile::tempdir().unwrap();
+    let (world, _) = mirrored(dir.path()).await;
+    world.plane.0.lock().down_at_configs = Some("connection refused".into());
+    let mut items = Vec::new();
+    for _ in 0..500 {
+        let mirrors = world.describe().await.mirrors.into_iter();
+        let notices = mirrors.flat_map(|mirror| mirror.notices);
+        let of_refresh = notices.filter(|notice| notice.kind == *"refresh");
+        items = of_refresh.map(|notice| notice.item.to_string()).collect();
+        if !items.is_empty() {
+            break;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+    assert_eq!(items, ["source"]);
+    world.stop().await;
+}
+
 /// A source that does not tell topic configs, keys that cannot be set, and topics that cannot join
 /// are told by describe, with since when.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

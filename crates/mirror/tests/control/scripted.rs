@@ -35,6 +35,8 @@ pub(crate) struct Script {
     pub(crate) quotas: BTreeMap<QuotaKey, f64>,
     pub(crate) group_configs: SourceGroupConfigs,
     pub(crate) down: Option<String>,
+    /// Becomes `down` when topic configs are requested, in the middle of a refresh.
+    pub(crate) down_at_configs: Option<String>,
     pub(crate) cluster_id: Option<Str>,
     pub(crate) loops: Vec<SourceMirror>,
     /// `None` = ready at once.
@@ -152,6 +154,10 @@ impl Source for Scripted {
         &self,
         names: Vec<Str>,
     ) -> BoxFuture<'_, Result<Vec<SourceTopicConfigs>, SourceError>> {
+        let dying = self.0.lock().down_at_configs.take();
+        if let Some(reason) = dying {
+            self.go_down(&reason);
+        }
         now(self.ask(|s| {
             let one = |n: &Str| SourceTopicConfigs {
                 name: n.clone(),
