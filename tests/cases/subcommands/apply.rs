@@ -236,7 +236,7 @@ fn the_documented_permissions_are_enough_and_a_file_can_correct_a_password() {
 
     log_in("super", "expired");
     await_output(0, "? sasl.jaas.config");
-    await_status(tarn, "source unreachable");
+    await_status(tarn, "cannot authenticate with the source");
     log_in("super", PASSWORD);
     list("topics: [team-a, team-b]");
     await_output(0, "+ topic team-b");

@@ -238,7 +238,9 @@ impl Loss {
             false => "A failover now loses",
         };
         Some(match lost {
-            0 if self.is_exact() => format!("Nothing is only at the source, as of {as_of}."),
+            0 if self.is_exact() => {
+                format!("Tarn has everything that the source had, as of {as_of}.")
+            }
             _ if self.is_exact() => format!("Only at the source: {loss}"),
             0 if self.unknown() > 0 => {
                 format!("{verb} nothing in the partitions whose loss is known, as of {as_of}.")

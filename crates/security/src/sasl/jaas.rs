@@ -168,7 +168,7 @@ mod tests {
         for password in ["", r#"a"b\c\"; \101 // '"#, "\u{e9}\n"] {
             let text = with_password(Mechanism::Plain, "u", password).unwrap();
             let read = options(&Properties::from_iter([(KEY, &*text)]), Mechanism::Plain);
-            assert_eq!(read.unwrap().get("password"), Some(password));
+            assert_eq!(read.unwrap().raw("password"), Some(password));
         }
     }
 }

@@ -65,7 +65,7 @@ fn writes_to_the_old_source_are_reported_as_a_split_brain() {
     mirror(source.port(), &tarn, &["idle", "t"], &[]);
     run(&tarn, "--remove --all-topics --wait", 0, &[]);
     await_output(&tarn, "--history --kind loss", |text| {
-        text.contains("0 of 2 partitions")
+        text.contains("(partitions: 2, unknown: 0)") && text.contains("Tarn has everything")
     });
     assert_eq!(gauge(), Some(0.0));
     write(source.port(), "t", 0, 7);

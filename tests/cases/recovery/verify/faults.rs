@@ -183,7 +183,7 @@ fn continuous_rounds_show_a_fault_while_it_is_there() {
         &["--continuous", "--interval", "200ms"],
         0,
     );
-    shows("--describe", "no difference in 1 partition(s); 10 batches");
+    shows("--describe", "no difference in 1 partition; 10 batches");
     let fault = Fault::new(&tarn.partition_dir(&topic, 0), size, "checksum");
     let text = "differs at offset 500: the batch does not match its checksum (destination)";
     shows("--describe", text);
