@@ -233,12 +233,7 @@ impl Refresher {
             self.check_fences(mirror, source, running).await;
         } else {
             state.missing_acls.clear();
-            // The coordinator tells them now.
-            found.complete(Cause::Quota);
-            found.complete(Cause::GroupConfigs);
-            found.complete(Cause::Acl);
-            found.complete(Cause::Unjoined);
-            found.complete(Cause::TopicConfigs);
+            leave_to_coordinator(&mut found);
             running.status.lock().wanted.clear();
         }
         // A source that is lost during the refresh is one problem, not one for each step.
@@ -491,6 +486,15 @@ impl Refresher {
             logged_ms: known.filter(|_| !is_news).map_or(now_ms, |k| k.logged_ms),
         });
     }
+}
+
+/// Clears the problems that only the mirror's coordinator reports.
+fn leave_to_coordinator(found: &mut Found) {
+    found.complete(Cause::Quota);
+    found.complete(Cause::GroupConfigs);
+    found.complete(Cause::Acl);
+    found.complete(Cause::Unjoined);
+    found.complete(Cause::TopicConfigs);
 }
 
 /// Notes a step that failed; true when it did not.
