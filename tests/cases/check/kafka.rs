@@ -5,6 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::json;
+use tarn_tests::cluster::SETTLE_LIMIT;
 use tarn_tests::driver::Cluster;
 use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
@@ -107,9 +108,11 @@ impl World {
         self.source.call("commit_offset", fields);
     }
 
-    /// Mirrors and verifies more topics.
-    fn add(&self, pattern: &str) {
-        self.tarn.add_topics("m", pattern);
+    /// Mirrors and verifies another topic.
+    fn add(&self, topic: &str) {
+        self.tarn.add_topics("m", topic);
+        self.tarn
+            .await_caught_up(&self.source, topic, 1, SETTLE_LIMIT);
         self.tool.ok("verify m");
     }
 }
@@ -450,6 +453,7 @@ fn a_healthy_mirror_of_an_old_kafka_has_no_warning() {
         );
         tarn.create_mirror("m", &kafka.bootstrap(), &[ANY_DISK]);
         tarn.add_topics("m", "orders");
+        tarn.await_caught_up(&source, "orders", 1, SETTLE_LIMIT);
         let tool = Tool(tarn.bootstrap());
         tool.ok("verify m");
         tool.expect("");
