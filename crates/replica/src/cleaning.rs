@@ -164,7 +164,9 @@ impl ReplicaManager {
     }
 
     fn clean_options(&self, partition: &Partition) -> CleanOptions {
-        partition.log().limit_cleaner(partition.compaction_limit());
+        partition
+            .log()
+            .limit_cleaner(partition.poll_compaction_limit());
         // Read before the ISR: the high watermark passes a replica only after it has left the ISR.
         let high_watermark = partition.high_watermark();
         let assignment = partition.assignment();

@@ -38,6 +38,7 @@ mod in_sync;
 mod isr;
 mod manager;
 mod mirror_append;
+mod mirror_hold;
 mod offsets;
 mod partition;
 mod produced;
@@ -61,7 +62,8 @@ pub use fetch::{FetchData, FetchParams, FetchRead, Isolation, Reader, ReplicaRea
 pub use guard::MirrorGuard;
 pub use isr::{IsrError, IsrProposal, IsrWriter};
 pub use manager::{Progress, ReplicaConfig, ReplicaManager};
-pub use mirror_append::{MirrorHold, PartitionMirrorAppend};
+pub use mirror_append::PartitionMirrorAppend;
+pub use mirror_hold::MirrorHold;
 pub use offsets::{
     EARLIEST_LOCAL_TIMESTAMP, EARLIEST_PENDING_UPLOAD_TIMESTAMP, EARLIEST_TIMESTAMP, EpochEnd,
     LATEST_TIERED_TIMESTAMP, LATEST_TIMESTAMP, ListedOffset, MAX_TIMESTAMP, must_look_up,

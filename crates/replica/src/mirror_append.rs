@@ -6,17 +6,13 @@
 //! syncer is told so that they are on disk within its bounds.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use tarn_log::{MirrorAppend, MirrorAppendInfo, MirrorBounds, PartitionLog};
+use tarn_log::{MirrorAppend, MirrorAppendInfo, MirrorBounds};
 use tarn_types::TimeMs;
-use tokio::time::Instant;
 
 use crate::disk;
 use crate::error::ReplicaError;
 use crate::partition::Partition;
-
-const PROVISIONAL_HOLD: Duration = Duration::from_secs(10);
 
 /// A verbatim append under way. Holds no lock; may live across awaits. Dropping it drops an
 /// unfinished batch.
@@ -28,100 +24,7 @@ pub struct PartitionMirrorAppend {
     end_offset: i64,
 }
 
-/// What a mirror partition must keep, so that a failover can still go back to a consistent point.
-#[derive(Clone, Copy, Debug)]
-pub struct MirrorHold {
-    /// Only records below this offset are compacted.
-    pub compact_below: i64,
-    /// The log start offset does not pass this offset.
-    pub delete_below: i64,
-    /// The hold ends by itself unless it is renewed.
-    pub until: Instant,
-}
-
-impl MirrorHold {
-    /// Holds are not stored. A log that is opened keeps everything until it can have been told.
-    pub(crate) fn provisional(log: &PartitionLog) -> Option<MirrorHold> {
-        (log.log_end_offset() > 0).then(|| MirrorHold {
-            compact_below: 0,
-            delete_below: 0,
-            until: Instant::now() + PROVISIONAL_HOLD,
-        })
-    }
-}
-
-/// For how long the cleaner has known of the transactions in a partition without a hold.
-#[derive(Debug, Default)]
-pub(crate) struct UnheldTransactions {
-    /// Those below this offset have had the time to get a hold.
-    waited_to: i64,
-    /// The end of later ones, and when the cleaner found them.
-    waiting: Option<(i64, Instant)>,
-}
-
-impl UnheldTransactions {
-    /// Notes that transactions end at `end`, and returns `waited_to`.
-    fn advance(&mut self, end: i64, now: Instant) -> i64 {
-        if let Some((end, _)) = self
-            .waiting
-            .take_if(|(_, found)| now >= *found + PROVISIONAL_HOLD)
-        {
-            self.waited_to = end;
-        }
-        if end > self.waited_to {
-            self.waiting.get_or_insert((end, now));
-        }
-        self.waited_to
-    }
-}
-
 impl Partition {
-    /// Replaces the hold of this replica.
-    pub fn set_mirror_hold(&self, hold: Option<MirrorHold>) {
-        *self.mirror_hold.lock() = hold;
-    }
-
-    /// Whether a hold keeps the log start offset below `offset`.
-    pub fn holds_records_below(&self, offset: i64) -> bool {
-        (self.mirror_hold()).is_some_and(|it| it.delete_below < offset)
-    }
-
-    /// Whether a hold keeps compaction from reaching `offset`.
-    pub fn holds_compaction_below(&self, offset: i64) -> bool {
-        (self.mirror_hold()).is_some_and(|it| it.compact_below < offset)
-    }
-
-    /// The offset from which the cleaner must leave the log as it is.
-    ///
-    /// A partition gets a hold only after the mirror's coordinator has scanned a transaction in it,
-    /// so the cleaner waits for that when it finds one.
-    pub fn compaction_limit(&self) -> i64 {
-        if let Some(hold) = self.mirror_hold() {
-            return hold.compact_below;
-        }
-        if self.membership().is_none_or(|member| member.stopped) {
-            return i64::MAX;
-        }
-        // Read first, so that a transaction which is appended now is beyond the limit.
-        let log_end = self.log().log_end_offset();
-        let transactional_end = self.log().transactional_end();
-        let waited_to = self
-            .unheld
-            .lock()
-            .advance(transactional_end, Instant::now());
-        if transactional_end <= waited_to {
-            log_end
-        } else {
-            waited_to
-        }
-    }
-
-    pub(crate) fn mirror_hold(&self) -> Option<MirrorHold> {
-        let hold = (*self.mirror_hold.lock())?;
-        let is_mirrored = self.membership().is_some_and(|it| !it.stopped);
-        (is_mirrored && Instant::now() < hold.until).then_some(hold)
-    }
-
     /// Begins a verbatim append at the log end, which must be `expected_offset`.
     pub fn mirror_append(
         self: &Arc<Self>,
@@ -236,19 +139,5 @@ impl Drop for PartitionMirrorAppend {
     fn drop(&mut self) {
         drop(self.append.take());
         self.partition.count_mirror_append(-1);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A log that is opened counts as transactional up to its end.
-    #[test]
-    fn a_transaction_after_an_earlier_wait_gets_its_own() {
-        let (mut unheld, start) = (UnheldTransactions::default(), Instant::now());
-        let mut at = |waits: u32, end| unheld.advance(end, start + waits * PROVISIONAL_HOLD);
-        assert_eq!([at(0, 100), at(1, 100), at(5, 100)], [0, 100, 100]);
-        assert_eq!([at(6, 120), at(7, 130), at(8, 130)], [100, 120, 130]);
     }
 }

@@ -47,7 +47,7 @@ use crate::disk;
 use crate::durability::Durability;
 use crate::error::ReplicaError;
 use crate::guard::{self, DatedGuard, MirrorGuard};
-use crate::mirror_append::{MirrorHold, UnheldTransactions};
+use crate::mirror_hold::{MirrorHold, RecentTransactions};
 use crate::purgatory::WatchList;
 use crate::role::Role;
 use crate::shared::Shared;
@@ -113,7 +113,7 @@ pub struct Partition {
     follower_watchers: WatchList,
     verifications: transactional::Verifications,
     pub(crate) mirror_hold: Mutex<Option<MirrorHold>>,
-    pub(crate) unheld: Mutex<UnheldTransactions>,
+    pub(crate) recent_transactions: Mutex<RecentTransactions>,
 }
 
 #[derive(Debug)]
@@ -183,7 +183,7 @@ impl Partition {
             follower_watchers: WatchList::new(directory),
             verifications: Default::default(),
             mirror_hold: Mutex::new(mirror_hold),
-            unheld: Mutex::default(),
+            recent_transactions: Mutex::default(),
         });
         partition.store_config(config);
         {

@@ -375,6 +375,9 @@ impl PartitionLog {
         // An empty batch can stand for transactional ones.
         if h.is_transactional() || h.record_count == 0 {
             self.note_transactional(h.next_offset());
+            if h.record_count > 0 && !h.is_control() {
+                (self.cleaner.new_transactions).fetch_min(h.base_offset, Ordering::AcqRel);
+            }
         }
         if !h.has_producer_id() && batch.control.is_none() {
             return Ok(());

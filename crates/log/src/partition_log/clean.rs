@@ -35,6 +35,8 @@ pub(super) struct CleanerState {
     pub(super) cleaned_to: AtomicI64,
     /// The cleaner leaves everything at or above alone.
     limit: AtomicI64,
+    /// See [`PartitionLog::take_new_transactions`]; `i64::MAX` if there are none.
+    pub(super) new_transactions: AtomicI64,
     /// When everything that the last run left to expire has expired, epoch milliseconds.
     delete_horizon: AtomicI64,
     /// The same for the tombstones under a hold, without the time that the hold adds.
@@ -48,6 +50,7 @@ impl Default for CleanerState {
         CleanerState {
             cleaned_to: AtomicI64::new(0),
             limit: AtomicI64::new(i64::MAX),
+            new_transactions: AtomicI64::new(i64::MAX),
             delete_horizon: AtomicI64::new(i64::MAX),
             held_delete_horizon: AtomicI64::new(i64::MAX),
             swapping: Mutex::new(()),
@@ -150,6 +153,12 @@ impl PartitionLog {
     /// Later runs of the cleaner neither change the records from `offset` on nor use their keys.
     pub fn limit_cleaner(&self, offset: i64) {
         self.cleaner.limit.store(offset, Ordering::Release);
+    }
+
+    /// The lowest offset at which transactional records were appended since the last call.
+    pub fn take_new_transactions(&self) -> Option<i64> {
+        let first = (self.cleaner.new_transactions).swap(i64::MAX, Ordering::AcqRel);
+        (first != i64::MAX).then_some(first)
     }
 
     fn is_cleaner_paused(&self) -> bool {

@@ -85,7 +85,7 @@ pub(super) fn hold(broker: &Broker, mirror: &str, holds: &[PartitionHold]) {
     let (image, until) = (broker.image(), Instant::now() + 2 * interval + HOLD_MARGIN);
     let holds = BTreeMap::from_iter(holds.iter().map(|it| {
         let hold = MirrorHold {
-            compact_below: it.compact_below,
+            compact_below: Some(it.compact_below).filter(|offset| *offset != i64::MAX),
             delete_below: it.delete_below,
             until,
         };

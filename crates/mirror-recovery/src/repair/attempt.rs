@@ -88,7 +88,7 @@ impl<'a> Attempt<'a> {
         if log.is_first_copy() && !self.partition.is_leader() && integrity != Integrity::Repaired {
             return self.set_integrity(integrity).await;
         }
-        if self.partition.holds_compaction_below(holes_end) {
+        if self.partition.poll_compaction_limit() < holes_end {
             return Err(RepairError::Held);
         }
         (self.show)("waiting for other repairs");
@@ -231,7 +231,7 @@ impl<'a> Attempt<'a> {
     /// A failover must not go back below a record that has replaced an older one.
     async fn await_consistent_point(&self, offset: i64) -> Result<(), RepairError> {
         let deadline = Instant::now() + STALL_MAX;
-        while self.partition.holds_compaction_below(offset) {
+        while self.partition.poll_compaction_limit() < offset {
             self.check_unchanged()?;
             if Instant::now() > deadline {
                 return Err(RepairError::Held);

@@ -103,7 +103,7 @@ mod tests {
         world.partition.push(id, &bytes.concat()).unwrap();
         drop(world.partition.take_own_append(id));
         world.partition.local.set_mirror_hold(Some(MirrorHold {
-            compact_below: 0,
+            compact_below: Some(0),
             delete_below,
             until: Instant::now() + Duration::from_secs(600),
         }));

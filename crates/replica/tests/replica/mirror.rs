@@ -150,32 +150,60 @@ async fn cuts_move_the_high_watermark_back_and_are_refused_on_ordinary_topics() 
     assert_eq!(partition.mirror_advance_log_start(51).expect("stays"), 52);
 }
 
+fn transaction_at(offset: i64) -> Vec<u8> {
+    let builder = tarn_records::BatchBuilder::new().base_offset(offset);
+    let mut builder = builder
+        .leader_epoch(0)
+        .producer(offset, 0, 0)
+        .transactional();
+    builder.add(NOW, Some(b"key"), Some(b"value"), &[]);
+    builder.build().expect("builds").to_vec()
+}
+
+fn hold(compact_below: Option<i64>) -> tarn_replica::MirrorHold {
+    tarn_replica::MirrorHold {
+        compact_below,
+        delete_below: 0,
+        until: tokio::time::Instant::now() + Duration::from_secs(600),
+    }
+}
+
 #[tokio::test]
 async fn the_cleaner_waits_for_the_hold_of_a_first_transaction() {
     let mut world = World::new().await;
     let partition = world.topic("t").await;
     world.join_mirror("t", false, 10).await;
     mirror(&partition, &source_batch(0, 0, 3));
-    assert_eq!(partition.compaction_limit(), 3);
+    assert_eq!(partition.poll_compaction_limit(), 3);
 
-    let transaction = tarn_records::BatchBuilder::new().base_offset(3);
-    let mut transaction = transaction
-        .leader_epoch(0)
-        .producer(7, 0, 0)
-        .transactional();
-    transaction.add(NOW, Some(b"key"), Some(b"value"), &[]);
-    mirror(&partition, &transaction.build().expect("builds"));
-    assert_eq!(partition.compaction_limit(), 0);
-    // A list of holds that was made before the transaction was scanned.
+    mirror(&partition, &transaction_at(3));
+    assert_eq!(partition.poll_compaction_limit(), 3);
+    // Lists of holds that were made before the transaction was scanned.
     partition.set_mirror_hold(None);
-    assert_eq!(partition.compaction_limit(), 0);
+    assert_eq!(partition.poll_compaction_limit(), 3);
+    partition.set_mirror_hold(Some(hold(None)));
+    assert_eq!(partition.poll_compaction_limit(), 3);
 
-    partition.set_mirror_hold(Some(tarn_replica::MirrorHold {
-        compact_below: 3,
-        delete_below: 0,
-        until: tokio::time::Instant::now() + Duration::from_secs(600),
-    }));
-    assert_eq!(partition.compaction_limit(), 3);
+    partition.set_mirror_hold(Some(hold(Some(4))));
+    assert_eq!(partition.poll_compaction_limit(), 4);
     world.join_mirror("t", true, 11).await;
-    assert_eq!(partition.compaction_limit(), i64::MAX);
+    assert_eq!(partition.poll_compaction_limit(), i64::MAX);
+}
+
+#[tokio::test]
+async fn a_transaction_at_truncated_offsets_waits_for_its_own_hold() {
+    let mut world = World::new().await;
+    let partition = world.topic("t").await;
+    world.join_mirror("t", false, 10).await;
+    mirror(&partition, &source_batch(0, 0, 3));
+    mirror(&partition, &transaction_at(30));
+    assert_eq!(partition.poll_compaction_limit(), 30);
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(10)).await;
+    tokio::time::resume();
+    assert_eq!(partition.poll_compaction_limit(), 31);
+
+    partition.mirror_truncate_to(3).expect("truncates");
+    mirror(&partition, &transaction_at(5));
+    assert_eq!(partition.poll_compaction_limit(), 5);
 }
