@@ -1,17 +1,10 @@
 //! Turns the error codes of a cluster into an [`AdminError`], with the exception names that Kafka's
 //! tools print and the meaning of codes that come without a message.
 
+use tarn_mirror_model::older_peers::{Meaning, Text, interpret};
 use tarn_wire::{ErrorCode, Outcome, ProtocolRevision, Str};
 
 use crate::error::AdminError;
-
-/// Prefixes of the texts that are printed without the name of an exception in front.
-const PRINTED_ALONE: [&str; 4] = [
-    "Cannot reach the source of mirror '",
-    "No topics matching pattern '",
-    "Invalid topic pattern '",
-    "No matching topics",
-];
 
 /// The first error code whose meaning depends on the revision.
 const FIRST_MIRROR_CODE: i16 = 134;
@@ -19,9 +12,8 @@ const FIRST_MIRROR_CODE: i16 = 134;
 /// The error for a code and the message that the broker sent with it.
 pub(crate) fn rejection(revision: ProtocolRevision, code: i16, text: Option<&Str>) -> AdminError {
     let message = topic_text(revision, code, text);
-    let is_alone = text.is_some_and(|text| {
-        PRINTED_ALONE.iter().any(|p| text.starts_with(p)) || is_unknown_mirror(text)
-    });
+    let is_alone =
+        text.and_then(|text| interpret(Text::Error(text))) == Some(Meaning::WholeMessage);
     AdminError::Rejected {
         code: ErrorCode(code),
         message,
@@ -47,10 +39,6 @@ pub(crate) fn topic_text(revision: ProtocolRevision, code: i16, text: Option<&St
         .filter(|t| !t.is_empty())
         .unwrap_or_else(|| meaning(revision, code))
         .to_owned()
-}
-
-fn is_unknown_mirror(text: &str) -> bool {
-    text.starts_with("Mirror '") && text.ends_with("' not found")
 }
 
 /// Whether a code says that the mirror does not exist.

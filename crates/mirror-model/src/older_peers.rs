@@ -34,27 +34,47 @@ pub enum Meaning {
     HeldGroups,
     /// The broker does not know the action of a promote or a drill.
     UnknownAction,
+    /// The scripts print it without the name of an exception. KIP-1279 has no field for that.
+    WholeMessage,
 }
+
+const WHOLE_MESSAGES: [&str; 4] = [
+    "Cannot reach the source of mirror '",
+    "No topics matching pattern '",
+    "Invalid topic pattern '",
+    "No matching topics",
+];
 
 /// `None` if the text has no known meaning.
 pub fn interpret(text: Text<'_>) -> Option<Meaning> {
-    let notice = match text {
-        Text::Notice(notice) => notice,
+    match text {
+        Text::Notice(notice) => interpret_notice(notice),
         Text::PartitionError(text) if text.starts_with("source unreachable: ") => {
-            let fault = match text.contains("authentication with ") {
-                true => ConnectFault::Rejected,
-                false => ConnectFault::NoResponse,
-            };
-            return Some(Meaning::SourceFault(fault));
+            Some(Meaning::SourceFault(fault(text)))
         }
         Text::Finding(text) if text.starts_with("Groups (waiting for ") => {
-            return Some(Meaning::HeldGroups);
+            Some(Meaning::HeldGroups)
         }
-        Text::Error(text) if text.contains("unknown action") => {
-            return Some(Meaning::UnknownAction);
+        Text::Error(text) if text.contains("unknown action") => Some(Meaning::UnknownAction),
+        Text::Error(text)
+            if WHOLE_MESSAGES.iter().any(|start| text.starts_with(start))
+                || text.starts_with("Mirror '") && text.ends_with("' not found") =>
+        {
+            Some(Meaning::WholeMessage)
         }
-        _ => return None,
-    };
+        _ => None,
+    }
+}
+
+fn fault(text: &str) -> ConnectFault {
+    if text.contains("authentication with ") || text.contains("TLS with ") {
+        ConnectFault::Rejected
+    } else {
+        ConnectFault::NoResponse
+    }
+}
+
+fn interpret_notice(notice: &MirrorNotice) -> Option<Meaning> {
     let item = notice.item.as_str();
     let topic = |cause| (cause, Subject::Topic(item.into()));
     let part = |cause| (cause, Subject::Mirror(item.into()));
@@ -63,7 +83,10 @@ pub fn interpret(text: Text<'_>) -> Option<Meaning> {
         Some((cause, Subject::Partition(topic.into(), index.parse().ok()?)))
     };
     let (cause, subject) = match notice.kind.as_str() {
-        "refresh" if item == "source" => part(Cause::SourceUnreachable),
+        "refresh" if item == "source" => match fault(&notice.text) {
+            ConnectFault::Rejected => part(Cause::SourceRejects),
+            _ => part(Cause::SourceUnreachable),
+        },
         "refresh" if item == "ACLs" => part(Cause::AclSync),
         "refresh" if item.contains('.') => part(Cause::InvalidConfig),
         "refresh" => part(Cause::RefreshStep),
@@ -181,6 +204,22 @@ mod tests {
         let dead = "source unreachable: cannot connect to bootstrap address k:1";
         assert_eq!(fault(dead), Some(ConnectFault::NoResponse));
         assert_eq!(fault("the partition has no leader"), None);
+
+        let untrusted = "source unreachable: TLS with k:1 failed: the certificate is not trusted";
+        assert_eq!(fault(untrusted), Some(ConnectFault::Rejected));
+        for (text, cause) in [
+            (rejected, Cause::SourceRejects),
+            (untrusted, Cause::SourceRejects),
+            (dead, Cause::SourceUnreachable),
+        ] {
+            let refresh = MirrorNotice {
+                kind: "refresh".into(),
+                item: "source".into(),
+                text: text.into(),
+                ..Default::default()
+            };
+            assert_eq!(notice(&refresh).cause, cause);
+        }
     }
 
     #[test]
