@@ -60,6 +60,13 @@ impl Found {
         }
     }
 
+    /// Keeps the error of a step, if it is the first that could not reach the source.
+    pub(crate) fn note_unreachable(&mut self, error: SourceError) {
+        if error.is_unreachable() {
+            self.unreachable.get_or_insert(error);
+        }
+    }
+
     /// This kind was checked completely: problems that were not noted are over.
     pub(crate) fn complete(&mut self, kind: Cause) {
         self.looked_at.push(kind);

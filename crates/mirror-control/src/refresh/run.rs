@@ -281,15 +281,12 @@ impl Refresher {
         // Not a failed step, which would block a promote.
         let synced = self.sync_group_configs(mirror, source, config, found);
         if let Err(error) = ask::within(STEP_MS_MAX, synced).await {
-            // A source that is lost during this step is reported as such, not as a config problem.
-            if error.is_unreachable() && source.reachability() != Reachability::Reachable {
-                return;
-            }
             found.note(
                 Cause::GroupConfigs,
                 group_configs::ITEM,
                 &format!("not copied: {error}"),
             );
+            found.note_unreachable(error);
         }
         found.complete(Cause::GroupConfigs);
     }
@@ -503,9 +500,7 @@ fn step(found: &mut Found, name: &str, outcome: Result<(), SourceError>) -> bool
         return true;
     };
     found.note(step_cause(name), name, &error.to_string());
-    if error.is_unreachable() {
-        found.unreachable.get_or_insert(error);
-    }
+    found.note_unreachable(error);
     false
 }
 
