@@ -36,6 +36,7 @@ use tarn_security::acl::Operation::Describe;
 use tarn_security::acl::{Resource, Rights};
 use tarn_wire::Str;
 use tarn_wire::messages::{CheckMirrorRequest, CheckMirrorResponse};
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -85,7 +86,11 @@ pub struct Checks {
 }
 
 impl Checks {
-    pub(crate) fn start(readiness: Arc<Readiness>, history: Arc<HistoryLog>) -> Arc<Checks> {
+    pub(crate) fn start(
+        readiness: Arc<Readiness>,
+        history: Arc<HistoryLog>,
+        threads: &Handle,
+    ) -> Arc<Checks> {
         let checks = Arc::new(Checks {
             broker: readiness.broker.clone(),
             results: readiness.verifier.store_results(history),
@@ -95,9 +100,9 @@ impl Checks {
             requested: Semaphore::new(REQUESTED_MAX),
             configs_changed: Notify::new(),
         });
-        let (own, threads) = (checks.clone(), checks.readiness.describer.data.threads());
+        let own = checks.clone();
         let run = move |task| own.clone().run_periodically(task);
-        checks.broker.tasks.start("check", None, &threads, run);
+        checks.broker.tasks.start("check", None, threads, run);
         checks
     }
 
@@ -139,7 +144,7 @@ impl Checks {
     }
 
     fn is_coordinator(&self, mirror: &str) -> bool {
-        self.readiness.describer.store.is_name_coordinator(mirror)
+        self.readiness.store.is_name_coordinator(mirror)
     }
 
     /// What all brokers report about copied records that are beyond their local retention.
@@ -181,7 +186,7 @@ impl Checks {
             return Ok(response);
         }
         // Without a coordinator this broker runs the check, which then reports that.
-        let store = &self.readiness.describer.store;
+        let store = &self.readiness.store;
         match store.name_coordinator(&self.broker.image(), mirror) {
             Some(node) if node != self.broker.id() => {
                 let asked = self.ask_broker(node, mirror, &settings).await;

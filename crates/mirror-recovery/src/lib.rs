@@ -120,6 +120,9 @@ impl Recovery {
         let verifier = new_verifier(describer, events);
         let readiness = Arc::new(Readiness {
             broker: broker.clone(),
+            store: store.clone(),
+            life: life.clone(),
+            refresher: refresher.clone(),
             describer: describer.clone(),
             losses: losses.clone(),
             groups: groups.clone(),
@@ -132,7 +135,7 @@ impl Recovery {
             groups: groups.clone(),
             losses: losses.clone(),
         }));
-        let checks = Checks::start(readiness.clone(), history.clone());
+        let checks = Checks::start(readiness.clone(), history.clone(), &data.threads());
         let promotions = Promotions::start(
             store.clone(),
             events.clone(),

@@ -23,9 +23,13 @@ use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::commands::consistent;
 use tarn_mirror_control::describe::{DescribedPartition, Describer};
 use tarn_mirror_control::error::MirrorError;
+use tarn_mirror_control::lifecycle::LifeCycle;
+use tarn_mirror_control::refresh::Refresher;
+use tarn_mirror_control::store::StateStore;
 use tarn_mirror_control::store::table::StateKey;
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::state::MirrorState;
+use tarn_mirror_source::seam::DataPlane;
 use tarn_mirror_source::seam::FetchProgress;
 use tarn_types::TimeMs;
 use tarn_types::topics::MIRROR_SOURCE_ENDS;
@@ -49,6 +53,10 @@ struct Tracked {
 /// Source ends and failovers of the partitions led here.
 pub struct Losses {
     broker: Arc<Broker>,
+    store: StateStore,
+    data: Arc<dyn DataPlane>,
+    life: Arc<LifeCycle>,
+    refresher: Arc<Refresher>,
     describer: Arc<Describer>,
     groups: Arc<GroupSync>,
     history: Arc<HistoryLog>,
@@ -76,6 +84,10 @@ impl Losses {
         );
         let losses = Arc::new(Losses {
             broker,
+            store: describer.store.clone(),
+            data: describer.data.clone(),
+            life: describer.life.clone(),
+            refresher: describer.refresher.clone(),
             describer,
             groups,
             history,
@@ -83,7 +95,7 @@ impl Losses {
             runtime,
             partitions: Mutex::default(),
         });
-        let (own, threads) = (losses.clone(), losses.describer.data.threads());
+        let (own, threads) = (losses.clone(), losses.data.threads());
         losses
             .broker
             .tasks
@@ -205,7 +217,7 @@ fn log_of(losses: &Losses, of: &MirrorPartition) -> Option<Arc<PartitionLog>> {
 
 /// Takes over what the fetcher has heard. Returns whether the partition is known to be caught up.
 fn take_progress(losses: &Losses, partition: &MirrorPartition) -> bool {
-    let Some(progress) = losses.describer.data.progress(partition) else {
+    let Some(progress) = losses.data.progress(partition) else {
         return false;
     };
     let Some((end, at_ms)) = progress.source_high_watermark.zip(progress.source_end_ms) else {
@@ -286,7 +298,7 @@ async fn recover_failovers(losses: &Losses, led: &[Led]) {
         partition: it.partition.partition,
     };
     let keys = lacking.iter().map(key).collect();
-    let states = losses.describer.store.read(keys).await;
+    let states = losses.store.read(keys).await;
     for (it, state) in lacking.into_iter().zip(states) {
         let Ok(state) = state else { continue };
         let record = state.map(|state| state.record);

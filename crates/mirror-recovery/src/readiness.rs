@@ -10,7 +10,10 @@ use tarn_mirror_control::access::need;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::describe::Describer;
 use tarn_mirror_control::error::MirrorError;
+use tarn_mirror_control::lifecycle::LifeCycle;
+use tarn_mirror_control::refresh::Refresher;
 use tarn_mirror_control::revision::Caller;
+use tarn_mirror_control::store::StateStore;
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::notice::{Cause, Notice, Subject};
 use tarn_mirror_model::promotion::fence;
@@ -47,6 +50,9 @@ pub(crate) fn failover_finding(notice: &Notice) -> Option<Finding> {
 pub struct Readiness {
     /// This broker.
     pub broker: Arc<Broker>,
+    pub(crate) store: StateStore,
+    pub(crate) life: Arc<LifeCycle>,
+    pub(crate) refresher: Arc<Refresher>,
     /// Reports the problems of the refresh.
     pub describer: Arc<Describer>,
     /// Reports the loss, and writes at the source after a failover.
@@ -72,7 +78,7 @@ impl Readiness {
         notices.extend(self.points.notices(mirror));
         notices.extend(self.repairs.notices(mirror));
         notices.extend(self.verifier.notices(mirror));
-        let fences = self.describer.refresher.fences(mirror).into_iter();
+        let fences = self.refresher.fences(mirror).into_iter();
         notices.extend(fences.map(|(topic, text)| Notice::of_topic(Cause::Fence, &topic, text)));
         notices.extend(crate::failback::notices(&self.broker, mirror));
         let tasks = self.broker.tasks.running();
@@ -154,11 +160,11 @@ impl Readiness {
     ) -> Vec<Finding> {
         let image = self.broker.image();
         let has_active = topics.iter().any(|topic| is_active(&image, topic));
-        if !has_active || !self.describer.store.is_name_coordinator(mirror) {
+        if !has_active || !self.store.is_name_coordinator(mirror) {
             return Vec::new();
         }
         if !wait.is_zero()
-            && let Some(source) = self.describer.refresher.source(mirror)
+            && let Some(source) = self.refresher.source(mirror)
         {
             self.configs
                 .read_source(mirror, &*source, topics, wait)
@@ -175,12 +181,12 @@ impl Readiness {
         topics: &BTreeSet<Str>,
         wait: Duration,
     ) -> Vec<Finding> {
-        let (describer, mirror, topics) = (self.describer.clone(), mirror.detach(), topics.clone());
+        let (broker, life) = (self.broker.clone(), self.life.clone());
+        let (mirror, topics) = (mirror.detach(), topics.clone());
         let read = blocking(move || {
-            let (broker, truncations) = (&describer.broker, &describer.life.truncations);
-            let mut findings = outlook::expiring_records(broker, &mirror, &topics);
+            let mut findings = outlook::expiring_records(&broker, &mirror, &topics);
             if !wait.is_zero() {
-                let lack = outlook::lack_of_room(broker, truncations, &mirror, &topics);
+                let lack = outlook::lack_of_room(&broker, &life.truncations, &mirror, &topics);
                 findings.extend(lack.map(|text| Finding::warning(FindingKind::Other, text)));
             }
             findings

@@ -47,7 +47,7 @@ impl Checks {
         source_wait: Duration,
     ) -> Result<Facts, MirrorError> {
         let (broker, groups) = (&self.broker, &self.readiness.groups);
-        let source = self.readiness.describer.refresher.source(mirror);
+        let source = self.readiness.refresher.source(mirror);
         let source = source.ok_or_else(|| unavailable("this broker has not loaded the mirror"))?;
         let mirrored = mirrored_topics(&broker.image(), mirror);
         let known = self.mirrors.lock().get(mirror).map(|it| it.survey.clone());
@@ -183,9 +183,10 @@ impl Checks {
         let mut items = local::disks(id, dirs, settings);
         let (broker, name) = (self.broker.clone(), mirror.clone());
         items.push(blocking(move || local::transactions(&broker, &name)).await);
-        let (describer, name) = (self.readiness.describer.clone(), mirror.clone());
-        items.extend(blocking(move || local::logs(&describer, &name)).await);
-        let source = self.readiness.describer.refresher.source(mirror);
+        let (readiness, name) = (self.readiness.clone(), mirror.clone());
+        items
+            .extend(blocking(move || local::logs(&readiness.broker, &readiness.life, &name)).await);
+        let source = self.readiness.refresher.source(mirror);
         let client = source.and_then(|it| it.certificate_expires_at_secs());
         let listeners = listeners.into_iter();
         let certificates = listeners

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tarn_metadata::{DesiredState, TopicImage};
 use tarn_mirror_control::broker::Broker;
-use tarn_mirror_control::describe::Describer;
+use tarn_mirror_control::lifecycle::LifeCycle;
 use tarn_mirror_control::replicas::led_by;
 use tarn_mirror_model::config::check::CheckSettings;
 use tarn_mirror_model::findings::{Finding, FindingKind};
@@ -124,8 +124,8 @@ pub(super) fn transactions(broker: &Broker, mirror: &str) -> MirrorCheckItem {
 }
 
 /// What a failover would do to the logs that this broker leads. Blocks on disk.
-pub(super) fn logs(describer: &Describer, mirror: &str) -> Vec<MirrorCheckItem> {
-    let (broker, image) = (&describer.broker, describer.broker.image());
+pub(super) fn logs(broker: &Broker, life: &LifeCycle, mirror: &str) -> Vec<MirrorCheckItem> {
+    let image = broker.image();
     let topics = mirrored_topics(&image, mirror);
     let mut items = Vec::new();
     for finding in outlook::expiring_records(broker, mirror, &topics) {
@@ -140,7 +140,7 @@ pub(super) fn logs(describer: &Describer, mirror: &str) -> Vec<MirrorCheckItem> 
         };
         items.push(problem.to_wire(finding.topic.as_ref(), finding.text));
     }
-    let lack = outlook::lack_of_room(broker, &describer.life.truncations, mirror, &topics);
+    let lack = outlook::lack_of_room(broker, &life.truncations, mirror, &topics);
     items.extend(lack.map(|text| NO_ROOM.to_wire(None, text)));
     items
 }

@@ -78,12 +78,8 @@ pub(super) fn with_rows(
 /// coordinator, and if the source does not respond within `wait`.
 pub(super) async fn topics(losses: &Losses, mirror: &str, wait: Duration) -> Vec<Str> {
     let find = async {
-        let is_asked = !wait.is_zero() && losses.describer.store.is_name_coordinator(mirror);
-        let source = losses
-            .describer
-            .refresher
-            .source(mirror)
-            .filter(|_| is_asked)?;
+        let is_asked = !wait.is_zero() && losses.store.is_name_coordinator(mirror);
+        let source = losses.refresher.source(mirror).filter(|_| is_asked)?;
         let config = losses.broker.config(mirror);
         let _compiled = config.prepare_patterns().await;
         let (include, exclude) = config.topic_patterns().ok().filter(|it| !it.0.is_empty())?;
@@ -103,7 +99,7 @@ pub(super) async fn notes(losses: &Losses, mirror: &Str) -> Vec<Str> {
     const NOTES_MAX: usize = 100;
     let config = losses.broker.config(mirror);
     let mut notices = losses.describer.notices(mirror);
-    if !config.topic_lists().0.is_empty() && !losses.describer.store.is_name_coordinator(mirror) {
+    if !config.topic_lists().0.is_empty() && !losses.store.is_name_coordinator(mirror) {
         let mut others = losses
             .describer
             .ask_others(std::slice::from_ref(mirror))

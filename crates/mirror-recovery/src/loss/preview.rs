@@ -41,7 +41,7 @@ impl Losses {
             rounds::ask_source(losses, &led, wait),
             tokio::time::timeout(wait.max(PEERS_WAIT_MIN), load(losses, &led)),
         );
-        let statuses = self.describer.life.statuses(mirror).into_iter();
+        let statuses = self.life.statuses(mirror).into_iter();
         let records: BTreeMap<_, _> = statuses
             .filter_map(|it| Some((it.partition.key(), it.record?)))
             .collect();
@@ -76,7 +76,7 @@ impl Losses {
         let mut answer = table::table(&rows, counts.collect(), losses.broker.now_ms());
         answer.notes.extend(skipped);
         if let Err(error) = fresh {
-            let source = losses.describer.refresher.source(mirror);
+            let source = losses.refresher.source(mirror);
             let note = match source.map(|source| source.reachability()) {
                 Some(Reachability::Unreachable {
                     fault: ConnectFault::Credentials | ConnectFault::Rejected,
@@ -115,7 +115,7 @@ fn row(
         let mirrored = match state {
             Stopped => record.last_mirror_offset,
             // An earlier leader may have appended markers.
-            Stopping if losses.describer.data.progress(partition).is_none() => None,
+            Stopping if losses.data.progress(partition).is_none() => None,
             _ => stop_point::decide(record, None, log.log_end_offset()).last_mirror_offset,
         };
         mirrored.unwrap_or(-1)

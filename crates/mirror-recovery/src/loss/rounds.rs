@@ -64,13 +64,10 @@ struct Activity(i64, Vec<([u64; 3], bool)>);
 
 impl Activity {
     fn of(losses: &Losses) -> Activity {
-        let (image, describer) = (losses.broker.image(), &losses.describer);
+        let image = losses.broker.image();
         let mirrors = image.mirrors().map(|(mirror, _)| {
-            let counters = describer.data.counters(mirror).unwrap_or_default();
-            let reachability = describer
-                .refresher
-                .source(mirror)
-                .map(|it| it.reachability());
+            let counters = losses.data.counters(mirror).unwrap_or_default();
+            let reachability = losses.refresher.source(mirror).map(|it| it.reachability());
             let is_reachable = reachability == Some(Reachability::Reachable);
             let counts = [&counters.bytes, &counters.errors, &counters.changes];
             (counts.map(Counter::get), is_reachable)
@@ -303,7 +300,6 @@ fn due(losses: &Losses, mirror: &str, led: &[Led], stale: Duration) -> Vec<Led> 
     let now_ms = losses.broker.now_ms();
     // While anything is mirrored, the refresh finds out when the source is back.
     let reachability = losses
-        .describer
         .refresher
         .source(mirror)
         .map(|source| source.reachability());
@@ -366,7 +362,7 @@ pub(super) async fn ask_source(
 ) -> Result<BTreeMap<MirrorPartition, Known>, SourceError> {
     let source = led
         .first()
-        .and_then(|it| losses.describer.refresher.source(&it.partition.mirror));
+        .and_then(|it| losses.refresher.source(&it.partition.mirror));
     let Some(source) = source.filter(|_| !wait.is_zero()) else {
         return Ok(BTreeMap::new());
     };

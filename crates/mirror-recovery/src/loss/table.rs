@@ -55,7 +55,7 @@ pub(super) fn failover_row(known: &Known, state: MirrorState) -> Row {
 
 /// The offsets that the source has before the start of the copy.
 fn left_out(losses: &Losses, of: &MirrorPartition) -> Option<Range<i64>> {
-    let progress = losses.describer.data.progress(of);
+    let progress = losses.data.progress(of);
     let assumed = || assumed_source_start(&losses.broker.image(), &of.mirror);
     let start = progress
         .and_then(|it| it.source_log_start)
