@@ -18,9 +18,9 @@ use tarn_tests::cluster::TarnCluster;
 use tarn_tests::driver::Cluster;
 use tarn_tests::jars::{self, KAFKA_CURRENT, Logging};
 use tarn_tests::kafka::Kafka;
+use tarn_tests::link::Link;
 use tarn_tests::ports::free_port;
 use tarn_tests::process::{Process, Scratch};
-use tarn_tests::proxy::Switch;
 use tarn_tests::raw::RawClient;
 use tarn_tests::wait;
 
@@ -159,10 +159,7 @@ fn applications_continue_with_exact_results_after_a_failover() {
     ];
     tarn.node(1).create_mirror("m", &there.bootstrap, &mirror);
     let port = free_port();
-    let (switch, moving) = (
-        Switch::start(port, kafka.port()),
-        format!("127.0.0.1:{port}"),
-    );
+    let (switch, moving) = (Link::start(port, kafka.port()), format!("127.0.0.1:{port}"));
     let (mut restarted, mut running) = (restarted(), running());
     let all = [&restarted[..], &running].concat();
     all.iter().for_each(|it| it.prepare(&there));

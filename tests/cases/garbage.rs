@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tarn_tests::kafka::Kafka;
+use tarn_tests::librdkafka;
+use tarn_tests::link::Recorder;
 use tarn_tests::ports::free_port;
 use tarn_tests::raw::{self, PLAIN, RawClient, Topic};
 use tarn_tests::tarn::Tarn;
-use tarn_tests::{librdkafka, proxy};
 
 use crate::fixture::{SOON, sample_topic};
 
@@ -126,7 +127,7 @@ fn absurd_lengths_at_every_position_of_real_requests_harm_nobody() {
     let relay_port = free_port();
     let advertised = format!("PLAINTEXT://127.0.0.1:{relay_port}");
     let mut tarn = Tarn::start_with(&[("advertised.listeners", &advertised)]);
-    let frames = proxy::relay(relay_port, tarn.port());
+    let frames = Recorder::start(relay_port, tarn.port(), Duration::ZERO);
     let mut requests = one_of_each(record_real_requests(&tarn, relay_port, &frames));
     requests.sort();
     let mut bystander = Bystander::new(&tarn);
@@ -171,7 +172,7 @@ fn absurd_lengths_at_every_position_of_real_requests_harm_nobody() {
 }
 
 /// What Java's and librdkafka's clients and the mirror tools send for a bit of everything.
-fn record_real_requests(tarn: &Tarn, relay_port: u16, frames: &proxy::Frames) -> Vec<Vec<u8>> {
+fn record_real_requests(tarn: &Tarn, relay_port: u16, frames: &Recorder) -> Vec<Vec<u8>> {
     let source = Kafka::shared();
     let topic = sample_topic(source, "storm", 1, 3);
     let bootstrap = format!("127.0.0.1:{relay_port}");

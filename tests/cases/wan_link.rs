@@ -8,8 +8,8 @@ use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use serde_json::json;
 use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
+use tarn_tests::link::Recorder;
 use tarn_tests::ports::free_port;
-use tarn_tests::proxy;
 use tarn_tests::raw::{self, RawClient, Topic};
 use tarn_tests::tarn::Tarn;
 
@@ -31,7 +31,7 @@ fn over_a_wan_link_fetches_are_pipelined_and_the_copy_is_exact() {
     let port = free_port();
     let advertised = format!("PLAINTEXT://127.0.0.1:{port}");
     let source = Kafka::start_with(KAFKA_CURRENT, &[("advertised.listeners", &advertised)]);
-    let frames = proxy::far_relay(port, source.port(), DELAY);
+    let frames = Recorder::start(port, source.port(), DELAY);
     source.cluster().create_topic(TOPIC, 1, json!({}));
     let mut client = RawClient::connect(source.port()).expect("source");
     for record_bytes in [20_000, 500, 20_000, 5_000] {

@@ -200,18 +200,12 @@ fn files(dir: &Path) -> Vec<(PathBuf, u64)> {
 
 /// Has some of the last pages of each file written to the device, as a kernel does at any time.
 fn write_some_pages(dir: &Path, seed: u64) {
-    let mut state = seed;
-    let mut chance = || {
-        state = state
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        state >> 62
-    };
+    let mut random = tarn_model::Random(seed);
     for (path, size) in files(dir) {
         let Ok(file) = File::open(path) else { continue };
         let last = size / PAGE;
         for page in last.saturating_sub(16)..=last {
-            if chance() != 0 {
+            if random.below(4) != 0 {
                 continue;
             }
             // Advice to forget a page has it written first.

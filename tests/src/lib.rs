@@ -24,7 +24,6 @@ pub mod pki;
 pub mod ports;
 pub mod process;
 pub mod prometheus;
-pub mod proxy;
 pub mod raw;
 pub mod records;
 pub mod sasl;

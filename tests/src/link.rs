@@ -1,10 +1,15 @@
-//! A TCP relay in front of a broker that can delay responses, and fail as a dead broker does.
+//! A TCP relay in front of a broker. It can delay responses, fail as a dead broker does, move to
+//! another broker, and record or change the frames that it relays.
 
-use std::io::{Read, Write};
+use std::collections::BTreeMap;
+use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
+
+/// The longest request that is recorded. Bulk data is only relayed.
+const RECORDED_BYTES_MAX: usize = 4096;
 
 /// What a link does with its connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,16 +22,39 @@ pub enum Condition {
     Silent,
 }
 
+/// Which frames.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// From the client.
+    Requests,
+    /// From the broker.
+    Responses,
+}
+
+/// Gets each frame of one direction without its length, before it is relayed.
+type Tap = (Direction, Box<dyn Fn(&mut Vec<u8>) + Send + Sync>);
+
 #[derive(Debug)]
 struct State {
     condition: Condition,
-    open: Vec<TcpStream>,
+    broker: u16,
+    /// Both ends of each connection, by its number.
+    open: BTreeMap<u64, [TcpStream; 2]>,
+    connections: u64,
     dropped: bool,
+}
+
+impl State {
+    fn close(&mut self) {
+        for end in std::mem::take(&mut self.open).values().flatten() {
+            end.shutdown(Shutdown::Both).ok();
+        }
+    }
 }
 
 type Shared = Arc<Mutex<State>>;
 
-fn lock(state: &Shared) -> MutexGuard<'_, State> {
+fn lock<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -38,23 +66,37 @@ pub struct Link {
 }
 
 impl Link {
-    /// Relays connections from `port` to `to`, without a delay.
-    ///
-    /// # Panics
-    /// When the port is taken.
+    /// Relays connections from `port` to `to`, without a delay. Panics if the port is taken.
     #[must_use]
     pub fn start(port: u16, to: u16) -> Self {
+        Self::listen(port, to, None)
+    }
+
+    /// As [`Link::start`], and passes each frame of one direction through `tap`.
+    #[must_use]
+    pub fn tapping(
+        port: u16,
+        to: u16,
+        direction: Direction,
+        tap: impl Fn(&mut Vec<u8>) + Send + Sync + 'static,
+    ) -> Self {
+        Self::listen(port, to, Some((direction, Box::new(tap))))
+    }
+
+    fn listen(port: u16, to: u16, tap: Option<Tap>) -> Self {
         let listener = TcpListener::bind(("127.0.0.1", port)).expect("port of the link");
         let state = Arc::new(Mutex::new(State {
             condition: Condition::Up(Duration::ZERO),
-            open: Vec::new(),
+            broker: to,
+            open: BTreeMap::new(),
+            connections: 0,
             dropped: false,
         }));
-        let shared = state.clone();
+        let (shared, tap) = (state.clone(), tap.map(Arc::new));
         thread::spawn(move || {
             let clients = listener.incoming().flatten();
             for client in clients.take_while(|_| !lock(&shared).dropped) {
-                connect(client, to, &shared).ok();
+                connect(client, &shared, tap.as_ref()).ok();
             }
         });
         Self { port, state }
@@ -66,15 +108,26 @@ impl Link {
         format!("127.0.0.1:{}", self.port)
     }
 
+    /// The number of connections that were relayed.
+    #[must_use]
+    pub fn connections(&self) -> u64 {
+        lock(&self.state).connections
+    }
+
     /// Changes the condition. Connections that were silent are closed, because they lost bytes.
     pub fn set(&self, condition: Condition) {
         let mut state = lock(&self.state);
         if condition == Condition::Closed || state.condition == Condition::Silent {
-            for end in state.open.drain(..) {
-                end.shutdown(Shutdown::Both).ok();
-            }
+            state.close();
         }
         state.condition = condition;
+    }
+
+    /// Closes the connections, and relays new ones to another port.
+    pub fn to(&self, port: u16) {
+        let mut state = lock(&self.state);
+        state.broker = port;
+        state.close();
     }
 }
 
@@ -87,33 +140,98 @@ impl Drop for Link {
     }
 }
 
-fn connect(client: TcpStream, to: u16, shared: &Shared) -> std::io::Result<()> {
+/// A link that records the requests of its clients.
+#[derive(Debug)]
+pub struct Recorder {
+    _link: Link,
+    frames: Arc<Mutex<Vec<Vec<u8>>>>,
+}
+
+impl Recorder {
+    /// Holds each request back for `delay`, as if the broker were far away.
+    #[must_use]
+    pub fn start(port: u16, to: u16, delay: Duration) -> Self {
+        let frames = Arc::new(Mutex::new(Vec::new()));
+        let recorded = frames.clone();
+        let link = Link::tapping(port, to, Direction::Requests, move |frame| {
+            thread::sleep(delay);
+            if frame.len() <= RECORDED_BYTES_MAX {
+                lock(&recorded).push(frame.clone());
+            }
+        });
+        Self {
+            _link: link,
+            frames,
+        }
+    }
+
+    /// The requests since the last call, without their lengths.
+    #[must_use]
+    pub fn take(&self) -> Vec<Vec<u8>> {
+        std::mem::take(&mut lock(&self.frames))
+    }
+}
+
+fn connect(client: TcpStream, shared: &Shared, tap: Option<&Arc<Tap>>) -> io::Result<()> {
     let mut state = lock(shared);
     if state.condition == Condition::Closed {
         return Ok(());
     }
-    let broker = TcpStream::connect(("127.0.0.1", to))?;
-    for (from, to, delayed) in [(&client, &broker, false), (&broker, &client, true)] {
+    let broker = TcpStream::connect(("127.0.0.1", state.broker))?;
+    state.connections += 1;
+    let number = state.connections;
+    for (from, to, direction) in [
+        (&client, &broker, Direction::Requests),
+        (&broker, &client, Direction::Responses),
+    ] {
         to.set_nodelay(true)?;
-        state.open.push(to.try_clone()?);
         let (from, to, shared) = (from.try_clone()?, to.try_clone()?, shared.clone());
-        thread::spawn(move || relay(from, to, delayed, &shared));
+        let tap = tap.filter(|tap| tap.0 == direction).cloned();
+        thread::spawn(move || {
+            relay(&from, &to, direction, tap.as_deref(), &shared).ok();
+            let mut state = lock(&shared);
+            if state.condition != Condition::Silent {
+                to.shutdown(Shutdown::Both).ok();
+                state.open.remove(&number);
+            }
+        });
     }
+    state.open.insert(number, [client, broker]);
     Ok(())
 }
 
-fn relay(mut from: TcpStream, mut to: TcpStream, delayed: bool, shared: &Shared) {
+fn relay(
+    mut from: &TcpStream,
+    mut to: &TcpStream,
+    direction: Direction,
+    tap: Option<&Tap>,
+    shared: &Shared,
+) -> io::Result<()> {
     let mut buffer = vec![0; 256 << 10];
     let condition = || lock(shared).condition;
-    while let Ok(length @ 1..) = from.read(&mut buffer) {
-        if let (true, Condition::Up(delay)) = (delayed, condition()) {
+    loop {
+        let bytes = match tap {
+            Some((_, tap)) => &read_frame(from, tap)?[..],
+            None => match from.read(&mut buffer)? {
+                0 => return Ok(()),
+                length => &buffer[..length],
+            },
+        };
+        if let (Direction::Responses, Condition::Up(delay)) = (direction, condition()) {
             thread::sleep(delay);
         }
-        if condition() != Condition::Silent && to.write_all(&buffer[..length]).is_err() {
-            break;
+        if condition() != Condition::Silent {
+            to.write_all(bytes)?;
         }
     }
-    if condition() != Condition::Silent {
-        to.shutdown(Shutdown::Both).ok();
-    }
+}
+
+/// The next frame with its length, as `tap` leaves it.
+fn read_frame(mut from: &TcpStream, tap: &dyn Fn(&mut Vec<u8>)) -> io::Result<Vec<u8>> {
+    let mut length = [0; 4];
+    from.read_exact(&mut length)?;
+    let mut frame = vec![0; u32::from_be_bytes(length) as usize];
+    from.read_exact(&mut frame)?;
+    tap(&mut frame);
+    Ok([&(frame.len() as u32).to_be_bytes()[..], &frame].concat())
 }

@@ -1,13 +1,12 @@
 //! Answers of a source to its mirror: a real source behind a relay that breaks a part of what it
 //! says.
 
-use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use tarn_tests::link::{Direction, Link};
 use tarn_tests::ports::free_port;
 use tarn_tests::raw::{self, PLAIN, RawClient, Topic};
 use tarn_tests::tarn::Tarn;
@@ -32,56 +31,20 @@ const FIXED_BYTES: usize = 4;
 struct Storm {
     on: AtomicBool,
     broken: AtomicU64,
-    connections: AtomicU64,
 }
 
-fn relay(port: u16, to: u16, seed: u64) -> Arc<Storm> {
-    let storm = Arc::new(Storm::default());
-    let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], port))).expect("a port");
+fn relay(port: u16, to: u16, seed: u64) -> (Link, Arc<Storm>) {
+    let (storm, generator) = (Arc::new(Storm::default()), Mutex::new(Gen::new(seed)));
     let shared = storm.clone();
-    thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            let Ok(server) = TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], to))) else {
-                continue;
-            };
-            let (Ok(mut there), Ok(mut back)) = (client.try_clone(), server.try_clone()) else {
-                continue;
-            };
-            thread::spawn(move || {
-                std::io::copy(&mut there, &mut back).ok();
-                back.shutdown(Shutdown::Both).ok();
-            });
-            let storm = shared.clone();
-            let nth = storm.connections.fetch_add(1, Ordering::Relaxed);
-            let g = Gen::new(seed.wrapping_add(nth << 32));
-            thread::spawn(move || answers(server, client, &storm, g));
+    let link = Link::tapping(port, to, Direction::Responses, move |frame| {
+        let mut g = generator.lock().unwrap();
+        if shared.on.load(Ordering::Relaxed) && g.below(BROKEN_ONE_IN) == 0 {
+            let fixed = if g.below(20) == 0 { 0 } else { FIXED_BYTES };
+            mutate(&mut g, frame, fixed);
+            shared.broken.fetch_add(1, Ordering::Relaxed);
         }
     });
-    storm
-}
-
-fn answers(mut from: TcpStream, mut to: TcpStream, storm: &Storm, mut g: Gen) {
-    let mut length = [0; 4];
-    while from.read_exact(&mut length).is_ok() {
-        let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-        if from.read_exact(&mut frame).is_err() {
-            break;
-        }
-        if storm.on.load(Ordering::Relaxed) && g.below(BROKEN_ONE_IN) == 0 {
-            let fixed = if g.below(20) == 0 { 0 } else { FIXED_BYTES };
-            mutate(&mut g, &mut frame, fixed);
-            storm.broken.fetch_add(1, Ordering::Relaxed);
-        }
-        let length = (frame.len() as u32).to_be_bytes();
-        if to
-            .write_all(&length)
-            .and_then(|()| to.write_all(&frame))
-            .is_err()
-        {
-            break;
-        }
-    }
-    to.shutdown(Shutdown::Both).ok();
+    (link, storm)
 }
 
 #[test]
@@ -90,7 +53,7 @@ fn a_mirror_stands_in_the_storm() {
     let port = free_port();
     let advertised = format!("PLAINTEXT://127.0.0.1:{port}");
     let source = Tarn::start_with(&[("advertised.listeners", &advertised)]);
-    let storm = relay(port, source.port(), seed);
+    let (link, storm) = relay(port, source.port(), seed);
     let topics: Vec<String> = (0..MIRRORS).map(|n| format!("stormy-{n}")).collect();
     for topic in &topics {
         create_topic(source.port(), topic, 2);
@@ -130,7 +93,7 @@ fn a_mirror_stands_in_the_storm() {
     let broken = storm.broken.load(Ordering::Relaxed);
     eprintln!(
         "storm: {broken} broken answers on {} connections in {:?}",
-        storm.connections.load(Ordering::Relaxed),
+        link.connections(),
         started.elapsed()
     );
     assert!(

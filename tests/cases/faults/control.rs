@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use tarn_tests::driver::Cluster;
 use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
+use tarn_tests::link::{Link, Recorder};
 use tarn_tests::ports::free_port;
-use tarn_tests::proxy::{self, Switch};
 use tarn_tests::tarn::Tarn;
 use tarn_tests::{tools, wait};
 
@@ -77,7 +77,7 @@ fn another_cluster_for_a_moment_leaves_no_verdict_behind() {
     let (source, other) = (Tarn::start_with(&settings), Tarn::start_with(&settings));
     // The Java client must not follow the source's advertised address while another cluster is
     // behind it.
-    let switch = Switch::start(door, other.port());
+    let switch = Link::start(door, other.port());
     other.cluster().create_topic("t", 1, json!({}));
     other.cluster().produce_many("t", 1, 1_000, 10, json!({}));
     other.cluster().call("forget", json!({}));
@@ -261,7 +261,7 @@ fn a_failback_of_many_topics_asks_in_few_questions() {
     let advertised = format!("PLAINTEXT://127.0.0.1:{door}");
     let a = Tarn::start();
     let b = Tarn::start_with(&[("advertised.listeners", advertised.as_str())]);
-    let frames = proxy::relay(door, b.port());
+    let frames = Recorder::start(door, b.port(), Duration::ZERO);
     for n in 0..TOPICS {
         let topic = format!("many-{n}");
         a.cluster().create_topic(&topic, 1, json!({}));

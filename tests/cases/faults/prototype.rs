@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use serde_json::json;
 use tarn_tests::kafka::Kafka;
+use tarn_tests::link::Link;
 use tarn_tests::ports::free_port;
-use tarn_tests::proxy;
 use tarn_tests::raw::{RawClient, id_bytes};
 use tarn_tests::tarn::Tarn;
 
@@ -127,7 +127,7 @@ fn one_request_from_a_client_cuts_nothing_and_stops_nothing() {
     let here = tarn.cluster().consume(&topic, 0, false);
     assert_eq!(here, source.cluster().consume(&topic, 0, false));
     assert_eq!(here.len(), 50);
-    let _frames = proxy::relay(relay_port, source.port());
+    let _link = Link::start(relay_port, source.port());
     source.cluster().produce_many(&topic, 1, 1, 10, json!({}));
     tarn.await_caught_up(&source.cluster(), &topic, 1, SOON);
     tarn.check_healthy();

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tarn_tests::kafka::Kafka;
+use tarn_tests::link::Link;
 use tarn_tests::ports::free_port;
-use tarn_tests::proxy::Switch;
 use tarn_tests::raw::{self, RawClient, Topic};
 use tarn_tests::settings::Settings;
 use tarn_tests::tarn::Tarn;
@@ -175,8 +175,8 @@ fn dead_throttled_and_flapping_sources_leave_other_mirrors_alone() {
     let doors = Settings::default()
         .listener_at("DEAD", "PLAINTEXT", dead_port, dead_door)
         .listener_at("FLAPPING", "PLAINTEXT", flapping_port, flapping_door);
-    let dead = Switch::start(dead_door, dead_port);
-    let flapping = Switch::start(flapping_door, flapping_port);
+    let dead = Link::start(dead_door, dead_port);
+    let flapping = Link::start(flapping_door, flapping_port);
     let source = match long {
         Some(_) => Kafka::start_measured(&doors.pairs()),
         None => Kafka::start_with(jars::KAFKA_CURRENT, &doors.pairs()),

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use crate::support::quorum::set;
 use crate::support::*;
 use tarn_controller::{ApiError, Controller, ControllerError};
 use tarn_metadata::{Change, ConfigResource, Image, Record};
@@ -37,18 +38,6 @@ fn synced_end(dir: &Path) -> Vec<u8> {
 
 fn power_cut_before_the_sync(dir: &Path, synced_end: &[u8]) {
     fs::write(log_dir(dir).join("synced-end"), synced_end).unwrap();
-}
-
-async fn set(controller: &Controller, name: &'static str, value: &str) -> Result<(), ApiError> {
-    let record = ConfigRecord {
-        resource_type: 4,
-        name: name.into(),
-        value: Some(value.into()),
-        ..Default::default()
-    };
-    controller
-        .submit("set", move |_, _| Ok((vec![record.clone().into()], ())))
-        .await
 }
 
 #[tokio::test]

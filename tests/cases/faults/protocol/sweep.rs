@@ -42,19 +42,12 @@ struct World {
 struct Picker<'a> {
     world: &'a World,
     round: u64,
-    state: u64,
+    random: tarn_model::Random,
 }
 
 impl Picker<'_> {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.state ^= self.state << 13;
-        self.state ^= self.state >> 7;
-        self.state ^= self.state << 17;
-        (self.state >> 11) % limit
-    }
-
     fn one<T: Clone>(&mut self, of: &[T]) -> T {
-        of[self.below(of.len() as u64) as usize].clone()
+        of[self.random.below(of.len())].clone()
     }
 }
 
@@ -63,7 +56,7 @@ impl Values for Picker<'_> {
         match self.round {
             0 => field.default.as_deref() == Some("null"),
             1 => true,
-            _ => self.below(5) == 0,
+            _ => self.random.below(5) == 0,
         }
     }
 
@@ -176,7 +169,7 @@ impl Values for Picker<'_> {
     }
 
     fn has_tagged(&mut self, _: &Field) -> bool {
-        self.round > 0 && self.below(2) == 0
+        self.round > 0 && self.random.below(2) == 0
     }
 }
 
@@ -461,7 +454,7 @@ fn sweep_version(
         let mut values = Picker {
             world,
             round,
-            state: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1,
+            random: tarn_model::Random(seed),
         };
         let body = request.body(version, &mut values);
         account.asked += 1;

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use tarn_tests::driver::Cluster;
 use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
+use tarn_tests::link::Recorder;
 use tarn_tests::ports::{free_port, placements};
-use tarn_tests::proxy::{self, Frames};
 use tarn_tests::raw::RawClient;
 use tarn_tests::settings::Settings;
 use tarn_tests::tarn::Tarn;
@@ -31,11 +31,11 @@ const FETCH: i16 = 1;
 const HANDSHAKE: i16 = 17;
 
 /// The same settings, with the SASL listener advertised behind a relay; and the relay's address.
-fn relayed(settings: &Settings) -> (Settings, String, Frames) {
+fn relayed(settings: &Settings) -> (Settings, String, Recorder) {
     relayed_with(settings, Duration::ZERO)
 }
 
-fn relayed_with(settings: &Settings, delay: Duration) -> (Settings, String, Frames) {
+fn relayed_with(settings: &Settings, delay: Duration) -> (Settings, String, Recorder) {
     let port = free_port();
     let (direct, address) = (settings.bootstrap(LISTENER), format!("127.0.0.1:{port}"));
     let pairs = settings.pairs().into_iter();
@@ -43,7 +43,7 @@ fn relayed_with(settings: &Settings, delay: Duration) -> (Settings, String, Fram
     (
         Settings::default().with("", pairs),
         address,
-        proxy::far_relay(port, settings.port(LISTENER), delay),
+        Recorder::start(port, settings.port(LISTENER), delay),
     )
 }
 

@@ -10,9 +10,9 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 };
 use serde_json::json;
 use tarn_tests::jars::KAFKA_CURRENT;
+use tarn_tests::link::Link;
 use tarn_tests::pki::{Authority, Store};
 use tarn_tests::ports::free_port;
-use tarn_tests::proxy::Switch;
 use tarn_tests::raw::RawClient;
 use tarn_tests::settings::Settings;
 
@@ -73,7 +73,7 @@ fn password_certificates_and_authority_change_without_a_gap() {
     let long = std::env::var("TARN_TEST_MIRROR_ROTATIONS").ok();
     let rounds = long.as_ref().map_or(ROUNDS, |text| text.parse().unwrap());
     let (front, behind) = (free_port(), free_port());
-    let switch = Switch::start(front, behind);
+    let switch = Link::start(front, behind);
     let mut pair = Pair::start(KAFKA_CURRENT, |settings, _, _| {
         let keys = [
             ("ssl.client.auth", "required"),
