@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
 # Benchmarks Tarn against Apache Kafka and MirrorMaker 2, and regenerates docs/performance.md.
 #   bin/bench.sh SCENARIO...|all [OPTIONS]   run scenarios; --help lists the options
-#   bin/bench.sh published [OPTIONS]         run the scenarios of the page, the most important first
 #   bin/bench.sh list                        list the scenarios
 #   bin/bench.sh report                      only regenerate the page
-#   bin/bench.sh settings [SCENARIO...]      compare default and tuned configs of Kafka and MirrorMaker 2
+#   bin/bench.sh settings [SCENARIO...]      compare default and tuned configs of MirrorMaker 2
 #   bin/bench.sh recovery [FILTER]           check timings of the recovery commands and TLS limits
 # Run it on an otherwise idle machine. Requirements and method: docs/benchmarking.md.
 set -euo pipefail
@@ -16,9 +15,8 @@ command -v cargo >/dev/null || { echo "bench.sh: Rust is missing: install it wit
 target=${CARGO_TARGET_DIR:-$PWD/target}
 
 build_previous_release() {
-  local commit tree
-  commit=$(sed -n 's/^previous_release=//p' bin/test.sh)
-  tree=$target/released/$commit
+  local commit=4652932
+  local tree=$target/released/$commit
   # The harness stores the binary's name with the results.
   export TARN_PREVIOUS_BIN=$tree/tarn-$commit
   [ ! -x "$TARN_PREVIOUS_BIN" ] || return 0
@@ -44,7 +42,7 @@ case " $* " in
         [ -n "${TARN_PREVIOUS_BIN:-}" ] || build_previous_release ;;
     esac
     case " $* " in
-      *" wan "* | *" X8 "* | *" all "*)
+      *" wan "* | *" X8 "* | *" published "* | *" all "*)
         # The WAN link is made with `ip`.
         if ! command -v ip >/dev/null && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
           apt-get install -y -q iproute2 >&2 || true

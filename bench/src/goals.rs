@@ -10,18 +10,10 @@ pub mod measure {
     /// User and system time of the processes under test for 10^9 bytes: of values, or of whole
     /// batches where the scenario says so.
     pub const PROCESSOR_S_PER_GB: &str = "processor s/GB";
-    /// User and system time of the processes under test for 1,000 requests.
-    pub const PROCESSOR_S_PER_1000_REQUESTS: &str = "processor s/1,000 requests";
     /// User and system time of the processes under test, as a share of one core.
     pub const PERCENT_OF_A_CORE: &str = "% of a core";
-    /// Full TLS handshakes for a second of user and system time of the broker.
-    pub const HANDSHAKES_PER_PROCESSOR_S: &str = "handshakes/processor s";
     /// 10^6 bytes a second of wall time.
     pub const MB_PER_S: &str = "MB/s";
-    /// 10^9 bytes a second of wall time.
-    pub const GB_PER_S: &str = "GB/s";
-    /// Requests that were answered in a second.
-    pub const REQUESTS_SERVED_PER_S: &str = "requests served/s";
     /// Committed transactions in a second.
     pub const TRANSACTIONS_PER_S: &str = "transactions/s";
     /// Synchronous offset commits in a second.
@@ -34,10 +26,6 @@ pub mod measure {
     pub const SYNCS_PER_S: &str = "syncs/s";
     /// [`SYNCS_PER_S`] as a multiple of its value with 8 partitions in the same round.
     pub const SYNC_GROWTH: &str = "times the syncs of 8 partitions";
-    /// Processor time of the load generator itself for 10^9 bytes.
-    pub const GENERATOR_S_PER_GB: &str = "generator processor s/GB";
-    /// Processor time of the load generator itself for 1,000 requests.
-    pub const GENERATOR_S_PER_1000_REQUESTS: &str = "generator processor s/1,000 requests";
     /// What the link carries of what it could.
     pub const PERCENT_OF_LINK: &str = "% of the link";
     /// Median latency.
@@ -48,16 +36,12 @@ pub mod measure {
     pub const P99_MS: &str = "p99 ms";
     /// 99.9th percentile of the latency.
     pub const P999_MS: &str = "p99.9 ms";
-    /// 99.99th percentile of the latency.
-    pub const P9999_MS: &str = "p99.99 ms";
     /// Longest latency.
     pub const MAX_MS: &str = "max ms";
     /// Wall time.
     pub const SECONDS: &str = "s";
     /// Resident memory of the processes under test.
     pub const MIB: &str = "MiB";
-    /// Resident memory for each partition beyond that of an empty broker.
-    pub const KIB_PER_PARTITION: &str = "KiB/partition";
     /// A latency as a multiple of the same latency without disturbance, same side, same round.
     pub const TIMES_UNDISTURBED: &str = "times undisturbed";
     /// How many partitions the figures of a case are of, where a Java broker held fewer than the
@@ -111,14 +95,9 @@ impl Better {
     pub fn of(measure: &str) -> Self {
         use self::measure::*;
         match measure {
-            MB_PER_S
-            | GB_PER_S
-            | DISK_MB_PER_S
-            | REQUESTS_SERVED_PER_S
-            | TRANSACTIONS_PER_S
-            | COMMITS_PER_S
-            | HANDSHAKES_PER_PROCESSOR_S
-            | PERCENT_OF_LINK => Self::More,
+            MB_PER_S | DISK_MB_PER_S | TRANSACTIONS_PER_S | COMMITS_PER_S | PERCENT_OF_LINK => {
+                Self::More
+            }
             _ => Self::Less,
         }
     }
@@ -278,14 +257,14 @@ pub fn find(id: &str) -> Option<Goal> {
     all().into_iter().find(|goal| goal.id == id)
 }
 
-/// Every goal: those of the broker, of three nodes, of the mirror, of TLS, of the coordinators, of
+/// Every goal: those of the broker, of three nodes, of the mirror, of the coordinators, of
 /// keyed producers, and of failover and failback.
 #[must_use]
 pub fn all() -> Vec<Goal> {
-    let mut goals = broker_goals();
+    let mut goals = start_goals();
+    goals.extend(stock_client_goals());
     goals.extend(cluster_goals());
     goals.extend(mirror_goals());
-    goals.extend(tls_goals());
     goals.extend(coordination_goals());
     goals.extend(keyed_goals());
     goals.extend(recovery_goals());
@@ -305,100 +284,19 @@ fn goal(id: &'static str, title: &'static str, cases: Vec<Case>) -> Goal {
     Goal { id, title, cases }
 }
 
-fn broker_goals() -> Vec<Goal> {
-    let mut goals = broker_throughput_goals();
-    goals.extend(broker_scale_goals());
-    goals.extend(stock_client_goals());
-    goals
-}
-
-fn broker_throughput_goals() -> Vec<Goal> {
+fn start_goals() -> Vec<Goal> {
     use measure::*;
     let ratio = Bound::ratio;
-    let disk_bound = Bound {
-        or_share_of: Some((DISK_MB_PER_S, 0.95)),
-        ..ratio(2.4)
-    };
-    vec![
-        goal(
-            "P1",
-            "Produce CPU, large batches",
-            vec![case("", PROCESSOR_S_PER_GB, ratio(5.0), ratio(8.0))],
-        ),
-        goal(
-            "P2",
-            "Produce CPU, small requests",
-            vec![case(
-                "",
-                PROCESSOR_S_PER_1000_REQUESTS,
-                ratio(4.0),
-                ratio(8.0),
-            )],
-        ),
-        goal(
-            "P3",
-            "Consume CPU",
-            vec![case("", PROCESSOR_S_PER_GB, ratio(4.0), ratio(8.0))],
-        ),
-        goal(
-            "P4",
-            "Produce throughput",
-            vec![case("", MB_PER_S, ratio(2.0), disk_bound)],
-        ),
-        goal(
-            "P6",
-            "Keyed produce latency",
-            vec![case("", P99_MS, ratio(3.0), ratio(5.0))],
-        ),
-        goal(
-            "P7",
-            "End-to-end latency",
-            vec![case("", P99_MS, ratio(4.0), Bound::absolute(1.0))],
-        ),
-        goal(
-            "P8",
-            "Durable produce",
-            vec![
-                case("throughput", MB_PER_S, ratio(1.0), ratio(2.0)),
-                case("latency", P99_MS, ratio(1.0), ratio(2.0)),
-            ],
-        ),
-    ]
-}
-
-fn broker_scale_goals() -> Vec<Goal> {
-    use measure::*;
-    let (ratio, absolute) = (Bound::ratio, Bound::absolute);
     vec![
         goal(
             "P9",
             "Resident memory",
-            vec![
-                case("idle", MIB, ratio(12.0), ratio(20.0)),
-                case("under load", MIB, ratio(6.0), ratio(10.0)),
-            ],
+            vec![case("idle", MIB, ratio(12.0), ratio(20.0))],
         ),
         goal(
             "P10",
             "Startup",
             vec![case("", SECONDS, ratio(30.0), ratio(80.0))],
-        ),
-        goal(
-            "P11",
-            "Restart after SIGKILL",
-            vec![
-                case("3 GB in 8 partitions", SECONDS, ratio(10.0), ratio(30.0)),
-                case("3,000 partitions", SECONDS, ratio(10.0), ratio(30.0)),
-            ],
-        ),
-        goal(
-            "P12",
-            "Many partitions",
-            vec![
-                case("create", SECONDS, absolute(3.0), absolute(1.0)),
-                case("idle", PERCENT_OF_A_CORE, absolute(0.5), absolute(0.1)),
-                case("memory", KIB_PER_PARTITION, absolute(50.0), absolute(20.0)),
-            ],
         ),
     ]
 }
@@ -419,33 +317,6 @@ fn stock_client_goals() -> Vec<Goal> {
             "P14",
             "Stock consumer",
             vec![case("", PROCESSOR_S_PER_GB, ratio(4.0), ratio(6.0))],
-        ),
-    ]
-}
-
-fn tls_goals() -> Vec<Goal> {
-    use measure::*;
-    let ratio = Bound::ratio;
-    vec![
-        goal(
-            "S1",
-            "Stock producer over TLS",
-            vec![case("", PROCESSOR_S_PER_GB, ratio(2.5), ratio(4.0))],
-        ),
-        goal(
-            "S2",
-            "Stock consumer over TLS",
-            vec![case("", PROCESSOR_S_PER_GB, ratio(2.0), ratio(4.0))],
-        ),
-        goal(
-            "S3",
-            "TLS handshakes",
-            vec![case("", HANDSHAKES_PER_PROCESSOR_S, ratio(3.0), ratio(6.0))],
-        ),
-        goal(
-            "S4",
-            "Mirroring over TLS",
-            vec![case("", PROCESSOR_S_PER_GB, ratio(6.0), ratio(10.0))],
         ),
     ]
 }
@@ -515,7 +386,7 @@ fn recovery_goals() -> Vec<Goal> {
 
 fn coordination_goals() -> Vec<Goal> {
     use measure::*;
-    let (ratio, absolute) = (Bound::ratio, Bound::absolute);
+    let ratio = Bound::ratio;
     let as_kafka = |name, measure| case(name, measure, ratio(1.0), ratio(2.0));
     let twice = |name, measure| case(name, measure, ratio(2.0), ratio(3.0));
     let commits = ["1 consumer", "16 consumers"].map(|name| twice(name, COMMITS_PER_S));
@@ -533,57 +404,22 @@ fn coordination_goals() -> Vec<Goal> {
             "Share consumption",
             vec![case("", PROCESSOR_S_PER_GB, ratio(2.0), ratio(4.0))],
         ),
-        goal(
-            "C4",
-            "10,000 groups and 100,000 transactional ids",
-            vec![case("", MIB, absolute(256.0), absolute(128.0))],
-        ),
         goal("C5", "Offset commits", commits.to_vec()),
     ]
 }
 
 fn cluster_goals() -> Vec<Goal> {
     use measure::*;
-    let (ratio, absolute) = (Bound::ratio, Bound::absolute);
+    let ratio = Bound::ratio;
     let twice_or_disk = Bound {
         or_share_of: Some((DISK_MB_PER_S, 0.95)),
         ..ratio(2.0)
     };
-    vec![
-        goal(
-            "R1",
-            "Replicated produce CPU",
-            vec![case("", PROCESSOR_S_PER_GB, ratio(4.0), ratio(6.0))],
-        ),
-        goal(
-            "R2",
-            "Replicated produce latency",
-            vec![case("", P99_MS, ratio(3.0), ratio(5.0))],
-        ),
-        goal(
-            "R3",
-            "Replica catch-up",
-            vec![case("", MB_PER_S, twice_or_disk, ratio(3.0))],
-        ),
-        goal(
-            "R4",
-            "Mirroring to three replicas",
-            vec![case("", PROCESSOR_S_PER_GB, ratio(8.0), ratio(12.0))],
-        ),
-        goal(
-            "R5",
-            "Partition leader failover",
-            vec![
-                case("killed", SECONDS, absolute(1.0), absolute(0.3)),
-                case("stopped in order", SECONDS, absolute(0.1), absolute(0.03)),
-            ],
-        ),
-        goal(
-            "R6",
-            "Controller failover",
-            vec![case("", SECONDS, absolute(1.0), absolute(0.3))],
-        ),
-    ]
+    vec![goal(
+        "R3",
+        "Replica catch-up",
+        vec![case("", MB_PER_S, twice_or_disk, ratio(3.0))],
+    )]
 }
 
 fn mirror_goals() -> Vec<Goal> {
@@ -631,16 +467,10 @@ fn mirror_copy_goals() -> Vec<Goal> {
 
 fn mirror_wide_goals() -> Vec<Goal> {
     use measure::*;
-    let (ratio, absolute) = (Bound::ratio, Bound::absolute);
-    let mut fan_in = Vec::new();
-    for name in ["1,000 partitions", "5,000 partitions"] {
-        fan_in.push(case(name, PERCENT_OF_A_CORE, ratio(10.0), ratio(20.0)));
-        fan_in.push(case(name, P99_MS, absolute(50.0), absolute(50.0)));
-    }
+    let absolute = Bound::absolute;
     let idle = |name| case(name, PERCENT_OF_A_CORE, absolute(0.2), absolute(0.1));
     let wan = |name, stretch| case(name, PERCENT_OF_LINK, absolute(80.0), absolute(stretch));
     vec![
-        goal("X6", "Mirroring many partitions", fan_in),
         goal(
             "X7",
             "Idle mirrored partitions",
@@ -716,16 +546,16 @@ mod tests {
 
     #[test]
     fn less_wins_by_the_ratio_of_the_rival_to_tarn() {
-        let case = &find("P1").unwrap().cases[0];
+        let case = &find("X1").unwrap().cases[0];
         let verdict = |own, rival| case.verdict(Some(own), Some(rival), &nothing);
-        assert_eq!(verdict(1.0, 4.9), Verdict::Missed);
-        assert_eq!(verdict(1.0, 5.0), Verdict::Met);
-        assert_eq!(verdict(0.5, 4.0), Verdict::Stretch);
+        assert_eq!(verdict(1.0, 11.9), Verdict::Missed);
+        assert_eq!(verdict(1.0, 12.0), Verdict::Met);
+        assert_eq!(verdict(0.5, 12.5), Verdict::Stretch);
     }
 
     #[test]
     fn a_ratio_without_a_rival_is_not_measured() {
-        let case = &find("P1").unwrap().cases[0];
+        let case = &find("X1").unwrap().cases[0];
         assert_eq!(
             case.verdict(Some(0.1), None, &nothing),
             Verdict::NotMeasured
@@ -744,22 +574,17 @@ mod tests {
     }
 
     #[test]
-    fn the_disk_bound_counts_as_the_stretch_target_of_p4_once_the_target_is_reached() {
-        let p4 = &find("P4").unwrap().cases[0];
+    fn a_catch_up_at_the_speed_of_the_disk_meets_its_target() {
+        let r3 = &find("R3").unwrap().cases[0];
         let disk = |measure: &str| (measure == measure::DISK_MB_PER_S).then_some(1000.0);
-        assert_eq!(
-            p4.verdict(Some(960.0), Some(440.0), &disk),
-            Verdict::Stretch
-        );
-        assert_eq!(p4.verdict(Some(900.0), Some(440.0), &disk), Verdict::Met);
-        assert_eq!(p4.verdict(Some(960.0), Some(600.0), &disk), Verdict::Missed);
+        assert_eq!(r3.verdict(Some(960.0), Some(600.0), &disk), Verdict::Met);
+        assert_eq!(r3.verdict(Some(900.0), Some(600.0), &disk), Verdict::Missed);
     }
 
     #[test]
-    fn every_goal_of_the_two_tables_is_here_once() {
+    fn every_goal_is_here_once() {
         let ids: Vec<&str> = all().iter().map(|goal| goal.id).collect();
-        let expected = "P1 P2 P3 P4 P6 P7 P8 P9 P10 P11 P12 P13 P14 R1 R2 R3 R4 R5 R6 \
-                        X1 X2 X3 X4 X5 X6 X7 X8 X10 X11 X12 X13 S1 S2 S3 S4 C1 C2 C3 C4 C5 \
+        let expected = "P9 P10 P13 P14 R3 X1 X2 X3 X4 X5 X7 X8 X10 X11 X12 X13 C1 C2 C3 C5 \
                         K1 K2 K3 K4 F1 F2 F3 F4 F5";
         assert_eq!(ids.join(" "), expected);
     }

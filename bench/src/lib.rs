@@ -10,7 +10,6 @@
 pub mod busy;
 pub mod disk;
 pub mod goals;
-pub mod load;
 pub mod log_files;
 pub mod machine;
 pub mod mirroring;

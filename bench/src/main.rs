@@ -6,7 +6,6 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use clap::Parser;
-use tarn_bench::load;
 use tarn_bench::runner::{self, Options, ROUNDS_MAX};
 use tarn_bench::scenario::{Ctx, Scenario, Side};
 use tarn_bench::store::{Record, Store};
@@ -20,8 +19,8 @@ use tarn_bench::{goals, machine, report, scenarios, settings, table};
 #[derive(Parser, Debug)]
 #[command(name = "bench.sh")]
 struct Arguments {
-    /// Scenario names, "published" or "all"; "list" shows them; "report" only regenerates the page;
-    /// "settings [SCENARIO...]" compares default and tuned configs of Kafka and MirrorMaker 2
+    /// Scenario names or "all"; "list" shows them; "report" only regenerates the page;
+    /// "settings [SCENARIO...]" compares default and tuned configs of MirrorMaker 2
     #[arg(required = true, value_name = "SCENARIO")]
     what: Vec<String>,
     /// Systems to compare with: a comma-separated list of kafka, mm2 and previous, or none
@@ -42,17 +41,13 @@ struct Arguments {
     /// Discard the stored rounds instead of resuming
     #[arg(long)]
     again: bool,
-    /// Run one round of Tarn and write a CPU profile to bench/results/profiles instead of results
+    /// Run one round of Tarn and write a CPU profile to target/profiles instead of results
     #[arg(long)]
     profile: bool,
 }
 
 fn main() -> ExitCode {
-    let result = match load::command::asked_for() {
-        Some(load) => load.run().map(|()| true),
-        None => run(&Arguments::parse()),
-    };
-    match result {
+    match run(&Arguments::parse()) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(e) => {
@@ -66,7 +61,7 @@ fn run(arguments: &Arguments) -> Result<bool> {
     let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let published = repository.join("bench/results");
     if arguments.what.iter().any(|what| what == "list") {
-        for scenario in scenarios::all() {
+        for scenario in scenarios::ALL {
             let goals = scenario.goals().iter().filter_map(|id| goals::find(id));
             let titles: Vec<&str> = goals.map(|goal| goal.title).collect();
             println!("{:<24} {}", scenario.name(), titles.join("; "));
@@ -93,7 +88,7 @@ fn run(arguments: &Arguments) -> Result<bool> {
     let mut records = Vec::new();
     let mut failed = Vec::new();
     for (at, scenario) in chosen.iter().enumerate() {
-        let ctx = context(arguments, *scenario, (at + 1, chosen.len()), &published);
+        let ctx = context(arguments, *scenario, (at + 1, chosen.len()), &repository);
         if tries_settings {
             if let Err(e) = settings::run(*scenario, &ctx, &options, store.folder(), &repository) {
                 eprintln!("bench: {}: {e:#}", scenario.name());
@@ -166,10 +161,9 @@ fn options(arguments: &Arguments) -> Result<Options> {
 /// The scenarios that names of scenarios and goals stand for, each once, in the order of the
 /// registry.
 fn choose(what: &[String]) -> Result<Vec<&'static dyn Scenario>> {
-    let all = scenarios::all();
+    let all = scenarios::ALL.to_vec();
     let is = |scenario: &dyn Scenario, name: &str| {
-        name == "all"
-            || (name == "published" && scenarios::is_published(scenario))
+        matches!(name, "all" | "published")
             || name == scenario.name()
             || scenario
                 .goals()
@@ -180,7 +174,7 @@ fn choose(what: &[String]) -> Result<Vec<&'static dyn Scenario>> {
         if !all.iter().any(|scenario| is(*scenario, name)) {
             let known: Vec<&str> = all.iter().map(|s| s.name()).collect();
             bail!(
-                "unknown scenario {name:?}; choose from: published, all, {}",
+                "unknown scenario {name:?}; choose from: all, {}",
                 known.join(", ")
             );
         }
@@ -198,7 +192,7 @@ fn with_settings(what: &[String]) -> Result<Vec<&'static dyn Scenario>> {
     chosen.retain(|scenario| settings::decides(*scenario));
     if chosen.is_empty() {
         bail!(
-            "{} has no Kafka or MirrorMaker 2 settings to compare",
+            "{} has no MirrorMaker 2 settings to compare",
             what.join(", ")
         );
     }
@@ -210,7 +204,7 @@ fn context(
     arguments: &Arguments,
     scenario: &dyn Scenario,
     (at, of): (usize, usize),
-    published: &Path,
+    repository: &Path,
 ) -> Ctx {
     let (started, name) = (Instant::now(), scenario.name());
     let say = move |text: &str| {
@@ -219,7 +213,7 @@ fn context(
     };
     let ctx = Ctx::new(arguments.scale, say);
     if arguments.profile {
-        return ctx.with_profiles(&published.join("profiles"));
+        return ctx.with_profiles(&repository.join("target/profiles"));
     }
     ctx
 }
@@ -238,8 +232,8 @@ mod tests {
 
     #[test]
     fn a_goal_chooses_the_scenario_that_fills_it() {
-        let chosen = choose(&["m1".to_owned()]).unwrap();
-        assert_eq!(chosen[0].name(), "machine-limits");
+        let chosen = choose(&["x5".to_owned()]).unwrap();
+        assert_eq!(chosen[0].name(), "mirror-lag");
     }
 
     #[test]
@@ -249,35 +243,30 @@ mod tests {
             with_settings(&what).map(|all| all.iter().map(|s| s.name()).collect::<Vec<_>>())
         };
         assert!(!names(&[]).unwrap().contains(&"wan"));
-        assert_eq!(names(&["P1", "wan"]).unwrap(), ["broker-throughput"]);
+        assert_eq!(names(&["X1", "wan"]).unwrap(), ["mirror-copy"]);
         let said = names(&["wan"]).unwrap_err().to_string();
-        assert_eq!(
-            said,
-            "wan has no Kafka or MirrorMaker 2 settings to compare"
-        );
+        assert_eq!(said, "wan has no MirrorMaker 2 settings to compare");
     }
 
     #[test]
     fn an_unknown_name_is_answered_with_the_known_ones() {
         let said = choose(&["P99".to_owned()]).err().unwrap().to_string();
         assert!(
-            said.starts_with(
-                "unknown scenario \"P99\"; choose from: published, all, keyed-produce,"
-            ),
+            said.starts_with("unknown scenario \"P99\"; choose from: all, keyed-produce,"),
             "{said}"
         );
     }
 
     #[test]
     fn every_scenario_fills_known_goals_and_has_a_name_of_its_own() {
-        let mut names: Vec<&str> = scenarios::all().iter().map(|s| s.name()).collect();
+        let mut names: Vec<&str> = scenarios::ALL.iter().map(|s| s.name()).collect();
         let count = names.len();
         names.sort_unstable();
         names.dedup();
         assert_eq!(names.len(), count);
-        for scenario in scenarios::all() {
+        for scenario in scenarios::ALL {
             for goal in scenario.goals() {
-                assert!(*goal == "M1" || goals::find(goal).is_some(), "{goal}");
+                assert!(goals::find(goal).is_some(), "{goal}");
             }
         }
     }

@@ -110,7 +110,7 @@ impl Sample {
 
 /// Something that can be measured, for one goal or for several that share what is slow to start.
 pub trait Scenario: Sync {
-    /// Its name on the command line and of its file: "broker-throughput".
+    /// Its name on the command line and of its file: "mirror-copy".
     fn name(&self) -> &'static str;
 
     /// The goals that it fills.

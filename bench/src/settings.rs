@@ -1,7 +1,5 @@
-//! Which settings serve the rivals better: a trial of their documented defaults against the tuned
-//! ones, kept with the stored results. The settings themselves stand where they
-//! are used: Kafka's in `scenarios/broker.rs`, MirrorMaker 2's in `mm2.rs`; which of them a goal
-//! runs with is `Scenario::rival_settings`.
+//! Which settings serve MirrorMaker 2 better: a trial of its defaults against the tuned ones of
+//! `mm2.rs`, kept with the stored results. `Scenario::rival_settings` chooses between them.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -21,20 +19,7 @@ use crate::table::measure_text;
 
 /// What decides: the scenario that runs, and the figures of the rival that are compared. A scenario
 /// runs once for all its lines.
-const DECIDING: [Deciding; 16] = [
-    deciding("broker-throughput", "P1", "", measure::PROCESSOR_S_PER_GB),
-    deciding("broker-throughput", "P3", "", measure::PROCESSOR_S_PER_GB),
-    deciding("broker-throughput", "P4", "", measure::MB_PER_S),
-    deciding(
-        "broker-requests",
-        "P2",
-        "",
-        measure::PROCESSOR_S_PER_1000_REQUESTS,
-    ),
-    deciding("broker-latency", "P6", "", measure::P99_MS),
-    deciding("broker-latency", "P7", "", measure::P99_MS),
-    deciding("broker-durability", "P8", "throughput", measure::MB_PER_S),
-    deciding("broker-durability", "P8", "latency", measure::P99_MS),
+const DECIDING: [Deciding; 6] = [
     deciding("mirror-copy", "X1", "", measure::PROCESSOR_S_PER_GB),
     deciding("mirror-copy", "X3", "", measure::MB_PER_S),
     deciding("mirror-copy", "X4", "", measure::SECONDS),
@@ -51,13 +36,6 @@ const DECIDING: [Deciding; 16] = [
         measure::PROCESSOR_S_PER_GB,
     ),
     deciding("mirror-lag", "X5", "10 MB/s", measure::P99_MS),
-    deciding(
-        "mirror-fanin",
-        "X6",
-        "1,000 partitions",
-        measure::PERCENT_OF_A_CORE,
-    ),
-    deciding("mirror-fanin", "X6", "1,000 partitions", measure::P99_MS),
 ];
 /// Below the folder of the records, in a folder of its own: it is no record of a scenario.
 const FILE: &str = "settings/trials.json";
@@ -171,15 +149,13 @@ fn load(folder: &Path) -> Result<Option<Trials>> {
     Ok(Some(trials))
 }
 
-/// The trial rounds that ran with default configs, as one record `SCENARIO+defaults` per scenario
-/// of MirrorMaker 2. Kafka at its defaults has scenarios of its own.
+/// The trial rounds that ran with default configs, as one record `SCENARIO+defaults` per scenario.
 ///
 /// # Errors
 /// The file cannot be read.
 pub fn default_config_records(folder: &Path) -> Result<Vec<Record>> {
     let mut all = load(folder)?.unwrap_or_default();
-    all.trials
-        .retain(|t| t.settings == RivalSettings::Default && t.round.side == Side::Mm2);
+    all.trials.retain(|t| t.settings == RivalSettings::Default);
     let scenarios = all.trials.chunk_by(|a, b| a.scenario == b.scenario);
     let records = scenarios.map(|trials| Record {
         scenario: format!("{}+defaults", trials[0].scenario),
@@ -203,8 +179,7 @@ pub fn table(folder: &Path) -> Result<Option<String>> {
          |---|---|---|---|---|---|---|\n",
     );
     for line in DECIDING {
-        let mut known = scenarios::all().into_iter();
-        let scenario = known.find(|s| s.name() == line.scenario);
+        let scenario = scenarios::ALL.iter().find(|s| s.name() == line.scenario);
         let Some((side, scenario)) = side_of(&all, &line).zip(scenario) else {
             continue;
         };
@@ -262,9 +237,9 @@ mod tests {
 
     fn trial(settings: RivalSettings, value: f64) -> Trial {
         Trial {
-            scenario: "broker-throughput".to_owned(),
+            scenario: "mirror-copy".to_owned(),
             settings,
-            round: round(1, Side::Kafka, "P4", measure::MB_PER_S, value),
+            round: round(1, Side::Mm2, "X3", measure::MB_PER_S, value),
         }
     }
 
@@ -282,14 +257,14 @@ mod tests {
         fs::create_dir_all(folder.path().join("settings")).unwrap();
         fs::write(file(folder.path()), serde_json::to_string(&all).unwrap()).unwrap();
         let text = table(folder.path()).unwrap().unwrap();
-        let line = "| Kafka | Produce throughput | MB/s | 500 | 400 | defaults | tuned |";
+        let line = "| MirrorMaker 2 | Mirroring throughput | MB/s | 500 | 400 | defaults | tuned |";
         assert!(text.contains(line), "{text}");
     }
 
     #[test]
     fn everything_that_decides_is_a_goal_of_a_scenario_with_a_rival() {
         for line in DECIDING {
-            let known = scenarios::all();
+            let known = scenarios::ALL;
             let scenario = known.iter().find(|s| s.name() == line.scenario).unwrap();
             assert!(scenario.rival().is_some() && scenario.goals().contains(&line.goal));
             let goal = goals::find(line.goal).unwrap();

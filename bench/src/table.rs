@@ -148,9 +148,9 @@ mod tests {
     #[test]
     fn a_line_compares_medians_and_names_the_verdict() {
         let of =
-            |number, side, value| round(number, side, "P1", measure::PROCESSOR_S_PER_GB, value);
+            |number, side, value| round(number, side, "P14", measure::PROCESSOR_S_PER_GB, value);
         let record = Record {
-            goals: vec!["P1".to_owned()],
+            goals: vec!["P14".to_owned()],
             rounds: vec![
                 of(1, Side::Tarn, 0.5),
                 of(1, Side::Kafka, 4.2),
@@ -159,9 +159,9 @@ mod tests {
             ],
             ..Record::default()
         };
-        let line = lines(Some(&record), "P1").remove(0);
+        let line = lines(Some(&record), "P14").remove(0);
         assert!((line.ratio.unwrap() - 4.1 / 0.6).abs() < 1e-9);
-        assert_eq!(line.verdict, Some(Verdict::Met));
+        assert_eq!(line.verdict, Some(Verdict::Stretch));
         assert!(text(&record).contains("0.600 (0.500–0.700)"));
     }
 

@@ -5,6 +5,7 @@
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use kafka_protocol::records::Compression;
+use tarn_model::Random;
 use tarn_tests::raw::RawClient;
 
 use super::wire::{self, Topic};
@@ -28,36 +29,22 @@ pub enum Payload {
     Json(Compression),
 }
 
-/// A small generator of numbers that are random enough for payloads; the same seed gives the same
-/// bytes in each run.
+/// Generates payloads; the same seed gives the same bytes in each run.
 #[derive(Clone, Debug)]
-pub struct Dice(u64);
+pub struct Dice(Random);
 
 impl Dice {
     /// A generator with a seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    /// The next number (SplitMix64).
-    pub fn roll(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    fn pick<'a>(&mut self, from: &[&'a str]) -> &'a str {
-        from[(self.roll() % from.len() as u64) as usize]
+        Self(Random(seed))
     }
 
     /// `VALUE_BYTES` random bytes.
     pub fn random_value(&mut self) -> Bytes {
         let mut value = Vec::with_capacity(VALUE_BYTES + 8);
         while value.len() < VALUE_BYTES {
-            value.extend_from_slice(&self.roll().to_le_bytes());
+            value.extend_from_slice(&self.0.number().to_le_bytes());
         }
         value.truncate(VALUE_BYTES);
         value.into()
@@ -75,19 +62,19 @@ impl Dice {
         let mut text = format!(
             "{{\"orderId\":\"{:016x}\",\"customerId\":{},\"city\":\"{}\",\
              \"state\":\"{}\",\"items\":[",
-            self.roll(),
-            self.roll() % 10_000_000,
-            self.pick(&CITIES),
-            self.pick(&STATES)
+            self.0.number(),
+            self.0.number() % 10_000_000,
+            self.0.pick(CITIES),
+            self.0.pick(STATES)
         );
         while text.len() < VALUE_BYTES - 100 {
             let item = format!(
                 "{{\"sku\":\"{:08x}\",\"name\":\"{}\",\"quantity\":{},\"price\":{}.{:02}}},",
-                self.roll() as u32,
-                self.pick(&GOODS),
-                self.roll() % 9 + 1,
-                self.roll() % 500,
-                self.roll() % 100
+                self.0.number() as u32,
+                self.0.pick(GOODS),
+                self.0.number() % 9 + 1,
+                self.0.number() % 500,
+                self.0.number() % 100
             );
             text.push_str(&item);
         }
@@ -131,8 +118,22 @@ impl Payload {
 /// # Errors
 /// The source refuses.
 pub fn fill(port: u16, topic: &Topic, value_bytes: u64, payload: Payload) -> Result<u64> {
-    let batches = payload.batches()?;
     let partitions: Vec<i32> = (0..topic.partitions).collect();
+    fill_partitions(port, &topic.name, &partitions, value_bytes, payload)
+}
+
+/// As [`fill`], for the `partitions` that the broker leads.
+///
+/// # Errors
+/// The broker rejects a request.
+pub fn fill_partitions(
+    port: u16,
+    topic: &str,
+    partitions: &[i32],
+    value_bytes: u64,
+    payload: Payload,
+) -> Result<u64> {
+    let batches = payload.batches()?;
     let per_partition = value_bytes
         .div_ceil(BATCH_VALUE_BYTES)
         .div_ceil(partitions.len() as u64)
@@ -145,7 +146,7 @@ pub fn fill(port: u16, topic: &Topic, value_bytes: u64, payload: Payload) -> Res
                 .iter()
                 .map(|p| Ok((*p, next.next().context("there are batches")?.clone())))
                 .collect::<Result<_>>()?;
-            wire::produce(&mut client, &topic.name, request)?;
+            wire::produce(&mut client, topic, request)?;
         }
     }
     Ok(per_partition * partitions.len() as u64 * BATCH_VALUE_BYTES)

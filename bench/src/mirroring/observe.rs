@@ -62,22 +62,6 @@ impl Schedule {
             value_bytes: VALUE_BYTES,
         }
     }
-
-    /// One record of 100 bytes a second to each partition of `topics`, a hundred requests a second.
-    #[must_use]
-    pub fn trickle(topics: &[Topic]) -> Self {
-        const REQUESTS_PER_S: usize = 100;
-        let all: i32 = topics.iter().map(|t| t.partitions).sum();
-        let all = usize::try_from(all).unwrap_or(0);
-        let partitions = (all / REQUESTS_PER_S).max(1);
-        Self {
-            topics: topics.to_vec(),
-            tick: Duration::from_secs(1).mul_f64(partitions as f64 / all as f64),
-            partitions,
-            records: 1,
-            value_bytes: 100,
-        }
-    }
 }
 
 /// A running writer.
@@ -347,15 +331,6 @@ fn stamps_of(mut records: Bytes, from: i64, stamps: &mut Vec<u64>) -> Result<Opt
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_trickle_reaches_every_partition_once_a_second() {
-        let topics: Vec<Topic> = (0..10).map(|i| Topic::new(format!("t{i}"), 100)).collect();
-        let schedule = Schedule::trickle(&topics);
-        let round = targets(&schedule);
-        assert_eq!(round.iter().map(|(_, p)| p.len()).sum::<usize>(), 1000);
-        assert_eq!(schedule.tick * round.len() as u32, Duration::from_secs(1));
-    }
 
     #[test]
     fn quantiles_are_of_the_sorted_lags() {

@@ -66,6 +66,30 @@ fn topic_name(topic: &str) -> TopicName {
 /// # Errors
 /// The broker refuses, or does not answer in time.
 pub fn create_topics(port: u16, topics: &[Topic], configs: &[(&str, &str)]) -> Result<()> {
+    create_replicated(port, topics, 1, configs)?;
+    let mut client = RawClient::connect(port)?;
+    client.set_read_limit(CREATE_LIMIT)?;
+    let deadline = Instant::now() + CREATE_LIMIT;
+    while led_log_ends(&mut client, topics)?.contains(&None) {
+        ensure!(
+            Instant::now() < deadline,
+            "new topics have no leader after {CREATE_LIMIT:?}"
+        );
+        std::thread::sleep(LOOK);
+    }
+    Ok(())
+}
+
+/// Creates `topics`, without waiting for their leaders.
+///
+/// # Errors
+/// The broker rejects the request, or does not respond in time.
+pub fn create_replicated(
+    port: u16,
+    topics: &[Topic],
+    replicas: i16,
+    configs: &[(&str, &str)],
+) -> Result<()> {
     let wanted = topics
         .iter()
         .map(|topic| {
@@ -77,7 +101,7 @@ pub fn create_topics(port: u16, topics: &[Topic], configs: &[(&str, &str)]) -> R
             CreatableTopic::default()
                 .with_name(topic_name(&topic.name))
                 .with_num_partitions(topic.partitions)
-                .with_replication_factor(1)
+                .with_replication_factor(replicas)
                 .with_configs(configs.collect())
         })
         .collect();
@@ -96,15 +120,6 @@ pub fn create_topics(port: u16, topics: &[Topic], configs: &[(&str, &str)]) -> R
             topic.error_code,
             topic.error_message
         );
-    }
-    // Created is not led yet.
-    let deadline = Instant::now() + CREATE_LIMIT;
-    while led_log_ends(&mut client, topics)?.contains(&None) {
-        ensure!(
-            Instant::now() < deadline,
-            "new topics have no leader after {CREATE_LIMIT:?}"
-        );
-        std::thread::sleep(LOOK);
     }
     Ok(())
 }

@@ -1,18 +1,15 @@
-//! What the scenarios of three nodes share: a fresh cluster of either side, its nodes to end and to
-//! start again, and who leads. What is measured is said by the `cluster_*` files.
+//! What the scenarios of three nodes share: a fresh cluster of either side.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
-use tarn_tests::cluster::{TarnCluster, partitions, quorum_leader};
+use anyhow::{Result, ensure};
+use tarn_tests::cluster::{TarnCluster, partitions};
 use tarn_tests::kafka::Kafka;
 use tarn_tests::ports::on_loopback;
 
-use super::broker::kafka_settings;
-use crate::load::{Cluster, Topic};
-use crate::process::Meter;
-use crate::scenario::{Ctx, Side};
+use crate::mirroring::wire::{self, Topic};
+use crate::scenario::Side;
 
 /// Nodes of a cluster, and replicas of its topics.
 pub(crate) const NODES: usize = 3;
@@ -33,17 +30,12 @@ pub(crate) enum Nodes {
 
 impl Nodes {
     /// Starts fresh ones. Tarn runs with its defaults: a record is on the disk of every replica in
-    /// sync before it is acknowledged.
-    pub(crate) fn start(ctx: &Ctx, side: Side) -> Self {
-        Self::start_with(ctx, side, &[])
-    }
-
-    /// As [`Nodes::start`], with more settings for Kafka.
-    pub(crate) fn start_with(ctx: &Ctx, side: Side, kafka: &[(&str, &str)]) -> Self {
+    /// sync before it is acknowledged. `kafka` has further settings for Kafka.
+    pub(crate) fn start(side: Side, kafka: &[(&str, &str)]) -> Self {
         match side {
             Side::Tarn => Self::Tarn(TarnCluster::start(&[IN_SYNC])),
             Side::Kafka | Side::Mm2 | Side::Previous => {
-                let settings = [KAFKA_CLUSTER, kafka_settings(ctx), kafka].concat();
+                let settings = [KAFKA_CLUSTER, kafka].concat();
                 Self::Kafka(Kafka::start_cluster_measured(NODES, &settings))
             }
         }
@@ -68,18 +60,6 @@ impl Nodes {
         addresses.join(",")
     }
 
-    /// The generator's view of the cluster, through a node that runs.
-    pub(crate) fn cluster(&mut self) -> Result<Cluster> {
-        let ports = self.ports();
-        let mut connected = ports
-            .iter()
-            .map(|port| Cluster::connect(&format!("127.0.0.1:{port}")));
-        match connected.find(Result::is_ok) {
-            Some(cluster) => cluster,
-            None => bail!("no node answers"),
-        }
-    }
-
     /// The processes of all nodes.
     pub(crate) fn pids(&mut self) -> Vec<u32> {
         match self {
@@ -91,61 +71,10 @@ impl Nodes {
         }
     }
 
-    pub(crate) fn meter(&mut self) -> Meter {
-        Meter::start(&self.pids())
-    }
-
     pub(crate) fn partition_dir(&self, id: i32, topic: &str, partition: i32) -> PathBuf {
         match self {
             Self::Tarn(cluster) => cluster.partition_dir(id, topic, partition),
             Self::Kafka(nodes) => nodes[place(id)].partition_dir(topic, partition),
-        }
-    }
-
-    /// Ends a node the hard way; ids count from 1.
-    pub(crate) fn kill(&mut self, id: i32) {
-        match self {
-            Self::Tarn(cluster) => cluster.node(id).kill(),
-            Self::Kafka(nodes) => nodes[place(id)].kill(),
-        }
-    }
-
-    /// Ends a node in order.
-    pub(crate) fn stop(&mut self, id: i32) {
-        match self {
-            Self::Tarn(cluster) => {
-                cluster.node(id).stop();
-            }
-            Self::Kafka(nodes) => nodes[place(id)].stop(),
-        }
-    }
-
-    /// Starts a node again and waits until it answers.
-    pub(crate) fn restart(&mut self, id: i32) {
-        match self {
-            Self::Tarn(cluster) => cluster.restart(id),
-            Self::Kafka(nodes) => nodes[place(id)].restart(),
-        }
-    }
-
-    /// Who leads partition 0 of a topic.
-    pub(crate) fn leader(&mut self, topic: &str) -> Result<i32> {
-        for port in self.ports() {
-            if let Ok(found) = partitions(on_loopback(port), topic)
-                && let Some(first) = found.iter().find(|p| p.partition_index == 0)
-            {
-                return Ok(first.leader_id.0);
-            }
-        }
-        bail!("nobody leads {topic}")
-    }
-
-    /// Who leads the metadata quorum.
-    pub(crate) fn controller(&mut self) -> Result<i32> {
-        match self {
-            Self::Tarn(cluster) => Ok(cluster.controller()),
-            // A broker of Kafka hands the question on to the leader.
-            Self::Kafka(nodes) => quorum_leader(on_loopback(nodes[0].port())),
         }
     }
 
@@ -170,13 +99,11 @@ impl Nodes {
     }
 
     /// Creates a topic with a replica on each node.
-    pub(crate) fn create_topic(&mut self, name: &str, partitions: i32) -> Result<Topic> {
-        let cluster = self.cluster()?;
-        let replicas = i16::try_from(NODES)?;
-        let configs = [IN_SYNC];
-        let topic = cluster.create_replicated(name, partitions, replicas, &configs)?;
+    pub(crate) fn create_topic(&mut self, name: &str, partitions: i32) -> Result<()> {
+        let topics = [Topic::new(name, partitions)];
+        wire::create_replicated(self.ports()[0], &topics, i16::try_from(NODES)?, &[IN_SYNC])?;
         self.await_in_sync(name)?;
-        Ok(topic)
+        Ok(())
     }
 }
 

@@ -68,14 +68,12 @@ struct Loads {
 
 impl Rounds for Loads {
     fn prepare(&mut self, ctx: &Ctx, side: Side) -> Result<()> {
-        let broker = Broker::start_with(ctx, side, &[], &SETTINGS)?;
+        let broker = Broker::start(ctx, side, &SETTINGS);
         let (client, to) = (&mut self.client, broker.bootstrap());
         let members = ctx.scaled(MEMBERS, 3);
-        broker.cluster.create_topic("ledger", PARTITIONS, &[])?;
-        broker.cluster.create_topic("queue", PARTITIONS, &[])?;
-        broker
-            .cluster
-            .create_topic("wide", 2 * members as i32, &[])?;
+        broker.create_topic("ledger", PARTITIONS)?;
+        broker.create_topic("queue", PARTITIONS)?;
+        broker.create_topic("wide", 2 * members as i32)?;
         let records = ctx.scaled(SHARED_RECORDS, 1_000);
         produce(&["--bootstrap-server", to], "queue", records)?;
         let [] = client.run(&format!("share queue {records} warm-up {to}"))?;

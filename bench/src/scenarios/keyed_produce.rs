@@ -2,6 +2,7 @@
 //! partitions. The load is in `bench/java/KeyedProduce.java`.
 
 mod brokers;
+mod tls;
 
 use std::time::Instant;
 

@@ -1,7 +1,6 @@
 //! R3: how fast a replica that is far behind catches up. A reassignment adds it to a running
 //! broker, because a restarted Kafka would copy with a cold JVM.
 
-use std::fs::File;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -15,11 +14,10 @@ use tarn_tests::cluster::partitions;
 use tarn_tests::ports::on_loopback;
 use tarn_tests::raw::RawClient;
 
-use super::broker::{self, BATCH_BYTES};
 use super::cluster::{Nodes, SETTLE_LIMIT};
-use super::machine_limits::append;
 use super::running::Running;
 use crate::goals::measure;
+use crate::mirroring::fill::{self, Payload};
 use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
 use crate::{disk, log_files};
 
@@ -55,7 +53,7 @@ impl Scenario for ReplicaCatchUp {
 
     fn about(&self) -> &'static str {
         "Three nodes with their defaults. Two of them lead 6 partitions that hold 3 GB of \
-         1,000-byte records in batches of 256 KiB, in the page cache. A reassignment adds a \
+         1,000-byte records in batches of 256, in the page cache. A reassignment adds a \
          replica of each on the third node. The time runs from the moment at which a tenth of the \
          bytes is there until all new replicas are in sync: on disk for Tarn, in the page cache \
          for Kafka. The replicas are then removed. Each cluster runs for all rounds, after three \
@@ -76,14 +74,15 @@ struct Clusters(Running<Nodes>);
 
 impl Rounds for Clusters {
     fn prepare(&mut self, ctx: &Ctx, side: Side) -> Result<()> {
-        let mut nodes = Nodes::start_with(ctx, side, &KAFKA_SETTINGS);
+        let mut nodes = Nodes::start(side, &KAFKA_SETTINGS);
         nodes.create_topic(TOPIC, PARTITIONS)?;
         remove_follower(&mut nodes)?;
-        let cluster = nodes.cluster()?;
-        let mut load = broker::flood(&cluster.topic(TOPIC)?, ctx.scaled(BYTES, BYTES_LEAST));
-        // One replica is below min.insync.replicas, which only acks=all checks.
-        load.acks = 1;
-        load.run(&cluster)?;
+        // One replica is below min.insync.replicas, which these requests with acks=1 ignore.
+        for (node, port) in [1, 2].into_iter().zip(nodes.ports()) {
+            let led = Vec::from_iter((0..PARTITIONS).filter(|index| leader(*index) == node));
+            let bytes = ctx.scaled(BYTES, BYTES_LEAST) / 2;
+            fill::fill_partitions(port, TOPIC, &led, bytes, Payload::Random)?;
+        }
         let copies = if nodes.is_kafka() {
             KAFKA_WARM_COPIES
         } else {
@@ -102,11 +101,7 @@ impl Rounds for Clusters {
             let speed = catch_up(ctx, nodes)?;
             let mut samples = vec![Sample::new("R3", "", measure::MB_PER_S, speed)];
             if side == Side::Tarn {
-                let scratch = ctx.scratch("disk");
-                let mut file = File::create(scratch.path().join("appended"))?;
-                let piece: Vec<u8> = (0..BATCH_BYTES).map(|i| (i * 31 % 251) as u8).collect();
-                disk::sync()?;
-                let speed = append(&mut file, ctx.scaled(BYTES, BYTES_LEAST), &piece, false)?;
+                let speed = disk::append_speed(ctx.scaled(BYTES, BYTES_LEAST))?;
                 samples.push(Sample::new("R3", "", measure::DISK_MB_PER_S, speed));
             }
             Ok(samples)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -169,44 +169,6 @@ pub(super) fn create(port: u16, topics: &[Wanted]) -> Result<()> {
     }
 }
 
-/// Makes topics in steps of `partitions_at_once` partitions (Kafka's controller refuses more than
-/// about 10,000 records in one request), as many as the broker takes within `limit`; `each_step`
-/// runs after each step with its topics and is part of it. Gives how many of `topics` it holds:
-/// all, or the whole steps before the one that failed or came too late, which is remarked.
-pub(super) fn create_while_held(
-    ctx: &Ctx,
-    port: u16,
-    topics: &[Wanted],
-    partitions_at_once: i32,
-    limit: Duration,
-    mut each_step: impl FnMut(&[Wanted]) -> Result<()>,
-) -> Result<usize> {
-    let started = Instant::now();
-    let mut held = 0;
-    let mut failure = None;
-    for step in steps(topics, partitions_at_once) {
-        let done = if started.elapsed() < limit {
-            create(port, step).and_then(|()| each_step(step))
-        } else {
-            Err(anyhow!("the time of {limit:?} was over"))
-        };
-        if let Err(error) = done {
-            failure = Some(error);
-            break;
-        }
-        held += step.len();
-    }
-    if let Some(error) = failure {
-        ensure!(held > 0, "no partition could be made: {error:#}");
-        ctx.remark(format!(
-            "Kafka held {} of the {} partitions that were wanted: {error:#}",
-            count(&topics[..held]),
-            count(topics)
-        ));
-    }
-    Ok(held)
-}
-
 /// Makes all topics in steps of `partitions_at_once` partitions.
 pub(super) fn create_in_steps(port: u16, topics: &[Wanted], partitions_at_once: i32) -> Result<()> {
     let mut steps = steps(topics, partitions_at_once).into_iter();
@@ -362,37 +324,6 @@ fn produce_once(
     Ok(refused)
 }
 
-/// Fills the partitions of `topic` evenly with about `bytes` of 1 KB records.
-pub(super) fn fill(port: u16, topic: &Wanted, bytes: u64) -> Result<()> {
-    const RECORDS: usize = 120;
-    let value = "v".repeat(1_000);
-    let batch = raw::batch(raw::PLAIN, &[value.as_str(); RECORDS]);
-    let data = (0..topic.partitions).map(|index| {
-        PartitionProduceData::default()
-            .with_index(index)
-            .with_records(Some(batch.clone()))
-    });
-    let request = ProduceRequest::default()
-        .with_acks(1)
-        .with_timeout_ms(ANSWER_LIMIT.as_millis() as i32)
-        .with_topic_data(vec![
-            TopicProduceData::default()
-                .with_name(TopicName(StrBytes::from_string(topic.name.clone())))
-                .with_partition_data(data.collect()),
-        ]);
-    let mut client = RawClient::connect(port)?;
-    client.set_read_limit(ANSWER_LIMIT)?;
-    let each = batch.len() as u64 * topic.partitions as u64;
-    for _ in 0..bytes.div_ceil(each) {
-        let answer = client.call(PRODUCE_VERSION, &request)?;
-        let partitions = answer.responses.iter().flat_map(|t| &t.partition_responses);
-        if let Some(refused) = partitions.clone().find(|p| p.error_code != 0) {
-            bail!("filling was refused with error code {}", refused.error_code);
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -417,15 +348,4 @@ mod tests {
         assert_eq!(sizes(1_000), [250]);
         assert!(steps(&[], 10).is_empty());
     }
-
-    #[test]
-    fn a_broker_that_holds_nothing_is_an_error_that_says_why() {
-        let ctx = Ctx::new(1.0, |_| {});
-        let nobody = tarn_tests::ports::free_port();
-        let said = create_while_held(&ctx, nobody, &topics("t", 2, 1), 1, LIMIT, |_| Ok(()));
-        let said = said.unwrap_err().to_string();
-        assert!(said.starts_with("no partition could be made"), "{said}");
-    }
-
-    const LIMIT: Duration = Duration::from_secs(1);
 }

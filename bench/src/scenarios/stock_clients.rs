@@ -80,9 +80,9 @@ struct Stock {
 
 impl Rounds for Stock {
     fn prepare(&mut self, ctx: &Ctx, side: Side) -> Result<()> {
-        let broker = Broker::start(ctx, side, &[])?;
+        let broker = Broker::start(ctx, side, &[]);
         let to = ["--bootstrap-server", broker.bootstrap()];
-        broker.cluster.create_topic("warm-up", PARTITIONS, &[])?;
+        broker.create_topic("warm-up", PARTITIONS)?;
         let warm = broker.warm_up(KAFKA_WARM_RECORDS, TARN_WARM_RECORDS);
         produce(&to, "warm-up", ctx.scaled(warm, RECORDS_LEAST))?;
         let records = ctx.scaled(warm.min(RECORDS), RECORDS_LEAST);
@@ -104,7 +104,7 @@ impl Rounds for Stock {
 
 fn run(ctx: &Ctx, broker: &Broker, topic: &str) -> Result<Vec<Sample>> {
     let to = ["--bootstrap-server", broker.bootstrap()];
-    broker.cluster.create_topic(topic, PARTITIONS, &[])?;
+    broker.create_topic(topic, PARTITIONS)?;
     let records = ctx.scaled(RECORDS, RECORDS_LEAST);
     ctx.warm_cache(records * VALUE_BYTES as u64)?;
     let gigabytes = (records * VALUE_BYTES as u64) as f64 / 1e9;

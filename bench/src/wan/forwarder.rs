@@ -112,7 +112,7 @@ impl Drop for Forwarder {
 
 fn run(shared: &Shared, outer: &SyncDevice, inner: &SyncDevice, seed: u64) {
     let mut outward = Direction::new(seed);
-    let mut inward = Direction::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0xff);
+    let mut inward = Direction::new(!seed);
     while !shared.ended.load(Ordering::Acquire) {
         let shape = *shared.shape.lock();
         take_in(shared, inner, &mut outward, &shape);

@@ -4,6 +4,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use tarn_model::Random;
+
 /// Packets kept for use again, each as large as the largest packet.
 const SPARE_MAX: usize = 4_096;
 
@@ -58,7 +60,7 @@ pub(super) struct Direction {
     free_at: Option<Instant>,
     waiting: VecDeque<(Instant, Vec<u8>)>,
     spare: Vec<Vec<u8>>,
-    random: u64,
+    random: Random,
 }
 
 impl Direction {
@@ -67,8 +69,7 @@ impl Direction {
             free_at: None,
             waiting: VecDeque::new(),
             spare: Vec::new(),
-            // Zero is the one state that xorshift never leaves.
-            random: seed | 1,
+            random: Random(seed),
         }
     }
 
@@ -112,13 +113,9 @@ impl Direction {
         }
     }
 
-    /// The next number of the seeded sequence, from 0 up to 1 (xorshift64*).
+    /// The next number of the seeded sequence, from 0 up to 1.
     fn draw(&mut self) -> f64 {
-        self.random ^= self.random >> 12;
-        self.random ^= self.random << 25;
-        self.random ^= self.random >> 27;
-        let mixed = self.random.wrapping_mul(0x2545_f491_4f6c_dd1d);
-        (mixed >> 11) as f64 / (1u64 << 53) as f64
+        (self.random.number() >> 11) as f64 / (1u64 << 53) as f64
     }
 }
 

@@ -12,9 +12,10 @@ use tarn_tests::settings::{Settings, with_settings};
 use tarn_tests::tarn::run_under;
 use tarn_tests::{http, pki};
 
+use super::tls::Tls;
+use crate::mirroring::wire::{self, Topic};
 use crate::scenario::{Ctx, Side};
 use crate::scenarios::cluster::{NODES, Nodes};
-use crate::scenarios::tls::Tls;
 
 const SYNCS_METRIC: &str = "tarn_log_sync_duration_seconds_count";
 const SLOW_SYNC_SOURCE: &str = concat!(
@@ -82,7 +83,7 @@ impl Brokers {
                 settings.clone().set("metrics.listener", listener)
             }))
         } else if count == NODES {
-            Nodes::start(ctx, side)
+            Nodes::start(side, &[])
         } else {
             let settings = settings.with("", library.iter().map(|path| ("LD_PRELOAD", path)));
             Nodes::Kafka(vec![ctx.kafka(&settings.pairs())])
@@ -112,7 +113,7 @@ impl Brokers {
         if self.pids.len() == NODES {
             self.nodes.create_topic(name, partitions)?;
         } else {
-            self.nodes.cluster()?.create_topic(name, partitions, &[])?;
+            wire::create_topics(self.nodes.ports()[0], &[Topic::new(name, partitions)], &[])?;
         }
         Ok(())
     }
