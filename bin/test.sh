@@ -19,6 +19,7 @@ rolling_releases=(c2014736 4652932)
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 # Always the whole workspace: another selection changes the features of dependencies and rebuilds them.
 crates=(--workspace --exclude tarn-tests)
+clippy=(cargo clippy -q --workspace --all-targets -- -D warnings)
 work=$(mktemp -d)
 trap 'jobs -p | xargs -r kill 2>/dev/null; rm -rf "$work"' EXIT
 export TARN_NOT_RUN=$work/not-run
@@ -83,7 +84,7 @@ cargo_test() { run_tests cargo test --no-fail-fast "$@"; }
 # Not through cargo, which would wait for a build that runs at the same time.
 blackbox() (cd tests && exec "$blackbox_bin" "$@")
 list_cases() { blackbox --list "$@" | sed -n 's/: test$//p'; }
-cases() { run_tests blackbox --test-threads="${TARN_TEST_THREADS:-3}" "$@"; }
+cases() { run_tests blackbox --test-threads="${TARN_TEST_THREADS:-4}" "$@"; }
 
 selected_cases() { # arguments of grep
   local names
@@ -102,7 +103,7 @@ lint() {
   { cargo fmt --version && cargo clippy --version; } >/dev/null ||
     required "install rustfmt and clippy" rustup component add rustfmt clippy
   phase rustfmt cargo fmt --check
-  phase clippy cargo clippy -q --workspace --all-targets -- -D warnings
+  phase clippy "${clippy[@]}"
   phase shellcheck shellcheck .cargo/rustc.sh .ci/run bin/test.sh tests/install.sh bench/recovery.sh
   phase "shellcheck of the packaging" shellcheck bin/package.sh config/debian/p* \
     config/helm/tarn/files/*.sh tests/cases/install/root.sh
@@ -201,6 +202,8 @@ case $#:${1:-} in
     crate_tests ;;
   1:remaining)
     prepare; install_clients; build
+    # In CI, lint follows and reports what this run has found in the CPU time that the cases leave.
+    [ "${CI:-}" != true ] || nice -n 19 "${clippy[@]}" 2>/dev/null &
     phase "remaining cases" selected_cases -v "$core" ;;
   [12]:crates) prepare; crate_tests "${@:2}" ;;
   1:lint) lint ;;
