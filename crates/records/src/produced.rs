@@ -238,10 +238,10 @@ fn walk_unsuspicious(
     let mut at = 0;
     for index in 0..h.record_count {
         let record = short_record(payload, at).or_else(|| plain_record(payload, at));
-        let (next, timestamp_delta, has_key) = record.ok_or(RecordsError::InvalidRecord {
-            index,
-            reason: "incomplete record",
-        })?;
+        // With `ok_or`, an error would be built and dropped for every record.
+        let Some((next, timestamp_delta, has_key)) = record else {
+            return Err(incomplete(index));
+        };
         low = low.min(timestamp_delta);
         high = high.max(timestamp_delta);
         all_keys &= has_key;
@@ -265,11 +265,9 @@ fn walk_each(payload: &[u8], h: &BatchHeader, seen: &mut Seen<'_>) -> Result<(),
     let fixed = h.is_log_append_time().then_some(h.max_timestamp);
     let mut at = 0;
     for index in 0..h.record_count {
-        let (next, timestamp_delta, has_key) =
-            plain_record(payload, at).ok_or(RecordsError::InvalidRecord {
-                index,
-                reason: "incomplete record",
-            })?;
+        let Some((next, timestamp_delta, has_key)) = plain_record(payload, at) else {
+            return Err(incomplete(index));
+        };
         let timestamp = fixed.unwrap_or(h.base_timestamp.wrapping_add(timestamp_delta));
         seen.record(index, timestamp, has_key);
         at = next;
@@ -278,6 +276,13 @@ fn walk_each(payload: &[u8], h: &BatchHeader, seen: &mut Seen<'_>) -> Result<(),
         Ok(())
     } else {
         Err(LEFT_OVER)
+    }
+}
+
+fn incomplete(index: i32) -> RecordsError {
+    RecordsError::InvalidRecord {
+        index,
+        reason: "incomplete record",
     }
 }
 
