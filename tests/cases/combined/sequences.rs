@@ -17,8 +17,16 @@ use tarn_tests::process::{self, Process};
 use tarn_tests::tarn::program;
 
 const REPLAY: &str = "TARN_TEST_SEQUENCE";
-/// The seeds of a default run. Each finds a fault in commit 4652932 (`docs/testing.md`).
-const SEEDS: [u64; 7] = [0, 1, 2, 17, 2634, 9014, 89444];
+/// The seeds of a default run, and the bug that each finds in commit 4652932.
+const SEEDS: [u64; 7] = [
+    0,     // Brokers with one separate controller are fenced.
+    1,     // A retried batch is stored twice.
+    2,     // No partition can be added while a broker is down.
+    17,    // A mirror partition has no leader after all nodes stop and a majority returns.
+    2634,  // Truncating a compacted log loses a key.
+    9014,  // An add truncates acknowledged records without consent.
+    89444, // In-sync replicas differ after a second failover.
+];
 /// Sequences mostly wait, so several share a CPU.
 const THREADS_PER_CPU: usize = 4;
 const EXIT_TIMEOUT: Duration = Duration::from_secs(150);
