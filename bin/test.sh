@@ -84,7 +84,7 @@ cargo_test() { run_tests cargo test --no-fail-fast "$@"; }
 # Not through cargo, which would wait for a build that runs at the same time.
 blackbox() (cd tests && exec "$blackbox_bin" "$@")
 list_cases() { blackbox --list "$@" | sed -n 's/: test$//p'; }
-cases() { run_tests blackbox --test-threads="${TARN_TEST_THREADS:-4}" "$@"; }
+cases() { run_tests blackbox --test-threads="${TARN_TEST_THREADS:-3}" "$@"; }
 
 selected_cases() { # arguments of grep
   local names
