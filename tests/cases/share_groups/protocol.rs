@@ -170,6 +170,11 @@ fn offsets(group: &Group) -> Transcript {
     };
     let named = json!([{"TopicName": group.topic, "Partitions": [0, 1]},
         {"TopicName": absent.topic, "Partitions": [0]}]);
+    // Kafka's group coordinator learns of a topic after the partitions accept records.
+    wait::until(SOON, "the coordinator knows the topic", || {
+        let answer = group.describe_offsets(named.clone()).to_string();
+        answer.contains(&group.topic_id).then_some(()).ok_or(answer)
+    });
     let mut all = vec![
         ("all of no group", group.describe_offsets(Value::Null)),
         ("some of no group", group.describe_offsets(named.clone())),
