@@ -5,7 +5,7 @@
 //!
 //! Guards F-11: an operator learns of a problem without reading the log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_client::text_cut;
 use tarn_mirror_model::notice::{Cause, Notice, Subject, Visibility};
@@ -31,6 +31,8 @@ pub struct Problem {
     /// Since when, epoch ms.
     pub since_ms: i64,
     logged_ms: i64,
+    /// The step could not reach the source.
+    is_unreachable: bool,
 }
 
 /// Kind and item.
@@ -49,6 +51,8 @@ pub(crate) struct Found {
     pub unused: BTreeMap<Str, String>,
     /// The error of the first step that could not reach the source.
     pub unreachable: Option<SourceError>,
+    /// The problems of all such steps.
+    unreachable_steps: BTreeSet<ProblemKey>,
 }
 
 impl Found {
@@ -60,10 +64,12 @@ impl Found {
         }
     }
 
-    /// Keeps the error of a step, if it is the first that could not reach the source.
-    pub(crate) fn note_unreachable(&mut self, error: SourceError) {
+    /// Notes a step that failed with `error`.
+    pub(crate) fn note_failed(&mut self, kind: Cause, item: &str, text: &str, error: SourceError) {
+        self.note(kind, item, text);
         if error.is_unreachable() {
             self.unreachable.get_or_insert(error);
+            self.unreachable_steps.insert((kind, Str::from(item)));
         }
     }
 
@@ -91,12 +97,18 @@ impl Problems {
         self.0.get(&(kind, Str::from(item)))
     }
 
+    /// The whole source is unreachable, which is one problem instead of one for each step.
+    pub(crate) fn forget_unreachable_steps(&mut self) {
+        self.0.retain(|_, problem| !problem.is_unreachable);
+    }
+
     /// Takes over what a refresh found; gives the events of what is new and what is over.
     pub(crate) fn take(&mut self, mirror: &str, found: Found, now_ms: i64) -> Vec<Event> {
         let mut events = Vec::new();
         let Found {
             problems,
             looked_at,
+            unreachable_steps,
             ..
         } = found;
         let is_over = |key: &ProblemKey| looked_at.contains(&key.0) && !problems.contains_key(key);
@@ -120,6 +132,7 @@ impl Problems {
             let problem = Problem {
                 since_ms: known.map_or(now_ms, |k| k.since_ms),
                 logged_ms: known.filter(|_| !is_news).map_or(now_ms, |k| k.logged_ms),
+                is_unreachable: unreachable_steps.contains(&key),
                 text,
             };
             self.0.insert(key, problem);
@@ -183,6 +196,19 @@ mod tests {
         assert!(problems.get(Configs, "t").is_some());
         problems.take("m", found(&[], &[Configs]), 40);
         assert_eq!(problems.iter().count(), 0);
+    }
+
+    #[test]
+    fn steps_that_missed_a_dying_source_are_forgotten_and_other_failures_stay() {
+        let mut all = Found::default();
+        let step = Cause::RefreshStep;
+        all.note_failed(step, "a", "x", SourceError::Unreachable("down".into()));
+        all.note_failed(step, "b", "x", SourceError::Other("denied".into()));
+        let mut problems = Problems::default();
+        problems.take("m", all, 1);
+        assert_eq!(problems.iter().count(), 2);
+        problems.forget_unreachable_steps();
+        assert!(problems.get(step, "a").is_none() && problems.get(step, "b").is_some());
     }
 
     /// Texts and numbers are limited, whatever the source says.

@@ -281,12 +281,8 @@ impl Refresher {
         // Not a failed step, which would block a promote.
         let synced = self.sync_group_configs(mirror, source, config, found);
         if let Err(error) = ask::within(STEP_MS_MAX, synced).await {
-            found.note(
-                Cause::GroupConfigs,
-                group_configs::ITEM,
-                &format!("not copied: {error}"),
-            );
-            found.note_unreachable(error);
+            let text = format!("not copied: {error}");
+            found.note_failed(Cause::GroupConfigs, group_configs::ITEM, &text, error);
         }
         found.complete(Cause::GroupConfigs);
     }
@@ -457,6 +453,9 @@ impl Refresher {
             }
             return;
         };
+        if error.is_unreachable() {
+            status.problems.forget_unreachable_steps();
+        }
         let text = text_cut(&error.to_string()).to_owned();
         let known = status.error.take();
         let is_news = known
@@ -499,8 +498,7 @@ fn step(found: &mut Found, name: &str, outcome: Result<(), SourceError>) -> bool
     let Err(error) = outcome else {
         return true;
     };
-    found.note(step_cause(name), name, &error.to_string());
-    found.note_unreachable(error);
+    found.note_failed(step_cause(name), name, &error.to_string(), error);
     false
 }
 
