@@ -1,7 +1,7 @@
 //! Reads what earlier releases and the KIP-1279 prototype say only in words.
 //!
 //! [`interpret`] is the only place where a decision depends on the text of a message. These texts
-//! are frozen: they are those that the older peers send.
+//! are frozen. Current brokers also send those of [`Meaning::WholeMessage`].
 
 use tarn_client::ConnectFault;
 use tarn_types::NodeId;
@@ -45,6 +45,15 @@ const WHOLE_MESSAGES: [&str; 4] = [
     "No matching topics",
 ];
 
+/// Parts of the TLS errors that follow a response. A load balancer without a backend only closes.
+const TLS_REJECTIONS: [&str; 5] = [
+    "certificate",
+    "TLS alert",
+    "cipher",
+    "does not speak TLS",
+    "expects TLS",
+];
+
 /// `None` if the text has no known meaning.
 pub fn interpret(text: Text<'_>) -> Option<Meaning> {
     match text {
@@ -67,7 +76,9 @@ pub fn interpret(text: Text<'_>) -> Option<Meaning> {
 }
 
 fn fault(text: &str) -> ConnectFault {
-    if text.contains("authentication with ") || text.contains("TLS with ") {
+    let tls_error = text.split_once("TLS with ").map_or("", |(_, error)| error);
+    let is_tls_rejection = TLS_REJECTIONS.iter().any(|it| tls_error.contains(it));
+    if is_tls_rejection || text.contains("authentication with ") {
         ConnectFault::Rejected
     } else {
         ConnectFault::NoResponse
@@ -207,7 +218,11 @@ mod tests {
 
         let untrusted = "source unreachable: TLS with k:1 failed: the certificate is not trusted";
         assert_eq!(fault(untrusted), Some(ConnectFault::Rejected));
+        let no_backend = "source unreachable: TLS with k:1 failed: it closed the connection during \
+            the handshake, as a listener without TLS does";
+        assert_eq!(fault(no_backend), Some(ConnectFault::NoResponse));
         for (text, cause) in [
+            (no_backend, Cause::SourceUnreachable),
             (rejected, Cause::SourceRejects),
             (untrusted, Cause::SourceRejects),
             (dead, Cause::SourceUnreachable),
