@@ -42,7 +42,7 @@ case " $* " in
         [ -n "${TARN_PREVIOUS_BIN:-}" ] || build_previous_release ;;
     esac
     case " $* " in
-      *" wan "* | *" X8 "* | *" published "* | *" all "*)
+      *" wan "* | *" standby-wan "* | *" X8 "* | *" published "* | *" all "*)
         # The WAN link is made with `ip`.
         if ! command -v ip >/dev/null && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
           apt-get install -y -q iproute2 >&2 || true

@@ -1,4 +1,5 @@
-// The load of the keyed-produce scenarios: the Java producer with random keys.
+// The load of the keyed-produce and standby scenarios: the Java producer with random keys.
+// A value starts with the System.nanoTime() for which it was scheduled.
 // Reads one command per line and prints one line for each:
 //   open FILE TOPIC [KEY=VALUE...]   replaces the producer with one that has the properties in
 //                                    FILE, and writes a record to every partition
@@ -8,6 +9,7 @@
 import java.io.BufferedReader;
 import java.io.FileReader;
 import java.io.InputStreamReader;
+import java.nio.ByteBuffer;
 import java.util.Properties;
 import java.util.SplittableRandom;
 import java.util.concurrent.locks.LockSupport;
@@ -72,6 +74,7 @@ public class KeyedProduce {
             }
             byte[] key = new byte[KEY_BYTES];
             RANDOM.nextBytes(key);
+            ByteBuffer.wrap(VALUE).putLong(due);
             producer.send(new ProducerRecord<>(topic, key, VALUE), (metadata, error) -> {
                 exitOn(error);
                 latencies.add(System.nanoTime() - due);

@@ -22,6 +22,10 @@ pub mod measure {
     pub const JIT_S_PER_GB: &str = "JIT processor s/GB";
     /// Bytes written to the block device for each byte of values and each replica.
     pub const DISK_BYTES_PER_BYTE: &str = "disk bytes/byte";
+    /// [`PROCESSOR_S_PER_GB`] of the source with a destination, less that without one.
+    pub const SOURCE_ADDED_S_PER_GB: &str = "added source processor s/GB";
+    /// The CPU of three nodes as a multiple of that of one node in the same round.
+    pub const TIMES_ONE_NODE: &str = "times one node";
     /// Syncs of one Tarn broker in a second.
     pub const SYNCS_PER_S: &str = "syncs/s";
     /// [`SYNCS_PER_S`] as a multiple of its value with 8 partitions in the same round.
@@ -40,6 +44,20 @@ pub mod measure {
     pub const MAX_MS: &str = "max ms";
     /// Wall time.
     pub const SECONDS: &str = "s";
+    /// From the launch until every partition is served, after a clean stop.
+    pub const CLEAN_START_S: &str = "s to start";
+    /// The same after SIGKILL.
+    pub const KILLED_START_S: &str = "s to start after a kill";
+    /// The same with an empty page cache.
+    pub const COLD_START_S: &str = "s to start after a reboot";
+    /// One pass of the scrub.
+    pub const SCRUB_S: &str = "s to scrub";
+    /// Until every partition has accepted a write.
+    pub const FAILOVER_S: &str = "s to fail over";
+    /// One retention pass that removes most segments.
+    pub const RETENTION_S: &str = "s of retention";
+    /// The measure that the case names, as a multiple of its value at a tenth of the size.
+    pub const GROWTH: &str = "times a tenth";
     /// Resident memory of the processes under test.
     pub const MIB: &str = "MiB";
     /// A latency as a multiple of the same latency without disturbance, same side, same round.
@@ -72,6 +90,12 @@ pub const KEYED_CASES: [&str; 4] = [
     "1,000 partitions",
     "100 partitions, unthrottled",
 ];
+
+/// The cases of S1 to S3.
+pub const STANDBY_CASES: [&str; 2] = ["100 partitions", "1,000 partitions"];
+
+/// The cases of Z1.
+pub const SIZE_CASES: [&str; 2] = ["10,000 segments", "100,000 segments"];
 
 /// The cases of X7. The source is Tarn unless the case names Kafka.
 pub const IDLE_CASES: [&str; 3] = [
@@ -268,6 +292,8 @@ pub fn all() -> Vec<Goal> {
     goals.extend(coordination_goals());
     goals.extend(keyed_goals());
     goals.extend(recovery_goals());
+    goals.extend(standby_goals());
+    goals.push(size_goal());
     goals
 }
 
@@ -343,6 +369,51 @@ fn keyed_goals() -> Vec<Goal> {
         goal("K3", "Keyed producer over TLS", all),
         goal("K4", "Keyed producer, 2 ms added to each sync", disk),
     ]
+}
+
+fn standby_goals() -> Vec<Goal> {
+    use measure::*;
+    let (ratio, absolute) = (Bound::ratio, Bound::absolute);
+    let both =
+        |measure, target, stretch| STANDBY_CASES.map(|name| case(name, measure, target, stretch));
+    let one_node = [
+        both(PROCESSOR_S_PER_GB, ratio(10.0), ratio(20.0)),
+        both(SOURCE_ADDED_S_PER_GB, ratio(2.0), ratio(4.0)),
+    ];
+    let follower = both(PROCESSOR_S_PER_GB, ratio(2.0), ratio(4.0));
+    let three_replicas = [
+        both(TIMES_ONE_NODE, absolute(3.5), absolute(3.0)),
+        both(DISK_BYTES_PER_BYTE, absolute(2.5), absolute(2.0)),
+        both(P99_MS, absolute(150.0), absolute(75.0)),
+    ];
+    vec![
+        goal("S1", "One node against MirrorMaker 2", one_node.concat()),
+        goal("S2", "One node against a Kafka follower", follower.to_vec()),
+        goal("S3", "Standby of three replicas", three_replicas.concat()),
+    ]
+}
+
+fn size_goal() -> Goal {
+    use measure::*;
+    let absolute = Bound::absolute;
+    let measures = [
+        CLEAN_START_S,
+        KILLED_START_S,
+        COLD_START_S,
+        MIB,
+        SCRUB_S,
+        FAILOVER_S,
+        RETENTION_S,
+    ];
+    let mut cases =
+        Vec::from(measures.map(|name| case(name, GROWTH, absolute(10.0), absolute(5.0))));
+    cases.push(case(
+        SIZE_CASES[1],
+        KILLED_START_S,
+        absolute(10.0),
+        absolute(3.0),
+    ));
+    goal("Z1", "A node with many files", cases)
 }
 
 fn recovery_goals() -> Vec<Goal> {
@@ -585,7 +656,7 @@ mod tests {
     fn every_goal_is_here_once() {
         let ids: Vec<&str> = all().iter().map(|goal| goal.id).collect();
         let expected = "P9 P10 P13 P14 R3 X1 X2 X3 X4 X5 X7 X8 X10 X11 X12 X13 C1 C2 C3 C5 \
-                        K1 K2 K3 K4 F1 F2 F3 F4 F5";
+                        K1 K2 K3 K4 F1 F2 F3 F4 F5 S1 S2 S3 Z1";
         assert_eq!(ids.join(" "), expected);
     }
 }

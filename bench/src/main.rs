@@ -252,7 +252,7 @@ mod tests {
     fn an_unknown_name_is_answered_with_the_known_ones() {
         let said = choose(&["P99".to_owned()]).err().unwrap().to_string();
         assert!(
-            said.starts_with("unknown scenario \"P99\"; choose from: all, keyed-produce,"),
+            said.starts_with("unknown scenario \"P99\"; choose from: all, standby,"),
             "{said}"
         );
     }

@@ -37,6 +37,8 @@ const PREFIXED_NAMES: &str = "org.apache.kafka.connect.mirror.DefaultReplication
 pub enum Tuning {
     /// Its documented defaults.
     Default,
+    /// Its defaults, except the receive buffer, which would limit a distant source to 2 MB/s.
+    Distant,
     /// For the most bytes: large fetches, large batches, two tasks, no offset syncs.
     Throughput,
     /// For the least lag: as [`Tuning::Throughput`], but nothing waits for company.
@@ -47,7 +49,7 @@ impl Tuning {
     /// Lines of the worker's configuration (its producers).
     fn worker(self) -> &'static [(&'static str, &'static str)] {
         match self {
-            Self::Default => &[],
+            Self::Default | Self::Distant => &[],
             Self::Throughput => &[
                 ("producer.batch.size", "262144"),
                 ("producer.linger.ms", "5"),
@@ -68,6 +70,10 @@ impl Tuning {
         match self {
             // The default of three replicas cannot be had from one broker.
             Self::Default => &[("offset-syncs.topic.replication.factor", "1")],
+            Self::Distant => &[
+                ("offset-syncs.topic.replication.factor", "1"),
+                ("source.consumer.receive.buffer.bytes", "-1"),
+            ],
             Self::Throughput => &[
                 ("tasks.max", "2"),
                 ("emit.offset-syncs.enabled", "false"),
@@ -118,7 +124,6 @@ pub struct Mm2 {
     /// The Kafka that it writes to, when that is its own.
     kafka: Option<Kafka>,
     target: String,
-    replicas: usize,
     worker: Process,
     rest: u16,
     source: String,
@@ -135,29 +140,22 @@ impl Mm2 {
     /// # Errors
     /// The worker does not come up.
     pub fn start(ctx: &Ctx, source: &Source, tuning: Tuning) -> Result<Self> {
-        let kafka = ctx.kafka(&[]);
-        let mut mm2 = Self::start_before(ctx, source, &kafka.bootstrap(), 1, tuning)?;
-        mm2.kafka = Some(kafka);
-        Ok(mm2)
+        Ok(Self {
+            source_keys: source.client_keys().clone(),
+            ..Self::start_before(ctx, &source.bootstrap(), ctx.kafka(&[]), tuning)?
+        })
     }
 
-    /// Starts the worker alone, in front of the cluster at `target`, where its topics get so many
-    /// replicas.
+    /// Starts the worker between the cluster at `source` and `kafka`.
     ///
     /// # Errors
     /// The worker does not come up.
-    pub fn start_before(
-        ctx: &Ctx,
-        source: &Source,
-        target: &str,
-        replicas: usize,
-        tuning: Tuning,
-    ) -> Result<Self> {
+    pub fn start_before(ctx: &Ctx, source: &str, kafka: Kafka, tuning: Tuning) -> Result<Self> {
+        let worker = Self::start_worker(ctx, source, &kafka.bootstrap(), tuning)?;
         Ok(Self {
-            replicas,
-            source_keys: source.client_keys().clone(),
+            kafka: Some(kafka),
             policy: SAME_NAMES,
-            ..Self::start_worker(ctx, &source.bootstrap(), target, tuning)?
+            ..worker
         })
     }
 
@@ -196,7 +194,6 @@ impl Mm2 {
         let mut mm2 = Self {
             kafka: None,
             target: target.to_owned(),
-            replicas: 1,
             worker,
             rest,
             source: source.to_owned(),
@@ -265,7 +262,7 @@ impl Mm2 {
             ("replication.policy.class", self.policy),
             ("topics", &self.topics.join(",")),
             ("tasks.max", "1"),
-            ("replication.factor", &self.replicas.to_string()),
+            ("replication.factor", "1"),
             ("sync.topic.acls.enabled", "false"),
         ];
         for (key, value) in entries.iter().chain(self.tuning.connector()) {
@@ -279,6 +276,20 @@ impl Mm2 {
         ensure!(
             (200..300).contains(&status),
             "MirrorMaker 2 refuses {pattern}: {status} {body}"
+        );
+        Ok(())
+    }
+
+    /// Deletes the connector.
+    ///
+    /// # Errors
+    /// The worker rejects the request.
+    pub fn stop(&mut self) -> Result<()> {
+        self.topics.clear();
+        let (status, body) = self.call("DELETE", &format!("/connectors/{CONNECTOR}"), "")?;
+        ensure!(
+            status == 204,
+            "MirrorMaker 2 does not stop: {status} {body}"
         );
         Ok(())
     }

@@ -185,10 +185,10 @@ pub(crate) fn for_the_report(said: &str) -> String {
 
 /// The sides that a scenario runs with.
 fn sides(scenario: &dyn Scenario, options: &Options) -> Vec<Side> {
-    let rival = scenario
-        .rival()
-        .filter(|rival| options.against.contains(rival));
-    [Some(Side::Tarn), rival].into_iter().flatten().collect()
+    let mut sides = scenario.peers();
+    sides.retain(|peer| options.against.contains(peer));
+    sides.insert(0, Side::Tarn);
+    sides
 }
 
 /// The rounds that are left, alternating A B B A so that what drifts over time hits both sides

@@ -119,6 +119,11 @@ pub trait Scenario: Sync {
     /// Whom it is measured against; `None`: Tarn only.
     fn rival(&self) -> Option<Side>;
 
+    /// All systems that it is measured against.
+    fn peers(&self) -> Vec<Side> {
+        self.rival().into_iter().collect()
+    }
+
     /// What the rival runs with in its goals: the better of both, as `settings` found by trial.
     fn rival_settings(&self) -> RivalSettings {
         RivalSettings::Default

@@ -111,8 +111,8 @@ pub fn text(record: &Record) -> String {
     let row = |[case, measure, own, other, ratio, target]: [&str; 6]| {
         format!("  {case:<38} {measure:<30} {own:<26} {other:<26} {ratio:>8}  {target}\n")
     };
-    let other = record.sides().into_iter().find(|side| *side != Side::Tarn);
-    let other = other.map_or("", Side::title);
+    let others = record.sides().into_iter().filter(|it| *it != Side::Tarn);
+    let other = &Vec::from_iter(others.map(Side::title)).join(" or ");
     let mut text = format!("\n{}\n", record.scenario);
     text.push_str(&row(["case", "measure", "Tarn", other, "ratio", "target"]));
     for id in &record.goals {

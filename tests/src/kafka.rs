@@ -236,6 +236,15 @@ impl Kafka {
         Self::start_cluster_as(Jvm::Fast, settings)
     }
 
+    /// As [`Kafka::start_each`], every node as [`Kafka::start_measured`] starts it.
+    ///
+    /// # Panics
+    /// When one does not come up.
+    #[must_use]
+    pub fn start_each_measured(settings: &[Vec<(&str, &str)>]) -> Vec<Self> {
+        Self::start_cluster_as(Jvm::Measured, settings)
+    }
+
     fn start_cluster_as(jvm: Jvm, settings: &[Vec<(&str, &str)>]) -> Vec<Self> {
         let cluster_id = random_id();
         let start = |(placement, settings): (&Placement, &Vec<(&str, &str)>)| {
@@ -502,7 +511,8 @@ fn launch(
 
 /// The same command in a network namespace; `ip` becomes the command, so the process id stays the
 /// same.
-fn inside(namespace: &str, command: &Command) -> Command {
+#[must_use]
+pub fn inside(namespace: &str, command: &Command) -> Command {
     let mut ip = Command::new("ip");
     ip.args(["netns", "exec", namespace])
         .arg(command.get_program())

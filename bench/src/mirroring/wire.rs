@@ -7,10 +7,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, ensure};
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    CreateTopicsRequest, ListOffsetsRequest, ProduceRequest, TopicName,
+    CreateTopicsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest, ListOffsetsRequest,
+    ProduceRequest, TopicName,
 };
 use kafka_protocol::protocol::{Encodable, HeaderVersion, StrBytes};
 use kafka_protocol::records::{
@@ -19,6 +23,7 @@ use kafka_protocol::records::{
 use tarn_tests::raw::RawClient;
 
 const CREATE_TOPICS_VERSION: i16 = 5;
+const DELETE_TOPICS_VERSION: i16 = 5;
 const LIST_OFFSETS_VERSION: i16 = 7;
 /// The last version before topic ids.
 const PRODUCE_VERSION: i16 = 9;
@@ -27,6 +32,7 @@ const LEADER_NOT_AVAILABLE: i16 = 5;
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
 /// Creating thousands of partitions takes a Java broker a while.
 const CREATE_LIMIT: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_millis(100);
@@ -57,7 +63,7 @@ pub fn partitions_of(topics: &[Topic]) -> i32 {
     topics.iter().map(|topic| topic.partitions).sum()
 }
 
-fn topic_name(topic: &str) -> TopicName {
+pub(crate) fn topic_name(topic: &str) -> TopicName {
     TopicName(StrBytes::from_string(topic.to_owned()))
 }
 
@@ -67,10 +73,14 @@ fn topic_name(topic: &str) -> TopicName {
 /// The broker refuses, or does not answer in time.
 pub fn create_topics(port: u16, topics: &[Topic], configs: &[(&str, &str)]) -> Result<()> {
     create_replicated(port, topics, 1, configs)?;
-    let mut client = RawClient::connect(port)?;
+    await_leaders(&mut RawClient::connect(port)?, topics)
+}
+
+/// Waits until the broker leads all partitions of `topics`.
+pub(crate) fn await_leaders(client: &mut RawClient, topics: &[Topic]) -> Result<()> {
     client.set_read_limit(CREATE_LIMIT)?;
     let deadline = Instant::now() + CREATE_LIMIT;
-    while led_log_ends(&mut client, topics)?.contains(&None) {
+    while led_offsets(client, topics, LATEST)?.contains(&None) {
         ensure!(
             Instant::now() < deadline,
             "new topics have no leader after {CREATE_LIMIT:?}"
@@ -124,18 +134,72 @@ pub fn create_replicated(
     Ok(())
 }
 
+/// What has dynamic configs.
+pub(crate) enum Resource<'a> {
+    Topic(&'a str),
+    AllBrokers,
+}
+
+/// Sets one config of each resource.
+pub(crate) fn set_config<'a>(
+    port: u16,
+    resources: impl IntoIterator<Item = Resource<'a>>,
+    key: &'static str,
+    value: &str,
+) -> Result<()> {
+    let config = AlterableConfig::default()
+        .with_name(StrBytes::from_static_str(key))
+        .with_value(Some(StrBytes::from_string(value.to_owned())));
+    let resources = resources.into_iter().map(|resource| {
+        let (kind, name) = match resource {
+            Resource::Topic(name) => (2, name),
+            Resource::AllBrokers => (4, ""),
+        };
+        AlterConfigsResource::default()
+            .with_resource_type(kind)
+            .with_resource_name(StrBytes::from_string(name.to_owned()))
+            .with_configs(vec![config.clone()])
+    });
+    let request = IncrementalAlterConfigsRequest::default().with_resources(resources.collect());
+    let response = RawClient::connect(port)?.call(1, &request)?;
+    let rejected = response.responses.iter().find(|it| it.error_code != 0);
+    ensure!(rejected.is_none(), "{key} cannot be set: {rejected:?}");
+    Ok(())
+}
+
+pub(crate) fn delete_topic(client: &mut RawClient, name: &str) -> Result<()> {
+    let request = DeleteTopicsRequest::default()
+        .with_topic_names(vec![topic_name(name)])
+        .with_timeout_ms(i32::try_from(CREATE_LIMIT.as_millis())?);
+    client.set_read_limit(CREATE_LIMIT)?;
+    let response = client.call(DELETE_TOPICS_VERSION, &request)?;
+    let is_deleted = response.responses.iter().all(|it| it.error_code == 0);
+    ensure!(is_deleted, "topic {name} cannot be deleted: {response:?}");
+    Ok(())
+}
+
 /// Log ends of all partitions of `topics`, topic by topic in their order; a partition that is not
 /// there yet counts as 0.
 ///
 /// # Errors
 /// The broker does not answer, or refuses for another reason.
 pub fn log_ends(client: &mut RawClient, topics: &[Topic]) -> Result<Vec<i64>> {
-    let ends = led_log_ends(client, topics)?;
+    let ends = led_offsets(client, topics, LATEST)?;
     Ok(ends.into_iter().map(Option::unwrap_or_default).collect())
 }
 
-/// As [`log_ends`]; `None` for a partition that is not there or has no leader.
-fn led_log_ends(client: &mut RawClient, topics: &[Topic]) -> Result<Vec<Option<i64>>> {
+/// As [`log_ends`], for the log start offsets.
+pub(crate) fn log_starts(client: &mut RawClient, topics: &[Topic]) -> Result<Vec<i64>> {
+    let starts = led_offsets(client, topics, EARLIEST)?;
+    Ok(starts.into_iter().map(Option::unwrap_or_default).collect())
+}
+
+/// The offsets for `timestamp`; `None` for a partition that is not there or has no leader.
+fn led_offsets(
+    client: &mut RawClient,
+    topics: &[Topic],
+    timestamp: i64,
+) -> Result<Vec<Option<i64>>> {
     let wanted = topics
         .iter()
         .map(|topic| {
@@ -143,7 +207,7 @@ fn led_log_ends(client: &mut RawClient, topics: &[Topic]) -> Result<Vec<Option<i
                 ListOffsetsPartition::default()
                     .with_partition_index(p)
                     .with_current_leader_epoch(-1)
-                    .with_timestamp(LATEST)
+                    .with_timestamp(timestamp)
             });
             ListOffsetsTopic::default()
                 .with_name(topic_name(&topic.name))
@@ -187,8 +251,17 @@ fn led_log_ends(client: &mut RawClient, topics: &[Topic]) -> Result<Vec<Option<i
 /// # Errors
 /// It cannot be encoded.
 pub fn batch(values: &[Bytes], compression: Compression) -> Result<Bytes> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
-    let timestamp = i64::try_from(now)?;
+    batch_aged(values, compression, Duration::ZERO)
+}
+
+/// As [`batch`], created `age` ago.
+pub(crate) fn batch_aged(
+    values: &[Bytes],
+    compression: Compression,
+    age: Duration,
+) -> Result<Bytes> {
+    let created = SystemTime::now().duration_since(UNIX_EPOCH)? - age;
+    let timestamp = i64::try_from(created.as_millis())?;
     let records: Vec<Record> = (0_i32..)
         .zip(values)
         .map(|(i, value)| Record {

@@ -10,6 +10,7 @@ use std::thread;
 
 use anyhow::{Context, Result, anyhow};
 use tarn_tests::jars::{self, KAFKA_CURRENT, Logging};
+use tarn_tests::kafka;
 use tarn_tests::process::Scratch;
 
 use super::stock_clients::{TOOL_HEAP_MB, TOOL_LIMIT};
@@ -26,10 +27,19 @@ pub(super) struct JavaClient {
 
 impl JavaClient {
     pub(super) fn start(source_file: &str) -> Result<Self> {
+        Self::start_in(None, source_file)
+    }
+
+    /// As [`Self::start`], in a network namespace.
+    pub(super) fn start_in(namespace: Option<&str>, source_file: &str) -> Result<Self> {
         let scratch = Scratch::new("java-client");
         let logging = Logging::write(scratch.path(), "WARN");
         let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("java");
-        let mut child = jars::java_full(KAFKA_CURRENT, TOOL_HEAP_MB, &logging)
+        let mut java = jars::java_full(KAFKA_CURRENT, TOOL_HEAP_MB, &logging);
+        if let Some(namespace) = namespace {
+            java = kafka::inside(namespace, &java);
+        }
+        let mut child = java
             .arg(sources.join(source_file))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

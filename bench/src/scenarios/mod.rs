@@ -24,6 +24,8 @@ pub mod mirror_copy;
 pub mod mirror_lag;
 pub mod mirror_release;
 pub mod scale_mirror;
+pub mod size;
+pub mod standby;
 pub mod wan;
 
 // The consistent failover and the failback to Kafka.
@@ -32,6 +34,8 @@ pub mod kafka_failback;
 
 /// The scenarios of docs/performance.md, the most important first.
 pub const ALL: &[&dyn Scenario] = &[
+    &standby::Distance::Loopback,
+    &standby::Distance::Wan,
     &keyed_produce::Variant::Plain,
     &keyed_produce::Variant::Replicated,
     &keyed_produce::Variant::Tls,
@@ -47,6 +51,7 @@ pub const ALL: &[&dyn Scenario] = &[
     &consistent_failover::ConsistentFailover,
     &kafka_failback::KafkaFailback,
     &scale_start::Start,
+    &size::Size,
     &mirror_lag::MirrorLag,
     &mirror_compressed::MirrorCompressed,
     &wan::WanLink,

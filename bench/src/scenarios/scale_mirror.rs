@@ -268,7 +268,7 @@ impl Rounds for Failovers {
         self.source.kill();
         let mut samples = Vec::new();
         for held in &self.sizes {
-            let (first, all) = remove(&tarn, held)?;
+            let (first, all) = fail_over(&tarn, &held.name, &held.topics)?;
             samples.push(Sample::new("X11", held.case, measure::SECONDS, all));
             let first_case = format!("{}, first of all", held.case);
             samples.push(Sample::new("X11", first_case, measure::SECONDS, first));
@@ -278,8 +278,7 @@ impl Rounds for Failovers {
 }
 
 /// Removes a mirror's topics; seconds until the first and until every partition accepted a record.
-fn remove(tarn: &Tarn, held: &Held) -> Result<(f64, f64)> {
-    let (name, topics) = (&held.name, &held.topics);
+pub(super) fn fail_over(tarn: &Tarn, name: &str, topics: &[Wanted]) -> Result<(f64, f64)> {
     let (bootstrap, dir): (String, &Path) = (tarn.bootstrap(), tarn.dir());
     let started = Instant::now();
     let (accepted, tool) = thread::scope(|scope| {

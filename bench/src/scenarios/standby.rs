@@ -1,0 +1,252 @@
+//! S1 to S3: the cost of a standby that follows a stock producer with random keys.
+
+mod destination;
+mod source;
+
+use anyhow::Result;
+
+use self::destination::{Destination, Kind};
+use self::source::Source;
+use super::java_client::JavaClient;
+use crate::disk;
+use crate::goals::{STANDBY_CASES, measure};
+use crate::mirroring::wire::Topic;
+use crate::process::Meter;
+use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
+
+/// Records per second.
+const RATE: u64 = 5_000;
+const VALUE_BYTES: f64 = 1_000.0;
+/// The partitions of each of [`STANDBY_CASES`].
+const PARTITIONS: [u64; 2] = [100, 1_000];
+const SETTLE_MS: u64 = 2_000;
+const BASELINE_MS: u64 = 5_000;
+const COST_MS: u64 = 15_000;
+const LAG_MS: u64 = 6_000;
+/// The warm-up runs at this rate, so that it also fills Tarn's journal files.
+const WARM_UP_RATE: u64 = 2 * RATE;
+const JVM_WARM_UP_MS: u64 = 30_000;
+const TARN_WARM_UP_MS: u64 = 10_000;
+
+macro_rules! about {
+    ($distance:literal) => {
+        concat!(
+            $distance,
+            " One Java producer 4.3.1 with its defaults sends 5,000 values of 1,000 bytes per \
+             second, with random keys, to one Kafka broker. Its log is in memory, so that the disk \
+             counts only the destination's writes. All systems run for all rounds, after a warm-up \
+             at twice the rate. Each row has a new topic: 5 s without a destination give the \
+             source's own CPU; with the destination caught up, 15 s give the CPU of both and the \
+             disk bytes per replica; for 6 s more, a Java consumer of the destination measures the \
+             lag from the scheduled send time. Tarn's copies are compared byte for byte, and \
+             MirrorMaker 2's by their record counts."
+        )
+    };
+}
+
+/// How far the source is from the destination. Each distance is a scenario.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Distance {
+    /// The same network namespace.
+    Loopback,
+    /// An emulated link with a round trip of 30 ms.
+    Wan,
+}
+
+impl Scenario for Distance {
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Loopback => "standby",
+            Self::Wan => "standby-wan",
+        }
+    }
+
+    fn goals(&self) -> &'static [&'static str] {
+        match self {
+            Self::Loopback => &["S1", "S2", "S3"],
+            Self::Wan => &["S1", "S3"],
+        }
+    }
+
+    fn rival(&self) -> Option<Side> {
+        Some(Side::Mm2)
+    }
+
+    fn peers(&self) -> Vec<Side> {
+        match self {
+            Self::Loopback => vec![Side::Kafka, Side::Mm2],
+            Self::Wan => vec![Side::Mm2],
+        }
+    }
+
+    fn about(&self) -> &'static str {
+        match self {
+            Self::Loopback => about!(
+                "Loopback, defaults on all sides. The Kafka follower is a second broker of the \
+                 source cluster."
+            ),
+            Self::Wan => about!(
+                "A round trip of 30 ms without loss. The operating system tunes the source's send \
+                 buffers and MirrorMaker 2's receive buffers; all else is default."
+            ),
+        }
+    }
+
+    fn disk_bytes(&self, ctx: &Ctx) -> u64 {
+        ctx.scaled(2_000_000_000, 500_000_000)
+    }
+
+    fn setup(&self, ctx: &Ctx) -> Result<Box<dyn Rounds + '_>> {
+        // Fails before any broker starts if the device's writes cannot be counted.
+        disk::written_bytes()?;
+        let source = Source::start(ctx, *self)?;
+        let load = Load {
+            producer: JavaClient::start_in(source.namespace(), "KeyedProduce.java")?,
+            consumer: JavaClient::start("ReadLag.java")?,
+            source,
+            topics: 0,
+        };
+        let destinations = Vec::new();
+        Ok(Box::new(Standbys { destinations, load }))
+    }
+}
+
+struct Standbys {
+    destinations: Vec<(Kind, Destination)>,
+    load: Load,
+}
+
+impl Rounds for Standbys {
+    fn prepare(&mut self, ctx: &Ctx, side: Side) -> Result<()> {
+        for &kind in Kind::of(side) {
+            let mut destination = Destination::start(ctx, kind, &self.load.source)?;
+            // The first destination also warms up the source and the clients.
+            let is_cold = side != Side::Tarn || self.destinations.is_empty();
+            let millis = if is_cold {
+                JVM_WARM_UP_MS
+            } else {
+                TARN_WARM_UP_MS
+            };
+            self.load.warm_up(ctx, &mut destination, millis)?;
+            self.destinations.push((kind, destination));
+        }
+        Ok(())
+    }
+
+    fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
+        let mut samples = Vec::new();
+        for (partitions, case) in PARTITIONS.into_iter().zip(STANDBY_CASES) {
+            let mut one_node_cpu = None;
+            for (kind, destination) in &mut self.destinations {
+                if !Kind::of(side).contains(kind) {
+                    continue;
+                }
+                ctx.progress(format!("{kind:?}, {case}"));
+                let profile = format!("standby-{kind:?}-{partitions}");
+                let (cpu, mut figures) = self.load.row(ctx, destination, partitions, &profile)?;
+                match kind {
+                    Kind::OneNode => one_node_cpu = Some(cpu),
+                    _ => figures.extend(one_node_cpu.map(|it| (measure::TIMES_ONE_NODE, cpu / it))),
+                }
+                for goal in kind.goals() {
+                    let sample = |&(name, value): &(_, _)| Sample::new(goal, case, name, value);
+                    samples.extend(figures.iter().map(sample));
+                }
+            }
+        }
+        Ok(samples)
+    }
+}
+
+/// The source and the clients. The clients end first.
+struct Load {
+    producer: JavaClient,
+    consumer: JavaClient,
+    source: Source,
+    topics: u32,
+}
+
+impl Load {
+    /// Creates a topic at the source and points the producer at it.
+    fn open_topic(&mut self, ctx: &Ctx, partitions: u64) -> Result<Topic> {
+        self.topics += 1;
+        let partitions = i32::try_from(ctx.scaled(partitions, 8))?;
+        let topic = Topic::new(format!("keyed-{}", self.topics), partitions);
+        self.source.create(&topic)?;
+        let file = self.source.client_config();
+        let [] = self.producer.run(&format!("open {file} {}", topic.name))?;
+        Ok(topic)
+    }
+
+    /// Returns the value bytes that were sent.
+    fn send(&mut self, ctx: &Ctx, rate: u64, millis: u64) -> Result<f64> {
+        let command = format!("send {rate} {}", ctx.scaled(millis, 200));
+        let [bytes, _seconds, _p99] = self.producer.run(&command)?;
+        Ok(bytes)
+    }
+
+    fn warm_up(&mut self, ctx: &Ctx, to: &mut Destination, millis: u64) -> Result<()> {
+        let topic = self.open_topic(ctx, PARTITIONS[0])?;
+        to.follow(&self.source, &topic)?;
+        self.send(ctx, WARM_UP_RATE, millis)?;
+        self.lag(ctx, to, &topic)?;
+        to.end(&self.source, &topic)
+    }
+
+    /// Returns the destination's CPU in s/GB, and all measures with their values.
+    fn row(
+        &mut self,
+        ctx: &Ctx,
+        to: &mut Destination,
+        partitions: u64,
+        profile: &str,
+    ) -> Result<(f64, Vec<(&'static str, f64)>)> {
+        let topic = self.open_topic(ctx, partitions)?;
+        let (pids, mut source_pids) = (to.pids(&self.source), self.source.pids());
+        source_pids.retain(|pid| !pids.contains(pid));
+        self.send(ctx, RATE, SETTLE_MS)?;
+        let meter = Meter::start(&source_pids);
+        let bytes = self.send(ctx, RATE, BASELINE_MS)?;
+        let source_alone = meter.read().0 * 1e9 / bytes;
+
+        to.follow(&self.source, &topic)?;
+        ctx.warm_cache(ctx.scaled(RATE * (COST_MS + LAG_MS) * (1 + to.replicas()), 0))?;
+        self.send(ctx, RATE, SETTLE_MS)?;
+        let written_before = disk::written_bytes()?;
+        let meters = [&pids, &source_pids].map(|pids| Meter::start(pids));
+        let bytes = ctx.profiled(Some(pids[0]), profile, || self.send(ctx, RATE, COST_MS))?;
+        let [cpu, source_cpu] = meters.map(|meter| meter.read().0 * 1e9 / bytes);
+        let written = (disk::written_bytes()? - written_before) as f64 / to.replicas() as f64;
+        let mut figures = vec![
+            (measure::PROCESSOR_S_PER_GB, cpu),
+            (measure::SOURCE_ADDED_S_PER_GB, source_cpu - source_alone),
+            (measure::DISK_BYTES_PER_BYTE, written / bytes),
+        ];
+        figures.extend(self.lag(ctx, to, &topic)?);
+        to.end(&self.source, &topic)?;
+        Ok((cpu, figures))
+    }
+
+    /// Empty for a destination that consumers cannot read.
+    fn lag(
+        &mut self,
+        ctx: &Ctx,
+        to: &mut Destination,
+        topic: &Topic,
+    ) -> Result<Vec<(&'static str, f64)>> {
+        let Some(bootstrap) = to.bootstrap() else {
+            return Ok(Vec::new());
+        };
+        to.await_caught_up(&self.source, topic)?;
+        let [] = self
+            .consumer
+            .run(&format!("open {bootstrap} {}", topic.name))?;
+        let mut bytes = self.send(ctx, RATE, SETTLE_MS)?;
+        let [] = self.consumer.run("reset")?;
+        bytes += self.send(ctx, RATE, LAG_MS)?;
+        let [p50, p99] = self
+            .consumer
+            .run(&format!("close {}", bytes / VALUE_BYTES))?;
+        Ok(vec![(measure::P50_MS, p50), (measure::P99_MS, p99)])
+    }
+}

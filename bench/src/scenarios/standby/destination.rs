@@ -1,0 +1,174 @@
+//! The destinations of the standby scenarios. Each follows one topic at a time.
+
+use std::slice;
+
+use anyhow::{Context, Result};
+use tarn_tests::cluster::TarnCluster;
+use tarn_tests::raw::RawClient;
+use tarn_tests::{segments, wait};
+
+use super::source::{DELETE_AT_ONCE, Source};
+use crate::mirroring::wire::{self, Topic};
+use crate::mm2::{Mm2, Tuning};
+use crate::scenario::{Ctx, DEFAULTS_THAT_TESTS_CHANGE, Side};
+use crate::scenarios::cluster::{NODES, SETTLE_LIMIT};
+
+const MIRROR: &str = "standby";
+/// The defaults of a single node, which the test harness changes for clusters.
+const SINGLE_NODE: [(&str, &str); 3] = [
+    ("default.replication.factor", "1"),
+    ("min.insync.replicas", "1"),
+    ("offsets.topic.replication.factor", "1"),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    OneNode,
+    ThreeReplicas,
+    MirrorMaker,
+    KafkaFollower,
+}
+
+impl Kind {
+    pub(super) fn of(side: Side) -> &'static [Self] {
+        match side {
+            Side::Tarn => &[Self::OneNode, Self::ThreeReplicas],
+            Side::Mm2 => &[Self::MirrorMaker],
+            Side::Kafka => &[Self::KafkaFollower],
+            Side::Previous => &[],
+        }
+    }
+
+    /// The goals that compare its figures.
+    pub(super) fn goals(self) -> &'static [&'static str] {
+        match self {
+            Self::OneNode => &["S1", "S2"],
+            Self::MirrorMaker => &["S1"],
+            Self::KafkaFollower => &["S2"],
+            Self::ThreeReplicas => &["S3"],
+        }
+    }
+}
+
+pub(super) enum Destination {
+    /// With a replica on every node.
+    Tarn(TarnCluster),
+    MirrorMaker(Box<Mm2>),
+    KafkaFollower,
+}
+
+impl Destination {
+    pub(super) fn start(ctx: &Ctx, kind: Kind, source: &Source) -> Result<Self> {
+        let tarn = |nodes, settings: &[(&str, &str)]| {
+            let settings = [DEFAULTS_THAT_TESTS_CHANGE, settings].concat();
+            let mut cluster = TarnCluster::start_of(nodes, &settings);
+            cluster
+                .node(1)
+                .create_mirror(MIRROR, &source.bootstrap(), &[]);
+            Self::Tarn(cluster)
+        };
+        Ok(match kind {
+            Kind::OneNode => tarn(1, &SINGLE_NODE),
+            Kind::ThreeReplicas => tarn(NODES, &[]),
+            Kind::KafkaFollower => Self::KafkaFollower,
+            Kind::MirrorMaker => {
+                let tuning = source
+                    .namespace()
+                    .map_or(Tuning::Default, |_| Tuning::Distant);
+                let kafka = ctx.kafka(&[DELETE_AT_ONCE]);
+                let mm2 = Mm2::start_before(ctx, &source.bootstrap(), kafka, tuning)?;
+                Self::MirrorMaker(Box::new(mm2))
+            }
+        })
+    }
+
+    pub(super) fn replicas(&self) -> u64 {
+        match self {
+            Self::Tarn(cluster) => cluster.ids().count() as u64,
+            Self::MirrorMaker(_) | Self::KafkaFollower => 1,
+        }
+    }
+
+    pub(super) fn pids(&mut self, source: &Source) -> Vec<u32> {
+        match self {
+            Self::Tarn(cluster) => {
+                let ids = cluster.ids();
+                ids.map(|id| cluster.node(id).process().id()).collect()
+            }
+            Self::MirrorMaker(mm2) => mm2.pids().to_vec(),
+            Self::KafkaFollower => source.pids().split_off(1),
+        }
+    }
+
+    /// The client ports of its brokers. Empty for the follower, which consumers do not read.
+    fn ports(&mut self) -> Vec<u16> {
+        match self {
+            Self::Tarn(cluster) => cluster.ids().map(|id| cluster.node(id).port()).collect(),
+            Self::MirrorMaker(mm2) => vec![mm2.kafka().port()],
+            Self::KafkaFollower => Vec::new(),
+        }
+    }
+
+    pub(super) fn bootstrap(&mut self) -> Option<String> {
+        let port = *self.ports().first()?;
+        Some(format!("127.0.0.1:{port}"))
+    }
+
+    /// Starts to copy the topic, and waits until it has caught up.
+    pub(super) fn follow(&mut self, source: &Source, topic: &Topic) -> Result<()> {
+        match self {
+            Self::Tarn(cluster) => {
+                cluster.node(1).add_topics(MIRROR, &topic.name);
+                cluster.await_in_sync(&topic.name);
+            }
+            Self::MirrorMaker(mm2) => mm2.add(&topic.name)?,
+            Self::KafkaFollower => source.replicate(topic)?,
+        }
+        self.await_caught_up(source, topic)
+    }
+
+    pub(super) fn await_caught_up(&mut self, source: &Source, topic: &Topic) -> Result<()> {
+        if matches!(self, Self::KafkaFollower) {
+            return source.await_follower(topic);
+        }
+        let records = |mut client: RawClient| -> Result<i64> {
+            Ok(wire::log_ends(&mut client, slice::from_ref(topic))?
+                .iter()
+                .sum())
+        };
+        let (expected, ports) = (records(source.connect()?)?, self.ports());
+        wait::until(SETTLE_LIMIT, "the destination has caught up", || {
+            // Each broker reports the partitions that it leads.
+            let led = ports.iter().map(|port| records(RawClient::connect(*port)?));
+            match led.sum::<Result<i64>>() {
+                Ok(copied) if copied == expected => Ok(()),
+                copied => Err(format!("{copied:?} of {expected} records")),
+            }
+        });
+        Ok(())
+    }
+
+    /// Checks the copy, then deletes the topic on both sides.
+    pub(super) fn end(&mut self, source: &Source, topic: &Topic) -> Result<()> {
+        self.await_caught_up(source, topic)?;
+        let name = topic.name.as_str();
+        match self {
+            Self::Tarn(cluster) => {
+                cluster.assert_same_bytes(name, topic.partitions);
+                for partition in 0..topic.partitions {
+                    let copy = cluster.partition_dir(1, name, partition);
+                    segments::same(&source.partition_dir(name, partition), &copy)
+                        .with_context(|| format!("{name}-{partition} differs from the source"))?;
+                }
+                cluster.mirrors_ok(&["--remove", "--mirror", MIRROR, "--topic", name, "--wait"]);
+                cluster.check_healthy();
+            }
+            Self::MirrorMaker(mm2) => mm2.stop()?,
+            Self::KafkaFollower => {}
+        }
+        if let Some(port) = self.ports().first() {
+            wire::delete_topic(&mut RawClient::connect(*port)?, name)?;
+        }
+        wire::delete_topic(&mut source.connect()?, name)
+    }
+}
