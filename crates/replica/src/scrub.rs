@@ -29,7 +29,7 @@ const FIRST_AFTER: Duration = Duration::from_secs(600);
 const STEP_BYTES_MAX: u64 = 1 << 20;
 /// Reads in one step. Small partitions share a step, which saves waking a thread for each.
 const STEP_READS_MAX: u32 = 100;
-/// Shortest pause after a step, for each of its reads.
+/// Shortest pause after a step, for each of its reads. A rate above the default shortens it.
 const READ_PAUSE: Duration = Duration::from_millis(10);
 /// How often the task checks whether it is wanted at all, and whether an index is to be rebuilt.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -146,7 +146,8 @@ impl ReplicaManager {
             };
             limiter.set_rate(rate as f64);
             let pause = limiter.record(pass.bytes - before, Instant::now());
-            tokio::time::sleep(pause.max(READ_PAUSE * reads)).await;
+            let speedup = (rate as f64 / defaults::LOG_SCRUB_BYTES_PER_SECOND as f64).max(1.0);
+            tokio::time::sleep(pause.max((READ_PAUSE * reads).div_f64(speedup))).await;
             if told.elapsed() >= LOG_EVERY {
                 told = Instant::now();
                 info!(
