@@ -21,8 +21,11 @@ pub(crate) use replay::{Replay, Replayed};
 use files::{Files, SPARE_BYTES};
 use frame::{BLOCK, FrameBuilder};
 
-/// A generation of this size is due for a checkpoint.
-const CHECKPOINT_BYTES: u64 = 32 << 20;
+/// A generation is due for a checkpoint at this size for each of its logs, because a checkpoint
+/// writes a partial page and the inode of every log …
+const CHECKPOINT_BYTES_PER_LOG: u64 = 56 << 10;
+/// … but within these bounds.
+const CHECKPOINT_BYTES: (u64, u64) = (32 << 20, 56 << 20);
 /// A generation of this size accepts no more appends, because the checkpoint is behind.
 const GENERATION_BYTES_MAX: u64 = 64 << 20;
 /// This many releases fit in the spare bytes, whatever the lengths of their names.
@@ -102,7 +105,8 @@ impl<T: Clone> Journal<T> {
     }
 
     pub(crate) fn needs_checkpoint(&self) -> bool {
-        self.position() >= CHECKPOINT_BYTES && self.can_switch()
+        let bytes = CHECKPOINT_BYTES_PER_LOG * self.current.len() as u64;
+        self.position() >= bytes.clamp(CHECKPOINT_BYTES.0, CHECKPOINT_BYTES.1) && self.can_switch()
     }
 
     /// Adds an entry to the next commit; `read` provides its bytes. Returns false if the commit is

@@ -179,7 +179,7 @@ impl MirrorAppend {
         self.bounds = bounds;
     }
 
-    /// Promises that nobody relies on these batches before a sync, which the caller requests.
+    /// Promises that nobody relies on these batches before a sync, here or on a follower.
     pub fn set_awaited(&mut self) {
         self.is_awaited = true;
     }

@@ -35,8 +35,11 @@ const THREADS_FOR_ONE_KEPT: usize = 4;
 /// After a sync of many background logs, the next one waits this many times as long as it took.
 const SWEEP_REST: u32 = 1;
 
-/// Buffered appends are written to their segments this often.
+/// Idle write buffers are written to their segments this often.
 const WRITE_BUFFERS_EVERY: Duration = Duration::from_secs(1);
+
+/// A flush writes whole pages, so up to this many bytes cost less disk I/O in the journal.
+const SMALL_BYTES_MAX: u64 = 16 << 10;
 
 /// When appends nobody waits for (mirrored ones) are synced.
 #[derive(Debug, Clone, Copy)]
@@ -135,6 +138,8 @@ struct Entry {
     /// Asked for again while it ran.
     wanted: bool,
     aging: bool,
+    /// Its sync by age uses the journal if it is small.
+    prefers_journal: bool,
 }
 
 /// Whom a sync is for.
@@ -333,6 +338,16 @@ impl Syncer {
     /// Tells that `log` got bytes nobody waits for; it is synced by the policy. Cheap: call it on
     /// every append.
     pub fn note_append(&self, log: &Arc<PartitionLog>) {
+        self.note(log, false);
+    }
+
+    /// As [`Self::note_append`], but a few bytes are committed to the journal instead of flushed.
+    /// That writes less, and makes a truncation of the log slower.
+    pub fn note_append_for_journal(&self, log: &Arc<PartitionLog>) {
+        self.note(log, true);
+    }
+
+    fn note(&self, log: &Arc<PartitionLog>, prefers_journal: bool) {
         let full = log.unflushed_bytes() >= self.shared.policy.dirty_bytes_max;
         if !full && log.is_aging() {
             return;
@@ -345,6 +360,7 @@ impl Syncer {
             }
         } else if let Some(e) = queue.logs.get_mut(&key).filter(|e| !e.aging) {
             e.aging = true;
+            e.prefers_journal = prefers_journal;
             log.set_aging(true);
             let first = queue.aging.is_empty();
             let deadline = Instant::now() + self.shared.policy.dirty_age_max;
@@ -384,6 +400,7 @@ impl Queue {
             running: None,
             wanted: false,
             aging: false,
+            prefers_journal: false,
         });
         key
     }
@@ -512,7 +529,9 @@ impl Queue {
             e.aging = false;
             e.log.set_aging(false);
             let offset = e.log.log_end_offset();
-            if !e.log.uses_journal() || self.stopping {
+            let is_small = || e.log.unsynced_bytes() <= SMALL_BYTES_MAX && e.log.can_journal();
+            let is_journaled = e.log.uses_journal() || (e.prefers_journal && is_small());
+            if !is_journaled || self.stopping {
                 if e.log.unflushed_bytes() > 0 {
                     self.enqueue(key);
                 }
@@ -567,7 +586,7 @@ impl Shared {
                 self.queue.lock().checkpointing = false;
             }
             Work::WriteBuffers(state) => {
-                state.write_buffers.write_all();
+                state.write_buffers.write_idle();
                 self.queue.lock().schedule_buffers(&state);
             }
         }

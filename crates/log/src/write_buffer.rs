@@ -1,7 +1,7 @@
 //! Collects small appends in memory, so that a busy segment gets one write for many of them.
 //!
-//! Only appends that become durable before anyone learns of them are buffered. The journal then
-//! holds every buffered byte that was acknowledged. `file.rs` does the I/O.
+//! Only appends that become durable before anyone learns of them are buffered: every buffered byte
+//! that was acknowledged is in the journal, or on a follower's disk. `file.rs` does the I/O.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 const FILE_BYTES_MAX: usize = 64 << 10;
 const FILE_BYTES_MIN: usize = 4 << 10;
 /// Capacity of all buffers of a log directory.
-const DIR_BYTES_MAX: usize = 32 << 20;
+const DIR_BYTES_MAX: usize = 64 << 20;
 /// Appends are buffered only while a quarter of the disk is free, within these bounds. Otherwise
 /// they are written at once, so that a full disk rejects them.
 const FREE_BYTES_MIN: u64 = 2 * DIR_BYTES_MAX as u64;
@@ -25,6 +25,8 @@ pub(crate) struct WriteBuffer {
     bytes: Vec<u8>,
     /// The file is in the list of its directory.
     is_listed: bool,
+    /// Bytes were added since the last [`Self::take_activity`].
+    is_active: bool,
 }
 
 impl WriteBuffer {
@@ -64,7 +66,13 @@ impl WriteBuffer {
         }
         self.position = position - self.bytes.len() as u64;
         self.bytes.extend_from_slice(bytes);
+        self.is_active = true;
         true
+    }
+
+    /// Whether bytes were added since the last call.
+    pub(crate) fn take_activity(&mut self) -> bool {
+        std::mem::take(&mut self.is_active)
     }
 
     /// Fills the buffered part of `out`, which stands for the bytes at `position`. Returns how many
@@ -93,7 +101,7 @@ impl WriteBuffer {
         all.capacity.fetch_sub(freed, Ordering::Relaxed);
     }
 
-    /// [`Self::free`], for a file that [`WriteBuffers::write_all`] then forgets.
+    /// [`Self::free`], for a file that [`WriteBuffers::write_idle`] then forgets.
     pub(crate) fn unlist(&mut self, all: &WriteBuffers) {
         self.free(all);
         self.is_listed = false;
@@ -102,7 +110,7 @@ impl WriteBuffer {
 
 /// A file with a buffer.
 pub(crate) trait Buffered: Send + Sync {
-    /// Writes the buffer, or unlists it if it is empty. Returns whether it is still listed.
+    /// Writes an idle buffer, or unlists it if it is empty. Returns whether it is still listed.
     fn write_or_unlist(self: Arc<Self>) -> bool;
 }
 
@@ -152,13 +160,14 @@ impl WriteBuffers {
         self.capacity.try_update(order, order, grown).is_ok()
     }
 
-    /// Whether [`Self::write_all`] has anything to write or to free.
+    /// Whether [`Self::write_idle`] has anything to write or to free.
     pub(crate) fn is_in_use(&self) -> bool {
         self.capacity.load(Ordering::Relaxed) > 0
     }
 
-    /// Writes all buffers, and frees those that stayed empty since the last call.
-    pub(crate) fn write_all(&self) {
+    /// Writes the buffers without an append since the last call, and frees those that are empty.
+    /// The others keep growing, because each write to a file dirties a partial page again.
+    pub(crate) fn write_idle(&self) {
         let mut files = std::mem::take(&mut *self.files.lock());
         files.retain(|file| file.upgrade().is_some_and(|it| it.write_or_unlist()));
         self.files.lock().append(&mut files);

@@ -381,9 +381,12 @@ impl FileHandle {
 
 impl Buffered for FileHandle {
     fn write_or_unlist(self: Arc<Self>) -> bool {
-        let buffer = self.buffer.upgradable_read();
+        let mut buffer = self.buffer.write();
+        if buffer.take_activity() {
+            return true;
+        }
         if buffer.content().is_none() {
-            RwLockUpgradableReadGuard::upgrade(buffer).unlist(&self.state.write_buffers);
+            buffer.unlist(&self.state.write_buffers);
             return false;
         }
         drop(buffer);

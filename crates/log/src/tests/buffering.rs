@@ -20,6 +20,11 @@ fn in_file(home: &Home) -> u64 {
     fs::metadata(home.segment(0, "log")).unwrap().len()
 }
 
+/// The first pass finds the buffers active.
+fn write_when_idle(broker: &Broker) {
+    (0..2).for_each(|_| broker.dir.state().write_buffers.write_idle());
+}
+
 fn copy_from(log: &PartitionLog, offset: i64) -> Option<Bytes> {
     let slice = log.read_or_copy(offset, 1 << 20, i64::MAX, true);
     slice.unwrap().unwrap().copy
@@ -36,6 +41,42 @@ fn acknowledged_batches_that_were_only_in_memory_are_replayed() {
     assert_eq!(in_file(&home), 0);
     drop((log, broker));
     assert_eq!(all_bytes(&buffering(&home).log(0)), acknowledged);
+}
+
+#[test]
+fn a_buffer_is_written_when_its_appends_stop() {
+    let home = Home::new();
+    let broker = buffering(&home);
+    let log = broker.log(0);
+    for _ in 0..3 {
+        broker.write(&log, 1_000);
+        broker.dir.state().write_buffers.write_idle();
+    }
+    assert_eq!(in_file(&home), 0);
+    broker.dir.state().write_buffers.write_idle();
+    assert_eq!(in_file(&home), log.size_bytes());
+}
+
+#[test]
+fn small_appends_that_nobody_waits_for_can_share_a_commit_and_survive_a_power_cut() {
+    let home = Home::new();
+    let broker = buffering(&home);
+    let logs = Vec::from_iter((0..10).map(|partition| broker.log(partition)));
+    let sync_by_age = |value_bytes| {
+        let before = broker.syncs();
+        for log in &logs {
+            append(log, value_bytes);
+            broker.syncer.note_append_for_journal(log);
+        }
+        while broker.syncer.sync_next() {}
+        broker.syncs() - before
+    };
+    assert!(sync_by_age(20_000) >= 10, "large appends are flushed");
+    assert_eq!(sync_by_age(1_000), 1);
+    drop(logs);
+    broker.cut_power(false);
+    let broker = buffering(&home);
+    assert!((0..10).all(|partition| broker.log(partition).log_end_offset() == 2));
 }
 
 #[test]
@@ -110,7 +151,7 @@ fn a_full_disk_keeps_buffered_batches_readable_and_in_the_journal() {
     let second = copy_from(&log, 1).unwrap();
     let state = Arc::clone(broker.dir.state());
     *state.faults.space.lock() = Some(0);
-    state.write_buffers.write_all();
+    write_when_idle(&broker);
     let is_full = |error| matches!(error, LogError::NoSpace { .. });
     assert!(is_full(broker.dir.checkpoint_journal().unwrap_err()));
     let mut batch = BatchBuilder::new();
@@ -134,7 +175,7 @@ fn the_buffer_of_a_deleted_log_never_reaches_its_successor() {
     let new = broker.log(0);
     broker.write(&new, 10);
     let expected = all_bytes(&new);
-    broker.dir.state().write_buffers.write_all();
+    write_when_idle(&broker);
     assert_eq!(fs::read(home.segment(0, "log")).unwrap(), expected);
     assert!(!matches!(old.verify(0..1), Err(LogError::Damaged { .. })));
 }

@@ -492,7 +492,7 @@ fn race(write_buffer_min_rate: u32) {
                     match dice.roll(20) {
                         0..=2 => _ = log.truncate_to(end - 1).unwrap(),
                         3 => dir.checkpoint_journal().unwrap(),
-                        4 => dir.state().write_buffers.write_all(),
+                        4 => dir.state().write_buffers.write_idle(),
                         _ => _ = syncer.sync_upto_blocking(log, end + 1).unwrap(),
                     }
                 }

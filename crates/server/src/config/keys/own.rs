@@ -37,8 +37,8 @@ pub(super) const KEYS: &[BrokerKey] = &[
          with a retriable error."),
     dynamic("log.write.buffer.min.rate", Int, Some(text::LOG_WRITE_BUFFER_MIN_RATE), AtLeast(0),
         "Appends per second to a log directory from which small batches are collected in memory, \
-         and written to their segments up to a second later. This applies only to batches that \
-         are synced to the journal before they are acknowledged."),
+         and written to their segments later. This applies only to batches that are synced to \
+         the journal or to a follower before they are acknowledged or visible."),
     read_only("decompression.threads", Int, Some("2"), AtLeast(1),
         "Number of compressed batches that are decompressed concurrently to validate or recompress \
          them, or to look up offsets by timestamp."),
