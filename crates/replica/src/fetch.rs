@@ -3,6 +3,9 @@
 //! Does not know sessions, topic names or response versions (the server does). A read finds file
 //! ranges, whose bytes go to the socket later, or copies the newest records from memory.
 
+mod follower;
+
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,13 +15,13 @@ use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::{ErrorCode, FileRange, Records, Str};
 use tokio::time::Instant;
 
+pub use self::follower::FollowerReads;
 use crate::disk;
 use crate::error::ReplicaError;
 use crate::guard::MirrorGuard;
 use crate::offsets::EpochEnd;
 use crate::partition::{Partition, Standing};
 use crate::purgatory::{Waiter, WatchList};
-use crate::role::LeaderBounds;
 
 /// Up to where a reader sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -178,44 +181,27 @@ impl FetchData {
 /// `reads`. Dropping the future ends the wait.
 pub async fn fetch(params: &FetchParams, reads: &[FetchRead]) -> Vec<FetchData> {
     let Reader::Replica(replica) = params.reader else {
-        return fetch_for(params, reads).await;
+        return fetch_for_consumer(params, reads).await;
     };
-    // What it says first: a cut that comes in between is told by the read. From the end, where a
-    // session has the partitions that moved last: producers wait for those.
-    for (at, read) in reads.iter().rev().enumerate() {
-        let_others_run(at).await;
-        read.partition.note_fetch(replica, read);
-    }
-    let answer = fetch_for(params, reads).await;
-    for (read, data) in reads.iter().zip(&answer) {
-        read.partition.count_sent(replica.id, data.len());
-        if data.error.is_none() {
-            let bounds = LeaderBounds {
-                high_watermark: data.high_watermark,
-                log_start: data.log_start_offset,
-            };
-            read.partition.told(replica.id, bounds);
-        }
-    }
-    answer
+    let mut follower = FollowerReads::new(replica, reads.to_vec());
+    let all = follower.fetch(params, pending()).await;
+    all.into_iter().map(|(_, data)| data).collect()
 }
 
-async fn fetch_for(params: &FetchParams, reads: &[FetchRead]) -> Vec<FetchData> {
+async fn fetch_for_consumer(params: &FetchParams, reads: &[FetchRead]) -> Vec<FetchData> {
     let answer = read_all(params, reads).await;
     if params.max_wait_ms <= 0 || reads.is_empty() || is_enough(params, &answer) {
         return answer;
     }
-    let mut waiting = Waiting::new(params, reads, answer);
-    let watch = Watch::new(params.reader, reads);
-    if params.reader == Reader::Consumer {
-        for read in reads {
-            read.partition.sync_for_readers();
-        }
+    let mut waiting = Waiting::new(params, reads);
+    let watch = Watch::new(reads);
+    for read in reads {
+        read.partition.sync_for_readers();
     }
     // What is there after registering: from here on nothing is missed.
     for index in 0..reads.len() {
         let_others_run(index).await;
-        waiting.look_at(index, false);
+        waiting.look_at(index);
     }
     let mut moved = Vec::with_capacity(reads.len());
     while !waiting.is_over() {
@@ -228,10 +214,10 @@ async fn fetch_for(params: &FetchParams, reads: &[FetchRead]) -> Vec<FetchData> 
         }
         for (at, &index) in moved.iter().enumerate() {
             let_others_run(at).await;
-            waiting.look_at(index as usize, true);
+            waiting.look_at(index as usize);
         }
     }
-    waiting.answer().await
+    read_all(params, reads).await
 }
 
 /// What a waiting fetch knows of its partitions.
@@ -243,18 +229,11 @@ struct Waiting<'a> {
     available: Vec<u64>,
     total: u64,
     is_urgent: bool,
-    /// The answer before the wait, with the partitions that are to be read again. For a follower
-    /// only: there are few of them, and each waits for many partitions of which few move.
-    before: Option<(Vec<FetchData>, Vec<bool>)>,
 }
 
 impl<'a> Waiting<'a> {
-    fn new(params: &'a FetchParams, reads: &'a [FetchRead], answer: Vec<FetchData>) -> Self {
+    fn new(params: &'a FetchParams, reads: &'a [FetchRead]) -> Self {
         let wait = Duration::from_millis(u64::try_from(params.max_wait_ms).unwrap_or(0));
-        let before = |answer: Vec<FetchData>| {
-            let has_moved = answer.iter().map(|data| !data.is_empty()).collect();
-            (answer, has_moved)
-        };
         Waiting {
             params,
             reads,
@@ -262,7 +241,6 @@ impl<'a> Waiting<'a> {
             available: vec![0; reads.len()],
             total: 0,
             is_urgent: false,
-            before: (params.reader != Reader::Consumer).then(|| before(answer)),
         }
     }
 
@@ -270,42 +248,17 @@ impl<'a> Waiting<'a> {
         self.is_urgent || self.total >= self.params.min_bytes.max(0) as u64
     }
 
-    fn look_at(&mut self, index: usize, mut has_moved: bool) {
+    fn look_at(&mut self, index: usize) {
         let read = &self.reads[index];
         match bytes_available(self.params, read) {
             Some(bytes) => {
                 self.total = self.total - self.available[index] + bytes;
                 self.available[index] = bytes;
-                has_moved |= bytes > 0;
             }
-            None => (self.is_urgent, has_moved) = (true, true),
+            None => self.is_urgent = true,
         }
-        if let Reader::Replica(replica) = self.params.reader
-            && read.partition.has_news_for(replica.id)
-        {
-            self.deadline = self.deadline.min(Instant::now() + BOUNDS_NEWS_AFTER);
-            has_moved = true;
-        }
-        if let Some((_, moved)) = &mut self.before {
-            moved[index] |= has_moved;
-        }
-    }
-
-    async fn answer(self) -> Vec<FetchData> {
-        let Some((mut answer, moved)) = self.before else {
-            return read_all(self.params, self.reads).await;
-        };
-        let mut limits = Limits::new(self.params);
-        for (index, _) in moved.iter().enumerate().filter(|(_, moved)| **moved) {
-            answer[index] = limits.read(self.params, &self.reads[index]);
-        }
-        answer
     }
 }
-
-/// A follower that waits for records is told of a higher high watermark or log start after this
-/// time: records that come meanwhile bring it along.
-const BOUNDS_NEWS_AFTER: Duration = Duration::from_millis(20);
 
 /// Partitions after which a fetch lets the other tasks of its worker run: about half a millisecond
 /// of look-ups.
@@ -332,14 +285,11 @@ struct Watch<'a> {
 }
 
 impl<'a> Watch<'a> {
-    fn new(reader: Reader, reads: &'a [FetchRead]) -> Self {
+    fn new(reads: &'a [FetchRead]) -> Self {
         let waiter = Waiter::new(reads.len());
         let mut entries = Vec::with_capacity(reads.len());
         for (index, read) in reads.iter().enumerate() {
-            let list = match reader {
-                Reader::Consumer => read.partition.watchers(),
-                Reader::Replica(_) => read.partition.follower_watchers(),
-            };
+            let list = read.partition.watchers();
             entries.push((list, list.register(&waiter, index as u32)));
         }
         Watch { waiter, entries }

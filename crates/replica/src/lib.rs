@@ -16,7 +16,7 @@
 //! * I-1 what a follower's Fetch says is on its disk; I-2 whoever may be elected has everything
 //!   below the high watermark; I-3 a follower's log is a prefix of its leader's.
 //! * The high watermark moves back only with a cut of the log. Every append, local or mirrored,
-//!   wakes waiting fetches at once.
+//!   wakes waiting fetches, at the latest when its request or response is complete.
 //! * F-8 with durability `disk`, and with `mirror.visible.after=durable`, readers see nothing that
 //!   is not on disk.
 //! * A partition costs no task, no timer and no descriptor while it is idle. One broken log
@@ -58,7 +58,9 @@ pub use directories::{Located, directory_id, locate, missing_directories};
 pub use disk::SpareWorkers;
 pub use durability::Durability;
 pub use error::ReplicaError;
-pub use fetch::{FetchData, FetchParams, FetchRead, Isolation, Reader, ReplicaReader, fetch};
+pub use fetch::{
+    FetchData, FetchParams, FetchRead, FollowerReads, Isolation, Reader, ReplicaReader, fetch,
+};
 pub use guard::MirrorGuard;
 pub use isr::{IsrError, IsrProposal, IsrWriter};
 pub use manager::{Progress, ReplicaConfig, ReplicaManager};
@@ -69,8 +71,8 @@ pub use offsets::{
     LATEST_TIERED_TIMESTAMP, LATEST_TIMESTAMP, ListedOffset, MAX_TIMESTAMP, must_look_up,
 };
 pub use partition::{
-    Assignment, CommitWait, FollowerStatus, Marker, NotCommitted, Partition, Producer, Replicas,
-    VerificationGuard,
+    Assignment, CommitWait, DeferredWakeup, FollowerStatus, Marker, NotCommitted, Partition,
+    Producer, Replicas, VerificationGuard,
 };
 pub use replication::{FollowerPolicy, ReplicationConfig};
 pub use tarn_log::AppendOrigin;

@@ -36,11 +36,16 @@ impl Partition {
             self.as_mirror(|| self.log().mirror_append(expected_offset, now))
         });
         match begun {
-            Ok(append) => Ok(PartitionMirrorAppend {
-                partition: self.clone(),
-                append: Some(append),
-                end_offset: expected_offset,
-            }),
+            Ok(mut append) => {
+                if self.has_followers() && self.needs_follower_disk() {
+                    append.set_awaited();
+                }
+                Ok(PartitionMirrorAppend {
+                    partition: self.clone(),
+                    append: Some(append),
+                    end_offset: expected_offset,
+                })
+            }
             Err(error) => {
                 self.count_mirror_append(-1);
                 Err(error)

@@ -14,7 +14,7 @@
 //! followers in `partition/leader.rs`, what a follower does in `partition/follower.rs`.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -41,6 +41,7 @@ pub(crate) use fault::Fault;
 pub(crate) use follower::ReplicaAppend;
 pub(crate) use leader::Standing;
 pub use leader::{FollowerStatus, Replicas};
+pub use mirrored::DeferredWakeup;
 pub use transactional::{Marker, Producer, VerificationGuard};
 
 use crate::disk;
@@ -111,6 +112,8 @@ pub struct Partition {
     watchers: WatchList,
     /// Followers that wait for the log end or for news of the high watermark.
     follower_watchers: WatchList,
+    /// The number of live [`crate::DeferredWakeup`]s.
+    deferred_wakeups: AtomicU32,
     verifications: transactional::Verifications,
     pub(crate) mirror_hold: Mutex<Option<MirrorHold>>,
     pub(crate) recent_transactions: Mutex<RecentTransactions>,
@@ -181,6 +184,7 @@ impl Partition {
             has_fault: AtomicBool::new(false),
             watchers: WatchList::new(directory),
             follower_watchers: WatchList::new(directory),
+            deferred_wakeups: AtomicU32::new(0),
             verifications: Default::default(),
             mirror_hold: Mutex::new(mirror_hold),
             recent_transactions: Mutex::default(),

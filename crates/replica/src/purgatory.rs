@@ -44,7 +44,7 @@ impl Waiter {
     }
 
     /// Says that partition `index` of this request moved. Never allocates.
-    fn mark(&self, index: u32) {
+    pub(crate) fn mark(&self, index: u32) {
         {
             let mut moved = self.moved.lock();
             let (word, bit) = ((index / 64) as usize, 1u64 << (index % 64));
@@ -68,7 +68,8 @@ impl Waiter {
         }
     }
 
-    fn take(&self, into: &mut Vec<u32>) -> bool {
+    /// As [`Self::moved`], without waiting. Returns whether any partition moved.
+    pub(crate) fn take(&self, into: &mut Vec<u32>) -> bool {
         into.clear();
         let mut moved = self.moved.lock();
         into.append(&mut moved.indexes);

@@ -202,6 +202,25 @@ impl SessionCache {
                 partitions: asked.partitions,
             });
         }
+        let session_id = asked.session_id;
+        self.advance(asked, now_ms)?;
+        let Some(session) = self.sessions.get(&session_id) else {
+            return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+        };
+        let partitions = session
+            .order
+            .values()
+            .map(|entry| (entry.key.clone(), entry.wanted))
+            .collect();
+        Ok(Plan {
+            session_id,
+            incremental: true,
+            partitions,
+        })
+    }
+
+    /// Applies an incremental request to its session.
+    pub(crate) fn advance(&mut self, asked: Asked, now_ms: i64) -> Result<(), ErrorCode> {
         let session = self
             .sessions
             .get_mut(&asked.session_id)
@@ -230,19 +249,7 @@ impl SessionCache {
             self.remove(asked.session_id);
             return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
         }
-        let Some(session) = self.sessions.get(&asked.session_id) else {
-            return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
-        };
-        let partitions = session
-            .order
-            .values()
-            .map(|entry| (entry.key.clone(), entry.wanted))
-            .collect();
-        Ok(Plan {
-            session_id: asked.session_id,
-            incremental: true,
-            partitions,
-        })
+        Ok(())
     }
 
     fn create(&mut self, asked: &Asked, now_ms: i64, random: &mut impl FnMut() -> i32) -> i32 {

@@ -16,6 +16,7 @@ mod decompression;
 mod dispatch;
 mod error;
 pub mod fetch_session;
+mod follower_session;
 mod handlers;
 mod live;
 mod log_levels;

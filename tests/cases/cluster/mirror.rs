@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster};
 use tarn_tests::kafka_cluster::KafkaCluster;
 use tarn_tests::segments::{self, Batch};
+use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
 
 use super::kills::number_of;
@@ -173,5 +174,39 @@ fn every_replica_equals_the_source_after_nodes_of_both_were_killed() {
     await_state(&cluster, "held", "PAUSED");
     await_state(&cluster, "live", "MIRRORING");
     assert_replicas(&cluster, &held, ("held", 0), <[Batch]>::is_empty);
+    cluster.check_healthy();
+}
+
+/// Leaders and followers hold small batches in write buffers, which a kill discards.
+#[test]
+fn visible_records_survive_a_kill_of_all_nodes_without_the_source() {
+    let mut source = Tarn::start();
+    let mut cluster = TarnCluster::start(&[("log.write.buffer.min.rate", "0")]);
+    let there = source.cluster();
+    there.create_topic("t", PARTITIONS, json!({}));
+    mirror(&mut cluster, &source.bootstrap(), "t");
+    cluster.await_in_sync("t");
+    let load = json!({"name": "buffered", "topics": ["t"], "partitions": PARTITIONS, "rate": 200,
+        "size": 100});
+    there.call("load_start", load);
+    let here = cluster.cluster();
+    let visible = wait::until(SETTLE_LIMIT, "records are visible", || {
+        let ends = Vec::from_iter((0..PARTITIONS).map(|index| here.end_offset("t", index)));
+        let is_enough = ends.iter().all(|end| *end >= 100);
+        is_enough.then(|| ends.clone()).ok_or(format!("{ends:?}"))
+    });
+    cluster.ids().for_each(|id| cluster.node(id).kill());
+    there.call("load_stop", json!({"name": "buffered"}));
+    source.stop();
+
+    cluster.ids().for_each(|id| cluster.node(id).launch_again());
+    cluster.await_whole();
+    cluster.mirrors_ok(&["--remove", "--mirror", "m", "--topic", "t", "--wait"]);
+    cluster.assert_same_bytes("t", PARTITIONS);
+    for (index, end) in (0..).zip(visible) {
+        let mut expected = segments::batches(&source.partition_dir("t", index)).unwrap();
+        expected.retain(|batch| batch.next_offset() <= end);
+        assert_replicas(&cluster, &expected, ("t", index), |_| true);
+    }
     cluster.check_healthy();
 }

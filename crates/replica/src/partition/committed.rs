@@ -130,6 +130,15 @@ impl Partition {
         self.internal || (acks == -1 && self.shared.durability == Durability::Disk)
     }
 
+    /// Whether every record below the high watermark is on the disk of a follower.
+    pub(crate) fn needs_follower_disk(&self) -> bool {
+        self.shared.durability == Durability::Disk
+            && match &*self.role() {
+                Role::Leader(leading) => self.needed_in_sync(leading.leadership.replicas()) > 1,
+                Role::Alone | Role::Follower(_) => false,
+            }
+    }
+
     /// `None` = all in-sync replicas have everything below `offset`.
     fn wait_for_followers(&self, offset: i64) -> Option<Ack> {
         match &mut *self.role() {
@@ -163,7 +172,7 @@ impl Partition {
         let syncs_later = !self.internal && !is_awaited;
         self.log.dir_state().note_activity();
         let has_followers = self.has_followers();
-        if has_followers && !is_awaited {
+        if has_followers && !is_awaited && self.deferred_wakeups.load(Ordering::Acquire) == 0 {
             self.follower_watchers.signal();
         }
         if self.is_durable_only() {
@@ -183,6 +192,10 @@ impl Partition {
 
     /// As [`Partition::appended`], for a mirrored append, which nobody acknowledges.
     pub(crate) fn mirrored(&self) {
+        if self.has_followers() && self.shared.durability == Durability::Disk {
+            // The followers journal these appends too, so a truncation takes no longer for it.
+            self.syncer.note_append_for_journal(&self.log);
+        }
         self.appended(false);
         if self.is_durable_only() && !self.watchers.is_empty() {
             self.sync_for_readers();

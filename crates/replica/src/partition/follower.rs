@@ -72,9 +72,9 @@ impl Partition {
                 leader_epoch_max: epoch,
                 ..MirrorBounds::NONE
             });
-            if self.shared.durability == Durability::Disk {
-                append.set_awaited();
-            }
+        }
+        if self.shared.durability == Durability::Disk {
+            append.set_awaited();
         }
         Ok(ReplicaAppend {
             partition: self.clone(),

@@ -1,5 +1,8 @@
 //! What a leader does because its partition is or was a mirror.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
 use tarn_metadata::Failover;
 use tarn_types::{LeaderEpoch, NodeId};
 
@@ -8,7 +11,27 @@ use crate::fetch::FetchRead;
 use crate::offsets::EpochEnd;
 use crate::role::Role;
 
+/// While it lives, appends to a partition do not wake its followers. Dropping it does.
+#[derive(Debug)]
+pub struct DeferredWakeup(Arc<Partition>);
+
+impl Drop for DeferredWakeup {
+    fn drop(&mut self) {
+        self.0.deferred_wakeups.fetch_sub(1, Ordering::AcqRel);
+        self.0.follower_watchers.signal();
+    }
+}
+
 impl Partition {
+    /// Lets each follower get the appends to many partitions in one response, which it syncs once.
+    /// `None` if there are no followers.
+    pub fn defer_wakeup(self: &Arc<Self>) -> Option<DeferredWakeup> {
+        self.has_followers().then(|| {
+            self.deferred_wakeups.fetch_add(1, Ordering::AcqRel);
+            DeferredWakeup(Arc::clone(self))
+        })
+    }
+
     /// The latest failover of this partition that the metadata records.
     pub fn last_failover(&self) -> Option<Failover> {
         let image = self.shared.image.load();

@@ -2,6 +2,7 @@
 //! controller that decides what the tests tell it.
 
 mod cluster;
+mod follower_reads;
 mod leadership;
 mod mirrored;
 

@@ -11,6 +11,7 @@ use tarn_mirror::revision::{ConnectionRevision, RevisionSetting};
 use tarn_security::{Principal, SecurityProtocol};
 
 use super::RefusedBatches;
+use crate::follower_session::FollowerSession;
 use crate::metrics::requests::RequestCounters;
 use crate::net::budget::ByteBudget;
 use crate::net::meter::AnswerMeter;
@@ -51,6 +52,8 @@ pub(crate) struct ConnectionContext {
     pub(crate) refused: Mutex<RefusedBatches>,
     /// Whether its last Fetch was throttled.
     pub(crate) fetch_has_waited: AtomicBool,
+    /// Left by its last Fetch, if that was a follower's.
+    pub(crate) follower: Mutex<Option<FollowerSession>>,
     /// Closes its share sessions when the connection ends.
     pub(crate) shares: tarn_share::Connection,
 }
@@ -66,6 +69,7 @@ impl ConnectionContext {
             meter: AnswerMeter::new(listener.answers.share(peer.ip()), listener.answer_bytes_max),
             refused: Mutex::default(),
             fetch_has_waited: AtomicBool::new(false),
+            follower: Mutex::default(),
             shares: Default::default(),
         }
     }

@@ -5,7 +5,9 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
-use tarn_replica::{FetchData, FetchParams, FetchRead, Isolation, Partition, Reader};
+use tarn_replica::{
+    FetchData, FetchParams, FetchRead, FollowerReads, Isolation, Partition, Reader,
+};
 use tarn_security::acl::{Operation, Resource, Rights};
 use tarn_types::{LeaderEpoch, NodeId, now_ms};
 use tarn_wire::messages::fetch_response::{
@@ -20,6 +22,7 @@ use crate::access::cluster::Refusable;
 use crate::access::{Access, Named};
 use crate::dispatch::Call;
 use crate::fetch_session::{Asked, LastSent, PartitionKey, Plan, TopicKey, Wanted};
+use crate::follower_session::FollowerSession;
 use crate::node::Node;
 use crate::quotas::{Account, FetchAllowance};
 use crate::turn::Turn;
@@ -64,11 +67,10 @@ pub(crate) async fn handle(
             params.min_bytes = params.min_bytes.min(bytes);
         }
     }
-    let plan = match begin(node, call, &request) {
-        Ok(plan) => plan,
+    let response = match serve(node, call, rights, params, asked(call, &request)).await {
+        Ok(response) => response,
         Err(error) => return request.refusal(error, None),
     };
-    let response = read(node, call, rights, params, plan).await;
     if let Some(account) = account {
         let partitions = response.responses.iter().flat_map(|it| &it.partitions);
         let records = partitions.flat_map(|partition| &partition.records);
@@ -93,10 +95,58 @@ fn throttled(node: &Node, call: &Call, request: &mut FetchRequest) -> FetchRespo
     if request.session_epoch == NEW_SESSION_EPOCH {
         request.session_epoch = SESSIONLESS_EPOCH;
     }
-    match begin(node, call, request) {
+    match begin(node, asked(call, request)) {
         Ok(plan) => respond(node, call, plan.session_id, Vec::new()),
         Err(error) => request.refusal(error, None),
     }
+}
+
+async fn serve(
+    node: &Node,
+    call: &Call,
+    rights: Rights,
+    params: FetchParams,
+    asked: Asked,
+) -> Result<FetchResponse, ErrorCode> {
+    let kept = call.connection.follower.lock().take();
+    let resumed = kept
+        .filter(|_| rights.check(Operation::ClusterAction, Resource::CLUSTER))
+        .and_then(|session| session.resume(params.reader, &asked));
+    let (session_id, incremental, mut pieces) = if let Some(session) = resumed {
+        drop(rights);
+        let id = asked.session_id;
+        node.sessions.lock().advance(asked, now_ms())?;
+        (
+            id,
+            true,
+            read_for_follower(node, call, &params, session).await,
+        )
+    } else {
+        let epoch = asked.session_epoch;
+        let plan = begin(node, asked)?;
+        let (id, incremental) = (plan.session_id, plan.incremental);
+        (
+            id,
+            incremental,
+            read(node, call, rights, params, plan, epoch).await,
+        )
+    };
+    if session_id != 0 {
+        keep_news(node, session_id, incremental, &mut pieces);
+    }
+    Ok(respond(node, call, session_id, pieces))
+}
+
+async fn read_for_follower(
+    node: &Node,
+    call: &Call,
+    params: &FetchParams,
+    session: FollowerSession,
+) -> Vec<Piece> {
+    let (changed, session) = session.fetch(params, node.stop.cancelled()).await;
+    *call.connection.follower.lock() = session;
+    let piece = |(key, data)| Piece { key, data };
+    changed.into_iter().map(piece).collect()
 }
 
 /// Reads the partitions of the plan, after waiting for records if necessary.
@@ -106,8 +156,8 @@ async fn read(
     rights: Rights,
     mut params: FetchParams,
     plan: Plan,
-) -> FetchResponse {
-    let (session_id, incremental) = (plan.session_id, plan.incremental);
+    session_epoch: i32,
+) -> Vec<Piece> {
     let mut pieces: Vec<Option<Piece>> = Vec::with_capacity(plan.partitions.len());
     let mut reads = Vec::with_capacity(plan.partitions.len());
     let mut read_keys = Vec::with_capacity(plan.partitions.len());
@@ -140,6 +190,14 @@ async fn read(
     }
     // A long poll keeps no old ACLs in memory.
     drop(rights);
+    if let Reader::Replica(replica) = params.reader
+        && reads.len() == pieces.len()
+    {
+        let keys = read_keys.into_iter().map(|(_, key)| key).collect();
+        let reads = FollowerReads::new(replica, reads);
+        let session = FollowerSession::new(plan.session_id, session_epoch, keys, reads);
+        return read_for_follower(node, call, &params, session).await;
+    }
     let answers = tokio::select! {
         answers = tarn_replica::fetch(&params, &reads) => answers,
         () = node.stop.cancelled() => {
@@ -151,11 +209,7 @@ async fn read(
     for ((at, key), data) in read_keys.into_iter().zip(answers) {
         pieces[at] = Some(Piece { key, data });
     }
-    let mut pieces: Vec<Piece> = pieces.into_iter().flatten().collect();
-    if session_id != 0 {
-        keep_news(node, session_id, incremental, &mut pieces);
-    }
-    respond(node, call, session_id, pieces)
+    pieces.into_iter().flatten().collect()
 }
 
 /// Only nodes read the metadata log: it has the credentials of users and mirrors.
@@ -166,8 +220,8 @@ async fn metadata_log(node: &Node, rights: Rights, request: FetchRequest) -> Fet
     node.controller.fetch_metadata(request).await
 }
 
-/// The partition, if the caller may read it. Each request asks this for all partitions of its
-/// session, so that a session does not outlive a right.
+/// The partition, if the caller may read it. Each request of a consumer asks this for all
+/// partitions of its session, so that a session does not outlive a right.
 fn find(
     access: Access<'_>,
     reader: Reader,
@@ -222,7 +276,7 @@ fn params(node: &Node, call: &Call, request: &FetchRequest) -> Result<FetchParam
     })
 }
 
-fn begin(node: &Node, call: &Call, request: &FetchRequest) -> Result<Plan, ErrorCode> {
+fn asked(call: &Call, request: &FetchRequest) -> Asked {
     let by_id = call.version >= BY_ID_FROM;
     let topic_key = |name: &Str, id: &Uuid| {
         if by_id {
@@ -252,7 +306,7 @@ fn begin(node: &Node, call: &Call, request: &FetchRequest) -> Result<Plan, Error
         forgotten.extend(topic.partitions.iter().map(|p| (key.clone(), *p)));
     }
     let in_session = call.version >= SESSIONS_FROM;
-    let asked = Asked {
+    Asked {
         session_id: if in_session { request.session_id } else { 0 },
         session_epoch: if in_session {
             request.session_epoch
@@ -262,7 +316,10 @@ fn begin(node: &Node, call: &Call, request: &FetchRequest) -> Result<Plan, Error
         by_id,
         partitions,
         forgotten,
-    };
+    }
+}
+
+fn begin(node: &Node, asked: Asked) -> Result<Plan, ErrorCode> {
     let random = || {
         let [a, b, c, d, ..] = Uuid::random().0;
         i32::from_be_bytes([a, b, c, d])

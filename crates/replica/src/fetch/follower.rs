@@ -1,0 +1,198 @@
+//! Serves the fetches of a follower. Its partitions stay watched between requests, so the work of a
+//! request grows with the partitions that changed.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+use super::{
+    FetchData, FetchParams, FetchRead, Limits, ReplicaReader, goes_on_elsewhere, let_others_run,
+};
+use crate::guard::MirrorGuard;
+use crate::purgatory::Waiter;
+use crate::role::LeaderBounds;
+
+/// A follower that waits for records is told of a higher high watermark or log start after this
+/// time: records that come meanwhile bring it along.
+const BOUNDS_NEWS_AFTER: Duration = Duration::from_millis(20);
+/// The same for a mirror partition, whose records arrive after pauses of `mirror.fetch.linger.ms`.
+const MIRROR_BOUNDS_NEWS_AFTER: Duration = Duration::from_millis(100);
+
+/// The partitions that one follower fetches. The leader learns that the follower is alive only for
+/// those that changed, so the caller must replace this well within `replica.lag.time.max.ms`.
+#[derive(Debug)]
+pub struct FollowerReads {
+    replica: ReplicaReader,
+    reads: Vec<FetchRead>,
+    /// Has the indexes of the partitions that changed.
+    waiter: Arc<Waiter>,
+    /// The key of each partition's watch list entry.
+    watch_keys: Vec<u32>,
+}
+
+/// One partition of the response that is being built.
+struct Entry {
+    index: usize,
+    data: FetchData,
+    /// The partition has changed since `data` was read.
+    is_stale: bool,
+}
+
+/// The partitions of a response, in the order in which they changed.
+struct Entries {
+    list: Vec<Entry>,
+    /// By partition, its place in `list`.
+    places: Vec<Option<u32>>,
+    changed: Vec<u32>,
+}
+
+impl Entries {
+    fn add_changed(&mut self) {
+        for index in self.changed.drain(..) {
+            let index = index as usize;
+            let place = *self.places[index].get_or_insert(self.list.len() as u32);
+            match self.list.get_mut(place as usize) {
+                Some(entry) => entry.is_stale = true,
+                None => self.list.push(Entry {
+                    index,
+                    data: FetchData::default(),
+                    is_stale: true,
+                }),
+            }
+        }
+    }
+
+    fn take_from(&mut self, waiter: &Waiter) {
+        waiter.take(&mut self.changed);
+        self.add_changed();
+    }
+}
+
+impl FollowerReads {
+    /// All partitions count as changed, so the first response has them all, in this order.
+    pub fn new(replica: ReplicaReader, reads: Vec<FetchRead>) -> Self {
+        let waiter = Waiter::new(reads.len());
+        let watch = |(index, read): (u32, &FetchRead)| {
+            waiter.mark(index);
+            read.partition.follower_watchers().register(&waiter, index)
+        };
+        FollowerReads {
+            replica,
+            watch_keys: (0..).zip(&reads).map(watch).collect(),
+            reads,
+            waiter,
+        }
+    }
+
+    /// Who fetches.
+    pub fn replica(&self) -> ReplicaReader {
+        self.replica
+    }
+
+    /// Changes the offsets, epochs or limit of one partition.
+    pub fn update(&mut self, index: usize, change: impl FnOnce(&mut FetchRead)) {
+        change(&mut self.reads[index]);
+        self.waiter.mark(index as u32);
+    }
+
+    /// Serves one request as [`super::fetch`] does, but returns only the partitions that changed,
+    /// with their indexes. `stop` ends the wait. If the future is dropped, so must `self` be.
+    pub async fn fetch(
+        &mut self,
+        params: &FetchParams,
+        stop: impl Future<Output = ()>,
+    ) -> Vec<(usize, FetchData)> {
+        let mut entries = Entries {
+            list: Vec::new(),
+            places: vec![None; self.reads.len()],
+            changed: Vec::new(),
+        };
+        entries.take_from(&self.waiter);
+        // Before the reads, which report a truncation that comes in between. From the end, where
+        // the partitions that moved last are: producers wait for those.
+        for (at, entry) in entries.list.iter().rev().enumerate() {
+            let_others_run(at).await;
+            let read = &self.reads[entry.index];
+            read.partition.note_fetch(self.replica, read);
+        }
+        entries.take_from(&self.waiter);
+
+        let wait = Duration::from_millis(u64::try_from(params.max_wait_ms).unwrap_or(0));
+        let mut deadline = Instant::now() + wait;
+        let mut stop = pin!(stop);
+        while !self.read(params, &mut entries.list, &mut deadline).await {
+            tokio::select! {
+                biased;
+                () = self.waiter.moved(&mut entries.changed) => entries.add_changed(),
+                () = sleep_until(deadline) => break,
+                () = &mut stop => break,
+            }
+        }
+        self.respond(entries.list)
+    }
+
+    /// Reads the stale entries, and returns whether the response is due. Brings `deadline` forward
+    /// if the follower has new bounds to learn.
+    async fn read(&self, params: &FetchParams, list: &mut [Entry], deadline: &mut Instant) -> bool {
+        let min_bytes = u64::try_from(params.min_bytes).unwrap_or(0);
+        let mut limits = Limits::new(params);
+        let (mut bytes, mut is_urgent, now) = (0, self.reads.is_empty(), Instant::now());
+        for (at, entry) in list.iter_mut().enumerate() {
+            // Records are read again, because the limits are shared.
+            if !std::mem::take(&mut entry.is_stale) && entry.data.is_empty() {
+                continue;
+            }
+            let_others_run(at).await;
+            let read = &self.reads[entry.index];
+            entry.data = limits.read(params, read);
+            bytes += entry.data.len();
+            is_urgent |= entry.data.is_urgent();
+            if is_urgent || bytes >= min_bytes {
+                continue;
+            }
+            is_urgent = goes_on_elsewhere(params.reader, &entry.data, read);
+            if read.partition.has_news_for(self.replica.id) {
+                let delay = match read.partition.guard() {
+                    MirrorGuard::Writable => BOUNDS_NEWS_AFTER,
+                    _ => MIRROR_BOUNDS_NEWS_AFTER,
+                };
+                *deadline = (now + delay).min(*deadline);
+            }
+        }
+        is_urgent || bytes >= min_bytes || now >= *deadline
+    }
+
+    /// Records what the follower is told, and which partitions its next request must read again.
+    fn respond(&self, list: Vec<Entry>) -> Vec<(usize, FetchData)> {
+        for Entry { index, data, .. } in &list {
+            let read = &self.reads[*index];
+            read.partition.count_sent(self.replica.id, data.len());
+            if data.error.is_none() {
+                let bounds = LeaderBounds {
+                    high_watermark: data.high_watermark,
+                    log_start: data.log_start_offset,
+                };
+                read.partition.told(self.replica.id, bounds);
+            }
+            let is_behind = read.fetch_offset < read.partition.log().log_end_offset();
+            if data.is_empty() && (is_behind || data.is_urgent()) {
+                self.waiter.mark(*index as u32);
+            }
+        }
+        // After those that the limits left out, so that none starves.
+        for entry in list.iter().filter(|entry| !entry.data.is_empty()) {
+            self.waiter.mark(entry.index as u32);
+        }
+        list.into_iter().map(|it| (it.index, it.data)).collect()
+    }
+}
+
+impl Drop for FollowerReads {
+    fn drop(&mut self) {
+        for (read, key) in self.reads.iter().zip(&self.watch_keys) {
+            read.partition.follower_watchers().remove(*key);
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! A leader serves a follower only the partitions that changed. The tests play broker 2.
+
+use std::future::pending;
+use std::sync::Arc;
+
+use tarn_replica::{
+    Durability, FetchParams, FetchRead, FollowerReads, Isolation, Partition, Reader, ReplicaReader,
+};
+use tarn_types::{LeaderEpoch, NodeId};
+use tokio::time::timeout;
+
+use crate::TOO_SOON;
+use crate::cluster::{Cluster, batch, produce};
+
+/// Three empty partitions, whose follower has had its first response.
+async fn followed() -> (Cluster, [Arc<Partition>; 3], FollowerReads) {
+    let mut cluster = Cluster::start(2, Durability::PageCache).await;
+    let epoch = cluster.broker_epoch(2).await;
+    cluster.kill(2).await;
+    for topic in ["a", "b", "c"] {
+        cluster.topic(topic, &[1, 2]).await;
+    }
+    let partitions = ["a", "b", "c"].map(|topic| cluster.partition(1, topic));
+    let reads = partitions.iter().map(|partition| FetchRead {
+        partition: partition.clone(),
+        fetch_offset: 0,
+        max_bytes: 1 << 20,
+        current_leader_epoch: partition.leader_epoch(),
+        last_fetched_epoch: LeaderEpoch::NONE,
+        log_start_offset: 0,
+    });
+    let id = NodeId(2);
+    let mut follower = FollowerReads::new(ReplicaReader { id, epoch }, reads.collect());
+    let first = fetch(&mut follower, 0, 1 << 20).await;
+    assert_eq!(first, [(0, 0), (1, 0), (2, 0)]);
+    (cluster, partitions, follower)
+}
+
+/// The index and the record bytes of each partition in the response.
+async fn fetch(follower: &mut FollowerReads, wait_ms: i32, max_bytes: i32) -> Vec<(usize, u64)> {
+    let params = FetchParams {
+        reader: Reader::Replica(follower.replica()),
+        rack: None,
+        max_wait_ms: wait_ms,
+        min_bytes: 1,
+        max_bytes,
+        isolation: Isolation::ReadUncommitted,
+        may_copy: true,
+    };
+    let response = follower.fetch(&params, pending()).await;
+    assert!(response.iter().all(|(_, data)| data.error.is_none()));
+    Vec::from_iter(response.iter().map(|(index, data)| (*index, data.len())))
+}
+
+fn size() -> u64 {
+    batch(1, "x").len() as u64
+}
+
+#[tokio::test]
+async fn an_append_between_two_requests_is_served_until_the_follower_has_it() {
+    let (_cluster, partitions, mut follower) = followed().await;
+    assert_eq!(fetch(&mut follower, 0, 1 << 20).await, []);
+    let end = produce(&partitions[1], 1, "x");
+    for _ in 0..2 {
+        assert_eq!(fetch(&mut follower, 0, 1 << 20).await, [(1, size())]);
+    }
+    follower.update(1, |read| read.fetch_offset = end);
+    assert_eq!(fetch(&mut follower, 60_000, 1 << 20).await, [(1, 0)]);
+    assert_eq!(partitions[1].high_watermark(), end);
+    assert_eq!(fetch(&mut follower, 0, 1 << 20).await, []);
+    drop(follower);
+    assert!(partitions.iter().all(|it| it.waiting_fetches() == 0));
+}
+
+#[tokio::test]
+async fn partitions_that_do_not_fit_come_first_in_the_next_response() {
+    let (_cluster, partitions, mut follower) = followed().await;
+    for partition in &partitions {
+        produce(partition, 1, "x");
+    }
+    for index in [0, 1, 2, 0] {
+        let mut response = fetch(&mut follower, 0, 1).await;
+        response.retain(|(_, bytes)| *bytes > 0);
+        assert_eq!(response, [(index, size())]);
+    }
+}
+
+#[tokio::test]
+async fn deferred_wakeups_give_the_follower_all_appends_in_one_response() {
+    let (_cluster, partitions, mut follower) = followed().await;
+    let mut waiting = Box::pin(fetch(&mut follower, 60_000, 1 << 20));
+    let wakeups = partitions.each_ref().map(Partition::defer_wakeup);
+    for partition in &partitions {
+        produce(partition, 1, "x");
+    }
+    assert!(timeout(TOO_SOON, &mut waiting).await.is_err());
+    drop(wakeups);
+    assert_eq!(waiting.await, [0, 1, 2].map(|index| (index, size())));
+}

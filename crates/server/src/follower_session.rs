@@ -1,0 +1,75 @@
+//! What a connection keeps of a follower's fetch session, so that its next request does not look up
+//! and read every partition again.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use tarn_replica::{FetchData, FetchParams, FollowerReads, Reader};
+use tokio::time::Instant;
+
+use crate::fetch_session::{Asked, PartitionKey};
+
+/// After this time a request reads all partitions again, which keeps the idle ones in sync.
+const AGE_MAX: Duration = Duration::from_millis(250);
+
+/// The open partitions of one session.
+#[derive(Debug)]
+pub(crate) struct FollowerSession {
+    id: i32,
+    /// The epoch of its latest request.
+    epoch: i32,
+    created: Instant,
+    reads: FollowerReads,
+    /// In the order of `reads`.
+    keys: Vec<PartitionKey>,
+    indexes: HashMap<PartitionKey, usize>,
+}
+
+impl FollowerSession {
+    pub(crate) fn new(id: i32, epoch: i32, keys: Vec<PartitionKey>, reads: FollowerReads) -> Self {
+        FollowerSession {
+            id,
+            epoch,
+            created: Instant::now(),
+            reads,
+            indexes: keys.iter().cloned().zip(0..).collect(),
+            keys,
+        }
+    }
+
+    /// Applies the changes of a request. `None` unless it is the next one of this session, from the
+    /// same replica and for the same partitions.
+    pub(crate) fn resume(mut self, reader: Reader, asked: &Asked) -> Option<Self> {
+        let is_next = asked.session_id == self.id
+            && self.epoch.checked_add(1) == Some(asked.session_epoch)
+            && reader == Reader::Replica(self.reads.replica());
+        if !is_next || !asked.forgotten.is_empty() || self.created.elapsed() >= AGE_MAX {
+            return None;
+        }
+        self.epoch = asked.session_epoch;
+        for (key, wanted) in &asked.partitions {
+            self.reads.update(*self.indexes.get(key)?, |read| {
+                read.fetch_offset = wanted.fetch_offset;
+                read.max_bytes = wanted.max_bytes;
+                read.current_leader_epoch = wanted.current_leader_epoch;
+                read.last_fetched_epoch = wanted.last_fetched_epoch;
+                read.log_start_offset = wanted.log_start_offset;
+            });
+        }
+        Some(self)
+    }
+
+    /// Returns the partitions that changed, and the session if the next request can resume it.
+    /// After an error it cannot, because the partition may have been replaced.
+    pub(crate) async fn fetch(
+        mut self,
+        params: &FetchParams,
+        stop: impl Future<Output = ()>,
+    ) -> (Vec<(PartitionKey, FetchData)>, Option<Self>) {
+        let changed = self.reads.fetch(params, stop).await;
+        let can_resume = self.id != 0 && !changed.iter().any(|(_, data)| data.is_urgent());
+        let with_key = |(index, data): (usize, FetchData)| (self.keys[index].clone(), data);
+        let changed = changed.into_iter().map(with_key).collect();
+        (changed, can_resume.then_some(self))
+    }
+}
