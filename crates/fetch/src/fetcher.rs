@@ -291,7 +291,7 @@ impl<P: FetchPolicy> Fetcher<P> {
         Ok(true)
     }
 
-    /// After a response that brought nothing, or little to a fetcher of many partitions.
+    /// After a response that brought nothing, or all that the broker had.
     async fn pause(&mut self) {
         if let Some(pause) = self.held_back.take_pause() {
             self.record_progress();
@@ -300,12 +300,16 @@ impl<P: FetchPolicy> Fetcher<P> {
             }
             tokio::time::sleep(pause).await;
         }
-        if self.lagging.count == 0
-            && !self.policy.options().acknowledges
-            && let Some(rest) = self.sizing.rest(self.assignment.partitions.len())
-        {
+        let options = self.policy.options();
+        if options.acknowledges || self.sent.is_pipelined || self.own.catch_up.is_behind() {
+            return;
+        }
+        let pause = self
+            .sizing
+            .pause(&options, self.assignment.partitions.len());
+        if !pause.is_zero() {
             self.record_progress();
-            tokio::time::sleep(rest).await;
+            let _ = tokio::time::timeout(pause, self.shared.changed()).await;
         }
     }
 

@@ -4,6 +4,7 @@
 use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tarn_client::{ClientError, Connection};
 use tarn_types::{LeaderEpoch, TopicIdPartition};
@@ -29,6 +30,8 @@ pub struct FetchOptions {
     pub wait_ms_max: i32,
     /// The same while nothing comes.
     pub quiet_wait_ms_max: i32,
+    /// Pause after a response that brought records and left no partition behind.
+    pub linger: Duration,
     /// Least bytes of a response before the wait ends.
     pub min_bytes: i32,
     /// Most bytes for each partition, unless few partitions lag.

@@ -33,7 +33,7 @@ const REST_PER_PARTITION: Duration = Duration::from_micros(40);
 const REST_MAX: Duration = Duration::from_millis(100);
 /// Sessions with fewer partitions cost the source little and never rest.
 const REST_PARTITIONS_MIN: u32 = 100;
-/// Answers with more bytes of records than this are followed by the next Fetch at once.
+/// There is no rest after a response with more bytes of records than this.
 const REST_BYTES_MAX: u64 = 256 * 1024;
 
 /// What is measured of a response.
@@ -94,15 +94,22 @@ impl Sizing {
         quiet.min(options.quiet_wait_ms_max.max(configured))
     }
 
-    /// How long to rest before the next Fetch of a session of so many partitions, while all that
-    /// came was little: the records of many partitions then come in one answer instead of one each.
-    /// `None` = not at all.
-    pub(crate) fn rest(&self, partitions: usize) -> Option<Duration> {
-        let last = self.last.filter(|a| a.bytes <= REST_BYTES_MAX)?;
+    /// The pause before the next Fetch of a session that has caught up. Records that arrive
+    /// meanwhile share one response.
+    pub(crate) fn pause(&self, options: &FetchOptions, partitions: usize) -> Duration {
+        let Some(last) = self.last else {
+            return Duration::ZERO;
+        };
+        let mut pause = Duration::ZERO;
+        if last.bytes > 0 && !Self::is_full(last) {
+            pause = options.linger;
+        }
         let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);
-        let most = REST_PER_PARTITION.saturating_mul(partitions).min(REST_MAX);
-        (partitions >= REST_PARTITIONS_MIN)
-            .then(|| last.waited.saturating_mul(REST_FACTOR).min(most))
+        if last.bytes <= REST_BYTES_MAX && partitions >= REST_PARTITIONS_MIN {
+            let most = REST_PER_PARTITION.saturating_mul(partitions).min(REST_MAX);
+            pause = pause.max(last.waited.saturating_mul(REST_FACTOR).min(most));
+        }
+        pause
     }
 
     /// Whether the source had more than an answer holds.
@@ -196,20 +203,38 @@ mod tests {
 
     #[test]
     fn only_wide_sessions_rest_and_only_after_small_answers() {
+        let rest = |sizing: &Sizing, partitions| sizing.pause(&options(0), partitions).as_millis();
         let mut sizing = Sizing::new(None);
-        assert_eq!(sizing.rest(5_000), None, "nothing was answered yet");
+        assert_eq!(rest(&sizing, 5_000), 0, "nothing was answered yet");
         sizing.answered(answer(5, 0, 500));
-        assert_eq!(sizing.rest(8), None);
-        assert_eq!(sizing.rest(500), Some(Duration::from_millis(10)));
+        assert_eq!(rest(&sizing, 8), 0);
+        assert_eq!(rest(&sizing, 500), 10);
         sizing.answered(answer(900, 0, 500));
-        assert_eq!(
-            sizing.rest(500),
-            Some(Duration::from_millis(20)),
-            "it waited for a record"
-        );
-        assert_eq!(sizing.rest(100_000), Some(REST_MAX));
+        assert_eq!(rest(&sizing, 500), 20, "it waited for a record");
+        assert_eq!(rest(&sizing, 100_000), REST_MAX.as_millis());
         sizing.answered(answer(1, 10, 1 << 20));
-        assert_eq!(sizing.rest(5_000), None, "there is more to fetch");
+        assert_eq!(rest(&sizing, 5_000), 0, "there is more to fetch");
+    }
+
+    #[test]
+    fn a_fetch_lingers_after_records_unless_they_filled_the_response() {
+        let options = FetchOptions {
+            linger: Duration::from_millis(25),
+            ..options(0)
+        };
+        for (bytes, partitions, pause_ms) in [
+            (0, 1, 0),
+            (500, 1, 25),
+            (500, 500, 25),
+            (500, 2_000, 80),
+            (1 << 20, 2_000, 25),
+            (FETCH_RESPONSE_MAX_BYTES, 1, 0),
+        ] {
+            let mut sizing = Sizing::new(None);
+            sizing.answered(answer(900, 1, bytes));
+            let pause = sizing.pause(&options, partitions);
+            assert_eq!(pause.as_millis(), pause_ms, "{bytes} {partitions}");
+        }
     }
 
     fn options(quiet_wait_ms_max: i32) -> FetchOptions {
@@ -218,6 +243,7 @@ mod tests {
             replica_epoch: -1,
             wait_ms_max: 1_000,
             quiet_wait_ms_max,
+            linger: Duration::ZERO,
             min_bytes: 1,
             partition_bytes_max: 1,
             response_bytes_max: Some(1),

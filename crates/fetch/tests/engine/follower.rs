@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -141,6 +142,7 @@ pub(crate) struct Follower {
     pub(crate) wait_ms: i32,
     /// False = it fetches like a mirror.
     pub(crate) acknowledges: bool,
+    pub(crate) linger: Mutex<Duration>,
     pub(crate) told: Mutex<Told>,
 }
 
@@ -157,6 +159,7 @@ impl FetchPolicy for Follower {
             replica_epoch: REPLICA_EPOCH,
             wait_ms_max: self.wait_ms,
             quiet_wait_ms_max: self.wait_ms * 2,
+            linger: *self.linger.lock(),
             min_bytes: 1,
             partition_bytes_max: 1 << 20,
             response_bytes_max: None,

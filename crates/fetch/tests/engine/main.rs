@@ -45,6 +45,7 @@ impl World {
                 port: leader.port,
                 wait_ms,
                 acknowledges,
+                linger: Mutex::default(),
                 told: Mutex::default(),
             }),
             fetchers: FetcherManager::default(),

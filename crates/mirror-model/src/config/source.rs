@@ -43,6 +43,8 @@ pub enum Isolation {
 pub struct FetchSettings {
     /// `mirror.fetch.wait.max.ms`.
     pub wait_ms_max: i32,
+    /// `mirror.fetch.linger.ms`.
+    pub linger_ms: i32,
     /// `mirror.fetch.min.bytes`.
     pub min_bytes: i32,
     /// `mirror.fetch.max.bytes`: per partition.

@@ -77,6 +77,7 @@ fn settings() -> SourceSettings {
         },
         fetch: FetchSettings {
             wait_ms_max: 500,
+            linger_ms: 0,
             min_bytes: 1,
             partition_bytes_max: 1 << 20,
             response_bytes_max: None,
@@ -187,6 +188,7 @@ async fn batches_beyond_the_claimed_end_fail_the_partition_at_the_third_time() {
     let world = World::new().await;
     let (mirror, events, partition) = mirror(&world);
     let progress = PartitionProgress {
+        _wakeup: None,
         sent: Instant::now(),
         last_stable_offset: -1,
         high_watermark: 10,

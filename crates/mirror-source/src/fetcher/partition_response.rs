@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tarn_fetch::Requested;
 use tarn_log::{LogError, MirrorAppendInfo, MirrorBounds};
 use tarn_records::{ArrivingHeader, HEADER_BYTES};
-use tarn_replica::ReplicaError;
+use tarn_replica::{DeferredWakeup, ReplicaError};
 use tarn_types::now_ms;
 use tarn_wire::fetch_stream::FetchPartitionStart;
 use tokio::time::Instant;
@@ -17,6 +17,9 @@ use super::partition_state::{AppendId, PartitionFetchState, is_empty};
 use super::{gap, overlap, proof};
 use crate::claims;
 use crate::content::Verdict;
+
+/// Followers learn of up to this many bytes of a partition only when the response is complete.
+const DEFERRED_BYTES_MAX: u32 = 128 << 10;
 
 /// Why the records of an answer were not all kept.
 #[derive(Debug)]
@@ -58,6 +61,7 @@ pub(super) struct PartitionProgress {
     pub(super) unproven: bool,
     /// It was pipelined and begins after our log end; nothing of it was kept.
     pub(super) left_a_gap: bool,
+    pub(super) _wakeup: Option<DeferredWakeup>,
 }
 
 /// From where a partition was asked for.
@@ -115,6 +119,7 @@ pub(super) struct PartitionResponse {
     /// Nothing more is wanted of this partition.
     over: bool,
     error: Option<AppendError>,
+    wakeup: Option<DeferredWakeup>,
 }
 
 impl PartitionResponse {
@@ -124,7 +129,9 @@ impl PartitionResponse {
         from: RequestedFrom,
         requested: Requested,
     ) -> PartitionResponse {
+        let is_small = matches!(start.records_len, Some(1..=DEFERRED_BYTES_MAX));
         PartitionResponse {
+            wakeup: is_small.then(|| partition.local.defer_wakeup()).flatten(),
             bounds: claims::bounds(requested.fenced_with, start.high_watermark),
             partition,
             start,
@@ -174,6 +181,7 @@ impl PartitionResponse {
             if self.over || rest.is_empty() {
                 return;
             }
+            let from_header = self.header.bytes().is_empty().then_some(rest);
             let taken = self.header.fill(rest);
             rest = &rest[taken..];
             if !self.header.is_whole() {
@@ -183,7 +191,11 @@ impl PartitionResponse {
                 Ok(Begin::Append(id)) => {
                     self.open = Some(id);
                     let header = self.header;
-                    self.append(header.bytes());
+                    match from_header {
+                        // Each append is a write to the file.
+                        Some(with_header) => rest = with_header,
+                        None => self.append(header.bytes()),
+                    }
                 }
                 Ok(Begin::PassOver) => {
                     let bytes = self.header.batch_bytes().unwrap_or(0);
@@ -363,6 +375,7 @@ impl PartitionResponse {
         let may_tell = nothing_came && !self.over && !is_pipelined;
         let cut_batch = self.header.batch_bytes().filter(|_| may_tell);
         Ok(PartitionProgress {
+            _wakeup: self.wakeup.take(),
             sent: self.sent,
             high_watermark: self.start.high_watermark,
             last_stable_offset: self.start.last_stable_offset,

@@ -141,6 +141,7 @@ impl FetchPolicy for MirrorPolicy {
             replica_epoch: CONSUMER.into(),
             wait_ms_max: fetch.wait_ms_max,
             quiet_wait_ms_max: fetch.wait_ms_max.saturating_mul(2),
+            linger: Duration::from_millis(fetch.linger_ms.unsigned_abs().into()),
             min_bytes: fetch.min_bytes,
             partition_bytes_max: fetch.partition_bytes_max,
             response_bytes_max: fetch.response_bytes_max,
@@ -437,8 +438,9 @@ impl FetchPolicy for MirrorPolicy {
 
     fn record_progress(&self, progress: Vec<(Arc<PartitionFetchState>, PartitionProgress)>) {
         let now = now_ms();
-        for (partition, progress) in progress {
-            self.mirror.answered(&partition, &progress, now);
+        // By reference, so that the followers are woken together at the end.
+        for (partition, progress) in &progress {
+            self.mirror.answered(partition, progress, now);
         }
     }
 

@@ -198,3 +198,33 @@ async fn a_partition_that_joins_does_not_wait_for_the_end_of_a_long_poll() {
     assert!(begun.elapsed() < Duration::from_secs(15), "waited");
     world.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_lingers_once_it_has_caught_up_and_not_before() {
+    const BACKLOG: i64 = 200;
+    let source = Fake::start(16).await;
+    let backlog = (0..BACKLOG).map(|at| batch(at * 10, 4, 10, "first"));
+    source.put("t", 4, backlog.collect());
+    // One batch for each response. With a pause after each, the catch-up would time out.
+    let configs = [
+        ("mirror.fetch.linger.ms", "1000"),
+        ("mirror.fetch.max.bytes", "600"),
+        ("mirror.fetch.response.max.bytes", "600"),
+    ];
+    let world = World::start_with(&source, &configs).await;
+    world.mirrored("t").await;
+    world.stop().await;
+
+    source.put("t", 4, vec![batch(0, 4, 1, "first")]);
+    let world = World::start_with(&source, &configs[..1]).await;
+    world.mirrored("t").await;
+    let before = source.requests(ApiKey::FETCH);
+    for offset in 1..=100 {
+        source.with("t", |it| it.batches.push(batch(offset, 4, 1, "first")));
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    world.until_caught_up("t").await;
+    let fetches = source.requests(ApiKey::FETCH) - before;
+    assert!(fetches < 25, "{fetches} fetches for 100 batches");
+    world.stop().await;
+}

@@ -32,6 +32,7 @@ const MIRROR_CONFIGS: &[&str] = &[
     "mirror.failback.tombstone.retention.ms",
     "mirror.fetch.backoff.ms",
     "mirror.fetch.isolation.level",
+    "mirror.fetch.linger.ms",
     "mirror.fetch.max.bytes",
     "mirror.fetch.min.bytes",
     "mirror.fetch.response.max.bytes",
