@@ -51,7 +51,7 @@ impl Scenario for MirrorLag {
          follows the partition at the destination with long polls, and takes the time at which an \
          answer has been received. Both are threads of one process with one clock. Each side runs \
          for all rounds, after 35 s of warm-up (Tarn: 3 s). A round streams 10 MB/s to a new topic \
-         and counts 15 s after the first 4 s. MirrorMaker 2 runs with linger 0. The round ends \
+         and counts 15 s after the first 4 s. Both sides run with linger 0. The round ends \
          with the comparison of the copies."
     }
 
@@ -78,7 +78,8 @@ struct Mirrors {
 
 impl Rounds for Mirrors {
     fn prepare(&mut self, ctx: &Ctx, side: Side) -> Result<()> {
-        let mut to = Destination::start(ctx, side, &self.streams.source, mm2::for_lag(ctx), &[])?;
+        let (source, no_linger) = (&self.streams.source, [("mirror.fetch.linger.ms", "0")]);
+        let mut to = Destination::start(ctx, side, source, mm2::for_lag(ctx), &no_linger)?;
         // The first side also warms up the source.
         let is_cold = side != Side::Tarn || self.destinations.is_empty();
         let seconds = if is_cold { WARM_S } else { SETTLE_S };
