@@ -216,12 +216,12 @@ fn old_segments_are_deleted_although_a_full_disk_blocks_the_buffer() {
 fn buffers_have_a_budget_and_are_written_and_freed_in_the_background() {
     let home = Home::new();
     let broker = buffering(&home);
-    let logs: Vec<_> = (0..520).map(|partition| broker.log(partition)).collect();
+    let logs: Vec<_> = (0..1_030).map(|partition| broker.log(partition)).collect();
     for log in &logs {
         (0..2).for_each(|_| append(log, 20_000));
     }
     let is_buffered = |log: &&Arc<PartitionLog>| copy_from(log, 1).is_some();
-    assert_eq!(logs.iter().filter(is_buffered).count(), 512);
+    assert_eq!(logs.iter().filter(is_buffered).count(), 1_024);
     let syncer = Syncer::start(1, SyncPolicy::default());
     syncer.sync_upto_blocking(&logs[0], 2).unwrap();
     let deadline = Instant::now() + Duration::from_secs(60);
