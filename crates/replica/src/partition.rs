@@ -203,14 +203,16 @@ impl Partition {
         });
         partition.advance_high_watermark();
         partition.check_eligible();
-        if partition.is_durable_only()
-            && partition.log.durable_end() < partition.log.log_end_offset()
-        {
-            // What a start found behind the recovery point. Thousands of logs may be at it: whoever
-            // reads one of them goes first.
-            partition.syncer.sync_soon(&partition.log);
-        }
+        partition.sync_recovered();
         partition
+    }
+
+    /// Syncs what a start found behind the recovery point. Thousands of logs may need it, so one
+    /// that is read goes first.
+    fn sync_recovered(&self) {
+        if self.is_durable_only() && self.log.durable_end() < self.log.log_end_offset() {
+            self.syncer.sync_soon(&self.log);
+        }
     }
 
     /// Whether readers see only what is on disk: with durability `disk` all that is written here,

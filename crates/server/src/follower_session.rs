@@ -12,27 +12,36 @@ use crate::fetch_session::{Asked, PartitionKey};
 /// After this time a request reads all partitions again, which keeps the idle ones in sync.
 const AGE_MAX: Duration = Duration::from_millis(250);
 
+/// Identifies a request of a session.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SessionRequest {
+    pub(crate) session_id: i32,
+    pub(crate) epoch: i32,
+}
+
 /// The open partitions of one session.
 #[derive(Debug)]
 pub(crate) struct FollowerSession {
-    id: i32,
-    /// The epoch of its latest request.
-    epoch: i32,
+    latest: SessionRequest,
     created: Instant,
     reads: FollowerReads,
     /// In the order of `reads`.
     keys: Vec<PartitionKey>,
+    /// Filled when the session is first resumed, which an idle one never is.
     indexes: HashMap<PartitionKey, usize>,
 }
 
 impl FollowerSession {
-    pub(crate) fn new(id: i32, epoch: i32, keys: Vec<PartitionKey>, reads: FollowerReads) -> Self {
+    pub(crate) fn new(
+        latest: SessionRequest,
+        keys: Vec<PartitionKey>,
+        reads: FollowerReads,
+    ) -> Self {
         FollowerSession {
-            id,
-            epoch,
+            latest,
             created: Instant::now(),
             reads,
-            indexes: keys.iter().cloned().zip(0..).collect(),
+            indexes: HashMap::new(),
             keys,
         }
     }
@@ -40,13 +49,16 @@ impl FollowerSession {
     /// Applies the changes of a request. `None` unless it is the next one of this session, from the
     /// same replica and for the same partitions.
     pub(crate) fn resume(mut self, reader: Reader, asked: &Asked) -> Option<Self> {
-        let is_next = asked.session_id == self.id
-            && self.epoch.checked_add(1) == Some(asked.session_epoch)
+        let is_next = asked.session_id == self.latest.session_id
+            && self.latest.epoch.checked_add(1) == Some(asked.session_epoch)
             && reader == Reader::Replica(self.reads.replica());
         if !is_next || !asked.forgotten.is_empty() || self.created.elapsed() >= AGE_MAX {
             return None;
         }
-        self.epoch = asked.session_epoch;
+        self.latest.epoch = asked.session_epoch;
+        if self.indexes.is_empty() {
+            self.indexes = self.keys.iter().cloned().zip(0..).collect();
+        }
         for (key, wanted) in &asked.partitions {
             self.reads.update(*self.indexes.get(key)?, |read| {
                 read.fetch_offset = wanted.fetch_offset;
@@ -67,7 +79,8 @@ impl FollowerSession {
         stop: impl Future<Output = ()>,
     ) -> (Vec<(PartitionKey, FetchData)>, Option<Self>) {
         let changed = self.reads.fetch(params, stop).await;
-        let can_resume = self.id != 0 && !changed.iter().any(|(_, data)| data.is_urgent());
+        let can_resume =
+            self.latest.session_id != 0 && !changed.iter().any(|(_, data)| data.is_urgent());
         let with_key = |(index, data): (usize, FetchData)| (self.keys[index].clone(), data);
         let changed = changed.into_iter().map(with_key).collect();
         (changed, can_resume.then_some(self))

@@ -22,7 +22,7 @@ use crate::access::cluster::Refusable;
 use crate::access::{Access, Named};
 use crate::dispatch::Call;
 use crate::fetch_session::{Asked, LastSent, PartitionKey, Plan, TopicKey, Wanted};
-use crate::follower_session::FollowerSession;
+use crate::follower_session::{FollowerSession, SessionRequest};
 use crate::node::Node;
 use crate::quotas::{Account, FetchAllowance};
 use crate::turn::Turn;
@@ -195,7 +195,11 @@ async fn read(
     {
         let keys = read_keys.into_iter().map(|(_, key)| key).collect();
         let reads = FollowerReads::new(replica, reads);
-        let session = FollowerSession::new(plan.session_id, session_epoch, keys, reads);
+        let request = SessionRequest {
+            session_id: plan.session_id,
+            epoch: session_epoch,
+        };
+        let session = FollowerSession::new(request, keys, reads);
         return read_for_follower(node, call, &params, session).await;
     }
     let answers = tokio::select! {
