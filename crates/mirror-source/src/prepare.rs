@@ -458,7 +458,7 @@ impl Preparation<'_> {
 
     /// Whether the last batch of our log is the source's batch at that offset.
     async fn tail_is_same(&self, leader: &LeaderOf<'_>, end: i64) -> Result<bool, Stop> {
-        match leader.compare_content(&self.local, end).await? {
+        match leader.compare_unknown_log(&self.local, end).await? {
             Finding::NotYet(text) => Err(Stop::Retry(text)),
             finding => Ok(finding == Finding::Same),
         }

@@ -43,7 +43,10 @@ fn write_every_kind(tarn: &Cluster, topic: &str) {
         tarn.call("producer_close", json!({"name": name}));
     }
     tarn.call("create_partitions", json!({"topic": topic, "count": 3}));
-    tarn.produce_many(topic, 3, 300, 100, json!({}));
+    // The failback merges the new partition's two batches, which keep their offsets on Kafka.
+    for _ in 0..2 {
+        tarn.produce_many(topic, 3, 150, 100, json!({}));
+    }
 }
 
 /// Commits a group at each kind of offset. Returns each group with the records it has not read.

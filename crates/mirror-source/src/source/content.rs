@@ -107,6 +107,25 @@ pub(super) enum Compared {
     Last,
     /// Where the source has nothing left of that, the first that both have: it shows one history.
     LastOrFirstCommon,
+    /// The same for a log that this mirror did not write.
+    LastOrFirstCommonOfUnknownLog,
+}
+
+impl Compared {
+    /// Whether this mirror may not have written the batch. Equal records from another producer
+    /// are then a copy, such as a failback makes, and the logs differ in their bytes.
+    fn needs_same_producer(self) -> bool {
+        self != Compared::LastOrFirstCommon
+    }
+}
+
+fn has_another_producer(ours: &BatchHeader, probed: &Probed) -> bool {
+    let Probed::Batches { bytes, .. } = probed else {
+        return false;
+    };
+    BatchHeader::parse(bytes).is_ok_and(|theirs| {
+        ours.has_producer_id() && theirs.has_producer_id() && ours.producer_id != theirs.producer_id
+    })
 }
 
 pub(super) async fn compare_batches(
@@ -147,15 +166,17 @@ pub(super) async fn compare_batches(
         });
         let ours: Vec<Option<(Bytes, BatchHeader)>> = ours.await?;
         for ((probe, probed), ours) in chunk.iter().zip(answers).zip(ours) {
-            let Some((ours, _)) = ours else { continue };
+            let Some((ours, header)) = ours else { continue };
+            let is_copy = compared.needs_same_producer() && has_another_producer(&header, &probed);
             let kept = LocalRecords::of(&subjects[probe.subject].local.log().config());
             match first_verdict(probe, ours, probed, kept).await {
+                First::Found(Finding::Same) if is_copy => {}
                 First::Found(finding) => findings[probe.subject] = finding,
                 First::NothingLeft { log_start } => second.push((probe.subject, log_start)),
             }
         }
     }
-    if compared == Compared::LastOrFirstCommon {
+    if compared != Compared::Last {
         asker.compare_first_common(second, &mut findings).await?;
     }
     Ok(findings)

@@ -208,6 +208,16 @@ impl<'a> LeaderOf<'a> {
             .await
     }
 
+    /// As [`Self::compare_content`], for a log that this mirror did not write.
+    pub(crate) async fn compare_unknown_log(
+        &self,
+        local: &Arc<Partition>,
+        end: i64,
+    ) -> Result<Finding, AskError> {
+        self.compare_batch(local, end, Compared::LastOrFirstCommonOfUnknownLog)
+            .await
+    }
+
     /// Compares our last batch below `agreed`, and no other.
     pub(crate) async fn compare_last_batch(
         &self,
