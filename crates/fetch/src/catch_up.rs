@@ -10,6 +10,9 @@ use std::collections::BTreeSet;
 /// For so many bytes in the chosen order, one goes to the partition that has waited longest.
 const ORDERED_PER_OLDEST: i64 = 3;
 
+/// From this size, the records of a partition in a response may be a backlog.
+const BACKLOG_BYTES_MIN: u64 = 128 << 10;
+
 /// Which of the partitions that are behind are served first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CatchUpOrder {
@@ -52,6 +55,8 @@ struct Backlog {
     bytes: i64,
     /// Its number in the queue while it waits.
     ticket: Option<u64>,
+    /// Its last records had [`BACKLOG_BYTES_MIN`].
+    was_large: bool,
 }
 
 /// See the module. Partitions are indices into the fetcher's assignment.
@@ -99,10 +104,19 @@ impl CatchUp {
         !self.behind.is_empty() || !self.admitted.is_empty() || self.has_waiting()
     }
 
+    /// Whether `served` is many records that can be taken more slowly: they are the first such, or
+    /// the partition is copied at least twice as fast as it is written. Precedes [`Self::served`].
+    pub(crate) fn is_backlog(&self, index: usize, served: Served) -> bool {
+        let before = &self.backlogs[index];
+        let gained = before.offsets.saturating_sub(served.offsets_left);
+        served.bytes >= BACKLOG_BYTES_MIN && (!before.was_large || gained > served.offsets / 2)
+    }
+
     /// A response spoke of the partition.
     pub(crate) fn served(&mut self, index: usize, served: Served) {
         self.backlogs[index].offsets = served.offsets_left;
         if served.offsets > 0 {
+            self.backlogs[index].was_large = served.bytes >= BACKLOG_BYTES_MIN;
             self.bytes_per_offset = served.bytes as f64 / served.offsets as f64;
             self.backlogs[index].bytes_per_offset = Some(self.bytes_per_offset);
         }
@@ -187,6 +201,30 @@ impl CatchUp {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sustained_load_is_no_backlog() {
+        let mut catch_up = CatchUp::new(1);
+        // Each response has 100 offsets.
+        for (bytes, offsets_left, expected) in [
+            (1_000, 0, false),
+            (1 << 20, 500, true),
+            (1 << 20, 440, true),
+            (1 << 20, 400, false),
+            (1 << 20, 900, false),
+            (1 << 20, 0, true),
+            (1 << 20, 0, false),
+        ] {
+            let served = Served {
+                offsets_left,
+                offsets: 100,
+                batches: 1,
+                bytes,
+            };
+            assert_eq!(catch_up.is_backlog(0, served), expected, "{served:?}");
+            catch_up.served(0, served);
+        }
+    }
 
     const ONE: Window = Window {
         bytes: 100,

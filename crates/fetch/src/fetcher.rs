@@ -301,7 +301,11 @@ impl<P: FetchPolicy> Fetcher<P> {
             tokio::time::sleep(pause).await;
         }
         let options = self.policy.options();
-        if options.acknowledges || self.sent.is_pipelined || self.own.catch_up.is_behind() {
+        let is_behind = self.sent.is_pipelined || self.own.catch_up.is_behind();
+        if is_behind {
+            self.policy.busy();
+        }
+        if options.acknowledges || is_behind {
             return;
         }
         let pause = self

@@ -22,6 +22,8 @@ pub struct FetcherKey {
 pub struct Placement {
     /// Fetchers for each broker and directory.
     fetchers: i32,
+    /// How many of them get partitions.
+    used: i32,
     /// In a fixed order.
     directories: Vec<PathBuf>,
 }
@@ -40,8 +42,14 @@ impl Placement {
         directories.sort();
         Placement {
             fetchers: fetchers.max(1),
+            used: fetchers.max(1),
             directories,
         }
+    }
+
+    /// Uses only the first fetcher of each broker and directory. No fetcher changes its directory.
+    pub fn use_one_fetcher(&mut self) {
+        self.used = 1;
     }
 
     /// The fetcher that serves a partition led by this broker.
@@ -49,7 +57,7 @@ impl Placement {
         let dir = partition.directory();
         let ordinal = self.directories.iter().position(|d| d == dir);
         let ordinal = ordinal.and_then(|at| i32::try_from(at).ok()).unwrap_or(0);
-        let index = partition_hash(partition.topic(), partition.partition()) % self.fetchers;
+        let index = partition_hash(partition.topic(), partition.partition()) % self.used;
         FetcherKey {
             broker,
             index: index + self.fetchers * ordinal,
@@ -111,11 +119,14 @@ mod tests {
     fn each_directory_has_fetchers_of_its_own() {
         let at = |dir| Arc::new(At("orders".into(), 2, dir));
         let (a, b) = (at("a"), at("b"));
-        let placement = Placement::new(&[b.clone(), a.clone(), b.clone()], 2);
+        let mut placement = Placement::new(&[b.clone(), a.clone(), b.clone()], 2);
         let of_a = placement.fetcher(&*a, NodeId(7));
         let of_b = placement.fetcher(&*b, NodeId(7));
         assert_eq!((of_a.broker, of_b.broker), (NodeId(7), NodeId(7)));
         assert!(of_a.index < 2, "{of_a:?}");
         assert_eq!(of_b.index, of_a.index + 2);
+        placement.use_one_fetcher();
+        let indexes = [a, b].map(|it| placement.fetcher(&*it, NodeId(7)).index);
+        assert_eq!(indexes, [0, 2]);
     }
 }

@@ -280,6 +280,15 @@ pub trait FetchPolicy: Send + Sync + 'static {
     /// their logs end. Repeated while that lasts.
     fn partitions_wait(&self) {}
 
+    /// Follows records of a backlog. The rest of the response is read when this is done.
+    fn pace(&self, partition: &Self::Partition) -> impl Future<Output = ()> + Send {
+        let _ = partition;
+        std::future::ready(())
+    }
+
+    /// A response has left records at the broker, or is taking long to arrive.
+    fn busy(&self) {}
+
     /// The broker has records of this partition and sent none. The next Fetch requests `bytes`.
     fn withheld(&self, partition: &Self::Partition, bytes: i32) {
         let _ = (partition, bytes);

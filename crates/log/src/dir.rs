@@ -27,8 +27,8 @@ use crate::journal::{self, Replay};
 use crate::meta_properties::MetaProperties;
 use crate::names;
 use crate::partition_log::{
-    PartitionLog, TOGETHER_MIN, checkpoint_journal, discard_stale_entries, in_parallel,
-    remove_folder, snapshot,
+    CHECKPOINT_EVERY_BYTES, PartitionLog, SegmentCheckpoints, TOGETHER_MIN, checkpoint_journal,
+    discard_stale_entries, in_parallel, remove_folder, snapshot,
 };
 use crate::partition_metadata::PartitionMetadata;
 use crate::private;
@@ -150,6 +150,13 @@ impl LogDir {
     pub fn checkpoint_journal(&self) -> Result<(), LogError> {
         self.retry_journal()?;
         checkpoint_journal(&self.state)
+    }
+    /// Prepares a checkpoint of each active segment that has grown enough. Flush the logs and call
+    /// [`Self::write_checkpoints`] before writing them. Earlier releases, which do not remove these
+    /// files in a truncation, must not open the directory afterwards.
+    pub fn begin_segment_checkpoints(&self) -> SegmentCheckpoints {
+        let logs = Vec::from_iter(self.logs.lock().values().cloned());
+        SegmentCheckpoints::begin(&logs, CHECKPOINT_EVERY_BYTES)
     }
     /// Where it is.
     pub fn path(&self) -> &Path {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
+use tarn_records::crc32c;
 use tarn_types::TimeMs;
 
 use crate::disk::file::FileHandle;
@@ -188,6 +189,14 @@ fn word32(b: &[u8], at: usize) -> u32 {
     u32::from_be_bytes([b[at], b[at + 1], b[at + 2], b[at + 3]])
 }
 
+/// Identifies the first entries of an index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Prefix {
+    pub(crate) entries: u32,
+    /// Of the last entry, or of all in a transaction index, which is not checked against batches.
+    pub(crate) crc: u32,
+}
+
 /// An index of one segment: entries of `N` bytes, with offsets relative to the base offset.
 #[derive(Debug)]
 pub(crate) struct SegmentIndex<const N: usize> {
@@ -239,6 +248,22 @@ impl<const N: usize> SegmentIndex<N> {
     }
     pub(crate) fn ensure_on_disk(&self) -> Result<(), LogError> {
         self.entries.ensure_on_disk()
+    }
+    /// Writes all entries to the file, without a sync.
+    pub(crate) fn write_prefix(&self) -> Result<Prefix, LogError> {
+        self.entries.spill()?;
+        self.prefix()
+    }
+    /// Drops the entries after `prefix`, and returns whether the rest matches it.
+    pub(crate) fn restore_prefix(&self, prefix: Prefix) -> Result<bool, LogError> {
+        self.entries.truncate(prefix.entries as usize)?;
+        Ok(self.prefix()? == prefix)
+    }
+    fn prefix(&self) -> Result<Prefix, LogError> {
+        Ok(Prefix {
+            entries: self.len() as u32,
+            crc: self.entries.last()?.map_or(0, |entry| crc32c(&entry)),
+        })
     }
     pub(crate) fn sync(&self) -> Result<(), LogError> {
         self.entries.sync()

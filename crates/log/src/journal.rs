@@ -21,11 +21,15 @@ pub(crate) use replay::{Replay, Replayed};
 use files::{Files, SPARE_BYTES};
 use frame::{BLOCK, FrameBuilder};
 
-/// A generation is due for a checkpoint at this size for each of its logs, because a checkpoint
-/// writes a partial page and the inode of every log …
-const CHECKPOINT_BYTES_PER_LOG: u64 = 56 << 10;
-/// … but within these bounds.
-const CHECKPOINT_BYTES: (u64, u64) = (32 << 20, 56 << 20);
+/// A generation is due for a checkpoint at this size for each of its logs, so that commits do not
+/// wait for long flushes …
+const FEW_LOGS_BYTES_PER_LOG: u64 = 512 << 10;
+const FEW_LOGS_BYTES: (u64, u64) = (4 << 20, 32 << 20);
+/// … or later with many logs, because a checkpoint writes a partial page and the inode of each.
+const MANY_LOGS_BYTES_PER_LOG: u64 = 56 << 10;
+const MANY_LOGS_BYTES_MAX: u64 = 56 << 20;
+/// The checkpoint of a generation is late when the next one has reached this size.
+const CHECKPOINT_LATE_BYTES: u64 = 16 << 20;
 /// A generation of this size accepts no more appends, because the checkpoint is behind.
 const GENERATION_BYTES_MAX: u64 = 64 << 20;
 /// This many releases fit in the spare bytes, whatever the lengths of their names.
@@ -105,8 +109,15 @@ impl<T: Clone> Journal<T> {
     }
 
     pub(crate) fn needs_checkpoint(&self) -> bool {
-        let bytes = CHECKPOINT_BYTES_PER_LOG * self.current.len() as u64;
-        self.position() >= bytes.clamp(CHECKPOINT_BYTES.0, CHECKPOINT_BYTES.1) && self.can_switch()
+        let logs = self.current.len() as u64;
+        let few = (logs * FEW_LOGS_BYTES_PER_LOG).clamp(FEW_LOGS_BYTES.0, FEW_LOGS_BYTES.1);
+        let many = (logs * MANY_LOGS_BYTES_PER_LOG).min(MANY_LOGS_BYTES_MAX);
+        self.position() >= few.max(many) && self.can_switch()
+    }
+
+    /// Whether the running checkpoint should finish as fast as it can.
+    pub(crate) fn is_checkpoint_late(&self) -> bool {
+        self.position() >= CHECKPOINT_LATE_BYTES
     }
 
     /// Adds an entry to the next commit; `read` provides its bytes. Returns false if the commit is

@@ -47,11 +47,13 @@ mod partition_log;
 mod partition_metadata;
 pub mod private;
 mod producers;
+mod rate;
 mod reserve;
 mod rewrite;
 mod roll;
 mod scan;
 mod segment;
+mod segment_checkpoint;
 mod sync;
 #[cfg(test)]
 mod tests;
@@ -74,8 +76,8 @@ pub use mirror::{MirrorAppend, MirrorAppendInfo, MirrorBounds};
 pub use partition_log::snapshot::{SnapshotInfo, SnapshotOptions};
 pub use partition_log::{
     CheckedBatch, CleanOptions, CleanerPause, Damage, Generation, Marker, PRODUCED_BYTES_MAX,
-    PartitionLog, Replacement, ScannedTransaction, ScrubStep, TransactionScan, flush_all,
-    keep_log_starts,
+    PartitionLog, Replacement, ScannedTransaction, ScrubStep, SegmentCheckpoints, TransactionScan,
+    flush_all, keep_log_starts,
 };
 pub use partition_metadata::Integrity;
 pub use sync::{AllSynced, SyncDone, SyncFailures, SyncPolicy, Syncer};

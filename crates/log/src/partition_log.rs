@@ -20,6 +20,7 @@ mod read;
 mod recent;
 mod recover;
 mod replace;
+mod resume;
 mod salvage;
 mod scrub;
 mod side_files;
@@ -31,6 +32,8 @@ pub use clean::{CleanOptions, CleanerPause};
 pub(crate) use integrity::CopyPoint;
 pub use integrity::Generation;
 pub use replace::Replacement;
+pub(crate) use resume::CHECKPOINT_EVERY_BYTES;
+pub use resume::SegmentCheckpoints;
 pub use scrub::{Damage, ScrubStep};
 pub use transactions::{Marker, ScannedTransaction, TransactionScan};
 
@@ -135,10 +138,12 @@ pub(crate) struct Writer {
     new_files: bool,
     /// The epoch checkpoint on disk is not synced (or not written).
     epochs_unsynced: bool,
-    /// It lacks epochs that begin in the active segment. A recovery reads all batches of that
-    /// segment anyway, so this is no reason to write it: after an election that would cost each
+    /// It lacks epochs that begin in the active segment. A recovery finds them in that segment or
+    /// its checkpoint, so this is no reason to write it: after an election that would cost each
     /// log a new file.
     epochs_behind: bool,
+    /// The position in the segment checkpoint; 0 if there is none or it was not read.
+    checkpoint_position: u64,
     snapshots: BTreeSet<i64>,
     /// Early segments that may be made.
     rolls: RollBudget,

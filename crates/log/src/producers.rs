@@ -79,7 +79,8 @@ pub(crate) struct Producers {
     /// Open transactions: first offset → producer.
     open: BTreeMap<i64, i64>,
     /// Decided, but the marker is not below the high watermark yet: first offset → marker offset.
-    undecided: BTreeMap<i64, i64>,
+    /// A `.snapshot` does not hold them.
+    pub(crate) undecided: BTreeMap<i64, i64>,
 }
 
 impl Producers {

@@ -19,6 +19,7 @@ use crate::index::{OffsetIndex, TimeIndex};
 use crate::names;
 use crate::reserve::Reserve;
 use crate::scan::{Found, Scanner, Stop};
+use crate::segment_checkpoint::{IndexPrefixes, SegmentCheckpoint};
 use crate::txn_index::{TxnFiles, TxnIndex};
 use crate::types::AbortedTxn;
 
@@ -328,16 +329,23 @@ impl Segment {
         // it is not simply believed.
         let l = match self.trusted(self.times.last()?) {
             Some(last) if self.is_time_of_batch(last)? => last,
-            Some(_) => self.largest_by_walk()?,
-            None if self.index_is_wrong() => self.largest_by_walk()?,
+            Some(_) => self.largest_by_walk(0)?,
+            None if self.index_is_wrong() => self.largest_by_walk(0)?,
             None => (NO_TIMESTAMP, self.base_offset),
+        };
+        // The indexes end early if a recovery has not written them out.
+        let indexed = self.offsets.last()?.map_or(0, |(_, position)| position);
+        let l = match self.largest_by_walk(indexed) {
+            Ok(later) if later.0 > l.0 => later,
+            Ok(_) | Err(LogError::Damaged { .. }) => l,
+            Err(e) => return Err(e),
         };
         self.tail.lock().largest = Some(l);
         Ok(l)
     }
-    fn largest_by_walk(&self) -> Result<(i64, i64), LogError> {
+    fn largest_by_walk(&self, from_position: u64) -> Result<(i64, i64), LogError> {
         let mut largest = (NO_TIMESTAMP, self.base_offset);
-        let mut scan = Scanner::new(&self.log, 0..self.size());
+        let mut scan = Scanner::new(&self.log, from_position..self.size());
         while let Some(b) = scan
             .next(|_| false)
             .map_err(|s| self.damaged(s, largest.1))?
@@ -352,7 +360,9 @@ impl Segment {
     /// Re-derives what lies behind the last index entry by walking it. Gives the offset after the
     /// last batch.
     pub(crate) fn restore_tail(&self) -> Result<i64, LogError> {
-        let size = self.size();
+        self.restore_tail_at(self.size())
+    }
+    fn restore_tail_at(&self, size: u64) -> Result<i64, LogError> {
         let last = self.trusted(self.offsets.last()?);
         let last = last.filter(|&(offset, position)| {
             position < size && {
@@ -390,6 +400,31 @@ impl Segment {
         t.largest = Some(largest);
         t.first_timestamp = None;
         Ok(next_offset)
+    }
+
+    /// Writes all index entries to their files, without a sync.
+    pub(crate) fn write_indexes(&self) -> Result<IndexPrefixes, LogError> {
+        Ok(IndexPrefixes {
+            txns: self.txns.write_prefix()?,
+            offsets: self.offsets.write_prefix()?,
+            times: self.times.write_prefix()?,
+        })
+    }
+    /// Sets the indexes back to `checkpoint`. If the files do not match it, returns false, and the
+    /// indexes must be rebuilt.
+    pub(crate) fn restore_indexes(&self, checkpoint: &SegmentCheckpoint) -> Result<bool, LogError> {
+        let has_entries = checkpoint.position <= self.size()
+            && self.offsets.restore_prefix(checkpoint.indexes.offsets)?
+            && self.times.restore_prefix(checkpoint.indexes.times)?
+            && self.txns.restore_prefix(checkpoint.indexes.txns)?;
+        if !has_entries {
+            return Ok(false);
+        }
+        match self.restore_tail_at(checkpoint.position) {
+            Ok(end) => Ok(end == checkpoint.end_offset && !self.index_is_wrong()),
+            Err(LogError::Damaged { .. }) => Ok(false),
+            Err(e) => Err(e),
+        }
     }
 
     /// Empties the indexes before a rebuild by [`Self::note_batch`].
@@ -520,11 +555,20 @@ impl Segment {
         self.log.write_buffer()?;
         self.log.sync_if_dirty()?;
         if sealed {
-            self.offsets.sync()?;
-            self.times.sync()?;
-            self.txns.sync()?;
+            self.sync_indexes()?;
         }
         Ok(())
+    }
+    /// Creates no file, so it needs no lock against a removal of the segment.
+    pub(crate) fn sync_written_indexes(&self) -> Result<(), LogError> {
+        self.offsets.sync()?;
+        self.times.sync()?;
+        self.txns.file().sync_if_dirty()
+    }
+    fn sync_indexes(&self) -> Result<(), LogError> {
+        self.offsets.sync()?;
+        self.times.sync()?;
+        self.txns.sync()
     }
     /// Instead of [`Self::sync`], when a sync of the whole file system has covered it.
     pub(crate) fn synced_with_others(&self, sealed: bool) {
@@ -537,9 +581,7 @@ impl Segment {
     }
     /// Last step of a clean close.
     pub(crate) fn sync_indexes_and_release(&self) -> Result<(), LogError> {
-        self.offsets.file().sync_if_dirty()?;
-        self.times.file().sync_if_dirty()?;
-        self.txns.sync()?;
+        self.sync_indexes()?;
         self.release_files();
         Ok(())
     }

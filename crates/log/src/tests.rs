@@ -14,6 +14,7 @@ mod recovery;
 mod repairing;
 mod replaying;
 mod reserving;
+mod resuming;
 mod rot;
 mod shortage;
 mod snapshots;

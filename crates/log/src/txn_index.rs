@@ -13,6 +13,7 @@ use tarn_records::crc32c;
 use crate::disk::file::FileHandle;
 use crate::disk::state::LogDirState;
 use crate::error::LogError;
+use crate::index::Prefix;
 use crate::names;
 use crate::types::AbortedTxn;
 
@@ -192,6 +193,35 @@ impl TxnIndex {
         // Two writers of the same entries write the same bytes.
         self.entries.write().in_file = len;
         Ok(())
+    }
+    /// Writes all entries of an active segment to the file, without a sync.
+    pub(crate) fn write_prefix(&self) -> Result<Prefix, LogError> {
+        self.write_out()?;
+        let list = self.in_memory().ok_or_else(|| self.distrust())?;
+        Ok(Prefix {
+            entries: list.len() as u32,
+            crc: crc32c(&encode_all(&list)),
+        })
+    }
+    /// Keeps only the entries of `prefix`. Returns false if the file does not start with them.
+    pub(crate) fn restore_prefix(&self, prefix: Prefix) -> Result<bool, LogError> {
+        if prefix.entries == 0 {
+            return self.reset().map(|()| true);
+        }
+        let len = prefix.entries as usize * ENTRY_BYTES;
+        let content = content(&self.file)?.unwrap_or_default();
+        let bytes = content.get(..len).filter(|it| crc32c(it) == prefix.crc);
+        let list = bytes.and_then(|it| it.chunks_exact(ENTRY_BYTES).map(decode).collect());
+        let Some(list) = list else {
+            return Ok(false);
+        };
+        self.remove_crc()?;
+        self.file.set_len(len as u64)?;
+        *self.entries.write() = Entries {
+            in_file: prefix.entries as usize,
+            ..Entries::in_memory(list)
+        };
+        Ok(true)
     }
     /// Writes everything out, and the checksum: the segment is complete, its `.log` has this size.
     pub(crate) fn seal(&self, log_bytes: u64) -> Result<(), LogError> {

@@ -3,10 +3,13 @@
 //! Only appends that become durable before anyone learns of them are buffered: every buffered byte
 //! that was acknowledged is in the journal, or on a follower's disk. `file.rs` does the I/O.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use tarn_types::TimeMs;
+
+use crate::rate::Rate;
 
 /// Largest buffer of one file.
 const FILE_BYTES_MAX: usize = 64 << 10;
@@ -119,10 +122,7 @@ pub(crate) trait Buffered: Send + Sync {
 pub(crate) struct WriteBuffers {
     files: Mutex<Vec<Weak<dyn Buffered>>>,
     capacity: AtomicUsize,
-    /// The current second since the epoch, and its appends.
-    second: AtomicI64,
-    appends: AtomicU32,
-    previous_appends: AtomicU32,
+    appends: Rate,
     has_disk_space: AtomicBool,
 }
 
@@ -136,21 +136,13 @@ impl WriteBuffers {
         rate_min: u32,
         disk: impl FnOnce() -> Option<(u64, u64)>,
     ) -> bool {
-        let second = now_ms / 1000;
-        // Threads can arrive out of order by a second; more than that is a change of the clock.
-        let last = self.second.load(Ordering::Relaxed);
-        if second != last && second != last - 1 {
-            self.second.store(second, Ordering::Relaxed);
-            let appends = self.appends.swap(0, Ordering::Relaxed);
-            let previous = if second == last + 1 { appends } else { 0 };
-            self.previous_appends.store(previous, Ordering::Relaxed);
+        if self.appends.count(TimeMs(now_ms)) {
             let has_space = disk().is_some_and(|(free, total)| {
                 free >= (total / 4).clamp(FREE_BYTES_MIN, FREE_BYTES_ENOUGH)
             });
             self.has_disk_space.store(has_space, Ordering::Relaxed);
         }
-        self.appends.fetch_add(1, Ordering::Relaxed);
-        self.previous_appends.load(Ordering::Relaxed) >= rate_min
+        self.appends.per_second(TimeMs(now_ms)) >= rate_min
             && self.has_disk_space.load(Ordering::Relaxed)
     }
 

@@ -7,6 +7,7 @@
 
 mod answers;
 mod checks;
+mod demand;
 mod ends;
 mod gap;
 mod lag;

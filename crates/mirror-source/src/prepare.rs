@@ -425,7 +425,7 @@ impl Preparation<'_> {
         })
     }
 
-    /// Whether our log holds nothing but control records from `offset` on.
+    /// Whether our log holds nothing but control records and empty batches from `offset` on.
     async fn only_markers_from(&self, offset: i64) -> Result<bool, Stop> {
         let local = self.local.clone();
         on_disk(move || {
@@ -441,7 +441,7 @@ impl Preparation<'_> {
                 let mut next = at;
                 for batch in tarn_records::batches(&bytes) {
                     let Ok(batch) = batch else { break };
-                    if batch.header.last_offset() >= offset && !batch.header.is_control() {
+                    if batch.header.last_offset() >= offset && batch.header.has_data() {
                         return Ok(false);
                     }
                     next = batch.header.next_offset();

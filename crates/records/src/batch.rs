@@ -196,6 +196,10 @@ impl BatchHeader {
     pub fn is_control(&self) -> bool {
         self.attributes & CONTROL_BIT != 0
     }
+    /// Whether it has records that are not control records. An empty batch only covers offsets.
+    pub fn has_data(&self) -> bool {
+        !self.is_control() && self.record_count > 0
+    }
     /// `base_timestamp` is the delete horizon of a compacted batch (KIP-534).
     pub fn has_delete_horizon(&self) -> bool {
         self.attributes & DELETE_HORIZON_BIT != 0

@@ -2,7 +2,7 @@
 //! task each for all partitions.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tarn_log::{LogDir, LogDirState, LogError, RetentionRule, flush_all};
@@ -25,6 +25,9 @@ const REOPEN_MS: u64 = 5_000;
 /// How often the work on a journal is retried that a full disk has prevented.
 const JOURNAL_RETRY: Duration = Duration::from_secs(1);
 
+/// Earlier releases would leave a segment checkpoint in place when they truncate its log.
+const SEGMENT_CHECKPOINT_FORMAT: i16 = 4;
+
 /// A log directory as DescribeLogDirs shows it.
 #[derive(Clone, Debug)]
 pub struct LogDirDescription {
@@ -36,16 +39,24 @@ pub struct LogDirDescription {
     pub partitions: Vec<(tarn_wire::Str, i32, u64)>,
 }
 
+/// Recurring work on each log directory. Jobs do not exclude each other: their intervals are
+/// multiples of each other by default, so one would lose its turn again and again.
+struct DirJob {
+    work: fn(&ReplicaManager, &LogDir),
+    /// By directory.
+    running: Vec<AtomicBool>,
+}
+
 impl ReplicaManager {
     pub(crate) fn start_background(self: &Arc<Self>) {
         self.tasks.spawn(
             self.clone()
                 .every(self.config.retention_check_ms, ReplicaManager::retention_of),
         );
-        self.tasks.spawn(
-            self.clone()
-                .every(self.config.checkpoint_ms, ReplicaManager::checkpoint_of),
-        );
+        self.tasks.spawn(self.clone().every(
+            self.config.checkpoint_ms,
+            ReplicaManager::checkpoint_with_segments,
+        ));
         self.tasks.spawn(self.clone().reopen());
         self.tasks.spawn(self.clone().keep_cleaning());
         for dir in self.dirs.iter() {
@@ -70,13 +81,14 @@ impl ReplicaManager {
 
     /// Moves the recovery points on whenever much was appended.
     async fn checkpoint_by_bytes(self: Arc<Self>) {
+        let job = self.job(ReplicaManager::checkpoint_of);
         while self
             .cancel
             .run_until_cancelled(self.shared.checkpoint.notified())
             .await
             .is_some()
         {
-            self.for_each_dir(ReplicaManager::checkpoint_of);
+            self.for_each_dir(&job);
         }
     }
 
@@ -101,17 +113,22 @@ impl ReplicaManager {
         }
     }
 
-    /// Runs `work` for every log directory, on a thread each; not for one that is still at it.
-    fn for_each_dir(self: &Arc<Self>, work: fn(&ReplicaManager, &LogDir)) {
+    fn job(&self, work: fn(&ReplicaManager, &LogDir)) -> Arc<DirJob> {
+        let running = self.dirs.iter().map(|_| AtomicBool::new(false)).collect();
+        Arc::new(DirJob { work, running })
+    }
+
+    /// Runs `job` for every log directory, on a thread each; not for one that is still at it.
+    fn for_each_dir(self: &Arc<Self>, job: &Arc<DirJob>) {
         for (index, dir) in self.dirs.iter().enumerate() {
-            if self.busy[index].swap(true, Ordering::AcqRel) {
+            if job.running[index].swap(true, Ordering::AcqRel) {
                 dir.state().note_activity();
                 continue;
             }
-            let (manager, dir) = (self.clone(), dir.clone());
+            let (manager, dir, job) = (self.clone(), dir.clone(), job.clone());
             self.tasks.spawn_blocking(move || {
-                work(&manager, &dir);
-                manager.busy[index].store(false, Ordering::Release);
+                (job.work)(&manager, &dir);
+                job.running[index].store(false, Ordering::Release);
             });
         }
     }
@@ -119,6 +136,7 @@ impl ReplicaManager {
     /// Writes the checkpoints soon after a log start moved by order, once for all that move
     /// together.
     async fn keep_log_starts(self: Arc<Self>) {
+        let job = self.job(ReplicaManager::write_checkpoints_of);
         while self
             .cancel
             .run_until_cancelled(self.shared.log_start.notified())
@@ -126,11 +144,12 @@ impl ReplicaManager {
             .is_some()
         {
             tokio::time::sleep(Duration::from_millis(LOG_START_GATHER_MS)).await;
-            self.for_each_dir(ReplicaManager::write_checkpoints_of);
+            self.for_each_dir(&job);
         }
     }
 
     async fn every(self: Arc<Self>, interval_ms: u64, work: fn(&ReplicaManager, &LogDir)) {
+        let job = self.job(work);
         let mut ticks = tokio::time::interval(Duration::from_millis(interval_ms.max(1)));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ticks.tick().await;
@@ -140,7 +159,7 @@ impl ReplicaManager {
             .await
             .is_some()
         {
-            self.for_each_dir(work);
+            self.for_each_dir(&job);
         }
     }
 
@@ -208,6 +227,17 @@ impl ReplicaManager {
     /// last time. Blocks on disk; runs by itself every `log.flush.offset.checkpoint.interval.ms`.
     pub fn checkpoint(&self) {
         self.dirs.iter().for_each(|dir| self.checkpoint_of(dir));
+    }
+
+    fn checkpoint_with_segments(&self, dir: &LogDir) {
+        if !self.image().allows_format(SEGMENT_CHECKPOINT_FORMAT) {
+            return self.checkpoint_of(dir);
+        }
+        let segments = dir.begin_segment_checkpoints();
+        self.checkpoint_of(dir);
+        if let Err(error) = segments.write(|| self.cancel.is_cancelled()) {
+            warn!(dir = %dir.path().display(), %error, "cannot write a segment checkpoint");
+        }
     }
 
     fn checkpoint_of(&self, dir: &LogDir) {

@@ -6,7 +6,7 @@
 //! What lies on disk without being in the image at start is set aside under another name.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicI64};
+use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -107,8 +107,6 @@ pub struct ReplicaManager {
     pub(crate) shared: Arc<Shared>,
     /// One for each of `dirs`.
     syncers: Vec<Arc<Syncer>>,
-    /// Background work is under way, for each of `dirs`.
-    pub(crate) busy: Vec<AtomicBool>,
     /// Logs that could not be opened, and may be later.
     pub(crate) unopened: parking_lot::Mutex<Vec<OpenJob>>,
     /// The epoch under which this broker is registered, −1 = none yet.
@@ -180,7 +178,6 @@ impl ReplicaManager {
                     threads => Syncer::start(threads, config.sync_policy),
                 })
                 .collect(),
-            busy: dirs.iter().map(|_| AtomicBool::new(false)).collect(),
             unopened: parking_lot::Mutex::default(),
             config,
             online_dirs: watch::Sender::new(dirs.online_ids()),

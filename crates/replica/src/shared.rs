@@ -1,6 +1,8 @@
 //! What all partitions of this broker have in common: identity, durability, and the news about
 //! broken directories.
 
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -10,7 +12,7 @@ use parking_lot::Mutex;
 use tarn_log::{LogError, PartitionLog, Syncer};
 use tarn_metadata::Image;
 use tarn_types::NodeId;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, OwnedMutexGuard, oneshot};
 
 use crate::durability::Durability;
 use crate::manager::ReplicaConfig;
@@ -31,6 +33,8 @@ pub(crate) struct Shared {
     uncheckpointed_bytes: AtomicU64,
     /// So much was appended that the checkpoint should not wait for its time.
     pub(crate) checkpoint: Notify,
+    /// By log directory: held by the mirror fetcher that syncs an append for the sake of producers.
+    pacing: Mutex<HashMap<PathBuf, Arc<tokio::sync::Mutex<()>>>>,
     /// A log directory went offline; the manager finds out which.
     pub(crate) offline: Notify,
     /// A log start moved on somebody's order.
@@ -63,6 +67,7 @@ impl Shared {
             durability: config.durability,
             uncheckpointed_bytes: AtomicU64::new(0),
             checkpoint: Notify::new(),
+            pacing: Mutex::default(),
             offline: Notify::new(),
             log_start: Notify::new(),
             image: ArcSwap::default(),
@@ -87,6 +92,11 @@ impl Shared {
     pub(crate) fn take_isr_due(&self) -> Vec<Arc<Partition>> {
         let due = std::mem::take(&mut *self.isr_due.lock());
         due.iter().filter_map(Weak::upgrade).collect()
+    }
+
+    pub(crate) async fn pacing_turn(&self, dir: &Path) -> OwnedMutexGuard<()> {
+        let turn = Arc::clone(self.pacing.lock().entry(dir.into()).or_default());
+        turn.lock_owned().await
     }
 
     /// Asks for the sync at once; the future only waits for it.

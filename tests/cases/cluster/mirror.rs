@@ -198,6 +198,13 @@ fn visible_records_survive_a_kill_of_all_nodes_without_the_source() {
     cluster.ids().for_each(|id| cluster.node(id).kill());
     there.call("load_stop", json!({"name": "buffered"}));
     source.stop();
+    let lacks_records = |id| {
+        let batches = segments::batches(&cluster.partition_dir(id, "t", 0)).unwrap();
+        batches
+            .last()
+            .is_none_or(|it| it.next_offset() < visible[0])
+    };
+    assert!(cluster.ids().any(lacks_records), "no buffer held records");
 
     cluster.ids().for_each(|id| cluster.node(id).launch_again());
     cluster.await_whole();

@@ -18,6 +18,8 @@ use crate::{AfterError, FetchPolicy, FetchedPartition, Finished, HeldBackReason,
 const SESSION_LOSSES_MAX: u32 = 5;
 /// Pause before the next session, when the one before was refused too.
 const SESSION_LOST_WAIT: Duration = Duration::from_millis(100);
+/// A response that takes longer than this to arrive would gain from more connections.
+const SLOW_RESPONSE: Duration = Duration::from_millis(200);
 
 /// The response being read.
 pub(super) struct ResponseState {
@@ -118,8 +120,10 @@ impl<P: FetchPolicy> Fetcher<P> {
                             bytes,
                             left: connection.fetch_bytes_to_come(),
                         };
-                        if self.may_pipeline(current.index)
-                            && self.pipelining.is_due(coming)
+                        if coming.receiving > SLOW_RESPONSE {
+                            self.policy.busy();
+                        }
+                        if self.may_pipeline(current.index, coming)
                             && connection.may_pipeline()
                             && let Some(estimate) = self.policy.estimate(response)
                             && !self.has_new_throttle()
@@ -131,7 +135,7 @@ impl<P: FetchPolicy> Fetcher<P> {
                 }
                 FetchEvent::PartitionEnd(tags) => {
                     if let Some(current) = current.take() {
-                        self.finish(current, &tags);
+                        self.finish(current, &tags).await;
                     }
                 }
                 FetchEvent::End { node_endpoints } => {
@@ -207,13 +211,14 @@ impl<P: FetchPolicy> Fetcher<P> {
 
     /// Whether a Fetch for this partition may go out now; what only a connection without open
     /// requests can ask goes first.
-    fn may_pipeline(&self, index: usize) -> bool {
+    fn may_pipeline(&self, index: usize, coming: Coming) -> bool {
         let is_free = !self.sent.is_pipelined
             && !self.own.throttling.is_on()
             && !self.bounds.has_starts
             && self.bounds.out_of_range.is_empty();
         let has_id = self.assignment.partitions[index].topic_id().is_some();
-        is_free && has_id && self.lagging.is_only(index) && self.pipelining.estimates()
+        let is_alone = has_id && self.lagging.is_only(index);
+        is_free && is_alone && self.pipelining.estimates() && self.pipelining.is_due(coming)
     }
 
     async fn header(&mut self, connection: &Connection, header: &FetchHeader) -> Result<(), P> {
@@ -290,7 +295,7 @@ impl<P: FetchPolicy> Fetcher<P> {
         })
     }
 
-    fn finish(
+    async fn finish(
         &mut self,
         current: CurrentPartition<P::PartitionResponse>,
         tags: &FetchPartitionEnd,
@@ -330,8 +335,14 @@ impl<P: FetchPolicy> Fetcher<P> {
                 self.lagging.set(index, lagging);
                 let served = self.policy.served(&partition, &progress);
                 self.own.throttling.measure(current.bytes, served.batches);
+                let is_backlog = self.own.catch_up.is_backlog(index, served);
                 self.own.catch_up.served(index, served);
                 self.progress.push((partition, progress));
+                if is_backlog {
+                    // The partitions before it must not wait for the end of a long response.
+                    self.record_progress();
+                    self.policy.pace(&self.assignment.partitions[index]).await;
+                }
             }
             Finished::Unused => self.own.throttling.measure(current.bytes, 0),
             Finished::Failed => self.name_again(index),

@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tarn_types::{Counter, DurationHistogram};
+use tarn_types::{Counter, DurationHistogram, TimeMs};
 
 use crate::checkpoint;
 use crate::descriptors::{DescriptorShares, is_shortage};
@@ -20,6 +20,7 @@ use crate::disk::open_files::OpenFiles;
 use crate::disk::stall::{self, Health, Responsiveness};
 use crate::error::{LogError, is_out_of_space};
 use crate::journal::Journal;
+use crate::rate::Rate;
 use crate::write_buffer::WriteBuffers;
 
 /// A log, as its directory refers to it.
@@ -76,6 +77,8 @@ pub struct LogDirState {
     pub(crate) closing: Mutex<()>,
     /// Something was written since the last checkpoint.
     active: AtomicBool,
+    /// Batches whose producer waits for their sync.
+    pub(crate) awaited_batches: Rate,
     /// An index of one of its logs is wrong.
     repair: AtomicBool,
     /// Logs that may hold reserved blocks.
@@ -193,6 +196,7 @@ impl LogDirState {
             flushing_many: Mutex::default(),
             journal: Mutex::new(Journal::new(dir)),
             journal_enabled: AtomicBool::new(false),
+            awaited_batches: Rate::default(),
             write_buffers: WriteBuffers::default(),
             has_stale_entries: AtomicBool::new(false),
             checkpointing: Mutex::default(),
@@ -228,6 +232,10 @@ impl LogDirState {
         let done = sync();
         self.counters.syncs.observe(begun.elapsed());
         done
+    }
+    /// For how many batches in the last second a producer has waited for a sync.
+    pub fn awaited_batches_per_second(&self, now: TimeMs) -> u32 {
+        self.awaited_batches.per_second(now)
     }
     /// Notes that a checkpoint is due.
     pub fn note_activity(&self) {

@@ -322,6 +322,7 @@ impl PartitionLog {
             w.mark_dirty(&active);
         }
         self.write_snapshot(w, base_offset, false)?;
+        self.remove_checkpoint(w)?;
         if std::mem::take(&mut w.epochs_behind) {
             // Once the segment is there, a recovery may begin behind them.
             self.write_changed_epochs(w)?;

@@ -24,6 +24,10 @@ use crate::segment::Segment;
 /// Larger appends are flushed instead: writing them twice costs more than a sync of their own.
 pub(crate) const JOURNALED_BYTES_MAX: u32 = 128 << 10;
 
+/// A checkpoint flushes a log on its own from this size. Commits wait for a whole syncfs, but pass
+/// between the flushes of single logs.
+const FLUSHED_ALONE_BYTES_MIN: u64 = 16 << 10;
+
 /// A position in a log's files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Mark {
@@ -335,8 +339,17 @@ pub(crate) fn checkpoint_journal(state: &LogDirState) -> Result<(), LogError> {
         }
     };
     let logs: Vec<Arc<PartitionLog>> = logs.iter().filter_map(open_log).collect();
-    let logs: Vec<&PartitionLog> = logs.iter().map(Arc::as_ref).collect();
-    for flushed in flush_in_dir(state, &logs, u64::MAX) {
+    let mut rest: Vec<&PartitionLog> = Vec::new();
+    let mut has_time = true;
+    for log in &logs {
+        if has_time && log.unflushed_bytes() >= FLUSHED_ALONE_BYTES_MIN {
+            log.flush()?;
+            has_time = !state.journal.lock().is_checkpoint_late();
+        } else {
+            rest.push(log);
+        }
+    }
+    for flushed in flush_in_dir(state, &rest, u64::MAX) {
         flushed?;
     }
     state.check_online()?;

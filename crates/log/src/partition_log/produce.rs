@@ -6,7 +6,7 @@ use tarn_records::{
     BatchHeader, BatchView, Compressor, RecompressLimits, RecordRules, RecordsError, StreamPace,
     one_batch,
 };
-use tarn_types::LeaderEpoch;
+use tarn_types::{LeaderEpoch, TimeMs};
 
 use super::PartitionLog;
 use super::append::{Appending, Incoming, Time};
@@ -154,6 +154,9 @@ impl PartitionLog {
             header: checked.header,
             control: None,
         };
+        if checked.is_awaited {
+            self.state.awaited_batches.count(TimeMs(now_ms));
+        }
         let how = Appending {
             check: checked.check,
             time: checked.time,

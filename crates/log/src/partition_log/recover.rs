@@ -2,9 +2,10 @@
 //! segments is judged in `side_files.rs`.
 //!
 //! Segments wholly below the recovery point or the log start are believed (their headers are still
-//! checked when they are read). Everything else is walked: batches at or above the recovery point
-//! must pass their CRC, and the log is cut at the first that does not, whatever follows. A bad
-//! batch below the recovery point was synced once: that is damage, and nobody cuts it silently.
+//! checked when they are read), and so is what precedes a segment checkpoint. Everything else is
+//! walked: batches at or above the recovery point must pass their CRC, and the log is cut at the
+//! first that does not, whatever follows. A bad batch below the recovery point was synced once:
+//! that is damage, and nobody cuts it silently.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -39,8 +40,8 @@ use crate::txn_index::TxnFiles;
 /// Control batches are tiny; a larger one is no marker of ours or Kafka's.
 pub(crate) const CONTROL_BATCH_BYTES_MAX: usize = 64 * 1024;
 
-/// After a crash the last bytes of a walked segment are checked although they were synced: cheap,
-/// and a disk that lies about a sync lies about its last bytes.
+/// After a crash the last bytes of a walk are checked although they were synced: cheap, and a disk
+/// that lies about a sync lies about its last bytes.
 const RECHECK_BYTES: u64 = 8 << 20;
 
 /// What a directory listing gave.
@@ -214,11 +215,7 @@ impl PartitionLog {
         self.refuse_gaps(&segments[..=from])?;
         let kept = distrusted.partition_point(|at| *at < from);
         self.rebuild_distrusted(w, segments, &distrusted[..kept])?;
-        let first = &segments[from];
-        // What is found again in the batches is written again.
-        w.epochs_behind |= self.epochs.write().truncate_from_end(first.base_offset);
-        *self.producers.lock() = self.replay_producers(w, segments, first.base_offset)?;
-        let mut next = first.base_offset;
+        let (mut position, mut next) = self.begin_scan(w, segments, from, synced)?;
         for at in from..segments.len() {
             let s = &segments[at];
             if at > from && self.is_gap(next, s) {
@@ -231,17 +228,20 @@ impl PartitionLog {
                 self.cut_behind(w, segments, at - 1, before.size(), next, &reason)?;
                 break;
             }
-            let cut = if s.base_offset < next {
+            let cut = if at > from && s.base_offset < next {
                 Some((0, format!("segment starts below offset {next}")))
             } else {
-                next = s.base_offset;
-                self.walk(w, s, synced, &mut next)?
+                next = next.max(s.base_offset);
+                self.walk(w, s, std::mem::take(&mut position), synced, &mut next)?
             };
             w.mark_dirty(s);
+            let is_last = at + 1 == segments.len();
             let Some((position, reason)) = cut else {
+                if !is_last {
+                    unless_short(s.seal())?;
+                }
                 continue;
             };
-            let is_last = at + 1 == segments.len();
             // What lies below the log start is given up already.
             if next.max(start) < synced || (recovery_point.is_none() && !is_last) {
                 return Err(s.damaged(Stop::Bad { position, reason }, next));
@@ -261,6 +261,28 @@ impl PartitionLog {
             .store(point, Ordering::Release);
         self.flush_state.durable_end.store(point, Ordering::Release);
         Ok(next)
+    }
+
+    /// Sets the epochs and the producers to their state where the scan of `segments[from]` begins,
+    /// and returns that position and offset.
+    fn begin_scan(
+        &self,
+        w: &mut Writer,
+        segments: &[Arc<Segment>],
+        from: usize,
+        synced: i64,
+    ) -> Result<(u64, i64), LogError> {
+        let first = &segments[from];
+        // What is found again in the batches is written again.
+        w.epochs_behind |= self.epochs.write().truncate_from_end(first.base_offset);
+        let resumed = self.resume(w, first, synced)?;
+        if resumed.is_none() || from + 1 < segments.len() {
+            self.remove_checkpoint(w)?;
+        }
+        if resumed.is_none() {
+            *self.producers.lock() = self.replay_producers(w, segments, first.base_offset)?;
+        }
+        Ok(resumed.unwrap_or((0, first.base_offset)))
     }
 
     /// Makes the next flush write the batches from `offset` on again, because an earlier process
@@ -286,12 +308,16 @@ impl PartitionLog {
         &self,
         w: &mut Writer,
         s: &Arc<Segment>,
+        from_position: u64,
         synced: i64,
         next: &mut i64,
     ) -> Result<Option<(u64, String)>, LogError> {
-        s.reset_indexes()?;
-        s.txns.reset()?;
-        let mut scan = Scanner::new(&s.log, 0..s.size());
+        if from_position == 0 {
+            s.reset_indexes()?;
+            s.index_is_right();
+            s.txns.reset()?;
+        }
+        let mut scan = Scanner::new(&s.log, from_position..s.size());
         let recheck_from = s.size().saturating_sub(RECHECK_BYTES);
         loop {
             let recheck = scan.position() >= recheck_from;

@@ -182,6 +182,27 @@ fn one_sync_acknowledges_many_new_logs_which_a_replay_creates_again() {
 }
 
 #[test]
+fn a_checkpoint_flushes_large_logs_one_at_a_time() {
+    let home = Home::new();
+    let broker = Broker::start(&home);
+    let logs: Vec<_> = (0..70).map(|partition| broker.log(partition)).collect();
+    let syncs_of_checkpoint = |value_bytes| {
+        logs.iter().for_each(|log| append(log, value_bytes));
+        broker.try_acknowledge(&logs).unwrap();
+        let before = broker.syncs();
+        broker.dir.checkpoint_journal().unwrap();
+        assert!(logs.iter().all(|it| it.unflushed_bytes() == 0));
+        broker.syncs() - before
+    };
+    // The first one also syncs the new directories.
+    syncs_of_checkpoint(10);
+    // One sync starts the next generation.
+    assert_eq!(syncs_of_checkpoint(20_000), 1 + 70);
+    let has_syncfs = broker.dir.state().can_sync_file_system();
+    assert_eq!(syncs_of_checkpoint(10), 1 + if has_syncfs { 1 } else { 70 });
+}
+
+#[test]
 fn a_log_that_is_set_aside_without_its_segment_leaves_no_entries_for_its_successor() {
     let home = Home::new();
     let broker = Broker::start(&home);
@@ -450,7 +471,12 @@ fn power_cuts_between_all_kinds_of_changes_leave_exactly_what_was_acknowledged()
                 6 | 7 => _ = log.clean(1 << 16, NOW, &mut |_| true).unwrap(),
                 8 => replace(&log),
                 9 => broker.dir.checkpoint_journal().unwrap(),
-                10 => broker.dir.write_checkpoints().unwrap(),
+                10 => {
+                    SegmentCheckpoints::begin(&[log], 0)
+                        .write(|| false)
+                        .unwrap();
+                    broker.dir.write_checkpoints().unwrap();
+                }
                 11..=13 => {
                     let state = |broker: &Broker| {
                         let logs = [0, 1].map(|it| broker.log(it));
@@ -492,7 +518,7 @@ fn race(write_buffer_min_rate: u32) {
                     match dice.roll(20) {
                         0..=2 => _ = log.truncate_to(end - 1).unwrap(),
                         3 => dir.checkpoint_journal().unwrap(),
-                        4 => dir.state().write_buffers.write_idle(),
+                        4 => (0..2).for_each(|_| dir.state().write_buffers.write_idle()),
                         _ => _ = syncer.sync_upto_blocking(log, end + 1).unwrap(),
                     }
                 }

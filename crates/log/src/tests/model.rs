@@ -206,8 +206,10 @@ fn apply(
             assert_eq!(log.set_high_watermark(m.watermark).0, m.watermark);
         }
         Op::Flush => {
+            let checkpoints = SegmentCheckpoints::begin(std::slice::from_ref(log), 0);
             assert_eq!(log.flush().unwrap(), m.end);
             dir.write_checkpoints().unwrap();
+            checkpoints.write(|| false).unwrap();
         }
         Op::Crash | Op::CloseAndOpen => {
             if matches!(op, Op::CloseAndOpen) {

@@ -333,3 +333,34 @@ fn the_epoch_checkpoint_is_written_when_a_recovery_needs_it() {
     let log = home.open_with(&config, false, Some(15)).unwrap();
     assert_eq!(log.epochs(), epochs);
 }
+
+#[test]
+fn a_closed_segment_keeps_its_timestamps_through_a_recovery_and_a_restart() {
+    let home = Home::new();
+    let config = LogConfig {
+        segment_bytes: 1_000,
+        index_interval_bytes: 100,
+        ..LogConfig::default()
+    };
+    let log = home.open(&config);
+    for offset in 0..15 {
+        log.append_verbatim(offset, &batch(offset, 0, 1, 50), NOW)
+            .unwrap();
+    }
+    assert_eq!(log.segment_count(), 2);
+    drop(log);
+    let indexes = ["index", "timeindex"].map(|it| home.segment(0, it));
+    let contents = || indexes.each_ref().map(|it| std::fs::read(it).unwrap());
+    let sealed = contents();
+    let recovered = home.open_with(&config, false, Some(0)).unwrap();
+    recovered.close_clean().unwrap();
+    assert_eq!(contents(), sealed);
+
+    // As earlier releases left them.
+    for path in &indexes {
+        std::fs::write(path, []).unwrap();
+    }
+    let log = home.open(&config);
+    let found = log.offset_for_timestamp(NOW + 3, &mut tarn_records::Unpaced);
+    assert_eq!(found.unwrap().unwrap().offset, 3);
+}

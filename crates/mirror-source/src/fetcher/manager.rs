@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use super::checks::{self, Turn};
+use super::demand::Demand;
 use super::mirror::MirrorPlane;
 use super::partition_state::PartitionFetchState;
 use super::policy::{FetcherError, MirrorPolicy};
@@ -36,6 +37,8 @@ const NAMES_CHUNK: usize = 1_000;
 /// leaves free: with two the link was used to 77–80 %, with four to 84–87 %, with eight no better.
 const FETCHERS_FAR: i32 = 4;
 const FAR: Duration = Duration::from_millis(20);
+/// A wider mirror keeps all its fetchers, because each partition makes a fetch slower.
+const ONE_FETCHER_PARTITIONS_MAX: usize = 2_000;
 
 /// Keeps a fetcher manager running until the mirror is cancelled; partitions say so after one that
 /// panicked.
@@ -63,6 +66,7 @@ struct MirrorFetcherManager {
     rebootstraps: usize,
     policy: Arc<MirrorPolicy>,
     fetchers: FetcherManager<MirrorPolicy>,
+    is_demand_low: bool,
     /// Comparisons that are under way.
     asking: JoinSet<()>,
     metadata: Pause,
@@ -79,6 +83,7 @@ impl MirrorFetcherManager {
             rebootstraps: 0,
             mirror,
             fetchers: FetcherManager::default(),
+            is_demand_low: false,
             asking: JoinSet::new(),
         }
     }
@@ -156,6 +161,9 @@ impl MirrorFetcherManager {
         if refreshed || uses_followers {
             self.mirror.ends_wanted.notify_one();
         }
+        if let Some(when) = self.review_demand(&partitions) {
+            at(when);
+        }
         if let Some(when) = self.place(&partitions) {
             at(when);
         }
@@ -228,7 +236,7 @@ impl MirrorFetcherManager {
         // Not by the fetcher's assignment: what was given up meanwhile, with nobody told, has left
         // it.
         let partitions = self.mirror.partitions();
-        let placement = Placement::new(&partitions, self.fetchers_per_broker());
+        let placement = self.placement(&partitions);
         for partition in partitions {
             let node = partition.with(|s| s.fetch_from());
             if node.is_some_and(|it| self.fetcher_of(&placement, &partition, it) == key) {
@@ -389,7 +397,7 @@ impl MirrorFetcherManager {
     /// Puts every partition with a leader on its fetcher. Gives the time at which a broker may be
     /// tried again.
     fn place(&mut self, partitions: &[Arc<PartitionFetchState>]) -> Option<Instant> {
-        let placement = Placement::new(partitions, self.fetchers_per_broker());
+        let placement = self.placement(partitions);
         let mut groups: BTreeMap<FetcherKey, Vec<Arc<PartitionFetchState>>> = BTreeMap::new();
         for partition in partitions {
             // One that is new to its fetcher waits outside: joining is what ends a long poll.
@@ -416,9 +424,32 @@ impl MirrorFetcherManager {
             .fetcher(partition.name(), plain)
     }
 
-    fn fetchers_per_broker(&self) -> i32 {
+    fn placement(&self, partitions: &[Arc<PartitionFetchState>]) -> Placement {
         let round_trip = self.source.cluster().ok().and_then(|c| c.round_trip_min());
-        fetchers_per_broker(self.mirror.settings().fetch.fetchers, round_trip)
+        let fetchers = fetchers_per_broker(self.mirror.settings().fetch.fetchers, round_trip);
+        let mut placement = Placement::new(partitions, fetchers);
+        if self.is_demand_low {
+            placement.use_one_fetcher();
+        }
+        placement
+    }
+
+    /// Decides whether one fetcher is enough. If it is not yet, returns the time to look again.
+    fn review_demand(&mut self, partitions: &[Arc<PartitionFetchState>]) -> Option<Instant> {
+        self.is_demand_low = false;
+        let is_configured = self.mirror.settings().fetch.fetchers.is_some();
+        // A single partition has one fetcher already, and a move would only reconnect it.
+        if is_configured || !(2..=ONE_FETCHER_PARTITIONS_MAX).contains(&partitions.len()) {
+            return None;
+        }
+        let is_new = |it: &Arc<PartitionFetchState>| it.with(|s| !s.placed && s.leader.is_some());
+        let has_new = partitions.iter().any(is_new);
+        let (now, mut demand) = (Instant::now(), self.policy.demand.lock());
+        if has_new {
+            *demand = Demand::new(now);
+        }
+        self.is_demand_low = now >= demand.low_from();
+        (!self.is_demand_low).then(|| demand.low_from())
     }
 
     /// `mirror.disconnect.fail.after.ms`. True when it has to be checked again.

@@ -16,7 +16,7 @@ use tarn_fetch::{
     LogBounds, NextRequest, NoOffset, PartitionRequest, RequestLimits, Requested, Served, Throttle,
 };
 use tarn_mirror_model::config::Isolation;
-use tarn_types::{LeaderEpoch, NodeId, now_ms};
+use tarn_types::{LeaderEpoch, NodeId, TimeMs, now_ms};
 use tarn_wire::fetch_stream::{
     DivergingEpoch, FetchPartitionEnd, FetchPartitionStart, NodeEndpoint,
 };
@@ -27,6 +27,7 @@ use tracing::warn;
 
 use super::answers::{OnError, OutOfRange, on_error, out_of_range};
 use super::checks::no_value;
+use super::demand::Demand;
 use super::gap;
 use super::lag::Exchange;
 use super::mirror::MirrorPlane;
@@ -49,6 +50,7 @@ pub(super) struct MirrorPolicy {
     mirror: Arc<MirrorPlane>,
     source: Arc<SourceClient>,
     warned_at: Mutex<Option<Instant>>,
+    pub(super) demand: Mutex<Demand>,
 }
 
 /// Why a fetcher ended.
@@ -66,6 +68,7 @@ impl MirrorPolicy {
             mirror,
             source,
             warned_at: Mutex::default(),
+            demand: Mutex::new(Demand::new(Instant::now())),
         })
     }
 
@@ -182,6 +185,16 @@ impl FetchPolicy for MirrorPolicy {
     fn answered(&self) {
         self.mirror.counters.responses.add(1);
         self.source.reach().answered();
+    }
+
+    fn busy(&self) {
+        if self.demand.lock().note_busy(Instant::now()) {
+            self.mirror.wake();
+        }
+    }
+
+    async fn pace(&self, partition: &PartitionFetchState) {
+        partition.local.mirror_pace(TimeMs(now_ms())).await;
     }
 
     fn failed(&self, error: &FetcherError) {

@@ -123,9 +123,8 @@ fn has_another_producer(ours: &BatchHeader, probed: &Probed) -> bool {
     let Probed::Batches { bytes, .. } = probed else {
         return false;
     };
-    BatchHeader::parse(bytes).is_ok_and(|theirs| {
-        ours.has_producer_id() && theirs.has_producer_id() && ours.producer_id != theirs.producer_id
-    })
+    BatchHeader::parse(bytes)
+        .is_ok_and(|theirs| theirs.has_producer_id() && ours.producer_id != theirs.producer_id)
 }
 
 pub(super) async fn compare_batches(

@@ -228,3 +228,31 @@ async fn a_mirror_lingers_once_it_has_caught_up_and_not_before() {
     assert!(fetches < 25, "{fetches} fetches for 100 batches");
     world.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_that_keeps_up_uses_one_fetcher_until_it_falls_behind() {
+    let (source, world) = wide(16).await;
+    let all = usize::try_from(WIDE).expect("a count");
+    let has_session_of = |count| source.state.lock().named.contains(&count);
+    world
+        .until("one fetcher has all partitions", |_| has_session_of(all))
+        .await;
+    (0..all).for_each(|partition| append_at(&source, partition, 10));
+    world.until("all went on", |w| all_end_at(w, 20)).await;
+
+    let (mut backlog, mut end) = (Vec::new(), 20);
+    large_batches(&mut backlog, &mut end, 20_000, 100);
+    {
+        let mut state = source.state.lock();
+        state.named.clear();
+        let topic = state.topics.get_mut("wide").expect("the topic is there");
+        topic.1[3].batches.extend(backlog);
+    }
+    world
+        .until("two fetchers share them", |_| has_session_of(all / 2))
+        .await;
+    world
+        .until("it has caught up", |w| end_of(w, 3) == Some(end))
+        .await;
+    world.stop().await;
+}

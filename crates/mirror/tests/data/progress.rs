@@ -329,10 +329,12 @@ async fn good_metadata_ends_a_long_wait() {
     let world = World::start_with(&source, &[("mirror.fetch.backoff.ms", "60000")]).await;
     world.mirrored("t").await;
     source.state.lock().topic_error = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;
+    // A refresh that began before the error would give the partition its leader back.
+    let asked = source.requests(ApiKey::METADATA);
+    let has_refreshed = |it: &World| it.source.requests(ApiKey::METADATA) > asked + 2;
+    world.until("later refreshes", has_refreshed).await;
     source.hang_up();
-    world
-        .until_shown("t", "the error", |p| p.error_message.is_some())
-        .await;
+    world.until_told("t", &["TOPIC_AUTHORIZATION_FAILED"]).await;
     tokio::time::sleep(Duration::from_millis(500)).await;
     source.with("t", |p| p.batches.push(batch(10, 4, 10, "first")));
     source.state.lock().topic_error = 0;

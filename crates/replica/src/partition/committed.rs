@@ -130,11 +130,14 @@ impl Partition {
         self.internal || (acks == -1 && self.shared.durability == Durability::Disk)
     }
 
-    /// Whether every record below the high watermark is on the disk of a follower.
+    /// Whether a follower syncs each append soon, and before it is below the high watermark.
     pub(crate) fn needs_follower_disk(&self) -> bool {
         self.shared.durability == Durability::Disk
             && match &*self.role() {
-                Role::Leader(leading) => self.needed_in_sync(leading.leadership.replicas()) > 1,
+                Role::Leader(leading) => {
+                    let needed = self.needed_in_sync(leading.leadership.replicas());
+                    needed > 1 && leading.leadership.isr().len() >= needed
+                }
                 Role::Alone | Role::Follower(_) => false,
             }
     }

@@ -1,6 +1,7 @@
 //! The replica crate over a real log in a temporary directory and an image made by hand.
 
 mod append;
+mod background;
 mod disk_work;
 mod durable;
 mod fetch;

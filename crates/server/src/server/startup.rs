@@ -11,6 +11,7 @@ use tarn_group::GroupCoordinator;
 use tarn_log::{LogDir, LogError};
 use tarn_replica::{ReplicaConfig, ReplicaError, ReplicaManager};
 use tarn_share_state::ShareCoordinator;
+use tarn_transaction::TransactionCoordinator;
 use tarn_wire::{Str, Uuid};
 
 use super::registration::{self, Registration};
@@ -180,7 +181,10 @@ impl Assembly {
         let (security, id) = (&self.between_nodes.brokers, &self.cluster_id);
         let shares = wiring::share_state(config, security, id, &replicas, controller);
         let groups = wiring::groups(settings::groups(config), &replicas, &shares, controller);
-        let node = self.assemble(replicas, shares, groups, None, Registration::none());
+        let transactions =
+            wiring::transactions(config, security, id, &replicas, controller, &groups);
+        let none = Registration::none();
+        let node = self.assemble(replicas, shares, groups, transactions, None, none);
         // There are no partitions that would have to follow.
         node.applied.reached(i64::MAX);
         Ok(node)
@@ -205,10 +209,19 @@ impl Assembly {
         let (security, id) = (&self.between_nodes.brokers, &self.cluster_id);
         let shares = wiring::share_state(config, security, id, &replicas, controller);
         let groups = wiring::groups(settings::groups(config), &replicas, &shares, controller);
+        let transactions =
+            wiring::transactions(&self.config, security, id, &replicas, controller, &groups);
+        let coordinators = (&groups, &transactions);
         let mirror = wiring::mirror(
-            config, security, id, &replicas, controller, &groups, &self.tls,
+            config,
+            security,
+            id,
+            &replicas,
+            controller,
+            coordinators,
+            &self.tls,
         );
-        Ok(self.assemble(replicas, shares, groups, mirror, registration))
+        Ok(self.assemble(replicas, shares, groups, transactions, mirror, registration))
     }
 
     /// Registers the broker with its directories; gives also the ids of those that are missing.
@@ -232,14 +245,12 @@ impl Assembly {
         replicas: Arc<ReplicaManager>,
         share_state: Arc<ShareCoordinator>,
         groups: Arc<GroupCoordinator>,
+        transactions: Arc<TransactionCoordinator>,
         mirror: Option<Mirroring>,
         registration: Registration,
     ) -> Arc<Node> {
         let (config, controller) = (&self.config, &self.controller);
         let image = controller.image();
-        let (security, id) = (&self.between_nodes.brokers, &self.cluster_id);
-        let transactions =
-            wiring::transactions(config, security, id, &replicas, controller, &groups);
         let (decompression, stop) = (settings::decompression(config), &self.serving.closing);
         let (client, pool) = (share_state.client(), decompression.clone());
         Arc::new(Node {
