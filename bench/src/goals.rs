@@ -24,6 +24,8 @@ pub mod measure {
     pub const DISK_BYTES_PER_BYTE: &str = "disk bytes/byte";
     /// [`PROCESSOR_S_PER_GB`] of the source with a destination, less that without one.
     pub const SOURCE_ADDED_S_PER_GB: &str = "added source processor s/GB";
+    /// The CPU of the source without a destination.
+    pub const SOURCE_ALONE_S_PER_GB: &str = "source processor s/GB alone";
     /// The CPU of three nodes as a multiple of that of one node in the same round.
     pub const TIMES_ONE_NODE: &str = "times one node";
     /// Syncs of one Tarn broker in a second.

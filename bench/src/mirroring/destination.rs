@@ -206,7 +206,7 @@ impl Destination {
             Self::Tarn(tarn) => {
                 for topic in topics {
                     for partition in 0..topic.partitions {
-                        let theirs = source.kafka().partition_dir(&topic.name, partition);
+                        let theirs = source.partition_dir(&topic.name, partition);
                         let ours = tarn.partition_dir(&topic.name, partition);
                         // A partition without records has no folder of ours before its first
                         // append.

@@ -1,11 +1,13 @@
 //! The real Kafka that all rounds of a mirror scenario copy from.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
 use tarn_tests::kafka::Kafka;
 use tarn_tests::pki::Keys;
 use tarn_tests::raw::RawClient;
+use tempfile::TempDir;
 
 use super::fill::{self, Payload};
 use super::wire::{self, Topic, partitions_of};
@@ -23,6 +25,8 @@ const LOOK: Duration = Duration::from_millis(50);
 pub struct Source {
     kafka: Kafka,
     client: Keys,
+    /// Its log directory, if that is in memory. Dropped after the broker.
+    memory: Option<TempDir>,
 }
 
 impl Source {
@@ -37,7 +41,32 @@ impl Source {
     pub fn start_with(ctx: &Ctx, settings: &[(&str, &str)], client: Keys) -> Self {
         ctx.progress("starting the source Kafka");
         let kafka = ctx.kafka(&[&[("log.retention.ms", "-1")], settings].concat());
-        Self { kafka, client }
+        Self {
+            kafka,
+            client,
+            memory: None,
+        }
+    }
+
+    /// As [`Self::start`], with the log in memory, so that it does not use the destination's disk.
+    ///
+    /// # Errors
+    /// There is no `/dev/shm`.
+    pub fn start_in_memory(ctx: &Ctx) -> Result<Self> {
+        let memory = TempDir::with_prefix_in("tarn-bench-", "/dev/shm")?;
+        let path = memory.path().display().to_string();
+        let mut source = Self::start_with(ctx, &[("log.dirs", &path)], Keys::new());
+        source.memory = Some(memory);
+        Ok(source)
+    }
+
+    /// The directory of a partition.
+    #[must_use]
+    pub fn partition_dir(&self, topic: &str, partition: i32) -> PathBuf {
+        match &self.memory {
+            Some(memory) => memory.path().join(format!("{topic}-{partition}")),
+            None => self.kafka.partition_dir(topic, partition),
+        }
     }
 
     /// What a mirror sets beside the address, or in its place.
@@ -145,7 +174,7 @@ impl Source {
     /// # Errors
     /// A segment cannot be read.
     pub fn preload(&self, topic: &Topic, tail: u64) -> Result<()> {
-        let mut dirs = (0..topic.partitions).map(|p| self.kafka.partition_dir(&topic.name, p));
+        let mut dirs = (0..topic.partitions).map(|p| self.partition_dir(&topic.name, p));
         dirs.try_for_each(|dir| log_files::preload(&dir, tail))
     }
 

@@ -59,19 +59,18 @@ impl Scenario for MirrorBystander {
          producers with a connection and a partition each write 5 MB/s to an ordinary topic, \
          acks=all with log.ack.durability=disk, a batch of five 1,000-byte records every 8 ms \
          each; a latency counts from the moment at which the batch was due. 10 s undisturbed; then \
-         the mirror is paused, the source gets 512,000 bytes for each of the 5,000 partitions and \
-         the disk gets all of it, the mirror is resumed, and the latencies until lag 0 are taken. \
+         the mirror is paused, the source, whose log is in memory, gets 512,000 bytes for each of \
+         the 5,000 partitions, the mirror is resumed, and the latencies until lag 0 are taken. \
          One Tarn serves all rounds. Each ends with a comparison of every tenth topic."
     }
 
     fn disk_bytes(&self, ctx: &Ctx) -> u64 {
         let partitions = ctx.scaled(TOPICS, 1) * PARTITIONS_PER_TOPIC as u64;
-        // The source keeps what every round added; the copy holds it all once more.
-        partitions * MISSED_BATCHES * BATCH_VALUE_BYTES * ctx.rounds() * 2
+        partitions * MISSED_BATCHES * BATCH_VALUE_BYTES * ctx.rounds()
     }
 
     fn setup(&self, ctx: &Ctx) -> Result<Box<dyn Rounds + '_>> {
-        let source = Source::start(ctx);
+        let source = Source::start_in_memory(ctx)?;
         let topics: Vec<Topic> = (0..ctx.scaled(TOPICS, 1))
             .map(|i| Topic::new(format!("wide-{i:02}"), PARTITIONS_PER_TOPIC))
             .collect();
@@ -115,8 +114,6 @@ struct Outages {
 impl Rounds for Outages {
     fn round(&mut self, ctx: &Ctx, _side: Side) -> Result<Vec<Sample>> {
         let (to, bystander) = (&mut self.to, &self.bystander);
-        // Before the clock starts the disk has what the source was given: the two share it here,
-        // and its writing is nothing of ours.
         rustix::fs::sync();
         ctx.progress("undisturbed");
         let mut producers = Producers::start(to.port(), bystander)?;
@@ -131,11 +128,7 @@ impl Rounds for Outages {
             let bytes = PARTITIONS_PER_TOPIC as u64 * MISSED_BATCHES * BATCH_VALUE_BYTES;
             fill::fill(self.source.kafka().port(), topic, bytes, Payload::Random)?;
         }
-        rustix::fs::sync();
         let missed = MISSED_BATCHES * BATCH_VALUE_BYTES;
-        for topic in &self.topics {
-            self.source.preload(topic, missed * 21 / 20)?;
-        }
         ctx.warm_cache(u64::try_from(wire::partitions_of(&self.topics))? * missed)?;
         ctx.progress("catch-up");
         let mut producers = Producers::start(to.port(), bystander)?;

@@ -20,7 +20,9 @@ const VALUE_BYTES: f64 = 1_000.0;
 /// The partitions of each of [`STANDBY_CASES`].
 const PARTITIONS: [u64; 2] = [100, 1_000];
 const SETTLE_MS: u64 = 2_000;
-const BASELINE_MS: u64 = 5_000;
+/// Long enough for Tarn to change to one fetcher, and for the previous topic to be deleted.
+const FOLLOW_MS: u64 = 8_000;
+const BASELINE_MS: u64 = 10_000;
 const COST_MS: u64 = 15_000;
 const LAG_MS: u64 = 6_000;
 /// The warm-up runs at this rate, so that it also fills Tarn's journal files.
@@ -35,10 +37,10 @@ macro_rules! about {
             " One Java producer 4.3.1 with its defaults sends 5,000 values of 1,000 bytes per \
              second, with random keys, to one Kafka broker. Its log is in memory, so that the disk \
              counts only the destination's writes. All systems run for all rounds, after a warm-up \
-             at twice the rate. Each row has a new topic: 5 s without a destination give the \
-             source's own CPU; with the destination caught up, 15 s give the CPU of both and the \
-             disk bytes per replica; for 6 s more, a Java consumer of the destination measures the \
-             lag from the scheduled send time. Tarn's copies are compared byte for byte, and \
+             at twice the rate. Each row has a new topic. After 8 s, 15 s give the CPU of both \
+             sides and the disk bytes per replica. For 6 s more, a Java consumer of the \
+             destination measures the lag from the scheduled send time. Then 10 s without the \
+             destination give the source's own CPU. Tarn's copies are compared byte for byte, and \
              MirrorMaker 2's by their record counts."
         )
     };
@@ -190,7 +192,8 @@ impl Load {
         to.follow(&self.source, &topic)?;
         self.send(ctx, WARM_UP_RATE, millis)?;
         self.lag(ctx, to, &topic)?;
-        to.end(&self.source, &topic)
+        to.detach(&self.source, &topic)?;
+        to.delete(&self.source, &topic)
     }
 
     /// Returns the destination's CPU in s/GB, and all measures with their values.
@@ -204,14 +207,9 @@ impl Load {
         let topic = self.open_topic(ctx, partitions)?;
         let (pids, mut source_pids) = (to.pids(&self.source), self.source.pids());
         source_pids.retain(|pid| !pids.contains(pid));
-        self.send(ctx, RATE, SETTLE_MS)?;
-        let meter = Meter::start(&source_pids);
-        let bytes = self.send(ctx, RATE, BASELINE_MS)?;
-        let source_alone = meter.read().0 * 1e9 / bytes;
-
         to.follow(&self.source, &topic)?;
         ctx.warm_cache(ctx.scaled(RATE * (COST_MS + LAG_MS) * (1 + to.replicas()), 0))?;
-        self.send(ctx, RATE, SETTLE_MS)?;
+        self.send(ctx, RATE, FOLLOW_MS)?;
         let written_before = disk::written_bytes()?;
         let meters = [&pids, &source_pids].map(|pids| Meter::start(pids));
         let bytes = ctx.profiled(Some(pids[0]), profile, || self.send(ctx, RATE, COST_MS))?;
@@ -219,11 +217,18 @@ impl Load {
         let written = (disk::written_bytes()? - written_before) as f64 / to.replicas() as f64;
         let mut figures = vec![
             (measure::PROCESSOR_S_PER_GB, cpu),
-            (measure::SOURCE_ADDED_S_PER_GB, source_cpu - source_alone),
             (measure::DISK_BYTES_PER_BYTE, written / bytes),
         ];
         figures.extend(self.lag(ctx, to, &topic)?);
-        to.end(&self.source, &topic)?;
+        if to.detach(&self.source, &topic)? {
+            self.send(ctx, RATE, SETTLE_MS)?;
+            let meter = Meter::start(&source_pids);
+            let bytes = self.send(ctx, RATE, BASELINE_MS)?;
+            let alone = meter.read().0 * 1e9 / bytes;
+            figures.push((measure::SOURCE_ALONE_S_PER_GB, alone));
+            figures.push((measure::SOURCE_ADDED_S_PER_GB, source_cpu - alone));
+        }
+        to.delete(&self.source, &topic)?;
         Ok((cpu, figures))
     }
 

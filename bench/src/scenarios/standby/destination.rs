@@ -148,8 +148,8 @@ impl Destination {
         Ok(())
     }
 
-    /// Checks the copy, then deletes the topic on both sides.
-    pub(super) fn end(&mut self, source: &Source, topic: &Topic) -> Result<()> {
+    /// Checks the copy and stops copying. Returns false for the follower, which goes on.
+    pub(super) fn detach(&mut self, source: &Source, topic: &Topic) -> Result<bool> {
         self.await_caught_up(source, topic)?;
         let name = topic.name.as_str();
         match self {
@@ -164,8 +164,14 @@ impl Destination {
                 cluster.check_healthy();
             }
             Self::MirrorMaker(mm2) => mm2.stop()?,
-            Self::KafkaFollower => {}
+            Self::KafkaFollower => return Ok(false),
         }
+        Ok(true)
+    }
+
+    /// Deletes the topic on both sides.
+    pub(super) fn delete(&mut self, source: &Source, topic: &Topic) -> Result<()> {
+        let name = topic.name.as_str();
         if let Some(port) = self.ports().first() {
             wire::delete_topic(&mut RawClient::connect(*port)?, name)?;
         }
