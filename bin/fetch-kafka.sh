@@ -3,13 +3,14 @@
 #   fetch-kafka.sh [VERSION…]      default: every version that the tests use; mirrormaker-VERSION fetches MirrorMaker 2,
 #                                  shell-VERSION the metadata shell, streams-VERSION Kafka Streams,
 #                                  applications-VERSION Streams, Connect and the tools together,
-#                                  streams-tests-VERSION Streams with its test programs (not a default)
+#                                  streams-tests-VERSION Streams with its test programs (not a default),
+#                                  flink-VERSION Flink, spark-VERSION Spark (not a default), each with its Kafka connector
 # Each version ends up in $TARN_KAFKA_CACHE/VERSION/libs (default ~/.cache/tarn/kafka) with a marker file `complete`.
 # Not here: installing Java and Maven (bin/test.sh), starting a broker (tests/src/kafka.rs).
 set -euo pipefail
 
 cache=${TARN_KAFKA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tarn/kafka}
-all=(4.3.1 3.9.1 4.4.0 2.8.2 2.1.1 shell-4.3.1 mirrormaker-4.3.1 streams-4.3.1 applications-4.3.1)
+all=(4.3.1 3.9.1 4.4.0 2.8.2 2.1.1 shell-4.3.1 mirrormaker-4.3.1 streams-4.3.1 applications-4.3.1 flink-2.2.1)
 attempts_max=3
 
 dependency() { # group artifact version [classifier]
@@ -29,6 +30,14 @@ artifacts_of() { # version: the pom's dependencies
       for artifact in kafka-tools kafka-streams connect-runtime connect-file; do
         dependency org.apache.kafka $artifact "${1#applications-}"
       done ;;
+    flink-*)
+      for artifact in flink-streaming-java flink-clients flink-connector-base; do
+        dependency org.apache.flink $artifact "${1#flink-}"
+      done
+      dependency org.apache.flink flink-connector-kafka 5.0.0-2.2 ;;
+    spark-*)
+      dependency org.apache.spark spark-sql_2.13 "${1#spark-}"
+      dependency org.apache.spark spark-sql-kafka-0-10_2.13 "${1#spark-}" ;;
     streams-tests-*)
       dependency org.apache.kafka kafka-clients "${1#streams-tests-}" test
       dependency org.apache.kafka kafka-streams "${1#streams-tests-}"
@@ -63,7 +72,8 @@ POM
 
 logging_of() { # version: 4.x logs through log4j 2, which needs a binding; older ones bring theirs
   case $1 in
-    4.*|*-4.*) dependency org.apache.logging.log4j log4j-slf4j-impl 2.25.4 ;;
+    spark-*) ;; # it brings its own
+    4.*|*-4.*|flink-*) dependency org.apache.logging.log4j log4j-slf4j-impl 2.25.4 ;;
     3.*) ;; # reload4j comes with kafka_2.13
     2.[0-4].*) ;; # log4j 1 comes with it
     2.*) dependency org.slf4j slf4j-reload4j 1.7.36 ;;

@@ -5,7 +5,13 @@
 //! The source is killed once the mirror has caught up, so each result must be exact.
 
 mod application;
+mod connect;
+mod flink;
 mod librdkafka;
+mod numbers;
+mod registry;
+mod spark;
+mod standby;
 mod suites;
 
 use std::ops::Range;

@@ -29,7 +29,7 @@ fn shell(tarn: &Tarn, script: &str) -> Output {
 
 /// The standard output of a command that succeeds.
 #[track_caller]
-fn text(tarn: &Tarn, line: &str) -> String {
+pub(crate) fn text(tarn: &Tarn, line: &str) -> String {
     let output = shell(tarn, &format!("tarn mirror {line}"));
     assert_eq!(output.code, 0, "{line}: {output:?}");
     output.stdout
@@ -37,7 +37,7 @@ fn text(tarn: &Tarn, line: &str) -> String {
 
 /// Standard output must be exactly one JSON document.
 #[track_caller]
-fn json(tarn: &Tarn, line: &str) -> Value {
+pub(crate) fn json(tarn: &Tarn, line: &str) -> Value {
     serde_json::from_str(&text(tarn, &format!("{line} --json"))).unwrap()
 }
 

@@ -1,5 +1,6 @@
 //! Transactions: the protocol beside Kafka's, real clients and tools, faults, and mirroring.
 
+mod adoption;
 mod auditors;
 mod bank;
 mod boundary;
@@ -7,7 +8,7 @@ mod clients;
 mod failover;
 mod mirroring;
 mod producer;
-mod protocol;
+pub(crate) mod protocol;
 
 use rdkafka::Message;
 use serde_json::json;

@@ -3,6 +3,8 @@
 # a line. The command takes an address and a prefix for names.
 #   install.sh java-VERSION|librdkafka-1.9|librdkafka|kafka-python-2|kafka-python-3|aiokafka|kafkajs|platformatic|sarama-1.26|sarama|kafka-go|franz-go
 #   install.sh franz-go-tests      the tests of franz-go's pkg/kgo, which take their arguments from the environment
+#   install.sh kfake               franz-go's broker, which takes a topic, its partitions and ports
+#   install.sh apicurio            Apicurio Registry, which takes its settings from the environment
 # Exit code 3: a language is missing; standard error says which. Not here: installing languages (bin/test.sh), the jars of Kafka (bin/fetch-kafka.sh).
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -68,6 +70,31 @@ franz_go_tests() {
   printf '%s\n' "$folder/tests"
 }
 
+kfake() {
+  command -v go >/dev/null || lacks "Go 1.24 or newer"
+  build() { local out=$PWD/kfake; cd "$here/go/franz-go" && go build -o "$out" ./kfake; }
+  installed "$client" build
+  printf '%s\n' "$folder/kfake"
+}
+
+apicurio() {
+  command -v mvn >/dev/null || lacks "Maven"
+  local artifact=io.apicurio:apicurio-registry-app:3.3.3:tar.gz:all java='' candidate
+  for candidate in java /usr/lib/jvm/*/bin/java; do
+    [[ $("$candidate" -version 2>&1) =~ version\ \"([0-9]+) ]] || continue
+    if [ "${BASH_REMATCH[1]}" -ge 21 ]; then java=$candidate; break; fi
+  done
+  [ -n "$java" ] || lacks "Java 21 or newer"
+  unpack() {
+    mvn -q -B dependency:copy -Dartifact="$artifact" -DoutputDirectory=.
+    tar xzf ./*.tar.gz
+    rm ./*.tar.gz
+  }
+  installed "$client" unpack
+  printf '%s\n' "$java" -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Xmx512m \
+    -jar "$folder/quarkus-run.jar"
+}
+
 codecs=(python-snappy==0.7.3 lz4==4.4.5 zstandard==0.25.0)
 case $client in
   java-*) java_client ;;
@@ -81,5 +108,7 @@ case $client in
   sarama-1.26) go_client sarama -modfile=old.mod -tags=old ;;
   librdkafka-1.9|kafka-go|franz-go) go_client "$client" ;;
   franz-go-tests) franz_go_tests ;;
+  kfake) kfake ;;
+  apicurio) apicurio ;;
   *) echo "install.sh: no client $client" >&2; exit 2 ;;
 esac

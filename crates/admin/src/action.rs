@@ -61,6 +61,8 @@ pub struct TopicChange {
     pub store_patterns: bool,
     /// Whether a failover goes back to the consistent point.
     pub consistent: bool,
+    /// The offsets that each partition skips in a failover; `None` for the mirror's default.
+    pub offset_gap: Option<i32>,
     /// Only report what would be done.
     pub dry_run: bool,
 }
@@ -76,6 +78,7 @@ impl TopicChange {
             replication_factor: None,
             store_patterns: false,
             consistent: false,
+            offset_gap: None,
             dry_run: false,
         }
     }

@@ -108,7 +108,11 @@ impl Admin {
                 replication_factor: change.replication_factor.unwrap_or(-1),
                 store_patterns: change.store_patterns,
             }),
-            Action::Failover => send!(RemoveTopicsFromMirrorRequest),
+            Action::Failover => send!(RemoveTopicsFromMirrorRequest {
+                patterns: list(&change.topics.patterns()),
+                all_topics: change.topics == Topics::All,
+                offset_gap: change.offset_gap.unwrap_or(-1),
+            }),
             Action::Pause => send!(PauseMirrorTopicsRequest),
             Action::Resume | Action::Recover => send!(ResumeMirrorTopicsRequest),
         }

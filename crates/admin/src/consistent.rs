@@ -6,18 +6,26 @@ use std::time::Duration;
 use serde::Serialize;
 use tarn_mirror_model::consistent::ConsistentAction;
 use tarn_wire::Str;
+use tarn_wire::messages::consistent_mirror_failover_response as response;
 use tarn_wire::messages::{ConsistentMirrorFailoverRequest, ConsistentMirrorFailoverResponse};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::client::Admin;
 use crate::error::{AdminError, ErrorKind};
+use crate::format::known;
 use crate::retry::POLL;
 
 /// How long a coordinator has for one attempt. It may have died with its connection open.
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(10);
 /// The pause while a plain failover is still stopping its partitions.
 const STOPPING_PAUSE: Duration = Duration::from_millis(50);
-/// Topics that a warning names.
+/// How long a command waits until the transaction coordinators have stored what they adopt.
+pub(crate) const ADOPTION_WAIT: Duration = Duration::from_secs(10);
+/// The same for a plain failover, which does not depend on them.
+pub(crate) const PLAIN_ADOPTION_WAIT: Duration = Duration::from_secs(2);
+/// How long the mirror's coordinator has to say whether they have.
+const DESCRIBE_LIMIT: Duration = Duration::from_secs(2);
+/// Names that a warning lists.
 const NAMED_MAX: usize = 20;
 
 /// What the consistent point truncates in one partition.
@@ -32,7 +40,8 @@ pub struct TruncatedPartition {
     pub offset: i64,
     /// The end of the copy when the point was computed.
     pub end_offset: i64,
-    /// When the first truncated transaction was committed, by the source's clock.
+    /// When the first truncated transaction was committed, by the source's clock; -1 for the
+    /// offsets of connectors.
     pub time_ms: i64,
 }
 
@@ -50,6 +59,49 @@ pub struct TornTransaction {
     pub committed_in: Vec<String>,
     /// Some partitions in which it is aborted or was never copied.
     pub missing_in: Vec<String>,
+}
+
+/// What a failover does to checkpoints and to the offsets of connectors.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ApplicationEffects {
+    /// A job of `mirror.transactions.two.phase.ids` has exact output if it is restored from the
+    /// newest checkpoint that completed before this time, by the destination's clock.
+    pub safe_checkpoint_ms: Option<i64>,
+    /// The transactional ids whose transaction stays open.
+    pub prepared_ids: Vec<String>,
+    /// Those whose transaction is aborted.
+    pub aborted_ids: Vec<String>,
+    /// The commits that can be repeated on the destination.
+    pub adopted_commits: i32,
+    /// Offsets topics of Kafka Connect that may be ahead of their output.
+    pub offsets_ahead: Vec<String>,
+}
+
+impl From<response::ApplicationEffects> for ApplicationEffects {
+    fn from(effects: response::ApplicationEffects) -> ApplicationEffects {
+        let names = |names: Vec<Str>| names.into_iter().map(String::from).collect();
+        ApplicationEffects {
+            safe_checkpoint_ms: known(effects.safe_checkpoint_ms),
+            prepared_ids: names(effects.prepared_ids),
+            aborted_ids: names(effects.aborted_ids),
+            adopted_commits: effects.adopted_commits,
+            offsets_ahead: names(effects.offsets_ahead),
+        }
+    }
+}
+
+pub(crate) fn some_of(names: &[String]) -> String {
+    match names.split_at_checked(NAMED_MAX) {
+        Some((named, more @ [_, ..])) => format!("{} and {} more", named.join(", "), more.len()),
+        _ => names.join(", "),
+    }
+}
+
+impl ApplicationEffects {
+    pub(crate) fn adopts_any(&self) -> bool {
+        self.adopted_commits > 0 || !self.prepared_ids.is_empty()
+    }
 }
 
 /// What a failover does to transactions.
@@ -80,10 +132,15 @@ pub struct Consistency {
     /// Topics that have not joined the mirror yet. The point is before their transactions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub awaited_topics: Vec<String>,
+    /// What becomes of applications that keep their own checkpoints.
+    #[serde(flatten)]
+    pub applications: Option<ApplicationEffects>,
 }
 
-impl From<ConsistentMirrorFailoverResponse> for Consistency {
-    fn from(response: ConsistentMirrorFailoverResponse) -> Consistency {
+impl Consistency {
+    fn new(response: ConsistentMirrorFailoverResponse, is_consistent: bool) -> Consistency {
+        let mut effects = response.effects.into_iter();
+        let effects = effects.find(|it| it.is_consistent == is_consistent);
         let names = |names: Vec<Str>| names.into_iter().map(String::from).collect();
         let torn = response.torn.into_iter().map(|it| TornTransaction {
             transactional_id: it.transactional_id.map(String::from),
@@ -93,7 +150,7 @@ impl From<ConsistentMirrorFailoverResponse> for Consistency {
             missing_in: names(it.missing_in),
         });
         let rows = response.partitions.iter();
-        let first = rows.clone().map(|it| it.timestamp_ms).min();
+        let first = rows.clone().filter_map(|it| known(it.timestamp_ms)).min();
         let last = rows.clone().map(|it| it.end_timestamp_ms).max();
         let partitions = Vec::from_iter(rows.map(|it| TruncatedPartition {
             topic: it.topic.to_string(),
@@ -119,11 +176,10 @@ impl From<ConsistentMirrorFailoverResponse> for Consistency {
             unmatched_commits: response.unmatched_commits,
             uncovered_topics: names(response.uncovered_topics),
             awaited_topics: names(response.awaited_topics),
+            applications: effects.map(ApplicationEffects::from),
         }
     }
-}
 
-impl Consistency {
     /// Fails unless there is a consistent point.
     pub fn outcome(&self) -> Result<(), AdminError> {
         self.unknown_because.as_ref().map_or(Ok(()), |reason| {
@@ -132,13 +188,6 @@ impl Consistency {
                  without --consistent is always possible."
             )))
         })
-    }
-}
-
-fn some_of(topics: &[String]) -> String {
-    match topics.split_at_checked(NAMED_MAX) {
-        Some((named, more @ [_, ..])) => format!("{} and {} more", named.join(", "), more.len()),
-        _ => topics.join(", "),
     }
 }
 
@@ -164,11 +213,13 @@ impl Admin {
         &self,
         (mirror, topics): (&str, &[String]),
         action: ConsistentAction,
+        offset_gap: Option<i32>,
     ) -> Result<ConsistentMirrorFailoverResponse, AdminError> {
         let request = ConsistentMirrorFailoverRequest {
             mirror_name: mirror.into(),
             action: action as i8,
             topics: topics.iter().map(Str::from).collect(),
+            offset_gap: offset_gap.unwrap_or(-1),
             ..Default::default()
         };
         self.call_coordinator(&request, |response| response.coordinator_id)
@@ -180,18 +231,20 @@ impl Admin {
         &self,
         target: (&str, &[String]),
         action: ConsistentAction,
+        offset_gap: Option<i32>,
         limit: Duration,
     ) -> Result<Consistency, AdminError> {
         let began = Instant::now();
         loop {
             let late = |_| AdminError::Retriable("the mirror's coordinator did not respond".into());
-            let attempt = timeout(ATTEMPT_LIMIT, self.ask_coordinator(target, action)).await;
+            let attempt = self.ask_coordinator(target, action, offset_gap);
+            let attempt = timeout(ATTEMPT_LIMIT, attempt).await;
             match attempt.map_err(late).flatten() {
                 Err(e) if e.kind() == ErrorKind::Unavailable && began.elapsed() < limit => {
                     sleep(POLL).await;
                 }
                 done => {
-                    let point = Consistency::from(done?);
+                    let point = Consistency::new(done?, true);
                     self.warn_of_boundary(&point);
                     return Ok(point);
                 }
@@ -206,7 +259,7 @@ impl Admin {
         topics: &[String],
         limit: Duration,
     ) -> Result<Consistency, AdminError> {
-        self.consistent((mirror, topics), ConsistentAction::Preview, limit)
+        self.consistent((mirror, topics), ConsistentAction::Preview, None, limit)
             .await
     }
 
@@ -220,17 +273,41 @@ impl Admin {
     ) -> Option<Consistency> {
         let (until, mut known) = (Instant::now() + limit, None);
         while !topics.is_empty() && self.is_tarn() {
-            let response = self.ask_coordinator((mirror, topics), ConsistentAction::Preview);
+            let response = self.ask_coordinator((mirror, topics), ConsistentAction::Preview, None);
             let Ok(Ok(response)) = timeout_at(until, response).await else {
                 break;
             };
             let is_final = !response.is_stopping;
-            known = Some(response.into());
+            known = Some(Consistency::new(response, false));
             if is_final || Instant::now() + STOPPING_PAUSE >= until {
                 break;
             }
             sleep(STOPPING_PAUSE).await;
         }
         known
+    }
+
+    /// Waits until the commits of the source can be repeated on this cluster. Only warns if they
+    /// cannot yet, because the topics have failed over.
+    pub(crate) async fn await_adoption(&self, mirror: &str, limit: Duration) {
+        let (until, mut is_adopting) = (Instant::now() + limit, false);
+        loop {
+            let response = self.ask_coordinator((mirror, &[]), ConsistentAction::Describe, None);
+            // A failover must not wait for a coordinator that is down.
+            match timeout(DESCRIBE_LIMIT, response).await {
+                Ok(Ok(response)) => is_adopting = response.is_adopting,
+                _ => break,
+            }
+            if !is_adopting || Instant::now() >= until {
+                break;
+            }
+            sleep(STOPPING_PAUSE).await;
+        }
+        if is_adopting {
+            self.events.warn(
+                "The transactions of the source are not adopted yet. The brokers keep trying. \
+                 Until then, a restored Flink job fails with InvalidPidMappingException.",
+            );
+        }
     }
 }

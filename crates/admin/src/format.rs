@@ -6,6 +6,11 @@ pub fn utc(ms: i64) -> String {
         .map_or_else(|_| format!("{ms} ms"), |t| t.to_string())
 }
 
+/// As [`utc`], with the milliseconds.
+pub(crate) fn utc_ms(ms: i64) -> String {
+    jiff::Timestamp::from_millisecond(ms).map_or_else(|_| format!("{ms} ms"), |t| format!("{t:.3}"))
+}
+
 /// Milliseconds as one word, or `-` for a negative number, which means unknown.
 pub fn span(ms: i64) -> String {
     let seconds = ms / 1000;

@@ -6,6 +6,7 @@
 //! crate prints nothing, handles no signals and keeps no state: the brokers do.
 
 mod action;
+mod applications;
 pub mod apply;
 mod change;
 pub mod check;
@@ -43,7 +44,7 @@ mod wait;
 
 pub use action::{Action, TopicChange};
 pub use client::{Admin, ConfigChange, cluster_client};
-pub use consistent::{Consistency, TornTransaction, TruncatedPartition};
+pub use consistent::{ApplicationEffects, Consistency, TornTransaction, TruncatedPartition};
 pub use describe::{
     ConfigRow, Description, MirrorRow, NoticeRow, PartitionRow, TarnFields, Throttle,
 };

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 pub use self::report::{Loss, LossState, PartitionLoss};
 use crate::action::TopicChange;
 use crate::client::{Admin, call_own_on};
+use crate::error::AdminError;
 use crate::findings::{self, finding_lines};
 use crate::topics::Topics;
 
@@ -88,6 +89,21 @@ impl Admin {
             Ok(Ok(response)) => findings::selected(response.findings, topics),
             _ => BTreeSet::new(),
         }
+    }
+
+    /// Fails if a broker says that it cannot skip offsets. An earlier release would ignore the gap.
+    pub(crate) async fn check_offset_gap(&self, mirror: &str) -> Result<(), AdminError> {
+        let mut request = request(mirror, &[], 0);
+        request.findings_only = true;
+        let response = tokio::time::timeout(AFTER_WAITING_WAIT, self.call_own(&request)).await;
+        if !self.is_tarn() || matches!(response, Ok(Ok(it)) if it.default_offset_gap < 0) {
+            return Err(AdminError::Precondition(
+                "--offset-gap needs Tarn 0.3.0 or later and a finalized upgrade. Nothing was \
+                 changed. A failover without it is always possible."
+                    .into(),
+            ));
+        }
+        Ok(())
     }
 
     /// Warns of topics whose retention at the source is unknown. Call it after an add.

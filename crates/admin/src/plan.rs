@@ -8,6 +8,7 @@ use serde::Serialize;
 use tarn_mirror_model::state::MirrorState;
 
 use crate::action::{Action, TopicChange};
+use crate::applications;
 use crate::client::Admin;
 use crate::consistent::Consistency;
 use crate::describe::PartitionRow;
@@ -85,6 +86,14 @@ impl ChangeReport {
             None => self.topics.push(topic),
             Some(error) => self.failed.push(TopicFailure { topic, error }),
         }
+    }
+
+    /// Call it once the report has its consistency.
+    fn set_loss(&mut self, mut loss: Loss, change: &TopicChange) {
+        let effects = self.consistency.as_ref();
+        let effects = effects.and_then(|it| it.applications.as_ref());
+        applications::explain(&mut loss, change, effects);
+        self.loss = Some(loss);
     }
 
     fn add_verdict(&mut self, verdict: Option<MirrorVerdict>) {
@@ -178,6 +187,9 @@ impl Admin {
     /// Resolves and validates a change. An entry that matches no topic is an error.
     pub async fn plan(&self, change: TopicChange) -> Result<ChangePlan, AdminError> {
         let (action, mirror) = (change.action, change.mirror.as_str());
+        if change.offset_gap > Some(0) {
+            self.check_offset_gap(mirror).await?;
+        }
         let describe = self.describe(Some(mirror));
         let (rows, verdict) = match action {
             // A broker that hangs must not delay a failover, which is harmless to repeat.

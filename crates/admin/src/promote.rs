@@ -21,6 +21,7 @@ use tarn_wire::{Request, Str, Uuid, messages as m};
 use self::quiet::Ends;
 use crate::action::{Action, TopicChange};
 use crate::client::Admin;
+use crate::consistent::{ADOPTION_WAIT, PLAIN_ADOPTION_WAIT};
 use crate::describe::PartitionRow;
 use crate::error::AdminError;
 use crate::error_codes::accepted;
@@ -394,7 +395,15 @@ impl<'a> Promotion<'a> {
         self.admin
             .remove_stored_patterns(mirror, requested, false)
             .await;
-        watched.await;
+        let adopted = async {
+            // This makes the mirror's coordinator read the last commits of the source.
+            let (admin, topics) = (self.admin, &Vec::from_iter(self.plan.topics.clone()));
+            admin
+                .torn_transactions(mirror, topics, PLAIN_ADOPTION_WAIT)
+                .await;
+            admin.await_adoption(mirror, ADOPTION_WAIT).await;
+        };
+        tokio::join!(watched, adopted);
         retry_for(STEP_LIMIT, || self.check_tails()).await
     }
 

@@ -50,9 +50,12 @@ function lossReport(loss) {
 /** @param {Consistency} point */
 function consistentPoint(point) {
   if (!point.available) return null;
-  if (point.pointTimeMs === null) return note('good', 'The consistent point is the end of the copy. Every copied commit is kept.');
+  if (point.pointTimeMs === null && point.truncatedOffsets === 0) return note('good', 'The consistent point is the end of the copy. Every copied commit is kept.');
+  const when = point.pointTimeMs === null
+    ? 'before the offsets of connectors whose output may not be copied'
+    : `${dateTime(point.pointTimeMs)}, ${duration(point.goesBackMs)} before the newest copied commit`;
   return [
-    note('warn', `The consistent point is ${dateTime(point.pointTimeMs)}, ${duration(point.goesBackMs)} before the newest copied commit. `,
+    note('warn', `The consistent point is ${when}. `,
       `It truncates ${count(point.truncatedOffsets, 'offset')}, which are saved: see tarn mirror truncated.`),
     partitions(point.partitions, [
       ['Partition', partitionName, 'wide'],

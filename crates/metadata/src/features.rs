@@ -30,6 +30,8 @@ pub const STREAMS_VERSION: &str = "streams.version";
 pub const SHARE_VERSION: &str = "share.version";
 /// The format that these group types and group configs need.
 pub const GROUP_FORMAT: i16 = 3;
+/// The format that offset gaps, adopted transactions and rewound connector offsets need.
+pub const APPLICATION_FORMAT: i16 = 4;
 /// The feature levels of a new cluster, in the order in which they are set.
 pub const NEW_CLUSTER_FEATURES: [(&str, i16); 5] = [
     (FORMAT_VERSION, FORMAT_LATEST),

@@ -23,7 +23,7 @@ pub mod retention;
 mod topics;
 
 pub use self::carried::carried_configs;
-pub use self::change::{Change, ChangeTopics, change_topics, choose};
+pub use self::change::{Change, ChangeTopics, change_topics, choose, offset_gap};
 pub use self::definition::check_create;
 pub(crate) use self::definition::set_cluster_id;
 pub use self::definition::synced_keys;

@@ -59,6 +59,7 @@ durable_writes! {
     STORE_STOPPING = "store STOPPING",
     STORE_STOPPED = "store STOPPED",
     // Records of the stop sequence, in the log of the partition.
+    SKIP_OFFSETS = "skip offsets",
     ABORT_TRANSACTION = "end an open transaction",
     RESET_PRODUCERS = "reset the producers",
 }

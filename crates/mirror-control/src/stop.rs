@@ -1,5 +1,5 @@
-//! The stop sequence of one partition (docs/mirror-internals.md, steps 3 to 6): epoch,
-//! markers, producer reset, sync. The steps before (end of fetching, sync point) and after
+//! The stop sequence of one partition (docs/mirror-internals.md, steps 3 to 6): epoch, offset
+//! gap, markers, producer reset, sync. The steps before (end of fetching, sync point) and after
 //! (STOPPED) belong to the life cycle.
 //!
 //! Needs nothing from the source. Every step first checks whether it has been done, so the sequence
@@ -13,7 +13,7 @@ use tarn_metadata::{Image, MIRROR_PARTITION_FORMAT};
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_source::claims;
 use tarn_records::{
-    ControlType, DECOMPRESSED_BYTES_MAX_DEFAULT, EndTxnMarker, RecordsError, batches,
+    BatchBuilder, ControlType, DECOMPRESSED_BYTES_MAX_DEFAULT, EndTxnMarker, RecordsError, batches,
     end_transaction_marker, mirror_pid_reset, parse_control_record,
 };
 use tarn_replica::{AppendOrigin, MirrorGuard, Partition};
@@ -41,6 +41,10 @@ pub(crate) struct StopRequest {
     pub epochs: EpochsBeforeFailover,
     /// The producers whose open transactions a consistent failover keeps.
     pub commits: Vec<i64>,
+    /// The producers whose transactions it leaves open.
+    pub prepared: Vec<i64>,
+    /// The offsets that are skipped after the mirrored records.
+    pub offset_gap: i32,
     /// Who watches what is written.
     pub writes: DurableWrites,
 }
@@ -81,6 +85,7 @@ pub(crate) async fn finish(
 ) -> Result<(), String> {
     // Of one leadership: the next leader finds what is done, and does the rest.
     let epoch = partition.leader_epoch();
+    skip_offsets(partition, (epoch, request), now_ms())?;
     end_open_transactions(partition, (epoch, request), now_ms())?;
     if needs_reset(partition, image) && !reset_is_last(partition, request.last_mirror_epoch)? {
         let mut reset =
@@ -97,7 +102,7 @@ pub(crate) async fn finish(
     }
     sync(partition).await?;
     let log = partition.log();
-    let (open, end) = (log.open_transactions().len(), log.log_end_offset());
+    let (open, end) = (to_end(partition, request).len(), log.log_end_offset());
     tarn_log::invariant!(
         "M-9",
         open == 0 && log.durable_end() >= end,
@@ -118,6 +123,11 @@ fn needs_reset(partition: &Partition, image: &Image) -> bool {
         || producers
             .iter()
             .any(|it| ambiguous.contains(&it.producer_id))
+}
+
+/// Whether a failover can leave transactions open. A reset of the producers would forget them.
+pub fn can_leave_open(image: &Image) -> bool {
+    low_producer_ids_end(image) == 0
 }
 
 fn unusable_from(partition: &Partition) -> Option<i64> {
@@ -145,6 +155,45 @@ pub(crate) async fn cut_unusable_tail(partition: &Arc<Partition>) -> Result<(), 
     Ok(())
 }
 
+/// An empty batch that covers `count` offsets.
+pub fn gap_batch(count: i32) -> Result<Vec<u8>, RecordsError> {
+    BatchBuilder::new().last_offset_delta(count - 1).build()
+}
+
+/// The gap comes first, so that it is known from the offset of the failover.
+fn skip_offsets(
+    partition: &Partition,
+    (epoch, request): (LeaderEpoch, &StopRequest),
+    now_ms: i64,
+) -> Result<(), String> {
+    if request.offset_gap == 0 {
+        return Ok(());
+    }
+    let failover = partition.last_failover();
+    let from = failover.ok_or("the failover is not recorded yet")?.offset;
+    let appended = (partition.log().log_end_offset() - from).max(0);
+    let Ok(count @ 1..) = i32::try_from(i64::from(request.offset_gap) - appended) else {
+        return Ok(());
+    };
+    let passes = |moment| {
+        let passed = request.writes.passes(durable::SKIP_OFFSETS, moment);
+        passed.map_err(|e| e.to_string())
+    };
+    let mut batch = gap_batch(count).map_err(|e| e.to_string())?;
+    passes(Moment::Before)?;
+    partition
+        .append_in(epoch, &mut batch, AppendOrigin::MirrorStop, now_ms)
+        .map_err(|e| format!("cannot skip {count} offsets: {e}"))?;
+    passes(Moment::After)
+}
+
+/// The open transactions that the failover must end.
+fn to_end(partition: &Partition, request: &StopRequest) -> Vec<OpenTransaction> {
+    let mut open = partition.log().open_transactions();
+    open.retain(|it| !request.prepared.contains(&it.producer_id));
+    open
+}
+
 /// The batch that ends a transaction which the source left open.
 pub fn abort_marker(open: &OpenTransaction, now_ms: i64) -> Result<Vec<u8>, RecordsError> {
     marker(open, false, now_ms)
@@ -167,7 +216,7 @@ fn end_open_transactions(
         let passed = request.writes.passes(durable::ABORT_TRANSACTION, moment);
         passed.map_err(|e| e.to_string())
     };
-    for open in partition.log().open_transactions() {
+    for open in to_end(partition, request) {
         let committed = request.commits.contains(&open.producer_id);
         let mut batch = marker(&open, committed, now_ms).map_err(|e| e.to_string())?;
         passes(Moment::Before)?;
@@ -181,7 +230,7 @@ fn end_open_transactions(
             })?;
         passes(Moment::After)?;
     }
-    let left = partition.log().open_transactions().len();
+    let left = to_end(partition, request).len();
     if left == 0 {
         Ok(())
     } else {

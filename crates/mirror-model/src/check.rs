@@ -16,6 +16,7 @@ pub enum Item {
     RelatedTopics,
     Groups,
     ConsistentPoint,
+    Applications,
     Features,
     Credentials,
     Acls,

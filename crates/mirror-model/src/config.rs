@@ -7,6 +7,7 @@
 //! alone.
 
 pub mod acl_rules;
+pub mod applications;
 pub mod broker;
 pub mod check;
 pub mod classification;

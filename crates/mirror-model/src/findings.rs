@@ -29,13 +29,15 @@ pub enum FindingKind {
     Group,
     /// The caller lacks a permission that the change needs.
     Permission,
+    /// Applications that store their position outside a consumer group.
+    Application,
     /// Anything else, including kinds of later releases.
     Other,
 }
 
 impl FindingKind {
     /// The names on the wire. Where a notice has the same subject, it has the same name.
-    const NAMES: [(FindingKind, &str); 9] = [
+    const NAMES: [(FindingKind, &str); 10] = [
         (FindingKind::Join, "join"),
         (FindingKind::Retention, "retention"),
         (FindingKind::Repair, "repair"),
@@ -45,6 +47,7 @@ impl FindingKind {
         (FindingKind::Access, "access"),
         (FindingKind::Group, "group"),
         (FindingKind::Permission, "permission"),
+        (FindingKind::Application, "application"),
     ];
 
     /// The name on the wire and in JSON.

@@ -3,6 +3,7 @@
 //! The mirror's coordinator runs it for CheckMirror, and periodically for the metrics. [`gather`]
 //! collects the facts, and the other modules derive the items from them. A check changes nothing.
 
+mod applications;
 mod cluster;
 mod configs;
 mod copy;
@@ -281,6 +282,7 @@ fn evaluate(facts: &Facts, report: &mut Report) {
     topics::check(facts, report);
     groups::groups(facts, report);
     groups::consistent_point(facts, report);
+    applications::check(facts, report);
     groups::features(facts, report);
     security::check(facts, report);
     cluster::brokers(facts, report);

@@ -5,6 +5,7 @@
 //! resulting point ([`checkpoint`]). The same loop writes the offsets of the regular sync, so that
 //! they are never ahead of the stored point. A failover runs between two of its steps.
 
+mod adopter;
 mod checkpoint;
 mod cycle;
 mod follower;
@@ -23,6 +24,8 @@ use tarn_mirror_model::task::Task;
 use tarn_wire::Str;
 use tokio::sync::mpsc;
 
+use self::adopter::Adopter;
+pub use self::adopter::LocalTransactions;
 use self::checkpoint::Checkpoints;
 use self::cycle::{Context, Shared};
 use self::status::SyncStatus;
@@ -35,6 +38,8 @@ pub struct ConsistentPoints {
     sync: Arc<GroupSync>,
     /// The stored points.
     pub checkpoints: Checkpoints,
+    /// Hands the source's transactions over after a failover.
+    pub adopter: Adopter,
     mirrors: Mutex<BTreeMap<Str, RunningLoop>>,
 }
 
@@ -60,6 +65,7 @@ impl MirrorLoop {
         let context = Context {
             round: &round,
             checkpoints: &self.points.checkpoints,
+            adopter: &self.points.adopter,
             groups: &self.groups,
             shared: &self.shared,
         };
@@ -72,8 +78,14 @@ impl MirrorLoop {
 }
 
 impl ConsistentPoints {
-    pub(crate) fn new(sync: Arc<GroupSync>, topics: RecordTopics) -> Arc<ConsistentPoints> {
+    pub(crate) fn new(
+        sync: Arc<GroupSync>,
+        topics: RecordTopics,
+        local: Option<Arc<dyn LocalTransactions>>,
+    ) -> Arc<ConsistentPoints> {
+        let broker = sync.broker.clone();
         Arc::new(ConsistentPoints {
+            adopter: Adopter { broker, local },
             sync,
             checkpoints: Checkpoints::new(topics),
             mirrors: Mutex::default(),
@@ -132,10 +144,12 @@ impl ConsistentPoints {
         self.shared(mirror)?.lock().status.clone()
     }
 
-    /// Warns of held groups, if this broker coordinates the mirror.
+    /// Warns of held groups, if this broker coordinates the mirror, and of prepared transactions.
     pub(crate) fn notices(&self, mirror: &str) -> Vec<Notice> {
         let now_ms = self.sync.broker.now_ms();
         let notices = self.status(mirror).map(|status| status.notices(now_ms));
-        notices.unwrap_or_default()
+        let mut notices = notices.unwrap_or_default();
+        notices.extend(status::prepared_notices(&self.sync.broker, mirror));
+        notices
     }
 }

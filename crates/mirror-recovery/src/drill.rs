@@ -22,6 +22,7 @@ use tarn_mirror_control::history::{Event, EventKind, History};
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_control::{durable, stop};
 use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::config::applications::OFFSET_GAP_MAX;
 use tarn_mirror_model::drill::{DrillAction, PARTITIONS_PER_DECISION};
 use tarn_mirror_model::task::{Task, blocking};
 use tarn_mirror_model::words;
@@ -254,12 +255,13 @@ async fn on_partition(
     };
     let partition = broker.replicas.partition_by_id(&target.original.id, index);
     let partition = partition.map_err(|e| failed(e.to_string()))?;
+    let config = MirrorConfig::of(&image, &request.mirror_name, &broker.settings);
     let done = match action {
         DrillAction::CloseSegments => {
             let closed = close_segment(partition.log(), TimeMs(tarn_types::now_ms())).await;
             closed.map(|()| DrillPartitionResult::default())
         }
-        DrillAction::ChooseEnds => choose_end(&partition),
+        DrillAction::ChooseEnds => choose_end(&partition, config.offset_gap(&image)),
         _ => {
             let options = SnapshotOptions {
                 topic: target.name.to_string(),
@@ -268,7 +270,6 @@ async fn on_partition(
                 last_epoch: LeaderEpoch(asked.last_epoch),
                 now_ms: request.time_ms,
             };
-            let config = MirrorConfig::of(&image, &request.mirror_name, &broker.settings);
             let source = config.source_cluster_id().unwrap_or_default();
             let reset = mirror_pid_reset(&source, request.time_ms);
             let reset = reset.map_err(|e| failed(e.to_string()))?;
@@ -276,6 +277,7 @@ async fn on_partition(
                 partition.log().clone(),
                 options,
                 drill::marker_epoch(asked)?,
+                asked.offset_gap.clamp(0, OFFSET_GAP_MAX),
                 reset,
             )
             .await
@@ -301,7 +303,10 @@ async fn close_segment(log: &Arc<PartitionLog>, now: TimeMs) -> Result<(), Strin
 }
 
 /// The log end, as for a failover. No replica has closed its segment above it.
-fn choose_end(partition: &Partition) -> Result<DrillPartitionResult, String> {
+fn choose_end(
+    partition: &Partition,
+    offset_gap: Option<i32>,
+) -> Result<DrillPartitionResult, String> {
     partition.check_leader().map_err(|e| e.to_string())?;
     let log = partition.log();
     let end_offset = log.log_end_offset();
@@ -312,6 +317,7 @@ fn choose_end(partition: &Partition) -> Result<DrillPartitionResult, String> {
     Ok(DrillPartitionResult {
         end_offset,
         last_epoch: last_epoch.0,
+        offset_gap: offset_gap.unwrap_or(0),
         replicas: NodeId::numbers(&partition.assignment().isr),
         ..Default::default()
     })
@@ -321,6 +327,7 @@ async fn snapshot(
     log: Arc<PartitionLog>,
     options: SnapshotOptions,
     epoch: LeaderEpoch,
+    offset_gap: i32,
     reset: Vec<u8>,
 ) -> Result<DrillPartitionResult, String> {
     let (began, end, now_ms) = (Instant::now(), options.end_offset, options.now_ms);
@@ -331,6 +338,9 @@ async fn snapshot(
         let append = |mut batch: Vec<u8>| {
             copy.append_as_leader(&mut batch, epoch, AppendOrigin::MirrorStop, now_ms)
         };
+        if offset_gap > 0 {
+            append(stop::gap_batch(offset_gap)?)?;
+        }
         for open in copy.open_transactions() {
             append(stop::abort_marker(&open, now_ms)?)?;
         }
@@ -350,7 +360,7 @@ async fn snapshot(
         end_offset: info.end_offset,
         linked_bytes: info.linked_bytes.cast_signed(),
         copied_bytes: info.copied_bytes.cast_signed(),
-        aborted_transactions: (info.end_offset - end - 1) as i32,
+        aborted_transactions: (info.end_offset - end - i64::from(offset_gap) - 1) as i32,
         ..Default::default()
     })
 }

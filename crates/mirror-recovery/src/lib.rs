@@ -37,6 +37,7 @@ use tarn_wire::messages::{
 use self::check::Checks;
 use self::configs::ConfigComparer;
 use self::consistent::ConsistentPoints;
+pub use self::consistent::LocalTransactions;
 pub use self::drill::Drills;
 pub use self::failback::Failbacks;
 pub use self::history::HistoryLog;
@@ -95,6 +96,7 @@ impl Recovery {
         events: &History,
         creator: TopicCreator,
         local_groups: Option<Arc<dyn LocalGroups>>,
+        local_transactions: Option<Arc<dyn LocalTransactions>>,
     ) -> Recovery {
         let Describer {
             broker,
@@ -109,7 +111,7 @@ impl Recovery {
         };
         let history = HistoryLog::start(topics.clone(), events.clone(), &data.threads());
         let groups = GroupSync::new(describer, events.clone(), local_groups);
-        let points = ConsistentPoints::new(groups.clone(), topics.clone());
+        let points = ConsistentPoints::new(groups.clone(), topics.clone(), local_transactions);
         let losses = Losses::start(
             describer.clone(),
             groups.clone(),

@@ -247,13 +247,14 @@ impl Losses {
         take_progress(self, partition);
         let last_mirror_offset = last_mirror_offset.unwrap_or(-1);
         let image = self.broker.image();
-        let commits = consistent::point(&image, partition.key()).map_or(0, |it| it.commits.len());
+        let point = consistent::point(&image, partition.key());
+        let kept = point.map_or(0, |it| it.commits.len() + it.prepared.len());
         let news = Known {
             change_offset,
             failed_over_at_ms: self.broker.now_ms(),
             last_mirror_offset,
             aborted_transactions: match log.log_end_offset() == last_mirror_offset {
-                true => log.open_transactions().len().saturating_sub(commits) as i32,
+                true => log.open_transactions().len().saturating_sub(kept) as i32,
                 // An earlier run may have aborted some.
                 false => -1,
             },

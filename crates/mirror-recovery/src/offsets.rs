@@ -47,7 +47,7 @@ use tarn_types::TopicIdPartition;
 use tarn_wire::messages::read_group_offsets_response::StoredGroup;
 use tarn_wire::{Str, Uuid};
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 
 pub(crate) use self::bounds::assumed_source_start;
 use self::coordinators::Coordinators;
@@ -87,6 +87,8 @@ pub(crate) struct MirrorGroups {
     truncations: Truncations,
     /// Offsets that were written between rounds, and are not counted yet.
     pub(crate) written_between_rounds: AtomicU64,
+    /// Offsets could not be written between rounds. Only the next round offers them again.
+    pub(crate) write_failed: Notify,
     final_sync: OnceLock<Task>,
 }
 

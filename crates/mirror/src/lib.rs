@@ -15,7 +15,7 @@ pub use tarn_mirror_control::revision;
 pub use tarn_mirror_model::state::MirrorState;
 pub use tarn_mirror_model::transition::RetryPolicy;
 pub use tarn_mirror_model::{config, drill, failback, findings, partition, promotion};
-pub use tarn_mirror_recovery::{GroupSyncStats, LocalGroups};
+pub use tarn_mirror_recovery::{GroupSyncStats, LocalGroups, LocalTransactions};
 pub use tarn_mirror_source::{FetchPlane, seam};
 
 /// Verification: results, continuous rounds and the offline comparison.

@@ -37,10 +37,10 @@ use tarn_mirror_control::store::StateStore;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::config::{BrokerSettings, DescribedKey, MirrorConfig};
 use tarn_mirror_model::task::{Task, Tasks};
-use tarn_mirror_recovery::LocalGroups;
 use tarn_mirror_recovery::Recovery;
 use tarn_mirror_recovery::check::LocalNode;
 use tarn_mirror_recovery::verify::Verification;
+use tarn_mirror_recovery::{LocalGroups, LocalTransactions};
 use tarn_mirror_source::seam::{DataPlane, FetchEvents};
 use tarn_mirror_source::throttles::ThrottleSettings;
 use tarn_replica::ReplicaManager;
@@ -90,6 +90,8 @@ pub struct Seams {
     pub clock: Option<Clock>,
     /// The group coordinator of this broker; `None` = group offsets are not synced.
     pub groups: Option<Arc<dyn LocalGroups>>,
+    /// The transaction coordinator of this broker; `None` = no transaction is adopted.
+    pub transactions: Option<Arc<dyn LocalTransactions>>,
     /// The disks, listeners and authorizer of this broker; `None` = checks find none.
     pub node: Option<Arc<dyn LocalNode>>,
 }
@@ -141,7 +143,8 @@ impl MirrorService {
             refresher: refresher.clone(),
         });
         bind(life.clone());
-        let recovery = Recovery::start(&describer, &history, creator, seams.groups);
+        let (groups, transactions) = (seams.groups, seams.transactions);
+        let recovery = Recovery::start(&describer, &history, creator, groups, transactions);
         if let Some(node) = seams.node {
             recovery.checks.set_node(node);
         }

@@ -102,6 +102,7 @@ mod tests {
             source_topic_id: Uuid::ZERO,
             stopped,
             change_offset,
+            offset_gap: 0,
         }
     }
 

@@ -14,6 +14,9 @@ use crate::disk;
 use crate::error::ReplicaError;
 use crate::partition::Partition;
 
+/// Fewer local batches than this, as from a monitoring producer, do not slow a catch-up.
+const PACING_BATCHES_PER_SECOND: u32 = 100;
+
 /// A verbatim append under way. Holds no lock; may live across awaits. Dropping it drops an
 /// unfinished batch.
 #[derive(Debug)]
@@ -50,6 +53,21 @@ impl Partition {
                 self.count_mirror_append(-1);
                 Err(error)
             }
+        }
+    }
+
+    /// Syncs an append of a backlog, one log at a time, if local producers share the disk.
+    /// Otherwise a catch-up fills the page cache, and their syncs queue behind its writeback.
+    pub async fn mirror_pace(&self, now: TimeMs) {
+        let log = self.log();
+        if log.dir_state().awaited_batches_per_second(now) < PACING_BATCHES_PER_SECOND {
+            return;
+        }
+        let _turn = self.shared().pacing_turn(log.dir_state().path()).await;
+        let end = std::iter::once((self, log.log_end_offset()));
+        if let Some(synced) = Partition::sync_together(end) {
+            // The next append reports a failure.
+            let _ = synced.await;
         }
     }
 

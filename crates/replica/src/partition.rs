@@ -619,7 +619,7 @@ impl Partition {
                 let checked = self.check_produced(batches, now_ms, PRODUCED_BYTES_MAX, pace)?;
                 return self.append_produced(batches, &checked, now_ms);
             }
-            AppendOrigin::MirrorStop if !only_control_batches(batches) => {
+            AppendOrigin::MirrorStop if !only_markers(batches) => {
                 return Err(ReplicaError::NotAMarker {
                     topic: self.topic.clone(),
                     partition: self.index,
@@ -770,11 +770,11 @@ impl std::fmt::Debug for Partition {
 }
 
 /// Whether every batch is a control batch (and there is at least one).
-fn only_control_batches(bytes: &[u8]) -> bool {
+fn only_markers(bytes: &[u8]) -> bool {
     let mut any = false;
     for batch in batches(bytes) {
         match batch {
-            Ok(batch) if batch.header.is_control() => any = true,
+            Ok(batch) if !batch.header.has_data() => any = true,
             _ => return false,
         }
     }

@@ -355,6 +355,7 @@ mod tests {
             source_topic_id: tarn_wire::Uuid::ZERO,
             stopped: false,
             change_offset: 1,
+            offset_gap: 0,
         };
         let on_broker = BrokerValues::from([(Str::from(LOCAL_RETENTION), Str::from("true"))]);
         let local = |records: &[Record], broker: &BrokerValues| {

@@ -26,6 +26,7 @@ use crate::node::Node;
 use crate::server::settings;
 use crate::storage::Identity;
 
+mod adoption;
 mod group_offsets;
 mod internal_topics;
 mod local_node;

@@ -3,7 +3,8 @@
 //!
 //! `state` is the pure state machine of one transactional id. `shard` binds it to the coordinator
 //! runtime, and `markers` finishes the transactions that it has decided. `verify` and
-//! `write_markers` are the side of a partition leader.
+//! `write_markers` are the side of a partition leader. `adopt` takes over the transactions of a
+//! mirror's source at a failover.
 //!
 //! Invariants (docs/invariants.md):
 //! * T-1 a decision is replicated before a client or a partition learns of it, and never changes.
@@ -13,6 +14,7 @@
 //!   marker.
 
 mod admin;
+mod adopt;
 mod config;
 mod coordinator;
 mod markers;

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use tarn_coordinator::CoordinatorError;
 use tarn_metadata::Image;
-use tarn_replica::Marker;
 use tarn_types::{NodeId, TopicPartition};
 use tarn_wire::ErrorCode;
 use tarn_wire::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
@@ -18,6 +17,7 @@ use crate::coordinator::TransactionCoordinator;
 use crate::producer_api::is_mirroring;
 use crate::records::{BUMPING_VERSION, by_topic};
 use crate::shard::{Prepared, TransactionShard};
+use crate::write_markers::EPOCH_OF_SOURCE;
 
 const WRITE_MARKERS_VERSION: i16 = 2;
 /// From this attempt on, failures are logged at each power of two.
@@ -41,7 +41,8 @@ fn is_settled(code: ErrorCode, topic: &str, image: &Image) -> bool {
     }
 }
 
-fn request(marker: Marker, partitions: &BTreeSet<TopicPartition>) -> WriteTxnMarkersRequest {
+fn request(prepared: &Prepared, partitions: &BTreeSet<TopicPartition>) -> WriteTxnMarkersRequest {
+    let marker = prepared.marker;
     let topics = by_topic(partitions).map(|(name, partition_indexes)| WritableTxnMarkerTopic {
         name,
         partition_indexes,
@@ -53,7 +54,10 @@ fn request(marker: Marker, partitions: &BTreeSet<TopicPartition>) -> WriteTxnMar
             producer_epoch: marker.producer.epoch,
             transaction_result: marker.committed,
             topics: topics.collect(),
-            coordinator_epoch: marker.coordinator_epoch,
+            coordinator_epoch: match prepared.is_adopted {
+                true => EPOCH_OF_SOURCE,
+                false => marker.coordinator_epoch,
+            },
             transaction_version: if marker.bumps_epoch {
                 BUMPING_VERSION
             } else {
@@ -82,7 +86,7 @@ impl TransactionCoordinator {
         prepared.shard_lost.run_until_cancelled(work).await;
     }
 
-    async fn deliver_all(self: &Arc<Self>, prepared: &Arc<Prepared>) {
+    pub(crate) async fn deliver_all(self: &Arc<Self>, prepared: &Arc<Prepared>) {
         let mut deliveries = JoinSet::new();
         let (mut due, mut attempt) = (BTreeSet::from_iter(prepared.partitions.clone()), 0);
         loop {
@@ -122,7 +126,7 @@ impl TransactionCoordinator {
         let Delivery {
             leader, attempt, ..
         } = delivery;
-        let request = request(prepared.marker, &delivery.partitions);
+        let request = request(&prepared, &delivery.partitions);
         let response: Result<WriteTxnMarkersResponse, _> =
             match leader == self.parts.replicas.node_id() {
                 true => Ok(self.write_markers(&request).await),

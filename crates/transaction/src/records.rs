@@ -72,6 +72,10 @@ fn to_value(it: &Transaction) -> TransactionLogValue {
         transaction_start_timestamp_ms: it.started_ms,
         client_transaction_version: if it.bumped { BUMPING_VERSION.into() } else { 0 },
         metadata_offset: it.metadata_offset,
+        is_adopted: it.is_adopted,
+        adopted_at_offset: it.adopted_at,
+        adopted_producer_id: it.adopted_commit.map_or(-1, |adopted| adopted.id),
+        adopted_producer_epoch: it.adopted_commit.map_or(-1, |adopted| adopted.epoch),
         ..Default::default()
     }
 }
@@ -127,6 +131,12 @@ fn parse_value(value: Bytes) -> Result<Transaction, ReplayError> {
         started_ms: value.transaction_start_timestamp_ms,
         updated_ms: value.transaction_last_update_timestamp_ms,
         metadata_offset: value.metadata_offset,
+        is_adopted: value.is_adopted,
+        adopted_at: value.adopted_at_offset,
+        adopted_commit: known(value.adopted_producer_id).map(|id| Producer {
+            id,
+            epoch: value.adopted_producer_epoch,
+        }),
     })
 }
 

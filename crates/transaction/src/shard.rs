@@ -55,6 +55,8 @@ pub(crate) struct Prepared {
     pub(crate) id: Str,
     pub(crate) state_partition: i32,
     pub(crate) marker: Marker,
+    /// The partitions have seen the coordinator epochs of a mirror's source.
+    pub(crate) is_adopted: bool,
     pub(crate) partitions: Vec<TopicPartition>,
     /// Cancelled when the shard is dropped. The next shard hands the transaction out again.
     pub(crate) shard_lost: CancellationToken,
@@ -162,6 +164,7 @@ impl TransactionShard {
                 coordinator_epoch: self.epoch.0,
                 bumps_epoch: transaction.bumped,
             },
+            is_adopted: transaction.is_adopted,
             partitions: transaction.partitions.iter().cloned().collect(),
             shard_lost: self.lost.clone(),
         })

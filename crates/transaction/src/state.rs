@@ -88,6 +88,12 @@ pub(crate) struct Transaction {
     pub(crate) updated_ms: i64,
     /// The metadata offset at which the transaction began.
     pub(crate) metadata_offset: i64,
+    /// `producer` is that of a mirror's source. It can end its transaction, but cannot write.
+    pub(crate) is_adopted: bool,
+    /// A producer of a mirror's source that has committed. It may repeat that at any time.
+    pub(crate) adopted_commit: Option<Producer>,
+    /// The metadata offset of the latest failover whose open transaction was adopted, or -1.
+    pub(crate) adopted_at: i64,
 }
 
 /// What a decision needs besides the request.
@@ -158,7 +164,8 @@ pub(crate) fn init(
         None => context.fresh_producer()?,
         Some(stored) => {
             let is_retry = expected.is_some() && expected == stored.previous;
-            if expected.is_some_and(|it| !is_retry && !stored.is_held_by(it)) {
+            let may_replace = is_retry || stored.is_adopted;
+            if expected.is_some_and(|it| !may_replace && !stored.is_held_by(it)) {
                 return Err(ErrorCode::PRODUCER_FENCED.into());
             }
             if stored.state.is_prepared() {
@@ -175,6 +182,11 @@ pub(crate) fn init(
                 });
             }
             match stored.producer.epoch.saturating_add(i16::from(!is_retry)) {
+                // Flink takes epoch 0 for an unused id, and stops looking for open transactions.
+                _ if stored.is_adopted => Producer {
+                    epoch: 1,
+                    ..context.fresh_producer()?
+                },
                 i16::MAX => context.fresh_producer()?,
                 epoch => Producer {
                     epoch,
@@ -184,20 +196,32 @@ pub(crate) fn init(
         }
     };
     Step::store(Transaction {
-        producer,
         previous: expected,
-        next_id: None,
-        state: State::Empty,
-        bumped: false,
-        timeout_ms,
-        partitions: BTreeSet::new(),
-        started_ms: -1,
-        updated_ms: context.now_ms,
-        metadata_offset: -1,
+        adopted_commit: stored.and_then(|it| it.adopted_commit),
+        adopted_at: stored.map_or(-1, |it| it.adopted_at),
+        ..Transaction::empty(producer, timeout_ms, context.now_ms)
     })
 }
 
 impl Transaction {
+    pub(crate) fn empty(producer: Producer, timeout_ms: i32, now_ms: i64) -> Transaction {
+        Transaction {
+            producer,
+            previous: None,
+            next_id: None,
+            state: State::Empty,
+            bumped: false,
+            timeout_ms,
+            partitions: BTreeSet::new(),
+            started_ms: -1,
+            updated_ms: now_ms,
+            metadata_offset: -1,
+            is_adopted: false,
+            adopted_commit: None,
+            adopted_at: -1,
+        }
+    }
+
     /// The id and epoch of the next transaction.
     fn successor(&self) -> Producer {
         self.next_id
@@ -210,7 +234,10 @@ impl Transaction {
 
     /// Whether `producer` may write now.
     pub(crate) fn check_writer(&self, producer: Producer) -> Result<(), ErrorCode> {
-        if !self.is_held_by(producer) {
+        if self.is_adopted {
+            // Flink would skip a transaction that is rejected with any other code.
+            Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING)
+        } else if !self.is_held_by(producer) {
             Err(match producer.id == self.producer.id {
                 true => ErrorCode::PRODUCER_FENCED,
                 false => ErrorCode::INVALID_PRODUCER_ID_MAPPING,
@@ -254,6 +281,9 @@ impl Transaction {
         protocol: Protocol,
         context: Context,
     ) -> Decision {
+        if self.is_adopted || self.adopted_commit == Some(producer) {
+            return self.end_adopted(producer, commit, protocol, context.now_ms);
+        }
         let is_retry = self.state.outcome().is_some()
             && match protocol {
                 Protocol::V1 => self.is_held_by(producer),
@@ -277,6 +307,33 @@ impl Transaction {
             next.next_id = Some(context.fresh_producer()?.id);
         }
         Step::store(next)
+    }
+
+    /// EndTxn of a producer of a mirror's source.
+    fn end_adopted(
+        &self,
+        producer: Producer,
+        commit: bool,
+        protocol: Protocol,
+        now_ms: i64,
+    ) -> Decision {
+        let is_open = self.is_adopted && self.state == State::Ongoing && self.producer == producer;
+        let is_repeated = commit && self.adopted_commit == Some(producer);
+        if !is_open && !is_repeated {
+            return Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING.into());
+        }
+        let bump = protocol == Protocol::V2;
+        let ended = || Transaction {
+            adopted_commit: commit.then_some(producer).or(self.adopted_commit),
+            ..self.prepared(commit, bump, now_ms)
+        };
+        Ok(Step {
+            next: is_open.then(ended),
+            answer: Ok(Producer {
+                epoch: producer.epoch.saturating_add(i16::from(bump)),
+                ..producer
+            }),
+        })
     }
 
     fn end_again(&self, commit: bool, protocol: Protocol, context: Context) -> Decision {

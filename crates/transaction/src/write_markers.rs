@@ -21,6 +21,10 @@ use crate::records::BUMPING_VERSION;
 /// connection that all its markers share.
 const REPLICATION_WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// As the coordinator epoch of a marker, it stands for the one that the partition has last seen for
+/// the producer. The epochs of this cluster do not compare with those of a mirror's source.
+pub(crate) const EPOCH_OF_SOURCE: i32 = i32::MIN;
+
 type Replicated = BoxFuture<'static, Result<(), ErrorCode>>;
 
 /// The response with these codes, in the order of the request's partitions.
@@ -94,7 +98,7 @@ impl TransactionCoordinator {
         &self,
         topic: &str,
         index: i32,
-        marker: Marker,
+        mut marker: Marker,
     ) -> Result<Option<Replicated>, ErrorCode> {
         if marker.producer.id < 0 || marker.producer.epoch < 0 {
             return Err(ErrorCode::INVALID_REQUEST);
@@ -122,6 +126,11 @@ impl TransactionCoordinator {
         }
         if topics::is_internal(topic) {
             return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
+        }
+        if marker.coordinator_epoch == EPOCH_OF_SOURCE {
+            let mut producers = partition.log().active_producers().into_iter();
+            let known = producers.find(|it| it.producer_id == marker.producer.id);
+            marker.coordinator_epoch = known.map_or(0, |it| it.coordinator_epoch.max(0));
         }
         let is_failing_over = || {
             partition

@@ -48,5 +48,6 @@ outcomes! {
     ConsistentMirrorFailoverResponse
     ExchangeMirrorCheckpointResponse
     CheckMirrorResponse
+    AdoptTransactionsResponse
     FailbackMirrorTopicsResponse
 }

@@ -6,12 +6,11 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use serde_json::{Value, json};
 use tarn_tests::driver::{Cluster, driver};
 use tarn_tests::librdkafka::read_partition;
-use tarn_tests::{process, tools, wait};
+use tarn_tests::{http, tools, wait};
 
 use super::librdkafka::{Forwarder, Writer};
 use super::{LIMIT, PARTITIONS};
@@ -51,11 +50,11 @@ impl Application {
         }))
     }
 
-    fn input(&self) -> String {
+    pub(super) fn input(&self) -> String {
         format!("{}-in", self.name)
     }
 
-    fn output(&self) -> String {
+    pub(super) fn output(&self) -> String {
         format!("{}-out", self.name)
     }
 
@@ -133,23 +132,21 @@ impl Application {
             ),
             _ => return,
         };
-        let url = format!("http://127.0.0.1:{port}/connectors/{}/config", self.name);
+        let path = format!("/connectors/{}/config", self.name);
         wait::until(LIMIT, "the worker creates the connector", || {
-            let mut curl = Command::new("curl");
-            curl.args([
-                "-fsS",
-                "--noproxy",
-                "*",
-                "--retry",
-                "9",
-                "--retry-delay",
-                "1",
-            ])
-            .args(["--retry-connrefused", "-H", "Content-Type:application/json"])
-            .args(["-X", "PUT", "-d", &config.to_string(), &url]);
-            let output = process::run(curl, LIMIT).unwrap();
-            (output.code == 0).then_some(()).ok_or(output.stderr)
+            http::call_json(port, "PUT", &path, &config)
         });
+    }
+
+    /// Appends inputs to the file of a source connector.
+    pub(super) fn append_lines(&self, dir: &Path, inputs: Range<usize>) {
+        let lines = String::from_iter(inputs.map(|n| n.to_string() + "\n"));
+        let mut options = File::options();
+        let file = options
+            .create(true)
+            .append(true)
+            .open(dir.join(self.input()));
+        file.unwrap().write_all(lines.as_bytes()).unwrap();
     }
 
     fn offset(&self, offsets: &Value, partition: usize) -> Option<usize> {
@@ -168,7 +165,7 @@ impl Application {
     }
 
     /// The output, partition by partition.
-    fn result(&self, bootstrap: &str, dir: &Path) -> Result<Vec<String>, String> {
+    pub(super) fn result(&self, bootstrap: &str, dir: &Path) -> Result<Vec<String>, String> {
         if let Kind::Sink(_) = self.kind {
             let text = fs::read_to_string(dir.join(self.output())).map_err(|it| it.to_string())?;
             return Ok(text.lines().map(str::to_owned).collect());
@@ -249,12 +246,7 @@ impl Inputs {
             let (name, partitions) = (application.input(), application.partitions());
             let records = inputs.clone().map(|n| (n % partitions, n.to_string()));
             match application.kind {
-                Kind::Source(..) => {
-                    let lines: String = records.map(|(_, value)| value + "\n").collect();
-                    let mut options = File::options();
-                    let file = options.create(true).append(true).open(self.dir.join(name));
-                    file.unwrap().write_all(lines.as_bytes()).unwrap();
-                }
+                Kind::Source(..) => application.append_lines(&self.dir, inputs.clone()),
                 Kind::Librdkafka(_) | Kind::Copier => {
                     for (partition, value) in records {
                         self.librdkafka.send(&name, partition as i32, &value);

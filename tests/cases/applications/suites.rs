@@ -74,11 +74,16 @@ fn streams_program(class: &str, arguments: &[&str], dir: &Path, log: &str) -> Pr
     Process::spawn(log, command, &dir.join(log)).unwrap()
 }
 
-fn create_topics(cluster: &Cluster, topics: &str) {
+/// Fetches jars that are not among the defaults.
+pub(super) fn fetch_jars(name: &str) {
     let fetch = Path::new(env!("CARGO_MANIFEST_DIR")).join("../bin/fetch-kafka.sh");
     let mut fetch = Command::new(fetch);
-    fetch.arg(format!("streams-tests-{KAFKA_CURRENT}"));
+    fetch.arg(name);
     assert_eq!(process::run(fetch, SUITE_LIMIT).unwrap().code, 0);
+}
+
+fn create_topics(cluster: &Cluster, topics: &str) {
+    fetch_jars(&format!("streams-tests-{KAFKA_CURRENT}"));
     for topic in topics.split(' ') {
         cluster.create_topic(topic, 3, json!({"retention.ms": "-1"}));
     }

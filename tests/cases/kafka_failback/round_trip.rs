@@ -42,10 +42,12 @@ fn write_every_kind(tarn: &Cluster, topic: &str) {
         tarn.call("txn_commit", json!({"name": name}));
         tarn.call("producer_close", json!({"name": name}));
     }
-    tarn.call("create_partitions", json!({"topic": topic, "count": 3}));
-    // The failback merges the new partition's two batches, which keep their offsets on Kafka.
+    tarn.call("create_partitions", json!({"topic": topic, "count": 4}));
+    // The failback merges each new partition's two batches, which keep their offsets on Kafka.
     for _ in 0..2 {
         tarn.produce_many(topic, 3, 150, 100, json!({}));
+        let record = json!([{"value": "no producer id", "partition": 3}]);
+        tarn.produce(topic, record, json!({"enable.idempotence": "false"}));
     }
 }
 
@@ -92,7 +94,7 @@ fn round_trip(kafka: &Kafka) {
     let report = failback(&tarn, "--all");
     assert_eq!([&report["verified"], &report["resumed"]], [true, false]);
     let assert_copied = || {
-        for (partition, start, copy_start) in [(0, 13, 19), (1, 10, 10), (2, 0, 0)] {
+        for (partition, start, copy_start) in [(0, 13, 19), (1, 10, 10), (2, 0, 0), (3, 0, 0)] {
             let here = read(&dr, &topic, partition, true);
             let there = read(&target, &topic, partition, false);
             assert_same_content(&content(&there, copy_start), &content(&here, start), &topic);
@@ -136,8 +138,8 @@ fn resume_with_applications_on_kafka(kafka: &Kafka, tarn: &Tarn, topic: &str, gr
     target.call("producer_close", json!({"name": running}));
     assert_eq!(committed(&target, group, (topic, 0)), 100);
     assert!(!has_consent(tarn));
-    tarn.await_caught_up(&target, topic, 3, SOON);
-    (0..3).for_each(|partition| assert_same_bytes(kafka, tarn, topic, partition));
+    tarn.await_caught_up(&target, topic, 4, SOON);
+    (0..4).for_each(|partition| assert_same_bytes(kafka, tarn, topic, partition));
     assert_eq!(committed(&tarn.cluster(), CHECKPOINTS, (topic, 0)), -1);
     let again = failback(tarn, "--all --resume-mirroring");
     assert_eq!(

@@ -15,6 +15,10 @@ use super::plan::{Step, Trip};
 use super::scene::Scene;
 use super::snapshot::{Partition, Snapshot, now_ms};
 use super::standby::{Outcome, PROBE_PAUSE};
+use crate::transactions::protocol::Raw;
+
+/// Without KIP-890.
+const END_TXN_VERSION: i16 = 3;
 
 /// Both clusters, before anything is written on Tarn.
 pub(super) struct Failover {
@@ -48,12 +52,38 @@ pub(super) fn prepare(scene: &mut Scene<'_>, trip: &Trip) -> bool {
     is_ready
 }
 
+/// Commits the checkpoint of a two-phase sink on Kafka, and waits until the mirror knows of it.
+fn checkpoint(scene: &mut Scene<'_>) -> Raw {
+    let (topic, number) = (
+        scene.names.topic(Topic::Archive),
+        scene.workload.next_number(),
+    );
+    let id = format!("{}sink-0-{number}", scene.names.prefix);
+    let sink = Raw::begin(scene.kafka.port, &id, &topic, &number.to_string());
+    assert_eq!(sink.commit_at(scene.kafka.port, END_TXN_VERSION), 0);
+    scene.standby.await_copy(&scene.kafka, &scene.tarn);
+    let line = format!(
+        "failover {} {topic} --dry-run",
+        scene.standby.mirror_of(&topic)
+    );
+    wait::until(LIMIT, "the commit is matched", || {
+        let point = scene.standby.run(&line).report["consistency"].take();
+        let is_matched =
+            point["unmatchedCommits"] == 0 && point["adoptedCommits"].as_i64() > Some(0);
+        is_matched.then_some(()).ok_or(point.to_string())
+    });
+    sink
+}
+
 pub(super) fn run(scene: &mut Scene<'_>, trip: &Trip, is_ready: bool) -> Failover {
+    let sink = checkpoint(scene);
     let kafka = lose_kafka(scene, trip);
     let needs_point = is_ready && !changes_topics(trip) && !scene.plan.setup.splits_bank();
     let (mut reports, mut is_consistent) = (Vec::new(), trip.is_consistent);
     for mirror in scene.standby.mirrors.clone() {
-        let consistent = trip.is_consistent.then(|| fail_over(scene, mirror, true));
+        let consistent = trip
+            .is_consistent
+            .then(|| fail_over(scene, mirror, trip, true));
         reports.push(match consistent {
             Some(Ok(report)) => report,
             rejected => {
@@ -63,7 +93,7 @@ pub(super) fn run(scene: &mut Scene<'_>, trip: &Trip, is_ready: bool) -> Failove
                         .violate(Claim::Ready, format!("{mirror} has no point: {reason}"));
                 }
                 is_consistent = false;
-                let plain = fail_over(scene, mirror, false);
+                let plain = fail_over(scene, mirror, trip, false);
                 plain.unwrap_or_else(|reason| panic!("the failover is rejected: {reason}"))
             }
         });
@@ -74,6 +104,10 @@ pub(super) fn run(scene: &mut Scene<'_>, trip: &Trip, is_ready: bool) -> Failove
     };
     for report in &reports {
         judge_loss(scene, &failover, report);
+    }
+    if is_ready && let Err(code) = sink.await_commit_at(scene.tarn.port) {
+        let detail = format!("the commit of a restored checkpoint gets error {code}");
+        scene.claims.violate(Claim::Ready, detail);
     }
     scene.workload.run(&scene.tarn, &trip.on_tarn);
     scene.workload.run_applications(&scene.tarn);
@@ -133,9 +167,17 @@ fn partition_of(row: &Value) -> Partition {
 }
 
 /// Returns the report, or the reason for a rejection.
-fn fail_over(scene: &mut Scene<'_>, mirror: &str, is_consistent: bool) -> Result<Value, String> {
+fn fail_over(
+    scene: &mut Scene<'_>,
+    mirror: &str,
+    trip: &Trip,
+    is_consistent: bool,
+) -> Result<Value, String> {
     let flag = if is_consistent { "--consistent" } else { "" };
-    let line = format!("failover {mirror} --all {flag}");
+    let line = format!(
+        "failover {mirror} --all {flag} --offset-gap {}",
+        trip.offset_gap
+    );
     // Tarn may still be processing the last responses of Kafka.
     let mut last = None;
     let preview = wait::until(LIMIT, "two dry runs agree", || {

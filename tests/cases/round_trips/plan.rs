@@ -91,6 +91,7 @@ pub(super) struct Trip {
     pub(super) trouble: Option<Trouble>,
     /// Whether mirroring resumes with the failback, or once the applications are back on Kafka.
     pub(super) resumes_at_once: bool,
+    pub(super) offset_gap: i32,
 }
 
 /// The state of Kafka after the outage.
@@ -137,7 +138,10 @@ impl Plan {
         Plan {
             seed,
             setup: Setup::draw(random),
-            trips: Vec::from_iter((0..trips.min(TRIPS_PER_SEED)).map(|_| Trip::draw(random))),
+            trips: Vec::from_iter((0..trips.min(TRIPS_PER_SEED)).map(|index| Trip {
+                offset_gap: [0, 1_000_000, 3][(seed as usize + index) % 3],
+                ..Trip::draw(random)
+            })),
         }
     }
 }
@@ -226,6 +230,7 @@ impl Trip {
             },
             trouble: one_in(random, 2).then(|| random.pick(troubles)),
             resumes_at_once: !one_in(random, 3),
+            offset_gap: 0,
         }
     }
 }

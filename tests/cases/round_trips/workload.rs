@@ -178,7 +178,7 @@ impl Workload {
         }
     }
 
-    fn next_number(&mut self) -> i64 {
+    pub(super) fn next_number(&mut self) -> i64 {
         self.last_number += 1;
         self.last_number
     }

@@ -1,5 +1,7 @@
 //! Late, repeated and misplaced requests. The same script runs against Kafka and Tarn.
 
+use std::time::Instant;
+
 use serde_json::{Value, json};
 use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::{self, RawClient, Writer};
@@ -28,7 +30,7 @@ fn error(answer: &Value) -> i64 {
 
 /// A producer made of single requests. It writes to partition 0 of its topic.
 #[derive(Clone)]
-pub(super) struct Raw {
+pub(crate) struct Raw {
     port: u16,
     id: String,
     topic: String,
@@ -56,6 +58,30 @@ impl Raw {
         let request = json!({"TransactionalId": raw.id, "TransactionTimeoutMs": 600_000});
         raw.adopt(&raw.call("InitProducerId", 4, request));
         raw
+    }
+
+    /// Initializes an id, and writes one record in its first transaction.
+    pub(crate) fn begin(port: u16, id: &str, topic: &str, value: &str) -> Raw {
+        let raw = Raw::init(port, id, topic);
+        assert_eq!([raw.add(), raw.produce(11, 0, value)], [0, 0]);
+        raw
+    }
+
+    /// Commits at the cluster with this port, as a job that is restored from a checkpoint does.
+    pub(crate) fn commit_at(&self, port: u16, version: i16) -> i64 {
+        let mut restored = self.clone();
+        restored.move_to(port);
+        restored.end(version, true)
+    }
+
+    /// The same until it succeeds, as a job that restarts does. Fails with the last error code.
+    pub(crate) fn await_commit_at(&self, port: u16) -> Result<(), i64> {
+        let deadline = Instant::now() + SOON;
+        wait::until(2 * SOON, "the commit", || match self.commit_at(port, 3) {
+            0 => Ok(Ok(())),
+            code if Instant::now() > deadline => Ok(Err(code)),
+            code => Err(code.to_string()),
+        })
     }
 
     /// Continues at another cluster.

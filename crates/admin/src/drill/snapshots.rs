@@ -40,6 +40,7 @@ impl Drill<'_> {
             end_offset: it.end_offset,
             last_epoch: it.last_epoch,
             replicas: it.replicas,
+            offset_gap: it.offset_gap,
             ..Default::default()
         });
         partitions = chosen.collect();

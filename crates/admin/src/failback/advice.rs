@@ -10,7 +10,9 @@ use super::report::{FailbackReport, GroupOutcome, GroupTranslation, PartitionFai
 pub const STORED_OFFSETS: &str = "\
 Kafka's offsets differ from Tarn's. Before an application that ran on Tarn starts on Kafka,
 delete its Kafka Streams state directory, on every instance, and any offsets that it stores
-outside Kafka. Group configs, quotas and users were not compared.";
+outside Kafka. Flink and Spark checkpoints that were taken on Tarn are not valid on Kafka: start
+those jobs without the state of their Kafka sources and sinks, from the offsets of their groups.
+Group configs, quotas and users were not compared.";
 
 impl FailbackReport {
     /// The sum of a figure over all partitions.

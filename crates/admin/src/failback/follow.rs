@@ -114,7 +114,7 @@ impl Follow<'_> {
     async fn set_ends(&self, keys: &[Key], ends: &[i64]) -> u64 {
         let remaining = self.lanes.map(|it| {
             it.end = keys.binary_search(&it.key).map_or(it.end, |at| ends[at]);
-            u64::try_from(it.end - it.state.next.offset).unwrap_or(0)
+            it.used_offsets(it.state.next.offset..it.end).unsigned_abs()
         });
         remaining.await.into_values().sum()
     }

@@ -244,7 +244,8 @@ impl Lane {
     fn sum_of_offsets(&self, indexes: &[usize]) -> u64 {
         let offsets = indexes
             .iter()
-            .map(|it| self.partitions[*it].state.next.offset);
+            .map(|it| &self.partitions[*it])
+            .map(|it| it.used_offsets(0..it.state.next.offset));
         offsets.fold(0, u64::wrapping_add_signed)
     }
 
@@ -293,12 +294,13 @@ impl Lane {
             max_bytes: self.partitions[*index].rules.fetch_bytes(),
         }));
         let mut work = Vec::new();
-        for (at, fetched) in self.tarn.fetch(&reads).await? {
+        for (at, mut fetched) in self.tarn.fetch(&reads).await? {
             let (index, from) = (behind[at], reads[at].offset);
             let partition = &mut self.partitions[index];
+            partition.hide_mirrored(&mut fetched.batches);
             let end = match (fetched.deleted_to, fetched.batches.last()) {
                 (Some(offset), _) => {
-                    partition.state.expired += offset - from;
+                    partition.state.expired += partition.used_offsets(from..offset);
                     partition.state.next.offset = offset;
                     partition.state.next.epoch = -1;
                     partition.state.next

@@ -30,6 +30,11 @@ pub(super) struct Partition {
     pub(super) other_writer: Option<OtherWriter>,
     /// The markers with which the failover aborted transactions, as far as they are known.
     pub(super) abort_markers: i64,
+    /// The offsets that the failover skipped.
+    pub(super) gap: Range<i64>,
+    /// The producer ID and the first offset of the transactions that the failover left open, and
+    /// that Kafka has aborted. If Tarn has committed them, their records are copied too.
+    pub(super) adopted: Vec<(i64, i64)>,
     /// Until then, Tarn removes no tombstone that has to be copied.
     pub(super) tombstones_held_until_ms: i64,
     /// How far the copy was when this run last compared the tables.
@@ -39,6 +44,22 @@ pub(super) struct Partition {
 impl Partition {
     pub(super) fn is_behind(&self) -> bool {
         self.state.next.offset < self.end
+    }
+
+    /// The number of offsets in `range` that the failover did not skip.
+    pub(super) fn used_offsets(&self, range: Range<i64>) -> i64 {
+        let skipped = range.end.min(self.gap.end) - range.start.max(self.gap.start);
+        (range.end - range.start - skipped.max(0)).max(0)
+    }
+
+    /// Hides the batches from before the start of the copy, except those of adopted transactions.
+    pub(super) fn hide_mirrored(&self, batches: &mut [Batch]) {
+        for batch in batches {
+            let header = &batch.header;
+            let is_it = |it: &(i64, i64)| it.0 == header.producer_id && it.1 <= header.base_offset;
+            batch.is_visible &=
+                header.next_offset() > self.state.start || self.adopted.iter().any(is_it);
+        }
     }
 
     pub(super) fn unreadable(&self, error: RecordsError) -> AdminError {
@@ -159,7 +180,8 @@ impl Partition {
         let (mut digest, mut count) = (Digest::new(&self.rules), 0);
         let mut offset = self.state.next.offset;
         loop {
-            let batches = tarn.read(&self.key, offset, SCAN_BYTES).await?.batches;
+            let mut batches = tarn.read(&self.key, offset, SCAN_BYTES).await?.batches;
+            self.hide_mirrored(&mut batches);
             for batch in batches.iter().filter(|it| it.is_visible) {
                 for record in batch.records().map_err(|e| self.unreadable(e))? {
                     let record = record.map_err(|e| self.unreadable(e))?;
@@ -220,7 +242,8 @@ impl Partition {
         let mut offset = self.state.start;
         loop {
             let fetched = tarn.read(&self.key, offset, SCAN_BYTES).await?;
-            let after_markers = self.state.start + self.abort_markers;
+            let skipped = self.gap.end - self.gap.start;
+            let after_markers = self.state.start + skipped + self.abort_markers;
             if fetched.deleted_to.is_some() {
                 return Ok(offset.max(after_markers));
             }
@@ -229,7 +252,8 @@ impl Partition {
             }
             for batch in &fetched.batches {
                 let header = &batch.header;
-                let is_emptied = header.record_count == 0 && !header.is_control();
+                let is_gap = self.gap.contains(&header.base_offset);
+                let is_emptied = header.record_count == 0 && !header.is_control() && !is_gap;
                 if header.base_offset > offset || is_emptied {
                     return Ok(offset.max(after_markers));
                 }
@@ -297,9 +321,9 @@ impl Partition {
                 offset if self.rules.is_compacted && (unread > 0 || offset < log_start) => {
                     (state.records - total).max(0)
                 }
-                offset => (log_start - offset).max(0),
+                offset => self.used_offsets(offset..log_start),
             };
-            let at_most = (unread + removed).min((end - offset).max(0));
+            let at_most = (unread + removed).min(self.used_offsets(*offset..end));
             let (translated, is_exact) = state.translate(at_most.unsigned_abs());
             let is_count_exact = at_most == unread || unread >= state.records;
             (translated, is_exact && is_count_exact)

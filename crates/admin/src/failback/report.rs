@@ -139,6 +139,8 @@ pub struct PartitionFailback {
     pub reconciled_keys: i64,
     /// Copied records that Kafka has twice.
     pub duplicate_records: i64,
+    #[serde(skip)]
+    remaining: i64,
 }
 
 impl PartitionFailback {
@@ -160,12 +162,14 @@ impl PartitionFailback {
             differing_keys: state.differing_keys,
             reconciled_keys: state.reconciled_keys,
             duplicate_records: state.duplicates,
+            remaining: partition.used_offsets(state.next.offset..partition.end),
         }
     }
 
-    /// The offsets that remain to be copied, including markers and aborted records.
+    /// The offsets that remain to be copied, including markers and aborted records, but not an
+    /// offset gap.
     pub fn remaining(&self) -> i64 {
-        self.end_offset - self.next_offset
+        self.remaining
     }
 }
 

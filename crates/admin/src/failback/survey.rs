@@ -30,6 +30,8 @@ pub(super) struct Failover {
     /// The last leader epoch that was mirrored, or -1.
     epoch: i32,
     aborted_transactions: i64,
+    prepared_transactions: i32,
+    offset_gap: i32,
 }
 
 impl Failover {
@@ -39,6 +41,8 @@ impl Failover {
         at_ms: 0,
         epoch: -1,
         aborted_transactions: 0,
+        prepared_transactions: 0,
+        offset_gap: 0,
     };
 }
 
@@ -68,6 +72,8 @@ pub(super) async fn failovers(admin: &Admin, mirror: &str, topics: &[String]) ->
                 at_ms,
                 epoch: row.last_mirror_epoch,
                 aborted_transactions: loss.open_transactions.unwrap_or(0),
+                prepared_transactions: loss.prepared_transactions,
+                offset_gap: loss.offset_gap,
             };
             failovers.insert(key, failover);
         }
@@ -111,6 +117,8 @@ pub(super) async fn partitions(
             end,
             other_writer: None,
             abort_markers,
+            gap: (failover.offset).map_or(0..0, |from| from..from + i64::from(failover.offset_gap)),
+            adopted: Vec::new(),
             tombstones_held_until_ms: failover.at_ms.saturating_add(hold_ms),
             compared_to: None,
         });
@@ -184,6 +192,7 @@ pub(super) async fn restore(lane: &mut Lane, known: &Known) -> Result<bool> {
                 is_resuming: false,
                 ..state
             };
+            find_adopted(partition, &known.failovers[key], kafka).await?;
             is_complete &= !partition.is_behind();
             if !partition.is_behind() {
                 let state = &mut partition.state;
@@ -214,6 +223,9 @@ pub(super) async fn restore(lane: &mut Lane, known: &Known) -> Result<bool> {
         if start > 0 {
             count_torn_transactions(partition, tarn, kafka).await?;
         }
+        find_adopted(partition, &known.failovers[key], kafka).await?;
+        let (firsts, next) = (partition.adopted.iter(), &mut partition.state.next);
+        next.offset = firsts.fold(next.offset, |lowest, it| lowest.min(it.1));
     }
     Ok(is_complete)
 }
@@ -344,6 +356,28 @@ async fn check_common_prefix(
         ))),
         _ => Ok(()),
     }
+}
+
+/// Finds the transactions from before the start of the copy that Kafka has aborted, if the failover
+/// has left any open.
+async fn find_adopted(
+    partition: &mut Partition,
+    failover: &Failover,
+    kafka: &Brokers,
+) -> Result<()> {
+    let start = partition.state.start;
+    if failover.prepared_transactions == 0 || start == 0 {
+        return Ok(());
+    }
+    let fetched = kafka.read(&partition.key, start, 1).await?;
+    // Kafka lists aborted transactions only with a batch, which an open one withholds.
+    if fetched.deleted_to.is_none() && fetched.last_stable < fetched.high_watermark.min(start + 1) {
+        partition.other_writer = Some(OtherWriter::OpenTransaction(fetched.last_stable));
+        return partition.check_only_writer();
+    }
+    partition.adopted = fetched.aborted;
+    (partition.adopted).retain(|(_, first_offset)| *first_offset < start);
+    Ok(())
 }
 
 /// Counts the mirrored records of transactions that the failover aborted and Kafka committed.

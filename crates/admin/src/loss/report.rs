@@ -74,6 +74,16 @@ pub struct PartitionLoss {
     pub groups: Vec<String>,
     /// When the partition failed over.
     pub failed_over_at_ms: Option<i64>,
+    /// The offsets that the failover has skipped after `local_end`. They are not lost.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub offset_gap: i32,
+    /// Transactions that the failover has left open.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub prepared_transactions: i32,
+}
+
+fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 fn distance(range: std::ops::Range<i64>) -> Option<i64> {
@@ -109,6 +119,8 @@ impl PartitionLoss {
             groups_ahead: known(row.group_count),
             groups: row.groups.into_iter().map(String::from).collect(),
             failed_over_at_ms,
+            offset_gap: row.offset_gap,
+            prepared_transactions: row.prepared_transactions,
         }
     }
 }
@@ -123,11 +135,14 @@ pub struct Loss {
     pub findings: BTreeSet<Finding>,
     /// A leader has not responded, or a failover has not completed yet.
     pub is_partial: bool,
+    /// `mirror.failover.offset.gap`, if the cluster can skip offsets.
+    pub(crate) default_offset_gap: Option<i32>,
 }
 
 impl Loss {
     /// Adds one response. A partition that is in no response keeps an empty row.
     pub(crate) fn add(&mut self, response: DescribeMirrorLossResponse) {
+        self.default_offset_gap = Some(response.default_offset_gap).filter(|gap| *gap >= 0);
         self.notes.extend(response.notes.iter().map(Str::to_string));
         self.findings
             .extend(response.findings.into_iter().map(Finding::from));

@@ -59,8 +59,8 @@ impl Admin {
     async fn preview_plain(&self, change: &TopicChange, report: &mut ChangeReport) {
         let torn = self.torn_transactions(&change.mirror, &report.topics, report_wait(true));
         let (loss, torn) = tokio::join!(self.preview_loss(change, &report.topics), torn);
-        report.loss = Some(loss);
         report.consistency = torn;
+        report.set_loss(loss, change);
     }
 
     async fn preview_point(
@@ -75,7 +75,7 @@ impl Admin {
         let point = plan.expected.consistency.insert(point?);
         point.outcome()?;
         loss.truncate_to(point);
-        plan.expected.loss = Some(loss);
+        plan.expected.set_loss(loss, &plan.change);
         Ok(())
     }
 

@@ -9,6 +9,7 @@ use tarn_mirror_model::findings::Finding;
 use super::{ChangePlan, ChangeReport, NAMES_PER_REQUEST};
 use crate::action::{Action, TopicChange};
 use crate::client::Admin;
+use crate::consistent::{ADOPTION_WAIT, ApplicationEffects, PLAIN_ADOPTION_WAIT};
 use crate::error::AdminError;
 use crate::loss::report_wait;
 use crate::topic_results::TopicResult;
@@ -123,7 +124,8 @@ impl Admin {
         let (change, expected) = (&plan.change, &plan.expected);
         let before = self.before_change(change, limits.wait, true).await;
         let target = (change.mirror.as_str(), plan.consistent_topics());
-        let failover = self.consistent(target, ConsistentAction::FailOver, limits.retry);
+        let action = ConsistentAction::FailOver;
+        let failover = self.consistent(target, action, change.offset_gap, limits.retry);
         let point = failover.await?;
         let mut report = ChangeReport {
             unchanged: expected.unchanged.clone(),
@@ -184,8 +186,18 @@ impl Admin {
         let plain = if change.consistent { &[] } else { &topics[..] };
         let torn = self.torn_transactions(mirror, plain, report_wait(has_waited));
         let (loss, torn) = tokio::join!(loss, torn);
-        report.loss = Some(loss);
         report.consistency = report.consistency.take().or(torn);
+        report.set_loss(loss, change);
+        let effects = report.consistency.as_ref();
+        let effects = effects.and_then(|it| it.applications.as_ref());
+        if has_waited && effects.is_some_and(ApplicationEffects::adopts_any) {
+            let limit = if change.consistent {
+                ADOPTION_WAIT
+            } else {
+                PLAIN_ADOPTION_WAIT
+            };
+            self.await_adoption(mirror, limit).await;
+        }
         if report.error.is_none() {
             report.next_steps = steps_after_failover(mirror, &self.client_address());
         }

@@ -8,6 +8,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use tarn_admin::{
     DEFAULT_DRILL_PREFIX, EVENT_KINDS, ErrorKind, Topics, VerifyStart, check_pattern,
 };
+use tarn_mirror_model::config::applications::OFFSET_GAP_MAX;
 
 use crate::error::CliError;
 use crate::values::{DURATION, OFFSET, RATE, SHARE, TIME, VERIFY_START};
@@ -201,6 +202,11 @@ pub(super) struct Failover {
     /// no such point, nothing is changed.
     #[arg(long)]
     pub(super) consistent: bool,
+    /// Skip this many offsets in each partition, so that new records do not get offsets that
+    /// Flink or Spark have stored [default: mirror.failover.offset.gap]
+    #[arg(long, value_name = "OFFSETS")]
+    #[arg(value_parser = clap::value_parser!(i32).range(0..=i64::from(OFFSET_GAP_MAX)))]
+    pub(super) offset_gap: Option<i32>,
     /// Return without waiting for the partitions to reach their new state.
     #[arg(long)]
     pub(super) no_wait: bool,

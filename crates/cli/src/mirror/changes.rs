@@ -150,6 +150,7 @@ impl Session<'_> {
     pub(super) async fn failover(&self, it: &Failover) -> Result<(), CliError> {
         let change = TopicChange {
             consistent: it.consistent,
+            offset_gap: it.offset_gap,
             ..change(&it.target, Action::Failover)?
         };
         let mut plan = self.plan(change, it.confirm.dry_run).await?;

@@ -8,8 +8,18 @@ use super::Layout;
 
 /// How far a consistent failover goes back.
 pub(crate) fn consistent_point(it: &Consistency, layout: Layout) -> String {
-    let Some((time_ms, back_ms)) = it.point_time_ms.zip(it.goes_back_ms) else {
+    if it.partitions.is_empty() {
         return "Consistent point: the end of the copy. Every copied commit is kept.\n".into();
+    }
+    let when = match it.point_time_ms.zip(it.goes_back_ms) {
+        Some((time_ms, back_ms)) => {
+            format!(
+                "{}, {} before the newest copied commit",
+                utc(time_ms),
+                span(back_ms)
+            )
+        }
+        None => "before the offsets of connectors whose output may not be copied".into(),
     };
     let length = |it: &&TruncatedPartition| it.end_offset.saturating_sub(it.offset);
     let heads = [
@@ -25,16 +35,18 @@ pub(crate) fn consistent_point(it: &Consistency, layout: Layout) -> String {
             it.partition.to_string(),
             it.offset.to_string(),
             it.end_offset.to_string(),
-            utc(it.time_ms),
+            if it.time_ms < 0 {
+                "-".into()
+            } else {
+                utc(it.time_ms)
+            },
         ]
     });
     format!(
-        "Consistent point: {}, {} before the newest copied commit.\nIt truncates {} in {}. The \
+        "Consistent point: {when}.\nIt truncates {} in {}. The \
          records are saved: see 'tarn mirror truncated'.\nA transaction that starts \
          before TRUNCATE-TO and is not kept is aborted, and counts in OPEN-TXNS.\n\n\
          {table}\n",
-        utc(time_ms),
-        span(back_ms),
         layout.wording().count(it.truncated_offsets, "offset"),
         layout.wording().count(it.partitions.len(), "partition")
     )

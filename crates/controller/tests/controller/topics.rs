@@ -376,6 +376,7 @@ async fn join(controller: &tarn_controller::Controller, topic: &str, id: Uuid, s
         source_topic_id: id,
         stopped,
         change_offset: -1,
+        offset_gap: 0,
     };
     let record = tarn_metadata::Record::from(membership.to_record());
     controller

@@ -407,6 +407,7 @@ impl Image {
                     desired,
                     source_topic_id: record.source_topic_id,
                     stopped: record.stopped,
+                    offset_gap: record.offset_gap,
                     // A decision cannot know where its records will stand, so −1 means "here".
                     change_offset: if record.change_offset < 0 {
                         self.offset

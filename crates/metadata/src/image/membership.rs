@@ -59,6 +59,8 @@ pub struct Membership {
     /// Metadata offset of the last change of the desired state, against which conditional requests
     /// are checked.
     pub change_offset: i64,
+    /// The offsets that each partition skips in this failover.
+    pub offset_gap: i32,
 }
 
 impl Membership {

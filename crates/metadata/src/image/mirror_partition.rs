@@ -31,14 +31,21 @@ pub struct StaleReplicas {
 }
 
 /// Where a consistent failover ends a partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsistentPoint {
     /// It applies only while the topic's membership has this change offset.
     pub change_offset: i64,
-    /// The log is truncated at the first mirrored COMMIT marker at or after this offset.
+    /// The log is truncated at the first mirrored marker at or after this offset that commits, or
+    /// that is of a `prepared` producer.
     pub offset: i64,
+    /// The log is truncated at `offset` itself.
+    pub is_exact: bool,
     /// The producers whose transactions are open there and must be committed.
     pub commits: Vec<i64>,
+    /// The producers whose transactions stay open.
+    pub prepared: Vec<i64>,
+    /// Identifies the transactions that the mirror's coordinator adopts for this point.
+    pub handover_id: Option<i64>,
 }
 
 /// The mirror-specific part of a partition's metadata.
@@ -111,7 +118,10 @@ impl MirrorPartitionImage {
                 Box::new(ConsistentPoint {
                     change_offset: record.consistent_change_offset,
                     offset: record.consistent_offset,
+                    is_exact: record.is_exact,
                     commits: record.commit_producer_ids.clone(),
+                    prepared: record.prepared_producer_ids.clone(),
+                    handover_id: Some(record.handover_id).filter(|id| *id >= 0),
                 })
             }),
         }
@@ -137,6 +147,9 @@ impl MirrorPartitionImage {
             record.consistent_change_offset = point.change_offset;
             record.consistent_offset = point.offset;
             record.commit_producer_ids = point.commits.clone();
+            record.prepared_producer_ids = point.prepared.clone();
+            record.is_exact = point.is_exact;
+            record.handover_id = point.handover_id.unwrap_or(-1);
         }
         record
     }

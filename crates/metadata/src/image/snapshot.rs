@@ -96,6 +96,7 @@ impl Membership {
             source_topic_id: self.source_topic_id,
             stopped: self.stopped,
             change_offset: self.change_offset,
+            offset_gap: self.offset_gap,
             ..MirrorMembershipRecord::default()
         }
     }

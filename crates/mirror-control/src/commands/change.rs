@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use tarn_metadata::config::split_list;
 use tarn_metadata::{DesiredState, Image, Record};
-use tarn_mirror_model::config::{TOPICS_EXCLUDE, TOPICS_INCLUDE, definition};
+use tarn_mirror_model::config::applications::OFFSET_GAP_MAX;
+use tarn_mirror_model::config::{MirrorConfig, TOPICS_EXCLUDE, TOPICS_INCLUDE, definition};
 use tarn_wire::{Str, Uuid};
 
 use super::definition::{config_record, merged};
@@ -59,6 +60,8 @@ pub struct ChangeTopics {
     pub failed: BTreeSet<Str>,
     /// Metadata offset up to which the caller has checked the topics; `None` = it has not.
     pub state_validation_offset: Option<i64>,
+    /// The offsets that each partition skips in a remove; see [`offset_gap`].
+    pub offset_gap: Option<i32>,
 }
 
 impl ChangeTopics {
@@ -75,7 +78,29 @@ impl ChangeTopics {
             resume_always: false,
             failed: BTreeSet::new(),
             state_validation_offset: None,
+            offset_gap: None,
         }
+    }
+}
+
+/// The offset gap of an operator's failover: the `requested` one, or the mirror's default.
+pub fn offset_gap(
+    image: &Image,
+    config: &MirrorConfig,
+    requested: Option<i32>,
+) -> Result<i32, MirrorError> {
+    let invalid = |text: String| Err(MirrorError::InvalidRequest(text));
+    match (requested, config.offset_gap(image)) {
+        (None, default) => Ok(default.unwrap_or(0)),
+        (Some(1..), None) => invalid(
+            "an offset gap needs a finalized upgrade; run tarn features upgrade, or fail over \
+             without one"
+                .into(),
+        ),
+        (Some(gap @ 0..=OFFSET_GAP_MAX), _) => Ok(gap),
+        _ => invalid(format!(
+            "the offset gap must be between 0 and {OFFSET_GAP_MAX}"
+        )),
     }
 }
 
@@ -184,7 +209,10 @@ fn change_one(
     match (request.change, member.desired) {
         (Change::Remove, _) if member.is_wanted() => Ok(Some(members::cleared(member))),
         (Change::Remove, DesiredState::Stopped) | (Change::Pause, DesiredState::Paused) => Ok(None),
-        (Change::Remove, _) => Ok(to(DesiredState::Stopped)),
+        (Change::Remove, _) => {
+            let gap = request.offset_gap.unwrap_or(0);
+            Ok(Some(members::failed_over(member, gap)))
+        }
         (Change::Pause, DesiredState::Stopped) => {
             Err(MirrorError::TopicBeingRemoved(topic.to_string()))
         }

@@ -50,8 +50,10 @@ pub struct ConsistentFailover {
     pub metadata_offset: i64,
     /// All of them fail over, or none.
     pub topics: BTreeSet<Str>,
-    /// [`ConsistentPoint::offset`] and [`ConsistentPoint::commits`] of each partition.
-    pub points: BTreeMap<TopicIdPartition, (i64, Vec<i64>)>,
+    /// The decision sets their change offsets.
+    pub points: BTreeMap<TopicIdPartition, ConsistentPoint>,
+    /// The offsets that each partition skips.
+    pub offset_gap: i32,
 }
 
 impl ConsistentFailover {
@@ -65,6 +67,7 @@ impl ConsistentFailover {
             &ChangeTopics {
                 topics: Vec::from_iter(self.topics.iter().map(|it| (it.clone(), Uuid::ZERO))),
                 state_validation_offset: Some(self.metadata_offset),
+                offset_gap: Some(self.offset_gap),
                 ..ChangeTopics::new(self.mirror.clone(), Change::Remove)
             },
         )?;
@@ -81,14 +84,13 @@ impl ConsistentFailover {
         for topic in self.topics.iter().filter_map(|it| image.topic(it)) {
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let point = self.points.get(&TopicIdPartition::new(topic.id, index));
-                let (offset, commits) = point.cloned().ok_or_else(|| {
+                let point = point.cloned().ok_or_else(|| {
                     unavailable(format!("topic {} has a new partition", topic.name))
                 })?;
                 let mut mirror = partition.mirror.clone();
                 mirror.consistent = Some(Box::new(ConsistentPoint {
                     change_offset,
-                    offset,
-                    commits,
+                    ..point
                 }));
                 records.push(mirror.to_record(topic.id, index).into());
             }

@@ -30,6 +30,17 @@ pub(super) fn desire(
     })
 }
 
+/// The failover of a member, in which each partition skips `offset_gap` offsets.
+pub(super) fn failed_over(member: &Membership, offset_gap: i32) -> Record {
+    Record::MirrorMembership(MirrorMembershipRecord {
+        desired_state: DesiredState::Stopped.code(),
+        stopped: false,
+        change_offset: OWN_OFFSET,
+        offset_gap,
+        ..unchanged(member)
+    })
+}
+
 /// The same membership with the "all partitions are STOPPED" mark; the desired state is not set
 /// anew.
 pub(super) fn stopped(member: &Membership) -> Record {
@@ -64,6 +75,7 @@ fn unchanged(member: &Membership) -> MirrorMembershipRecord {
         source_topic_id: member.source_topic_id,
         stopped: member.stopped,
         change_offset: member.change_offset,
+        offset_gap: member.offset_gap,
         ..Default::default()
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tarn_log::{LogError, PartitionLog};
-use tarn_metadata::DesiredState;
+use tarn_metadata::{ConsistentPoint, DesiredState};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::seam::{CutError, PlannedCut};
@@ -16,14 +16,20 @@ use crate::replicas;
 /// Markers that are read at a time.
 const MARKERS_MAX: usize = 16;
 
-/// The offset of the first COMMIT marker at or after `from`. Blocks on disk.
-fn first_commit(log: &PartitionLog, mut from: i64) -> Result<Option<i64>, LogError> {
-    let end = log.log_end_offset();
+/// Where the log must be truncated, if anywhere. Blocks on disk.
+fn truncation(log: &PartitionLog, point: &ConsistentPoint) -> Result<Option<i64>, LogError> {
+    let (mut from, end) = (point.offset, log.log_end_offset());
+    if point.is_exact {
+        return Ok((from < end).then_some(from));
+    }
     while from < end {
         let scan = log.scan_transactions(from..end, MARKERS_MAX)?;
-        let mut markers = scan.transactions.iter().filter_map(|it| it.marker);
-        if let Some(commit) = markers.find(|it| it.committed) {
-            return Ok(Some(commit.offset));
+        let first = scan.transactions.iter().find_map(|it| {
+            let is_prepared = point.prepared.contains(&it.producer_id);
+            it.marker.filter(|marker| marker.committed || is_prepared)
+        });
+        if let Some(marker) = first {
+            return Ok(Some(marker.offset));
         }
         from = scan.next_offset;
     }
@@ -39,15 +45,23 @@ impl LifeCycle {
         partition: &Arc<Partition>,
     ) -> Result<(), String> {
         let (image, log) = (self.broker.image(), partition.log().clone());
-        let from = consistent::point(&image, name.key()).map(|it| it.offset);
-        let Some(from) = from.filter(|from| log.transactional_end() >= (*from).max(1)) else {
+        let applies =
+            |it: &&ConsistentPoint| it.is_exact || log.transactional_end() >= it.offset.max(1);
+        let Some(point) = consistent::point(&image, name.key())
+            .filter(applies)
+            .cloned()
+        else {
             return Ok(());
         };
-        let first = blocking(move || first_commit(&log, from)).await;
+        let reason = match point.is_exact {
+            true => "a consistent failover ends before offsets whose output is not copied",
+            false => "a consistent failover ends before this transaction",
+        };
+        let first = blocking(move || truncation(&log, &point)).await;
         if let Some(offset) = first.map_err(|e| e.to_string())? {
             let planned = PlannedCut {
                 offset,
-                reason: "a consistent failover ends before this transaction".into(),
+                reason: reason.into(),
                 refusal: None,
             };
             let truncations = self.truncations.clone();

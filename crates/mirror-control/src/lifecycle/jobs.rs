@@ -236,6 +236,8 @@ impl LifeCycle {
         };
         let stored = stored.ok_or("the stored state is unknown")?;
         let last_mirror_epoch = stored.record.last_mirror_epoch;
+        let point = consistent::point(&image, key).cloned().unwrap_or_default();
+        let member = image.membership(&partition.topic);
         let request = StopRequest {
             mirror: partition.mirror.clone(),
             change_offset,
@@ -247,9 +249,9 @@ impl LifeCycle {
                     .and_then(|it| it.source_leader_epoch)
                     .unwrap_or_default(),
             },
-            commits: consistent::point(&image, key)
-                .map(|it| it.commits.clone())
-                .unwrap_or_default(),
+            commits: point.commits,
+            prepared: point.prepared,
+            offset_gap: member.map_or(0, |it| it.offset_gap),
             writes: self.broker.writes.clone(),
         };
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::MirrorConfig;
 
 /// The ids of the items of a readiness check, in the order of the report.
-pub const ITEM_IDS: [&str; 18] = [
+pub const ITEM_IDS: [&str; 19] = [
     "source",
     "partitions",
     "rpo",
@@ -13,6 +13,7 @@ pub const ITEM_IDS: [&str; 18] = [
     "related-topics",
     "groups",
     "consistent-point",
+    "applications",
     "features",
     "credentials",
     "acls",

@@ -12,6 +12,7 @@ use tarn_security::SecurityProtocol;
 use tarn_types::defaults::text;
 
 use super::acl_rules::AclRules;
+use super::applications::OFFSET_GAP_MAX;
 use super::check::ITEM_IDS;
 use super::output_rules::OutputRules;
 use super::patterns::Patterns;
@@ -243,6 +244,16 @@ pub static KEYS: &[ConfigDef] = &[
         "How long the consistent point waits for a transaction to be copied. After that, it is \
          unknown until the copy has caught up. A transaction that is open for longer no longer \
          holds back deletion or group offsets."),
+    key("mirror.transactions.two.phase.ids", List, Some(""), GROUP_REGEXES,
+        "Transactional ids of applications that commit after a checkpoint, such as Flink's \
+         exactly-once sinks. A consistent failover leaves their prepared transactions open. Their \
+         commits wait until all topics are copied."),
+    key("mirror.connect.offsets.topics", List, Some(".*connect.*offset.*"), REGEXES,
+        "Compacted topics in which Kafka Connect stores source offsets. A consistent failover \
+         truncates them to what the copied output covers."),
+    key("mirror.failover.offset.gap", Int, Some("0"), Between(0, OFFSET_GAP_MAX as i64),
+        "Offsets that each partition skips at a failover, so that new records do not get offsets \
+         that applications have stored. A switchover skips none."),
     key("mirror.acl.include", List, Some("*"), ACL_RULES,
         "ACLs to sync, as rules of the form resourceType;name;operation;permissionType;principal."),
     key("mirror.acl.sync.enable", Boolean, Some("false"), Any,

@@ -342,6 +342,17 @@ causes! {
         summary: "Fences that a promote has left at the source:",
         remedy: "Run tarn mirror unfence when the producers have moved.",
     }
+    PreparedTransaction {
+        name: "prepared-transaction",
+        kind: "prepared-transaction",
+        attention: Attention::Fact,
+        check: None,
+        visibility: Visibility::Topic,
+        failover: None,
+        promote: Promote::Proceeds,
+        summary: "Partitions with a transaction that the failover has left open:",
+        remedy: "Restore the job before its transaction.timeout.ms has passed.",
+    }
     FailbackUnfinished {
         name: "failback-unfinished",
         kind: "failback",

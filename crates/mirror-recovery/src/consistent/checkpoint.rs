@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tarn_coordinator::{
     CoordinatorRecord, LoadedRecord, ReplayError, ReplicaStore, Runtime, RuntimeConfig, Shard,
 };
@@ -26,17 +28,47 @@ const VERSION: u8 = 1;
 /// Below the topic's `max.message.bytes`.
 pub(super) const CHECKPOINT_BYTES_MAX: usize = 8_000_000;
 
-/// The checkpoint of a follower of the source with this cluster id.
-pub(super) fn encode(cluster_id: &str, follower: &Follower) -> Bytes {
-    let bytes = postcard::to_extend(&(cluster_id, follower), vec![VERSION]);
+/// The checkpoint of a follower of the source with this cluster id. `has_applications` needs
+/// format 4.
+pub(super) fn encode(cluster_id: &str, follower: &Follower, has_applications: bool) -> Bytes {
+    let mut bytes = postcard::to_extend(&(cluster_id, follower), vec![VERSION]);
+    if has_applications {
+        bytes = bytes.and_then(|it| postcard::to_extend(&follower.tracker.applications, it));
+    }
     bytes.unwrap_or_default().into()
 }
 
 /// `None` if it is empty, of another source or of an unknown version.
 pub(super) fn decode(cluster_id: &str, checkpoint: &[u8]) -> Option<Follower> {
     let body = checkpoint.strip_prefix(&[VERSION])?;
-    let (source, follower): (&str, Follower) = postcard::from_bytes(body).ok()?;
+    let ((source, mut follower), rest): ((&str, Follower), _) =
+        postcard::take_from_bytes(body).ok()?;
+    if !rest.is_empty() {
+        follower.tracker.applications = postcard::from_bytes(rest).ok()?;
+    }
     (source == cluster_id).then_some(follower)
+}
+
+/// The key of the record with the older part of a mirror's table of commits. No mirror has this
+/// name.
+pub(super) fn commits_key(mirror: &str) -> Str {
+    format!("{mirror}/commits").into()
+}
+
+/// The same for what its consistent failovers adopt.
+pub(super) fn handovers_key(mirror: &str) -> Str {
+    format!("{mirror}/handovers").into()
+}
+
+/// The value of one of those records.
+pub(super) fn encode_record(value: &impl Serialize) -> Bytes {
+    let bytes = postcard::to_extend(value, vec![VERSION]);
+    bytes.unwrap_or_default().into()
+}
+
+/// `None` if it is empty or of an unknown version.
+pub(super) fn decode_record<T: DeserializeOwned>(record: &[u8]) -> Option<T> {
+    postcard::from_bytes(record.strip_prefix(&[VERSION])?).ok()
 }
 
 #[derive(Default)]
@@ -80,10 +112,11 @@ impl Checkpoints {
 
     /// Deletes the checkpoint of a mirror that is gone, if this broker has it.
     pub(super) async fn delete(&self, mirror: &Str) {
-        let key = Bytes::copy_from_slice(mirror.as_bytes());
+        let keys = [mirror, &commits_key(mirror), &handovers_key(mirror)]
+            .map(|it| Bytes::copy_from_slice(it.as_bytes()));
         let tombstone = move |stored: &mut Stored, _| {
-            let exists = stored.0.contains_key(&key);
-            let records = Vec::from_iter(exists.then_some(CoordinatorRecord { key, value: None }));
+            let keys = keys.into_iter().filter(|key| stored.0.contains_key(key));
+            let records = Vec::from_iter(keys.map(|key| CoordinatorRecord { key, value: None }));
             Ok::<_, MirrorError>((records, ()))
         };
         // One that remains is replaced or rejected by the next mirror of this name.

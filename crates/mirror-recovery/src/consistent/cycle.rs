@@ -4,6 +4,8 @@
 //! A step first reads the source's internal topics, then its high watermarks, then its transaction
 //! log again ([`source`]). Its local half ([`local`]) follows the order in [`stages`].
 
+mod adoption;
+mod applications;
 mod boundary;
 pub(super) mod failover;
 mod holds;
@@ -19,8 +21,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tarn_metadata::{DesiredState, GroupType, Image, MIRROR_PARTITION_FORMAT};
 use tarn_mirror_control::commands::consistent;
+use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::output_rules::OutputRules;
 use tarn_types::TopicIdPartition;
@@ -29,11 +33,14 @@ use tarn_wire::{Str, Uuid};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
+use self::adoption::Adopting;
+use self::applications::Selected;
 use self::boundary::Boundary;
 use self::failover::PointRequest;
 use self::holds::Holds;
 use self::pace::{Load, Pace};
 use self::stored::StoredPoint;
+use super::adopter::Adopter;
 use super::checkpoint::{self, Checkpoints};
 use super::follower::{Follower, Internal};
 use super::source_logs::SourceLogs;
@@ -57,6 +64,7 @@ const REQUESTS_MAX: usize = 8;
 pub(super) struct Context<'a> {
     pub round: &'a Round<'a>,
     pub checkpoints: &'a Checkpoints,
+    pub adopter: &'a Adopter,
     pub groups: &'a MirrorGroups,
     pub shared: &'a parking_lot::Mutex<Shared>,
 }
@@ -67,6 +75,8 @@ pub(super) struct Shared {
     /// `None` unless this broker is the coordinator.
     pub status: Option<SyncStatus>,
     pub requests: Option<mpsc::Sender<PointRequest>>,
+    /// Transactions are being adopted, as of the image with this offset.
+    pub adoption: Option<(bool, i64)>,
 }
 
 /// Why an internal topic is not read.
@@ -85,6 +95,7 @@ struct View {
     config: MirrorConfig,
     selection: Selection,
     boundary: Boundary,
+    applications: Selected,
     rules: Arc<OutputRules>,
     /// The topics that have not failed over, and those of them that are not paused.
     active: Topics,
@@ -96,6 +107,7 @@ struct View {
 struct Cycle<'a> {
     round: &'a Round<'a>,
     checkpoints: &'a Checkpoints,
+    adopter: &'a Adopter,
     groups: &'a MirrorGroups,
     shared: &'a parking_lot::Mutex<Shared>,
     /// The leader epoch and the metadata offset at the start of the term.
@@ -118,6 +130,9 @@ struct Cycle<'a> {
     reported: BTreeSet<String>,
     /// The outcome of a consistent failover is not known yet.
     is_undecided: bool,
+    adopting: Adopting,
+    /// See [`SyncStatus::flink_jobs`].
+    flink_jobs: Arc<BTreeMap<Str, Str>>,
 
     offsets: PendingOffsets,
 }
@@ -170,6 +185,7 @@ impl View {
         Ok(View {
             selection: round.selection().await?,
             boundary: Boundary::new(round, &image, &config).await,
+            applications: Selected::new(&image, round.mirror, &config).await,
             mirroring: round.topics(&image, |it| it.desired == DesiredState::Mirroring),
             partitions: topics.map(|it| it.partitions.len()).sum(),
             image,
@@ -197,6 +213,7 @@ impl<'a> Cycle<'a> {
         let mut cycle = Cycle {
             round,
             checkpoints: context.checkpoints,
+            adopter: context.adopter,
             groups: context.groups,
             shared: context.shared,
             term,
@@ -213,6 +230,8 @@ impl<'a> Cycle<'a> {
             deadlocked_since: None,
             reported: BTreeSet::new(),
             is_undecided: false,
+            adopting: Adopting::default(),
+            flink_jobs: Arc::default(),
             offsets: PendingOffsets::default(),
             view,
         };
@@ -231,6 +250,9 @@ impl<'a> Cycle<'a> {
                 biased;
                 it = requests.recv() => request = it,
                 it = polls.recv() => poll = it,
+                Some(Ok(aborted)) = self.adopting.running.join_next() => {
+                    self.adopted(&aborted).await;
+                }
                 Ok(()) = changes.changed() => {}
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
             }
@@ -238,6 +260,8 @@ impl<'a> Cycle<'a> {
                 return;
             }
             self.step(poll, request, &mut requests).await;
+            self.adopt();
+            self.find_flink_jobs(false);
             self.publish();
             let pause = self.pace.pause(self.load());
             due = pause.map(|pause| Instant::now() + pause);
@@ -251,6 +275,10 @@ impl<'a> Cycle<'a> {
         requests: &mut mpsc::Receiver<PointRequest>,
     ) {
         self.restore().await;
+        self.restore_handovers().await;
+        // Before the source is read, which can take seconds if it hangs.
+        self.adopt();
+        self.publish_adoption();
         let poll = poll.map(|poll| Poll {
             source: self.offer_polled(poll.began, poll.source),
             ..poll
@@ -268,11 +296,15 @@ impl<'a> Cycle<'a> {
         }
         if let Some(poll) = poll {
             let summary = self.step_locally(Some(poll.source)).await;
+            self.find_flink_jobs(true);
             let _ = poll.done.send(summary);
         } else if has_news || self.has_local_work() {
-            let written = self.step_locally(None).await.offsets_written;
+            let summary = self.step_locally(None).await;
             let counter = &self.groups.written_between_rounds;
-            counter.fetch_add(written, Ordering::Relaxed);
+            counter.fetch_add(summary.offsets_written, Ordering::Relaxed);
+            if !summary.problems.is_empty() {
+                self.groups.write_failed.notify_one();
+            }
         }
     }
 
@@ -299,6 +331,7 @@ impl<'a> Cycle<'a> {
         };
         !self.offsets.barrier.is_empty()
             || self.holds.are_due()
+            || self.adopting.is_unread()
             || !self.stored.is_current()
             || self.tracker().is_some_and(is_due)
     }
@@ -358,6 +391,7 @@ impl<'a> Cycle<'a> {
             (self.logs, self.leaders_due) = (SourceLogs::new(settings), Instant::now());
         }
         self.holds.metadata_changed();
+        self.adopting.is_due = true;
         self.update_outputs();
         let view = &self.view;
         if self.stored.is_restoring() {
@@ -422,14 +456,23 @@ impl<'a> Cycle<'a> {
         self.view.config.source_cluster_id().unwrap_or_default()
     }
 
+    async fn read_checkpoint(&self) -> Result<(Bytes, Option<Follower>), MirrorError> {
+        let key = (self.round.mirror, self.term_offset);
+        let bytes = self.checkpoints.exchange(key, None).await?;
+        let mut follower = checkpoint::decode(&self.source_cluster_id(), &bytes);
+        if let Some(follower) = &mut follower {
+            self.restore_commits(&mut follower.tracker).await?;
+        }
+        Ok((bytes, follower))
+    }
+
     /// Continues from the checkpoint of the previous coordinator.
     async fn restore(&mut self) {
         if !self.stored.is_restoring() {
             return;
         }
-        let key = (self.round.mirror, self.term_offset);
-        if let Ok(bytes) = self.checkpoints.exchange(key, None).await {
-            self.follower = checkpoint::decode(&self.source_cluster_id(), &bytes);
+        if let Ok((bytes, follower)) = self.read_checkpoint().await {
+            self.follower = follower;
             self.stored.set(bytes);
         } else {
             let has_waiting_offsets = !self.offsets.barrier.is_empty();

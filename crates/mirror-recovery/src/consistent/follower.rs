@@ -157,6 +157,7 @@ impl Follower {
                 }
             }
         }
+        let began = self.tracker.state_read_begins(now_ms);
         let (count, fetched) = (wanted.len(), logs.fetch(wanted).await);
         let mut progress = Progress {
             is_incomplete: fetched.len() < count,
@@ -171,6 +172,9 @@ impl Follower {
         for &topic in self.topics() {
             let is_unlisted = self.has(topic) && logs.partition_count(&topic.name()) == 0;
             progress.is_incomplete |= is_unlisted || self.positions[topic as usize].contains(&None);
+        }
+        if self.is_at_end(Internal::State) {
+            self.tracker.state_was_read(began);
         }
         if !self.is_live {
             // Only the offsets of transactions are needed from the history.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tarn_metadata::DesiredState;
 use tarn_mirror_control::access::{need, need_broker, need_topic};
-use tarn_mirror_control::commands::TopicResult;
+use tarn_mirror_control::commands::{TopicResult, offset_gap};
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::history::commands::Command;
 use tarn_mirror_control::revision::Caller;
@@ -28,6 +28,32 @@ const HELD_GROUPS_LIMIT: Duration = Duration::from_secs(1);
 const HELD_GROUPS_MAX: usize = 100_000;
 /// The most uncovered topics in a response, and the most awaited ones.
 const PARTNERS_MAX: usize = 1_000;
+
+/// Removes the names that the caller may not describe.
+fn hide(response: &mut Response, rights: &Rights) {
+    let hide_all = |names: &mut Vec<Str>, resource: fn(&str) -> Resource<'_>| {
+        names.truncate(PARTNERS_MAX);
+        for name in names {
+            if !rights.may(Describe, resource(name)) {
+                *name = Str::from_static("(hidden)");
+            }
+        }
+    };
+    let held = &mut response.held_groups;
+    held.retain(|it| rights.may(Describe, Resource::group(&it.group_id)));
+    hide_all(&mut response.uncovered_topics, |it| Resource::topic(it));
+    hide_all(&mut response.awaited_topics, |it| Resource::topic(it));
+    for effects in &mut response.effects {
+        hide_all(&mut effects.offsets_ahead, |it| Resource::topic(it));
+        for ids in [&mut effects.prepared_ids, &mut effects.aborted_ids] {
+            hide_all(ids, |it| Resource::transactional_id(it));
+        }
+    }
+    for it in &mut response.torn {
+        let id = &mut it.transactional_id;
+        id.take_if(|id| !rights.may(Describe, Resource::transactional_id(id)));
+    }
+}
 
 impl ConsistentPoints {
     /// Serves ConsistentMirrorFailover.
@@ -63,26 +89,15 @@ impl ConsistentPoints {
                 let command = Command::begin(&self.sync.history, caller);
                 let topics = self.members(&request, commits.then_some(rights))?;
                 let done = Vec::from_iter(topics.iter().map(TopicResult::done));
-                let response = self.in_loop(mirror, topics, commits).await?;
+                let requested = Some(request.offset_gap).filter(|gap| *gap != -1);
+                let gap = offset_gap(&image, &self.sync.broker.config(mirror), requested)?;
+                let response = self.in_loop(mirror, topics, commits, gap).await?;
                 let verb = (commits && response.committed).then_some("consistent remove");
                 command.of_topics(mirror, verb, &Ok(done));
                 response
             }
         };
-        let held = &mut response.held_groups;
-        held.retain(|it| rights.may(Describe, Resource::group(&it.group_id)));
-        for topics in [&mut response.uncovered_topics, &mut response.awaited_topics] {
-            topics.truncate(PARTNERS_MAX);
-            for topic in topics {
-                if !rights.may(Describe, Resource::topic(topic)) {
-                    *topic = Str::from_static("(hidden)");
-                }
-            }
-        }
-        for it in &mut response.torn {
-            let id = &mut it.transactional_id;
-            id.take_if(|id| !rights.may(Describe, Resource::transactional_id(id)));
-        }
+        hide(&mut response, rights);
         Ok(response)
     }
 
@@ -119,11 +134,13 @@ impl ConsistentPoints {
         mirror: &str,
         topics: BTreeSet<Str>,
         commits: bool,
+        offset_gap: i32,
     ) -> Result<Response, MirrorError> {
         let (done, response) = oneshot::channel();
         let request = PointRequest {
             topics,
             commits,
+            offset_gap,
             done,
         };
         let requests = self
@@ -151,8 +168,17 @@ impl ConsistentPoints {
         Ok(Response {
             unknown_because: status.point.err().map(|it| it.to_string().into()),
             held_groups: held.collect(),
+            is_adopting: self.is_adopting(mirror),
             ..Default::default()
         })
+    }
+
+    /// Also true until the loop has seen the latest failover.
+    fn is_adopting(&self, mirror: &str) -> bool {
+        let image = self.sync.broker.image();
+        let changed = image.members_of(mirror).map(|it| it.1.change_offset).max();
+        let adoption = self.shared(mirror).and_then(|it| it.lock().adoption);
+        adoption.is_some_and(|(is_adopting, seen)| is_adopting || Some(seen) < changed)
     }
 
     /// The groups that the mirror's coordinator holds back; none if it does not respond.

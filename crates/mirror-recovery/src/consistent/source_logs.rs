@@ -70,6 +70,8 @@ pub(super) struct SourceLogs {
     topics: HashMap<Str, Listed>,
     /// Until when the last list of all topics stands for the internal topics that it lacked.
     listing_valid_until: Instant,
+    /// When [`SourceLogs::all_topics`] may ask again.
+    next_listing: Instant,
     fetch_bytes: i32,
     /// Rotates the partitions of a Fetch, so that all get a share of the response.
     turn: usize,
@@ -82,6 +84,7 @@ impl SourceLogs {
             settings,
             topics: HashMap::new(),
             listing_valid_until: Instant::now(),
+            next_listing: Instant::now(),
             fetch_bytes: FETCH_BYTES.1 / 8,
             turn: 0,
         }
@@ -179,10 +182,18 @@ impl SourceLogs {
             let now = listed(&topic, self.topics.remove(&name));
             self.topics.extend(now.map(|it| (name, it)));
         }
-        let partitions: usize = all.iter().map(|topic| topic.partitions.len()).sum();
-        let valid = LISTING_VALID_PER_PARTITION * partitions as u32;
-        self.listing_valid_until = Instant::now() + valid.min(LISTING_VALID_MAX);
+        self.listing_valid_until = valid_until(&all);
         Some(())
+    }
+
+    /// `None` unless the source responds, and while the last list is too recent for its size.
+    pub(super) async fn all_topics(&mut self) -> Option<Vec<Str>> {
+        if Instant::now() < self.next_listing {
+            return None;
+        }
+        let all = self.metadata(MetadataTopics::All).await?.topics;
+        self.next_listing = valid_until(&all);
+        Some(all.into_iter().filter_map(|topic| topic.name).collect())
     }
 
     /// A list also omits the topics that the mirror may not describe. ListOffsets needs the same
@@ -305,6 +316,11 @@ impl SourceLogs {
         });
         fetched.collect()
     }
+}
+
+fn valid_until(all: &[MetadataResponseTopic]) -> Instant {
+    let partitions: usize = all.iter().map(|topic| topic.partitions.len()).sum();
+    Instant::now() + LISTING_VALID_MAX.min(LISTING_VALID_PER_PARTITION * partitions as u32)
 }
 
 fn listed(topic: &MetadataResponseTopic, before: Option<Listed>) -> Option<Listed> {

@@ -1,10 +1,16 @@
 //! What a mirror's coordinator knows about held offsets and the consistent point.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_mirror_model::notice::{Cause, Notice};
+use tarn_metadata::DesiredState;
+use tarn_mirror_control::broker::Broker;
+use tarn_mirror_control::commands::consistent;
+use tarn_mirror_control::replicas::led_by;
+use tarn_mirror_model::notice::{Cause, Notice, Subject};
 use tarn_mirror_model::words::count;
+use tarn_types::TopicIdPartition;
 use tarn_wire::Str;
 
 use super::tracker::point::Wait;
@@ -58,6 +64,8 @@ pub(crate) struct SyncStatus {
     pub has_transactions: bool,
     /// Sets of source topics, mirrored or not, that transactions connect.
     pub tied_topics: Vec<BTreeSet<Str>>,
+    /// The id prefixes of Flink jobs that write to mirrored topics, each with one of its ids.
+    pub flink_jobs: Arc<BTreeMap<Str, Str>>,
     /// Groups that have been held back for more than a few seconds.
     pub held_groups: Vec<HeldGroup>,
 }
@@ -83,4 +91,29 @@ impl SyncStatus {
         };
         by_topic.into_iter().map(notice).collect()
     }
+}
+
+/// One notice for each partition that this broker leads and in which a transaction that a failover
+/// has left open is still open.
+pub(super) fn prepared_notices(broker: &Broker, mirror: &str) -> Vec<Notice> {
+    let (image, mut notices) = (broker.image(), Vec::new());
+    let members = image.members_of(mirror);
+    let stopped = members.filter(|(_, member)| member.desired == DesiredState::Stopped);
+    for topic in stopped.filter_map(|(_, member)| image.topic_by_id(&member.topic_id)) {
+        notices.extend(led_by(topic, broker.id()).filter_map(|index| {
+            let point = consistent::point(&image, TopicIdPartition::new(topic.id, index));
+            let prepared = &point.filter(|it| !it.prepared.is_empty())?.prepared;
+            let partition = broker.replicas.partition_by_id(&topic.id, index).ok()?;
+            let open = partition.log().open_transactions().into_iter();
+            let open = open.filter(|it| prepared.contains(&it.producer_id));
+            let text = format!(
+                "read_committed consumers wait at offset {} until the job of a prepared \
+                 transaction is restored, or the transaction times out",
+                open.map(|it| it.first_offset).min()?
+            );
+            let subject = Subject::Partition(topic.name.clone(), index);
+            Some(Notice::new(Cause::PreparedTransaction, subject, text))
+        }));
+    }
+    notices
 }

@@ -4,18 +4,23 @@
 //! `__consumer_offsets`, the markers in the copied logs, and the source's end offsets. [`align`]
 //! matches markers to transactions, [`solve`] decides which transactions are kept, and [`point`]
 //! reports the result. A kept transaction is final and is forgotten, so only those in flight use
-//! memory.
+//! memory. [`ids`], [`coverage`] and [`handover`] serve applications that keep their position
+//! outside a group.
 //!
 //! The serialized form of these types is stored: see `consistent/checkpoint.rs`.
 
 mod align;
 mod commits;
+mod coverage;
 mod gap;
+pub(crate) mod handover;
+pub(crate) mod ids;
 mod log;
 mod open;
 pub(crate) mod point;
 mod progress;
 mod solve;
+pub(crate) mod table;
 mod ties;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +29,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tarn_types::topics::CONSUMER_OFFSETS;
 
+use self::coverage::Coverage;
+use self::ids::Ids;
 pub(crate) use self::log::Marker;
 use self::log::{Commit, Log, Owner, Phase};
 use self::point::Wait;
@@ -186,6 +193,13 @@ pub(crate) enum Restart {
     TooOld,
 }
 
+/// What is tracked for applications that keep their position outside a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Applications {
+    pub ids: Ids,
+    coverage: Coverage,
+}
+
 /// The transactions in flight between a source and its mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tracker {
@@ -233,6 +247,9 @@ pub(crate) struct Tracker {
     history_outputs: LastCommits,
     #[serde(skip)]
     restart_cause: Option<Wait>,
+    /// A checkpoint has it after the rest, where format 3 has nothing.
+    #[serde(skip)]
+    pub applications: Applications,
 }
 
 impl Default for Tracker {
@@ -261,6 +278,7 @@ impl Default for Tracker {
             history_inputs: LastCommits::default(),
             history_outputs: LastCommits::default(),
             restart_cause: None,
+            applications: Applications::default(),
         }
     }
 }
@@ -335,6 +353,7 @@ impl Tracker {
             *log = log.rejoined();
         }
         self.unmatch(logs);
+        self.forget_offsets(logs);
         let doubtful = self.doubtful_topics();
         for (input, kept) in self.offsets.values_mut().flatten() {
             kept.is_proven &= !doubtful.contains(&input.topic);
@@ -376,6 +395,8 @@ impl Tracker {
         }
         self.transactions.clear();
         self.blocked.clear();
+        self.applications.ids.keep_all();
+        self.applications.coverage.reset();
         self.topics.retain(|_, it| !it.is_stopped);
         let (topics, mut assumed) = (&self.topics, Vec::new());
         self.logs
@@ -400,6 +421,7 @@ impl Tracker {
     pub(crate) fn expire(&mut self, wait_max: Duration, now_ms: i64) -> Option<Restart> {
         let wait_ms_max = i64::try_from(wait_max.as_millis()).unwrap_or(i64::MAX);
         self.limit_gaps();
+        self.limit_coverage(now_ms.saturating_sub(wait_ms_max));
         let mut ambiguous = None;
         for (id, log) in &mut self.logs {
             if log.ambiguous_for(now_ms) > AMBIGUOUS_MS_MAX {
@@ -440,10 +462,11 @@ impl Tracker {
             return Some(Restart::Contradiction);
         }
         self.tie_inputs(now_ms);
-        let passed;
-        (self.blocked, passed) = self.solve();
+        let solution = self.solve();
+        self.blocked = solution.blocked;
         self.check_kept();
-        self.pass_gaps(&passed);
+        self.pass_gaps(&solution.passed_gaps);
+        self.reach_snapshots(solution.reached_snapshots);
         self.keep_unblocked();
         if now_ms >= self.distrusted_until_ms {
             self.establish();
@@ -462,7 +485,10 @@ impl Tracker {
         let kept = self
             .transactions
             .extract_if(.., |it, _| !blocked.contains_key(it));
-        let kept = BTreeSet::from_iter(kept.map(|(sequence, _)| sequence));
+        let kept = BTreeSet::from_iter(kept.map(|(sequence, transaction)| {
+            self.applications.ids.keep(&transaction.id, sequence);
+            sequence
+        }));
         let mut offsets = Vec::new();
         for (id, log) in self.logs.iter_mut().filter(|it| !it.1.commits.is_empty()) {
             for commit in &mut log.commits {

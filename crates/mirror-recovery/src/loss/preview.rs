@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tarn_client::ConnectFault;
 use tarn_metadata::Membership;
+use tarn_mirror_control::commands::consistent;
 use tarn_mirror_control::error::unavailable;
 use tarn_mirror_model::findings::MISSING_STATE;
 use tarn_mirror_model::state::MirrorState;
@@ -129,7 +130,14 @@ fn row(
     }
     if led.has_failed_over(&known) {
         // What is kept of a failover does not follow the source any more.
-        return (table::failover_row(&known, state), known);
+        let image = losses.broker.image();
+        let point = consistent::point(&image, partition.key());
+        let row = Row {
+            offset_gap: led.member.offset_gap,
+            prepared_transactions: point.map_or(0, |it| it.prepared.len() as i32),
+            ..table::failover_row(&known, state)
+        };
+        return (row, known);
     }
     losses.learn(partition, &known);
     let row = Row {

@@ -182,6 +182,8 @@ pub(crate) async fn run(
         let due = async {
             tokio::select! {
                 Ok(()) = changes.changed() => {}
+                // After an incomplete round the next one follows soon enough.
+                () = groups.write_failed.notified(), if told.failures == 0 => {}
                 Ok(()) = activations.changed(), if !is_coordinator => {}
                 () = sleep(pause.saturating_sub(began.elapsed() + PAUSE_MIN)) => {}
             }

@@ -242,7 +242,7 @@ fn read_rest(
             extent.is_failed_over |= only_aborts;
             reset.get_or_insert(header.crc);
         }
-        only_aborts &= kind == Some(ControlType::Abort);
+        only_aborts &= kind == Some(ControlType::Abort) || header.record_count == 0;
         if !header.is_control() {
             records += i64::from(header.record_count);
         }

@@ -511,6 +511,7 @@ mod tests {
             source_topic_id: Uuid::ZERO,
             stopped: desired == DesiredState::Stopped,
             change_offset: 1,
+            offset_gap: 0,
         }
     }
 

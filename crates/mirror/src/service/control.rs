@@ -423,6 +423,7 @@ impl MirrorService {
         request.topics.extend(members.await);
         let refused = refuse_members(rights, &image, &mut request);
         let config = MirrorConfig::of(&image, &request.mirror, &self.broker.settings);
+        request.offset_gap = Some(commands::offset_gap(&image, &config, request.offset_gap)?);
         if let Err(error) = check_stored(config.topic_lists().1, &request.stored_patterns).await {
             if request.topics.is_empty() {
                 return Err(error);

@@ -36,6 +36,7 @@ macro_rules! routes {
 }
 
 routes! {
+    AdoptTransactionsRequest => recovery.points.adopter.serve,
     CheckMirrorRequest => recovery.checks.serve,
     ConsistentMirrorFailoverRequest => recovery.points.fail_over,
     DeleteMirrorCutsRequest => truncations.delete,

@@ -409,9 +409,10 @@ fn july_start(r: m::StartMirrorTopicsRequest) -> MirrorRequest {
 }
 
 macro_rules! april_change {
-    ($name:ident, $message:ident, $change:expr) => {
+    ($name:ident, $message:ident, $change:expr $(, $gap:ident)?) => {
         fn $name(r: m::$message) -> MirrorRequest {
             MirrorRequest::Change(ChangeTopics {
+                $($gap: Some(r.$gap).filter(|gap| *gap != -1),)?
                 topics: r
                     .topics
                     .iter()
@@ -426,7 +427,12 @@ macro_rules! april_change {
     };
 }
 
-april_change!(april_remove, RemoveTopicsFromMirrorRequest, Change::Remove);
+april_change!(
+    april_remove,
+    RemoveTopicsFromMirrorRequest,
+    Change::Remove,
+    offset_gap
+);
 april_change!(april_pause, PauseMirrorTopicsRequest, Change::Pause);
 april_change!(april_resume, ResumeMirrorTopicsRequest, Change::Resume);
 

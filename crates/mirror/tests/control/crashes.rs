@@ -168,6 +168,7 @@ async fn prepare(world: &World, write: &str) {
             world.plane.topic("found-a", 1);
             world.until("found-a", "MIRRORING").await;
         }
+        "skip offsets" => drop(alter(world, "mirror.failover.offset.gap", "1000").await),
         "stop deleted topics" => {
             alter(world, "mirror.source.topic.deletion.policy", "stop").await;
         }
@@ -218,6 +219,7 @@ async fn act_once(world: &World, write: &str) {
         "mark mirror topics stopped"
         | "store STOPPING"
         | "store STOPPED"
+        | "skip offsets"
         | "end an open transaction"
         | "reset the producers" => drop(world.remove(&["t"]).await),
         "store the source cluster id" => {
@@ -329,7 +331,8 @@ fn check_log(world: &World, write: &str) {
     {
         return;
     }
-    let kinds = control_tail(world, "t", 3)
+    let first = if write == "skip offsets" { 1_003 } else { 3 };
+    let kinds = control_tail(world, "t", first)
         .into_iter()
         .map(|(kind, _)| kind);
     let kinds: Vec<ControlType> = kinds.collect();
@@ -340,7 +343,7 @@ fn check_log(world: &World, write: &str) {
     assert_eq!(kinds, expected);
     assert_eq!(
         world.produce("t").expect("is writable"),
-        3 + expected.len() as i64
+        first + expected.len() as i64
     );
 }
 

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use tarn_replica::{Isolation, LATEST_TIMESTAMP, ReplicaError, fetch};
+use tarn_log::PRODUCED_BYTES_MAX;
+use tarn_records::Unpaced;
+use tarn_replica::{Durability, Isolation, LATEST_TIMESTAMP, ReplicaError, fetch};
 use tarn_types::{LeaderEpoch, TimeMs};
 
 use crate::world::{
@@ -26,6 +28,32 @@ async fn batches_are_kept_as_they_are_and_visible_before_the_append_ends() {
     let mut both = one.clone();
     both.extend_from_slice(&two);
     assert_eq!(bytes_of(&fetch_now(&partition, 0).await), both);
+}
+
+#[tokio::test]
+async fn a_mirror_waits_for_the_disk_only_while_local_producers_do() {
+    let mut world = World::with(Durability::PageCache).await;
+    let (partition, local) = (world.topic("t").await, world.topic("local").await);
+    world.join_mirror("t", false, 10).await;
+    mirror(&partition, &source_batch(0, 0, 3));
+    let durable_after_pace = async |after_ms| {
+        partition.mirror_pace(TimeMs(NOW + after_ms)).await;
+        partition.log().durable_end()
+    };
+    let produce_awaited = |count, after_ms| {
+        for mut bytes in vec![batch(1); count] {
+            let checked = local.check_produced(&bytes, NOW, PRODUCED_BYTES_MAX, &mut Unpaced);
+            let checked = checked.expect("is valid").awaited();
+            let appended = local.append_produced(&mut bytes, &checked, NOW + after_ms);
+            appended.expect("appends");
+        }
+    };
+    produce(&local, batch(1));
+    produce_awaited(99, 0);
+    assert_eq!(durable_after_pace(1_000).await, 0, "too few");
+    produce_awaited(100, 1_000);
+    assert_eq!(durable_after_pace(3_000).await, 0, "they have stopped");
+    assert_eq!(durable_after_pace(2_000).await, 3);
 }
 
 #[tokio::test]

@@ -242,6 +242,7 @@ pub(crate) static ROUTES: &[Route] = &[
     route!(ExchangeMirrorCheckpointRequest, in_handler, h::mirrors::own),
     route!(CheckMirrorRequest, in_handler, h::mirrors::own),
     route!(FailbackMirrorTopicsRequest, in_handler, h::mirrors::own),
+    route!(AdoptTransactionsRequest, in_handler, h::mirrors::own),
     route!(ReadReplicaRequest, in_handler, h::mirrors::own),
 ];
 

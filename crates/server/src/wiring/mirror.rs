@@ -13,8 +13,10 @@ use tarn_mirror::config::BrokerSettings;
 use tarn_mirror::service::{MirrorService, Seams, alter_hook};
 use tarn_replica::ReplicaManager;
 use tarn_security::ClientSecurity;
+use tarn_transaction::TransactionCoordinator;
 use tarn_wire::Str;
 
+use super::adoption::Adoption;
 use super::group_offsets::GroupOffsets;
 use super::local_node::ThisNode;
 use crate::config::Config;
@@ -52,7 +54,7 @@ pub(crate) fn mirror(
     cluster_id: &str,
     replicas: &Arc<ReplicaManager>,
     controller: &Controller,
-    groups: &Arc<GroupCoordinator>,
+    (groups, transactions): (&Arc<GroupCoordinator>, &Arc<TransactionCoordinator>),
     tls: &Arc<TlsListeners>,
 ) -> Option<Mirroring> {
     if !config.flag(keys::MIRROR_ENABLE) || !config.is_broker {
@@ -66,6 +68,7 @@ pub(crate) fn mirror(
     };
     let seams = Seams {
         groups: Some(Arc::new(GroupOffsets(groups.clone()))),
+        transactions: Some(Arc::new(Adoption(transactions.clone()))),
         node: Some(Arc::new(ThisNode {
             config: config.clone(),
             replicas: replicas.clone(),

@@ -8,3 +8,5 @@ fields
   Action int8 0+
 # Empty means all topics of the mirror.
   Topics []string 0+
+# The offsets that each partition skips; -1 for mirror.failover.offset.gap.
+  OffsetGap int32 0+ tag=0 default=-1

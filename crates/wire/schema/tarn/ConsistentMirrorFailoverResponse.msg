@@ -42,3 +42,17 @@ fields
   UncoveredTopics []string 0+ tag=0
 # The same, of topics that have not joined the mirror yet. The point is before their transactions.
   AwaitedTopics []string 0+ tag=1
+# What a consistent failover does to applications that keep their own checkpoints, and what a plain
+# one does. Lists have up to 1,000 entries, and "(hidden)" for what the caller may not describe.
+  Effects []ApplicationEffects 0+ tag=2
+    IsConsistent bool 0+
+# The newest checkpoint that completed before this time can be restored; -1 if that is unknown.
+    SafeCheckpointMs int64 0+ default=-1
+    PreparedIds []string 0+
+    AbortedIds []string 0+
+# The commits that can be repeated on this cluster.
+    AdoptedCommits int32 0+
+# Offsets topics of Kafka Connect that may be ahead of their output.
+    OffsetsAhead []string 0+
+# Transaction coordinators have not stored all adopted transactions yet.
+  IsAdopting bool 0+ tag=3

@@ -26,6 +26,10 @@ fields
 # Groups whose offset at the source is above LocalEnd, and the first of their names.
       GroupCount int32 0+ default=-1
       Groups []string 0+
+# The offsets that the failover has skipped after LocalEnd.
+      OffsetGap int32 0+ tag=0
+# Transactions that the failover has left open.
+      PreparedTransactions int32 0+ tag=1
 # Why something is not known.
   Notes []string 0+
 # Other risks of a failover that this broker knows of. Topic is empty for the whole mirror.
@@ -34,3 +38,5 @@ fields
     Topic string 0+
     Text string 0+
     Blocking bool 0+
+# The offsets that a failover skips by default; -1 if this cluster cannot skip any.
+  DefaultOffsetGap int32 0+ tag=1 default=-1

@@ -21,3 +21,5 @@ fields
     LastEpoch int32 0+ default=-1
 # The brokers that take a snapshot, the leader first.
     Replicas []int32 0+
+# The offsets that the snapshot skips after EndOffset, as a failover would.
+    OffsetGap int32 0+ tag=0

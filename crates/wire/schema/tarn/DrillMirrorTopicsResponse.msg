@@ -14,6 +14,8 @@ fields
     LinkedBytes int64 0+
     CopiedBytes int64 0+
     AbortedTransactions int32 0+
+# Of a chosen end: mirror.failover.offset.gap.
+    OffsetGap int32 0+ tag=0
 # Of list and delete.
   Topics []DrillTopic 0+
 # With the prefix.

@@ -9,3 +9,5 @@ fields
   SourceTopicId uuid 0+
   Stopped bool 0+
   ChangeOffset int64 0+ default=-1
+# The offsets that each partition skips in this failover.
+  OffsetGap int32 0+ tag=0

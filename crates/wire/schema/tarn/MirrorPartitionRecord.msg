@@ -17,3 +17,9 @@ fields
   ConsistentOffset int64 0+ tag=1 default=-1
 # The producers whose transactions are open there and must be committed.
   CommitProducerIds []int64 0+ tag=2
+# The producers whose transactions stay open.
+  PreparedProducerIds []int64 0+ tag=3
+# The log is truncated at ConsistentOffset itself.
+  IsExact bool 0+ tag=4
+# Identifies the transactions that the mirror's coordinator adopts for this point.
+  HandoverId int64 0+ tag=5 default=-1

@@ -10,3 +10,5 @@ fields
   Patterns []string 0+ tag=100
   AllTopics bool 0+ tag=101
   ValidateOnly bool 0+ tag=103
+# The offsets that each partition skips; -1 for mirror.failover.offset.gap.
+  OffsetGap int32 0+ tag=104 default=-1

@@ -4,3 +4,10 @@ fields
   LastProducerEpoch int16 1+ tag=10001 default=-1 ignorable
 # The metadata offset at which the transaction began.
   MetadataOffset int64 1+ tag=10002 default=-1 ignorable
+# The producer is that of a mirror's source, and can only end its transaction.
+  IsAdopted bool 1+ tag=10003 ignorable
+# A producer of a mirror's source that has committed, and may repeat its EndTxn.
+  AdoptedProducerId int64 1+ tag=10004 default=-1 ignorable
+  AdoptedProducerEpoch int16 1+ tag=10005 default=-1 ignorable
+# The metadata offset of the latest failover whose open transaction was adopted for this id.
+  AdoptedAtOffset int64 1+ tag=10006 default=-1 ignorable

@@ -1,13 +1,16 @@
 //! The format level rises only when every node supports it, and never falls.
 
+use std::time::Duration;
+
 use kafka_protocol::messages::broker_registration_request::Feature;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::{
     BrokerRegistrationRequest, MetadataRequest, UnregisterBrokerRequest, UpdateFeaturesRequest,
 };
+use serde_json::json;
 use tarn_tests::raw::RawClient;
 use tarn_tests::tarn::Tarn;
-use tarn_tests::tools;
+use tarn_tests::{tools, wait};
 
 use super::fixtures::{FIRST, SECOND, open};
 use super::{FORMAT, add_scram_user, call, fails, features, format_level, succeeds, text};
@@ -72,6 +75,40 @@ fn an_old_broker_prevents_finalizing_and_cannot_register_afterwards() {
     succeeds(features(&node, "upgrade"));
     assert_eq!(register(&node, &[old, (FORMAT, 0, 3)]), 35);
     assert_eq!(register(&node, &[old, (FORMAT, 0, 4)]), 0);
+    node.check_healthy();
+}
+
+#[test]
+fn segment_checkpoints_wait_for_finalizing() {
+    let interval = [("log.flush.offset.checkpoint.interval.ms", "100")];
+    let (mut node, limit) = (open(SECOND, "source", &interval), Duration::from_secs(30));
+    succeeds(features(&node, &format!("upgrade --feature {FORMAT}=3")));
+    let (cluster, dir) = (node.cluster(), node.partition_dir("large", 0));
+    cluster.create_topic("large", 1, json!({}));
+    // A round of checkpoints is complete when the next one has stored a later recovery point.
+    for end in [1_000, 2_000] {
+        cluster.produce_many("large", 1, 1_000, 1_000, json!({}));
+        wait::until(limit, "the recovery point is stored", || {
+            let path = dir.with_file_name("recovery-point-offset-checkpoint");
+            let points = std::fs::read_to_string(path).unwrap_or_default();
+            let is_stored = points.contains(&format!("large 0 {end}"));
+            is_stored.then_some(()).ok_or(points)
+        });
+    }
+    let checkpoint = dir.join("segment-checkpoint");
+    assert!(!checkpoint.exists());
+
+    succeeds(features(&node, "upgrade"));
+    cluster.produce_many("large", 1, 1_000, 1_000, json!({}));
+    wait::until(limit, "the segment has a checkpoint", || {
+        checkpoint.exists().then_some(()).ok_or(String::new())
+    });
+    cluster.produce_many("large", 1, 10, 1_000, json!({}));
+    node.kill();
+    node.launch_again();
+    node.await_ready();
+    assert_eq!(node.cluster().end_offset("large", 0), 3_010);
+    assert!(checkpoint.exists(), "the recovery did not use it");
     node.check_healthy();
 }
 

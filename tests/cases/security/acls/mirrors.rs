@@ -410,6 +410,7 @@ fn a_consistent_failover_needs_what_a_failover_needs_and_only_brokers_store_its_
         world.code("ExchangeMirrorCheckpoint", json!({"MirrorName": "m"})),
         CLUSTER_DENIED
     );
+    assert_eq!(world.code("AdoptTransactions", json!({})), CLUSTER_DENIED);
     let code = |world: &World, action: i8, topics: &[&str]| {
         let request = json!({"MirrorName": "m", "Action": action, "Topics": topics});
         world.code("ConsistentMirrorFailover", request)

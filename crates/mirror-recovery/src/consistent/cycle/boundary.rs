@@ -42,7 +42,7 @@ enum Place<'a> {
 }
 
 /// A list that cannot be compiled selects nothing, as in the metadata refresh.
-async fn compiled(list: Vec<String>) -> Arc<Patterns> {
+pub(super) async fn compiled(list: Vec<String>) -> Arc<Patterns> {
     Patterns::prepared(list).await.unwrap_or_default()
 }
 
@@ -74,6 +74,15 @@ impl Boundary {
         }
     }
 
+    /// Whether this cluster has no other mirror of the source.
+    pub(super) fn is_only_mirror(&self) -> bool {
+        self.others.is_empty()
+    }
+
+    pub(super) fn is_unmirrored(&self, image: &Image, topic: &str) -> bool {
+        self.place(image, topic) == Place::NotMirrored
+    }
+
     fn place(&self, image: &Image, topic: &str) -> Place<'_> {
         let member = image.membership(topic);
         let selects = |selector: &Selector| match member {
@@ -95,20 +104,40 @@ impl Boundary {
     }
 }
 
+/// The included topics that cannot join the mirror.
+fn rejected_topics(round: &Round<'_>) -> BTreeSet<Str> {
+    let status = round.sync.refresher.status(round.mirror);
+    let keys = status.problems.iter().map(|(key, _)| key);
+    let joins = keys.filter(|(kind, _)| *kind == Cause::Unjoined);
+    joins.map(|(_, topic)| topic.clone()).collect()
+}
+
 impl Cycle<'_> {
+    /// Whether it is known that the source has no topic now that the mirror has yet to discover.
+    pub(super) async fn has_all_included_topics(&mut self) -> bool {
+        if self.view.boundary.own.include.is_empty() {
+            return true;
+        }
+        let Some(topics) = self.logs.all_topics().await else {
+            return false;
+        };
+        let (view, rejected) = (&self.view, rejected_topics(self.round));
+        !topics.iter().any(|topic| {
+            !view.active.contains_key(topic)
+                && view.boundary.place(&view.image, topic) == Place::ThisMirror
+                && !rejected.contains(topic)
+        })
+    }
+
     /// Tells the tracker which topics and groups count. A topic counts from its creation, unless it
     /// is known that it cannot join.
     pub(super) fn apply_boundary(&mut self) {
+        self.select_applications();
         let Some(follower) = self.follower.as_mut().filter(|it| it.tracks) else {
             return;
         };
         let (round, view, logs) = (self.round, &self.view, &self.logs);
-        let rejected = LazyCell::new(|| {
-            let status = round.sync.refresher.status(round.mirror);
-            let keys = status.problems.iter().map(|(key, _)| key);
-            let joins = keys.filter(|(kind, _)| *kind == Cause::Unjoined);
-            BTreeSet::from_iter(joins.map(|(_, topic)| topic.clone()))
-        });
+        let rejected = LazyCell::new(|| rejected_topics(round));
         let tracker = &mut follower.tracker;
         tracker.await_topics(|topic| {
             view.boundary.place(&view.image, topic) == Place::ThisMirror

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_metadata::DesiredState;
+use tarn_metadata::{ConsistentPoint, DesiredState};
 use tarn_mirror_control::commands::consistent::{self, ConsistentFailover};
 use tarn_mirror_control::durable;
 use tarn_mirror_control::error::{MirrorError, unavailable};
@@ -22,6 +22,8 @@ use super::Cycle;
 use super::local::CHECKPOINT_UNREAD;
 use super::source::group_offset;
 use crate::consistent::status::NoPoint;
+use crate::consistent::tracker::handover::{Adoptions, Effects};
+use crate::consistent::tracker::point::PartitionPoint;
 use crate::consistent::tracker::{LogId, Tracker};
 use crate::offsets::barrier::Offsets;
 use crate::offsets::round::{BothSides, Summary};
@@ -40,6 +42,7 @@ pub(in crate::consistent) struct PointRequest {
     /// Members of the mirror.
     pub topics: BTreeSet<Str>,
     pub commits: bool,
+    pub offset_gap: i32,
     pub done: oneshot::Sender<Result<ConsistentMirrorFailoverResponse, MirrorError>>,
 }
 
@@ -70,23 +73,35 @@ fn describe_torn(tracker: &Tracker, topics: &BTreeSet<Str>) -> ConsistentMirrorF
     }
 }
 
+/// What the point truncates of a log that ends at `end_offset`. Offsets of connectors have no time.
+fn truncated(point: &PartitionPoint<'_>, end_offset: i64) -> Option<ConsistentPartition> {
+    let is_rewound = point.is_exact && point.offset < end_offset;
+    let (first, last) = point.truncated_ms.or(is_rewound.then_some((-1, -1)))?;
+    Some(ConsistentPartition {
+        topic: point.topic.into(),
+        partition: point.partition,
+        offset: point.offset,
+        end_offset,
+        timestamp_ms: first,
+        end_timestamp_ms: last,
+        ..Default::default()
+    })
+}
+
 impl Cycle<'_> {
     pub(super) async fn serve(&mut self, request: PointRequest) {
         // A caller that has given up must not cause a failover later.
         if !request.done.is_closed() {
-            let response = self.respond(&request.topics, request.commits).await;
+            let response = self.respond(&request).await;
+            // The caller may ask next whether the transactions are adopted.
+            self.adopt();
+            self.publish_adoption();
             let _ = request.done.send(response);
         }
     }
 
-    async fn respond(
-        &mut self,
-        topics: &BTreeSet<Str>,
-        commits: bool,
-    ) -> Result<ConsistentMirrorFailoverResponse, MirrorError> {
-        if self.stored.is_restoring() {
-            return Err(unavailable(CHECKPOINT_UNREAD));
-        }
+    /// Reads the source and scans the copied logs once more.
+    async fn catch_up(&mut self, topics: &BTreeSet<Str>) {
         if !self.pace.is_source_down {
             self.pace.is_source_busy = true;
             let is_over = topics.iter().any(|it| !self.view.active.contains_key(it));
@@ -108,29 +123,43 @@ impl Cycle<'_> {
                 break;
             }
         }
+    }
+
+    async fn respond(
+        &mut self,
+        request: &PointRequest,
+    ) -> Result<ConsistentMirrorFailoverResponse, MirrorError> {
+        let (topics, commits) = (&request.topics, request.commits);
+        if self.stored.is_restoring() {
+            return Err(unavailable(CHECKPOINT_UNREAD));
+        }
+        if commits && self.is_undecided {
+            // The last attempt may have been decided after all.
+            self.round.broker.latest_image().await?;
+            self.update_view().await.map_err(unavailable)?;
+        }
+        self.catch_up(topics).await;
+        if let Some(response) = self.describe_past(topics) {
+            return Ok(response);
+        }
         let tracker = self.tracker();
         let mut response = tracker
             .map(|it| describe_torn(it, topics))
             .unwrap_or_default();
-        let image = self.view.image.clone();
-        let has_point = |topic: &Str| {
-            let key = image.topic(topic).map(|it| TopicIdPartition::new(it.id, 0));
-            key.is_some_and(|key| consistent::point(&image, key).is_some())
-        };
-        if !topics.is_empty() && topics.iter().all(has_point) {
-            return Ok(ConsistentMirrorFailoverResponse {
-                committed: true,
-                torn_count: 0,
-                ..Default::default()
-            });
-        }
-        let failover = match self.plan(topics, &mut response)? {
+        let plain = self.handover(topics, false).1;
+        (response.effects).push(self.describe_effects(&plain, topics, false));
+        let mut failover = match self.plan(request, &mut response)? {
             Ok(failover) => failover,
             Err(why) => {
                 response.unknown_because = Some(why.to_string().into());
                 return Ok(response);
             }
         };
+        let handover = self.handover(topics, true);
+        (response.effects).push(self.describe_effects(&handover.1, topics, true));
+        if commits {
+            self.hand_over(&mut failover, handover).await?;
+        }
         if let Err(why) = self.write_kept_offsets(topics, commits).await? {
             response.unknown_because = Some(why.to_string().into());
         } else if commits {
@@ -146,12 +175,49 @@ impl Cycle<'_> {
         Ok(response)
     }
 
+    /// `None` unless all `topics` have had a consistent failover.
+    fn describe_past(&self, topics: &BTreeSet<Str>) -> Option<ConsistentMirrorFailoverResponse> {
+        let image = &self.view.image;
+        for topic in topics {
+            consistent::point(image, TopicIdPartition::new(image.topic(topic)?.id, 0))?;
+        }
+        let effects = self.past_effects(topics.first()?);
+        let effects = effects.map(|it| self.describe_effects(it, &BTreeSet::new(), true));
+        Some(ConsistentMirrorFailoverResponse {
+            committed: true,
+            torn_count: 0,
+            effects: Vec::from_iter(effects),
+            ..Default::default()
+        })
+    }
+
+    /// Leaves the prepared transactions open, and remembers what is adopted after the decision.
+    async fn hand_over(
+        &mut self,
+        failover: &mut ConsistentFailover,
+        handover: (Adoptions, Effects),
+    ) -> Result<(), MirrorError> {
+        for open in handover.0.values().flat_map(|it| &it.open) {
+            for (topic, partition) in &open.partitions {
+                let id = self.view.active.get(topic.as_str());
+                let key = id.map(|id| TopicIdPartition::new(*id, *partition));
+                if let Some(point) = key.and_then(|key| failover.points.get_mut(&key)) {
+                    point.prepared.push(open.producer.id);
+                }
+            }
+        }
+        let id = self.add_handover(handover).await?;
+        (failover.points.values_mut()).for_each(|point| point.handover_id = id);
+        Ok(())
+    }
+
     /// The decision, or why there is no point. The outer error is worth a retry.
     fn plan(
         &self,
-        topics: &BTreeSet<Str>,
+        request: &PointRequest,
         response: &mut ConsistentMirrorFailoverResponse,
     ) -> Result<Result<ConsistentFailover, NoPoint>, MirrorError> {
+        let topics = &request.topics;
         let (image, selected) = (&self.view.image, |topic: &str| topics.contains(topic));
         let mut members = topics.iter().filter_map(|it| image.membership(it));
         if let Some(stopped) = members.find(|it| it.desired == DesiredState::Stopped) {
@@ -186,17 +252,16 @@ impl Cycle<'_> {
                 let text = format!("{}-{} is being compared with the source", name.0, name.1);
                 return Ok(Err(NoPoint::Unproven(text)));
             }
-            let truncated = it.truncated_ms.map(|(first, last)| ConsistentPartition {
-                topic: it.topic.into(),
-                partition: it.partition,
+            response
+                .partitions
+                .extend(truncated(&it, log.log_end_offset));
+            let point = ConsistentPoint {
                 offset: it.offset,
-                end_offset: log.log_end_offset,
-                timestamp_ms: first,
-                end_timestamp_ms: last,
-                ..Default::default()
-            });
-            response.partitions.extend(truncated);
-            points.insert(key, (it.offset, it.commits));
+                is_exact: it.is_exact,
+                commits: it.commits,
+                ..ConsistentPoint::default()
+            };
+            points.insert(key, point);
         }
         Ok(Ok(ConsistentFailover {
             mirror: self.round.mirror.clone(),
@@ -204,6 +269,7 @@ impl Cycle<'_> {
             metadata_offset: image.offset(),
             topics: topics.clone(),
             points,
+            offset_gap: request.offset_gap,
         }))
     }
 

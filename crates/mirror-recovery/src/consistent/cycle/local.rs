@@ -190,6 +190,7 @@ impl Cycle<'_> {
             && scans.iter().any(|scan| scan.next_offset < scan.end_offset);
         self.pace.has_backlog |= has_more;
         self.advance(&scans);
+        self.adopting.is_due = true;
         has_more
     }
 
@@ -244,9 +245,14 @@ impl Cycle<'_> {
         if self.stored.is_current() && !is_due {
             return Ok(());
         }
-        let follower = self.follower.as_ref().filter(|it| it.tracker.is_started());
-        let encoded = follower.map(|it| checkpoint::encode(&self.source_cluster_id(), it));
-        let mut encoded: Bytes = encoded.unwrap_or_default();
+        let mut encoded = self.encode_checkpoint();
+        if encoded.len() > CHECKPOINT_BYTES_MAX
+            && let Some(tracker) = self.tracker_mut()
+        {
+            // The point matters more than the commits that can be repeated.
+            tracker.forget_ids();
+            encoded = self.encode_checkpoint();
+        }
         if encoded.len() > CHECKPOINT_BYTES_MAX {
             self.give_up_for_size();
             encoded.clear();
@@ -259,7 +265,15 @@ impl Cycle<'_> {
                 .map_err(|e| format!("cannot store the consistent point: {e}"))?;
         }
         self.stored.set(encoded);
+        self.store_commits(is_due).await;
         Ok(())
+    }
+
+    fn encode_checkpoint(&self) -> Bytes {
+        let (source, has_applications) = (self.source_cluster_id(), self.has_applications());
+        let follower = self.follower.as_ref().filter(|it| it.tracker.is_started());
+        let encoded = follower.map(|it| checkpoint::encode(&source, it, has_applications));
+        encoded.unwrap_or_default()
     }
 
     fn wait_max(&self) -> Duration {

@@ -90,7 +90,15 @@ impl Cycle<'_> {
         }
     }
 
+    pub(super) fn publish_adoption(&self) {
+        let is_adopting = !self.adopting.running.is_empty()
+            || self.adopting.is_unread()
+            || self.stored.is_restoring();
+        self.shared.lock().adoption = Some((is_adopting, self.view.image.offset()));
+    }
+
     pub(super) fn publish(&self) {
+        self.publish_adoption();
         let (tracker, now_ms) = (self.tracker(), self.round.broker.now_ms());
         let ago = |ms: i64| Duration::from_millis(ms.max(0).unsigned_abs());
         let mut causes = BTreeMap::new();
@@ -134,6 +142,7 @@ impl Cycle<'_> {
             hanging: tracker.map(Tracker::hanging).unwrap_or_default(),
             has_transactions,
             tied_topics,
+            flink_jobs: self.flink_jobs.clone(),
             held_groups: held_groups.collect(),
         });
     }

@@ -8,7 +8,7 @@ use tarn_client::Bound;
 use tarn_metadata::Image;
 use tarn_mirror_source::seam::groups::{GroupOffset, SourceGroup, SourceGroups};
 use tarn_types::TopicIdPartition;
-use tarn_types::topics::{TRANSACTION_STATE, is_internal};
+use tarn_types::topics::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal};
 use tarn_wire::{Str, Uuid};
 use tokio::time::Instant;
 
@@ -53,6 +53,7 @@ impl Cycle<'_> {
         }
         let has_news = self.follow(false).await;
         self.pace.is_source_busy = has_news;
+        self.prepare_snapshot().await;
         let needs_ends = self.offsets.barrier.needs_source()
             || self
                 .tracker()
@@ -61,6 +62,32 @@ impl Cycle<'_> {
             self.observe().await;
         }
         has_news || needs_ends
+    }
+
+    /// Reads what must be known before the high watermarks that cover it.
+    async fn prepare_snapshot(&mut self) {
+        self.select_applications();
+        if self.tracker().is_some_and(Tracker::needs_second_read) {
+            self.follow(true).await;
+            self.select_applications();
+        }
+        if !self.has_applications() || !self.tracker().is_some_and(Tracker::is_started) {
+            return;
+        }
+        let topics = self.view.applications.offsets_topics.iter();
+        let topics = topics.filter(|it| self.view.active.contains_key(*it));
+        let topics = Vec::from_iter(topics.cloned());
+        let ends = self.logs.bounds(&topics, Bound::HighWatermark).await;
+        let new = (self.tracker()).map(|it| it.new_offsets(|topic, index| ends.of(topic, index)));
+        let Some(new) = new.filter(|it| !it.is_empty()) else {
+            return;
+        };
+        // A connector can have created the topic of its output.
+        if self.has_all_included_topics().await
+            && let Some(tracker) = self.tracker_mut()
+        {
+            tracker.observe_offsets(new);
+        }
     }
 
     fn names(&self, with_data: bool) -> Vec<Str> {
@@ -109,7 +136,9 @@ impl Cycle<'_> {
         let (logs, image) = (&self.logs, &self.view.image);
         // A broker that is starting has no topics at all.
         if let Some(follower) = &mut self.follower
-            && logs.partition_count(TRANSACTION_STATE) > 0
+            && [TRANSACTION_STATE, CONSUMER_OFFSETS]
+                .iter()
+                .any(|it| logs.partition_count(it) > 0)
         {
             let tracker = &mut follower.tracker;
             tracker.set_deleted(|topic| is_deleted(logs, image, topic));

@@ -11,9 +11,13 @@ use tarn_wire::messages::{
 use tarn_wire::{Message, RecordMessage, Str, WireError};
 
 use super::{Broken, Internal, Progress};
+use crate::consistent::tracker::ids::{IdRecord, Status};
 use crate::consistent::tracker::{Committed, Marker, Prepared, Producer, StateChange, Tracker};
 
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+/// `TransactionStatus` of an id that was initialized, and of one with an open transaction.
+const EMPTY: i8 = 0;
+const ONGOING: i8 = 1;
 /// `TransactionStatus` of a commit whose markers are about to be written.
 const PREPARE_COMMIT: i8 = 2;
 /// The same once they are written.
@@ -182,22 +186,35 @@ impl Reader<'_> {
         Ok(())
     }
 
-    fn prepared(&mut self, value: &TransactionLogValue, time_ms: i64) -> Prepared {
+    fn id_record(&mut self, value: &TransactionLogValue) -> IdRecord {
+        let status = match value.transaction_status {
+            EMPTY => Status::Empty,
+            ONGOING => Status::Ongoing,
+            PREPARE_COMMIT => Status::PrepareCommit,
+            COMPLETE_COMMIT => Status::CompleteCommit,
+            _ => Status::Ended,
+        };
         let mut partitions = Vec::new();
-        for topic in value.transaction_partitions.iter().flatten() {
+        let topics = value.transaction_partitions.iter().flatten();
+        for topic in topics.filter(|_| matches!(status, Status::Ongoing | Status::PrepareCommit)) {
             let indexes = topic.partition_ids.iter();
             partitions.extend(indexes.map(|index| self.tracker.log_id(&topic.topic, *index)));
         }
         partitions.sort_unstable();
         partitions.dedup();
-        Prepared {
+        let has_own_epoch = value.client_transaction_version >= EPOCH_PER_TRANSACTION
+            && matches!(status, Status::PrepareCommit | Status::CompleteCommit);
+        IdRecord {
+            status,
             producer: Producer {
                 id: value.producer_id,
-                epoch: value.producer_epoch,
+                epoch: value.producer_epoch.saturating_sub(has_own_epoch.into()),
             },
-            has_own_epoch: value.client_transaction_version >= EPOCH_PER_TRANSACTION,
+            has_own_epoch,
             partitions,
-            time_ms,
+            timeout_ms: value.transaction_timeout_ms,
+            started_ms: value.transaction_start_timestamp_ms,
+            updated_ms: value.transaction_last_update_timestamp_ms,
         }
     }
 
@@ -208,17 +225,27 @@ impl Reader<'_> {
             return Ok(());
         };
         let id = TransactionLogKey::decode(&mut key, 0)?.transactional_id;
-        let value = decode_value::<TransactionLogValue>(record)?;
-        let change = match value {
-            Some(value) if value.transaction_status == PREPARE_COMMIT => {
-                StateChange::PrepareCommit(self.prepared(&value, record.timestamp))
-            }
-            Some(value) if value.transaction_status == COMPLETE_COMMIT => {
-                StateChange::CompleteCommit
-            }
+        let tombstone = || TransactionLogValue {
+            transaction_status: -1,
+            ..Default::default()
+        };
+        let value = decode_value::<TransactionLogValue>(record)?.unwrap_or_else(tombstone);
+        let changed = self.id_record(&value);
+        let change = match changed.status {
+            Status::PrepareCommit => StateChange::PrepareCommit(Prepared {
+                producer: Producer {
+                    epoch: value.producer_epoch,
+                    ..changed.producer
+                },
+                has_own_epoch: changed.has_own_epoch,
+                partitions: changed.partitions.clone(),
+                time_ms: record.timestamp,
+            }),
+            Status::CompleteCommit => StateChange::CompleteCommit,
             _ => StateChange::Other,
         };
         self.tracker.state_changed(&id, change, self.now_ms);
+        self.tracker.id_changed(&id, changed, self.now_ms);
         self.progress.has_news = true;
         Ok(())
     }

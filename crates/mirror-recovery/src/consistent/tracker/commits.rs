@@ -217,6 +217,7 @@ impl Tracker {
 
     /// All of `__transaction_state` has been read since the last [`Tracker::observe`].
     pub(crate) fn state_caught_up(&mut self) {
+        self.confirm_snapshot();
         for log in self.logs.values_mut() {
             log.horizon = log.horizon.max(log.observed);
             if log.phase == Phase::Scanning && self.is_started {

@@ -63,6 +63,8 @@ pub(crate) struct PartitionPoint<'a> {
     pub partition: i32,
     /// The log is truncated at the first COMMIT marker at or after it.
     pub offset: i64,
+    /// It has offsets of connectors, and is truncated at `offset` itself.
+    pub is_exact: bool,
     /// The times of the first and the last commit that is truncated, if one is known.
     pub truncated_ms: Option<(i64, i64)>,
     /// Producers with a kept transaction whose marker is truncated.
@@ -93,7 +95,7 @@ impl Tracker {
         format!("{}-{}", self.topic_of(log), log.partition)
     }
 
-    fn data_logs(&self) -> impl Iterator<Item = (LogId, &Log)> {
+    pub(super) fn data_logs(&self) -> impl Iterator<Item = (LogId, &Log)> {
         let logs = self.logs.iter().map(|(id, log)| (*id, log));
         logs.filter(|it| !it.0.is_offsets())
     }
@@ -156,6 +158,7 @@ impl Tracker {
         let point = |(id, log): (LogId, &Log)| {
             let times = || log.unkept().map(|it| it.time_ms);
             let mut truncated_ms = times().next().zip(times().last());
+            let covered = self.covered_to(id, log);
             let (offset, commits) = match &log.before_gap {
                 // Only a topic that the source has deleted fails over without a point.
                 None if !log.has_point() => {
@@ -174,7 +177,8 @@ impl Tracker {
             PartitionPoint {
                 topic: self.topic_of(id),
                 partition: id.partition,
-                offset,
+                offset: covered.unwrap_or(offset),
+                is_exact: covered.is_some(),
                 truncated_ms,
                 commits,
             }
@@ -217,6 +221,14 @@ impl Tracker {
             let (topic, resume) = (self.topics.get(&id.topic)?, resume_offsets.get(&id));
             let (is_needed, stable) =
                 (log.has_transactions || resume.is_some(), log.point_stable());
+            if let Some(covered) = self.covered_to(id, log).filter(|_| !is_needed) {
+                return (!topic.is_stopped).then_some(Hold {
+                    topic_id: topic.id,
+                    partition: id.partition,
+                    compact_below: covered,
+                    delete_below: i64::MAX,
+                });
+            }
             (is_needed && !topic.is_stopped && log.phase != Phase::New).then(|| Hold {
                 topic_id: topic.id,
                 partition: id.partition,

@@ -30,6 +30,7 @@ impl Tracker {
 
     /// Takes high watermarks that were requested after everything that has been read so far.
     pub(crate) fn observe(&mut self, high_watermark: impl Fn(&str, i32) -> Option<i64>) {
+        self.list_snapshot(&high_watermark);
         let names = &self.names;
         let end = |id: LogId| high_watermark(names.get(id.topic as usize)?, id.partition);
         let oldest_incomplete = self.incomplete.values().min().copied();
@@ -135,6 +136,7 @@ impl Tracker {
             self.unmatch(&gaps);
         }
         self.give_up(lost);
+        self.applications.ids.scanned(scans, &self.logs);
     }
 
     pub(super) fn is_stopped(&self, log: LogId) -> bool {
@@ -176,12 +178,14 @@ impl Tracker {
         self.logs.iter().any(needs_end)
             || complete.flat_map(|it| &it.listings).any(is_unbounded)
             || self.awaited_topics().next().is_some()
+            || self.needs_snapshot()
     }
 
     /// Whether something waits for [`Tracker::state_caught_up`].
     pub(crate) fn needs_state(&self) -> bool {
         let mut logs = self.logs.values();
         logs.any(|log| log.phase == Phase::Scanning || log.first_unmatched().is_some())
+            || self.needs_snapshot()
     }
 
     /// Whether the point can move when the copy does.
@@ -191,6 +195,8 @@ impl Tracker {
             false if self.is_deleted(*id) => false,
             false => log.phase != Phase::Established || log.is_behind(),
         };
-        self.is_started && (!self.transactions.is_empty() || self.logs.iter().any(is_busy))
+        let is_waiting =
+            !self.transactions.is_empty() || !self.applications.coverage.pending.is_empty();
+        self.is_started && (is_waiting || self.logs.iter().any(is_busy))
     }
 }

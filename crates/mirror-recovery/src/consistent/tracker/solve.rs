@@ -3,8 +3,9 @@
 //! 1. has its marker in each partition that it lists and that the mirror selects,
 //! 2. has no record after the first marker of a transaction that is not kept,
 //! 3. follows only kept commits of its transactional id,
-//! 4. has read only plain, aborted and kept records, and
-//! 5. follows only kept commits of the same group and input partition.
+//! 4. has read only plain, aborted and kept records,
+//! 5. follows only kept commits of the same group and input partition, and
+//! 6. if it is of a two-phase sink, precedes a snapshot that is reached ([`super::coverage`]).
 //!
 //! A partition with a gap keeps its earlier cut until the point can pass the gap ([`super::gap`]).
 //!
@@ -17,6 +18,14 @@ use super::{Listing, LogId, Match, Tracker};
 
 /// For each transaction that is not kept, the log that it ultimately waits for.
 type Blocked = BTreeMap<u64, LogId>;
+
+pub(super) struct Solution {
+    pub blocked: Blocked,
+    /// The partitions whose point passes their gap.
+    pub passed_gaps: Vec<LogId>,
+    /// How many of the pending snapshots are reached.
+    pub reached_snapshots: usize,
+}
 
 /// An offset that a log cannot pass, and the log that is responsible.
 #[derive(Clone, Copy)]
@@ -136,6 +145,34 @@ impl Pass<'_> {
         }
     }
 
+    /// Rule 6. Returns how many of the pending snapshots are reached.
+    fn check_snapshots(&mut self) -> usize {
+        let (tracker, coverage) = (self.tracker, &self.tracker.applications.coverage);
+        let (mut count, mut cause) = (0, None);
+        for snapshot in &coverage.pending {
+            let mut ends = snapshot.ends.iter();
+            cause = ends.find_map(|&(id, end)| {
+                let is_needed = tracker.logs.contains_key(&id) && tracker.is_needed_in_snapshot(id);
+                is_needed.then(|| self.check(id, |_, limits| limits.cut.blocks(end)))?
+            });
+            if cause.is_some() {
+                break;
+            }
+            count += 1;
+        }
+        if !coverage.two_phase.is_empty() {
+            let reached = coverage.pending.range(..count).next_back();
+            let reached = reached.map(|it| it.known).or(coverage.reached);
+            let later = (tracker.transactions).range(reached.map_or(0, |it| it.commits_below)..);
+            for (sequence, it) in later.filter(|(_, it)| coverage.two_phase.contains(&it.id)) {
+                if let Some(cause) = cause.or(it.listings.first().map(|it| it.log)) {
+                    self.blocked.entry(*sequence).or_insert(cause);
+                }
+            }
+        }
+        count
+    }
+
     /// Rules 4 and 5, for one partition of `__consumer_offsets`.
     fn check_offsets(&mut self, id: LogId, log: &Log) {
         let mut blocked_inputs = HashMap::new();
@@ -180,8 +217,7 @@ impl Tracker {
         }
     }
 
-    /// Also returns the partitions whose point passes their gap.
-    pub(super) fn solve(&self) -> (Blocked, Vec<LogId>) {
+    pub(super) fn solve(&self) -> Solution {
         let mut blocked = Blocked::new();
         loop {
             let before = blocked.len();
@@ -194,11 +230,15 @@ impl Tracker {
             for (id, log) in self.logs.iter().take_while(|it| it.0.is_offsets()) {
                 pass.check_offsets(*id, log);
             }
+            let reached_snapshots = pass.check_snapshots();
             if blocked.len() == before {
                 let gaps = self.logs.iter().filter(|it| it.1.before_gap.is_some());
                 let passed = gaps.filter(|it| gap_cause(self, *it.0, it.1, &blocked).is_none());
-                let passed = passed.map(|it| *it.0).collect();
-                return (blocked, passed);
+                return Solution {
+                    passed_gaps: passed.map(|it| *it.0).collect(),
+                    blocked,
+                    reached_snapshots,
+                };
             }
         }
     }

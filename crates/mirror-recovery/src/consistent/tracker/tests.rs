@@ -1,7 +1,9 @@
 //! Runs the tracker beside a model of a source, and fails over after every step.
 
+mod jobs;
 mod scripted;
 mod source;
+mod two_phase;
 
 use std::ops::Range;
 

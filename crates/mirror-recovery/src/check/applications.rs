@@ -1,0 +1,79 @@
+//! The item `applications`: software that keeps its position outside a consumer group.
+
+use tarn_mirror_model::config::applications::{SCHEMA_TOPICS, is_connect_offsets};
+use tarn_mirror_model::config::patterns::Patterns;
+use tarn_security::acl::Resource;
+
+use super::facts::Facts;
+use super::report::Item::Applications;
+use super::report::{Problem, Report};
+
+/// The default prefix of the groups of Spark's queries.
+const SPARK_GROUPS: &str = "spark-kafka-source";
+
+const UNSELECTED: Problem = Applications.warn(
+    "Flink jobs that may have no checkpoint to restore after a failover:",
+    "Add their transactional ids to mirror.transactions.two.phase.ids, retain several \
+     checkpoints, and fail over with --consistent.",
+);
+const NO_GAP: Problem = Applications.warn(
+    "Applications that can skip new records after a failover:",
+    "Set mirror.failover.offset.gap to more offsets than a partition can lose.",
+);
+const NOT_REWOUND: Problem = Applications.warn(
+    "Offsets topics whose source connectors can skip input after a failover:",
+    "Resolve the item consistent-point, and fail over with --consistent. Otherwise rewind the \
+     connectors after the failover.",
+);
+
+pub(super) fn check(facts: &Facts, report: &mut Report) {
+    report.passing(Applications, "No recognized application needs a config");
+    let has_gap = facts.config.offset_gap(&facts.image) > Some(0);
+    let two_phase = Patterns::shared(&facts.config.two_phase_ids()).unwrap_or_default();
+    let jobs = facts.sync_status.iter().flat_map(|it| it.flink_jobs.iter());
+    for (job, id) in jobs.filter(|(job, _)| !facts.ignored.matches(job)) {
+        let named = &[Resource::transactional_id(id)];
+        if two_phase.matches(id) {
+            let text = format_args!("Flink job {job} needs a failover with --consistent");
+            report.add(Applications.note(), named, text);
+        } else {
+            let text = format_args!("Transactional ids {job}-SUBTASK-NUMBER have Flink's form");
+            report.add(UNSELECTED, named, text);
+        }
+        if !has_gap {
+            let text = format_args!("Flink job {job} stores its offsets in checkpoints");
+            report.add(NO_GAP, named, text);
+        }
+    }
+    let groups = facts.survey.groups.last().into_iter().flatten();
+    for (group, topics) in groups.filter(|(group, _)| group.starts_with(SPARK_GROUPS)) {
+        let is_affected = topics.iter().any(|it| facts.mirrored.contains(it));
+        if is_affected && !has_gap && !facts.ignored.matches(group) {
+            let text = format_args!("Group {group} is of a Spark query");
+            report.add(NO_GAP, &[Resource::group(group)], text);
+        }
+    }
+    topics(facts, report);
+}
+
+fn topics(facts: &Facts, report: &mut Report) {
+    let offsets = Patterns::shared(&facts.config.connect_offsets_topics()).unwrap_or_default();
+    let has_no_point = (facts.sync_status.as_ref()).is_some_and(|it| it.point.is_err());
+    for topic in &facts.mirrored {
+        let named = &[Resource::topic(topic)];
+        if is_connect_offsets(&facts.image, &offsets, topic) {
+            let problem = if has_no_point {
+                NOT_REWOUND
+            } else {
+                Applications.note()
+            };
+            let text = format_args!("Only a failover with --consistent moves {topic} back");
+            report.add(problem, named, text);
+        } else if SCHEMA_TOPICS.contains(&topic.as_str()) {
+            let text = format_args!(
+                "The registry of {topic} must skip ahead to new schema IDs after a failover"
+            );
+            report.add(Applications.note(), named, text);
+        }
+    }
+}

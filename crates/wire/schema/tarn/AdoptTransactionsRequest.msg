@@ -1,0 +1,22 @@
+message AdoptTransactionsRequest request 10024
+versions 0
+flexible 0+
+listeners broker
+fields
+# The topics have failed over at or before this metadata offset. With open transactions it is that
+# of the decision, so that a repeated request has the same.
+  MetadataOffset int64 0+
+  Transactions []AdoptedTransaction 0+
+    TransactionalId string 0+
+# The producer whose commit is whole on this cluster; -1 if there is none.
+    CommittedProducerId int64 0+ default=-1
+    CommittedProducerEpoch int16 0+ default=-1
+# The producer whose transaction the failover has left open; -1 if there is none.
+    OpenProducerId int64 0+ default=-1
+    OpenProducerEpoch int16 0+ default=-1
+    TimeoutMs int32 0+
+# When the mirror first saw the open transaction. An id that was used here since is in use.
+    SeenMs int64 0+
+    Partitions []AdoptedPartition 0+
+      Topic string 0+
+      Partition int32 0+

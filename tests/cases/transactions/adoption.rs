@@ -1,0 +1,359 @@
+//! The transactions of the source after a failover: a whole one can be committed again, a prepared
+//! one can still be committed, and any other gets the error that stops a job.
+
+use std::process::Command;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use tarn_tests::driver::Cluster;
+use tarn_tests::kafka::Kafka;
+use tarn_tests::process::Process;
+use tarn_tests::tarn::{Tarn, program};
+use tarn_tests::wait;
+
+use super::protocol::Raw;
+use super::{SETTINGS, await_stable, committed};
+use crate::cluster::kills::number_of;
+use crate::fixture::{SOON, sample_topic, unique};
+use crate::subcommands::{json, text};
+
+/// INVALID_PRODUCER_ID_MAPPING. Flink skips a transaction that gets PRODUCER_FENCED or
+/// INVALID_TXN_STATE.
+const STOPS_THE_JOB: i64 = 49;
+/// The versions of EndTxn without and with KIP-890.
+const VERSIONS: [i16; 2] = [3, 5];
+const PLAIN: &str = "failover m --all";
+const CONSISTENT: &str = "failover m --all --consistent";
+
+/// A mirror of `topics` that has a consistent point. The ids of `job` are two-phase.
+fn mirror(source: &str, topics: &[&str], job: &str) -> Tarn {
+    let (tarn, ids) = (Tarn::start_with(&SETTINGS), format!("{job}-.*"));
+    tarn.create_mirror("m", source, &[("mirror.transactions.two.phase.ids", &ids)]);
+    tarn.add_topics("m", &topics.join("|"));
+    await_preview(&tarn, PLAIN, |it| it["available"] == true);
+    tarn
+}
+
+fn await_preview(tarn: &Tarn, line: &str, is_it: impl Fn(&Value) -> bool) -> Value {
+    wait::until(SOON, line, || {
+        let preview = json(tarn, &format!("{line} --dry-run"))["consistency"].take();
+        is_it(&preview)
+            .then(|| preview.clone())
+            .ok_or(preview.to_string())
+    })
+}
+
+fn commit(port: u16, id: &str, topic: &str, version: i16) -> Raw {
+    let raw = Raw::begin(port, id, topic, id);
+    assert_eq!(raw.commit_at(port, version), 0);
+    raw
+}
+
+/// As Flink at a checkpoint: the subtask's next id is initialized when the transaction is flushed.
+fn prepare(port: u16, (subtask, number): (&str, usize), topic: &str) -> Raw {
+    let id = format!("{subtask}-{number}");
+    let raw = Raw::begin(port, &id, topic, &id);
+    // The two records of the transaction log must have different times.
+    thread::sleep(Duration::from_millis(2));
+    Raw::init(port, &format!("{subtask}-{}", number + 1), topic);
+    raw
+}
+
+fn await_copy(tarn: &Tarn, source: &Cluster, topic: &str) {
+    tarn.await_caught_up(source, topic, 1, SOON);
+}
+
+#[test]
+fn a_commit_can_be_repeated_after_every_kind_of_failover_if_it_is_whole() {
+    let (kafka, source) = (Kafka::shared(), Kafka::shared().cluster());
+    let moves = [PLAIN, CONSISTENT, "promote m --all --quiet-period 0s"];
+    for line in moves {
+        let [topic, other] = ["sink", "unmirrored"].map(|stem| sample_topic(kafka, stem, 1, 0));
+        let id = |name: &str| format!("{topic}-{name}-0-1");
+        // One commit precedes the mirror.
+        let early = commit(kafka.port(), &id("early"), &topic, 3);
+        let mut tarn = mirror(&kafka.bootstrap(), &[&topic], "none");
+        let whole = VERSIONS
+            .map(|version| commit(kafka.port(), &id(&version.to_string()), &topic, version));
+        let elsewhere = commit(kafka.port(), &id("elsewhere"), &other, 3);
+        // Without KIP-890, the EndTxn of a second transaction looks like that of the first. Only
+        // Flink is known to have none.
+        let ordinary = commit(kafka.port(), &format!("{topic}-ordinary"), &topic, 3);
+        let mut running = commit(kafka.port(), &id("running"), &topic, 3);
+        assert_eq!([running.add(), running.produce(11, 1, "second")], [0, 0]);
+        assert_eq!(running.end(3, false), 0);
+        await_stable(&source, &topic, 0);
+        await_copy(&tarn, &source, &topic);
+        await_preview(&tarn, CONSISTENT, |it| it["adoptedCommits"] == 3);
+
+        text(&tarn, &format!("{line} --yes"));
+        if line == PLAIN {
+            // It waits only briefly for the adoption.
+            for raw in whole.iter().chain([&early]) {
+                raw.await_commit_at(tarn.port()).unwrap();
+            }
+        }
+        for _ in 0..2 {
+            let port = tarn.port();
+            assert_eq!(early.commit_at(port, 3), 0, "{line}");
+            for (raw, version) in whole
+                .iter()
+                .flat_map(|it| VERSIONS.map(|version| (it, version)))
+            {
+                assert_eq!(raw.commit_at(port, version), 0, "{line}");
+            }
+            let rejected = [&elsewhere, &ordinary, &running].map(|it| it.commit_at(port, 3));
+            assert_eq!(rejected, [STOPS_THE_JOB; 3], "{line}");
+            // The id is used again, and the job is then restored once more.
+            commit(port, &id("3"), &topic, 5);
+            tarn.kill();
+            tarn.restart();
+        }
+    }
+}
+
+#[test]
+fn a_prepared_transaction_is_committed_on_tarn_and_returns_to_kafka() {
+    let (kafka, source, job) = (Kafka::shared(), Kafka::shared().cluster(), unique("job"));
+    let [topic, input] = ["sink", "input"].map(|stem| sample_topic(kafka, stem, 1, 0));
+    let tarn = mirror(&kafka.bootstrap(), &[&topic, &input], &job);
+    let [first, second] = [0, 1].map(|subtask| format!("{job}-{subtask}"));
+    let prepared = prepare(kafka.port(), (&first, 1), &topic);
+    let is_prepared = |it: &Value| it["preparedIds"] == json!([format!("{first}-1")]);
+    await_preview(&tarn, CONSISTENT, is_prepared);
+    // The input of a later checkpoint is lost, so its commit must not survive.
+    text(&tarn, &format!("pause m {input}"));
+    source.produce_many(&input, 1, 5, 10, json!({}));
+    let too_new = prepare(kafka.port(), (&second, 1), &topic);
+    assert_eq!(too_new.commit_at(kafka.port(), 3), 0);
+    let unflushed = Raw::begin(kafka.port(), &format!("{first}-2"), &topic, "unflushed");
+    await_copy(&tarn, &source, &topic);
+    let aborted = json!([format!("{second}-1")]);
+    await_preview(&tarn, CONSISTENT, |it| {
+        it["abortedIds"][0] == aborted[0] || it["abortedIds"][1] == aborted[0]
+    });
+
+    let report = json(&tarn, &format!("{CONSISTENT} --offset-gap 1000 --yes"));
+    let point = &report["consistency"];
+    assert!(
+        is_prepared(point) && point["safeCheckpointMs"].is_i64(),
+        "{report}"
+    );
+    let again = json(&tarn, &format!("{CONSISTENT} --yes"));
+    assert_eq!(
+        again["consistency"]["safeCheckpointMs"],
+        point["safeCheckpointMs"]
+    );
+    let has_notice = || text(&tarn, "status m --json").contains("prepared-transaction");
+    assert!(has_notice());
+    for raw in [&too_new, &unflushed] {
+        assert_eq!(raw.commit_at(tarn.port(), 3), STOPS_THE_JOB);
+    }
+    assert_eq!(
+        VERSIONS.map(|it| prepared.commit_at(tarn.port(), it)),
+        [0, 0]
+    );
+    commit(tarn.port(), "on-tarn", &topic, 5);
+    await_stable(&tarn.cluster(), &topic, 0);
+    let values = [format!("{first}-1"), "on-tarn".into()];
+    assert_eq!(committed(&tarn.bootstrap(), &topic, 0), values);
+    assert!(!has_notice());
+
+    for mut raw in [prepared, unflushed] {
+        assert_eq!(raw.end(3, false), 0);
+    }
+    await_stable(&source, &topic, 0);
+    for _ in 0..2 {
+        text(
+            &tarn,
+            &format!("failback m {topic} --quiet-period 0s --yes"),
+        );
+        let on_kafka = committed(&kafka.bootstrap(), &topic, 0);
+        assert_eq!(on_kafka, [&[format!("{second}-1")], &values[..]].concat());
+    }
+}
+
+#[test]
+fn a_prepared_transaction_is_aborted_if_its_id_is_in_use_and_by_a_plain_failover() {
+    let kafka = Kafka::shared();
+    for line in [CONSISTENT, PLAIN] {
+        let (topic, job) = (sample_topic(kafka, "sink", 1, 0), unique("job"));
+        let tarn = mirror(&kafka.bootstrap(), &[&topic], &job);
+        let (subtask, id) = (format!("{job}-0"), format!("{job}-0-1"));
+        let mut prepared = prepare(kafka.port(), (&subtask, 1), &topic);
+        await_preview(&tarn, CONSISTENT, |it| it["preparedIds"] == json!([id]));
+        let check = text(&tarn, "check m --full");
+        tarn.cluster().create_topic("local", 1, json!({}));
+        let local = Raw::begin(tarn.port(), &id, "local", "local");
+
+        text(&tarn, &format!("{line} --yes"));
+        await_stable(&tarn.cluster(), &topic, 0);
+        let report = json(&tarn, &format!("{line} --yes"));
+        assert_eq!(report["consistency"]["abortedIds"], json!([id]), "{report}");
+        assert_eq!(prepared.commit_at(tarn.port(), 3), STOPS_THE_JOB);
+        assert_eq!(local.commit_at(tarn.port(), 3), 0);
+        assert_eq!(committed(&tarn.bootstrap(), &topic, 0), [""; 0]);
+        assert_eq!(prepared.end(3, false), 0);
+        let needs = [
+            format!("Flink job {job} needs"),
+            "mirror.failover.offset.gap".into(),
+        ];
+        assert!(needs.iter().all(|it| check.contains(it)), "{check}");
+    }
+}
+
+/// Commits a transaction with each of `count` ids.
+fn commit_many(port: u16, topic: &str, count: usize) -> Vec<Raw> {
+    const SUBTASKS: usize = 10;
+    thread::scope(|scope| {
+        let subtask = |index: usize| {
+            let ids = (0..count / SUBTASKS).map(move |number| format!("many-{index}-{number}"));
+            scope.spawn(move || Vec::from_iter(ids.map(|id| commit(port, &id, topic, 3))))
+        };
+        let subtasks = Vec::from_iter((0..SUBTASKS).map(subtask));
+        subtasks
+            .into_iter()
+            .flat_map(|it| it.join().unwrap())
+            .collect()
+    })
+}
+
+/// The source is dead, and the destination is killed before the failover and at some point of it.
+#[test]
+fn many_ids_are_adopted_although_the_destination_is_killed() {
+    let count = number_of("TARN_TEST_ADOPTED_IDS", 150);
+    let mut source = Tarn::start_with(&SETTINGS);
+    source.cluster().create_topic("sink", 1, json!({}));
+    let delays_ms = [None, Some(0), Some(40), Some(80), Some(160)];
+    let mut destinations = delays_ms.map(|_| mirror(&source.bootstrap(), &["sink"], "job"));
+    let commits = commit_many(source.port(), "sink", count);
+    let prepared = prepare(source.port(), ("job-0", 1), "sink");
+    for tarn in &destinations {
+        // A change of the config causes a poll, which stores the table in its own record.
+        text(tarn, "config m --set mirror.groups.sync.interval.ms=1000");
+        await_preview(tarn, CONSISTENT, |it| {
+            it["adoptedCommits"] == count && it["preparedIds"] == json!(["job-0-1"])
+        });
+    }
+    source.kill();
+
+    for (tarn, delay_ms) in destinations.iter_mut().zip(delays_ms) {
+        tarn.kill();
+        tarn.restart();
+        await_preview(tarn, PLAIN, |it| it["available"] == true);
+        let line = format!("{CONSISTENT} --yes");
+        if let Some(delay_ms) = delay_ms {
+            let mut command = Command::new(program());
+            command.args(["mirror", "-b", &tarn.bootstrap()]);
+            command.args(line.split(' '));
+            let failover = Process::spawn("failover", command, &tarn.dir().join("failover.log"));
+            thread::sleep(Duration::from_millis(delay_ms));
+            tarn.kill();
+            drop(failover.unwrap());
+            tarn.restart();
+        }
+        let began = Instant::now();
+        let report = json(tarn, &line);
+        println!(
+            "killed after {delay_ms:?} ms; {count} ids in {:?}",
+            began.elapsed()
+        );
+        assert_eq!(report["consistency"]["adoptedCommits"], count, "{report}");
+        for raw in commits.iter().chain([&prepared]) {
+            assert_eq!(raw.commit_at(tarn.port(), 3), 0);
+        }
+        await_stable(&tarn.cluster(), "sink", 0);
+        assert_eq!(committed(&tarn.bootstrap(), "sink", 0).len(), count + 1);
+        tarn.check_healthy();
+    }
+}
+
+#[test]
+fn a_transaction_is_adopted_again_after_a_failover_was_undone() {
+    let (kafka, job) = (Kafka::shared(), unique("job"));
+    let topic = sample_topic(kafka, "sink", 1, 0);
+    let tarn = mirror(&kafka.bootstrap(), &[&topic], &job);
+    let mut prepared = prepare(kafka.port(), (&format!("{job}-0"), 1), &topic);
+    let ids = json!([format!("{job}-0-1")]);
+    for round in 0..2 {
+        if round > 0 {
+            text(&tarn, &format!("add m {topic} --yes"));
+        }
+        await_preview(&tarn, PLAIN, |it| it["available"] == true);
+        await_preview(&tarn, CONSISTENT, |it| it["preparedIds"] == ids);
+        text(&tarn, &format!("{CONSISTENT} --yes"));
+        assert_eq!(prepared.commit_at(tarn.port(), 3), 0);
+        await_stable(&tarn.cluster(), &topic, 0);
+        assert_eq!(committed(&tarn.bootstrap(), &topic, 0).len(), 1);
+    }
+    assert_eq!(prepared.end(3, false), 0);
+}
+
+#[test]
+fn the_offsets_of_a_connector_wait_for_an_output_topic_that_is_not_discovered() {
+    let (source, tarn) = (Tarn::start(), Tarn::start());
+    let (there, record) = (
+        source.cluster(),
+        json!([{"key": "file", "value": "position"}]),
+    );
+    there.create_topic("connect-offsets", 1, json!({"cleanup.policy": "compact"}));
+    there.produce("connect-offsets", record.clone(), json!({}));
+    let configs = [
+        ("mirror.topics.include", "connect-offsets"),
+        ("mirror.metadata.refresh.interval.ms", "3600000"),
+    ];
+    tarn.create_mirror("m", &there.bootstrap, &configs);
+    await_copy(&tarn, &there, "connect-offsets");
+    await_preview(&tarn, PLAIN, |it| {
+        it["available"] == true && it["offsetsAhead"] == json!([])
+    });
+    // The refreshes of a new mirror are 200 ms apart. One of them could discover the output.
+    thread::sleep(Duration::from_secs(2));
+    // A new pattern starts one refresh, which copies configs after it has looked for topics.
+    let changed = json!({"topic": "connect-offsets", "set": {"segment.ms": "777777"}});
+    there.call("alter_topic", changed);
+    let await_config = |cluster: &Cluster| {
+        wait::until(SOON, "the new config", || {
+            let found = cluster.call("topic_config", json!({"topic": "connect-offsets"}));
+            let is_new = found["configs"]["segment.ms"] == "777777";
+            is_new.then_some(()).ok_or(found.to_string())
+        });
+    };
+    await_config(&there);
+    let pattern = "mirror.topics.include=out.*";
+    tarn.mirrors_ok(&["--alter", "--mirror", "m", "--add-config", pattern]);
+    await_config(&tarn.cluster());
+
+    there.create_topic("output", 1, json!({}));
+    there.produce("output", record.clone(), json!({}));
+    there.produce("connect-offsets", record, json!({}));
+    await_copy(&tarn, &there, "connect-offsets");
+    await_preview(&tarn, PLAIN, |it| {
+        it["offsetsAhead"] == json!(["connect-offsets"])
+    });
+    let report = text(&tarn, &format!("{CONSISTENT} --yes"));
+    assert!(
+        report.contains("before the offsets of connectors"),
+        "{report}"
+    );
+    assert_eq!(tarn.cluster().end_offset("connect-offsets", 0), 1);
+}
+
+#[test]
+fn a_plain_failover_reports_the_offsets_of_a_connector_whose_output_it_has_lost() {
+    let source = Tarn::start();
+    let (there, record) = (source.cluster(), json!([{"key": "file", "value": "1"}]));
+    there.create_topic("connect-offsets", 1, json!({"cleanup.policy": "compact"}));
+    there.create_topic("output", 1, json!({}));
+    let tarn = mirror(&there.bootstrap, &["connect-offsets", "output"], "job");
+    text(&tarn, "pause m output");
+    tarn.await_state("m", "PAUSED", SOON, |it| it["topic"] == "output");
+    there.produce("output", record.clone(), json!({}));
+    there.produce("connect-offsets", record, json!({}));
+    await_copy(&tarn, &there, "connect-offsets");
+
+    let report = json(&tarn, &format!("{PLAIN} --yes"));
+    let ahead = &report["consistency"]["offsetsAhead"];
+    assert_eq!(*ahead, json!(["connect-offsets"]), "{report}");
+}
