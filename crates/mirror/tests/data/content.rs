@@ -53,6 +53,8 @@ async fn a_source_with_another_history_under_the_same_numbers_is_found_at_resume
 async fn a_source_with_another_history_is_found_at_its_return() {
     let (source, world) = mirrored(16, 4, history(50, 4, "first")).await;
     let before = world.bytes("t");
+    // This restart takes no time, so only a connection that is already open can notice it.
+    world.until_polling("t").await;
     source.put("t", 4, history(50, 4, "second"));
     source.hang_up();
     world.until_state("t", "FAILED").await;

@@ -241,6 +241,18 @@ impl World {
         }
     }
 
+    /// Waits until a fetcher polls for new records on a connection that it keeps. After its first
+    /// records, a partition gets a higher leader epoch, is compared again, and may be reconnected.
+    pub(crate) async fn until_polling(&self, topic: &str) {
+        let source_epoch = self.source.state.lock().topics[topic].1[0].epoch;
+        let is_bumped = |it: &World| it.partition(topic).leader_epoch().0 > source_epoch;
+        self.until("the leader epoch is bumped", is_bumped).await;
+        let fetches = |it: &World| it.source.requests(tarn_wire::ApiKey::FETCH);
+        let before = fetches(self);
+        self.until("later fetches", |it| fetches(it) > before + 5)
+            .await;
+    }
+
     pub(crate) fn partition(&self, topic: &str) -> Arc<Partition> {
         self.broker.partition(topic, 0)
     }
