@@ -83,6 +83,7 @@ async function member (seen, shares, who) {
     eachMessage: async ({ topic, partition, message }) => {
       seen.add(`${partition}@${message.offset}`)
       await consumer.commitOffsets([{ topic, partition, offset: String(Number(message.offset) + 1) }])
+      seen.committed(partition, message.offset)
     }
   })
   return consumer
@@ -90,18 +91,18 @@ async function member (seen, shares, who) {
 
 async function group () {
   await fill(10)
-  const seen = new Set()
+  const seen = new s.Seen()
   const shares = {}
   const members = await Promise.all([member(seen, shares, 'a'), member(seen, shares, 'b')])
   await s.until('records', () => seen.size === 10 * s.partitions)
   await s.until('shares of 2', () => shares.a === 2 && shares.b === 2)
-  await s.sleep(500)
+  await seen.untilCommitted(10)
   await Promise.all(members.map(m => m.disconnect()))
   await fill(1)
-  const again = new Set()
+  const again = new s.Seen()
   const alone = await member(again, {}, 'c')
   await s.until('records', () => again.size >= s.partitions)
-  await s.sleep(500)
+  await again.untilCommitted(11)
   await alone.disconnect()
   return `${seen.size} read by two with shares of 2, then ${again.size}`
 }

@@ -82,6 +82,7 @@ async function member (seen, stem, group) {
   stream.on('data', async message => {
     seen.add(`${message.partition}@${message.offset}`)
     await message.commit()
+    seen.committed(message.partition, message.offset)
   })
   return reader
 }
@@ -90,17 +91,17 @@ const share = reader => (reader.assignments ?? []).reduce((sum, a) => sum + a.pa
 
 async function group (stem, id) {
   await fill(stem, 10)
-  const seen = new Set()
+  const seen = new s.Seen()
   const members = await Promise.all([member(seen, stem, id), member(seen, stem, id)])
   await s.until('records', () => seen.size === 10 * s.partitions)
   await s.until('shares of 2', () => members.every(m => share(m) === 2))
-  await s.sleep(500)
+  await seen.untilCommitted(10)
   await Promise.all(members.map(m => m.close(true)))
   await fill(stem, 1)
-  const again = new Set()
+  const again = new s.Seen()
   const alone = await member(again, stem, id)
   await s.until('records', () => again.size >= s.partitions)
-  await s.sleep(500)
+  await again.untilCommitted(11)
   await alone.close(true)
   return `${seen.size} read by two with shares of 2, then ${again.size}`
 }

@@ -37,6 +37,20 @@ async function until (what, holds) {
   }
 }
 
+// The records that a group has read, and the offsets that it has committed.
+class Seen extends Set {
+  offsets = new Map()
+
+  committed (partition, offset) {
+    this.offsets.set(partition, Math.max(Number(offset) + 1, this.offsets.get(partition) ?? 0))
+  }
+
+  // Waits until each partition's offset has reached `end`.
+  untilCommitted (end) {
+    return until('commits', () => [...this.offsets.values()].filter(it => it >= end).length === partitions)
+  }
+}
+
 const digest = values => `${values.length} records, crc ${zlib.crc32(values.join(',')).toString(16).padStart(8, '0')}`
 
-module.exports = { bootstrap, records, partitions, limitMs, timeBaseMs, transactions, name, sleep, step, until, digest }
+module.exports = { bootstrap, records, partitions, limitMs, timeBaseMs, transactions, name, sleep, step, until, digest, Seen }

@@ -3,6 +3,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -128,6 +129,28 @@ func member(name string, seen *steps.Seen) (stop func()) {
 	return func() { reader.Close() }
 }
 
+// committed is the sum of the group's offsets.
+func committed() (int64, error) {
+	request := &kafka.OffsetFetchRequest{GroupID: steps.Name("g"), Topics: map[string][]int{steps.Name("group"): {0, 1, 2, 3}}}
+	response, err := client.OffsetFetch(context.Background(), request)
+	if err != nil {
+		return 0, err
+	}
+	sum := int64(0)
+	for _, p := range response.Topics[steps.Name("group")] {
+		sum += p.CommittedOffset
+	}
+	return sum, response.Error
+}
+
+// awaitCommits is needed because closing a reader abandons its pending commit.
+func awaitCommits(each int64) error {
+	return steps.Await("commits", func() bool {
+		sum, err := committed()
+		return err == nil && sum >= each*steps.Partitions
+	})
+}
+
 func group() (string, error) {
 	if err := fill(10); err != nil {
 		return "", err
@@ -136,6 +159,7 @@ func group() (string, error) {
 	stopA, stopB := member("a", &seen), member("b", &seen)
 	err := steps.Await("records", func() bool { return seen.Count() == 10*steps.Partitions })
 	shared := steps.Await("second member", func() bool { return members() == 2 })
+	shared = errors.Join(shared, awaitCommits(10))
 	stopA()
 	stopB()
 	if err != nil || shared != nil {
@@ -147,7 +171,7 @@ func group() (string, error) {
 	var again steps.Seen
 	stop := member("c", &again)
 	err = steps.Await("records", func() bool { return again.Count() >= steps.Partitions })
-	time.Sleep(300 * time.Millisecond)
+	err = errors.Join(err, awaitCommits(11))
 	stop()
 	return fmt.Sprintf("%d read by two, then %d", seen.Count(), again.Count()), err
 }
@@ -194,15 +218,8 @@ func admin(ctx context.Context) {
 		return fmt.Sprint(p.FirstOffset, p.LastOffset, p.Error), nil
 	})
 	steps.Step("admin group offsets", func() (string, error) {
-		response, err := client.OffsetFetch(ctx, &kafka.OffsetFetchRequest{GroupID: steps.Name("g"), Topics: map[string][]int{steps.Name("group"): {0, 1, 2, 3}}})
-		if err != nil {
-			return "", err
-		}
-		sum := int64(0)
-		for _, p := range response.Topics[steps.Name("group")] {
-			sum += p.CommittedOffset
-		}
-		return fmt.Sprint(sum, response.Error), nil
+		sum, err := committed()
+		return fmt.Sprint(sum), err
 	})
 	steps.Step("admin list groups", func() (string, error) {
 		response, err := client.ListGroups(ctx, &kafka.ListGroupsRequest{})

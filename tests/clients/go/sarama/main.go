@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -29,7 +30,14 @@ func addresses() []string { return []string{steps.Bootstrap()} }
 // transactions is nil in a version that has none.
 var transactions func(sarama.ClusterAdmin) (string, error)
 
+// kerberos is nil in a version that cannot authenticate with it.
+var kerberos func([]string)
+
 func main() {
+	if os.Args[1] == "kerberos" {
+		kerberos(os.Args[2:])
+		return
+	}
 	admin, err := sarama.NewClusterAdmin(addresses(), config())
 	if err != nil {
 		fmt.Printf("connect\tfailed: %v\n", err)
@@ -179,6 +187,26 @@ func member(name string, seen *steps.Seen) (stop func(), err error) {
 	return func() { cancel(); <-done; group.Close() }, nil
 }
 
+// committed is the sum of the group's offsets.
+func committed(admin sarama.ClusterAdmin) (int64, error) {
+	response, err := admin.ListConsumerGroupOffsets(steps.Name("g"), map[string][]int32{steps.Name("group"): {0, 1, 2, 3}})
+	if err != nil {
+		return 0, err
+	}
+	sum := int64(0)
+	for _, block := range response.Blocks[steps.Name("group")] {
+		sum += block.Offset
+	}
+	return sum, nil
+}
+
+func awaitCommits(admin sarama.ClusterAdmin, each int64) error {
+	return steps.Await("commits", func() bool {
+		sum, err := committed(admin)
+		return err == nil && sum >= each*steps.Partitions
+	})
+}
+
 func group(admin sarama.ClusterAdmin) (string, error) {
 	if err := fill(10); err != nil {
 		return "", err
@@ -198,7 +226,7 @@ func group(admin sarama.ClusterAdmin) (string, error) {
 		return err == nil && len(described) == 1 && len(described[0].Members) == 2 && described[0].State == "Stable"
 	})
 	// 1.26 does not commit at the end of a session, only each second.
-	time.Sleep(1500 * time.Millisecond)
+	shared = errors.Join(shared, awaitCommits(admin, 10))
 	stopA()
 	stopB()
 	if err != nil || shared != nil {
@@ -213,7 +241,7 @@ func group(admin sarama.ClusterAdmin) (string, error) {
 		return "", err
 	}
 	err = steps.Await("records", func() bool { return again.Count() >= steps.Partitions })
-	time.Sleep(300 * time.Millisecond)
+	err = errors.Join(err, awaitCommits(admin, 11))
 	stop()
 	return fmt.Sprintf("%d read by two, then %d", seen.Count(), again.Count()), err
 }
@@ -254,15 +282,8 @@ func adminSteps(admin sarama.ClusterAdmin) {
 		return groups[steps.Name("g")], err
 	})
 	steps.Step("admin group offsets", func() (string, error) {
-		response, err := admin.ListConsumerGroupOffsets(steps.Name("g"), map[string][]int32{steps.Name("group"): {0, 1, 2, 3}})
-		if err != nil {
-			return "", err
-		}
-		sum := int64(0)
-		for p := int32(0); p < steps.Partitions; p++ {
-			sum += response.GetBlock(steps.Name("group"), p).Offset
-		}
-		return fmt.Sprint(sum), nil
+		sum, err := committed(admin)
+		return fmt.Sprint(sum), err
 	})
 	steps.Step("admin delete group", func() (string, error) { return "deleted", admin.DeleteConsumerGroup(steps.Name("g")) })
 	steps.Step("admin delete topic", func() (string, error) { return "deleted", admin.DeleteTopic(steps.Name("codecs")) })
