@@ -2,7 +2,7 @@
 # Installs the named test dependencies that are missing, if run as root with a known package manager.
 # Exits with 1 and names those that are still missing.
 #   tests/install.sh cc make openssl curl jdk maven python node go prometheus valgrind shellcheck
-#     dpkg-dev helm chromium
+#     dpkg-dev helm chromium kdc
 set -uo pipefail
 wanted=("$@")
 
@@ -15,6 +15,7 @@ is_installed() {
     maven) command -v mvn ;;
     python) python3 -c 'import venv, ensurepip' ;;
     node) command -v npm ;;
+    kdc) PATH=$PATH:/usr/sbin command -v krb5kdc && PATH=$PATH:/usr/sbin command -v kadmin.local ;;
     dpkg-dev) command -v dpkg-shlibdeps ;;
     prometheus) command -v prometheus && command -v promtool ;;
     *) command -v "$1" ;;
@@ -40,6 +41,8 @@ packages() { # package manager, thing: names of its packages
     *:node) echo nodejs npm ;;
     apt-get:go) echo golang-go ;;
     dnf:go) echo golang ;;
+    apt-get:kdc) echo krb5-kdc krb5-admin-server ;;
+    dnf:kdc) echo krb5-server krb5-workstation ;;
     apt-get:prometheus) ;; # see unpack_prometheus
     apt-get:helm) ;; # see install_helm
     dnf:prometheus) echo golang-github-prometheus ;;

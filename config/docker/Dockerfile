@@ -12,7 +12,7 @@ RUN --mount=type=bind,target=/packages \
     groupadd --gid 10001 tarn && \
     useradd --uid 10001 --gid tarn --home-dir /var/lib/tarn --shell /usr/sbin/nologin tarn && \
     apt-get update && \
-    apt-get install -y --no-install-recommends ca-certificates \
+    apt-get install -y --no-install-recommends ca-certificates libgssapi-krb5-2 \
         "/packages/tarn_${VERSION}_$(dpkg --print-architecture).deb" && \
     rm -rf /var/lib/apt/lists/*
 

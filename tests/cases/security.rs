@@ -6,6 +6,7 @@ mod between_nodes;
 mod clients;
 mod guide;
 mod hostile_source;
+mod kerberos;
 mod sasl;
 mod secrets;
 mod sources;

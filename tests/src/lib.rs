@@ -14,6 +14,7 @@ pub mod http;
 pub mod jars;
 pub mod kafka;
 pub mod kafka_cluster;
+pub mod kdc;
 pub mod librdkafka;
 pub mod link;
 pub mod load;

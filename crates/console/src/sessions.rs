@@ -216,6 +216,6 @@ mod tests {
         ]);
         let login = Login::new(&properties, &LoginRules::default()).unwrap();
         let (_, message) = login.begin("host").await.unwrap();
-        assert_eq!(message.expose(), format!("\0{user}\0{password}"));
+        assert_eq!(message.expose(), format!("\0{user}\0{password}").as_bytes());
     }
 }

@@ -29,7 +29,7 @@ use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::revision::Caller;
 pub use tarn_mirror_model::check::CheckStatus;
 use tarn_mirror_model::config::check::CheckSettings;
-use tarn_mirror_model::config::comparison::compared_broker_configs;
+use tarn_mirror_model::config::comparison::{EffectiveConfigs, compared_broker_configs};
 use tarn_mirror_model::findings::Finding;
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::task::{Task, blocking};
@@ -109,8 +109,10 @@ impl Checks {
 
     /// Provides the facts that only the server has.
     pub fn set_node(&self, node: Arc<dyn LocalNode>) {
-        let value = |name| (name, node.static_config(name).unwrap_or_default());
-        let configs = compared_broker_configs().map(value).collect();
+        let mut configs = EffectiveConfigs::default();
+        for name in compared_broker_configs() {
+            configs.set(name, &node.static_config(name).unwrap_or_default());
+        }
         self.readiness.configs.set_static_configs(configs);
         self.node.get_or_init(|| node);
     }

@@ -62,11 +62,11 @@ impl ConfigDifference {
 
     /// Differences that neither remove data nor reject requests are left to the readiness check.
     fn finding(&self, expiring: &BTreeSet<Str>) -> Option<Finding> {
-        use Effect::{DropsTombstonesEarlier, RejectsClients, RejectsWrites};
+        use Effect::{DropsTombstonesEarlier, RejectsClients, RejectsWrites, RenamesUsers};
         let effect = self.difference.effect;
         let is_harmful = matches!(
             effect,
-            DropsTombstonesEarlier | RejectsClients | RejectsWrites
+            DropsTombstonesEarlier | RejectsClients | RejectsWrites | RenamesUsers
         );
         let matters = effect.removes_records() || is_harmful && self.difference.is_known();
         (matters && !self.is_expected).then(|| Finding {

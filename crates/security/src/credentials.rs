@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::Mutex;
 
-use crate::sasl::{Mechanism, jaas};
+use crate::sasl::{Mechanism, jaas, keytab_of};
 use crate::{ClientSecurity, InvalidKey, LoginRules, Properties, Providers};
 
 /// Keys whose values are paths.
@@ -144,6 +144,9 @@ impl Credentials {
                 InvalidKey::new("sasl.jaas.config", reason)
             })?;
         }
+        if let Some(keytab) = keytab_of(&resolved) {
+            self.check_keytab(&keytab)?;
+        }
         // The same one again keeps its token and its salted password.
         if let Some((_, security)) = loaded.as_ref().filter(|(keys, _)| *keys == resolved) {
             return Ok(security.clone());
@@ -151,6 +154,18 @@ impl Credentials {
         let security = ClientSecurity::new(&resolved, &self.rules.login)?;
         *loaded = Some((resolved, security.clone()));
         Ok(security)
+    }
+
+    fn check_keytab(&self, keytab: &str) -> Result<(), InvalidKey> {
+        let Err(mut reason) = self.rules.providers.allowed_file(Path::new(keytab)) else {
+            return Ok(());
+        };
+        // The error quotes the path, which a reference may have filled with a secret.
+        if keytab_of(&self.written).as_deref() != Some(keytab) {
+            reason = "not a file that config.providers.remote.allowed.paths allows".to_owned();
+        }
+        let reason = format!("option keyTab: {reason}");
+        Err(InvalidKey::new("sasl.jaas.config", reason))
     }
 }
 

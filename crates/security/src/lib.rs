@@ -10,6 +10,7 @@
 pub mod acl;
 mod client;
 mod credentials;
+mod java_regex;
 mod principal;
 mod properties;
 pub mod properties_file;

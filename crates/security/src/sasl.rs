@@ -2,14 +2,15 @@
 //! listener. Not here: the requests that carry these bytes, deadlines, and the end of a session
 //! (`client` and `server`).
 //!
-//! What takes long (deriving a key from a password, asking an identity provider) runs on blocking
-//! threads, one job at a time for each login or listener.
+//! What takes long (deriving a key from a password, asking an identity provider or a KDC) runs on
+//! other threads, with a limit for each login or listener.
 
 mod authenticator;
 mod aws;
 mod cache;
 mod http;
 pub(crate) mod jaas;
+mod kerberos;
 mod keys;
 mod login;
 mod mechanism;
@@ -21,8 +22,13 @@ mod scram;
 mod tests;
 
 pub use authenticator::{Authenticator, Identity, Rejection, ServerExchange, ServerStep};
-pub use jaas::{options as jaas_options, with_password as jaas_with_password};
-pub use login::{ClientExchange, Login, LoginError};
+pub use jaas::{
+    is_for_kerberos as jaas_is_for_kerberos, options as jaas_options,
+    with_password as jaas_with_password,
+};
+pub use kerberos::keytab_of;
+pub use kerberos::rules::{KEY as KERBEROS_RULES, KerberosRules, Unmapped};
+pub use login::{ClientExchange, ClientMessage, Login, LoginError};
 pub use mechanism::Mechanism;
 pub use rules::LoginRules;
 pub use scram::{SCRAM_ITERATIONS, ScramHash, scram_user_record};

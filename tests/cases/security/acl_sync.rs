@@ -50,7 +50,7 @@ fn delete_all(port: u16) {
 }
 
 /// Waits until exactly these resources have ACLs.
-fn await_acls(tarn: &Tarn, names: &[&str]) {
+pub(super) fn await_acls(tarn: &Tarn, names: &[&str]) {
     let request = DescribeAclsRequest::default()
         .with_resource_type_filter(ANY)
         .with_resource_name_filter(None)

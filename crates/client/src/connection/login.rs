@@ -8,8 +8,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tarn_security::Secret;
-use tarn_security::sasl::{ClientExchange, Mechanism};
+use tarn_security::sasl::{ClientExchange, ClientMessage, Mechanism};
 use tarn_types::BoxFuture;
 use tarn_wire::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use tarn_wire::{ErrorCode, Message, Request, Str, VersionRange};
@@ -129,11 +128,11 @@ impl Connection {
     async fn authenticate(
         &mut self,
         mut exchange: ClientExchange<'_>,
-        mut message: Secret,
+        mut message: ClientMessage,
     ) -> Result<Option<LoginSession>> {
         loop {
             let request = SaslAuthenticateRequest {
-                auth_bytes: Bytes::copy_from_slice(message.expose().as_bytes()),
+                auth_bytes: Bytes::copy_from_slice(message.expose()),
                 ..SaslAuthenticateRequest::default()
             };
             // The broker counts the lifetime from a later moment.

@@ -15,7 +15,7 @@ const CLIENT_PREFIXES: &str = "acks allow.auto. auto. basic.auth. batch. bearer.
     schema.registry. send.buffer. session. share. transaction value.";
 
 /// Security settings that a client's authentication does not depend on: those of a broker, and
-/// Kerberos tuning (the GSSAPI mechanism itself is rejected).
+/// the renewal of Kerberos tickets, which is the library's job.
 const INERT_SECURITY_PREFIXES: &str = "sasl.enabled.mechanisms sasl.kerberos. \
     sasl.mechanism.inter.broker.protocol sasl.oauthbearer.clock.skew. sasl.oauthbearer.expected. \
     sasl.oauthbearer.jwks. sasl.oauthbearer.scope.claim.name sasl.oauthbearer.sub.claim.name \

@@ -23,6 +23,7 @@ const LOSES_RECORDS: Problem = Configs.fail(
     ALIGN,
 );
 const REJECTS: Problem = Configs.fail("Limits that are stricter than at the source:", ALIGN);
+const RENAMES: Problem = Configs.fail("Kerberos rules that differ from the source's:", ALIGN);
 const KEEPS_LESS: Problem = Configs.warn("Configs that keep less than at the source:", ALIGN);
 const WEAKER: Problem = Configs.warn("Configs that offer less than at the source:", ALIGN);
 const CARRIED: Problem = Configs.warn(
@@ -53,6 +54,7 @@ fn problem(found: &ConfigDifference, expiring: &BTreeSet<Str>) -> Problem {
     }
     match found.difference.effect {
         Effect::RejectsWrites | Effect::RejectsClients => REJECTS,
+        Effect::RenamesUsers => RENAMES,
         Effect::DeletesByTime
         | Effect::DeletesBySize
         | Effect::Compacts

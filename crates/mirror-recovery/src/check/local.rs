@@ -63,7 +63,7 @@ pub struct Logins {
     pub scram_mechanisms: BTreeSet<i8>,
     /// The users of PLAIN.
     pub plain_users: BTreeSet<String>,
-    /// Whether a listener accepts tokens or client certificates, whose owners cannot be listed.
+    /// Whether a listener accepts tokens, tickets or certificates, whose owners cannot be listed.
     pub has_external: bool,
 }
 
@@ -76,7 +76,7 @@ pub trait LocalNode: Send + Sync + 'static {
     /// The logins of its client listeners.
     fn logins(&self) -> Logins;
     /// The value of a broker config at startup, or its default.
-    fn static_config(&self, name: &str) -> Option<&str>;
+    fn static_config(&self, name: &str) -> Option<String>;
     /// Its authorizer.
     fn authorizer(&self) -> Option<&Authorizer>;
 }

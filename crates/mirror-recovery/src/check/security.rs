@@ -135,7 +135,10 @@ fn credentials(
             || !usable(user).is_empty();
         if !is_settled {
             let (problem, text) = match has_external {
-                true => (Credentials.note(), "needs a certificate or a token"),
+                true => (
+                    Credentials.note(),
+                    "needs a certificate, a token or a ticket",
+                ),
                 false => (NO_CREDENTIALS, "cannot authenticate to this cluster"),
             };
             report.add(problem, CLUSTER, format_args!("User:{user} {text}"));

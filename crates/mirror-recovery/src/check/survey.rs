@@ -198,9 +198,14 @@ async fn groups(
 
 /// The SASL user that a mirror authenticates as, if its config names one. May read files.
 pub(super) fn own_user(broker: &Broker, config: &MirrorConfig) -> Option<String> {
-    let mechanism = Mechanism::parse(&config.text("sasl.mechanism")?).ok()?;
+    let mechanism = Mechanism::parse(&config.sasl_mechanism()).ok()?;
     let written = config.iter().filter(|it| it.0 == "sasl.jaas.config");
     let resolved = broker.settings.remote_rules.resolve(&written.collect());
     let options = jaas_options(&resolved.ok()?, mechanism).ok()?;
-    options.get("username").map(str::to_owned)
+    let user = match mechanism {
+        // What the default rule of the source makes of it.
+        Mechanism::Gssapi => options.get("principal")?.split(['/', '@']).next(),
+        _ => options.get("username"),
+    };
+    user.map(str::to_owned)
 }

@@ -20,6 +20,8 @@ use crate::seam::{ScramMechanisms, SourceError};
 
 /// Maximum number of SCRAM users of a source.
 const USERS_MAX: usize = 100_000;
+/// Maximum length of a broker config's value. Kerberos rules can be long.
+const VALUE_BYTES_MAX: usize = 32 * 1024;
 
 fn accepted(api: &str, code: i16) -> Result<(), SourceError> {
     let text = || format!("{api} returned {}", ErrorCode(code).name());
@@ -55,7 +57,8 @@ pub(super) async fn broker_configs(client: &SourceClient) -> Result<EffectiveCon
         for name in compared_broker_configs() {
             let entry = result.configs.iter().find(|entry| entry.name == name);
             if let Some(entry) = entry.filter(|entry| !entry.is_sensitive) {
-                configs.set(name, text_cut(entry.value.as_deref().unwrap_or_default()));
+                let value = entry.value.as_deref().unwrap_or_default();
+                configs.set(name, &value[..value.floor_char_boundary(VALUE_BYTES_MAX)]);
             }
         }
     }

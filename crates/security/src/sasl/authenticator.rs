@@ -5,6 +5,7 @@ use std::fmt;
 
 use tarn_metadata::ScramUsers;
 
+use super::kerberos::server::{KerberosOutcome, KerberosServer, KerberosStep};
 use super::oauth::validator::Validator;
 use super::plain::PlainUsers;
 use super::scram::random_text;
@@ -86,6 +87,7 @@ enum Verifier {
     Plain(PlainUsers),
     Scram(ScramServer),
     OAuthBearer(Box<Validator>),
+    Kerberos(KerberosServer),
 }
 
 impl fmt::Debug for Authenticator {
@@ -98,10 +100,9 @@ impl Authenticator {
     /// The mechanisms that the keys of a listener enable, each with the keys as it sees them:
     /// `plain.KEY` is the `KEY` of PLAIN.
     pub fn enabled(listener: &Properties) -> Result<Vec<(Mechanism, Properties)>, InvalidKey> {
-        let names = keys::list(listener, ENABLED_MECHANISMS);
+        let mut names = keys::list(listener, ENABLED_MECHANISMS);
         if names.is_empty() {
-            let reason = format!("is not set, and {}", super::mechanism::NO_KERBEROS);
-            return Err(InvalidKey::new(ENABLED_MECHANISMS, reason));
+            names.push(Mechanism::Gssapi.name().to_owned());
         }
         let with_keys = |name: &String| {
             let mechanism = Mechanism::parse(name)
@@ -112,14 +113,20 @@ impl Authenticator {
         names.iter().map(with_keys).collect()
     }
 
-    /// Checks the keys of one mechanism. Does no I/O.
+    /// Checks the keys of one mechanism. Reads a keytab, so it may block.
     pub fn new(
         mechanism: Mechanism,
         properties: &Properties,
         rules: &LoginRules,
     ) -> Result<Authenticator, InvalidKey> {
-        let options = jaas::options(properties, mechanism)?;
         let unusable = |reason| InvalidKey::new(ENABLED_MECHANISMS, reason);
+        if mechanism == Mechanism::Gssapi && !jaas::is_for_kerberos(properties) {
+            return Err(unusable(
+                "has GSSAPI, which is its default, but listener.name.NAME.gssapi.sasl.jaas.config \
+                 has no Krb5LoginModule; add one, or list only other mechanisms",
+            ));
+        }
+        let options = jaas::options(properties, mechanism)?;
         let verifier = match mechanism {
             Mechanism::Plain => {
                 keys::class(properties, SERVER_HANDLER, &["PlainServerCallbackHandler"])?;
@@ -132,6 +139,10 @@ impl Authenticator {
             }
             Mechanism::OAuthBearer => {
                 Verifier::OAuthBearer(Box::new(Validator::new(properties, &options, rules)?))
+            }
+            Mechanism::Gssapi => {
+                keys::class(properties, SERVER_HANDLER, &["SaslServerCallbackHandler"])?;
+                Verifier::Kerberos(KerberosServer::new(properties, &options)?)
             }
             Mechanism::AwsMskIam => {
                 return Err(unusable(
@@ -167,46 +178,66 @@ impl Authenticator {
         ServerExchange {
             verifier: &self.verifier,
             challenge: None,
+            kerberos: None,
         }
     }
 }
 
-/// One login on a listener. It ends with the second message at the latest.
+/// One login on a listener. It ends with the third message at the latest.
 pub struct ServerExchange<'a> {
     verifier: &'a Verifier,
     challenge: Option<Challenge>,
+    kerberos: Option<KerberosStep>,
 }
 
 /// What follows a message that was good.
 pub struct ServerStep {
-    /// For the client.
-    pub answer: String,
+    /// For the client. `None` if the mechanism has no further message, not even an empty one.
+    pub answer: Option<Vec<u8>>,
     /// Who it is, once that is proven.
     pub identity: Option<Identity>,
 }
 
 impl ServerExchange<'_> {
-    /// Takes the client's next message. Waits only for the keys of an identity provider.
+    /// Takes the client's next message. Waits only for a keytab or the keys of an identity
+    /// provider.
     pub async fn step(
         &mut self,
         message: &[u8],
         users: &ScramUsers,
     ) -> Result<ServerStep, Rejection> {
-        let message = str::from_utf8(message).map_err(|_| Rejection::malformed())?;
+        let text = || str::from_utf8(message).map_err(|_| Rejection::malformed());
         let (answer, identity) = match (self.verifier, self.challenge.take()) {
-            (Verifier::Plain(users), _) => (String::new(), Some(users.check(message)?)),
+            (Verifier::Kerberos(server), _) => return self.kerberos_step(server, message).await,
+            (Verifier::Plain(users), _) => (String::new(), Some(users.check(text()?)?)),
             (Verifier::OAuthBearer(tokens), _) => {
-                (String::new(), Some(tokens.check(message).await?))
+                (String::new(), Some(tokens.check(text()?).await?))
             }
             (Verifier::Scram(server), None) => {
                 let nonce = random_text().map_err(Rejection::new)?;
-                let challenge = server.challenge(message, users, &nonce)?;
+                let challenge = server.challenge(text()?, users, &nonce)?;
                 (self.challenge.insert(challenge).server_first.clone(), None)
             }
             (Verifier::Scram(_), Some(challenge)) => {
-                let (answer, identity) = challenge.verify(message)?;
+                let (answer, identity) = challenge.verify(text()?)?;
                 (answer, Some(identity))
             }
+        };
+        let answer = Some(answer.into_bytes());
+        Ok(ServerStep { answer, identity })
+    }
+
+    async fn kerberos_step(
+        &mut self,
+        server: &KerberosServer,
+        message: &[u8],
+    ) -> Result<ServerStep, Rejection> {
+        let (answer, identity) = match server.step(self.kerberos.take(), message).await? {
+            KerberosOutcome::Continue(next, answer) => {
+                self.kerberos = Some(next);
+                (Some(answer), None)
+            }
+            KerberosOutcome::Authenticated(identity) => (None, Some(identity)),
         };
         Ok(ServerStep { answer, identity })
     }

@@ -1,11 +1,10 @@
 //! Reads `sasl.jaas.config`: `MODULE FLAG name="value" …;`, with Java's quotes, escapes and
-//! comments. Four modules are known, and nothing is ever loaded (CVE-2023-25194). Not here: what an
+//! comments. Five modules are known, and nothing is ever loaded (CVE-2023-25194). Not here: what an
 //! option means.
 //!
 //! No error quotes the text: behind a misplaced quote any word may be a part of a password.
 
 use super::Mechanism;
-use super::mechanism::NO_KERBEROS;
 use crate::{InvalidKey, Properties};
 
 const KEY: &str = "sasl.jaas.config";
@@ -14,6 +13,7 @@ const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 const OAUTHBEARER: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
 const AWS_MSK_IAM: &str = "software.amazon.msk.auth.iam.IAMLoginModule";
+const KERBEROS: &str = "com.sun.security.auth.module.Krb5LoginModule";
 
 /// With one module they all mean the same.
 const CONTROL_FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
@@ -36,6 +36,7 @@ pub(super) fn module_of(mechanism: Mechanism) -> &'static str {
         Mechanism::Scram(_) => SCRAM,
         Mechanism::OAuthBearer => OAUTHBEARER,
         Mechanism::AwsMskIam => AWS_MSK_IAM,
+        Mechanism::Gssapi => KERBEROS,
     }
 }
 
@@ -45,6 +46,12 @@ pub fn with_password(mechanism: Mechanism, user: &str, password: &str) -> Option
     let (module, user, password) = (module_of(mechanism), escape(user), escape(password));
     matches!(mechanism, Mechanism::Plain | Mechanism::Scram(_))
         .then(|| format!("{module} required username=\"{user}\" password=\"{password}\";"))
+}
+
+/// Whether `sasl.jaas.config` begins with the login module of Kerberos.
+pub fn is_for_kerberos(properties: &Properties) -> bool {
+    let text = properties.get(KEY);
+    text.is_some_and(|text| text.starts_with(KERBEROS))
 }
 
 /// The options of the module; none when the key is not set.
@@ -84,9 +91,6 @@ fn check_module(module: &str, mechanism: Mechanism) -> Result<(), InvalidKey> {
     let holds_password = |module| [PLAIN, SCRAM].contains(&module);
     if module == wanted || holds_password(module) && holds_password(wanted) {
         return Ok(());
-    }
-    if module.ends_with(".Krb5LoginModule") {
-        return Err(invalid(NO_KERBEROS));
     }
     let name = mechanism.name();
     Err(invalid(format!(

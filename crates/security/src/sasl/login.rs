@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::aws::AwsSigner;
+use super::kerberos::client::{KerberosClient, KerberosExchange};
 use super::mechanism::NO_DELEGATION_TOKENS;
 use super::oauth::retriever::Retriever;
 use super::scram::client::ScramClient;
@@ -28,6 +29,22 @@ impl LoginError {
     }
 }
 
+/// One message of a client. `Debug` does not show it, because it may contain a secret.
+pub struct ClientMessage(Vec<u8>);
+
+impl ClientMessage {
+    /// The bytes to send.
+    pub fn expose(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl fmt::Debug for ClientMessage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("[hidden]")
+    }
+}
+
 /// How a client proves who it is. Clones share the token, or the key derived from the password.
 #[derive(Clone)]
 pub struct Login {
@@ -43,6 +60,7 @@ enum Credentials {
     Scram(ScramClient),
     OAuthBearer(Retriever),
     AwsMskIam(AwsSigner),
+    Kerberos(KerberosClient),
 }
 
 impl fmt::Debug for Login {
@@ -52,10 +70,15 @@ impl fmt::Debug for Login {
 }
 
 impl Login {
-    /// Checks the `sasl.*` keys of a client. Does no I/O.
+    /// Checks the `sasl.*` keys of a client. Reads a keytab, so it may block.
     pub fn new(properties: &Properties, rules: &LoginRules) -> Result<Login, InvalidKey> {
         let mechanism = Mechanism::parse(properties.get(MECHANISM).unwrap_or("GSSAPI"))
             .map_err(|reason| InvalidKey::new(MECHANISM, reason))?;
+        if mechanism == Mechanism::Gssapi && !jaas::is_for_kerberos(properties) {
+            let reason = "is GSSAPI, which is its default, but sasl.jaas.config has no \
+                          Krb5LoginModule; add one, or set another mechanism";
+            return Err(InvalidKey::new(MECHANISM, reason));
+        }
         let options = jaas::options(properties, mechanism)?;
         check_classes(properties, mechanism)?;
         let encodings = match mechanism {
@@ -71,6 +94,10 @@ impl Login {
                 )?)]
             }
             Mechanism::AwsMskIam => vec![Credentials::AwsMskIam(AwsSigner::new(&options, rules)?)],
+            Mechanism::Gssapi => {
+                let client = KerberosClient::new(properties, &options, rules)?;
+                vec![Credentials::Kerberos(client)]
+            }
         };
         Ok(Login {
             mechanism,
@@ -89,32 +116,39 @@ impl Login {
         self.mechanism
     }
 
-    /// An exchange with the broker on `host`, and its first message. Waits only for a token, and
-    /// for that no longer than the `sasl.login.*.timeout.ms` say.
-    pub async fn begin(&self, host: &str) -> Result<(ClientExchange<'_>, Secret), LoginError> {
+    /// An exchange with the broker on `host`, and its first message. Waits only for a token or a
+    /// ticket, and no longer than the `sasl.login.*.timeout.ms` say.
+    pub async fn begin(
+        &self,
+        host: &str,
+    ) -> Result<(ClientExchange<'_>, ClientMessage), LoginError> {
         let encoding = self.current.load(Ordering::Relaxed);
         let (awaited, message, sent) = match &self.encodings[encoding] {
             Credentials::Plain { user, password } => (
                 Awaited::Consent,
-                plain::message(user, password),
+                plain::message(user, password).into_bytes(),
                 Some(password.clone()),
             ),
             Credentials::Scram(client) => {
                 let nonce = random_text().map_err(LoginError::new)?;
-                let message = client.first_message(&nonce);
+                let message = client.first_message(&nonce).into_bytes();
                 (Awaited::ScramChallenge(client, nonce), message, None)
             }
             Credentials::OAuthBearer(retriever) => {
                 let token = retriever.token().await?;
                 (
                     Awaited::TokenVerdict(retriever),
-                    retriever.message(&token),
+                    retriever.message(&token).into_bytes(),
                     Some(token),
                 )
             }
             Credentials::AwsMskIam(signer) => {
                 let message = signer.message(host, jiff::Timestamp::now()).await?;
-                (Awaited::Consent, message, None)
+                (Awaited::Consent, message.into_bytes(), None)
+            }
+            Credentials::Kerberos(client) => {
+                let (exchange, message) = client.begin(host).await?;
+                (Awaited::Kerberos(client, exchange), message, None)
             }
         };
         let exchange = ClientExchange {
@@ -123,7 +157,7 @@ impl Login {
             awaited,
             sent,
         };
-        Ok((exchange, Secret::new(message)))
+        Ok((exchange, ClientMessage(message)))
     }
 }
 
@@ -135,6 +169,7 @@ fn check_classes(properties: &Properties, mechanism: Mechanism) -> Result<(), In
             "OAuthBearerRefreshingLogin",
         ),
         Mechanism::AwsMskIam => ("IAMClientCallbackHandler", "DefaultLogin"),
+        Mechanism::Gssapi => ("KerberosClientCallbackHandler", "KerberosLogin"),
     };
     keys::class(properties, "sasl.client.callback.handler.class", &[handler])?;
     keys::class(properties, "sasl.login.class", &[login])?;
@@ -179,7 +214,7 @@ fn user_and_password(
     }
 }
 
-/// One login of a client. It ends with the second answer at the latest.
+/// One login of a client. It ends with the third answer at the latest.
 pub struct ClientExchange<'a> {
     login: &'a Login,
     encoding: usize,
@@ -198,6 +233,8 @@ enum Awaited<'a> {
     ScramVerifier(Secret),
     /// Nothing, or the complaint about a token.
     TokenVerdict(&'a Retriever),
+    /// The broker's next Kerberos token.
+    Kerberos(&'a KerberosClient, KerberosExchange),
     /// The error that follows such a complaint.
     Failure,
 }
@@ -205,14 +242,14 @@ enum Awaited<'a> {
 impl ClientExchange<'_> {
     /// Takes an answer without an error code; gives the next message, or `None` when the client has
     /// logged in.
-    pub async fn step(&mut self, answer: &[u8]) -> Result<Option<Secret>, LoginError> {
-        let answer = String::from_utf8_lossy(answer);
+    pub async fn step(&mut self, bytes: &[u8]) -> Result<Option<ClientMessage>, LoginError> {
+        let answer = String::from_utf8_lossy(bytes);
         match std::mem::replace(&mut self.awaited, Awaited::Failure) {
             Awaited::Consent => Ok(None),
             Awaited::ScramChallenge(client, nonce) => {
                 let (message, verifier) = client.final_message(&nonce, &answer).await?;
                 self.awaited = Awaited::ScramVerifier(verifier);
-                Ok(Some(Secret::new(message)))
+                Ok(Some(ClientMessage(message.into_bytes())))
             }
             Awaited::ScramVerifier(expected) => {
                 if Secret::new(answer.split(',').next().unwrap_or_default()) == expected {
@@ -225,7 +262,12 @@ impl ClientExchange<'_> {
             Awaited::TokenVerdict(_) if answer.is_empty() => Ok(None),
             Awaited::TokenVerdict(retriever) => {
                 retriever.token_refused();
-                Ok(Some(Secret::new("\x01")))
+                Ok(Some(ClientMessage(vec![1])))
+            }
+            Awaited::Kerberos(client, exchange) => {
+                let (next, message) = exchange.step(bytes)?;
+                self.awaited = next.map_or(Awaited::Consent, |it| Awaited::Kerberos(client, it));
+                Ok(Some(ClientMessage(message)))
             }
             Awaited::Failure => Err(LoginError::new("the broker rejected the token")),
         }
@@ -236,8 +278,10 @@ impl ClientExchange<'_> {
     pub fn refused(self, text: &str) -> String {
         let next = (self.encoding + 1) % self.login.encodings.len();
         self.login.current.store(next, Ordering::Relaxed);
-        if let Awaited::TokenVerdict(retriever) = self.awaited {
-            retriever.token_refused();
+        match self.awaited {
+            Awaited::TokenVerdict(retriever) => retriever.token_refused(),
+            Awaited::Kerberos(client, _) => client.ticket_rejected(),
+            _ => {}
         }
         match &self.sent {
             // The word alone cannot be blanked out: a gap in a well-known sentence gives it away.

@@ -2,8 +2,6 @@
 
 use super::ScramHash;
 
-pub(super) const NO_KERBEROS: &str = "Tarn has no GSSAPI (Kerberos) support; use SCRAM-SHA-512, \
-    SCRAM-SHA-256, OAUTHBEARER, PLAIN or client certificates";
 pub(super) const NO_DELEGATION_TOKENS: &str = "Tarn has no delegation tokens \
     (tokenauth); authenticate as a SCRAM user or with OAUTHBEARER";
 
@@ -18,22 +16,22 @@ pub enum Mechanism {
     OAuthBearer,
     /// A signed request, for Amazon MSK. Only clients have it.
     AwsMskIam,
+    /// A Kerberos ticket (RFC 4752).
+    Gssapi,
 }
 
 impl Mechanism {
-    const ALL: [Mechanism; 5] = [
+    const ALL: [Mechanism; 6] = [
         Self::Plain,
         Self::Scram(ScramHash::Sha256),
         Self::Scram(ScramHash::Sha512),
         Self::OAuthBearer,
         Self::AwsMskIam,
+        Self::Gssapi,
     ];
 
     /// The mechanism with this name, or a sentence that says which there are.
     pub fn parse(name: &str) -> Result<Mechanism, String> {
-        if name.eq_ignore_ascii_case("GSSAPI") {
-            return Err(NO_KERBEROS.to_owned());
-        }
         let is_named = |mechanism: &Mechanism| mechanism.name().eq_ignore_ascii_case(name);
         Self::ALL.into_iter().find(is_named).ok_or_else(|| {
             let known = Self::ALL.map(Mechanism::name).join(", ");
@@ -49,6 +47,7 @@ impl Mechanism {
             Self::Scram(ScramHash::Sha512) => "SCRAM-SHA-512",
             Self::OAuthBearer => "OAUTHBEARER",
             Self::AwsMskIam => "AWS_MSK_IAM",
+            Self::Gssapi => "GSSAPI",
         }
     }
 }

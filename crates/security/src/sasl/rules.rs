@@ -15,6 +15,8 @@ pub struct LoginRules {
     urls: Vec<String>,
     any_url: bool,
     pub(super) aws_environment: bool,
+    /// The Kerberos tickets of the process's user may be used.
+    pub(super) ticket_cache: bool,
 }
 
 impl LoginRules {
@@ -32,6 +34,7 @@ impl LoginRules {
             urls,
             any_url: false,
             aws_environment: keys::flag(broker, AWS_ENVIRONMENT),
+            ticket_cache: false,
         }
     }
 
@@ -41,6 +44,7 @@ impl LoginRules {
             urls: Vec::new(),
             any_url: true,
             aws_environment: true,
+            ticket_cache: true,
         }
     }
 

@@ -56,9 +56,9 @@ async fn log_in(login: &Login, at: &Authenticator, image: &Image) -> Result<Prin
     let (mut client, mut message) = login.begin("host").await.unwrap();
     let mut server = at.begin();
     loop {
-        let step = server.step(message.expose().as_bytes(), image.scram_users());
+        let step = server.step(message.expose(), image.scram_users());
         let step = step.await.map_err(|rejection| rejection.told)?;
-        match client.step(step.answer.as_bytes()).await.unwrap() {
+        match client.step(&step.answer.unwrap()).await.unwrap() {
             Some(next) => message = next,
             None => return Ok(step.identity.unwrap().principal),
         }
@@ -70,7 +70,7 @@ async fn first_message(login: &Login) -> Result<String, String> {
         .begin("host")
         .await
         .map_err(|error| error.to_string())?;
-    Ok(message.expose().to_owned())
+    Ok(String::from_utf8(message.expose().to_vec()).unwrap())
 }
 
 #[tokio::test]
@@ -135,7 +135,10 @@ async fn a_scram_client_does_not_trust_the_broker() {
         (&["r=NONCEx,s=c2FsdA==,i=4096", ""], "signature is invalid"),
     ] {
         let (mut exchange, first) = login.begin("host").await.unwrap();
-        let (_, nonce) = first.expose().split_once(",r=").unwrap();
+        let (_, nonce) = str::from_utf8(first.expose())
+            .unwrap()
+            .split_once(",r=")
+            .unwrap();
         let mut outcome = Ok(None);
         for answer in answers {
             outcome = exchange
@@ -189,7 +192,12 @@ fn what_a_client_cannot_obey_is_refused_without_its_secret() {
         &[],
         "no delegation tokens",
     );
-    refused(Plain, "", &[("sasl.mechanism", "GSSAPI")], "no GSSAPI");
+    refused(
+        Plain,
+        "",
+        &[("sasl.mechanism", "GSSAPI")],
+        "no Krb5LoginModule",
+    );
     refused(
         Plain,
         "",

@@ -1,8 +1,9 @@
 //! `ssl.principal.mapping.rules`: from a distinguished name to the name of a user. Not here: how a
 //! certificate gives that name (`subject`).
 
-use regex::{Captures, Regex};
+use regex::Regex;
 
+use crate::java_regex::{self, Occurrences};
 use crate::{InvalidKey, Properties};
 
 const KEY: &str = "ssl.principal.mapping.rules";
@@ -48,9 +49,14 @@ impl MappingRules {
                 pattern,
                 replacement,
                 change_case,
-            } => whole
-                .is_match(name)
-                .then(|| change_case(&replace_all(pattern, name, replacement))),
+            } => whole.is_match(name).then(|| {
+                change_case(&java_regex::replace(
+                    pattern,
+                    name,
+                    replacement,
+                    Occurrences::All,
+                ))
+            }),
         })
     }
 }
@@ -79,10 +85,9 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), &'static str> {
     if replacement.contains("${") {
         return Err("uses a named group in its replacement; use the group's number, as in $1");
     }
-    let pattern = from_java(pattern);
     let rule = Rule::Replace {
-        whole: Regex::new(&format!(r"\A(?:{pattern})\z")).map_err(|_| PATTERN)?,
-        pattern: Regex::new(&pattern).map_err(|_| PATTERN)?,
+        whole: java_regex::whole(pattern).map_err(|_| PATTERN)?,
+        pattern: java_regex::partial(pattern).map_err(|_| PATTERN)?,
         replacement: replacement.to_owned(),
         change_case,
     };
@@ -97,63 +102,4 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
         is_escaped = letter == '\\' && !is_escaped;
         ends
     })
-}
-
-/// Respells the escapes that mean something else here: Java's classes hold ASCII only.
-fn from_java(pattern: &str) -> String {
-    let mut out = String::new();
-    let mut letters = pattern.chars();
-    while let Some(letter) = letters.next() {
-        match (letter == '\\').then(|| letters.next()).flatten() {
-            None => out.push(letter),
-            Some('d') => out.push_str("[[:digit:]]"),
-            Some('D') => out.push_str("[[:^digit:]]"),
-            Some('s') => out.push_str("[[:space:]]"),
-            Some('S') => out.push_str("[[:^space:]]"),
-            Some('w') => out.push_str("[[:word:]]"),
-            Some('W') => out.push_str("[[:^word:]]"),
-            Some(plain @ ('<' | '>')) => out.push(plain),
-            Some(other) => out.extend(['\\', other]),
-        }
-    }
-    out
-}
-
-/// As Java's `replaceAll`, which also replaces an empty match right behind another match.
-fn replace_all(pattern: &Regex, name: &str, replacement: &str) -> String {
-    let (mut out, mut copied, mut from) = (String::new(), 0, 0);
-    while let Some(groups) = pattern.captures_at(name, from) {
-        let found = groups.get_match();
-        out.push_str(&name[copied..found.start()]);
-        expand(&groups, replacement, &mut out);
-        (copied, from) = (found.end(), found.end());
-        if found.is_empty() {
-            let Some(next) = name[from..].chars().next() else {
-                break;
-            };
-            from += next.len_utf8();
-        }
-    }
-    out + &name[copied..]
-}
-
-/// `$N` takes as many digits as still name a group; where none does, it stays as it is.
-fn expand(groups: &Captures<'_>, replacement: &str, out: &mut String) {
-    let mut letters = replacement.chars().peekable();
-    while let Some(letter) = letters.next() {
-        let mut group = None;
-        while letter == '$'
-            && let Some(digit) = letters.peek().and_then(|next| next.to_digit(10))
-            && let longer = group.unwrap_or(0) * 10 + digit as usize
-            && longer < groups.len()
-        {
-            group = Some(longer);
-            letters.next();
-        }
-        match group {
-            Some(group) => out.push_str(groups.get(group).map_or("", |found| found.as_str())),
-            None if letter == '\\' => out.extend(letters.next()),
-            None => out.push(letter),
-        }
-    }
 }

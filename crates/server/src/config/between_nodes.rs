@@ -1,6 +1,7 @@
 //! On which listeners this node reaches the others, and how it proves who it is: with the keys of
 //! its own listener of that name, as in Kafka. Not here: who opens the connections.
 
+use tarn_security::sasl::Mechanism;
 use tarn_security::{ClientSecurity, ClientTls, InvalidKey, Login, LoginRules, Properties};
 
 use super::keys::{self, Key};
@@ -117,10 +118,16 @@ fn client(
         // The allow-lists are for requests. To need an entry here would open it to every mirror.
         Login::new(&keys, &LoginRules::unrestricted())
     });
-    Ok(ClientSecurity {
-        tls: tls.transpose().map_err(refused)?,
-        login: login.transpose().map_err(refused)?,
-    })
+    let tls = tls.transpose().map_err(refused)?;
+    let login = login.transpose().map_err(refused)?;
+    if login.as_ref().map(Login::mechanism) == Some(Mechanism::Gssapi) {
+        tracing::warn!(
+            "{} is GSSAPI: if the KDC fails together with the source, nodes cannot connect to \
+             each other and a failover may be impossible",
+            mechanism.name()
+        );
+    }
+    Ok(ClientSecurity { tls, login })
 }
 
 #[cfg(test)]

@@ -4,10 +4,13 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use tarn_security::sasl::keytab_of;
 use tarn_security::{InvalidKey, LoginRules, Properties, Providers, RemoteRules};
 
 use super::rules::invalid;
 use super::{Config, ConfigError, SetValue};
+
+const JAAS: &str = "sasl.jaas.config";
 
 /// Replaces every reference; gives the keys as they were written.
 pub(super) fn resolve(set: &mut BTreeMap<String, SetValue>) -> Result<Properties, ConfigError> {
@@ -21,8 +24,8 @@ pub(super) fn resolve(set: &mut BTreeMap<String, SetValue>) -> Result<Properties
     Ok(written)
 }
 
-/// Whatever directories are allowed, no request may name the broker's `files`, its data, or a store
-/// with its private key.
+/// Whatever directories are allowed, no request may name the broker's `files`, its data, its keytab
+/// or a store with its private key.
 pub(super) fn remote_rules(
     config: &Config,
     written: &Properties,
@@ -34,6 +37,12 @@ pub(super) fn remote_rules(
     let is_keystore = |(key, _): &(&str, &str)| key.ends_with("ssl.keystore.location");
     let keystores = config.static_pairs().filter(is_keystore);
     reserved.extend(keystores.map(|(_, path)| PathBuf::from(path.trim())));
+    for (key, entry) in config.static_pairs() {
+        if key.ends_with(JAAS) {
+            let keytab = keytab_of(&Properties::from_iter([(JAAS, entry)]));
+            reserved.extend(keytab.map(PathBuf::from));
+        }
+    }
     let located = |error: InvalidKey| invalid(&config.set, &error.key, error.reason);
     Ok(RemoteRules {
         providers: Providers::of_requests(written, reserved).map_err(located)?,

@@ -24,7 +24,6 @@ mod tests {
     #[test]
     fn keys_that_ask_for_protection_are_refused() {
         for (key, value) in [
-            ("sasl.kerberos.service.name", "kafka"),
             ("security.providers", "com.example.Provider"),
             (
                 "listener.name.external.oauthbearer.sasl.oauthbearer.assertion.file",
@@ -40,6 +39,7 @@ mod tests {
             ("security.inter.broker.protocol", "PLAINTEXT"),
             ("ssl.client.auth", "none"),
             ("sasl.enabled.mechanisms", "GSSAPI"),
+            ("sasl.kerberos.service.name", "kafka"),
             ("num.io.threads", "16"),
             ("no.such.key", "1"),
         ] {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tarn_mirror::service::check::{LocalNode, LogDirSpace, Logins};
 use tarn_replica::ReplicaManager;
 use tarn_security::acl::Authorizer;
-use tarn_security::sasl::{Authenticator, Mechanism, jaas_options};
+use tarn_security::sasl::{Authenticator, KERBEROS_RULES, Mechanism, jaas_options};
 
 use crate::config::Config;
 use crate::handlers::describe_log_dirs::space;
@@ -15,6 +15,20 @@ pub(super) struct ThisNode {
     pub(super) config: Config,
     pub(super) replicas: Arc<ReplicaManager>,
     pub(super) tls: Arc<TlsListeners>,
+}
+
+impl ThisNode {
+    /// Those of the first client listener with GSSAPI.
+    fn kerberos_rules(&self) -> Option<String> {
+        let config = &self.config;
+        let listeners = config.listeners.iter().filter(|it| it.protocol.has_sasl());
+        let (_, own) = listeners
+            .filter(|it| !config.is_for_nodes_only(it))
+            .map(|it| config.listener_properties(&it.name))
+            .flat_map(|properties| Authenticator::enabled(&properties).unwrap_or_default())
+            .find(|(mechanism, _)| *mechanism == Mechanism::Gssapi)?;
+        Some(own.get(KERBEROS_RULES).unwrap_or("DEFAULT").to_owned())
+    }
 }
 
 impl LocalNode for ThisNode {
@@ -58,15 +72,20 @@ impl LocalNode for ThisNode {
                         let users = options.iter().filter_map(|it| it.0.strip_prefix("user_"));
                         logins.plain_users.extend(users.map(str::to_owned));
                     }
-                    Mechanism::OAuthBearer | Mechanism::AwsMskIam => logins.has_external = true,
+                    Mechanism::OAuthBearer | Mechanism::AwsMskIam | Mechanism::Gssapi => {
+                        logins.has_external = true;
+                    }
                 }
             }
         }
         logins
     }
 
-    fn static_config(&self, name: &str) -> Option<&str> {
-        self.config.text_by_name(name)
+    fn static_config(&self, name: &str) -> Option<String> {
+        match name {
+            KERBEROS_RULES => self.kerberos_rules(),
+            _ => self.config.text_by_name(name).map(str::to_owned),
+        }
     }
 
     fn authorizer(&self) -> Option<&Authorizer> {

@@ -6,7 +6,7 @@ use super::{Repository, Violations};
 
 /// Crates by layer: a crate uses only crates of earlier layers.
 const LAYERS: &[&[&str]] = &[
-    &["os"],
+    &["gssapi", "os"],
     &["records", "transport", "wire"],
     &["types"],
     &["log"],

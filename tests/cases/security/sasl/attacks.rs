@@ -112,7 +112,7 @@ fn a_mirror_names_no_other_login_module() {
     for (module, why) in [
         ("Jndi", "not supported"),
         ("Ldap", "not supported"),
-        ("Krb5", "no GSSAPI"),
+        ("Krb5", "PLAIN requires"),
     ] {
         let jaas = format!("com.sun.security.auth.module.{module}LoginModule required a=b;");
         let keys = client_keys("PLAIN", PASSWORD).set("sasl.jaas.config", jaas);

@@ -135,10 +135,9 @@ fn a_login_that_cannot_be_given_ends_the_start_with_a_sentence() {
             super::jaas("SCRAM-SHA-256", PASSWORD),
         );
     for (settings, why) in [
-        (settings().set(mechanisms, "PLAIN,GSSAPI"), "no GSSAPI"),
         (
-            settings().set("sasl.kerberos.service.name", "kafka"),
-            "no GSSAPI",
+            settings().set(mechanisms, "PLAIN,GSSAPI"),
+            "no Krb5LoginModule",
         ),
         (
             settings().set("delegation.token.secret.key", PASSWORD),

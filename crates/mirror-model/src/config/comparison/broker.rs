@@ -1,6 +1,9 @@
 //! Compares the broker configs that applications depend on. Defaults of topic configs are not among
 //! them: they are compared on each topic.
 
+use tarn_metadata::config::split_list;
+use tarn_security::sasl::KERBEROS_RULES;
+
 use super::{Difference, Effect, EffectiveConfigs};
 
 /// Which difference has the effect of a row. Any other has [`Effect::Other`].
@@ -60,7 +63,9 @@ const OBSERVABLE: &[&str] = &[
 /// The broker configs that [`compare_broker`] reads.
 pub fn compared_broker_configs() -> impl Iterator<Item = &'static str> {
     let harmful = HARMFUL.iter().map(|(name, ..)| *name);
-    harmful.chain(OBSERVABLE.iter().copied())
+    harmful
+        .chain(OBSERVABLE.iter().copied())
+        .chain([KERBEROS_RULES])
 }
 
 impl Trigger {
@@ -75,18 +80,28 @@ impl Trigger {
     }
 }
 
+/// `None` if the two values mean the same.
+fn effect_of(name: &str, from: &str, to: &str) -> Option<Effect> {
+    if name == KERBEROS_RULES {
+        // A Tarn broker without GSSAPI has no rules. Case matters in a rule.
+        let differs = !from.is_empty() && !to.is_empty() && split_list(from) != split_list(to);
+        return differs.then_some(Effect::RenamesUsers);
+    }
+    if from.eq_ignore_ascii_case(to) {
+        return None;
+    }
+    match HARMFUL.iter().find(|(harmful, ..)| *harmful == name) {
+        Some((_, trigger, effect)) if trigger.applies(from, to) => Some(*effect),
+        _ => Some(Effect::Other),
+    }
+}
+
 /// The differences between two sets of effective broker configs, the most harmful first. A config
 /// that one broker does not report is left out, because its release does not have it.
 pub fn compare_broker(from: &EffectiveConfigs, to: &EffectiveConfigs) -> Vec<Difference> {
     let difference = |name: &'static str| {
         let (from, to) = (from.get(name)?, to.get(name)?);
-        if from.eq_ignore_ascii_case(to) {
-            return None;
-        }
-        let effect = match HARMFUL.iter().find(|(harmful, ..)| *harmful == name) {
-            Some((_, trigger, effect)) if trigger.applies(from, to) => *effect,
-            _ => Effect::Other,
-        };
+        let effect = effect_of(name, from, to)?;
         Some(Difference {
             effect,
             name,

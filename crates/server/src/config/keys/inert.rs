@@ -13,7 +13,7 @@ const CLASSES: &str = "Tarn loads no Java classes.";
 const COORDINATOR: &str = "The group coordinator uses fixed values.";
 const DELEGATION_TOKENS: &str = "Tarn has no delegation tokens.";
 const JVM_METRICS: &str = "Tarn has no JMX, metric reporters or client telemetry.";
-const KERBEROS: &str = "Tarn has no GSSAPI (Kerberos).";
+const KERBEROS: &str = "The Kerberos library renews tickets from the keytab.";
 const LIFECYCLE: &str = "Startup, registration and controlled shutdown are not tunable.";
 const LOGS: &str = "Replication, the cleaner and background tasks use fixed values.";
 const LOG_DIRS: &str = "Tarn cannot cordon log directories or move replicas between them.";
@@ -156,12 +156,10 @@ pub(super) const KEYS: &[BrokerKey] = &[
     inert("replica.socket.timeout.ms", Int, Some("30000"), Any, LOGS),
     inert("replication.quota.window.num", Int, Some("11"), AtLeast(1), LOGS),
     inert("replication.quota.window.size.seconds", Int, Some("1"), AtLeast(1), LOGS),
-    unenforced("sasl.kerberos.kinit.cmd", String, Some("/usr/bin/kinit"), Any, KERBEROS),
-    unenforced("sasl.kerberos.min.time.before.relogin", Long, Some("60000"), Any, KERBEROS),
-    unenforced("sasl.kerberos.principal.to.local.rules", List, Some("DEFAULT"), Any, KERBEROS),
-    unenforced("sasl.kerberos.service.name", String, None, Any, KERBEROS),
-    unenforced("sasl.kerberos.ticket.renew.jitter", Double, Some("0.05"), Any, KERBEROS),
-    unenforced("sasl.kerberos.ticket.renew.window.factor", Double, Some("0.8"), Any, KERBEROS),
+    inert("sasl.kerberos.kinit.cmd", String, Some("/usr/bin/kinit"), Any, KERBEROS),
+    inert("sasl.kerberos.min.time.before.relogin", Long, Some("60000"), Any, KERBEROS),
+    inert("sasl.kerberos.ticket.renew.jitter", Double, Some("0.05"), Any, KERBEROS),
+    inert("sasl.kerberos.ticket.renew.window.factor", Double, Some("0.8"), Any, KERBEROS),
     inert_dynamic("sasl.login.refresh.buffer.seconds", Short, Some("300"), Any, TOKENS),
     inert_dynamic("sasl.login.refresh.min.period.seconds", Short, Some("60"), Any, TOKENS),
     inert_dynamic("sasl.login.refresh.window.jitter", Double, Some("0.05"), Any, TOKENS),

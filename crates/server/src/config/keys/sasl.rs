@@ -18,17 +18,21 @@ pub(super) const KEYS: &[BrokerKey] = &[
          client has re-authenticated. With 0, only sessions with a token expire."),
     read_only("sasl.client.callback.handler.class", Class, None, Any, STOCK_CLASS),
     read_only("sasl.enabled.mechanisms", List, Some("GSSAPI"), Any,
-        "Mechanisms of SASL listeners: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER. A SASL \
-         listener needs it, because GSSAPI is not supported."),
+        "Mechanisms of SASL listeners: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or \
+         GSSAPI."),
     read_only("sasl.jaas.config", Password, None, Any,
-        "The users of PLAIN, and this node's credentials for other nodes. Set it with the prefix \
-         listener.name.NAME.MECHANISM."),
+        "The users of PLAIN, the keytab of GSSAPI, and this node's credentials for other nodes. \
+         Set it with the prefix listener.name.NAME.MECHANISM."),
+    read_only("sasl.kerberos.principal.to.local.rules", List, Some("DEFAULT"), Any,
+        "Rules that map a Kerberos principal to a user name. Use the same as at the source."),
+    read_only("sasl.kerberos.service.name", String, None, Any,
+        "First component of the other nodes' Kerberos principals."),
     read_only("sasl.login.callback.handler.class", Class, None, Any, STOCK_CLASS),
     read_only("sasl.login.class", Class, None, Any, STOCK_CLASS),
     read_only("sasl.login.connect.timeout.ms", Int, None, Any,
         "Timeout for connecting to the identity provider. If not set, 4000."),
     read_only("sasl.login.read.timeout.ms", Int, None, Any,
-        "Timeout for the identity provider's response. If not set, 4000."),
+        "Timeout for the response of the identity provider or the KDC. If not set, 4000."),
     read_only("sasl.login.refresh.window.factor", Double,
         Some(text::SASL_LOGIN_REFRESH_WINDOW_FACTOR), Any,
         "Fraction of a token's lifetime after which this node renews it."),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tarn_security::sasl::{Identity, Rejection};
+use tarn_security::sasl::{Identity, Mechanism, Rejection};
 use tarn_transport::ReadHalf;
 use tarn_wire::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -30,6 +30,8 @@ const GREETING_BYTES_MAX: usize = 16 * 1024;
 const GREETINGS_MAX: usize = 4;
 /// A login that follows another one on its connection sooner has to wait. (Kafka refuses it.)
 const LOGIN_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// The first byte of a GSS-API token (RFC 2743, 3.1). No request begins with it.
+const GSS_TOKEN_TAG: u8 = 0x60;
 /// Longest session that has an end at all.
 const LIFETIME_MS_MAX: i64 = 365 * 24 * 3600 * 1000;
 
@@ -126,10 +128,20 @@ impl LoginExchange<'_, '_, '_> {
         offered: &'s [EnabledMechanism],
         handshake: Bytes,
     ) -> Outcome<'s> {
-        let (mechanism, is_raw) = self.choose_mechanism(sasl, offered, handshake).await?;
+        // Clients from before KIP-43, and sarama, send their Kerberos ticket without a handshake.
+        let is_ticket = handshake.first() == Some(&GSS_TOKEN_TAG);
+        let is_kerberos =
+            |it: &&EnabledMechanism| it.authenticator.mechanism() == Mechanism::Gssapi;
+        let ((mechanism, is_raw), mut ticket) = match offered.iter().find(is_kerberos) {
+            Some(kerberos) if is_ticket => ((kerberos, true), Some(handshake)),
+            _ => (self.choose_mechanism(sasl, offered, handshake).await?, None),
+        };
         let mut exchange = mechanism.authenticator.begin();
         loop {
-            let (call, message) = self.read_message(sasl, is_raw).await?;
+            let (call, message) = match ticket.take() {
+                Some(ticket) => (None, ticket),
+                None => self.read_message(sasl, is_raw).await?,
+            };
             let step = exchange
                 .step(&message, self.node.image().scram_users())
                 .await;
@@ -148,11 +160,13 @@ impl LoginExchange<'_, '_, '_> {
                 .identity
                 .as_ref()
                 .and_then(|who| lifetime_ms(mechanism, who));
-            let response = SaslAuthenticateResponse {
-                session_lifetime_ms: lifetime_ms.unwrap_or(0),
-                ..carrying(step.answer.into())
-            };
-            self.answer(call, response).await?;
+            if !is_raw || step.answer.is_some() {
+                let response = SaslAuthenticateResponse {
+                    session_lifetime_ms: lifetime_ms.unwrap_or(0),
+                    ..carrying(step.answer.unwrap_or_default().into())
+                };
+                self.answer(call, response).await?;
+            }
             if let Some(Identity { principal, .. }) = step.identity {
                 let (peer, principal) = (self.context.peer, principal.as_str());
                 tracing::debug!(%peer, principal, lifetime_ms, "authenticated");

@@ -1,0 +1,183 @@
+//! The client's side of GSSAPI: its tickets, and its messages.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use tarn_gssapi::{Context, Credential, Initiator, MemoryCache, Name};
+use tokio::sync::Mutex;
+
+use super::{LAYER_MESSAGE, NO_SECURITY_LAYER, SERVICE_NAME};
+use super::{check_keytab, keytab, load_library, on_thread, service_name};
+use crate::sasl::{LoginError, LoginRules, jaas, keys};
+use crate::{InvalidKey, Properties};
+
+const TIMEOUT: &str = "sasl.login.read.timeout.ms";
+const TIMEOUT_MS_DEFAULT: u64 = 4_000;
+
+/// Where a client's tickets come from.
+enum Tickets {
+    Keytab {
+        principal: String,
+        keytab: String,
+    },
+    /// The cache that `kinit` fills.
+    UserCache {
+        principal: Option<String>,
+        cache: Option<String>,
+    },
+}
+
+impl Tickets {
+    fn of(options: &Properties, rules: &LoginRules) -> Result<Tickets, InvalidKey> {
+        let principal = options.get("principal").map(str::to_owned);
+        let uses_cache = keys::flag(options, "useTicketCache");
+        let keytab = keytab(options).filter(|_| keys::flag(options, "useKeyTab") || !uses_cache);
+        match (keytab, principal) {
+            (Some(keytab), Some(principal)) => {
+                check_keytab(keytab, &principal)?;
+                let keytab = keytab.to_owned();
+                Ok(Tickets::Keytab { principal, keytab })
+            }
+            (None, principal) if uses_cache && rules.ticket_cache => {
+                let cache = options.get("ticketCache").map(str::to_owned);
+                Ok(Tickets::UserCache { principal, cache })
+            }
+            (None, _) if uses_cache => Err(jaas::invalid(
+                "a mirror cannot use a ticket cache; set useKeyTab=true, keyTab and principal",
+            )),
+            _ => Err(jaas::invalid(
+                "GSSAPI requires useKeyTab=true keyTab=\"PATH\" principal=\"NAME@REALM\"",
+            )),
+        }
+    }
+
+    fn credential(&self, own: &MemoryCache) -> Result<Credential, tarn_gssapi::Error> {
+        match self {
+            Tickets::Keytab { principal, keytab } => {
+                Credential::of_client(&Name::principal(principal)?, keytab, own)
+            }
+            Tickets::UserCache { principal, cache } => {
+                let name = principal.as_deref().map(Name::principal).transpose()?;
+                Credential::of_user(name.as_ref(), cache.as_deref())
+            }
+        }
+    }
+
+    fn owner(&self) -> String {
+        match self {
+            Tickets::Keytab { principal, keytab } => format!("{principal} (keytab {keytab})"),
+            Tickets::UserCache { .. } => "the user of the ticket cache".to_owned(),
+        }
+    }
+}
+
+fn empty_cache() -> MemoryCache {
+    static CREATED: AtomicU64 = AtomicU64::new(0);
+    MemoryCache::new(&format!("tarn-{}", CREATED.fetch_add(1, Ordering::Relaxed)))
+}
+
+/// One principal, with a ticket cache that no other client shares.
+pub(in crate::sasl) struct KerberosClient {
+    tickets: Arc<Tickets>,
+    service: String,
+    timeout: Duration,
+    /// The thread that asks the KDC holds the lock, so a KDC that hangs costs one thread.
+    cache: Arc<Mutex<MemoryCache>>,
+    was_rejected: AtomicBool,
+}
+
+impl KerberosClient {
+    /// Reads the keytab, and does not contact the KDC.
+    pub(in crate::sasl) fn new(
+        properties: &Properties,
+        options: &Properties,
+        rules: &LoginRules,
+    ) -> Result<KerberosClient, InvalidKey> {
+        load_library("sasl.mechanism")?;
+        let unnamed = || InvalidKey::new(SERVICE_NAME, "is required for GSSAPI; usually kafka");
+        let timeout_ms = keys::number(properties, TIMEOUT, 1..=u64::from(u32::MAX))?;
+        Ok(KerberosClient {
+            service: service_name(properties, options)?
+                .ok_or_else(unnamed)?
+                .to_owned(),
+            tickets: Arc::new(Tickets::of(options, rules)?),
+            timeout: Duration::from_millis(timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT)),
+            cache: Arc::new(Mutex::new(empty_cache())),
+            was_rejected: AtomicBool::new(false),
+        })
+    }
+
+    /// The exchange with the broker on `host`, and its first message. After a timeout, the request
+    /// to the KDC continues, and a later call finds its ticket in the cache.
+    pub(in crate::sasl) async fn begin(
+        &self,
+        host: &str,
+    ) -> Result<(KerberosExchange, Vec<u8>), LoginError> {
+        let (tickets, service) = (self.tickets.clone(), format!("{}@{host}", self.service));
+        let initiate = async {
+            let mut cache = self.cache.clone().lock_owned().await;
+            let is_stale = self.was_rejected.swap(false, Ordering::Relaxed);
+            on_thread(move || {
+                if is_stale {
+                    *cache = empty_cache();
+                }
+                let credential = tickets.credential(&cache)?;
+                credential.initiate(Name::service(&service)?)
+            })
+            .await
+        };
+        let reason = match tokio::time::timeout(self.timeout, initiate).await {
+            Ok(Ok((initiator, token))) => return Ok((KerberosExchange::Proof(initiator), token)),
+            Ok(Err(reason)) => reason,
+            Err(_) => format!(
+                "the KDC did not respond within {} ms ({TIMEOUT})",
+                self.timeout.as_millis()
+            ),
+        };
+        Err(LoginError::new(format!(
+            "cannot get a Kerberos ticket of {} for {}/{host}: {reason}",
+            self.tickets.owner(),
+            self.service
+        )))
+    }
+
+    /// The broker may have a new key, so the next exchange requests new tickets.
+    pub(in crate::sasl) fn ticket_rejected(&self) {
+        self.was_rejected.store(true, Ordering::Relaxed);
+    }
+}
+
+/// What the client waits for.
+pub(in crate::sasl) enum KerberosExchange {
+    /// The broker's proof of its identity.
+    Proof(Initiator),
+    /// The security layers that the broker offers.
+    Offer(Context),
+}
+
+impl KerberosExchange {
+    /// Takes the broker's message. Returns the next state unless the reply is the last message.
+    pub(in crate::sasl) fn step(
+        self,
+        message: &[u8],
+    ) -> Result<(Option<KerberosExchange>, Vec<u8>), LoginError> {
+        let invalid =
+            |error| LoginError::new(format!("the broker's Kerberos token is invalid: {error}"));
+        match self {
+            KerberosExchange::Proof(initiator) => {
+                let context = initiator.finish(message).map_err(invalid)?;
+                Ok((Some(KerberosExchange::Offer(context)), Vec::new()))
+            }
+            KerberosExchange::Offer(mut context) => {
+                let offer = context.verify(message).map_err(invalid)?;
+                if !matches!(offer[..], [layers, _, _, _] if layers & NO_SECURITY_LAYER != 0) {
+                    return Err(LoginError::new(
+                        "the broker requires a SASL security layer, which Kafka does not use",
+                    ));
+                }
+                Ok((None, context.wrap(&LAYER_MESSAGE).map_err(invalid)?))
+            }
+        }
+    }
+}
