@@ -44,6 +44,7 @@ finish() {
     # CI excuses only a case that needs a device which the machine lacks.
     if [ "${CI:-}" = true ] && grep -qv ': device: ' "$TARN_NOT_RUN"; then failed+=("cases that could not run"); fi
   fi
+  if [ -s "$work/panics" ]; then echo "== panics"; cat "$work/panics"; fi
   printf '%s\n' "== times" "${times[@]}"
   printf '%5d s  total\n' $SECONDS
   [ ${#failed[@]} = 0 ] || { printf 'FAILED: %s\n' "${failed[@]}"; exit 1; }
@@ -58,8 +59,8 @@ prepare() {
   required "fetch Kafka" bin/fetch-kafka.sh
 }
 
-# Cases report a missing client language or Prometheus themselves, as "could not run".
-install_clients() { tests/install.sh python node go prometheus dpkg-dev helm chromium || true; }
+# Cases report a missing client language, Prometheus or KDC themselves, as "could not run".
+install_clients() { tests/install.sh python node go prometheus dpkg-dev helm chromium kdc || true; }
 
 # Building the cases too gives the dependencies the features that all tests use. The cases run a
 # copy of the binary, so that another build does not replace it under them.
@@ -74,8 +75,11 @@ build() {
 
 build_release() { required "release build" cargo build --release -q -p tarn-cli -p tarn-gates; }
 
+# The logs of a failed case are long, so `finish` repeats the start of each panic message.
+note_panics() { grep -A8 "^thread '.*panicked at" "$work/output" | head -90 | cut -c-400 >> "$work/panics"; }
+
 run_tests() { # command…; fails if no test ran
-  "$@" | tee "$work/output" || return 1
+  "$@" | tee "$work/output" || { note_panics; return 1; }
   grep -qE '^test result: .* [1-9][0-9]* passed' "$work/output" || { echo "No test matches the filter." >&2; return 1; }
 }
 
