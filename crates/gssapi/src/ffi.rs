@@ -195,7 +195,7 @@ functions! {
     gss_import_name(Minor, Input<'_>, *const Oid, *mut Object) -> u32;
     gss_init_sec_context(
         Minor, Object, *mut Object, Object, *const Oid, u32, u32, Unused, Input<'_>, Ignored,
-        Output, Ignored, Ignored
+        Output, Ignored, *mut u32
     ) -> u32;
     gss_release_buffer(Minor, Output) -> u32;
     gss_release_cred(Minor, *mut Object) -> u32;

@@ -9,6 +9,7 @@ mod ffi;
 
 use std::ffi::{CStr, CString, c_int, c_void};
 use std::ptr::{null, null_mut};
+use std::time::Duration;
 
 use ffi::{Buffer, Functions, KeyValue, KeyValueSet, Oid, OidSet, OwnedBuffer, Release, functions};
 
@@ -149,11 +150,18 @@ impl Credential {
         Credential::acquire(Some(name), ffi::ACCEPT, &store)
     }
 
-    /// Of a client whose keys are in the file `keytab`. Asks the KDC if `cache` has no ticket, or
-    /// one that is past half of its lifetime.
+    /// Of a client whose keys are in the file `keytab`. Asks the KDC for a ticket, and stores it in
+    /// the empty `cache`.
     pub fn of_client(name: &Name, keytab: &str, cache: &MemoryCache) -> Result<Credential, Error> {
         let keytab = format!("FILE:{keytab}");
         let store = [(c"client_keytab", &*keytab), (c"ccache", &cache.0)];
+        Credential::acquire(Some(name), ffi::INITIATE, &store)
+    }
+
+    /// Of a client whose tickets are in `cache`. Does not contact the KDC.
+    pub fn of_cache(name: &Name, cache: &MemoryCache) -> Result<Credential, Error> {
+        // Without a keytab, even an empty one, the library would use the system's default.
+        let store = [(c"client_keytab", "MEMORY:empty"), (c"ccache", &cache.0)];
         Credential::acquire(Some(name), ffi::INITIATE, &store)
     }
 
@@ -203,6 +211,7 @@ impl Credential {
             context: Context::empty()?,
             credential: self,
             service,
+            lifetime_secs: 0,
         };
         let (_, token) = initiator.step(&[])?;
         Ok((initiator, token))
@@ -256,9 +265,15 @@ pub struct Initiator {
     context: Context,
     credential: Credential,
     service: Name,
+    lifetime_secs: u32,
 }
 
 impl Initiator {
+    /// How long its ticket remained valid when it was created.
+    pub fn lifetime(&self) -> Duration {
+        Duration::from_secs(self.lifetime_secs.into())
+    }
+
     /// Verifies the service's token. Does not contact the KDC.
     pub fn finish(mut self, token: &[u8]) -> Result<Context, Error> {
         match self.step(token)? {
@@ -286,7 +301,7 @@ impl Initiator {
                 null_mut(),
                 next.output(),
                 null_mut(),
-                null_mut(),
+                &mut self.lifetime_secs,
             )
         })?;
         Ok((is_complete, next.to_vec()))

@@ -13,6 +13,8 @@ use tokio::sync::Mutex;
 use crate::sasl::{Mechanism, jaas, keytab_of};
 use crate::{ClientSecurity, InvalidKey, LoginRules, Properties, Providers};
 
+const JAAS: &str = "sasl.jaas.config";
+const MECHANISM: &str = "sasl.mechanism";
 /// Keys whose values are paths.
 const FILE_KEYS: [&str; 2] = ["ssl.keystore.location", "ssl.truststore.location"];
 /// Keys that may hold references. The value of any other key may be quoted in an error.
@@ -49,6 +51,18 @@ impl Default for RemoteRules {
 }
 
 impl RemoteRules {
+    /// As [`RemoteRules::resolve`], with a mirror's default for `sasl.mechanism`: PLAIN, or GSSAPI
+    /// for a Kerberos entry, whose users rely on Kafka's default.
+    pub fn resolve_login(&self, written: &Properties) -> Result<Properties, InvalidKey> {
+        let resolved = self.resolve(written)?;
+        let default = match jaas::is_for_kerberos(&resolved) {
+            true => Mechanism::Gssapi,
+            false => Mechanism::Plain,
+        };
+        let mechanism = resolved.get(MECHANISM).unwrap_or(default.name());
+        Ok(resolved.iter().chain([(MECHANISM, mechanism)]).collect())
+    }
+
     /// Keys from a request, with their references replaced. Reads files, so it may block.
     pub fn resolve(&self, written: &Properties) -> Result<Properties, InvalidKey> {
         for (key, value) in written.iter() {
@@ -131,7 +145,7 @@ impl Credentials {
     }
 
     fn load(&self, loaded: &mut Loaded) -> Result<ClientSecurity, InvalidKey> {
-        let resolved = self.rules.resolve(&self.written)?;
+        let resolved = self.rules.resolve_login(&self.written)?;
         self.rules.check_stores(&resolved)?;
         // The trust store for a token endpoint is an option of the JAAS entry.
         if let Ok(options) = jaas::options(&resolved, Mechanism::OAuthBearer) {
@@ -144,8 +158,8 @@ impl Credentials {
                 InvalidKey::new("sasl.jaas.config", reason)
             })?;
         }
-        if let Some(keytab) = keytab_of(&resolved) {
-            self.check_keytab(&keytab)?;
+        if jaas::is_for_kerberos(&resolved) {
+            self.check_kerberos_entry(&resolved)?;
         }
         // The same one again keeps its token and its salted password.
         if let Some((_, security)) = loaded.as_ref().filter(|(keys, _)| *keys == resolved) {
@@ -156,16 +170,23 @@ impl Credentials {
         Ok(security)
     }
 
-    fn check_keytab(&self, keytab: &str) -> Result<(), InvalidKey> {
-        let Err(mut reason) = self.rules.providers.allowed_file(Path::new(keytab)) else {
+    fn check_kerberos_entry(&self, resolved: &Properties) -> Result<(), InvalidKey> {
+        let invalid = |reason| InvalidKey::new(JAAS, reason);
+        let written = self.written.get(JAAS).unwrap_or_default();
+        let is_one_reference =
+            written.starts_with("${") && written.find('}') == Some(written.len() - 1);
+        // Errors quote the options, and the KDC receives them.
+        if self.rules.providers.has_reference(written) && !is_one_reference {
+            let reason = "a reference can replace a whole Kerberos entry, but not a part of it";
+            return Err(invalid(reason.to_owned()));
+        }
+        let Some(keytab) = keytab_of(resolved) else {
             return Ok(());
         };
-        // The error quotes the path, which a reference may have filled with a secret.
-        if keytab_of(&self.written).as_deref() != Some(keytab) {
-            reason = "not a file that config.providers.remote.allowed.paths allows".to_owned();
-        }
-        let reason = format!("option keyTab: {reason}");
-        Err(InvalidKey::new("sasl.jaas.config", reason))
+        let allowed = self.rules.providers.allowed_file(Path::new(&keytab));
+        allowed
+            .map(drop)
+            .map_err(|reason| invalid(format!("option keyTab: {reason}")))
     }
 }
 

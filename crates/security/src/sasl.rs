@@ -22,10 +22,7 @@ mod scram;
 mod tests;
 
 pub use authenticator::{Authenticator, Identity, Rejection, ServerExchange, ServerStep};
-pub use jaas::{
-    is_for_kerberos as jaas_is_for_kerberos, options as jaas_options,
-    with_password as jaas_with_password,
-};
+pub use jaas::{options as jaas_options, with_password as jaas_with_password};
 pub use kerberos::keytab_of;
 pub use kerberos::rules::{KEY as KERBEROS_RULES, KerberosRules, Unmapped};
 pub use login::{ClientExchange, ClientMessage, Login, LoginError};

@@ -1,13 +1,11 @@
 //! The keys by which a mirror secures the connections to its source. Not here: what they mean, and
 //! which files they may name (`tarn_security`).
 
-use tarn_security::sasl::{Mechanism, jaas_is_for_kerberos};
 use tarn_security::{Credentials, SecurityProtocol};
 
 use super::{BrokerSettings, InvalidConfig, MirrorConfig};
 
 const PROTOCOL: &str = "security.protocol";
-const MECHANISM: &str = "sasl.mechanism";
 const STORES: [&str; 4] = [
     "ssl.keystore.key",
     "ssl.keystore.location",
@@ -28,23 +26,15 @@ impl MirrorConfig {
         written.map_or(Some(SecurityProtocol::Plaintext), SecurityProtocol::parse)
     }
 
-    /// `sasl.mechanism`. The files of Kerberos clients often omit it, because Kafka's default is
-    /// GSSAPI.
-    pub fn sasl_mechanism(&self) -> String {
-        if self.get(MECHANISM).is_none() && jaas_is_for_kerberos(&self.iter().collect()) {
-            return Mechanism::Gssapi.name().to_owned();
-        }
-        self.text(MECHANISM).unwrap_or_default()
-    }
-
     /// `None` for plain text. The mirror inherits no key of the broker, whose identity is its own.
     pub fn credentials(&self, broker: &BrokerSettings) -> Option<Credentials> {
         if self.protocol() == Some(SecurityProtocol::Plaintext) {
             return None;
         }
-        let mechanism = self.sasl_mechanism();
-        let written = self.iter().filter(|(key, _)| is_security_key(key));
-        let keys = written.chain([(MECHANISM, mechanism.as_str())]).collect();
+        let keys = self
+            .iter()
+            .filter(|(key, _)| is_security_key(key))
+            .collect();
         Some(Credentials::new(keys, broker.remote_rules.clone()))
     }
 

@@ -198,10 +198,11 @@ async fn groups(
 
 /// The SASL user that a mirror authenticates as, if its config names one. May read files.
 pub(super) fn own_user(broker: &Broker, config: &MirrorConfig) -> Option<String> {
-    let mechanism = Mechanism::parse(&config.sasl_mechanism()).ok()?;
-    let written = config.iter().filter(|it| it.0 == "sasl.jaas.config");
-    let resolved = broker.settings.remote_rules.resolve(&written.collect());
-    let options = jaas_options(&resolved.ok()?, mechanism).ok()?;
+    let is_of_login = |it: &(&str, &str)| ["sasl.jaas.config", "sasl.mechanism"].contains(&it.0);
+    let written = config.iter().filter(is_of_login).collect();
+    let resolved = broker.settings.remote_rules.resolve_login(&written).ok()?;
+    let mechanism = Mechanism::parse(resolved.get("sasl.mechanism")?).ok()?;
+    let options = jaas_options(&resolved, mechanism).ok()?;
     let user = match mechanism {
         // What the default rule of the source makes of it.
         Mechanism::Gssapi => options.get("principal")?.split(['/', '@']).next(),

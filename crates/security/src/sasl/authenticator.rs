@@ -122,8 +122,8 @@ impl Authenticator {
         let unusable = |reason| InvalidKey::new(ENABLED_MECHANISMS, reason);
         if mechanism == Mechanism::Gssapi && !jaas::is_for_kerberos(properties) {
             return Err(unusable(
-                "has GSSAPI, which is its default, but listener.name.NAME.gssapi.sasl.jaas.config \
-                 has no Krb5LoginModule; add one, or list only other mechanisms",
+                "has GSSAPI, or is not set, but listener.name.NAME.gssapi.sasl.jaas.config has \
+                 no Krb5LoginModule; add one, or list only other mechanisms",
             ));
         }
         let options = jaas::options(properties, mechanism)?;

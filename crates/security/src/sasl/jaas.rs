@@ -48,10 +48,14 @@ pub fn with_password(mechanism: Mechanism, user: &str, password: &str) -> Option
         .then(|| format!("{module} required username=\"{user}\" password=\"{password}\";"))
 }
 
-/// Whether `sasl.jaas.config` begins with the login module of Kerberos.
-pub fn is_for_kerberos(properties: &Properties) -> bool {
-    let text = properties.get(KEY);
-    text.is_some_and(|text| text.starts_with(KERBEROS))
+/// Whether `sasl.jaas.config` is an entry for Kerberos. A malformed one counts if it names the
+/// module, so that its error is about the syntax.
+pub(crate) fn is_for_kerberos(properties: &Properties) -> bool {
+    let text = properties.get(KEY).unwrap_or_default();
+    match tokens(text) {
+        Ok(tokens) => matches!(tokens.first(), Some(Token::Text(module)) if module == KERBEROS),
+        Err(_) => text.contains(KERBEROS),
+    }
 }
 
 /// The options of the module; none when the key is not set.

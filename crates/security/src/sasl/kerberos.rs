@@ -3,6 +3,7 @@
 pub(super) mod client;
 pub(super) mod rules;
 pub(super) mod server;
+pub(super) mod tickets;
 
 use tarn_gssapi::{Credential, Name};
 

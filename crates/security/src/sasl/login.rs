@@ -75,8 +75,8 @@ impl Login {
         let mechanism = Mechanism::parse(properties.get(MECHANISM).unwrap_or("GSSAPI"))
             .map_err(|reason| InvalidKey::new(MECHANISM, reason))?;
         if mechanism == Mechanism::Gssapi && !jaas::is_for_kerberos(properties) {
-            let reason = "is GSSAPI, which is its default, but sasl.jaas.config has no \
-                          Krb5LoginModule; add one, or set another mechanism";
+            let reason = "is GSSAPI, or is not set, but sasl.jaas.config has no Krb5LoginModule; \
+                          add one, or set another mechanism";
             return Err(InvalidKey::new(MECHANISM, reason));
         }
         let options = jaas::options(properties, mechanism)?;
@@ -148,7 +148,7 @@ impl Login {
             }
             Credentials::Kerberos(client) => {
                 let (exchange, message) = client.begin(host).await?;
-                (Awaited::Kerberos(client, exchange), message, None)
+                (Awaited::Kerberos(exchange), message, None)
             }
         };
         let exchange = ClientExchange {
@@ -234,7 +234,7 @@ enum Awaited<'a> {
     /// Nothing, or the complaint about a token.
     TokenVerdict(&'a Retriever),
     /// The broker's next Kerberos token.
-    Kerberos(&'a KerberosClient, KerberosExchange),
+    Kerberos(KerberosExchange),
     /// The error that follows such a complaint.
     Failure,
 }
@@ -264,9 +264,9 @@ impl ClientExchange<'_> {
                 retriever.token_refused();
                 Ok(Some(ClientMessage(vec![1])))
             }
-            Awaited::Kerberos(client, exchange) => {
+            Awaited::Kerberos(exchange) => {
                 let (next, message) = exchange.step(bytes)?;
-                self.awaited = next.map_or(Awaited::Consent, |it| Awaited::Kerberos(client, it));
+                self.awaited = next.map_or(Awaited::Consent, Awaited::Kerberos);
                 Ok(Some(ClientMessage(message)))
             }
             Awaited::Failure => Err(LoginError::new("the broker rejected the token")),
@@ -280,7 +280,7 @@ impl ClientExchange<'_> {
         self.login.current.store(next, Ordering::Relaxed);
         match self.awaited {
             Awaited::TokenVerdict(retriever) => retriever.token_refused(),
-            Awaited::Kerberos(client, _) => client.ticket_rejected(),
+            Awaited::Kerberos(exchange) => exchange.rejected(),
             _ => {}
         }
         match &self.sent {

@@ -325,7 +325,10 @@ async fn a_token_that_one_broker_refused_serves_the_others_while_there_is_no_new
     drop(file);
     // Beyond the pause in which the last outcome counts.
     tokio::time::sleep(Duration::from_millis(1100)).await;
-    assert_eq!(first_message(&login).await.unwrap(), message.expose());
+    assert_eq!(
+        first_message(&login).await.unwrap().as_bytes(),
+        message.expose()
+    );
 }
 
 #[test]

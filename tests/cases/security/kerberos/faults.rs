@@ -45,8 +45,13 @@ fn a_wrong_config_gets_an_error_that_names_it() {
         assert!(log.contains(words), "{words}: {log}");
     }
 
-    let mut tarn = start(&kdc, &good);
+    let (_source, mut tarn) = (start(&kdc, &good), start(&kdc, &broker(&kdc)));
     let (jaas, service) = ("sasl.jaas.config", "sasl.kerberos.service.name");
+    let entry = format!("/* A comment. */ {}", kdc.jaas("mirror"));
+    let secrets = kdc.dir().join("secrets");
+    fs::write(&secrets, format!("password=hidden\njaas={entry}\n")).unwrap();
+    let reference = |key| format!("${{file:{}:{key}}}", secrets.display());
+    let with_secret = entry.replace("mirror@", &reference("password"));
     let elsewhere = kdc
         .jaas("mirror")
         .replace(&kdc.keytab("mirror"), "/etc/krb5.keytab");
@@ -58,6 +63,7 @@ fn a_wrong_config_gets_an_error_that_names_it() {
             "for the principal mirror/other@",
         ),
         (jaas, kdc.jaas(SERVICE), "reserved for the broker itself"),
+        (jaas, with_secret, "not a part of it"),
         (jaas, elsewhere, "config.providers.remote.allowed.paths"),
         (jaas, FROM_CACHE.to_owned(), "cannot use a ticket cache"),
         (service, String::new(), "is required for GSSAPI"),
@@ -70,6 +76,8 @@ fn a_wrong_config_gets_an_error_that_names_it() {
             "{words}: {output:?}"
         );
     }
+    let whole = client(&kdc, "mirror", &good).set(jaas, reference("jaas"));
+    create_mirror(&tarn, "m", &whole);
     tarn.check_healthy();
 }
 
@@ -154,7 +162,7 @@ fn a_tool_authenticates_and_its_ticket_cannot_be_used_again() {
         b"\x60\x00",
         b"alice",
     ] {
-        assert!(rejection(port, &[token]).contains("not valid for this broker"));
+        assert!(rejection(port, &[token]).contains("cannot verify the Kerberos ticket"));
     }
     assert!(tarn.process().output().contains("replay"));
 
@@ -195,7 +203,16 @@ fn a_kdc_that_hangs_delays_no_failover_and_no_other_mirror() {
     let altered = configure(&tarn, "--alter", "first", &other);
     assert_eq!(altered.code, 0, "{altered:?}");
     await_words(&tarn, "first", "the KDC did not respond within 500 ms");
+    // The other mirror's ticket outlasts a new config, and a rejection whose renewal hangs.
+    let keytab = kdc.keytab(SERVICE);
+    fs::rename(&keytab, format!("{keytab}.away")).unwrap();
+    let changed = client(&kdc, "second", &settings).set("request.timeout.ms", 22_000);
+    let altered = configure(&tarn, "--alter", "second", &changed);
+    assert_eq!(altered.code, 0, "{altered:?}");
+    await_words(&tarn, "second", "cannot verify the Kerberos ticket");
+    fs::rename(format!("{keytab}.away"), &keytab).unwrap();
     copies_after_a_restart(&mut source, &["second"]);
+    tarn.mirrors_ok(&["--verify", "--mirror", "second"]);
     let began = Instant::now();
     tarn.mirrors_ok(&[
         "--remove", "--mirror", "first", "--topic", "first", "--wait",

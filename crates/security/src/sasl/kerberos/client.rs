@@ -1,12 +1,11 @@
-//! The client's side of GSSAPI: its tickets, and its messages.
+//! The client's side of GSSAPI.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use tarn_gssapi::{Context, Credential, Initiator, MemoryCache, Name};
-use tokio::sync::Mutex;
+use tarn_gssapi::{Context, Credential, Initiator, Name};
 
+use super::tickets::{TicketKey, TicketSlot};
 use super::{LAYER_MESSAGE, NO_SECURITY_LAYER, SERVICE_NAME};
 use super::{check_keytab, keytab, load_library, on_thread, service_name};
 use crate::sasl::{LoginError, LoginRules, jaas, keys};
@@ -16,6 +15,7 @@ const TIMEOUT: &str = "sasl.login.read.timeout.ms";
 const TIMEOUT_MS_DEFAULT: u64 = 4_000;
 
 /// Where a client's tickets come from.
+#[derive(Clone)]
 enum Tickets {
     Keytab {
         principal: String,
@@ -52,18 +52,6 @@ impl Tickets {
         }
     }
 
-    fn credential(&self, own: &MemoryCache) -> Result<Credential, tarn_gssapi::Error> {
-        match self {
-            Tickets::Keytab { principal, keytab } => {
-                Credential::of_client(&Name::principal(principal)?, keytab, own)
-            }
-            Tickets::UserCache { principal, cache } => {
-                let name = principal.as_deref().map(Name::principal).transpose()?;
-                Credential::of_user(name.as_ref(), cache.as_deref())
-            }
-        }
-    }
-
     fn owner(&self) -> String {
         match self {
             Tickets::Keytab { principal, keytab } => format!("{principal} (keytab {keytab})"),
@@ -72,19 +60,11 @@ impl Tickets {
     }
 }
 
-fn empty_cache() -> MemoryCache {
-    static CREATED: AtomicU64 = AtomicU64::new(0);
-    MemoryCache::new(&format!("tarn-{}", CREATED.fetch_add(1, Ordering::Relaxed)))
-}
-
-/// One principal, with a ticket cache that no other client shares.
+/// One principal.
 pub(in crate::sasl) struct KerberosClient {
-    tickets: Arc<Tickets>,
+    tickets: Tickets,
     service: String,
     timeout: Duration,
-    /// The thread that asks the KDC holds the lock, so a KDC that hangs costs one thread.
-    cache: Arc<Mutex<MemoryCache>>,
-    was_rejected: AtomicBool,
 }
 
 impl KerberosClient {
@@ -101,34 +81,19 @@ impl KerberosClient {
             service: service_name(properties, options)?
                 .ok_or_else(unnamed)?
                 .to_owned(),
-            tickets: Arc::new(Tickets::of(options, rules)?),
+            tickets: Tickets::of(options, rules)?,
             timeout: Duration::from_millis(timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT)),
-            cache: Arc::new(Mutex::new(empty_cache())),
-            was_rejected: AtomicBool::new(false),
         })
     }
 
-    /// The exchange with the broker on `host`, and its first message. After a timeout, the request
-    /// to the KDC continues, and a later call finds its ticket in the cache.
+    /// The exchange with the broker on `host`, and its first message.
     pub(in crate::sasl) async fn begin(
         &self,
         host: &str,
     ) -> Result<(KerberosExchange, Vec<u8>), LoginError> {
-        let (tickets, service) = (self.tickets.clone(), format!("{}@{host}", self.service));
-        let initiate = async {
-            let mut cache = self.cache.clone().lock_owned().await;
-            let is_stale = self.was_rejected.swap(false, Ordering::Relaxed);
-            on_thread(move || {
-                if is_stale {
-                    *cache = empty_cache();
-                }
-                let credential = tickets.credential(&cache)?;
-                credential.initiate(Name::service(&service)?)
-            })
-            .await
-        };
+        let initiate = self.initiate(format!("{}@{host}", self.service));
         let reason = match tokio::time::timeout(self.timeout, initiate).await {
-            Ok(Ok((initiator, token))) => return Ok((KerberosExchange::Proof(initiator), token)),
+            Ok(Ok(begun)) => return Ok(begun),
             Ok(Err(reason)) => reason,
             Err(_) => format!(
                 "the KDC did not respond within {} ms ({TIMEOUT})",
@@ -142,21 +107,46 @@ impl KerberosClient {
         )))
     }
 
-    /// The broker may have a new key, so the next exchange requests new tickets.
-    pub(in crate::sasl) fn ticket_rejected(&self) {
-        self.was_rejected.store(true, Ordering::Relaxed);
+    async fn initiate(&self, service: String) -> Result<(KerberosExchange, Vec<u8>), String> {
+        match self.tickets.clone() {
+            Tickets::Keytab { principal, keytab } => {
+                let slot = TicketSlot::of(TicketKey {
+                    principal,
+                    keytab,
+                    service,
+                });
+                let (initiator, token) = slot.clone().initiate().await?;
+                Ok((KerberosExchange::Proof(initiator, Some(slot)), token))
+            }
+            Tickets::UserCache { principal, cache } => {
+                let (initiator, token) = on_thread(move || {
+                    let name = principal.as_deref().map(Name::principal).transpose()?;
+                    let credential = Credential::of_user(name.as_ref(), cache.as_deref())?;
+                    credential.initiate(Name::service(&service)?)
+                })
+                .await?;
+                Ok((KerberosExchange::Proof(initiator, None), token))
+            }
+        }
     }
 }
 
 /// What the client waits for.
 pub(in crate::sasl) enum KerberosExchange {
-    /// The broker's proof of its identity.
-    Proof(Initiator),
+    /// The broker's proof of its identity, in response to a ticket from this slot.
+    Proof(Initiator, Option<Arc<TicketSlot>>),
     /// The security layers that the broker offers.
     Offer(Context),
 }
 
 impl KerberosExchange {
+    /// The broker has responded with an error.
+    pub(in crate::sasl) fn rejected(&self) {
+        if let KerberosExchange::Proof(_, Some(slot)) = self {
+            slot.rejected();
+        }
+    }
+
     /// Takes the broker's message. Returns the next state unless the reply is the last message.
     pub(in crate::sasl) fn step(
         self,
@@ -165,7 +155,7 @@ impl KerberosExchange {
         let invalid =
             |error| LoginError::new(format!("the broker's Kerberos token is invalid: {error}"));
         match self {
-            KerberosExchange::Proof(initiator) => {
+            KerberosExchange::Proof(initiator, _) => {
                 let context = initiator.finish(message).map_err(invalid)?;
                 Ok((Some(KerberosExchange::Offer(context)), Vec::new()))
             }

@@ -1,8 +1,12 @@
 //! The listener's side of GSSAPI. It needs only its keytab, and never contacts the KDC.
 
+use std::env;
+use std::fs::{self, File};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use tarn_gssapi::{Accepted, Context, Credential, Name};
+use tarn_wire::Uuid;
 use tokio::sync::Semaphore;
 
 use super::rules::KerberosRules;
@@ -57,6 +61,7 @@ impl KerberosServer {
         };
         // Kafka's listeners also take their service from the principal.
         service_name(properties, options)?;
+        check_replay_cache();
         Ok(KerberosServer {
             service: service.to_owned(),
             keytab: keytab.to_owned(),
@@ -125,7 +130,27 @@ impl KerberosServer {
 fn default_realm() -> String {
     let full = Name::principal("user").and_then(|name| name.full());
     let full = full.unwrap_or_default();
-    full.split_once('@').unwrap_or_default().1.to_owned()
+    let (_, realm) = full.split_once('@').unwrap_or_default();
+    if realm.is_empty() {
+        tracing::warn!("krb5.conf has no default_realm, so the rule DEFAULT matches no principal");
+    }
+    realm.to_owned()
+}
+
+/// Only warns, because `krb5.conf` can put the replay cache elsewhere.
+fn check_replay_cache() {
+    let configured = ["KRB5RCACHEDIR", "TMPDIR"]
+        .into_iter()
+        .find_map(env::var_os);
+    let dir = PathBuf::from(configured.unwrap_or_else(|| "/var/tmp".into()));
+    let probe = dir.join(format!("tarn-probe-{}", Uuid::random()));
+    if let Err(error) = File::create_new(&probe).and_then(|_| fs::remove_file(&probe)) {
+        tracing::warn!(
+            dir = %dir.display(),
+            %error,
+            "GSSAPI cannot write its replay cache and will reject all clients; set KRB5RCACHEDIR"
+        );
+    }
 }
 
 fn offer(mut context: Context, principal: Principal) -> Result<KerberosOutcome, Rejection> {
@@ -134,10 +159,13 @@ fn offer(mut context: Context, principal: Principal) -> Result<KerberosOutcome, 
     Ok(KerberosOutcome::Continue(next, message))
 }
 
+/// The cause may also be the listener's keytab or replay cache.
 fn rejected(reason: impl ToString) -> Rejection {
-    let reason = String::from_iter(reason.to_string().chars().take(LOGGED_CHARS_MAX));
+    let reason = reason.to_string();
+    let shown = reason.chars().filter(|it| !it.is_control());
+    let shown = String::from_iter(shown.take(LOGGED_CHARS_MAX));
     Rejection {
-        logged: format!("invalid Kerberos ticket: {}", reason.escape_debug()),
-        ..Rejection::new("the Kerberos ticket is not valid for this broker")
+        logged: format!("cannot verify the Kerberos ticket: {shown}"),
+        ..Rejection::new("the broker cannot verify the Kerberos ticket; its log has the cause")
     }
 }
