@@ -387,7 +387,7 @@ fn broker(
     let mut rows: Vec<&BrokerKey> = keys::all()
         .filter(|key| {
             is_asked(resource, key.def.name)
-                && (!key.internal || node.config.set.contains_key(key.def.name))
+                && (!key.internal || !broker_layers(node, image, key.def.name).is_empty())
         })
         .collect();
     rows.sort_by_key(|key| key.def.name);
