@@ -1,5 +1,7 @@
 //! One cluster: its leaders and offsets, and the retry of requests across leader changes.
 
+mod groups;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,24 +14,25 @@ use tarn_client::{
 use tarn_types::NodeId;
 use tarn_wire::{ErrorCode, Request, Str, Uuid};
 
+pub(crate) use self::groups::{Group, Offsets};
 use crate::error::AdminError;
 
-pub(super) type Result<T> = std::result::Result<T, AdminError>;
-pub(super) type Key = PartitionKey;
+pub(crate) type Result<T> = std::result::Result<T, AdminError>;
+pub(crate) type Key = PartitionKey;
 
-pub(super) fn label((topic, partition): &Key) -> String {
+pub(crate) fn label((topic, partition): &Key) -> String {
     format!("{topic}-{partition}")
 }
 
 /// Limits how long one step is retried.
-pub(super) struct Retry {
+pub(crate) struct Retry {
     limit: Duration,
     failing_since: Option<Instant>,
     backoff: Backoff,
 }
 
 impl Retry {
-    pub(super) fn new(limit: Duration) -> Retry {
+    pub(crate) fn new(limit: Duration) -> Retry {
         Retry {
             limit,
             failing_since: None,
@@ -38,7 +41,7 @@ impl Retry {
     }
 
     /// Waits before the next attempt, or returns `error` if there is none.
-    pub(super) async fn after(&mut self, error: AdminError) -> Result<()> {
+    pub(crate) async fn after(&mut self, error: AdminError) -> Result<()> {
         let is_retriable = match &error {
             AdminError::Client(error) => {
                 error.is_connectivity() || error.code().is_some_and(ErrorCode::is_retriable)
@@ -54,18 +57,18 @@ impl Retry {
     }
 }
 
-pub(super) struct TopicInfo {
+pub(crate) struct TopicInfo {
     /// Zero if the cluster has no topic IDs.
-    pub(super) id: Uuid,
-    pub(super) partitions: i32,
-    pub(super) replicas: usize,
+    pub(crate) id: Uuid,
+    pub(crate) partitions: i32,
+    pub(crate) replicas: usize,
 }
 
-pub(super) struct Brokers {
-    /// `Tarn` or `Kafka`, for messages.
-    pub(super) name: &'static str,
-    pub(super) cluster: Cluster,
-    pub(super) retry_limit: Duration,
+pub(crate) struct Brokers {
+    /// What messages call it, such as `Tarn` or `Kafka`.
+    pub(crate) name: &'static str,
+    pub(crate) cluster: Cluster,
+    pub(crate) retry_limit: Duration,
     topics: Vec<Str>,
     leaders: Arc<Mutex<BTreeMap<Key, NodeId>>>,
     /// The group that was used last.
@@ -73,7 +76,7 @@ pub(super) struct Brokers {
 }
 
 impl Brokers {
-    pub(super) fn new(
+    pub(crate) fn new(
         name: &'static str,
         cluster: Cluster,
         topics: Vec<Str>,
@@ -91,7 +94,7 @@ impl Brokers {
 
     /// The same cluster through new connections. A broker serves one request of a connection at a
     /// time.
-    pub(super) fn with_own_connections(&self) -> Brokers {
+    pub(crate) fn with_own_connections(&self) -> Brokers {
         let mut options = self.cluster.options().clone();
         let view = self.cluster.view();
         options.cluster_id = view.cluster_id;
@@ -106,7 +109,7 @@ impl Brokers {
     }
 
     /// Turns an error code into an error about `what`, such as `read orders-0`.
-    pub(super) fn check(
+    pub(crate) fn check(
         &self,
         code: i16,
         text: Option<&Str>,
@@ -130,7 +133,7 @@ impl Brokers {
     }
 
     /// Takes the result for `key` out of a response. `action` precedes the partition in an error.
-    pub(super) fn take<T>(
+    pub(crate) fn take<T>(
         &self,
         results: &mut PerPartition<T>,
         key: &Key,
@@ -140,11 +143,11 @@ impl Brokers {
         result.map_err(|error| self.rejected(&error, &format!("{action} {}", label(key))))
     }
 
-    pub(super) fn omitted(&self, key: &Key) -> AdminError {
+    pub(crate) fn omitted(&self, key: &Key) -> AdminError {
         AdminError::Retriable(format!("{} did not report {}", self.name, label(key)))
     }
 
-    pub(super) async fn retrying<T, F: Future<Output = Result<T>>>(
+    pub(crate) async fn retrying<T, F: Future<Output = Result<T>>>(
         &self,
         step: impl Fn() -> F,
     ) -> Result<T> {
@@ -159,17 +162,17 @@ impl Brokers {
     }
 
     /// Finds the leaders again. If that fails, so does the next request.
-    pub(super) async fn refresh(&self) {
+    pub(crate) async fn refresh(&self) {
         *self.coordinator.lock() = None;
         let _ = self.metadata().await;
     }
 
     /// The topics that exist.
-    pub(super) async fn topics(&self) -> Result<BTreeMap<Str, TopicInfo>> {
+    pub(crate) async fn topics(&self) -> Result<BTreeMap<Str, TopicInfo>> {
         self.retrying(|| self.metadata()).await
     }
 
-    pub(super) async fn metadata(&self) -> Result<BTreeMap<Str, TopicInfo>> {
+    pub(crate) async fn metadata(&self) -> Result<BTreeMap<Str, TopicInfo>> {
         let names = MetadataTopics::Names(self.topics.clone());
         let response = self.cluster.metadata(&names).await?;
         if response.brokers.is_empty() {
@@ -197,11 +200,11 @@ impl Brokers {
         Ok(topics)
     }
 
-    pub(super) async fn call_controller<R: Request>(&self, request: &R) -> Result<R::Response> {
+    pub(crate) async fn call_controller<R: Request>(&self, request: &R) -> Result<R::Response> {
         Ok(self.cluster.controller().await?.call(request).await?)
     }
 
-    pub(super) async fn coordinator(&self, group: &Str) -> Result<Handle> {
+    pub(crate) async fn coordinator(&self, group: &Str) -> Result<Handle> {
         let known = self.coordinator.lock().clone();
         if let Some((_, handle)) = known.filter(|it| it.0 == *group && !it.1.is_closed()) {
             return Ok(handle);
@@ -214,7 +217,7 @@ impl Brokers {
         Ok(handle)
     }
 
-    pub(super) fn leader(&self, key: &Key) -> Result<NodeId> {
+    pub(crate) fn leader(&self, key: &Key) -> Result<NodeId> {
         let leader = self.leaders.lock().get(key).and_then(|it| it.known());
         leader.ok_or_else(|| {
             AdminError::Retriable(format!("{} has no leader on {}", label(key), self.name))
@@ -222,7 +225,7 @@ impl Brokers {
     }
 
     /// Groups `items` by the leader of their partition.
-    pub(super) fn by_leader<T>(
+    pub(crate) fn by_leader<T>(
         &self,
         items: impl IntoIterator<Item = T>,
         key: impl Fn(&T) -> &Key,
@@ -238,11 +241,11 @@ impl Brokers {
     }
 
     /// One offset for each key, in their order. The keys must be distinct.
-    pub(super) async fn offsets(&self, keys: &[Key], bound: Bound) -> Result<Vec<i64>> {
+    pub(crate) async fn offsets(&self, keys: &[Key], bound: Bound) -> Result<Vec<i64>> {
         self.retrying(|| self.list_offsets(keys, bound)).await
     }
 
-    pub(super) async fn list_offsets(&self, keys: &[Key], bound: Bound) -> Result<Vec<i64>> {
+    pub(crate) async fn list_offsets(&self, keys: &[Key], bound: Bound) -> Result<Vec<i64>> {
         let mut found = PerPartition::new();
         for (leader, keys) in self.by_leader(keys.to_vec(), |key| key)? {
             let broker = self.cluster.broker(leader).await?;
@@ -253,7 +256,7 @@ impl Brokers {
     }
 
     /// For each leader epoch, the latest one at or below it and its end offset, if there is one.
-    pub(super) async fn epoch_ends(
+    pub(crate) async fn epoch_ends(
         &self,
         epochs: &BTreeMap<Key, i32>,
     ) -> Result<BTreeMap<Key, (i32, i64)>> {

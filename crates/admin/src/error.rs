@@ -42,6 +42,9 @@ pub enum AdminError {
     /// The caller may not describe the mirror, which may or may not exist.
     #[error("Cannot describe mirror '{0}': you lack the DESCRIBE permission on it")]
     HiddenMirror(String),
+    /// This broker, user, group or ACL does not exist.
+    #[error("{0} not found")]
+    NotFound(String),
     /// These topic names do not exist.
     #[error("{} not found: {}", topic_or_topics(.0), .0.join(", "))]
     UnknownTopics(Vec<String>),
@@ -94,7 +97,7 @@ pub enum ErrorKind {
     Usage,
     /// The operator did not confirm the change. Only a front end reports this.
     NotConfirmed,
-    /// The mirror or a topic does not exist.
+    /// The mirror, a topic or another named resource does not exist.
     NotFound,
     /// A retry may succeed.
     Unavailable,
@@ -124,9 +127,8 @@ impl AdminError {
             }
             Rejected { code, .. } if code.is_retriable() => ErrorKind::Unavailable,
             Rejected { .. } | Precondition(_) | Unsupported(_) => ErrorKind::Rejected,
-            UnknownMirror(_) | HiddenMirror(_) | UnknownTopics(_) | NotAtSource(_) | NoMatch(_) => {
-                ErrorKind::NotFound
-            }
+            UnknownMirror(_) | HiddenMirror(_) | UnknownTopics(_) | NotAtSource(_) | NoMatch(_)
+            | NotFound(_) => ErrorKind::NotFound,
             InvalidArgument(_) => ErrorKind::Usage,
             NotReached(_) => ErrorKind::NotReached,
             Differs(_) => ErrorKind::Different,

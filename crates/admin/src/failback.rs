@@ -9,7 +9,6 @@
 mod acls;
 mod advice;
 mod batches;
-mod brokers;
 mod checkpoint;
 mod configs;
 mod fence;
@@ -18,7 +17,6 @@ mod groups;
 mod kafka_offset;
 mod key_table;
 mod lanes;
-mod offsets;
 mod partition;
 mod plan;
 mod records;
@@ -36,7 +34,6 @@ use tarn_mirror_model::failback::FailbackAction;
 use tarn_security::ClientSecurity;
 
 pub use self::advice::STORED_OFFSETS;
-use self::brokers::{Key, Result};
 use self::checkpoint::Checkpoint;
 use self::follow::Follow;
 pub use self::plan::Failback;
@@ -45,6 +42,7 @@ pub use self::report::{
     FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback, StateItem, StateKind,
 };
 use self::resume::Resume;
+use crate::brokers::{Key, Result};
 use crate::error::AdminError;
 use crate::events::{Cancellation, Event};
 use crate::phases::Phase;

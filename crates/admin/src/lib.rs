@@ -1,13 +1,16 @@
 //! The mirror workflows of an operator, as a library: status, topic changes, loss reports, verify,
-//! promote, drills, history and truncated records.
+//! promote, drills, history and truncated records. [`administration`] has the workflows that any
+//! Kafka cluster supports.
 //!
 //! [`Admin`] is a client of one destination cluster. Its methods return serializable reports and
 //! send progress to an [`Events`] callback; those that must clean up take a [`Cancellation`]. The
 //! crate prints nothing, handles no signals and keeps no state: the brokers do.
 
 mod action;
+pub mod administration;
 mod applications;
 pub mod apply;
+mod brokers;
 mod change;
 pub mod check;
 mod client;

@@ -1,4 +1,4 @@
-//! The output of `tarn mirror`, and its confirmation prompt.
+//! The output of `tarn mirror` and the administration commands, and their confirmation prompt.
 //!
 //! With `--json`, results are collected in one object, which is printed when the command ends.
 
@@ -12,8 +12,8 @@ use serde_json::{Map, Value, json};
 use tarn_admin::{ErrorKind, Events};
 use tarn_mirror_model::words;
 
-use super::arguments::{Common, Confirm};
 use crate::error::CliError;
+use crate::options::{Common, Confirm};
 use crate::render::{self, Layout};
 use crate::terminal;
 
@@ -23,14 +23,14 @@ const NAMES_MAX: usize = 40;
 const ERROR_LINES_MAX: usize = 20;
 
 #[derive(Clone)]
-pub(super) struct Console {
-    pub(super) json: bool,
-    pub(super) layout: Layout,
+pub(crate) struct Console {
+    pub(crate) json: bool,
+    pub(crate) layout: Layout,
     document: Arc<Mutex<Map<String, Value>>>,
 }
 
 impl Console {
-    pub(super) fn new(json: bool, layout: Layout) -> Console {
+    pub(crate) fn new(json: bool, layout: Layout) -> Console {
         Console {
             json,
             layout,
@@ -38,7 +38,7 @@ impl Console {
         }
     }
 
-    pub(super) fn of(common: &Common) -> Console {
+    pub(crate) fn of(common: &Common) -> Console {
         Console::new(
             common.json,
             if common.full {
@@ -50,7 +50,7 @@ impl Console {
     }
 
     /// Adds the `fields` of an object to the JSON output.
-    pub(super) fn record(&self, fields: impl Serialize) {
+    pub(crate) fn record(&self, fields: impl Serialize) {
         if self.json
             && let Value::Object(fields) = json!(fields)
         {
@@ -59,7 +59,7 @@ impl Console {
     }
 
     /// Reports a result: its `fields` with `--json`, and its `text` otherwise.
-    pub(super) fn report(&self, fields: impl Serialize, text: &str) {
+    pub(crate) fn report(&self, fields: impl Serialize, text: &str) {
         self.record(fields);
         if !self.json {
             print!("{text}");
@@ -67,13 +67,24 @@ impl Console {
     }
 
     /// Reports the plan of a change as the result of `--dry-run`.
-    pub(super) fn dry_run(&self, fields: impl Serialize, plan: &str) {
+    pub(crate) fn dry_run(&self, fields: impl Serialize, plan: &str) {
         self.report(fields, &format!("{plan}Dry run: nothing was changed.\n"));
     }
 
     /// Whether to go ahead with an irreversible change. A dry run reports the plan and does not.
-    pub(super) fn approve(
+    pub(crate) fn approve(
         &self,
+        confirm: &Confirm,
+        fields: impl Serialize,
+        plan: &str,
+    ) -> Result<bool, CliError> {
+        self.ask("This cannot be undone. Continue?", confirm, fields, plan)
+    }
+
+    /// As [`Console::approve`], with another question.
+    pub(crate) fn ask(
+        &self,
+        question: &str,
         confirm: &Confirm,
         fields: impl Serialize,
         plan: &str,
@@ -87,7 +98,7 @@ impl Console {
         }
         eprint!("{plan}");
         let reason = if io::stdin().is_terminal() && io::stderr().is_terminal() {
-            eprint!("This cannot be undone. Continue? [y/N] ");
+            eprint!("{question} [y/N] ");
             let mut reply = String::new();
             io::stdin()
                 .read_line(&mut reply)
@@ -104,7 +115,7 @@ impl Console {
     }
 
     /// A sentence about topics, such as `Paused 2 topics of mirror m: a, b`.
-    pub(super) fn topics<'a>(
+    pub(crate) fn topics<'a>(
         &self,
         verb: &str,
         place: &str,
@@ -125,7 +136,7 @@ impl Console {
     }
 
     /// Prints phases to standard error as they complete, and adds them to the JSON output.
-    pub(super) fn events(&self) -> Events {
+    pub(crate) fn events(&self) -> Events {
         let console = self.clone();
         terminal::events(move |phase| {
             eprint!(
@@ -141,7 +152,7 @@ impl Console {
     }
 
     /// Prints the error and the JSON output, and returns the exit code.
-    pub(super) fn finish(&self, outcome: Result<(), CliError>) -> ExitCode {
+    pub(crate) fn finish(&self, outcome: Result<(), CliError>) -> ExitCode {
         if let Some(error) = outcome.as_ref().err().filter(|it| **it != CliError::Partly) {
             let message = error.to_string();
             let mut lines = Vec::from_iter(message.lines());

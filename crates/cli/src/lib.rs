@@ -2,7 +2,8 @@
 //!
 //! It owns command lines, printed text, exit codes and signals. It uses the server crate to run a
 //! broker. The mirror workflows are in the admin crate, which has two front ends here: `mirror` for
-//! `tarn mirror` and `mirrors` for the scripts. Both print through `render`.
+//! `tarn mirror` and `mirrors` for the scripts. Both print through `render`. `administration` has
+//! the commands for users, ACLs, topics, groups and the cluster.
 //!
 //! Invariants: results on standard output, everything else on standard error; exit 0 only when all
 //! that was asked was done.
@@ -10,7 +11,9 @@
 #[macro_use]
 mod output;
 
+mod administration;
 mod completion;
+mod console;
 mod demo;
 mod drill;
 mod error;
@@ -21,6 +24,7 @@ mod mirror;
 mod mirror_acls;
 mod mirrors;
 mod node_config;
+mod options;
 mod properties;
 mod render;
 mod server;
@@ -72,6 +76,8 @@ enum Command {
     Features(features::FeaturesArguments),
     /// Create, monitor, verify and fail over mirrors.
     Mirror(Box<mirror::MirrorArguments>),
+    #[command(flatten)]
+    Administration(Box<administration::Command>),
     /// Manage mirrors with the flags of kafka-mirrors.sh.
     #[command(disable_help_flag = true)]
     Mirrors(ToolArguments),
@@ -108,13 +114,14 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
     }
     let command = match Arguments::try_parse_from(&arguments) {
         Ok(parsed) => parsed.command,
-        Err(error) if error.use_stderr() && arguments.get(1).is_some_and(|it| it == "mirror") => {
+        Err(error) if error.use_stderr() && arguments.get(1).is_some_and(has_mirror_exit_codes) => {
             return mirror::reject(&error, arguments.iter().any(|it| it == "--json"));
         }
         Err(error) => error.exit(),
     };
     match command {
         Command::Mirror(a) => mirror::main(&a),
+        Command::Administration(c) => administration::main(&c),
         Command::Server(a) => server::main(&a),
         Command::Storage(c) => storage::main(c),
         Command::Features(a) => features::main(&a),
@@ -130,6 +137,13 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         Command::Demo(a) => demo::main(&a),
         Command::Completion(a) => completion::main(&a),
     }
+}
+
+fn has_mirror_exit_codes(command: &OsString) -> bool {
+    let is_administration = command
+        .to_str()
+        .is_some_and(administration::Command::has_subcommand);
+    command == "mirror" || is_administration
 }
 
 /// Runs `tarn mirrors` on the caller's runtime, as the simulator does.

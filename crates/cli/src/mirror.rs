@@ -1,12 +1,11 @@
-//! `tarn mirror`: the subcommands for operators. `command` defines them, `console` prints and
-//! asks, and the other modules call the admin crate.
+//! `tarn mirror`: the subcommands for operators. `command` defines them, and the other modules
+//! call the admin crate.
 
 mod apply;
 mod arguments;
 mod changes;
 mod check;
 mod command;
-mod console;
 mod failback;
 mod manage;
 mod recovery;
@@ -19,8 +18,8 @@ use tarn_admin::{Action, ErrorKind};
 
 use self::command::Command;
 pub(crate) use self::command::MirrorArguments;
-use self::console::Console;
 use self::session::Session;
+use crate::console::Console;
 use crate::error::CliError;
 use crate::render::Layout;
 use crate::{from_mm2, logging, verify_dirs};

@@ -77,7 +77,7 @@ fn operation(text: &str) -> Result<Operation, String> {
 }
 
 /// `AlterConfigs` and `ALTER_CONFIGS` are the same.
-fn one_of<T: Copy + ToString>(values: &[T], text: &str) -> Result<T, String> {
+pub(crate) fn one_of<T: Copy + ToString>(values: &[T], text: &str) -> Result<T, String> {
     let bare = |name: &str| name.replace('_', "").to_uppercase();
     let names: Vec<String> = values.iter().map(T::to_string).collect();
     let found = names.iter().position(|name| bare(name) == bare(text));

@@ -7,23 +7,26 @@ use tarn_wire::messages::ListGroupsRequest;
 use tarn_wire::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use tarn_wire::{ErrorCode, Str};
 
-use super::brokers::{Brokers, Key, Result};
+use super::{Brokers, Key, Result};
 
 /// Committed offsets with their metadata.
-pub(super) type Offsets = BTreeMap<Key, (i64, Str)>;
+pub(crate) type Offsets = BTreeMap<Key, (i64, Str)>;
 
 /// Partitions in one commit, which must fit one batch of the offsets topic.
 const COMMIT_PARTITIONS_MAX: usize = 200;
 
-pub(super) struct Group {
-    pub(super) id: Str,
-    pub(super) has_members: bool,
-    pub(super) is_share_group: bool,
+pub(crate) struct Group {
+    pub(crate) id: Str,
+    pub(crate) state: String,
+    /// The type, in lower case.
+    pub(crate) kind: String,
+    pub(crate) has_members: bool,
+    pub(crate) is_share_group: bool,
 }
 
 impl Brokers {
     /// The groups that the principal may describe, sorted.
-    pub(super) async fn groups(&self) -> Result<Vec<Group>> {
+    pub(crate) async fn groups(&self) -> Result<Vec<Group>> {
         self.retrying(|| self.list_groups()).await
     }
 
@@ -35,6 +38,11 @@ impl Brokers {
             for it in response.groups {
                 let group = Group {
                     id: it.group_id.detach(),
+                    state: it.group_state.to_string(),
+                    kind: match it.group_type.as_str() {
+                        "" => "classic".into(),
+                        kind => kind.to_lowercase(),
+                    },
                     has_members: !matches!(it.group_state.as_str(), "Empty" | "Dead"),
                     is_share_group: it.group_type.eq_ignore_ascii_case("share"),
                 };
@@ -45,7 +53,7 @@ impl Brokers {
     }
 
     /// All offsets of a group. Waits for transactions that are committing some.
-    pub(super) async fn committed(&self, group: &Str) -> Result<Offsets> {
+    pub(crate) async fn committed(&self, group: &Str) -> Result<Offsets> {
         self.retrying(|| self.fetch_offsets(group)).await
     }
 
@@ -55,7 +63,7 @@ impl Brokers {
     }
 
     /// The start offsets of a share group.
-    pub(super) async fn share_offsets(&self, group: &Str) -> Result<Offsets> {
+    pub(crate) async fn share_offsets(&self, group: &Str) -> Result<Offsets> {
         self.retrying(|| self.fetch_share_offsets(group)).await
     }
 
@@ -86,7 +94,7 @@ impl Brokers {
     }
 
     /// Commits as a client that is not a member, which fails if the group has members.
-    pub(super) async fn commit(
+    pub(crate) async fn commit(
         &self,
         group: &Str,
         offsets: &Offsets,
@@ -120,7 +128,7 @@ impl Brokers {
         })
     }
 
-    pub(super) async fn delete_offsets(&self, group: &Str, keys: &[Key]) -> Result<()> {
+    pub(crate) async fn delete_offsets(&self, group: &Str, keys: &[Key]) -> Result<()> {
         for keys in keys.chunks(COMMIT_PARTITIONS_MAX) {
             self.retrying(|| self.send_delete(group, keys)).await?;
         }

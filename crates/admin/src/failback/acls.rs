@@ -11,7 +11,7 @@ use tarn_mirror_model::promotion::fence::drop_fences;
 use tarn_wire::messages as m;
 use tarn_wire::{ErrorCode, Str};
 
-use super::brokers::{Brokers, Result};
+use crate::brokers::{Brokers, Result};
 use crate::error::AdminError;
 
 /// ACLs in one request.

@@ -8,7 +8,7 @@ use tarn_mirror_model::config::exclusions::Exclusions;
 use tarn_wire::Str;
 use tarn_wire::messages as m;
 
-use super::brokers::{Brokers, Result};
+use crate::brokers::{Brokers, Result};
 use crate::error::AdminError;
 
 const TOPIC_RESOURCE: i8 = 2;

@@ -10,7 +10,7 @@ use tarn_types::now_ms;
 use tarn_wire::messages::FailbackMirrorTopicsRequest;
 use tarn_wire::{Str, Uuid};
 
-use super::brokers::{Brokers, Result, Retry};
+use crate::brokers::{Brokers, Result, Retry};
 use crate::client::Admin;
 use crate::error::AdminError;
 use crate::topics::Topics;

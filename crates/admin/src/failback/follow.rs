@@ -8,10 +8,10 @@ use tarn_client::Bound;
 use tarn_mirror_model::failback::FailbackAction;
 use tarn_wire::Str;
 
-use super::brokers::{Brokers, Key, Result, label};
 use super::fence::Fence;
 use super::groups::Groups;
 use super::lanes::{Lanes, Meter};
+use crate::brokers::{Brokers, Key, Result, label};
 use crate::error::AdminError;
 use crate::events::Events;
 use crate::retry::POLL;

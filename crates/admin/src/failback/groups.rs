@@ -9,13 +9,12 @@ use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::failback::CHECKPOINT_GROUP_PREFIX;
 use tarn_wire::{ErrorCode, Str};
 
-use super::brokers::{Brokers, Key, Result};
 use super::checkpoint::{Checkpoint, TRANSLATIONS_MAX, translation_id};
 use super::fence::Fence;
 use super::kafka_offset::KafkaOffset;
 use super::lanes::{Lane, Lanes, topics_of};
-use super::offsets::{Group, Offsets};
 use super::report::{GroupOutcome, GroupTranslation};
+use crate::brokers::{Brokers, Group, Key, Offsets, Result};
 use crate::error::AdminError;
 
 /// The groups that the mirror syncs, on the topics of the failback.

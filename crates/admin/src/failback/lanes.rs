@@ -16,11 +16,10 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinSet;
 
 use super::batches::{Outgoing, pack};
-use super::brokers::{Brokers, Key, Result, Retry, label};
 use super::checkpoint::Position;
 use super::fence::Fence;
-use super::offsets::Offsets;
 use super::partition::{Partition, SCAN_BYTES};
+use crate::brokers::{Brokers, Key, Offsets, Result, Retry, label};
 use crate::error::AdminError;
 use crate::events::Progress;
 

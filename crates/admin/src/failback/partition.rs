@@ -5,10 +5,10 @@ use std::ops::Range;
 use tarn_records::RecordsError;
 
 use super::batches::{Batch, Digest, TopicRules};
-use super::brokers::{Brokers, Key, Result, label};
 use super::checkpoint::{self, Checkpoint, Intent, Position};
 use super::kafka_offset::KafkaOffset;
 use super::records::Fetched;
+use crate::brokers::{Brokers, Key, Result, label};
 use crate::error::AdminError;
 
 /// The fetch size of a scan.

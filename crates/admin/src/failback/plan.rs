@@ -12,7 +12,6 @@ use tarn_wire::Str;
 
 use super::FailbackOptions;
 use super::acls::AclDifferences;
-use super::brokers::{Brokers, Key, Result, Retry, label};
 use super::checkpoint::{self, Checkpoint};
 use super::fence::Fence;
 use super::groups::Groups;
@@ -23,6 +22,7 @@ use super::state::{self, StatePlanner};
 use super::survey::{self, Known};
 use super::target::{self, Comparison, Topic};
 use super::{configs, tables};
+use crate::brokers::{Brokers, Key, Result, Retry, label};
 use crate::client::Admin;
 use crate::describe::{MirrorRow, PartitionRow};
 use crate::error::AdminError;

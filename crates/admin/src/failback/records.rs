@@ -9,7 +9,7 @@ use tarn_types::NodeId;
 use tarn_wire::ErrorCode;
 
 use super::batches::{self, Batch};
-use super::brokers::{Brokers, Key, Result, label};
+use crate::brokers::{Brokers, Key, Result, label};
 use crate::error::AdminError;
 
 /// The size of a fetch response, unless its first batch is larger.

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words::subject;
 
-use super::brokers::{Brokers, Key, Result, label};
 use super::checkpoint::{self, Checkpoint};
 use crate::action::{Action, TopicChange};
+use crate::brokers::{Brokers, Key, Result, label};
 use crate::client::{Admin, ConfigChange};
 use crate::error::AdminError;
 use crate::events::Cancellation;

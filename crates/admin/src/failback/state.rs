@@ -14,12 +14,12 @@ use tarn_wire::Str;
 
 use super::FailbackOptions;
 use super::acls::{self, AclComparison, AclDifferences};
-use super::brokers::{Brokers, Result, label};
 use super::configs;
 use super::fence::Fence;
 use super::lanes::{Lane, Lanes};
 use super::report::{FailbackReport, StateItem, StateKind};
 use super::survey::Known;
+use crate::brokers::{Brokers, Result, label};
 use crate::error::AdminError;
 use crate::topics::Topics;
 

@@ -10,13 +10,13 @@ use tarn_records::BatchHeader;
 use tarn_wire::Str;
 
 use super::batches::Batch;
-use super::brokers::{Brokers, Key, Result, label};
 use super::checkpoint::{self, Checkpoint, KafkaOnly, Position};
 use super::fence::Fence;
 use super::kafka_offset::KafkaOffset;
 use super::lanes::Lane;
 use super::partition::{OtherWriter, Partition};
 use super::target::{TargetTopics, Topic};
+use crate::brokers::{Brokers, Key, Result, label};
 use crate::client::Admin;
 use crate::error::AdminError;
 use crate::loss::LossState;

@@ -9,11 +9,11 @@ use tarn_records::Record;
 use tarn_types::now_ms;
 
 use super::batches::{Batch, Producer, pack_selected};
-use super::brokers::{Brokers, Result, label};
 use super::checkpoint;
 use super::key_table::{Differences, Extent, KeyTable, Side};
 use super::lanes::Lane;
 use super::partition::{Partition, SCAN_BYTES};
+use crate::brokers::{Brokers, Result, label};
 use crate::error::AdminError;
 
 /// Predicts how many keys of each table will differ after the copy. Changes nothing.

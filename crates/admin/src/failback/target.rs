@@ -11,8 +11,8 @@ use tarn_wire::messages as m;
 use tarn_wire::{ApiKey, ErrorCode, Str, Uuid};
 
 use super::batches::TopicRules;
-use super::brokers::{Brokers, Result, TopicInfo};
 use super::configs::{self, ConfigDifference, TopicConfigs};
+use crate::brokers::{Brokers, Result, TopicInfo};
 use crate::client::cluster_client;
 use crate::describe::MirrorRow;
 use crate::error::AdminError;

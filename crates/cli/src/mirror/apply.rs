@@ -6,10 +6,10 @@ use serde_json::json;
 use tarn_admin::apply::MirrorsFile;
 use tarn_mirror_model::words::count;
 
-use super::arguments::Common;
-use super::console::Console;
 use super::session::{Session, within};
+use crate::console::Console;
 use crate::error::CliError;
+use crate::options::Common;
 use crate::render;
 
 /// Create and alter mirrors, and add topics, as a YAML file describes them.

@@ -5,68 +5,12 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use clap::{ArgGroup, Args, Subcommand};
-use tarn_admin::{
-    DEFAULT_DRILL_PREFIX, EVENT_KINDS, ErrorKind, Topics, VerifyStart, check_pattern,
-};
+use tarn_admin::{DEFAULT_DRILL_PREFIX, EVENT_KINDS, Topics, VerifyStart};
 use tarn_mirror_model::config::applications::OFFSET_GAP_MAX;
 
 use crate::error::CliError;
+use crate::options::{Confirm, TopicList, positive_duration};
 use crate::values::{DURATION, OFFSET, RATE, SHARE, TIME, VERIFY_START};
-
-#[derive(Debug, Args)]
-#[command(next_help_heading = "Common options")]
-pub(super) struct Common {
-    /// The destination cluster [env: TARN_BOOTSTRAP_SERVER]
-    #[arg(short, long, global = true, value_name = "HOST:PORT")]
-    pub(super) bootstrap_server: Option<String>,
-    /// Client properties (TLS, SASL) for the destination [env: TARN_COMMAND_CONFIG]
-    #[arg(long, global = true, value_name = "FILE")]
-    pub(super) command_config: Option<PathBuf>,
-    /// Print one JSON object on stdout, also after an error.
-    #[arg(long, global = true)]
-    pub(super) json: bool,
-    /// Print every row instead of a summary.
-    #[arg(long, global = true)]
-    pub(super) full: bool,
-    /// How long to wait, such as 30s or 5m [default: 60s, unless the command says otherwise]
-    #[arg(long, global = true, value_name = "DURATION", value_parser = positive_duration)]
-    pub(super) timeout: Option<Duration>,
-    /// Log requests and connections to stderr.
-    #[arg(long, global = true)]
-    pub(super) verbose: bool,
-}
-
-#[derive(Debug, Args)]
-pub(super) struct TopicList {
-    /// Topic names.
-    #[arg(value_name = "TOPIC", value_parser = NonEmpty::new())]
-    topics: Vec<String>,
-    /// Read each TOPIC as a regular expression that must match the whole name.
-    #[arg(short, long, requires = "topics")]
-    regex: bool,
-}
-
-impl TopicList {
-    /// All topics if none is given.
-    pub(super) fn resolve(&self) -> Result<Topics, CliError> {
-        if self.topics.is_empty() {
-            return Ok(Topics::All);
-        }
-        if self.regex {
-            self.topics.iter().try_for_each(|it| check_pattern(it))?;
-            return Ok(Topics::Patterns(self.topics.clone()));
-        }
-        let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-        if let Some(name) = self.topics.iter().find(|it| !it.chars().all(is_legal)) {
-            let message = format!(
-                "'{name}' is not a topic name. Separate topics with spaces, or add --regex for a \
-                 regular expression"
-            );
-            return Err(CliError::new(ErrorKind::Usage, message));
-        }
-        Ok(Topics::Names(self.topics.clone()))
-    }
-}
 
 // The topics of a change are never all by default. Its subcommands override their usage line, where
 // clap would put the required group before MIRROR.
@@ -87,16 +31,6 @@ impl Target {
     pub(super) fn topics(&self) -> Result<Topics, CliError> {
         self.topics.resolve()
     }
-}
-
-#[derive(Debug, Args)]
-pub(super) struct Confirm {
-    /// Print what would be done and change nothing.
-    #[arg(long)]
-    pub(super) dry_run: bool,
-    /// Do not ask for confirmation.
-    #[arg(short, long)]
-    pub(super) yes: bool,
 }
 
 #[derive(Debug, Args)]
@@ -439,11 +373,4 @@ pub(super) struct TruncatedDelete {
 fn key_value(text: &str) -> Result<(String, String), &'static str> {
     let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     Ok((key.trim().into(), value.into()))
-}
-
-fn positive_duration(text: &str) -> Result<Duration, String> {
-    match DURATION.parser()(text)? {
-        Duration::ZERO => Err("expected a duration above 0".into()),
-        duration => Ok(duration),
-    }
 }

@@ -4,12 +4,13 @@ use clap::{Parser, Subcommand};
 
 use super::apply::Apply;
 use super::arguments::{
-    Add, Common, Config, Create, Delete, Drill, Failover, History, Promote, Reversible, Status,
-    Truncated, Unfence, Verify, VerifyDirs,
+    Add, Config, Create, Delete, Drill, Failover, History, Promote, Reversible, Status, Truncated,
+    Unfence, Verify, VerifyDirs,
 };
 use super::check::Check;
 use super::failback::Failback;
 use crate::from_mm2::FromMm2Arguments;
+use crate::options::Common;
 
 #[derive(Debug, Parser)]
 #[command(after_help = "Examples:

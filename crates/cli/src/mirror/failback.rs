@@ -6,9 +6,10 @@ use std::time::Duration;
 use serde_json::json;
 use tarn_admin::failback::FailbackOptions;
 
-use super::arguments::{Confirm, Target};
+use super::arguments::Target;
 use super::session::Session;
 use crate::error::CliError;
+use crate::options::Confirm;
 use crate::terminal::Interrupts;
 use crate::values::DURATION;
 use crate::{properties, render};

@@ -7,8 +7,8 @@ use tarn_admin::{AdminError, ConfigChange, ErrorKind, Topics, utc};
 use tokio::time::timeout;
 
 use super::arguments::{Config, Configs, Create, Delete, Status};
-use super::console::Console;
 use super::session::Session;
+use crate::console::Console;
 use crate::error::CliError;
 use crate::render::{self, Layout, or_dash, table};
 use crate::{properties, terminal};

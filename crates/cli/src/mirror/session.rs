@@ -1,20 +1,15 @@
 //! The connection of one `tarn mirror` command, and its time limit.
 
-use std::env;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::json;
 use tarn_admin::{Admin, AdminError, ErrorKind};
 use tarn_wire::ProtocolRevision;
 
-use super::arguments::Common;
-use super::console::Console;
+use crate::console::Console;
 use crate::error::CliError;
+use crate::options::{Common, TIMEOUT_DEFAULT};
 use crate::properties;
-
-/// The limit of a step without `--timeout`.
-const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 
 pub(super) struct Session<'a> {
     pub(super) admin: Admin,
@@ -22,11 +17,6 @@ pub(super) struct Session<'a> {
     pub(super) bootstrap: String,
     /// `--timeout`, whose default depends on the command.
     pub(super) timeout: Option<Duration>,
-}
-
-/// An empty variable counts as unset.
-fn variable(name: &str) -> Option<String> {
-    env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// Runs `step`, for at most `limit` if there is one.
@@ -47,17 +37,12 @@ pub(super) async fn within<T>(
 
 impl<'a> Session<'a> {
     pub(super) async fn connect(common: &Common, console: &'a Console) -> Result<Self, CliError> {
-        let bootstrap = common.bootstrap_server.clone();
-        let bootstrap = bootstrap
-            .or_else(|| variable("TARN_BOOTSTRAP_SERVER"))
-            .ok_or_else(|| {
-                let message =
-                    "No destination cluster: pass --bootstrap-server or set TARN_BOOTSTRAP_SERVER";
-                CliError::new(ErrorKind::Usage, message)
-            })?;
-        let config = common.command_config.clone();
-        let config = config.or_else(|| variable("TARN_COMMAND_CONFIG").map(PathBuf::from));
-        let security = properties::command_config(config.as_deref())?;
+        let bootstrap = common.bootstrap().ok_or_else(|| {
+            let message =
+                "No destination cluster: pass --bootstrap-server or set TARN_BOOTSTRAP_SERVER";
+            CliError::new(ErrorKind::Usage, message)
+        })?;
+        let security = properties::command_config(common.client_config().as_deref())?;
         let revision = ProtocolRevision::April2026;
         let connect = Admin::connect(&bootstrap, &security, revision, console.events());
         Ok(Session {

@@ -1,0 +1,130 @@
+//! The connection to a cluster, and the wait until its brokers have applied a change.
+
+use std::time::{Duration, Instant};
+
+use tarn_client::{Cluster, ConnectFault, Handle, MetadataTopics, text_cut};
+use tarn_security::ClientSecurity;
+use tarn_types::NodeId;
+use tarn_wire::{ErrorCode, Request, Str};
+
+use crate::brokers::{Brokers, Result};
+use crate::client::cluster_client;
+use crate::error::AdminError;
+use crate::events::Events;
+use crate::retry::POLL;
+
+/// Items in one request.
+pub(super) const BATCH_MAX: usize = 500;
+
+/// Turns an error code into an error about `what`, such as `list the users`.
+pub(super) fn check(code: i16, text: &Option<Str>, what: &str) -> Result<()> {
+    let code = ErrorCode(code);
+    if code.is_none() {
+        return Ok(());
+    }
+    let text = text.as_deref().filter(|text| !text.is_empty());
+    let text = text.map_or(code.message(), text_cut);
+    Err(AdminError::Rejected {
+        code,
+        message: format!("Cannot {what}: {}: {text}", code.name()),
+        exception: None,
+    })
+}
+
+/// A client of one Tarn or Kafka cluster.
+pub struct ClusterAdmin {
+    pub(super) brokers: Brokers,
+    pub(super) events: Events,
+}
+
+impl ClusterAdmin {
+    /// Connects and logs in. `limit` applies to each request, to its retries and to each wait.
+    pub async fn connect(
+        bootstrap: &str,
+        security: &ClientSecurity,
+        limit: Duration,
+        events: Events,
+    ) -> Result<ClusterAdmin> {
+        let mut options = cluster_client(bootstrap, security)?.options().clone();
+        options.connection.client_id = "tarn-admin".into();
+        options.connection.request_timeout = limit;
+        options.connection.connect_timeout = options.connection.connect_timeout.min(limit);
+        let cluster = Cluster::new(options);
+        match cluster.metadata(&MetadataTopics::None).await {
+            Ok(_) => Ok(ClusterAdmin {
+                brokers: Brokers::new("the cluster", cluster, Vec::new(), limit),
+                events,
+            }),
+            Err(error) if error.fault() == ConnectFault::Rejected => Err(AdminError::Precondition(
+                format!("Cannot log in to the cluster at {bootstrap}: {error}"),
+            )),
+            Err(error) => Err(AdminError::Unreachable {
+                bootstrap: bootstrap.into(),
+                source: error.into(),
+            }),
+        }
+    }
+
+    /// A client that finds the leaders of `topics`.
+    pub(super) async fn leaders_of(&self, topics: Vec<Str>) -> Brokers {
+        let cluster = self.brokers.cluster.clone();
+        let leaders = Brokers::new(self.brokers.name, cluster, topics, self.brokers.retry_limit);
+        leaders.refresh().await;
+        leaders
+    }
+
+    /// The same broker for as long as it responds, so that a later read never shows older metadata.
+    pub(super) async fn broker(&self) -> Result<Handle> {
+        let cluster = &self.brokers.cluster;
+        for id in self.running() {
+            match cluster.broker(id).await {
+                // Such brokers do not forward requests to the controller.
+                Ok(broker) if broker.versions().uses_zookeeper() => break,
+                Ok(broker) => return Ok(broker),
+                Err(_) => {}
+            }
+        }
+        Ok(cluster.controller().await?)
+    }
+
+    pub(super) async fn call<R: Request>(&self, request: &R) -> Result<R::Response> {
+        Ok(self.broker().await?.call(request).await?)
+    }
+
+    pub(super) async fn retry<T>(&self, step: impl AsyncFn() -> Result<T>) -> Result<T> {
+        self.brokers.retrying(|| step()).await
+    }
+
+    /// The brokers that the last metadata listed as running.
+    pub(super) fn running(&self) -> Vec<NodeId> {
+        Vec::from_iter(self.brokers.cluster.view().brokers.into_keys())
+    }
+
+    /// Waits until every running broker has applied a committed change. A broker that cannot be
+    /// asked is only a warning: the change may have revoked this client's own access.
+    pub(super) async fn await_applied(
+        &self,
+        is_applied: impl AsyncFn(Handle) -> Result<bool>,
+    ) -> Result<()> {
+        let (began, limit) = (Instant::now(), self.brokers.retry_limit);
+        self.brokers.refresh().await;
+        for id in self.running() {
+            let ask = async || is_applied(self.brokers.cluster.broker(id).await?).await;
+            let mut applied = ask().await;
+            while matches!(applied, Ok(false)) {
+                if began.elapsed() >= limit {
+                    return Err(AdminError::NotReached(format!(
+                        "The change was accepted, but broker {id} has not applied it in {limit:?}"
+                    )));
+                }
+                tokio::time::sleep(POLL / 4).await;
+                applied = ask().await;
+            }
+            if let Err(error) = applied {
+                let warning = format!("cannot check that broker {id} has the change: {error}");
+                self.events.warn(warning);
+            }
+        }
+        Ok(())
+    }
+}

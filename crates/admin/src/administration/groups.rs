@@ -1,0 +1,135 @@
+//! Lists, describes and deletes consumer, share and streams groups.
+
+use serde::Serialize;
+use tarn_client::Bound;
+use tarn_wire::{Str, messages as m};
+
+use super::connection::{ClusterAdmin, check};
+use crate::brokers::{Key, Result};
+use crate::error::AdminError;
+
+/// A group.
+#[derive(Debug, Serialize)]
+#[expect(missing_docs)]
+pub struct GroupRow {
+    pub group: String,
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub state: String,
+    #[serde(skip)]
+    pub has_members: bool,
+}
+
+/// A member of a group.
+#[derive(Debug, Serialize)]
+#[expect(missing_docs)]
+pub struct Member {
+    pub member: String,
+    pub client: String,
+    pub host: String,
+}
+
+/// The committed offset of a partition, or its start offset in a share group.
+#[derive(Debug, Serialize)]
+#[expect(missing_docs)]
+pub struct Position {
+    pub topic: String,
+    pub partition: i32,
+    pub offset: i64,
+    pub end: Option<i64>,
+    pub lag: Option<i64>,
+}
+
+/// The members and offsets of a group.
+#[derive(Debug, Serialize)]
+#[expect(missing_docs)]
+pub struct GroupDescription {
+    pub members: Vec<Member>,
+    pub offsets: Vec<Position>,
+}
+
+impl ClusterAdmin {
+    /// The named groups, which must exist, or all groups.
+    pub async fn groups(&self, names: &[String]) -> Result<Vec<GroupRow>> {
+        let mut groups = self.brokers.groups().await?;
+        let is_missing = |name: &&String| !groups.iter().any(|it| it.id == **name);
+        if let Some(name) = names.iter().find(is_missing) {
+            return Err(AdminError::NotFound(format!("Group {name:?}")));
+        }
+        groups.retain(|it| names.is_empty() || names.iter().any(|name| it.id == *name));
+        let rows = groups.into_iter().map(|it| GroupRow {
+            group: it.id.into(),
+            kind: it.kind,
+            state: it.state,
+            has_members: it.has_members,
+        });
+        Ok(rows.collect())
+    }
+
+    /// The end offset of a partition without a leader is unknown.
+    pub async fn describe_group(&self, group: &GroupRow) -> Result<GroupDescription> {
+        let id = Str::from(&group.group);
+        let members = async || self.members(&id, &group.kind).await;
+        let members = self.retry(members).await?;
+        let committed = match group.kind.as_str() {
+            "share" => self.brokers.share_offsets(&id).await?,
+            _ => self.brokers.committed(&id).await?,
+        };
+        let keys = Vec::from_iter(committed.keys().cloned());
+        let ends = self.offsets(&keys, Bound::HighWatermark).await?;
+        let position = |((key, (offset, _)), end): ((Key, (i64, Str)), Option<i64>)| Position {
+            topic: key.0.into(),
+            partition: key.1,
+            offset,
+            end,
+            lag: end.map(|end| (end - offset).max(0)),
+        };
+        let offsets = committed.into_iter().zip(ends).map(position).collect();
+        Ok(GroupDescription { members, offsets })
+    }
+
+    async fn members(&self, id: &Str, kind: &str) -> Result<Vec<Member>> {
+        let coordinator = self.brokers.coordinator(id).await?;
+        let mut members = Vec::new();
+        // The four responses have these fields in common, but no type.
+        macro_rules! describe {
+            ($request:ident, $ids:ident) => {{
+                let request = m::$request {
+                    $ids: vec![id.clone()],
+                    ..Default::default()
+                };
+                for group in coordinator.call(&request).await?.groups {
+                    check(group.error_code, &group.error_message, "describe the group")?;
+                    members.extend(group.members.into_iter().map(|it| Member {
+                        member: it.member_id.into(),
+                        client: it.client_id.into(),
+                        host: it.client_host.into(),
+                    }));
+                }
+            }};
+        }
+        match kind {
+            "consumer" => describe!(ConsumerGroupDescribeRequest, group_ids),
+            "share" => describe!(ShareGroupDescribeRequest, group_ids),
+            "streams" => describe!(StreamsGroupDescribeRequest, group_ids),
+            _ => describe!(DescribeGroupsRequest, groups),
+        }
+        Ok(members)
+    }
+
+    /// Deletes a group without members, and its offsets.
+    pub async fn delete_group(&self, group: &str) -> Result<()> {
+        let id = Str::from(group);
+        let request = m::DeleteGroupsRequest {
+            groups_names: vec![id.clone()],
+            ..Default::default()
+        };
+        let send = async || {
+            let response = self.brokers.coordinator(&id).await?.call(&request).await?;
+            let result = response.results.first();
+            let result = result.ok_or_else(|| AdminError::failed("The response has no result"))?;
+            check(result.error_code, &None, &format!("delete group {group:?}"))
+        };
+        self.retry(send).await
+    }
+}

@@ -1,0 +1,120 @@
+//! Reads the last records of a topic, in bounded memory.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use tarn_client::{Bound, FetchOptions, Read};
+use tarn_records::{DECOMPRESSED_BYTES_MAX_DEFAULT, Record};
+
+use super::connection::ClusterAdmin;
+use crate::brokers::{Brokers, Key, Result, label};
+use crate::error::AdminError;
+
+const FETCH_BYTES: i32 = 1 << 20;
+/// How many offsets of a partition are searched. Markers and compaction leave some without records.
+const OFFSETS_MAX: i64 = 1 << 20;
+
+/// A record whose key and value are truncated.
+#[derive(Debug)]
+#[expect(missing_docs)]
+pub struct TailRecord {
+    pub partition: i32,
+    pub offset: i64,
+    pub timestamp: i64,
+    pub key: Option<Vec<u8>>,
+    pub value: Option<Vec<u8>>,
+    pub is_truncated: bool,
+}
+
+impl TailRecord {
+    fn new(partition: i32, record: &Record, bytes_max: usize) -> TailRecord {
+        let start = |bytes: &Bytes| bytes[..bytes.len().min(bytes_max)].to_vec();
+        let mut fields = record.key.iter().chain(&record.value);
+        TailRecord {
+            partition,
+            offset: record.offset,
+            timestamp: record.timestamp,
+            key: record.key.as_ref().map(start),
+            value: record.value.as_ref().map(start),
+            is_truncated: fields.any(|bytes| bytes.len() > bytes_max),
+        }
+    }
+}
+
+impl ClusterAdmin {
+    /// The newest `count` of the last records of some partitions of one topic, oldest first.
+    pub async fn tail(
+        &self,
+        keys: &[Key],
+        count: u16,
+        bytes_max: usize,
+    ) -> Result<Vec<TailRecord>> {
+        let topic = keys.first().map(|(topic, _)| topic.clone());
+        let leaders = self.leaders_of(Vec::from_iter(topic)).await;
+        let starts = leaders.offsets(keys, Bound::LogStart).await?;
+        let ends = leaders.offsets(keys, Bound::HighWatermark).await?;
+        let mut newest = Vec::new();
+        for ((key, start), end) in keys.iter().zip(starts).zip(ends) {
+            let (mut last, mut from) = (BTreeMap::new(), end);
+            let start = start.max(end - OFFSETS_MAX);
+            while from > start && last.len() < count.into() {
+                let to = from;
+                from = start.max(to - (end - to).max(count.into()));
+                read(&leaders, key, from..to, |record| {
+                    last.insert(record.offset, TailRecord::new(key.1, &record, bytes_max));
+                    if last.len() > count.into() {
+                        last.pop_first();
+                    }
+                })
+                .await?;
+            }
+            newest.extend(last.into_values());
+            if keys.len() > 1 {
+                newest.sort_by_key(|it| it.timestamp);
+            }
+            newest.drain(..newest.len().saturating_sub(count.into()));
+        }
+        Ok(newest)
+    }
+}
+
+async fn read(
+    leaders: &Brokers,
+    key: &Key,
+    mut offsets: std::ops::Range<i64>,
+    mut visit: impl FnMut(Record),
+) -> Result<()> {
+    let corrupt = |error| AdminError::Failed(format!("Cannot read {}: {error}", label(key)));
+    while !offsets.is_empty() {
+        let reads = [Read {
+            key: key.clone(),
+            offset: offsets.start,
+            max_bytes: FETCH_BYTES,
+        }];
+        let fetch = async || {
+            let leader = leaders.cluster.broker(leaders.leader(key)?).await?;
+            let mut response = leader.fetch(&reads, FetchOptions::new(FETCH_BYTES)).await?;
+            leaders.take(&mut response.partitions, key, "read")
+        };
+        let fetched = leaders.retrying(fetch).await?;
+        for batch in tarn_records::batches(&fetched.records) {
+            let batch = batch.map_err(corrupt)?;
+            batch.check_crc().map_err(corrupt)?;
+            if !batch.header.is_control() && batch.header.base_offset < offsets.end {
+                let records = batch.records(DECOMPRESSED_BYTES_MAX_DEFAULT);
+                for record in records.map_err(corrupt)? {
+                    let record = record.map_err(corrupt)?;
+                    if offsets.contains(&record.offset) {
+                        visit(record);
+                    }
+                }
+            }
+            offsets.start = offsets.start.max(batch.header.next_offset());
+        }
+        // Compaction has removed the rest.
+        if offsets.start == reads[0].offset {
+            break;
+        }
+    }
+    Ok(())
+}

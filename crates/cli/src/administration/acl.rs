@@ -1,0 +1,185 @@
+//! `tarn acl`.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use tarn_admin::AdminError;
+use tarn_mirror_model::words::count;
+use tarn_security::acl::{Acl, AclFields, AclResourceType, Operation, PatternType, Permission};
+
+use super::session::{Change, DELETE, Session, unasked, usage};
+use crate::error::CliError;
+use crate::mirror_acls::one_of;
+use crate::options::Confirm;
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Create an ACL for each principal, operation and resource.
+    Create {
+        #[command(flatten)]
+        acls: Acls,
+        /// Print what would be done and change nothing.
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// List all ACLs, or those that name a principal or cover a resource.
+    List {
+        /// Such as User:alice.
+        #[arg(long)]
+        principal: Option<String>,
+        #[command(flatten)]
+        resources: Resources,
+    },
+    /// Delete the ACLs that create makes with the same options.
+    Delete {
+        #[command(flatten)]
+        acls: Acls,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Acls {
+    /// Such as User:alice. Can be repeated.
+    #[arg(long, required = true)]
+    principal: Vec<String>,
+    /// Such as read,describe or all.
+    #[arg(long, required = true, value_delimiter = ',')]
+    #[arg(value_parser = |text: &str| one_of(Operation::VALUES, &text.replace('-', "_")))]
+    operation: Vec<Operation>,
+    #[command(flatten)]
+    resources: Resources,
+    /// The names are prefixes.
+    #[arg(long, conflicts_with = "cluster")]
+    prefixed: bool,
+    /// Deny the operations instead of allowing them.
+    #[arg(long)]
+    deny: bool,
+    /// The IP address of the client.
+    #[arg(long, default_value = "*")]
+    host: String,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Resources {
+    /// A topic, or * for all. Each kind of resource can be repeated.
+    #[arg(long)]
+    topic: Vec<String>,
+    /// A group, or * for all.
+    #[arg(long)]
+    group: Vec<String>,
+    /// A transactional ID, or * for all.
+    #[arg(long)]
+    transactional_id: Vec<String>,
+    /// A mirror, or * for all.
+    #[arg(long)]
+    mirror: Vec<String>,
+    /// The cluster.
+    #[arg(long)]
+    cluster: bool,
+}
+
+impl Resources {
+    fn named(&self) -> Vec<(AclResourceType, &str)> {
+        let cluster = (AclResourceType::Cluster, "kafka-cluster");
+        let mut named = Vec::from_iter(self.cluster.then_some(cluster));
+        for (kind, names) in [
+            (AclResourceType::Topic, &self.topic),
+            (AclResourceType::Group, &self.group),
+            (AclResourceType::TransactionalId, &self.transactional_id),
+            (AclResourceType::ClusterMirror, &self.mirror),
+        ] {
+            named.extend(names.iter().map(|name| (kind, name.as_str())));
+        }
+        named
+    }
+}
+
+impl Acls {
+    fn resolve(&self) -> Result<Vec<Acl>, CliError> {
+        let pattern = match self.prefixed {
+            true => PatternType::Prefixed,
+            false => PatternType::Literal,
+        };
+        let permission = match self.deny {
+            true => Permission::Deny,
+            false => Permission::Allow,
+        };
+        let mut acls = BTreeSet::new();
+        for (kind, resource_name) in self.resources.named() {
+            for principal in &self.principal {
+                for operation in &self.operation {
+                    let acl = Acl::new(AclFields {
+                        resource_type: kind.code(),
+                        resource_name,
+                        pattern_type: pattern.code(),
+                        principal,
+                        host: &self.host,
+                        operation: operation.code(),
+                        permission: permission.code(),
+                    });
+                    acls.insert(acl.map_err(|error| usage(error.to_string()))?);
+                }
+            }
+        }
+        if acls.is_empty() {
+            let message = "Add --topic, --group, --transactional-id, --mirror or --cluster";
+            return Err(usage(message));
+        }
+        Ok(Vec::from_iter(acls))
+    }
+}
+
+fn fields(acls: &[Acl]) -> Value {
+    let acls = acls.iter().map(|acl| {
+        json!({
+            "permission": acl.permission.to_string(),
+            "principal": acl.principal.as_str(),
+            "host": acl.host.as_str(),
+            "operation": acl.operation.to_string(),
+            "resourceType": acl.resource_type.to_string(),
+            "patternType": acl.pattern_type.to_string(),
+            "name": acl.resource_name.as_str(),
+        })
+    });
+    json!({"acls": Vec::from_iter(acls)})
+}
+
+pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), CliError> {
+    let lines = |acls: &[Acl]| String::from_iter(acls.iter().map(|acl| format!("{acl}\n")));
+    let subject = |acls: &[Acl]| format!("{}:\n{}", count(acls.len(), "ACL"), lines(acls));
+    let admin = session.connect().await?;
+    let existing = admin.acls().await?;
+    match command {
+        Command::Create { acls, dry_run } => {
+            let mut acls = acls.resolve()?;
+            acls.retain(|acl| !existing.contains(acl));
+            let work = admin.create_acls(&acls);
+            let change = Change::new(["create", "Created"], &subject(&acls), fields(&acls));
+            session.run(&unasked(*dry_run), change, work).await
+        }
+        Command::List {
+            principal,
+            resources,
+        } => {
+            let (named, mut acls) = (resources.named(), Vec::from_iter(existing));
+            acls.retain(|acl| principal.as_ref().is_none_or(|it| acl.principal == *it));
+            acls.retain(|acl| {
+                let mut of_type = named.iter().filter(|(kind, _)| *kind == acl.resource_type);
+                named.is_empty() || of_type.any(|(_, name)| acl.covers(name))
+            });
+            session.console.report(fields(&acls), &lines(&acls));
+            Ok(())
+        }
+        Command::Delete { acls, confirm } => {
+            let acls = acls.resolve()?;
+            // After a typo, the permission would still be in force.
+            if let Some(acl) = acls.iter().find(|acl| !existing.contains(acl)) {
+                return Err(AdminError::NotFound(format!("ACL '{acl}'")).into());
+            }
+            let change = Change::new(DELETE, &subject(&acls), fields(&acls));
+            session.run(confirm, change, admin.delete_acls(&acls)).await
+        }
+    }
+}
