@@ -1,0 +1,263 @@
+//! Three nodes are secured, get a new disk and a fourth node, and lose the first one, by the
+//! commands and configs of `docs/operating.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+
+use serde_json::json;
+use tarn_tests::cluster::{CLUSTER_ID, wipe};
+use tarn_tests::librdkafka;
+use tarn_tests::load::assert_sound;
+use tarn_tests::pki::{Authority, Keys, Store, pairs};
+use tarn_tests::ports::{Placement, free_port, placements};
+use tarn_tests::process::Scratch;
+use tarn_tests::raw::id_text;
+use tarn_tests::sasl::{PLAIN_MODULE, SCRAM_MODULE};
+use tarn_tests::settings::with_settings;
+use tarn_tests::tarn::{Tarn, write_config};
+
+use super::reassignment::{
+    Ports, assert_drained, await_acknowledgements, interrupt_drain, producers, replicas,
+};
+use super::{LIMIT, Shell, column, create_topic};
+
+/// The lines of the code blocks in this language under a heading.
+fn documented(heading: &str, language: &str) -> Vec<String> {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operating.md");
+    let page = fs::read_to_string(page).unwrap();
+    let (_, section) = page.split_once(&format!("# {heading}\n")).unwrap();
+    let section = section.lines().take_while(|line| !line.starts_with('#'));
+    let section = Vec::from_iter(section.map(str::trim))
+        .join("\n")
+        .replace("\\\n", "");
+    let fence = format!("```{language}\n");
+    let blocks = section.split(&fence).skip(1);
+    let lines = blocks.flat_map(|block| block.lines().take_while(|line| *line != "```"));
+    let lines = Vec::from_iter(lines.map(String::from));
+    assert!(!lines.is_empty(), "no {language} under {heading}");
+    lines
+}
+
+/// Follows the document with nodes on this machine.
+struct Operator {
+    shell: Shell,
+    placements: Vec<Placement>,
+    /// The document's addresses and file names, with those that stand for them.
+    names: Vec<(String, String)>,
+    prepared: BTreeMap<i32, Scratch>,
+    nodes: BTreeMap<i32, Tarn>,
+}
+
+impl Operator {
+    /// Writes the files of four nodes and of the clients. Nodes 1 and 4 share a rack.
+    fn prepare(dir: &Path, node_stores: &Keys, client_stores: &Keys) -> Operator {
+        let mut operator = Operator {
+            shell: Shell::new(String::new(), dir),
+            placements: placements(4),
+            names: vec![("CLUSTER_ID".into(), CLUSTER_ID.into())],
+            prepared: BTreeMap::new(),
+            nodes: BTreeMap::new(),
+        };
+        for place in &mut operator.placements {
+            place.voters.clear();
+            let (id, scratch) = (place.id, Scratch::new("node"));
+            let ports = [free_port(), place.controller_port, free_port()];
+            let addresses = (9094..)
+                .zip(ports)
+                .map(|(theirs, ours)| (format!("node-{id}:{theirs}"), format!("127.0.0.1:{ours}")));
+            operator.names.extend(addresses);
+            let file = scratch
+                .path()
+                .join("server.properties")
+                .display()
+                .to_string();
+            operator.names.push((format!("node-{id}.properties"), file));
+            operator.prepared.insert(id, scratch);
+        }
+        for (place, rack) in operator.placements.iter().zip(["a", "b", "c", "a"]) {
+            operator.configure(place, rack, node_stores);
+        }
+        for (user, mechanism, module) in [
+            ("node", "PLAIN", PLAIN_MODULE),
+            ("admin", "SCRAM-SHA-512", SCRAM_MODULE),
+        ] {
+            let client = format!(
+                "security.protocol=SASL_SSL\nsasl.mechanism={mechanism}\nsasl.jaas.config=\
+                 {module} required username=\"{user}\" password=\"{user}-secret\";\n"
+            );
+            let client = with_settings(client, &pairs(client_stores));
+            fs::write(dir.join(format!("{user}.properties")), client).unwrap();
+        }
+        for user in ["admin", "shop"] {
+            fs::write(
+                dir.join(format!("{user}.password")),
+                format!("{user}-secret\n"),
+            )
+            .unwrap();
+        }
+        operator.shell.bootstrap = operator.here("node-1:9094,node-2:9094,node-3:9094");
+        operator.shell.config = "admin.properties";
+        operator
+    }
+
+    fn configure(&self, place: &Placement, rack: &str, stores: &Keys) {
+        let secured = documented("Securing a new cluster", "properties").join("\n");
+        let secured = secured.replace("node-1", &format!("node-{}", place.id));
+        let secured = self
+            .here(&secured)
+            .replace("${env:NODE_PASSWORD}", "node-secret");
+        let mut settings = Vec::from_iter(secured.lines().map(|it| it.split_once('=').unwrap()));
+        settings.extend(pairs(stores));
+        // The tests' librdkafka has neither TLS nor SCRAM, so the producers are anonymous.
+        let plaintext = format!("PLAINTEXT://127.0.0.1:{}", place.port);
+        let quorum = self.here("node-1:9095,node-2:9095,node-3:9095");
+        settings.extend([
+            ("listeners+", &*plaintext),
+            ("advertised.listeners+", &*plaintext),
+            ("listener.security.protocol.map+", "PLAINTEXT:PLAINTEXT"),
+            ("controller.quorum.bootstrap.servers", &*quorum),
+            ("broker.rack", rack),
+            ("offsets.topic.num.partitions", "2"),
+        ]);
+        write_config(self.prepared[&place.id].path(), place, &settings);
+    }
+
+    fn here(&self, line: &str) -> String {
+        let replace = |line: String, (theirs, ours): &(String, String)| line.replace(theirs, ours);
+        self.names.iter().fold(line.to_owned(), replace)
+    }
+
+    fn node(&mut self, id: i32) -> &mut Tarn {
+        self.nodes.get_mut(&id).unwrap()
+    }
+
+    fn launch(&mut self, id: i32) {
+        match self.prepared.remove(&id) {
+            Some(scratch) => {
+                let node = Tarn::launch_in(scratch, &self.placements[id as usize - 1]);
+                self.nodes.insert(id, node);
+            }
+            None => self.node(id).launch_again(),
+        }
+    }
+
+    fn await_healthy(&self) {
+        let running = json!(vec![true; self.nodes.len()]);
+        self.shell.until("tarn cluster status", |it| {
+            let is_settled = it["underReplicated"] == 0 && it["reassigning"] == 0;
+            is_settled && column(&it["brokers"], "running") == running
+        });
+    }
+
+    /// Runs one line, and answers its question with yes.
+    fn run(&mut self, line: &str) {
+        if let Some(file) = line.strip_prefix("tarn server --config node-") {
+            let id = file.strip_suffix(".properties").unwrap().parse().unwrap();
+            self.launch(id);
+            self.node(id).await_ready();
+            self.await_healthy();
+        } else if line == "systemctl stop tarn" {
+            self.nodes.remove(&1).unwrap().stop();
+        } else {
+            let asks = line.starts_with("tarn cluster") && line != "tarn cluster status";
+            let yes = if asks && !line.contains("--yes") {
+                " --yes"
+            } else {
+                ""
+            };
+            self.shell.ok(&(self.here(line) + yes));
+        }
+    }
+
+    fn follow(&mut self, heading: &str) {
+        for line in documented(heading, "sh") {
+            self.run(&line);
+        }
+    }
+
+    /// Formats and starts three nodes with a dynamic quorum.
+    fn form(&mut self) {
+        let format = documented("Forming a cluster", "sh").pop().unwrap();
+        for id in 1..=3 {
+            let mut line = format.replace("node-1.properties", &format!("node-{id}.properties"));
+            for voter in 1..=3 {
+                line = line.replace(&format!("DIR_ID_{voter}"), &id_text([voter; 16]));
+            }
+            self.run(&line);
+            self.launch(id);
+        }
+        self.nodes.values_mut().for_each(Tarn::await_ready);
+        let status = "tarn cluster status -b node-1:9096 --command-config node.properties";
+        let running = json!([true, true, true]);
+        self.shell.until(&self.here(status), |it| {
+            column(&it["brokers"], "running") == running
+        });
+    }
+}
+
+#[test]
+fn a_secured_cluster_replaces_a_disk_adds_a_node_and_retires_the_first_under_load() {
+    let (scratch, authority) = (Scratch::new("operator"), Authority::new("ca"));
+    let (identity, trust) = (authority.issue("node"), authority.truststore(Store::Pem));
+    let stores = [identity.keystore(Store::Pem), trust.clone()].concat();
+    let mut operator = Operator::prepare(scratch.path(), &stores, &trust);
+    let ports = Ports::from_iter(operator.placements.iter().map(|it| (it.id, it.port)));
+    operator.form();
+    operator.follow("Securing a new cluster");
+    operator.run("tarn acl create --principal User:ANONYMOUS --operation all --cluster --topic '*' --group '*'");
+    create_topic(&operator.shell, ports[&2], "orders", &[&[1, 2, 3][..]; 4]);
+    let load = producers(&ports, 4);
+    librdkafka::subscribe(&operator.node(2).bootstrap(), "shop", "orders", 1, LIMIT).unwrap();
+    let offsets =
+        |shell: &Shell| column(&shell.json("tarn group describe shop")["offsets"], "offset");
+    let committed = offsets(&operator.shell);
+    let error = operator
+        .shell
+        .fails("tarn cluster drain 1 --yes", "rejected");
+    assert!(error.contains("Too few brokers"), "{error}");
+
+    let voters = |shell: &Shell| shell.json("tarn cluster status")["quorum"]["voters"].clone();
+    let lost = voters(&operator.shell)[2]["directory"].clone();
+    operator.node(3).stop();
+    wipe(operator.node(3));
+    operator.follow("Replacing a controller whose disk is gone");
+    let replaced = voters(&operator.shell);
+    assert_eq!(column(&replaced, "node"), json!([1, 2, 3]));
+    assert_ne!(replaced[2]["directory"], lost);
+
+    operator.follow("Adding a broker");
+    operator.follow("Adding and removing controllers");
+    let mut placed = replicas(&operator.shell);
+    placed.sort();
+    assert_eq!(
+        placed,
+        [[1, 2, 3], [1, 2, 3], [2, 3, 4], [2, 3, 4]].map(BTreeSet::from)
+    );
+    let partitions = &operator.shell.json("tarn topic describe orders")["partitions"];
+    let leaders: BTreeSet<i32> = serde_json::from_value(column(partitions, "leader")).unwrap();
+    assert!(leaders.len() >= 3, "{partitions}");
+    await_acknowledgements(&load);
+
+    interrupt_drain(&operator.shell, &ports);
+    for line in documented("Retiring a broker", "sh") {
+        operator.run(&line);
+        if line.starts_with("tarn cluster drain") {
+            assert_drained(&operator.shell, &ports);
+        }
+        await_acknowledgements(&load);
+    }
+    let status = operator.shell.json("tarn cluster status");
+    assert_eq!(column(&status["brokers"], "broker"), json!([2, 3, 4]));
+    assert_eq!(
+        column(&status["quorum"]["voters"], "node"),
+        json!([2, 3, 4])
+    );
+    assert_eq!(
+        replicas(&operator.shell),
+        vec![BTreeSet::from([2, 3, 4]); 4]
+    );
+    assert_eq!(offsets(&operator.shell), committed);
+    assert_sound(&load.stop());
+    operator.nodes.values_mut().for_each(Tarn::check_healthy);
+}
