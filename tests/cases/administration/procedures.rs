@@ -205,7 +205,10 @@ fn a_secured_cluster_replaces_a_disk_adds_a_node_and_retires_the_first_under_loa
     let ports = Ports::from_iter(operator.placements.iter().map(|it| (it.id, it.port)));
     operator.form();
     operator.follow("Securing a new cluster");
-    operator.run("tarn acl create --principal User:ANONYMOUS --operation all --cluster --topic '*' --group '*'");
+    let everything = "--operation all --cluster --topic '*' --group '*'";
+    operator.run(&format!(
+        "tarn acl create --principal User:ANONYMOUS {everything}"
+    ));
     create_topic(&operator.shell, ports[&2], "orders", &[&[1, 2, 3][..]; 4]);
     let load = producers(&ports, 4);
     librdkafka::subscribe(&operator.node(2).bootstrap(), "shop", "orders", 1, LIMIT).unwrap();

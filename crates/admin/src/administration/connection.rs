@@ -92,7 +92,7 @@ impl ClusterAdmin {
     }
 
     pub(super) async fn retry<T>(&self, step: impl AsyncFn() -> Result<T>) -> Result<T> {
-        self.brokers.retrying(|| step()).await
+        self.brokers.retrying(|| async { step().await }).await
     }
 
     /// The brokers that the last metadata listed as running.

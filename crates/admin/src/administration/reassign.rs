@@ -243,7 +243,7 @@ impl ClusterAdmin {
         let (layout, _) = self.survey().await?;
         let problem = if layout.hosted_by(id).next().is_some() {
             format!("Broker {id} still has replicas. Run tarn cluster drain {id} first")
-        } else if self.running().contains(&NodeId(id)) {
+        } else if self.brokers.cluster.broker(NodeId(id)).await.is_ok() {
             format!("Broker {id} is running, and would register again. Stop it first")
         } else {
             return Ok(());

@@ -60,7 +60,7 @@ impl ClusterAdmin {
         for it in moves.iter().filter(|it| !it.added().is_empty()) {
             throttled.extend(it.from.iter().chain(&it.to).filter(|_| rate.is_some()));
         }
-        for id in self.running() {
+        for id in layout.running().into_iter().map(NodeId) {
             match (throttled.contains(&id.0), rate) {
                 (true, None) => {}
                 (true, rate) => self.retry(async || self.set_rate(id, rate).await).await?,
