@@ -205,6 +205,16 @@ fn a_secured_cluster_replaces_a_disk_adds_a_node_and_retires_the_first_under_loa
     let ports = Ports::from_iter(operator.placements.iter().map(|it| (it.id, it.port)));
     operator.form();
     operator.follow("Securing a new cluster");
+
+    let voters = |shell: &Shell| shell.json("tarn cluster status")["quorum"]["voters"].clone();
+    let lost = voters(&operator.shell)[2]["directory"].clone();
+    operator.node(3).stop();
+    wipe(operator.node(3));
+    operator.follow("Replacing a controller whose disk is gone");
+    let replaced = voters(&operator.shell);
+    assert_eq!(column(&replaced, "node"), json!([1, 2, 3]));
+    assert_ne!(replaced[2]["directory"], lost);
+
     let everything = "--operation all --cluster --topic '*' --group '*'";
     operator.run(&format!(
         "tarn acl create --principal User:ANONYMOUS {everything}"
@@ -219,15 +229,6 @@ fn a_secured_cluster_replaces_a_disk_adds_a_node_and_retires_the_first_under_loa
         .shell
         .fails("tarn cluster drain 1 --yes", "rejected");
     assert!(error.contains("Too few brokers"), "{error}");
-
-    let voters = |shell: &Shell| shell.json("tarn cluster status")["quorum"]["voters"].clone();
-    let lost = voters(&operator.shell)[2]["directory"].clone();
-    operator.node(3).stop();
-    wipe(operator.node(3));
-    operator.follow("Replacing a controller whose disk is gone");
-    let replaced = voters(&operator.shell);
-    assert_eq!(column(&replaced, "node"), json!([1, 2, 3]));
-    assert_ne!(replaced[2]["directory"], lost);
 
     operator.follow("Adding a broker");
     operator.follow("Adding and removing controllers");

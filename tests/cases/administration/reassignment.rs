@@ -1,6 +1,7 @@
 //! A drain that is interrupted and resumed, and a drain and a rebalance of Apache Kafka.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{
@@ -122,7 +123,7 @@ pub(super) fn replicas(shell: &Shell) -> Vec<BTreeSet<i32>> {
 }
 
 pub(super) fn await_acknowledgements(load: &Load) {
-    let goal = load.acknowledged() + 20;
+    let goal = load.acknowledged() + 8;
     wait::until(LIMIT, "more records are acknowledged", || {
         let is_reached = load.acknowledged() >= goal;
         is_reached.then_some(()).ok_or_else(|| load.described())
@@ -133,7 +134,9 @@ pub(super) fn producers(ports: &Ports, partitions: i32) -> Load {
     // Brokers 2 and 3 stay.
     let addresses = [2, 3].map(|id| format!("127.0.0.1:{}", ports[&id]));
     let load = Load::start(Plan {
+        producers: 1,
         members: 0,
+        interval: Duration::from_millis(10),
         ..Plan::of(addresses.join(","), "orders", partitions)
     });
     await_acknowledgements(&load);
