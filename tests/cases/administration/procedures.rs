@@ -1,4 +1,4 @@
-//! Three nodes are secured, get a new disk and a fourth node, and lose the first one, by the
+//! Three nodes are secured, get a fourth node, lose the first one and replace a disk, by the
 //! commands and configs of `docs/operating.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -155,12 +155,12 @@ impl Operator {
         if let Some(file) = line.strip_prefix("tarn server --config node-") {
             let id = file.strip_suffix(".properties").unwrap().parse().unwrap();
             self.launch(id);
-            self.node(id).await_ready();
+        } else if line == "tarn cluster status" {
             self.await_healthy();
         } else if line == "systemctl stop tarn" {
             self.nodes.remove(&1).unwrap().stop();
         } else {
-            let asks = line.starts_with("tarn cluster") && line != "tarn cluster status";
+            let asks = line.starts_with("tarn cluster");
             let yes = if asks && !line.contains("--yes") {
                 " --yes"
             } else {
@@ -197,7 +197,7 @@ impl Operator {
 }
 
 #[test]
-fn a_secured_cluster_replaces_a_disk_adds_a_node_and_retires_the_first_under_load() {
+fn a_secured_cluster_adds_a_node_retires_the_first_under_load_and_replaces_a_disk() {
     let (scratch, authority) = (Scratch::new("operator"), Authority::new("ca"));
     let (identity, trust) = (authority.issue("node"), authority.truststore(Store::Pem));
     let stores = [identity.keystore(Store::Pem), trust.clone()].concat();
@@ -205,16 +205,6 @@ fn a_secured_cluster_replaces_a_disk_adds_a_node_and_retires_the_first_under_loa
     let ports = Ports::from_iter(operator.placements.iter().map(|it| (it.id, it.port)));
     operator.form();
     operator.follow("Securing a new cluster");
-
-    let voters = |shell: &Shell| shell.json("tarn cluster status")["quorum"]["voters"].clone();
-    let lost = voters(&operator.shell)[2]["directory"].clone();
-    operator.node(3).stop();
-    wipe(operator.node(3));
-    operator.follow("Replacing a controller whose disk is gone");
-    let replaced = voters(&operator.shell);
-    assert_eq!(column(&replaced, "node"), json!([1, 2, 3]));
-    assert_ne!(replaced[2]["directory"], lost);
-
     let everything = "--operation all --cluster --topic '*' --group '*'";
     operator.run(&format!(
         "tarn acl create --principal User:ANONYMOUS {everything}"
@@ -264,4 +254,13 @@ fn a_secured_cluster_replaces_a_disk_adds_a_node_and_retires_the_first_under_loa
     assert_eq!(offsets(&operator.shell), committed);
     assert_sound(&load.stop());
     operator.nodes.values_mut().for_each(Tarn::check_healthy);
+
+    let voters = |shell: &Shell| shell.json("tarn cluster status")["quorum"]["voters"].clone();
+    let lost = voters(&operator.shell)[1]["directory"].clone();
+    operator.node(3).kill();
+    wipe(operator.node(3));
+    operator.follow("Replacing a controller whose disk is gone");
+    let replaced = voters(&operator.shell);
+    assert_eq!(column(&replaced, "node"), json!([2, 3, 4]));
+    assert_ne!(replaced[1]["directory"], lost);
 }
