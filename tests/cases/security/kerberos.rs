@@ -55,6 +55,7 @@ fn client(kdc: &Kdc, principal: &str, broker: &Settings) -> Settings {
         .set("security.protocol", "SASL_PLAINTEXT")
         .set("sasl.kerberos.service.name", "kafka")
         .set("sasl.jaas.config", kdc.jaas(principal))
+        .set("sasl.login.read.timeout.ms", 30_000)
 }
 
 /// Its mirrors may use the KDC's keytabs.

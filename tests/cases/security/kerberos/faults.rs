@@ -164,7 +164,7 @@ fn a_tool_authenticates_and_its_ticket_cannot_be_used_again() {
     ] {
         assert!(rejection(port, &[token]).contains("cannot verify the Kerberos ticket"));
     }
-    assert!(tarn.process().output().contains("replay"));
+    assert!(tarn.process().output().contains("is a replay"));
 
     let output = list(&client(&kdc, "bob/admin", &settings));
     assert!(
