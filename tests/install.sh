@@ -2,7 +2,7 @@
 # Installs the named test dependencies that are missing, if run as root with a known package manager.
 # Exits with 1 and names those that are still missing.
 #   tests/install.sh cc make openssl curl jdk maven python node go prometheus valgrind shellcheck
-#     dpkg-dev helm chromium kdc
+#     dpkg-dev helm chromium kdc kube-apiserver
 set -uo pipefail
 wanted=("$@")
 
@@ -18,6 +18,7 @@ is_installed() {
     kdc) PATH=$PATH:/usr/sbin command -v krb5kdc && PATH=$PATH:/usr/sbin command -v kadmin.local ;;
     dpkg-dev) command -v dpkg-shlibdeps ;;
     prometheus) command -v prometheus && command -v promtool ;;
+    kube-apiserver) command -v kube-apiserver && command -v kubectl && command -v etcd ;;
     *) command -v "$1" ;;
   esac >/dev/null 2>&1
 }
@@ -44,7 +45,7 @@ packages() { # package manager, thing: names of its packages
     apt-get:kdc) echo krb5-kdc krb5-admin-server ;;
     dnf:kdc) echo krb5-server krb5-workstation ;;
     apt-get:prometheus) ;; # see unpack_prometheus
-    apt-get:helm) ;; # see install_helm
+    apt-get:helm|apt-get:kube-apiserver) ;; # see install_from_conda
     dnf:prometheus) echo golang-github-prometheus ;;
     zypper:prometheus) echo golang-github-prometheus-prometheus ;;
     *) echo "$2" ;;
@@ -62,11 +63,11 @@ unpack_prometheus() ( # the two programs alone: installing Debian's package woul
   install usr/bin/prometheus usr/bin/promtool /usr/local/bin
 )
 
-install_helm() ( # Debian has no package of it
+install_from_conda() ( # package, program; for what Debian lacks or would start as a service
   dir=$(mktemp -d) || exit 1
   trap 'rm -rf "$dir"' EXIT
-  micromamba create -q -y -p "$dir/env" --override-channels -c conda-forge kubernetes-helm &&
-    install "$dir/env/bin/helm" /usr/local/bin
+  micromamba create -q -y -p "$dir/env" --override-channels -c conda-forge "$1" &&
+    install "$dir/env/bin/$2" /usr/local/bin
 )
 
 install_missing() {
@@ -75,7 +76,12 @@ install_missing() {
   if [ -z "$manager" ] || [ "$(id -u)" != 0 ]; then return 1; fi
   [ "$manager" != apt-get ] || apt-get update -qq
   if [[ $manager = apt-get && $(missing) == *prometheus* ]]; then unpack_prometheus; fi
-  if [[ $manager = apt-get && $(missing) == *helm* ]]; then install_helm; fi
+  if [[ $manager = apt-get && $(missing) == *helm* ]]; then install_from_conda kubernetes-helm helm; fi
+  if [[ $manager = apt-get && $(missing) == *kube-apiserver* ]]; then
+    install_from_conda kubernetes-server kube-apiserver
+    install_from_conda kubernetes-client kubectl
+    install_from_conda etcd etcd
+  fi
   for thing in $(missing); do read -ra names <<< "$(packages "$manager" "$thing")"; list+=("${names[@]}"); done
   echo "installing ${list[*]}"
   case $manager in

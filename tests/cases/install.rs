@@ -1,11 +1,17 @@
 //! Installation and deployment: starting without a file, the packages, the Compose example and the
 //! Helm chart.
 
+mod api_server;
 mod chart;
+mod clients;
 mod environment;
+mod helm;
 mod machine;
+mod objects;
 mod packages;
 mod pod;
+mod procedures;
+mod release;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: tarn
-description: A three-node cluster of Tarn, a Kafka-compatible broker for disaster recovery
+description: A cluster of Tarn, a Kafka-compatible broker for disaster recovery
 type: application
 version: 0.3.0
 appVersion: "0.3.0"

@@ -1,9 +1,18 @@
 # Required: the output of `tarn storage random-uuid`. It must never change.
 clusterId: ""
 
-# Whether a node formats an empty volume. Set this to false once the cluster has formed: two empty
-# nodes would be a majority that knows nothing of the data. Changing it restarts no pod.
-formatEmptyVolumes: true
+# The number of nodes. The first three are also the controllers. An upgrade that changes it moves
+# partitions to the new nodes, or off those that leave.
+replicas: 3
+
+# The node ID of pod 0; the others count up from it. Choose IDs that the source's brokers do not
+# have. It must never change.
+firstNodeId: 0
+
+# Whether one of the first three nodes formats an empty volume. With auto, it does so in a new
+# cluster, and later only while both others are ready. Avoid true: two empty nodes would be a
+# majority that knows nothing of the data. Changing it restarts no pod.
+formatEmptyVolumes: auto
 
 image:
   # Required: where you pushed the image of config/docker/Dockerfile.
@@ -13,7 +22,8 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Broker configs. They override those of the chart. Do not put secrets here; see `env`.
+# Broker configs. They override the chart's defaults, and a conflict with another value fails the
+# install. Do not put secrets here; see `env`.
 config:
   auto.create.topics.enable: false
   default.replication.factor: 3
@@ -26,6 +36,10 @@ env: []
 # Names of Secrets that mirrors may refer to, as ${directory:/etc/tarn/mirror-secrets/NAME:KEY}.
 mirrorSecrets: []
 
+# Mirrors by name, in the format of `tarn mirror apply`, which runs after each install and upgrade.
+#   prod: {source: "kafka.example.com:9092", topics: [orders]}
+mirrors: {}
+
 tls:
   # A Secret with a certificate for server and client use that covers
   # *.NAME-nodes.NAMESPACE.svc.CLUSTER_DOMAIN and the name of the client Service. With it, the nodes
@@ -37,6 +51,60 @@ tls:
 
 # PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL. The listener is named CLIENTS.
 clientProtocol: PLAINTEXT
+
+# A listener named EXTERNAL for clients outside Kubernetes, with one Service for each pod and one
+# to bootstrap from.
+external:
+  enabled: false
+  protocol: SASL_SSL
+  # LoadBalancer, NodePort, or ClusterIP for a proxy of your own.
+  type: LoadBalancer
+  # The name under which clients reach a pod, such as "dr-{index}.example.com".
+  host: ""
+  # With NodePort, this is the bootstrap port, and pod N has this port + 1 + N.
+  port: 9097
+  # Annotations of the Services. {index} is replaced by the pod's index, or by "bootstrap".
+  annotations: {}
+  # The CIDR ranges that a load balancer admits. The default is all.
+  sourceRanges: []
+  # A Secret whose entry tls.keystore covers these names. The default is tls.secretName.
+  tlsSecretName: ""
+
+# The first SCRAM-SHA-512 user, who is also a super user. Each upgrade sets the password again.
+admin:
+  secretName: ""
+  passwordKey: password
+  username: admin
+
+acls:
+  # Enables the authorizer, and needs tls.secretName. The super users are the nodes, the admin and
+  # those of super.users in `config`.
+  enabled: false
+
+console:
+  # With SASL on a client listener, it has a login and a Service. Otherwise it listens on loopback,
+  # for `kubectl port-forward`. The port is 8080.
+  enabled: false
+  # Further names under which it is opened, such as that of an Ingress.
+  allowedHosts: []
+
+# broker.rack. Set at most one of these.
+rack:
+  # A label of the pod, such as topology.kubernetes.io/zone.
+  podLabel: ""
+  # Racks that the pods get in turn. They do not affect where a pod is scheduled.
+  names: []
+
+serviceAccount:
+  create: false
+  # The default is the release's name if it is created, and otherwise the namespace's default.
+  name: ""
+  # Of the account that is created, for example for an IAM role that reads from Amazon MSK.
+  annotations: {}
+
+# The limit for moving partitions when `replicas` changes, in bytes per second and broker, such as
+# 50MB or unlimited. The default is 100MB.
+reassignmentThrottle: ""
 
 # Kubernetes does not allow changing these after the first install.
 storage:

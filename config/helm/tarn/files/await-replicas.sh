@@ -1,22 +1,20 @@
 #!/usr/bin/env bash
-# The preStop hook: await-replicas.sh SECONDS HOST...
+# The preStop hook: await-replicas.sh SECONDS VOTER_HOST...
 # A restarted pod is ready before its replicas are in sync, and stopping the next one then would
 # leave partitions below min.insync.replicas. So this waits until no node reports under-replicated
 # partitions. It does not wait for a node that is down, which may never return.
 set -u
+# shellcheck source=/dev/null
+source "$(dirname "$0")/common.sh"
 limit=$1
-shift
-
-under_replicated() { # host; prints nothing if the node does not report it
-  # shellcheck disable=SC2016  # The inner shell expands $0.
-  timeout 10 bash -c 'exec 3<>"/dev/tcp/$0/9404" && printf "GET /metrics HTTP/1.0\r\n\r\n" >&3 &&
-    cat <&3' "$1" | sed -n 's/^tarn_under_replicated_partitions //p'
-}
+hosts=("${@:2}")
+# The other brokers are not arguments, because a change of their number would restart every pod.
+for ((index = VOTERS; index < REPLICAS; index++)); do hosts+=("$(host "$index")"); done
 
 while [ "$SECONDS" -lt "$limit" ]; do
   waiting=false
-  for host in "$@"; do
-    count=$(under_replicated "$host")
+  for host in "${hosts[@]}"; do
+    count=$(get "$host" /metrics | sed -n 's/^tarn_under_replicated_partitions //p')
     [ -n "$count" ] || exit 0
     [ "${count%.*}" = 0 ] || waiting=true
   done

@@ -10,6 +10,16 @@ spec:
   podMetricsEndpoints:
     - port: metrics
       interval: 15s
+      {{- if eq (include "tarn.metrics" . | fromYaml).scheme "https" }}
+      scheme: https
+      {{- with .Values.tls.secretName }}
+      tlsConfig:
+        # Pods are scraped by address, and share one certificate.
+        serverName: {{ include "tarn.hosts" $ | splitList " " | first }}
+        ca:
+          secret: {name: {{ quote . }}, key: {{ quote $.Values.tls.truststore }}}
+      {{- end }}
+      {{- end }}
       relabelings:
         # The alert rules expect one job per cluster, with a name that starts with "tarn".
         - targetLabel: job

@@ -23,3 +23,17 @@ spec:
     - {name: clients, port: 9094, targetPort: clients}
     - {name: controller, port: 9095, targetPort: controller}
     - {name: brokers, port: 9096, targetPort: brokers}
+{{- if include "tarn.exposesConsole" . }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "tarn.name" . }}-console
+  labels: {{- include "tarn.labels" . | nindent 4 }}
+spec:
+  # A session exists on one node only.
+  sessionAffinity: ClientIP
+  selector: {{- include "tarn.selector" . | nindent 4 }}
+  ports:
+    - {name: console, port: 8080, targetPort: console}
+{{- end }}

@@ -1,12 +1,41 @@
+{{- /* The chart's variables of a node. One of the same name in `env` replaces it. */}}
+{{- define "tarn.nodeVariables" -}}
+{{- $host := printf "$(POD_NAME).%s" (include "tarn.domain" .) -}}
+- name: POD_NAME
+  valueFrom:
+    fieldRef: {fieldPath: metadata.name}
+{{- if not .Values.firstNodeId }}
+- name: KAFKA_NODE_ID
+  valueFrom:
+    fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
+{{- end }}
+{{- with (.Values.rack).podLabel }}
+- name: KAFKA_BROKER_RACK
+  valueFrom:
+    fieldRef: {fieldPath: "metadata.labels['{{ . }}']"}
+{{- end }}
+- name: KAFKA_ADVERTISED_LISTENERS
+  value: CLIENTS://{{ $host }}:9094,CONTROLLER://{{ $host }}:9095,BROKERS://{{ $host }}:9096
+- name: CLUSTER_ID
+  valueFrom:
+    configMapKeyRef: {name: {{ include "tarn.name" . }}-format, key: CLUSTER_ID}
+{{ include "tarn.formedVariable" (list . "CLUSTER_ID") }}
+- name: TARN_BOOTSTRAP_SERVER
+  value: {{ $host }}:{{ ternary (include "tarn.adminPort" .) 9094 (empty (include "tarn.env" (list . "TARN_COMMAND_CONFIG"))) }}
+- name: TARN_COMMAND_CONFIG
+  value: /etc/tarn/config/admin.properties
+{{- end }}
+
 {{- $name := include "tarn.name" . }}
+{{- $metrics := include "tarn.metrics" . | fromYaml }}
+{{- $external := include "tarn.external" . | fromYaml }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "tarn.labels" . | nindent 4 }}
 spec:
-  # The pods are the voters of a static quorum, so their number cannot change.
-  replicas: 3
+  replicas: {{ include "tarn.replicas" . }}
   serviceName: {{ $name }}-nodes
   # No node becomes ready without a second one. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
@@ -17,27 +46,19 @@ spec:
     metadata:
       labels: {{- include "tarn.labels" . | nindent 8 }}
       annotations:
-        checksum/config: {{ include "tarn.properties" . | sha256sum | quote }}
+        checksum/config: {{ print (include "tarn.properties" .) (include "tarn.nodeSettings" .) | sha256sum | quote }}
         {{- if not .Values.podMonitor.enabled }}
         prometheus.io/scrape: "true"
-        prometheus.io/port: "9404"
+        prometheus.io/port: {{ quote $metrics.port }}
+        prometheus.io/scheme: {{ $metrics.scheme }}
         {{- end }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
-      automountServiceAccountToken: false
-      # A Service named "kafka" would otherwise add KAFKA_* variables.
-      enableServiceLinks: false
+      {{- include "tarn.podSpec" . | nindent 6 }}
+      {{- with (.Values.serviceAccount).name | default (ternary $name "" (not (empty (.Values.serviceAccount).create))) }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       terminationGracePeriodSeconds: {{ add .Values.catchUpTimeoutSeconds 75 }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
-      imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
       affinity:
         podAntiAffinity:
           {{- $selector := dict "matchLabels" (include "tarn.selector" . | fromYaml) }}
@@ -51,37 +72,31 @@ spec:
           {{- end }}
       containers:
         - name: tarn
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
-          command: [tarn, server, --config, /etc/tarn/config/server.properties, --from-env]
+          {{- include "tarn.container" . | nindent 10 }}
+          command: [bash, /etc/tarn/config/start.sh]
           env:
-            - name: POD_NAME
-              valueFrom:
-                fieldRef: {fieldPath: metadata.name}
-            - name: KAFKA_NODE_ID
-              valueFrom:
-                fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
-            {{- $host := printf "$(POD_NAME).%s" (include "tarn.domain" .) }}
-            - name: KAFKA_ADVERTISED_LISTENERS
-              value: CLIENTS://{{ $host }}:9094,CONTROLLER://{{ $host }}:9095,BROKERS://{{ $host }}:9096
-            - name: CLUSTER_ID
-              valueFrom:
-                configMapKeyRef: {name: {{ $name }}-format, key: CLUSTER_ID}
-            - name: TARN_BOOTSTRAP_SERVER
-              value: {{ $host }}:9094
+            {{- range include "tarn.nodeVariables" . | fromYamlArray }}
+            {{- if not (include "tarn.env" (list $ .name)) }}{{ list . | toYaml | nindent 12 }}{{ end }}
+            {{- end }}
             {{- with .Values.env }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             - {name: clients, containerPort: 9094}
             - {name: controller, containerPort: 9095}
             - {name: brokers, containerPort: 9096}
-            - {name: metrics, containerPort: 9404}
+            - {name: metrics, containerPort: {{ $metrics.port }}}
+            {{- if $external }}
+            - {name: external, containerPort: 9097}
+            {{- end }}
+            {{- if include "tarn.exposesConsole" . }}
+            - {name: console, containerPort: 8080}
+            {{- end }}
           # /healthz responds during log recovery too, so no startup probe is needed.
           livenessProbe:
-            httpGet: {path: /healthz, port: metrics}
+            httpGet: {path: /healthz, port: metrics, scheme: {{ upper $metrics.scheme }}}
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
+            httpGet: {path: /readyz, port: metrics, scheme: {{ upper $metrics.scheme }}}
             periodSeconds: 5
             timeoutSeconds: 5
           lifecycle:
@@ -93,19 +108,16 @@ spec:
                   - {{ int .Values.catchUpTimeoutSeconds | quote }}
                   {{- include "tarn.hosts" . | splitList " " | toYaml | nindent 18 }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/tarn}
             - {name: config, mountPath: /etc/tarn/config, readOnly: true}
             {{- if .Values.tls.secretName }}
             - {name: tls, mountPath: /etc/tarn/tls, readOnly: true}
             {{- end }}
-            {{- range $index, $secret := .Values.mirrorSecrets }}
-            - {name: mirror-{{ $index }}, mountPath: /etc/tarn/mirror-secrets/{{ $secret }}, readOnly: true}
+            {{- if $external.tlsSecretName }}
+            - {name: external-tls, mountPath: /etc/tarn/external-tls, readOnly: true}
             {{- end }}
+            {{- include "tarn.mirrorMounts" . | indent 12 }}
       volumes:
         - name: config
           configMap: {name: {{ $name }}}
@@ -113,10 +125,11 @@ spec:
         - name: tls
           secret: {secretName: {{ quote . }}}
         {{- end }}
-        {{- range $index, $secret := .Values.mirrorSecrets }}
-        - name: mirror-{{ $index }}
-          secret: {secretName: {{ quote $secret }}}
+        {{- with $external.tlsSecretName }}
+        - name: external-tls
+          secret: {secretName: {{ quote . }}}
         {{- end }}
+        {{- include "tarn.mirrorVolumes" . | indent 8 }}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -1,0 +1,101 @@
+//! Runs `helm` on the chart, without a cluster.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tarn_tests::not_run;
+use tarn_tests::process::{self, Output, Scratch};
+
+use super::objects::Objects;
+use super::{LIMIT, repository, succeed, yaml_documents};
+
+pub(super) const NAMESPACE: &str = "recovery";
+/// A commit with the chart as it was first released.
+const FIRST_RELEASE: &str = "6c45840c";
+
+/// Whether all these programs are on the path; notes one that is not.
+pub(super) fn are_installed(programs: &[&str]) -> bool {
+    let is_missing = |program: &&&str| Command::new(program).arg("--help").output().is_err();
+    let missing = programs.iter().find(is_missing);
+    if let Some(program) = missing {
+        not_run::note(&format!("{program} is not installed"));
+    }
+    missing.is_none()
+}
+
+pub(super) fn chart() -> PathBuf {
+    repository().join("config/helm/tarn")
+}
+
+/// Unpacks the first release of the chart, and returns its directory.
+pub(super) fn first_chart(scratch: &Scratch) -> PathBuf {
+    let line = format!("git archive {FIRST_RELEASE} config/helm | tar -xC \"$0\"");
+    let mut command = Command::new("bash");
+    command.args(["-o", "pipefail", "-c", &line]);
+    command.arg(scratch.path()).current_dir(repository());
+    succeed(command);
+    scratch.path().join("config/helm/tarn")
+}
+
+/// A command that sees no configuration but that in `home`.
+pub(super) fn isolated(program: &str, home: &Path) -> Command {
+    let mut command = Command::new(program);
+    command.env_clear().env("HOME", home).current_dir(home);
+    command.env("PATH", std::env::var_os("PATH").unwrap());
+    command
+}
+
+/// `helm` on a chart, with the required values and `values`.
+pub(super) fn command(home: &Path, chart: &Path, arguments: &[&str], values: &Value) -> Command {
+    let mut command = isolated("helm", home);
+    command.args(arguments).args(["--namespace", NAMESPACE]);
+    command.arg(chart);
+    let required = json!({"clusterId": "4L6g3nShT-eMCtK--X86sw", "image": {"repository": "tarn"}});
+    for (name, content) in [("required", &required), ("values", values)] {
+        let file = home.join(name);
+        fs::write(&file, content.to_string()).unwrap();
+        command.arg("--values").arg(file);
+    }
+    command
+}
+
+pub(super) fn run(chart: &Path, arguments: &[&str], values: &Value) -> Output {
+    let home = Scratch::new("helm");
+    process::run(command(home.path(), chart, arguments, values), LIMIT).unwrap()
+}
+
+pub(super) fn render_chart(chart: &Path, values: &Value) -> Objects {
+    let output = run(chart, &["template", "dr"], values);
+    assert_eq!(output.code, 0, "{output:?}");
+    Objects(yaml_documents(&output.stdout))
+}
+
+pub(super) fn render(values: &Value) -> Objects {
+    render_chart(&chart(), values)
+}
+
+/// Values that switch on every object and every optional part of one.
+pub(super) fn all_features() -> Value {
+    json!({
+        "replicas": 5,
+        "tls": {"secretName": "nodes"},
+        "clientProtocol": "SASL_SSL",
+        "external": {
+            "enabled": true,
+            "host": "dr-{index}.example.com",
+            "annotations": {"example.com/name": "dr-{index}.example.com"},
+            "sourceRanges": ["192.0.2.0/24"],
+            "tlsSecretName": "external",
+        },
+        "admin": {"secretName": "admin"},
+        "acls": {"enabled": true},
+        "console": {"enabled": true},
+        "rack": {"podLabel": "topology.kubernetes.io/zone"},
+        "serviceAccount": {"create": true, "annotations": {"example.com/role": "mirror"}},
+        "mirrorSecrets": ["prod"],
+        "mirrors": {"prod": {"source": "kafka:9092", "topics": ["orders"]}},
+        "config": {"metrics.listener": "https://:9405"},
+    })
+}
