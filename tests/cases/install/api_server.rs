@@ -37,7 +37,8 @@ impl ApiServer {
         let [store, peers] = [(); 2].map(|()| format!("http://127.0.0.1:{}", free_port()));
         let port = free_port();
         let etcd = format!(
-            "--listen-client-urls {store} --advertise-client-urls {store} --listen-peer-urls {peers}"
+            "--listen-client-urls {store} --advertise-client-urls {store} \
+             --listen-peer-urls {peers}"
         );
         let server = format!(
             "--etcd-servers {store} --bind-address 127.0.0.1 --advertise-address 127.0.0.1 \
@@ -147,7 +148,9 @@ fn an_api_server_accepts_installs_and_upgrades_of_the_chart() {
     server.kubectl(&format!("create namespace {NAMESPACE}"));
     let standard = "pod-security.kubernetes.io/warn=restricted";
     server.kubectl(&format!("label namespace {NAMESPACE} {standard}"));
-    let external = json!({"enabled": true, "type": "NodePort", "host": "a", "port": 30100, "protocol": "PLAINTEXT"});
+    let external = json!({
+        "enabled": true, "type": "NodePort", "host": "a", "port": 30100, "protocol": "PLAINTEXT",
+    });
     for values in [json!({}), all_features(), json!({"external": external})] {
         server.validate(&values);
     }

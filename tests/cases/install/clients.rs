@@ -43,7 +43,7 @@ impl Application {
 
     fn tool(&self, class: &str, topic: &str) -> Command {
         let dir = self.scratch.path();
-        let mut java = jars::java(KAFKA_CURRENT, 128, &Logging::write(dir, "OFF"));
+        let mut java = jars::java(KAFKA_CURRENT, 128, &Logging::write(dir, "ERROR"));
         java.current_dir(dir)
             .arg(format!("-Djdk.net.hosts.file={}", self.names.display()))
             .arg("-Dsun.net.inetaddr.ttl=0")

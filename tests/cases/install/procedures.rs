@@ -152,9 +152,19 @@ fn two_empty_volumes_do_not_form_a_new_cluster() {
         release.schedule(index);
         release.pods[index].await_unformatted();
     }
+}
 
-    // A cluster that is down does not block the upgrade that may repair it, but it cannot shrink.
-    let rendered = render(&json!({"formatEmptyVolumes": true}));
+#[test]
+#[ignore = "waits for two timeouts"]
+fn a_release_that_is_down_upgrades_but_does_not_shrink() {
+    let Some(mut release) = namespace() else {
+        return;
+    };
+    let rendered = render(&json!({}));
+    release.install(&rendered);
+    for pod in &mut release.pods {
+        pod.process.take().unwrap().kill();
+    }
     release.run_hooks(&rendered, "pre-upgrade").unwrap();
     let mut formed = release.objects.named("ConfigMap", "dr-tarn-formed").clone();
     formed["data"]["REPLICAS"] = json!("5");
@@ -384,7 +394,8 @@ fn a_secured_release_fails_over_from_kafka_for_an_external_client() {
     let mut producer = operator.start_producer("orders");
     let guest = outside(&release, &public, "guest", "password-of-guest");
     let denied = guest.consume("orders", 1);
-    assert!(denied.stdout.is_empty(), "{denied:?}");
+    let said = denied.stdout + &denied.stderr;
+    assert!(said.contains("AuthorizationException"), "{said}");
 
     // With the source gone: replace a volume, then shrink and change the password.
     release.pods[2].delete_with_claim();

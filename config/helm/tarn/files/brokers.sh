@@ -1,12 +1,19 @@
 # shellcheck shell=bash
 # What the hooks know of the brokers, and how they move partitions.
 
-# Prints "INDEX ID STATE" for each registered broker that is, or was, a pod of this release.
+field() { # flat JSON object without spaces, name
+  [[ $1 =~ \"$2\":\"?([^\",}]*) ]] && echo "${BASH_REMATCH[1]}"
+}
+
+# Prints "INDEX ID RUNNING" for each registered broker that is, or was, a pod of this release.
 brokers() {
-  tarn cluster status --timeout 20s | awk -v name="$NAME-" -v domain=".$DOMAIN:" '
-    index($2, name) == 1 && index($2, domain) {
-      print substr($2, length(name) + 1, index($2, domain) - length(name) - 1), $1, $(NF - 2)
-    }'
+  local status broker id running
+  status=$(tarn cluster status --json --timeout 20s) || { echo "$status" >&2; return 1; }
+  while read -r broker; do
+    [[ $(field "$broker" address) =~ ^"$NAME"-([0-9]+)\."$DOMAIN": ]] || continue
+    id=$(field "$broker" broker) && running=$(field "$broker" running) || return 1
+    echo "${BASH_REMATCH[1]} $id $running"
+  done <<< "$(tr -d ' \n' <<< "$status" | grep -o '{[^{}]*}')"
 }
 
 # The number of nodes after the last install or upgrade that completed.
@@ -18,7 +25,7 @@ former_replicas() {
 # upgrade that repairs it, so this fails only if there are signs of such brokers.
 leaving_brokers() {
   local all
-  if all=$(brokers); then
+  if all=$(brokers) && [ -n "$all" ]; then
     awk -v replicas="$REPLICAS" '$1 >= replicas { print $2 }' <<< "$all" | paste -sd' '
   elif [ "$(former_replicas)" -gt "$REPLICAS" ] || getent hosts "$(host "$REPLICAS")" >&2; then
     return 1

@@ -7,19 +7,19 @@ source "$(dirname "$0")/common.sh"
 source "$(dirname "$0")/brokers.sh"
 
 await() { # description, command...
-  echo "Waiting until $1."
+  echo "Waiting until $1." >&2
   until "${@:2}"; do sleep 1; done
 }
 
 only_wanted_brokers_run() {
   local running
-  running=$(brokers | awk '$3 == "running" { print $1 }' | sort -n) &&
+  running=$(brokers | awk '$3 == "true" { print $1 }' | sort -n) &&
     [ "$running" = "$(seq 0 $((REPLICAS - 1)))" ]
 }
 
 has_stopped() { # ID of a broker
   local all
-  all=$(brokers) && ! grep -q " $1 running$" <<< "$all"
+  all=$(brokers) && ! grep -q " $1 true$" <<< "$all"
 }
 
 grows=false

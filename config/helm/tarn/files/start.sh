@@ -4,20 +4,35 @@
 set -euo pipefail
 # shellcheck source=/dev/null
 source "$(dirname "$0")/common.sh"
+# As the first process of a container, bash would ignore the signal.
+trap 'exit 1' TERM
 index=${POD_NAME##*-}
 config=(--config "$(dirname "$0")/server.properties" --from-env)
+
+is_unformatted() {
+  [[ $(tarn storage info "${config[@]}" 2>&1) == *"is not formatted"* ]]
+}
+
+count_ready_voters() {
+  local other ready=0
+  for ((other = 0; other < VOTERS; other++)); do
+    if [ "$other" != "$index" ] && is_ready "$other"; then ready=$((ready + 1)); fi
+  done
+  echo "$ready"
+}
 
 # Two empty voters would be a majority that knows nothing of the data. So a voter is formatted only
 # for a new cluster, or while both others are ready.
 may_format() {
-  local other ready=0
+  local ready
   [ "$index" -lt "$VOTERS" ] || return 0
   [ "$FORMAT_EMPTY_VOLUMES" = auto ] || return 1
-  for ((other = 0; other < VOTERS; other++)); do
-    if [ "$other" != "$index" ] && is_ready "$other"; then ready=$((ready + 1)); fi
+  # One ready voter means that a new cluster is just forming, or that no hook has recorded it.
+  while ready=$(count_ready_voters) && [ "$ready" = 1 ] && ! has_formed; do
+    echo "This voter's volume is empty. Waiting until both other voters are ready." >&2
+    sleep 1
   done
-  [ "$ready" != $((VOTERS - 1)) ] || return 0
-  [ "$ready" = 0 ] && ! has_formed
+  [ "$ready" = 2 ] || ! has_formed
 }
 
 # Prints the principal that the other nodes see, or nothing if the keystore does not tell.
@@ -29,7 +44,8 @@ node_principal() {
 export KAFKA_NODE_ID=${KAFKA_NODE_ID:-$((FIRST_NODE_ID + index))}
 if [ "$index" -ge "$VOTERS" ]; then
   export KAFKA_PROCESS_ROLES=broker
-  KAFKA_LISTENERS=$(tr , '\n' <<< "${KAFKA_LISTENERS:-$LISTENERS}" | grep -v CONTROLLER: | paste -sd,)
+  all=${KAFKA_LISTENERS:-$LISTENERS}
+  KAFKA_LISTENERS=$(tr , '\n' <<< "$all" | grep -v CONTROLLER: | paste -sd,)
   export KAFKA_LISTENERS
 fi
 
@@ -55,7 +71,7 @@ if [ "$ADD_NODE_PRINCIPAL" = true ]; then
   export KAFKA_SUPER_USERS
 fi
 
-if [ -z "${CLUSTER_ID:-}" ] && [[ $(tarn storage info "${config[@]}" 2>&1) == *"not formatted"* ]]; then
+if [ -z "${CLUSTER_ID:-}" ] && is_unformatted; then
   if may_format; then
     export CLUSTER_ID=$RELEASE_CLUSTER_ID
   else
