@@ -47,7 +47,7 @@ spec:
             {{- include "tarn.formedVariable" (list .root "REPLICAS") | nindent 12 }}
           resources:
             requests: {cpu: 100m, memory: 128Mi}
-            limits: {memory: 512Mi}
+            limits: {cpu: "1", memory: 512Mi}
           volumeMounts:
             - {name: hooks, mountPath: /etc/tarn/hooks, readOnly: true}
             {{- if $values.tls.secretName }}
