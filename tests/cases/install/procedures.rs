@@ -155,7 +155,7 @@ fn two_empty_volumes_do_not_form_a_new_cluster() {
 }
 
 #[test]
-#[ignore = "waits for two timeouts"]
+#[ignore = "starts a cluster only to stop it"]
 fn a_release_that_is_down_upgrades_but_does_not_shrink() {
     let Some(mut release) = namespace() else {
         return;
@@ -274,6 +274,12 @@ fn a_release_grows_and_shrinks_under_load() {
         producer.await_progress();
         if round == 1 {
             check_impossible_shrink(&mut release, &three);
+        } else {
+            // Partitions that missed the drain fail the upgrade, and return with their pods.
+            let log = release.finish_upgrade(&render(&three)).unwrap_err();
+            assert!(log.contains("103 104 are still needed"), "{log}");
+            release.upgrade(&render(&five)).unwrap();
+            await_mirrored(&release, 400);
         }
         produce();
         release.upgrade(&render(&three)).unwrap();

@@ -15,10 +15,10 @@ use tarn_tests::raw::RawClient;
 use tarn_tests::{cluster, raw};
 
 use super::helm::{NAMESPACE, are_installed};
-use super::network;
 use super::objects::{Objects, selects, text};
 use super::packages::image;
 use super::pod::Pod;
+use super::{network, stop, succeed};
 
 /// The annotation from which a Service gets its public name.
 const PUBLIC_NAME: &str = "example.com/name";
@@ -86,9 +86,14 @@ impl Release {
     /// `helm upgrade --wait`. Returns the logs of the Jobs, or that of the one that failed.
     pub(super) fn upgrade(&mut self, rendered: &Objects) -> Result<String, String> {
         let log = self.run_hooks(rendered, "pre-upgrade")?;
+        Ok(log + &self.finish_upgrade(rendered)?)
+    }
+
+    /// The part of an upgrade that follows its first hooks.
+    pub(super) fn finish_upgrade(&mut self, rendered: &Objects) -> Result<String, String> {
         self.apply(rendered);
         self.roll_out();
-        Ok(log + &self.run_hooks(rendered, "post-upgrade")?)
+        self.run_hooks(rendered, "post-upgrade")
     }
 
     pub(super) fn run_hooks(&mut self, rendered: &Objects, event: &str) -> Result<String, String> {
@@ -124,10 +129,15 @@ impl Release {
         let is_running =
             |index: &usize| self.pods.get(*index).is_some_and(|it| it.process.is_some());
         let (running, missing): (Vec<_>, Vec<_>) = (0..replicas).partition(is_running);
-        let extra = self.pods.iter_mut().skip(replicas);
-        extra
-            .filter(|pod| pod.process.is_some())
-            .for_each(Pod::delete);
+        // Pods that are scaled away are deleted together.
+        let mut extra = Vec::from_iter(self.pods.iter_mut().skip(replicas));
+        extra.retain(|pod| pod.process.is_some());
+        for pod in &extra {
+            succeed(pod.command(&pod.pre_stop()));
+        }
+        for pod in extra {
+            stop(pod.process.take().unwrap());
+        }
         self.publish_names();
         missing.iter().for_each(|index| self.schedule(*index));
         missing.iter().for_each(|index| self.await_ready(*index));

@@ -34,8 +34,9 @@ ids=$(leaving_brokers) || fail "The removed brokers are still registered. Upgrad
 read -ra leaving <<< "$ids"
 if [ "${#leaving[@]}" -gt 0 ]; then
   for id in "${leaving[@]}"; do await "broker $id has stopped" has_stopped "$id"; done
-  # A topic that was created after the first drain may have replicas there.
-  reassign drain "${leaving[@]}" ||
+  # A topic that was created after the first drain may have replicas there. It is small, and a
+  # move that takes long is waiting for a stopped broker.
+  reassign drain "${leaving[@]}" --timeout 1m ||
     fail "Brokers $ids are still needed. Their volumes are intact: grow back, then shrink again."
   for id in "${leaving[@]}"; do tarn cluster unregister "$id" --yes; done
 fi
