@@ -94,6 +94,10 @@ fn an_invalid_variable_fails_startup_and_changes_nothing() {
         assert!(output.stderr.contains(text), "{output:?}");
     };
     rejects(("KAFKA_NUM_PARTITIONS", "many"), "KAFKA_NUM_PARTITIONS: ");
+    rejects(
+        ("KAFKA_CFG_SASL_ENABLED_MECHANISMS", "PLAIN"),
+        "rename it to KAFKA_SASL_ENABLED_MECHANISMS",
+    );
     rejects(("CLUSTER_ID", "prod"), "`prod` is not a cluster id");
     assert!(!dir.join("tarn-data").exists());
 

@@ -25,6 +25,11 @@ const JVM_VARIABLES: &[&str] = &[
     "KAFKA_VERSION",
 ];
 
+/// The prefix of the Bitnami image. Its variables are unknown configs, which draw a warning.
+const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
+/// Without a variable that has one of these words, the node would be unsecured or on its own.
+const ESSENTIAL_WORDS: [&str; 5] = ["AUTHORIZER", "LISTENER", "QUORUM", "SASL", "SSL"];
+
 /// The directory of the files that [`STORES`] and [`PASSWORDS`] name.
 const SECRETS: &str = "/etc/kafka/secrets";
 /// Variables that name a store, with the config that gets its path.
@@ -86,6 +91,13 @@ impl Environment {
                 is_note: true,
             });
             return Ok(());
+        }
+        if let Some(rest) = name.strip_prefix(BITNAMI_PREFIX)
+            && ESSENTIAL_WORDS.iter().any(|word| rest.contains(word))
+        {
+            return Err(format!(
+                "variables of the Bitnami image are not supported; rename it to {PREFIX}{rest}"
+            ));
         }
         let find = |table: &[(&str, &str)]| Some(table.iter().find(|it| it.0 == name)?.1.into());
         let file = Path::new(SECRETS).join(value);
