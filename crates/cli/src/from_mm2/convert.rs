@@ -88,7 +88,7 @@ const REASONS: [(&[&str], &str); 11] = [
     ),
     (
         &["auto.offset.reset"],
-        "no counterpart: a mirror starts at the source's log start offset",
+        "not converted: a mirror starts at the log start, unless you set mirror.start.position",
     ),
     (
         &["checkpoints", "offset-syncs", "offset.lag"],
