@@ -151,9 +151,9 @@ fn refused(settings: &Settings, code: i16) -> String {
         ErrorCode::INVALID_VOTER_KEY => "a different node is listening at this address; check the \
             ids and addresses in controller.quorum.voters"
             .to_owned(),
-        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "the node is a single-node cluster that does \
-            not accept other nodes yet (run kafka-features.sh upgrade --feature kraft.version=1), \
-            or this node's principal is not in its super.users"
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "this node's principal is not in the other \
+            node's super.users, or that node is a single-node cluster that does not accept other \
+            nodes yet (run tarn features upgrade --feature kraft.version=1)"
             .to_owned(),
         code => format!(
             "the request was rejected: {} ({})",
