@@ -133,6 +133,8 @@ fn the_debian_package_runs_as_its_user_and_keeps_config_and_data() {
     let Some(machine) = Machine::new() else {
         return;
     };
+    // As on a disk that was mounted first.
+    machine.as_root("mkdir -p /var/lib/tarn/lost+found");
     assert!(install_deb(&machine).contains("systemctl enable --now tarn"));
     assert_eq!(machine.as_root("dpkg --verify tarn"), "");
     let owners = machine.as_root("stat -c '%U:%G %a' /etc/tarn /var/lib/tarn");
