@@ -41,6 +41,8 @@ node_principal() {
     sed -n 's/^subject= *\([^ ]\)/User:\1/p' || true
 }
 
+# The root file system is read-only. Only a listener with GSSAPI writes this cache.
+export KRB5RCACHEDIR=${KRB5RCACHEDIR:-/var/lib/tarn}
 export KAFKA_NODE_ID=${KAFKA_NODE_ID:-$((FIRST_NODE_ID + index))}
 if [ "$index" -ge "$VOTERS" ]; then
   export KAFKA_PROCESS_ROLES=broker
