@@ -241,6 +241,12 @@ fn a_secured_cluster_adds_a_node_retires_the_first_under_load_and_replaces_a_dis
         }
         await_acknowledgements(&load);
     }
+    for command in ["unregister", "remove-controller"] {
+        let again = operator
+            .shell
+            .json(&format!("tarn cluster {command} 1 --yes"));
+        assert_eq!(again["changed"], false, "{again}");
+    }
     let status = operator.shell.json("tarn cluster status");
     assert_eq!(column(&status["brokers"], "broker"), json!([2, 3, 4]));
     assert_eq!(

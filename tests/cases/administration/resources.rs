@@ -119,6 +119,15 @@ fn acls(shell: &Shell, port: u16, sasl: &str) {
     let grant = "--principal User:alice --operation read,describe-configs --topic eu- --prefixed";
     shell.ok(&format!("tarn acl create {grant} --dry-run"));
     assert_eq!(visible(), json!([]));
+    for (mistake, hint) in [
+        ("User:alice --topic a,b", "Repeat --topic"),
+        ("User:alice --topic 'a*'", "--prefixed"),
+        ("User:alice --topic a --host kafka-1", "IP address"),
+        ("user:alice --topic a", "User:NAME"),
+    ] {
+        let line = format!("tarn acl create --deny --operation read --principal {mistake}");
+        assert!(shell.fails(&line, "usage").contains(hint), "{line}");
+    }
 
     // A drain must not pass over a topic that it cannot see.
     shell.ok("tarn acl create --principal User:alice --operation describe --cluster");

@@ -251,8 +251,8 @@ impl ClusterAdmin {
         Err(AdminError::Precondition(problem))
     }
 
-    /// Unregisters a broker, if it is registered.
-    pub async fn unregister(&self, id: i32) -> Result<()> {
+    /// Unregisters a broker. Returns false if it was not registered.
+    pub async fn unregister(&self, id: i32) -> Result<bool> {
         self.check_retired(id).await?;
         let request = m::UnregisterBrokerRequest {
             broker_id: id,
@@ -261,18 +261,18 @@ impl ClusterAdmin {
         let send = async || {
             let response = self.call(&request).await?;
             if response.error_code == ErrorCode::BROKER_ID_NOT_REGISTERED.0 {
-                self.events.warn(format!("broker {id} is not registered"));
-                return Ok(());
+                return Ok(false);
             }
             let what = format!("unregister broker {id}");
-            check(response.error_code, &response.error_message, &what)
+            check(response.error_code, &response.error_message, &what).map(|()| true)
         };
-        self.retry(send).await?;
+        let was_registered = self.retry(send).await?;
         self.await_applied(async |broker| {
             let layout = registered_brokers(&broker).await?;
             Ok(!layout.brokers.contains_key(&id))
         })
-        .await
+        .await?;
+        Ok(was_registered)
     }
 }
 

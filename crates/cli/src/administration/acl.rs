@@ -1,6 +1,7 @@
 //! `tarn acl`.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use serde_json::{Value, json};
 use tarn_admin::AdminError;
@@ -131,6 +132,33 @@ impl Acls {
     }
 }
 
+fn check_principal(principal: &str) -> Result<(), CliError> {
+    match principal.split_once(':') {
+        Some((kind, _)) if kind == "User" || !kind.eq_ignore_ascii_case("User") => Ok(()),
+        _ => Err(usage(format!(
+            "The principal {principal:?} must have the form User:NAME"
+        ))),
+    }
+}
+
+/// Brokers accept an ACL that no request can match. As a DENY, it would protect nothing.
+fn check_can_match(acl: &Acl) -> Result<(), CliError> {
+    check_principal(&acl.principal)?;
+    let (name, host) = (acl.resource_name.as_str(), acl.host.as_str());
+    let is_legal = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
+    let is_all = name == "*" && acl.pattern_type == PatternType::Literal;
+    if acl.resource_type == AclResourceType::Topic && !is_all && !name.chars().all(is_legal) {
+        return Err(usage(format!(
+            "No topic can match {name:?}. Repeat --topic for several topics, or use --prefixed"
+        )));
+    }
+    let address = host.split_once('/').map_or(host, |(address, _)| address);
+    if host != "*" && address.parse::<IpAddr>().is_err() {
+        return Err(usage(format!("The host {host:?} must be an IP address")));
+    }
+    Ok(())
+}
+
 fn fields(acls: &[Acl]) -> Value {
     let acls = acls.iter().map(|acl| {
         json!({
@@ -154,6 +182,7 @@ pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), 
     match command {
         Command::Create { acls, dry_run } => {
             let mut acls = acls.resolve()?;
+            acls.iter().try_for_each(check_can_match)?;
             acls.retain(|acl| !existing.contains(acl));
             let work = admin.create_acls(&acls);
             let change = Change::new(["create", "Created"], &subject(&acls), fields(&acls));
@@ -163,6 +192,7 @@ pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), 
             principal,
             resources,
         } => {
+            principal.as_deref().map_or(Ok(()), check_principal)?;
             let (named, mut acls) = (resources.named(), Vec::from_iter(existing));
             acls.retain(|acl| principal.as_ref().is_none_or(|it| acl.principal == *it));
             acls.retain(|acl| {

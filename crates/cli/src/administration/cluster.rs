@@ -7,6 +7,7 @@ use tarn_admin::administration::{ClusterAdmin, Goal};
 use tarn_admin::{AdminError, ErrorKind};
 use tarn_client::HostPort;
 use tarn_mirror_model::words::count;
+use tarn_types::topics::is_internal;
 
 use super::session::{Change, Session};
 use super::table::table;
@@ -80,11 +81,7 @@ pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), 
         }
         Command::Rebalance(options) => reassign(&admin, session, &Goal::Rebalance, options).await,
         Command::Unregister { broker, confirm } => {
-            admin.check_retired(*broker).await?;
-            let (subject, fields) = (format!("broker {broker}.\n"), json!({"broker": broker}));
-            let change = Change::new(["unregister", "Unregistered"], &subject, fields);
-            let work = admin.unregister(*broker);
-            session.run(confirm, change, work).await
+            unregister(&admin, console, *broker, confirm).await
         }
         Command::AddController {
             node,
@@ -101,15 +98,44 @@ pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), 
         Command::RemoveController { node, confirm } => {
             let mut others = Vec::from_iter(admin.quorum().await?.voters.iter().map(|it| it.node));
             if !others.contains(node) {
-                eprintln!("Warning: node {node} is not a voter");
+                let fields = json!({"dryRun": confirm.dry_run, "node": node, "changed": false});
+                console.report(
+                    fields,
+                    &format!("Node {node} is not a voter. Nothing changed.\n"),
+                );
+                return Ok(());
             }
             others.retain(|id| id != node);
             let subject = format!("node {node} from the voters, leaving {others:?}.\n");
-            let change = Change::new(["remove", "Removed"], &subject, json!({"node": node}));
+            let change = Change::new(
+                ["remove", "Removed"],
+                &subject,
+                json!({"node": node, "changed": !confirm.dry_run}),
+            );
             let work = admin.remove_controller(*node);
             session.run(confirm, change, work).await
         }
     }
+}
+
+async fn unregister(
+    admin: &ClusterAdmin,
+    console: &Console,
+    broker: i32,
+    confirm: &Confirm,
+) -> Result<(), CliError> {
+    admin.check_retired(broker).await?;
+    console.record(json!({"dryRun": confirm.dry_run}));
+    let plan = format!("Will unregister broker {broker}.\n");
+    if console.ask("Continue?", confirm, &json!({"broker": broker}), &plan)? {
+        let changed = admin.unregister(broker).await?;
+        let text = match changed {
+            true => format!("Unregistered broker {broker}.\n"),
+            false => format!("Broker {broker} is not registered. Nothing changed.\n"),
+        };
+        console.report(json!({"broker": broker, "changed": changed}), &text);
+    }
+    Ok(())
 }
 
 async fn status(admin: &ClusterAdmin, console: &Console) -> Result<(), CliError> {
@@ -170,9 +196,17 @@ async fn reassign(
         eprintln!("Warning: {partitions} will span fewer racks");
     }
     let columns = ["topic", "partition", "from", "to"];
-    let rows = table(console.layout, columns, &plan.moves);
-    let (moves, megabytes) = (count(plan.moves.len(), "partition"), plan.bytes / 1_000_000);
-    let text = format!("Will reassign {moves} and copy {megabytes} MB:\n{rows}");
+    // A short table shows the first rows.
+    let mut rows = Vec::from_iter(&plan.moves);
+    rows.sort_by_key(|it| is_internal(&it.topic));
+    let rows = table(console.layout, columns, &rows);
+    let moves = count(plan.moves.len(), "partition");
+    let megabytes = plan.bytes.unsigned_abs().div_ceil(1_000_000);
+    let pace = match rate {
+        Some(rate) => format!("at {rate} bytes per second and broker"),
+        None => "without a throttle".to_owned(),
+    };
+    let text = format!("Will reassign {moves} and copy up to {megabytes} MB, {pace}:\n{rows}");
     if !console.ask("Continue?", &options.confirm, &plan, &text)? {
         return Ok(());
     }
