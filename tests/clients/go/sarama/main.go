@@ -20,6 +20,10 @@ func config() *sarama.Config {
 	c.Producer.Return.Successes = true
 	c.Producer.Partitioner = sarama.NewManualPartitioner
 	c.Consumer.Offsets.Initial = sarama.OffsetOldest
+	if transactions == nil {
+		// Otherwise 1.26 commits with OffsetCommit version 1, which Kafka 4.0 has removed.
+		c.Consumer.Offsets.Retention = 24 * time.Hour
+	}
 	c.Consumer.Group.Heartbeat.Interval = 500 * time.Millisecond
 	c.Consumer.MaxWaitTime = 200 * time.Millisecond
 	return c
