@@ -3,7 +3,8 @@
 #   bin/test.sh                  crate tests and the core black-box cases against a real Kafka
 #   bin/test.sh FILTER           black-box cases whose name contains FILTER; if there are none, crate tests
 #   bin/test.sh crates [FILTER]  crate tests only
-#   bin/test.sh remaining        the black-box cases that are not core cases
+#   bin/test.sh remaining        the black-box cases that are neither core cases nor slow ones
+#   bin/test.sh slow             the black-box cases for which CI has no time
 #   bin/test.sh lint             rustfmt, clippy, shellcheck, eslint, tsc and tidy
 #   bin/test.sh full             all of the above, then those of the next line
 #   bin/test.sh portable | memcheck | gates | storm [--long] | rolling-upgrade
@@ -13,6 +14,9 @@ set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 
 core='^(broker|crash|failover|fidelity|readd|cluster::(failover|mirror)|combined::(failover|requests))::'
+slow='^cluster::(network|reassign|unclean)::|^(garbage::absurd|history::a_real_kafka|scale::a_thousand)'
+slow+='|^kafka_failback::kills::|^recovery::(alerts::planned|isolation::dead)|^source::a_hundred'
+slow+='|^security::clients::java_(2_8|3_9)$|^transactions::bank::power'
 # The releases that a cluster can be upgraded from node by node.
 rolling_releases=(c2014736 4652932)
 
@@ -208,7 +212,8 @@ case $#:${1:-} in
     prepare; install_clients; build
     # In CI, lint follows and reports what this run has found in the CPU time that the cases leave.
     [ "${CI:-}" != true ] || nice -n 19 "${clippy[@]}" 2>/dev/null &
-    phase "remaining cases" selected_cases -v "$core" ;;
+    phase "remaining cases" selected_cases -v "$core|$slow" ;;
+  1:slow) prepare; build; phase "slow cases" selected_cases "$slow" ;;
   [12]:crates) prepare; crate_tests "${@:2}" ;;
   1:lint) lint ;;
   1:portable)
@@ -230,7 +235,7 @@ case $#:${1:-} in
     phase storm storm ;;
   1:rolling-upgrade) prepare; build; rolling_upgrades ;;
   1:full)
-    for part in "" lint remaining portable memcheck gates storm rolling-upgrade; do
+    for part in "" lint remaining slow portable memcheck gates storm rolling-upgrade; do
       phase "bin/test.sh $part" bin/test.sh "$part"
     done ;;
   [12]:soak) prepare; install_clients; build; soak "${2:-}" ;;
