@@ -127,7 +127,7 @@ async fn unregister(
     admin.check_retired(broker).await?;
     console.record(json!({"dryRun": confirm.dry_run}));
     let plan = format!("Will unregister broker {broker}.\n");
-    if console.ask("Continue?", confirm, &json!({"broker": broker}), &plan)? {
+    if console.ask("Continue?", confirm, json!({"broker": broker}), &plan)? {
         let changed = admin.unregister(broker).await?;
         let text = match changed {
             true => format!("Unregistered broker {broker}.\n"),
