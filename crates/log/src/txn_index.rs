@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockUpgradableReadGuard};
 use tarn_records::crc32c;
 
 use crate::disk::file::FileHandle;
@@ -179,19 +179,16 @@ impl TxnIndex {
     /// Writes what the file does not have yet. Only the writer of the log calls it, or who seals or
     /// syncs it.
     pub(crate) fn write_out(&self) -> Result<(), LogError> {
-        let (missing, in_file, len) = {
-            let entries = self.entries.read();
-            let list = entries.list.as_deref().map_or(&[][..], Vec::as_slice);
-            let missing = list.get(entries.in_file..).unwrap_or_default();
-            (encode_all(missing), entries.in_file, list.len())
-        };
+        // Held during the write, which must not create the file again after `remove`.
+        let entries = self.entries.upgradable_read();
+        let list = entries.list.as_deref().map_or(&[][..], Vec::as_slice);
+        let missing = encode_all(list.get(entries.in_file..).unwrap_or_default());
         if missing.is_empty() {
             return Ok(());
         }
-        self.file
-            .write_at(&missing, (in_file * ENTRY_BYTES) as u64)?;
-        // Two writers of the same entries write the same bytes.
-        self.entries.write().in_file = len;
+        let (position, len) = (entries.in_file * ENTRY_BYTES, list.len());
+        self.file.write_at(&missing, position as u64)?;
+        RwLockUpgradableReadGuard::upgrade(entries).in_file = len;
         Ok(())
     }
     /// Writes all entries of an active segment to the file, without a sync.
@@ -295,6 +292,11 @@ impl TxnIndex {
     /// Removes its files, that of the checksum last: without it, a missing index would be an empty
     /// one.
     pub(crate) fn remove(&self) -> Result<(), LogError> {
+        {
+            // A flush may still have the segment. Readers keep the entries.
+            let mut entries = self.entries.write();
+            entries.in_file = entries.list.as_ref().map_or(0, |it| it.len());
+        }
         self.file.remove()?;
         if self.has_any() {
             self.remove_crc()?;
@@ -395,6 +397,25 @@ fn decode(e: &[u8]) -> Option<AbortedTxn> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// An index without its segment would stop the next start.
+    #[test]
+    fn a_sync_does_not_create_a_removed_index_again() {
+        let root = tempfile::tempdir().unwrap();
+        let state = LogDirState::detached(root.path());
+        let index = TxnIndex::new(root.path().join("0.txnindex"), &state);
+        let txn = AbortedTxn {
+            producer_id: 1,
+            first_offset: 0,
+            last_offset: 1,
+            last_stable_offset: 2,
+        };
+        index.push(txn).unwrap();
+        index.remove().unwrap();
+        index.sync().unwrap();
+        assert!(!index.file.path().exists());
+        assert_eq!(*index.in_memory().unwrap(), [txn]);
+    }
 
     /// An entry is added to the list, not to a copy of it, and not written by itself.
     #[test]
