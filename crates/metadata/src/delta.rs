@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tarn_types::NodeId;
+use tarn_types::{NodeId, TopicIdPartition};
 use tarn_wire::{Str, Uuid};
 
 use crate::{ConfigResource, Image, ResourceType, TopicImage};
@@ -46,6 +46,8 @@ pub struct Delta {
     pub brokers: BTreeSet<NodeId>,
     /// Names of topics whose mirror membership changed, appeared or went.
     pub memberships: BTreeSet<Str>,
+    /// Partitions whose state in the bucket changed.
+    pub archives: BTreeSet<TopicIdPartition>,
     /// Whether a feature level changed.
     pub features: bool,
     /// Whether the producer id counter moved.
@@ -77,6 +79,9 @@ impl Delta {
             configs: image.config_resources().cloned().collect(),
             brokers: image.brokers().keys().copied().collect(),
             memberships: image.memberships().keys().cloned().collect(),
+            archives: (image.archives())
+                .map(|it| TopicIdPartition::new(it.topic_id, it.partition_id))
+                .collect(),
             features: !image.features().is_empty(),
             producer_ids: image.producer_ids().next > 0,
             acls: !image.acls().is_empty(),
@@ -145,6 +150,7 @@ impl Delta {
         self.configs.extend(later.configs);
         self.brokers.extend(later.brokers);
         self.memberships.extend(later.memberships);
+        self.archives.extend(later.archives);
         self.features |= later.features;
         self.producer_ids |= later.producer_ids;
         self.acls |= later.acls;

@@ -32,6 +32,8 @@ pub const SHARE_VERSION: &str = "share.version";
 pub const GROUP_FORMAT: i16 = 3;
 /// The format that offset gaps, adopted transactions and rewound connector offsets need.
 pub const APPLICATION_FORMAT: i16 = 4;
+/// The format that the archive and tiered storage need.
+pub const ARCHIVE_FORMAT: i16 = 4;
 /// The feature levels of a new cluster, in the order in which they are set.
 pub const NEW_CLUSTER_FEATURES: [(&str, i16); 5] = [
     (FORMAT_VERSION, FORMAT_LATEST),

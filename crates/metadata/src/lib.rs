@@ -31,9 +31,9 @@ pub use config::InvalidConfig;
 pub use delta::{Change, Delta, TopicChange};
 pub use error::MetadataError;
 pub use features::{
-    APPLICATION_FORMAT, FORMAT_CHECKED, FORMAT_FIRST, FORMAT_LATEST, FORMAT_VERSION, GROUP_FORMAT,
-    GROUP_VERSION, NEW_CLUSTER_FEATURES, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_FORMAT,
-    TRANSACTION_LATEST, TRANSACTION_VERSION, feature_records,
+    APPLICATION_FORMAT, ARCHIVE_FORMAT, FORMAT_CHECKED, FORMAT_FIRST, FORMAT_LATEST,
+    FORMAT_VERSION, GROUP_FORMAT, GROUP_VERSION, NEW_CLUSTER_FEATURES, SHARE_VERSION,
+    STREAMS_VERSION, TRANSACTION_FORMAT, TRANSACTION_LATEST, TRANSACTION_VERSION, feature_records,
 };
 pub use group_type::GroupType;
 pub use image::{
@@ -45,6 +45,7 @@ pub use image::{
     ConsistentPoint, Failover, MIRROR_PARTITION_FORMAT, MirrorPartitionImage, StaleReplicas,
 };
 pub use image::{LogEnd, ReplicaCondition, ReplicaReport, ReportedLogEnd};
+pub use image::{NO_PARTITION, tier_offsets};
 pub use names::{TopicNameProblem, check_topic_name, collision_key, names_collide};
 pub use record::Record;
 pub use replay::Replay;

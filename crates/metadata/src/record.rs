@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use tarn_wire::messages::{
-    AbortTransactionRecord, AccessControlEntryRecord, BeginTransactionRecord,
+    AbortTransactionRecord, AccessControlEntryRecord, ArchiveRecord, BeginTransactionRecord,
     BrokerRegistrationChangeRecord, ClearElrRecord, ClientQuotaRecord, ConfigRecord,
     EndTransactionRecord, FeatureLevelRecord, FenceBrokerRecord, MirrorMembershipRecord,
     MirrorPartitionRecord, NoOpRecord, PartitionChangeRecord, PartitionEpochRecord,
@@ -138,6 +138,8 @@ records! {
     PartitionEpoch(PartitionEpochRecord),
     /// Ours, 20003, since format 3: a partition's latest failover and its stale replicas.
     MirrorPartition(MirrorPartitionRecord),
+    /// Ours, 20004, since format 4: what the bucket has of a partition.
+    Archive(ArchiveRecord),
 }
 
 impl Record {

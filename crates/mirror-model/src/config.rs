@@ -256,7 +256,7 @@ impl MirrorConfig {
 
     /// A list as written. One that does not compile fails where it is used: its default would
     /// select other names.
-    fn list(&self, key: &str) -> Vec<String> {
+    pub(crate) fn list(&self, key: &str) -> Vec<String> {
         let written = self.get(key).or(self.defaults.get(key).map(String::as_str));
         split_list(
             written

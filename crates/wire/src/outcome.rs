@@ -50,4 +50,5 @@ outcomes! {
     CheckMirrorResponse
     AdoptTransactionsResponse
     FailbackMirrorTopicsResponse
+    MirrorArchiveResponse
 }

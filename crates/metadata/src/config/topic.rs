@@ -25,8 +25,8 @@ const MAX_TEXT: &str = "9223372036854775807";
 const FLUSHING: &str = "log.ack.durability decides when logs are synced.";
 const LZ4_LEVELS: &str = "Tarn compresses lz4 at one level.";
 const SEGMENT_FILES: &str = "Segment preallocation, roll jitter and delete delay are not tunable.";
-/// Why the configs of tiered storage are ignored.
-pub const TIERED_STORAGE: &str = "Tarn has no tiered storage.";
+/// Why the configs of Kafka's implementation of tiered storage are ignored.
+pub const TIERED_STORAGE: &str = "Tiered storage is built in, and the archive.* configs tune it.";
 
 const fn key(
     name: &'static str,
@@ -84,9 +84,11 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     key("leader.replication.throttled.replicas", List, "", ThrottledReplicas, &[],
         "Replicas to which leader.replication.throttled.rate applies."),
     key("local.retention.bytes", Long, "-2", AtLeast(-2), &[same("log.local.retention.bytes")],
-        TIERED_STORAGE).ignored(),
+        "Size above which a tiered partition deletes uploaded segments from disk; -1 disables the \
+         limit, and -2 means retention.bytes."),
     key("local.retention.ms", Long, "-2", AtLeast(-2), &[same("log.local.retention.ms")],
-        TIERED_STORAGE).ignored(),
+        "Age after which a tiered partition deletes uploaded segments from disk; -1 disables the \
+         limit, and -2 means retention.ms."),
     key("max.compaction.lag.ms", Long, text::MAX_COMPACTION_LAG_MS, AtLeast(1),
         &[same("log.cleaner.max.compaction.lag.ms")],
         "Age at which an uncompacted record makes the log due for compaction, whatever its dirty \
@@ -122,9 +124,13 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     key("mirror.topic.throttled.rate", Long, MAX_TEXT, AtLeast(1), &[],
         "Maximum bytes per second that each broker fetches from the source for this topic."),
     key("preallocate", Boolean, "false", Any, &[same("log.preallocate")], SEGMENT_FILES).ignored(),
-    key("remote.log.copy.disable", Boolean, "false", Any, &[], TIERED_STORAGE).ignored(),
-    key("remote.log.delete.on.disable", Boolean, "false", Any, &[], TIERED_STORAGE).ignored(),
-    key("remote.storage.enable", Boolean, "false", Any, &[], TIERED_STORAGE).ignored(),
+    key("remote.log.copy.disable", Boolean, "false", Any, &[],
+        "Whether new records of a tiered topic stay on disk. Remote records remain readable."),
+    key("remote.log.delete.on.disable", Boolean, "false", Any, &[],
+        "Only retention and DeleteRecords delete remote records.").ignored(),
+    key("remote.storage.enable", Boolean, "false", Any, &[],
+        "Whether old segments move to the bucket of archive.url, unless the topic is compacted. \
+         If not set on a mirror topic, mirror.remote.storage.enable applies."),
     key("retention.bytes", Long, text::RETENTION_BYTES, Any, &[same("log.retention.bytes")],
         "Partition size above which the oldest segments are deleted; -1 disables the limit."),
     key("retention.ms", Long, text::RETENTION_MS, AtLeast(-1), &[same("log.retention.ms"),

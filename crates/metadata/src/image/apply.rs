@@ -73,6 +73,10 @@ impl Image {
             Record::Config(record) => self.set_config(record, delta),
             Record::MirrorMembership(record) => self.set_membership(record, delta),
             Record::MirrorPartition(record) => self.set_mirror_partition(record, delta),
+            Record::Archive(record) => {
+                self.set_archive(record, delta);
+                Ok(())
+            }
             Record::FeatureLevel(record) => self.set_feature(record, delta),
             Record::ProducerIds(record) => self.set_producer_ids(record, delta),
             Record::RegisterBroker(record) => self.register_broker(record, delta),
@@ -339,6 +343,7 @@ impl Image {
         change.partitions = (0..topic.partition_count()).collect();
         change.before = Some(topic);
         delta.merge(gone);
+        self.end_tiers(record.topic_id, delta);
         let resource = ConfigResource::topic(name.clone());
         if self.configs.contains_key(&resource) {
             Arc::make_mut(&mut self.configs).remove(&resource);

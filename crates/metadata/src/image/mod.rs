@@ -5,6 +5,7 @@
 
 mod acls;
 mod apply;
+mod archive;
 mod cluster;
 mod membership;
 mod mirror_partition;
@@ -16,13 +17,14 @@ mod topic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tarn_types::NodeId;
-use tarn_wire::messages::RegisterControllerRecord;
+use tarn_types::{NodeId, TopicIdPartition};
+use tarn_wire::messages::{ArchiveRecord, RegisterControllerRecord};
 use tarn_wire::{Str, Uuid};
 
 use crate::quota::QuotaOrigin;
 
 pub use acls::{Acls, PatternAcls};
+pub use archive::{NO_PARTITION, tier_offsets};
 pub use cluster::{BrokerEndpoint, BrokerFeature, BrokerImage, ProducerIds};
 pub use membership::{DesiredState, Membership};
 pub use mirror_partition::{
@@ -117,6 +119,7 @@ pub struct Image {
     /// The keys of `quotas` that are not copies.
     local_quotas: Arc<BTreeSet<QuotaKey>>,
     scram_users: Arc<ScramUsers>,
+    archives: Arc<BTreeMap<TopicIdPartition, Arc<ArchiveRecord>>>,
 }
 
 /// Without the values of configurations and the SCRAM users: they hold secrets.
@@ -132,6 +135,7 @@ impl std::fmt::Debug for Image {
             .field("features", &self.features)
             .field("memberships", &self.memberships)
             .field("producer_ids", &self.producer_ids)
+            .field("archives", &self.archives)
             .field("acls", &self.acls)
             .field("quotas", &self.quotas)
             .field("local_quotas", &self.local_quotas)

@@ -15,7 +15,7 @@ const INAPPLICABLE: [(&[&str], &str); 3] = [
             "retention.local.",
             "initial.retention.local.",
         ],
-        "Tarn has no tiered storage",
+        "each cluster has its own tiered storage",
     ),
     (
         &[

@@ -287,6 +287,16 @@ pub static KEYS: &[ConfigDef] = &[
     key("mirror.local.retention", Boolean, Some("false"), Any,
         "Whether retention.ms and retention.bytes apply to the mirror's topics. If false, their \
          log start offset only follows the source's."),
+    key("mirror.archive.retention.ms", Long, Some("0"), AtLeast(0),
+        "How far back tarn mirror restore can go. Records that deletion, retention, compaction or \
+         truncation removes are kept for this time; 0 disables the archive."),
+    key("mirror.archive.point.interval.ms", Long, Some("60000"), Between(100, 60_000),
+        "Interval between restore points."),
+    key("mirror.archive.expected.deletions", List, Some(".*-repartition"), REGEXES,
+        "Topics whose applications delete records before retention would. Such a deletion in any \
+         other topic raises a notice while the archive is enabled."),
+    key("mirror.remote.storage.enable", Boolean, Some("false"), Any,
+        "Default of remote.storage.enable for the mirror's topics, also after a failover."),
     key("mirror.throttled.rate", Long, Some("9223372036854775807"), AtLeast(1),
         "Maximum bytes per second that each broker fetches for this mirror."),
     key("mirror.start.position", Text, Some("earliest"), Rule(start::check, start::RULE),

@@ -408,6 +408,30 @@ causes! {
         summary: "Partitions that were truncated because they diverged from the source:",
         remedy: "tarn mirror truncated list shows the saved records.",
     }
+    Deletion {
+        name: "deletion",
+        kind: "deletion",
+        attention: Attention::Problem,
+        check: Some((Item::Partitions, CheckStatus::Warn)),
+        visibility: Visibility::Topic,
+        failover: None,
+        promote: Promote::Proceeds,
+        summary: "Topics that lost records in the last hour which their retention would have kept:",
+        remedy: "If it was a mistake, use tarn mirror restore. If it is routine, add the topic to \
+                 mirror.archive.expected.deletions.",
+    }
+    Archive {
+        name: "archive",
+        kind: "archive",
+        attention: Attention::Problem,
+        check: None,
+        visibility: Visibility::Cluster,
+        failover: None,
+        promote: Promote::Proceeds,
+        summary: "The archive is incomplete, or the bucket cannot be used",
+        remedy: "Correct what the text names. tarn mirror restore --list shows the points that \
+                 remain.",
+    }
     VerifyRound {
         name: "verify-round",
         kind: "verify",

@@ -20,6 +20,8 @@ fields
     StableOffset int64 0+ tag=0 default=-1
 # The log start offset at the source; -1 unless it is known to be below LogStartOffset.
     SourceLogStartOffset int64 0+ tag=1 default=-1
+# Only records below it can have made the cleaner drop older ones.
+    CompactionBound int64 0+ tag=2
   Scans []ScannedLog 0+ tag=0
     TopicId uuid 0+
     Partition int32 0+

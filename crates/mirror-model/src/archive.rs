@@ -1,0 +1,101 @@
+//! The configs of a mirror's archive, and the actions of MirrorArchive.
+
+use std::time::Duration;
+
+use tarn_metadata::{ARCHIVE_FORMAT, Image};
+
+use crate::config::MirrorConfig;
+
+/// The actions of MirrorArchive, with their numbers on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(i8)]
+pub enum ArchiveAction {
+    /// List the restore points, and the space that the archive takes.
+    Describe = 0,
+    /// Choose a point and the brokers that build each log. Changes nothing.
+    Plan = 1,
+    /// On each builder: start to build the logs, and report their progress. The tool repeats it on
+    /// all builders until all are done; a broker gives up a restore that nobody asks for.
+    Build = 2,
+    /// Create the topics.
+    Create = 3,
+    /// On each broker: stop building, and remove the logs whose topics were not created.
+    Discard = 4,
+    /// Erase what was removed from topics. The tool repeats it until nothing is pending.
+    Purge = 5,
+    /// Between brokers: store a point.
+    StorePoint = 6,
+    /// Between brokers: return a stored point.
+    ReadPoint = 7,
+    /// Between brokers: describe this broker's part of the archive.
+    DescribeBroker = 8,
+    /// Between brokers: say what this broker has of each partition.
+    Probe = 9,
+    /// Between brokers: erase what is purged.
+    PurgeBroker = 10,
+}
+
+impl ArchiveAction {
+    /// `None` for an action of a later release.
+    pub fn from_wire(number: i8) -> Option<ArchiveAction> {
+        use ArchiveAction::*;
+        let all = [
+            Describe,
+            Plan,
+            Build,
+            Create,
+            Discard,
+            Purge,
+            StorePoint,
+            ReadPoint,
+            DescribeBroker,
+            Probe,
+            PurgeBroker,
+        ];
+        all.into_iter().find(|it| *it as i8 == number)
+    }
+}
+
+/// The name of the mirror resource on which a purge needs DELETE. No mirror can have it.
+pub fn purge_resource(mirror: &str) -> String {
+    format!("archive:{mirror}")
+}
+
+/// The configs of an archive that is enabled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ArchiveConfig {
+    /// `mirror.archive.retention.ms`.
+    pub retention_ms: i64,
+    /// `mirror.archive.point.interval.ms`.
+    pub point_interval: Duration,
+}
+
+impl ArchiveConfig {
+    /// How long removed records are kept. The point for the oldest time precedes that time.
+    pub fn window_ms(&self) -> i64 {
+        let margin = 2 * self.point_interval.as_millis() as i64;
+        self.retention_ms.saturating_add(margin)
+    }
+}
+
+impl MirrorConfig {
+    /// `None` while the archive is disabled, or the upgrade is not finalized.
+    pub fn archive(&self, image: &Image) -> Option<ArchiveConfig> {
+        let retention_ms = self.archive_retention_ms();
+        let interval_ms = self.number("mirror.archive.point.interval.ms");
+        (retention_ms > 0 && image.allows_format(ARCHIVE_FORMAT)).then(|| ArchiveConfig {
+            retention_ms,
+            point_interval: Duration::from_millis(interval_ms.unsigned_abs()),
+        })
+    }
+
+    /// `mirror.archive.retention.ms`.
+    pub fn archive_retention_ms(&self) -> i64 {
+        self.number("mirror.archive.retention.ms")
+    }
+
+    /// `mirror.archive.expected.deletions`, as written.
+    pub fn expected_deletions(&self) -> Vec<String> {
+        self.list("mirror.archive.expected.deletions")
+    }
+}

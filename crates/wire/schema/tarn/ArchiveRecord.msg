@@ -1,0 +1,43 @@
+message ArchiveRecord metadata 20004
+versions 0
+flexible 0+
+fields
+# With partition -1, only PurgedMs is set. With the zero id too, ManifestId identifies the archive.
+  TopicId uuid 0+
+  PartitionId int32 0+
+# The bucket no longer has anything of the partition.
+  IsRemoved bool 0+
+# The topic was deleted. If it is created again with its id, its log is uploaded anew.
+  IsStale bool 0+
+# Raised by every change that invalidates an upload in progress.
+  Version int64 0+
+  MirrorName string 0+
+# The committed manifest. The id is zero if there is none.
+  ManifestSequence int64 0+
+  ManifestId uuid 0+
+# The manifest belongs to this topic, of which TopicId is a drill.
+  OriginTopicId uuid 0+
+# The log start offset, and the end of the uploaded batches.
+  StartOffset int64 0+
+  EndOffset int64 0+
+# The log start offset that the manifest knows.
+  ManifestStartOffset int64 0+
+# The size of all objects.
+  Bytes int64 0+
+# Epoch ms: the bucket has every state of the log up to this time.
+  CapturedMs int64 0+
+# How long removed batches are kept, and when the next of them expire; 0 if none do.
+  WindowMs int64 0+
+  ExpiryMs int64 0+
+# Since when restore points no longer have the partition; 0 while they do.
+  ClosedMs int64 0+
+# What was removed before this time is erased, or is to be.
+  PurgedMs int64 0+
+# Readers may get the offsets from StartOffset to this one from the bucket.
+  TierEndOffset int64 0+
+  TierBytes int64 0+
+# The largest timestamp in the first of those objects.
+  TierTimestampMs int64 0+
+  TierEpochs []TierEpoch 0+
+    LeaderEpoch int32 0+
+    StartOffset int64 0+

@@ -1,0 +1,35 @@
+message MirrorArchiveRequest request 10025
+versions 0
+flexible 0+
+listeners broker
+fields
+  MirrorName string 0+
+# From tools: 0 describe, 1 plan, 2 build, 3 create, 4 discard, 5 purge. Between brokers: 6 store
+# a point, 7 read a point, 8 describe this broker, 9 probe, 10 purge this broker.
+  Action int8 0+
+# The archive of another cluster in the same bucket; empty for this cluster's.
+  ArchiveId string 0+
+# Epoch ms. Of describe and plan: the latest acceptable point. Otherwise the time of the point
+# or the purge.
+  TimeMs int64 0+
+# Chosen by the caller; the ids of the new topics follow from it.
+  RestoreId uuid 0+
+# Epoch ms: the timestamp of the markers, the same on all replicas.
+  RestoreTimeMs int64 0+
+  Prefix string 0+
+# Of plan, discard and purge: names without the prefix.
+  Topics []string 0+
+# They replace those of the point.
+  Configs []RestoreConfig 0+
+    Name string 0+
+    Value string 0+
+  Partitions []RestorePartition 0+
+# Without the prefix.
+    TopicName string 0+
+    PartitionIndex int32 0+
+# Of create: all replicas, and the log directories of those that have built the log.
+    Replicas []RestoreReplica 0+
+      BrokerId int32 0+
+      IsBuilt bool 0+
+      DirectoryId uuid 0+
+  Point bytes 0+

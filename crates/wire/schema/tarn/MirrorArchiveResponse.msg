@@ -1,0 +1,68 @@
+message MirrorArchiveResponse response 10025
+versions 0
+flexible 0+
+fields
+  ErrorCode int16 0+
+  ErrorMessage string 0+ null=0+ default=null
+# Of describe and plan: the archive that was read, if it is another cluster's.
+  ArchiveId string 0+
+# Epoch ms, ascending. Of plan: the chosen point. Of purge: its time.
+  PointTimes []int64 0+
+# Of describe: mirror.archive.retention.ms, or 0.
+  RetentionMs int64 0+
+# Of describe: empty without a bucket.
+  BucketUrl string 0+
+  BucketBytes int64 0+
+# The newest point that can be restored from the bucket alone; -1 if there is none.
+  BucketPointMs int64 0+ default=-1
+  Brokers []ArchiveBroker 0+
+    BrokerId int32 0+
+# The disk space of what it keeps for the mirror.
+    Bytes int64 0+
+# To stay within its bounds, it has discarded what the points before this time need.
+    DiscardedMs int64 0+
+# Of describe. A name that was created again has one entry for each id.
+  Topics []ArchiveTopic 0+
+    TopicName string 0+
+    TopicId uuid 0+
+    Partitions int32 0+
+# The first point that has it, and the first later one that does not; -1 if unknown or none.
+    FirstMs int64 0+ default=-1
+    GoneMs int64 0+ default=-1
+    PurgedMs int64 0+
+  Partitions []RestoredPartition 0+
+    TopicName string 0+
+    PartitionIndex int32 0+
+    StartOffset int64 0+
+# Of a built log: with its markers.
+    EndOffset int64 0+
+# Of plan: all replicas, and those of them that build the log.
+    Replicas []int32 0+
+    Builders []int32 0+
+# The size of the log, and how much of it is downloaded.
+    Bytes int64 0+
+    RemoteBytes int64 0+
+# Of plan: about the timestamp of its oldest record.
+    OldestTimestampMs int64 0+ default=-1
+# Of probe and build: why this broker cannot build the log.
+    Obstacle string 0+ null=0+ default=null
+# Of build.
+    DoneBytes int64 0+
+    IsBuilt bool 0+
+    DirectoryId uuid 0+
+    LinkedBytes int64 0+
+    AbortedTransactions int32 0+
+# Of plan.
+  Groups []RestoredGroup 0+
+    GroupId string 0+
+    IsShare bool 0+
+    Offsets []RestoredOffset 0+
+      TopicName string 0+
+      PartitionIndex int32 0+
+      Offset int64 0+
+      LeaderEpoch int32 0+ default=-1
+      Metadata string 0+
+  Warnings []string 0+
+# Of purge: what is not erased yet.
+  Pending []string 0+
+  Point bytes 0+
