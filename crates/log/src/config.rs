@@ -71,6 +71,19 @@ pub struct LogConfig {
     /// `producer.ids.per.partition.max`: more producers than these are forgotten, the one idle
     /// longest first.
     pub producer_ids_max: usize,
+    /// The mirror whose archive keeps what the log removes.
+    pub archive: Option<Arc<str>>,
+    /// `None` unless the log is tiered.
+    pub local_retention: Option<LocalRetention>,
+}
+
+/// How much of a tiered log stays on disk. A negative value means no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LocalRetention {
+    /// `local.retention.ms`.
+    pub ms: i64,
+    /// `local.retention.bytes`.
+    pub bytes: i64,
 }
 
 impl Default for LogConfig {
@@ -97,6 +110,8 @@ impl Default for LogConfig {
             timestamp_after_max_ms: defaults::MESSAGE_TIMESTAMP_AFTER_MAX_MS,
             producer_id_expiration_ms: defaults::PRODUCER_ID_EXPIRATION_MS,
             producer_ids_max: defaults::PRODUCER_IDS_PER_PARTITION_MAX,
+            archive: None,
+            local_retention: None,
         }
     }
 }

@@ -138,6 +138,8 @@ impl LogDir {
                     .map_err(failed("cannot remove leftover files from"))?;
             }
         }
+        let archive = dir.state.removals().load();
+        archive.map_err(failed("cannot read the archive in"))?;
         dir.replay_journal()?;
         Ok(Arc::new(dir))
     }
@@ -400,7 +402,7 @@ impl LogDir {
             (log.segment_count() > 0).then(|| log.high_watermark())
         })?;
         self.write_lines(checkpoint::LOG_STARTS, &self.log_starts, |log| {
-            let start = log.log_start_offset();
+            let start = log.local_start_offset();
             log.first_segment_base()
                 .filter(|base| start > *base)
                 .map(|_| start)

@@ -255,6 +255,17 @@ pub enum LogError {
         /// The index.
         path: PathBuf,
     },
+    /// The batches are being downloaded from the bucket. Retry.
+    #[error("the records are still being downloaded from the bucket; retry")]
+    RemotePending,
+    /// The batches are only in the bucket, and cannot be read from it.
+    #[error("cannot read remote records: {reason}")]
+    Remote {
+        /// The error, with the name of the object.
+        reason: Arc<str>,
+        /// The object differs from what was uploaded, so a retry will not help.
+        is_corrupt: bool,
+    },
     /// Another process holds the directory.
     #[error("log directory {} is in use by another process", dir.display())]
     Locked {

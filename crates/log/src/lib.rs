@@ -6,10 +6,10 @@
 //! epochs, producers, transactions, limits), [`LogDir`] (lock file, checkpoints, clean-shutdown
 //! marker). [`Syncer`] is the group commit beside them, through a write-ahead journal.
 //!
-//! What it may touch: files under the log directory, nothing else. No network, no async runtime, no
-//! clock (time comes in as `now_ms`, epoch milliseconds); only [`Syncer`], the watchdog of the
-//! disks (`stall`) and the thread that closes files (`open_files`) are threads and have a monotonic
-//! clock, by which syncs are timed too. Every call may block on disk.
+//! What it may touch: files under the log directory, nothing else. No network, no async runtime,
+//! no clock except to date what is archived (time comes in as `now_ms`, epoch milliseconds); only
+//! [`Syncer`], the watchdog of the disks (`stall`) and the thread that closes files (`open_files`)
+//! are threads. Every call may block on disk.
 //!
 //! Invariants (docs/invariants.md):
 //! * L-1 the log end offset only moves forward, except by truncation; it moves by whole, checked
@@ -48,6 +48,8 @@ mod partition_metadata;
 pub mod private;
 mod producers;
 mod rate;
+mod remote;
+mod removals;
 mod reserve;
 mod rewrite;
 mod roll;
@@ -62,7 +64,7 @@ mod types;
 mod write_buffer;
 
 pub use cleaner::TombstoneHold;
-pub use config::{LogConfig, OpenOptions, TimestampType};
+pub use config::{LocalRetention, LogConfig, OpenOptions, TimestampType};
 pub use descriptors::{DescriptorShares, is_shortage, raise_descriptor_limit};
 pub use dir::{LogDir, PartitionDir, take_lock};
 pub use disk::open_files::{open_files, set_open_files_max};
@@ -73,15 +75,19 @@ pub use invariant::{InvariantCheck, invariants_broken};
 pub use listing::{ListedLog, list_logs};
 pub use meta_properties::MetaProperties;
 pub use mirror::{MirrorAppend, MirrorAppendInfo, MirrorBounds};
+pub use partition_log::restore::RestoredLog;
 pub use partition_log::snapshot::{SnapshotInfo, SnapshotOptions};
+pub use partition_log::view::LogView;
 pub use partition_log::{
     CheckedBatch, CleanOptions, CleanerPause, Damage, Generation, Marker, PRODUCED_BYTES_MAX,
     PartitionLog, Replacement, ScannedTransaction, ScrubStep, SegmentCheckpoints, TransactionScan,
     flush_all, keep_log_starts,
 };
 pub use partition_metadata::Integrity;
+pub use remote::{RemoteLog, RemoteReader};
+pub use removals::{ArchiveFailure, LogKey, Removal, RemovalKind, Removals};
 pub use sync::{AllSynced, SyncDone, SyncFailures, SyncPolicy, Syncer};
 pub use types::{
     AbortedTxn, ActiveProducer, AppendInfo, AppendOrigin, CleanOutcome, EpochEndOffset, EpochEntry,
-    OpenTransaction, RetentionOutcome, RetentionRule, Slice, TimestampAndOffset,
+    OpenTransaction, RemoteSlice, RetentionOutcome, RetentionRule, Slice, TimestampAndOffset,
 };

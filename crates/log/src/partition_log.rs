@@ -20,13 +20,17 @@ mod read;
 mod recent;
 mod recover;
 mod replace;
+pub(crate) mod restore;
 mod resume;
+mod retain;
 mod salvage;
 mod scrub;
 mod side_files;
 pub(crate) mod snapshot;
 mod table;
+mod tiered;
 mod transactions;
+pub(crate) mod view;
 
 pub use clean::{CleanOptions, CleanerPause};
 pub(crate) use integrity::CopyPoint;
@@ -51,7 +55,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI32, AtomicI64, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tarn_types::LeaderEpoch;
 
@@ -66,6 +70,7 @@ use crate::epochs::EpochCache;
 use crate::error::LogError;
 use crate::names;
 use crate::producers::Producers;
+use crate::remote::RemoteLog;
 use crate::roll::RollBudget;
 use crate::segment::Segment;
 use crate::types::{ActiveProducer, EpochEndOffset, EpochEntry, OpenTransaction};
@@ -88,6 +93,9 @@ pub struct PartitionLog {
     segments: ArcSwap<Vec<Arc<Segment>>>,
     end: SharedEnd,
     log_start: AtomicI64,
+    remote: ArcSwapOption<RemoteLog>,
+    /// Remote records below it are deleted, even if the metadata does not say so yet.
+    deleted_below: AtomicI64,
     high_watermark: AtomicI64,
     flush_state: FlushState,
     cleaner: CleanerState,
@@ -166,8 +174,8 @@ impl PartitionLog {
     pub fn log_end_offset(&self) -> i64 {
         self.end.offset()
     }
-    /// First offset that can be read.
-    pub fn log_start_offset(&self) -> i64 {
+    /// First offset that can be read from disk.
+    pub fn local_start_offset(&self) -> i64 {
         self.log_start.load(Ordering::Acquire)
     }
     /// The high watermark.
@@ -176,7 +184,7 @@ impl PartitionLog {
     }
     /// Sets the high watermark, clamped into the log; gives the value set and whether it moved.
     pub fn set_high_watermark(&self, offset: i64) -> (i64, bool) {
-        let start = self.log_start_offset();
+        let start = self.local_start_offset();
         let value = offset.clamp(start, self.log_end_offset().max(start));
         let before = self.high_watermark.swap(value, Ordering::AcqRel);
         // A truncation may have moved the end meanwhile; it lowers the watermark only once.
@@ -195,7 +203,7 @@ impl PartitionLog {
         let unstable = self
             .first_unstable
             .load(Ordering::Acquire)
-            .max(self.log_start_offset());
+            .max(self.local_start_offset());
         self.high_watermark().min(unstable)
     }
     fn note_first_unstable(&self, producers: &Producers) {
@@ -208,21 +216,23 @@ impl PartitionLog {
     pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
         LeaderEpoch(self.latest_epoch.load(Ordering::Acquire)).known()
     }
-    /// Whole epoch cache, ascending.
+    /// The leader epochs of the local part, ascending.
     pub fn epochs(&self) -> Vec<EpochEntry> {
         self.epochs.read().entries().to_vec()
     }
     /// Epoch under which `offset` was written.
     pub fn epoch_for_offset(&self, offset: i64) -> Option<LeaderEpoch> {
-        self.epochs.read().epoch_for_offset(offset)
+        let local = self.epochs.read().epoch_for_offset(offset);
+        local.or_else(|| self.merged_epochs()?.epoch_for_offset(offset))
     }
     /// OffsetForLeaderEpoch: the largest known epoch ≤ `epoch` and where it ends (for an epoch
     /// below the first known one: that epoch, ending where the first known one starts); `None` =
     /// unknown (above the latest, or the cache is empty).
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEndOffset> {
-        self.epochs
-            .read()
-            .end_offset_for(epoch, self.log_end_offset())
+        match self.merged_epochs() {
+            Some(merged) => merged.end_offset_for(epoch, self.log_end_offset()),
+            None => (self.epochs.read()).end_offset_for(epoch, self.log_end_offset()),
+        }
     }
     /// Changes the epoch cache and writes its checkpoint when anything changed. A full disk leaves
     /// the file for the next flush: the cache can be rebuilt from the batches.

@@ -78,6 +78,17 @@ pub struct Slice {
     pub first_batch_size: u64,
     /// Lets [`crate::PartitionLog::aborted_in`] detect that the log was replaced after the read.
     pub replaced: u32,
+    /// `None` unless the file is a cached object of the bucket.
+    pub remote: Option<Box<RemoteSlice>>,
+}
+
+/// What the local indexes cannot say about a [`Slice`] from the bucket.
+#[derive(Debug, Clone)]
+pub struct RemoteSlice {
+    /// Its batches end before this offset.
+    pub end_offset: i64,
+    /// The aborted transactions that overlap them.
+    pub aborted: Vec<AbortedTxn>,
 }
 
 impl Slice {

@@ -21,6 +21,7 @@ use crate::disk::stall::{self, Health, Responsiveness};
 use crate::error::{LogError, is_out_of_space};
 use crate::journal::Journal;
 use crate::rate::Rate;
+use crate::removals::Removals;
 use crate::write_buffer::WriteBuffers;
 
 /// A log, as its directory refers to it.
@@ -96,6 +97,7 @@ pub struct LogDirState {
     /// The directory, opened before anything was written: a sync of its file system tells what
     /// failed since. `None` where the kernel or the file system does not.
     file_system: Option<File>,
+    removals: Removals,
     #[cfg(test)]
     pub(crate) faults: Faults,
 }
@@ -203,6 +205,7 @@ impl LogDirState {
             file_system: File::open(dir)
                 .ok()
                 .filter(|dir| tarn_os::system().can_sync_file_system(dir)),
+            removals: Removals::new(dir),
             #[cfg(test)]
             faults: Faults::default(),
         }
@@ -215,6 +218,16 @@ impl LogDirState {
     pub fn free_bytes(&self) -> Option<u64> {
         let space = rustix::fs::statvfs(&self.dir).ok()?;
         Some(space.f_bavail.saturating_mul(space.f_frsize))
+    }
+    /// Free space of its file system in percent, as `df` computes it.
+    pub fn free_percent(&self) -> Option<f64> {
+        let space = rustix::fs::statvfs(&self.dir).ok()?;
+        let usable = space.f_blocks.saturating_sub(space.f_bfree) + space.f_bavail;
+        (usable > 0).then(|| 100.0 * space.f_bavail as f64 / usable as f64)
+    }
+    /// What its logs have removed and the archive keeps.
+    pub fn removals(&self) -> &Removals {
+        &self.removals
     }
     /// For metrics.
     pub fn counters(&self) -> &DirCounters {

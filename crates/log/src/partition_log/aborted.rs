@@ -15,8 +15,8 @@ use crate::segment::Segment;
 use crate::types::{AbortedTxn, Slice};
 
 impl PartitionLog {
-    /// Aborted transactions that touch these offsets, by `.txnindex`, in log order. Rebuilds what
-    /// is wrong, so it may block for long.
+    /// Aborted transactions that touch these local offsets, by `.txnindex`, in log order. Rebuilds
+    /// what is wrong, so it may block for long.
     pub fn aborted_transactions(&self, offsets: Range<i64>) -> Result<Vec<AbortedTxn>, LogError> {
         self.with_right_indexes(|| self.find_aborted(offsets.clone()))
     }
@@ -51,6 +51,9 @@ impl PartitionLog {
         slice: &Slice,
         upper_offset: i64,
     ) -> Result<Vec<AbortedTxn>, LogError> {
+        if let Some(remote) = &slice.remote {
+            return Ok(remote.aborted.clone());
+        }
         let end = self.with_snapshot(|segments, end| {
             let at = floor(segments, slice.first_batch_base_offset);
             if !segments.iter().skip(at).any(|s| s.txns.has_any()) {
@@ -71,6 +74,11 @@ impl PartitionLog {
         // A replacement lacks the entries of aborted records that an older slice still holds.
         if slice.replaced % 2 == 1 || slice.replaced != self.replaced.load(Ordering::Acquire) {
             return Err(LogError::Superseded);
+        }
+        // The indexes of the slice may have left the disk in the meantime.
+        let first = from.max(slice.first_batch_base_offset);
+        if first < self.local_start_offset() && self.has_remote_part() {
+            return Err(LogError::RemotePending);
         }
         Ok(aborted)
     }

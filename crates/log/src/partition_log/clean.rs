@@ -272,7 +272,7 @@ impl PartitionLog {
     }
 
     fn first_dirty(&self) -> i64 {
-        let (start, end) = (self.log_start_offset(), self.log_end_offset());
+        let (start, end) = (self.local_start_offset(), self.log_end_offset());
         let cleaned_to = self.cleaner.cleaned_to.load(Ordering::Acquire);
         match (start..=end).contains(&cleaned_to) {
             true => cleaned_to,
@@ -423,12 +423,13 @@ impl PartitionLog {
             if let Some(last) = old.last() {
                 self.release_segments(&mut w, last)?;
             }
+            self.retain_cleaned(old, new);
             if let Some(&marker) = run.filter.expired_markers.last() {
                 // A replay from one of these would leave the marker's transaction open.
                 self.drop_snapshots(&mut w, |offset| offset <= marker);
             }
         }
-        self.store_compaction(|it| it.compacted_to = it.compacted_to.max(run.filter.seen_to))?;
+        self.write_compaction(|it| it.compacted_to = it.compacted_to.max(run.filter.seen_to))?;
         // Cleaned segments leave offsets out, also when the topic is not compacted any more one
         // day.
         self.allow_gaps(true)?;

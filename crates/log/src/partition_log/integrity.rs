@@ -136,8 +136,19 @@ impl PartitionLog {
         }
     }
 
+    /// As [`Self::write_compaction`], for a change that the archive does not know yet.
+    fn store_compaction(&self, change: impl FnOnce(&mut CompactionState)) -> Result<(), LogError> {
+        self.write_compaction(|state| {
+            let before = *state;
+            change(state);
+            if *state != before {
+                self.retain_compaction_state();
+            }
+        })
+    }
+
     /// Applies `change` and syncs the result, if it differs.
-    pub(super) fn store_compaction(
+    pub(super) fn write_compaction(
         &self,
         change: impl FnOnce(&mut CompactionState),
     ) -> Result<(), LogError> {

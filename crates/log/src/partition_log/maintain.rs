@@ -8,10 +8,12 @@ use std::sync::atomic::Ordering;
 
 use tarn_types::TimeMs;
 
+use super::retain::Doomed;
 use super::{LogEnd, PartitionLog, Writer};
 use crate::disk::state::{LogDirState, Member};
 use crate::error::LogError;
 use crate::names;
+use crate::removals::RemovalKind;
 use crate::segment::Segment;
 use crate::types::{RetentionOutcome, RetentionRule};
 
@@ -29,7 +31,7 @@ impl PartitionLog {
         if offset >= self.log_end_offset() {
             return Ok(self.log_end_offset());
         }
-        if offset <= self.log_start_offset() {
+        if offset <= self.local_start_offset() {
             return self.restart_at(&mut w, offset, TimeMs(0)).map(|()| offset);
         }
         let segments = self.segments.load_full();
@@ -50,12 +52,13 @@ impl PartitionLog {
             return self.truncate_to(offset);
         }
         let end = segment.end_before(cut_from, position)?;
-        if end < self.log_start_offset() {
+        if end < self.local_start_offset() {
             // The only batches left would lie below the log start.
-            let start = self.log_start_offset();
+            let start = self.local_start_offset();
             self.restart_at(&mut w, start, TimeMs(0))?;
             return Ok(start);
         }
+        self.retain_truncated(&segments[at..], position, end);
         segment.log.unshare()?;
         let _open = segment.open_all()?;
         self.forget_synced_above(&mut w, end)?;
@@ -82,17 +85,27 @@ impl PartitionLog {
         let mut producers = self.producers.lock();
         *producers = replayed;
         self.note_first_unstable(&producers);
-        let (start, watermark) = (self.log_start_offset(), self.high_watermark());
+        self.check_high_watermark(end);
+        Ok(end)
+    }
+
+    fn check_high_watermark(&self, end: i64) {
+        let (start, watermark) = (self.local_start_offset(), self.high_watermark());
         crate::invariant!(
             "L-6",
             (start..=end).contains(&watermark),
             "the log has offsets {start} to {end}, but its high watermark is {watermark}"
         );
-        Ok(end)
     }
 
     /// Drops everything; log start = log end = high watermark = `offset`.
     pub fn truncate_fully_and_start_at(&self, offset: i64) -> Result<(), LogError> {
+        self.deleted_below.fetch_max(offset, Ordering::AcqRel);
+        self.restart_local_part_at(offset)
+    }
+
+    /// As [`Self::truncate_fully_and_start_at`], but earlier offsets can still be remote.
+    pub fn restart_local_part_at(&self, offset: i64) -> Result<(), LogError> {
         let _no_swap = self.wait_for(&self.cleaner.swapping);
         let mut w = self.lock_writer();
         self.check_writable(&w)?;
@@ -107,6 +120,8 @@ impl PartitionLog {
         now: TimeMs,
     ) -> Result<(), LogError> {
         let segments = self.segments.load_full();
+        self.retain_all();
+        self.deleted_below.fetch_min(offset, Ordering::AcqRel);
         // Not `offset`: nothing is there yet that bears it out.
         self.forget_synced_above(w, 0)?;
         self.begin_at(offset)?;
@@ -159,19 +174,37 @@ impl PartitionLog {
     /// watermark at most, and removes whole segments below. Gives the resulting log start offset. A
     /// lower value changes nothing.
     pub fn advance_log_start(&self, offset: i64) -> Result<i64, LogError> {
+        let offset = offset.min(self.high_watermark());
+        self.deleted_below.fetch_max(offset, Ordering::AcqRel);
+        self.advance_local_start(offset)?;
+        Ok(self.log_start_offset())
+    }
+
+    /// As [`Self::advance_log_start`], but earlier offsets can still be remote. Gives the resulting
+    /// local start offset.
+    pub fn advance_local_start(&self, offset: i64) -> Result<i64, LogError> {
+        self.advance_local_start_if(offset, || true)
+    }
+
+    /// `is_safe` runs while nothing can change the log.
+    pub(super) fn advance_local_start_if(
+        &self,
+        offset: i64,
+        is_safe: impl FnOnce() -> bool,
+    ) -> Result<i64, LogError> {
         let _no_replacement = self.removing.read();
         let gone = {
             let mut w = self.lock_writer();
             self.check_writable(&w)?;
             let target = offset.min(self.high_watermark());
-            if target <= self.log_start_offset() {
-                return Ok(self.log_start_offset());
+            if target <= self.local_start_offset() || !is_safe() {
+                return Ok(self.local_start_offset());
             }
             self.start_at_least(&mut w, target)?;
             self.detach_below_start(&mut w)?
         };
         remove_all(&gone)?;
-        Ok(self.log_start_offset())
+        Ok(self.local_start_offset())
     }
     fn start_at_least(&self, w: &mut Writer, offset: i64) -> Result<(), LogError> {
         if self.log_start.fetch_max(offset, Ordering::AcqRel) >= offset {
@@ -182,7 +215,7 @@ impl PartitionLog {
     /// Takes segments wholly below the log start out of the list; the active one always stays.
     fn detach_below_start(&self, w: &mut Writer) -> Result<Vec<Arc<Segment>>, LogError> {
         let segments = self.segments.load_full();
-        let start = self.log_start_offset();
+        let start = self.local_start_offset();
         let count = segments
             .windows(2)
             .take_while(|pair| pair[1].base_offset <= start)
@@ -193,6 +226,11 @@ impl PartitionLog {
         let segments = self.segments.load_full();
         let (gone, kept) = segments.split_at(self.release_for_removal(w, &segments[..count])?);
         if !gone.is_empty() {
+            let end = kept
+                .first()
+                .map_or(self.log_end_offset(), |s| s.base_offset);
+            let offsets = gone[0].base_offset..end;
+            self.retain(&Doomed::new(RemovalKind::Deleted, offsets, gone));
             self.set_segments(kept.to_vec());
             w.dirty.retain(|d| !gone.iter().any(|g| Arc::ptr_eq(g, d)));
             let first = kept.first().map_or(0, |s| s.base_offset);
@@ -234,6 +272,10 @@ impl PartitionLog {
                 }
             }
             if let Some(s) = self.segments.load().get(count) {
+                if s.base_offset > self.local_start_offset() {
+                    self.deleted_below
+                        .fetch_max(s.base_offset, Ordering::AcqRel);
+                }
                 self.start_at_least(&mut w, s.base_offset)?;
             }
             self.detach(&mut w, count)?
@@ -247,7 +289,7 @@ impl PartitionLog {
     /// How many offsets [`PartitionLog::retention`] would delete. Blocks on disk.
     pub fn expired_offsets(&self, now_ms: i64) -> Result<i64, LogError> {
         let _no_replacement = self.removing.read();
-        let (start, segments) = (self.log_start_offset(), self.segments.load_full());
+        let (start, segments) = (self.local_start_offset(), self.segments.load_full());
         let mut outcome = RetentionOutcome::default();
         let count = self.expired_segments(RetentionRule::Configured, now_ms, &mut outcome)?;
         let first_kept = match segments.get(count) {
@@ -280,7 +322,7 @@ impl PartitionLog {
             if end > self.high_watermark() {
                 break;
             }
-            let below_start = at + 1 < segments.len() && end <= self.log_start_offset();
+            let below_start = at + 1 < segments.len() && end <= self.local_start_offset();
             let by_size = s.size() > 0 && excess >= s.size();
             let by_time =
                 delete && self.is_expired(s, config.retention_ms, TimeMs(now_ms), outcome)?;
@@ -298,7 +340,7 @@ impl PartitionLog {
         }
         Ok(count)
     }
-    fn is_expired(
+    pub(super) fn is_expired(
         &self,
         s: &Segment,
         retention_ms: i64,
@@ -400,6 +442,7 @@ impl PartitionLog {
     pub fn delete(&self) -> Result<(), LogError> {
         // A flush under way works in the directory that is about to move.
         let _no_flush = self.flush_state.running.lock();
+        self.retain_before_deletion();
         self.close_dirty();
         self.lock_writer().deleted = true;
         self.discard_journal()?;

@@ -25,7 +25,8 @@ impl PartitionLog {
     /// gaps), never at or past `upper_offset` (high watermark, LSO or log end), at most
     /// `max_bytes`, within one segment. `min_one`: the first batch is given whole even when larger
     /// than `max_bytes` (KIP-74). `Ok(None)`: in range, nothing to read yet (or, without `min_one`,
-    /// the first batch does not fit). Error `OffsetOutOfRange` outside `log_start ..= log_end`.
+    /// the first batch does not fit). Error `OffsetOutOfRange` outside `log_start ..= log_end`, and
+    /// `RemotePending` for remote batches that are not cached.
     pub fn read(
         &self,
         offset: i64,
@@ -57,16 +58,19 @@ impl PartitionLog {
         may_copy: bool,
     ) -> Result<Option<Slice>, LogError> {
         // The usual case for most partitions of a fetch session.
-        if offset == self.log_end_offset() && offset >= self.log_start_offset() {
+        if offset == self.log_end_offset() && offset >= self.local_start_offset() {
             return Ok(None);
         }
         let replaced = self.replaced.load(Ordering::Acquire);
         self.with_snapshot(|segments, end| {
-            let (log_start, log_end) = (self.log_start_offset(), end.offset);
-            if offset < log_start || offset > log_end {
+            let (local_start, log_end) = (self.local_start_offset(), end.offset);
+            if offset < local_start || offset > log_end {
+                if let Some(remote) = self.read_remote(offset, max_bytes, upper_offset, min_one) {
+                    return remote;
+                }
                 return Err(LogError::OffsetOutOfRange {
                     offset,
-                    log_start,
+                    log_start: self.log_start_offset(),
                     log_end,
                 });
             }
@@ -93,6 +97,7 @@ impl PartitionLog {
                 first_batch_base_offset: first.header.base_offset,
                 first_batch_size: first_size,
                 replaced,
+                remote: None,
             }))
         })
     }
@@ -105,8 +110,26 @@ impl PartitionLog {
         timestamp: i64,
         pace: &mut dyn StreamPace,
     ) -> Result<Option<TimestampAndOffset>, LogError> {
+        loop {
+            let start = self.local_start_offset();
+            let found = match self.remote_offset_for_timestamp(timestamp, pace)? {
+                Some(remote) => return Ok(Some(remote)),
+                None => self.local_offset_for_timestamp(timestamp, pace)?,
+            };
+            // Otherwise segments left the disk between the two searches.
+            if self.local_start_offset() == start || !self.has_remote_part() {
+                return Ok(found);
+            }
+        }
+    }
+
+    fn local_offset_for_timestamp(
+        &self,
+        timestamp: i64,
+        pace: &mut dyn StreamPace,
+    ) -> Result<Option<TimestampAndOffset>, LogError> {
         self.with_snapshot(|segments, end| {
-            let start = self.log_start_offset();
+            let start = self.local_start_offset();
             for (at, s) in segments.iter().enumerate() {
                 if s.largest_timestamp()?.0 < timestamp {
                     continue;
@@ -134,6 +157,18 @@ impl PartitionLog {
     /// The first record with the largest timestamp (ListOffsets −3). Compressed records are read at
     /// this `pace`.
     pub fn max_timestamp(
+        &self,
+        pace: &mut dyn StreamPace,
+    ) -> Result<Option<TimestampAndOffset>, LogError> {
+        let local = self.local_max_timestamp(pace)?;
+        let remote = self.remote_timestamps()?.into_iter().map(|it| it.1).max();
+        match remote.filter(|it| *it >= local.map_or(0, |it| it.timestamp)) {
+            Some(timestamp) => Ok(self.remote_offset_for_timestamp(timestamp, pace)?.or(local)),
+            None => Ok(local),
+        }
+    }
+
+    fn local_max_timestamp(
         &self,
         pace: &mut dyn StreamPace,
     ) -> Result<Option<TimestampAndOffset>, LogError> {

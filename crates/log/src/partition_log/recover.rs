@@ -83,6 +83,8 @@ impl PartitionLog {
             segments: ArcSwap::default(),
             end: Default::default(),
             log_start: AtomicI64::new(0),
+            remote: Default::default(),
+            deleted_below: AtomicI64::new(0),
             high_watermark: AtomicI64::new(0),
             flush_state: FlushState::default(),
             cleaner: CleanerState::default(),
@@ -152,14 +154,14 @@ impl PartitionLog {
             // Found in batches, perhaps in front of the active segment.
             w.epochs_unsynced |= std::mem::take(&mut w.epochs_behind);
         }
-        if known_epochs && !self.epochs_agree(self.log_start_offset()..end) {
+        if known_epochs && !self.epochs_agree(self.local_start_offset()..end) {
             tracing::error!(
                 log = names::partition_dir(&self.topic, self.partition),
                 "{} does not match the log; rebuilding the leader epochs from the log",
                 checkpoint::LEADER_EPOCHS
             );
             self.rebuild_epochs(&mut w)?;
-            let start = self.log_start_offset();
+            let start = self.local_start_offset();
             self.change_epochs(&mut w, |c| c.truncate_from_start(start))?;
         }
         self.segments.load().iter().for_each(|s| s.release_files());

@@ -77,7 +77,7 @@ impl PartitionLog {
             now,
             upstream_end: AtomicI64::new(i64::MAX),
         };
-        let start = self.log_start_offset();
+        let start = self.local_start_offset();
         replacement.staged.truncate_fully_and_start_at(start)?;
         Ok(replacement)
     }
@@ -160,7 +160,7 @@ impl Replacement {
     /// Whether a `read_committed` reader builds the same table from both logs.
     pub fn has_same_table(&self) -> Result<bool, LogError> {
         self.copy_tail()?;
-        let stable = self.live.log_start_offset()..self.staged.last_stable_offset();
+        let stable = self.live.local_start_offset()..self.staged.last_stable_offset();
         Ok(self.live.last_stable_offset() >= stable.end
             && self.live.has_same_table(&self.staged, stable)?)
     }
@@ -189,10 +189,11 @@ impl Replacement {
         live.release_journal(&mut w)?;
         // Both logs end in the same empty segment, so the log end that readers hold stays valid.
         live.roll_at_end(&mut w, self.now)?;
+        live.retain_all();
         let mut metadata = live.metadata.lock();
         let content = PartitionMetadata {
             topic_id: metadata.content.topic_id.clone(),
-            log_start: Some(live.log_start_offset()).filter(|start| *start > 0),
+            log_start: Some(live.local_start_offset()).filter(|start| *start > 0),
             contiguous: false,
             compaction: live.checked_state(integrity, self.upstream_end.load(Ordering::Acquire)),
         };
@@ -236,7 +237,7 @@ impl Replacement {
             for entry in entries {
                 epochs.assign(entry.epoch, entry.start_offset);
             }
-            epochs.truncate_from_start(self.live.log_start_offset());
+            epochs.truncate_from_start(self.live.local_start_offset());
             true
         })?;
         drop(w);

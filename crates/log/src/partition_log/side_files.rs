@@ -38,7 +38,7 @@ impl PartitionLog {
     /// hold up appends.
     pub fn keep_log_start(&self, durable: bool) -> Result<(), LogError> {
         let mut metadata = self.metadata.lock();
-        let start = self.log_start_offset();
+        let start = self.local_start_offset();
         let known = metadata.content.log_start.is_some_and(|s| s >= start)
             && !(durable && metadata.is_start_unsynced);
         if metadata.gone || known || start == 0 || self.segments.load().is_empty() {
@@ -55,7 +55,7 @@ impl PartitionLog {
     }
     /// Whether [`Self::keep_log_start`] has anything to write beyond what the first segment says.
     pub(crate) fn log_start_is_unkept(&self) -> bool {
-        let start = self.log_start_offset();
+        let start = self.local_start_offset();
         let above = self.first_segment_base().is_some_and(|base| start > base);
         above && self.metadata.lock().content.log_start != Some(start)
     }

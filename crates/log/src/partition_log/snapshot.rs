@@ -85,18 +85,10 @@ impl PartitionLog {
         options: &SnapshotOptions,
         finish: impl FnOnce(&PartitionLog) -> Result<(), LogError>,
     ) -> Result<SnapshotInfo, LogError> {
-        let (root, name) = (self.state.path(), &options.topic);
-        let unfinished = format!("{}.{}.tmp", options.topic_id, self.partition);
-        let work = waiting_folder(root, &unfinished, name, self.partition);
-        let done = waiting_folder(root, &options.topic_id, name, self.partition);
-        let taken = private::create_dir_all(&work)
-            .map_err(failed(&work))
-            .and_then(|()| self.snapshot_in(&work, options, finish))
-            .and_then(|info| publish(&work, &done).map_err(failed(&done)).map(|()| info));
-        // What stays goes with `discard_snapshots`.
-        let _ = fs::remove_dir_all(&work);
-        let _ = work.parent().map(fs::remove_dir);
-        taken
+        let (root, id) = (self.state.path(), &options.topic_id);
+        let workspace = Workspace::create(root, &options.topic, id, self.partition)?;
+        let info = self.snapshot_in(workspace.folder(), options, finish)?;
+        workspace.publish().map(|()| info)
     }
 
     fn snapshot_in(
@@ -109,7 +101,7 @@ impl PartitionLog {
         let end = options.end_offset;
         let (all, truncations, start, epochs) = {
             let w = self.lock_writer();
-            let start = self.log_start_offset();
+            let start = self.local_start_offset();
             let last_epoch = || self.epoch_for_offset(end - 1).unwrap_or_default();
             let has_end = (start..=self.log_end_offset()).contains(&end);
             if !has_end || (end > start && last_epoch() != options.last_epoch) {
@@ -161,13 +153,18 @@ impl PartitionLog {
             return Err(LogError::Superseded);
         }
         finish(&log)?;
-        let end_offset = log.log_end_offset();
-        if log.active().is_some_and(|active| active.size() > 0) {
-            // Whoever opens it then has no batch to check, and holds up no metadata.
-            log.roll(&mut log.lock_writer(), end_offset, TimeMs(options.now_ms))?;
-        }
-        log.close_clean()?;
+        let end_offset = log.close_as_snapshot(options.now_ms)?;
         Ok(SnapshotInfo { end_offset, ..info })
+    }
+
+    /// Closes a log that was built in a [`Workspace`], and gives its end.
+    pub(super) fn close_as_snapshot(&self, now_ms: i64) -> Result<i64, LogError> {
+        let end_offset = self.log_end_offset();
+        if self.active().is_some_and(|active| active.size() > 0) {
+            // Whoever opens it then has no batch to check, and holds up no metadata.
+            self.roll(&mut self.lock_writer(), end_offset, TimeMs(now_ms))?;
+        }
+        self.close_clean().map(|()| end_offset)
     }
 
     /// Links all of `segments` but the last, of which the batches below `end` are copied.
@@ -228,7 +225,7 @@ impl PartitionLog {
 }
 
 /// Fails unless there is room for a copy of `bytes` and as much again for the live logs.
-fn check_space(folder: &Path, bytes: u64) -> io::Result<()> {
+pub(super) fn check_space(folder: &Path, bytes: u64) -> io::Result<()> {
     let space = rustix::fs::statvfs(folder)?;
     if space.f_bavail.saturating_mul(space.f_frsize) / 2 < bytes {
         return Err(io::ErrorKind::StorageFull.into());
@@ -236,12 +233,49 @@ fn check_space(folder: &Path, bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-fn publish(work: &Path, done: &Path) -> io::Result<()> {
-    done.parent().map_or(Ok(()), private::create_dir_all)?;
-    fs::rename(work, done)?;
-    // The snapshot, its topic, all snapshots, the log directory.
-    let mut folders = done.ancestors().take(4);
-    folders.try_for_each(|folder| File::open(folder)?.sync_all())
+/// The directory in which a snapshot is built. Dropping it removes what is not published.
+#[derive(Debug)]
+pub(super) struct Workspace {
+    work: PathBuf,
+    done: PathBuf,
+}
+
+impl Workspace {
+    pub(super) fn create(
+        root: &Path,
+        topic: &str,
+        topic_id: &str,
+        partition: i32,
+    ) -> Result<Workspace, LogError> {
+        let unfinished = format!("{topic_id}.{partition}.tmp");
+        let work = waiting_folder(root, &unfinished, topic, partition);
+        private::create_dir_all(&work).map_err(failed(&work))?;
+        let done = waiting_folder(root, topic_id, topic, partition);
+        Ok(Workspace { work, done })
+    }
+
+    pub(super) fn folder(&self) -> &Path {
+        &self.work
+    }
+
+    pub(super) fn publish(&self) -> Result<(), LogError> {
+        let publish = || {
+            self.done.parent().map_or(Ok(()), private::create_dir_all)?;
+            fs::rename(&self.work, &self.done)?;
+            // The snapshot, its topic, all snapshots, the log directory.
+            let mut folders = self.done.ancestors().take(4);
+            folders.try_for_each(|folder| File::open(folder)?.sync_all())
+        };
+        publish().map_err(failed(&self.done))
+    }
+}
+
+impl Drop for Workspace {
+    fn drop(&mut self) {
+        // What stays goes with `discard_snapshots`.
+        let _ = fs::remove_dir_all(&self.work);
+        let _ = self.work.parent().map(fs::remove_dir);
+    }
 }
 
 /// Where the snapshot for a partition waits in the log directory `root`.

@@ -88,7 +88,7 @@ impl PartitionLog {
         offsets: Range<i64>,
         markers_max: usize,
     ) -> Option<TransactionScan> {
-        if offsets.start < self.log_start_offset() {
+        if offsets.start < self.local_start_offset() {
             return None;
         }
         self.recent.read(&offsets, |batches| {
@@ -112,7 +112,7 @@ impl PartitionLog {
         markers_max: usize,
     ) -> Result<TransactionScan, LogError> {
         self.with_snapshot(|segments, end| {
-            let from = offsets.start.max(self.log_start_offset());
+            let from = offsets.start.max(self.local_start_offset());
             let mut walk = Walk::default();
             (walk.scan.next_offset, walk.scan.has_gap) = (from, from > offsets.start);
             'log: for (at, s) in segments.iter().enumerate().skip(floor(segments, from)) {

@@ -1,0 +1,270 @@
+//! A log whose oldest batches are only in a bucket (docs/tiered-storage.md).
+//!
+//! Recovery, replication and compaction see only the local part. Readers see the remote part before
+//! it, provided that the two have no gap between them.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use tarn_records::{StreamPace, batches};
+use tarn_types::{LeaderEpoch, TimeMs};
+
+use super::{Generation, PRODUCED_BYTES_MAX, PartitionLog};
+use crate::epochs::EpochCache;
+use crate::error::LogError;
+use crate::remote::RemoteLog;
+use crate::types::{AbortedTxn, EpochEntry, RetentionOutcome, Slice, TimestampAndOffset};
+
+/// How long a blocking call waits for one download, and how often it checks.
+const DOWNLOAD_WAIT_MAX: Duration = Duration::from_secs(20);
+const DOWNLOAD_POLL: Duration = Duration::from_millis(2);
+/// The bytes that a search reads at a time.
+const SEARCH_BYTES: u64 = 1 << 20;
+
+fn waiting<T>(mut attempt: impl FnMut() -> Result<T, LogError>) -> Result<T, LogError> {
+    let mut began = None;
+    loop {
+        match attempt() {
+            Err(LogError::RemotePending)
+                if began.get_or_insert_with(Instant::now).elapsed() < DOWNLOAD_WAIT_MAX =>
+            {
+                std::thread::sleep(DOWNLOAD_POLL);
+            }
+            done => return done,
+        }
+    }
+}
+
+impl PartitionLog {
+    /// Replaces what is known of the uploaded batches.
+    pub fn set_remote(&self, remote: Option<RemoteLog>) {
+        self.remote.store(remote.map(Arc::new));
+    }
+
+    /// The remote log, and the offsets that can be read only from it.
+    fn remote_part(&self) -> Option<(Arc<RemoteLog>, Range<i64>)> {
+        let remote = self.remote.load();
+        let (remote, local) = (remote.as_ref()?, self.local_start_offset());
+        let start = remote
+            .offsets
+            .start
+            .max(self.deleted_below.load(Ordering::Acquire));
+        (start < local && local <= remote.offsets.end).then(|| (Arc::clone(remote), start..local))
+    }
+
+    /// First offset that can be read, from disk or from the bucket.
+    pub fn log_start_offset(&self) -> i64 {
+        // Read first: a deletion raises `deleted_below` before it.
+        let local = self.local_start_offset();
+        self.remote_part().map_or(local, |(_, part)| part.start)
+    }
+
+    /// Whether some offsets can be read only from the bucket.
+    pub fn has_remote_part(&self) -> bool {
+        self.remote_part().is_some()
+    }
+
+    /// Whether the bucket has the log up to `offset`.
+    pub(super) fn is_remote(&self, offset: i64) -> bool {
+        let remote = self.remote.load();
+        remote.as_ref().is_some_and(|it| offset <= it.offsets.end)
+    }
+
+    /// `None` unless `offset` is in the remote part.
+    pub(super) fn read_remote(
+        &self,
+        offset: i64,
+        max_bytes: u64,
+        upper_offset: i64,
+        min_one: bool,
+    ) -> Option<Result<Option<Slice>, LogError>> {
+        let (remote, part) = self.remote_part().filter(|it| it.1.contains(&offset))?;
+        let offsets = offset..upper_offset.min(part.end);
+        if offsets.is_empty() {
+            return Some(Ok(None));
+        }
+        Some(
+            match remote.reader().and_then(|it| it.read(offsets, max_bytes)) {
+                Ok(None) if upper_offset > part.end => {
+                    self.read(part.end, max_bytes, upper_offset, min_one)
+                }
+                Ok(Some(slice)) if slice.first_batch_size > max_bytes && !min_one => Ok(None),
+                read => read,
+            },
+        )
+    }
+
+    /// As [`Self::read`] with at least one batch, but it waits for a download.
+    pub fn read_waiting(
+        &self,
+        offset: i64,
+        max_bytes: u64,
+        upper_offset: i64,
+    ) -> Result<Option<Slice>, LogError> {
+        waiting(|| self.read(offset, max_bytes, upper_offset, true))
+    }
+
+    /// As [`Self::aborted_transactions`], also for remote offsets. Waits for downloads.
+    pub fn aborted_with_remote(&self, offsets: Range<i64>) -> Result<Vec<AbortedTxn>, LogError> {
+        let (mut all, mut at) = (Vec::new(), offsets.start);
+        while self.remote_part().is_some_and(|it| it.1.contains(&at))
+            && let Some(slice) = self.read_waiting(at, u64::MAX, i64::MAX)?
+            && let Some(remote) = slice.remote
+        {
+            all.extend(remote.aborted);
+            at = remote.end_offset;
+            if at >= offsets.end {
+                break;
+            }
+        }
+        all.retain(|it| it.first_offset < offsets.end);
+        if at < offsets.end || at == offsets.start {
+            all.extend(self.aborted_transactions(at..offsets.end)?);
+        }
+        all.sort_by_key(|it| (it.last_offset, it.first_offset));
+        all.dedup_by_key(|it| it.last_offset);
+        Ok(all)
+    }
+
+    /// As [`Self::epochs`], from the log start offset.
+    pub fn epochs_with_remote(&self) -> Vec<EpochEntry> {
+        let merged = self.merged_epochs();
+        merged.map_or_else(|| self.epochs(), |it| it.entries().to_vec())
+    }
+
+    /// `None` without a remote part.
+    pub(super) fn merged_epochs(&self) -> Option<EpochCache> {
+        let (remote, part) = self.remote_part()?;
+        let mut merged = EpochCache::new(remote.epochs.clone());
+        merged.truncate_from_end(part.end);
+        for entry in self.epochs() {
+            merged.assign(entry.epoch, entry.start_offset);
+        }
+        merged.truncate_from_start(part.start);
+        Some(merged)
+    }
+
+    /// The offsets and the largest timestamp of each remote object. Waits for a download.
+    pub fn remote_timestamps(&self) -> Result<Vec<(Range<i64>, i64)>, LogError> {
+        waiting(|| match self.remote_part() {
+            Some((remote, part)) => remote.reader()?.timestamps(part),
+            None => Ok(Vec::new()),
+        })
+    }
+
+    /// The first remote record with at least this timestamp. Waits for downloads.
+    pub(super) fn remote_offset_for_timestamp(
+        &self,
+        timestamp: i64,
+        pace: &mut dyn StreamPace,
+    ) -> Result<Option<TimestampAndOffset>, LogError> {
+        let objects = self.remote_timestamps()?.into_iter();
+        for (Range { start, end }, _) in objects.filter(|it| it.1 >= timestamp) {
+            let mut at = start;
+            while let Some(slice) = self.read_waiting(at, SEARCH_BYTES, end)? {
+                let (bytes, before) = (slice.read()?, at);
+                for batch in batches(&bytes).map_while(Result::ok) {
+                    at = batch.header.next_offset();
+                    let is_hit = |time: i64, offset: i64| time >= timestamp && offset >= start;
+                    if batch.header.max_timestamp >= timestamp
+                        && let Some(found) = batch.find_record(PRODUCED_BYTES_MAX, pace, is_hit)?
+                    {
+                        return Ok(Some(TimestampAndOffset {
+                            timestamp: found.0,
+                            offset: found.1,
+                            leader_epoch: LeaderEpoch(batch.header.leader_epoch),
+                        }));
+                    }
+                }
+                if at <= before {
+                    return Err(LogError::Superseded);
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Estimates the size of the local batches from `offset` on. Never blocks.
+    pub fn local_bytes_from(&self, offset: i64) -> u64 {
+        let (mut end, mut bytes) = (self.log_end_offset(), 0);
+        for segment in self.segments.load().iter().rev() {
+            if end <= offset {
+                break;
+            }
+            let offsets = (end - segment.base_offset).max(1) as f64;
+            let share = ((end - offset) as f64 / offsets).min(1.0);
+            bytes += (segment.size() as f64 * share) as u64;
+            end = segment.base_offset;
+        }
+        bytes
+    }
+
+    /// Estimates the size of the log from its start offset, wherever it is. Never blocks.
+    pub fn total_bytes(&self) -> u64 {
+        let remote = self.remote_part().map_or(0, |(remote, part)| {
+            let offsets = (remote.offsets.end - remote.offsets.start) as f64;
+            (remote.bytes as f64 * (part.end - part.start) as f64 / offsets) as u64
+        });
+        remote + self.local_bytes_from(self.local_start_offset())
+    }
+
+    /// Estimates the size of the batches that tiering has yet to upload. Never blocks.
+    pub fn upload_backlog(&self) -> u64 {
+        if self.config.load().local_retention.is_none() {
+            return 0;
+        }
+        let remote = self.remote.load();
+        self.local_bytes_from(remote.as_ref().map_or(0, |it| it.offsets.end))
+    }
+
+    /// The offset up to which local retention would delete segments, but not beyond `limit`. The
+    /// last batch always stays, so that a failover needs no bucket.
+    pub fn evictable_to(&self, limit: i64, now: TimeMs) -> Result<i64, LogError> {
+        let mut offset = self.local_start_offset();
+        let Some(retention) = self.config.load().local_retention else {
+            return Ok(offset);
+        };
+        let limit = limit
+            .min(self.last_stable_offset())
+            .min(self.log_end_offset() - 1);
+        let kept = u64::try_from(retention.bytes).unwrap_or(u64::MAX);
+        let mut excess = self.size_bytes().saturating_sub(kept);
+        for pair in self.segments.load_full().windows(2) {
+            let (segment, outcome) = (&pair[0], &mut RetentionOutcome::default());
+            if pair[1].base_offset > limit
+                || (excess < segment.size()
+                    && !self.is_expired(segment, retention.ms, now, outcome)?)
+            {
+                break;
+            }
+            excess = excess.saturating_sub(segment.size());
+            offset = offset.max(pair[1].base_offset);
+        }
+        Ok(offset)
+    }
+
+    /// Deletes the local segments that are due and uploaded, but none beyond `limit`. The caller
+    /// has compared the bucket with the log in the generation `compared`. Returns whether any went.
+    ///
+    /// Guards A-2.
+    pub fn evict(&self, compared: Generation, limit: i64, now: TimeMs) -> Result<bool, LogError> {
+        let Some(uploaded) = self.remote.load().as_ref().map(|it| it.offsets.clone()) else {
+            return Ok(false);
+        };
+        // A new replica cannot index an abort whose records it never had, so the bucket must.
+        let stable = self.last_stable_offset().min(limit).min(uploaded.end);
+        let unlisted = self.aborted_transactions(uploaded.end..uploaded.end)?;
+        let limit = unlisted
+            .iter()
+            .map(|it| it.first_offset)
+            .fold(stable, i64::min);
+        let (before, offset) = (self.local_start_offset(), self.evictable_to(limit, now)?);
+        if offset <= before || uploaded.start > self.log_start_offset() {
+            return Ok(false);
+        }
+        let is_safe = || self.generation() == compared && self.is_remote(offset);
+        Ok(self.advance_local_start_if(offset, is_safe)? > before)
+    }
+}

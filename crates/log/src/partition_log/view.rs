@@ -1,0 +1,262 @@
+//! A log as it is or as it was at some time, put together from its segments and from the
+//! [local archive](crate::removals). Every method blocks on disk.
+
+use std::fs;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use tarn_records::{BatchHeader, whole_batches_len};
+use tarn_types::TimeMs;
+
+use super::PartitionLog;
+use crate::disk::state::LogDirState;
+use crate::error::LogError;
+use crate::names;
+use crate::removals::{LogKey, Removal, RemovalKind};
+use crate::segment::Segment;
+use crate::txn_index::TxnFiles;
+
+/// Consecutive batches of one segment.
+#[derive(Clone, Debug)]
+pub(super) struct Part {
+    pub(super) segment: Arc<Segment>,
+    /// It has the batches from this offset to that of the next part.
+    pub(super) base_offset: i64,
+    pub(super) bytes: Range<u64>,
+    /// The segment can still grow.
+    pub(super) is_active: bool,
+}
+
+impl Part {
+    fn whole(segment: Arc<Segment>) -> Part {
+        Part {
+            base_offset: segment.base_offset,
+            bytes: 0..segment.size(),
+            is_active: false,
+            segment,
+        }
+    }
+
+    /// Where the batch that contains `offset`, or the next one, begins.
+    fn position(&self, offset: i64) -> Result<u64, LogError> {
+        let found = self.segment.locate(offset, self.bytes.end)?;
+        Ok(found.map_or(self.bytes.end, |it| it.position.max(self.bytes.start)))
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        self.bytes.end - self.bytes.start
+    }
+
+    pub(super) fn first_batch(&self) -> Result<Option<BatchHeader>, LogError> {
+        let found = self.segment.locate(self.base_offset, self.bytes.end)?;
+        Ok(found.map(|it| it.header))
+    }
+}
+
+/// A state of a log. It ignores the log start offset, and has all batches that are on disk.
+#[derive(Clone, Debug, Default)]
+pub struct LogView {
+    pub(super) parts: Vec<Part>,
+    end_offset: i64,
+    compacted_to: i64,
+    /// The log, and its count of truncations.
+    pub(super) live: Option<(Arc<PartitionLog>, u64)>,
+}
+
+/// The segments of a removal.
+fn load(folder: &Path, removal: &Removal) -> Result<Vec<Part>, LogError> {
+    let failed = |e| LogError::reading("cannot read the archive in", folder, e);
+    let (state, mut parts) = (LogDirState::detached(folder), Vec::new());
+    for entry in fs::read_dir(folder).map_err(failed)? {
+        let name = entry.map_err(failed)?.file_name();
+        if let Some((base, names::LOG)) = name.to_str().and_then(names::parse_segment_file) {
+            let (segment, _) = Segment::load(folder, base, &state, 0, 0, TxnFiles::default())?;
+            segment.release_files();
+            parts.push(Part::whole(segment));
+        }
+    }
+    parts.sort_by_key(|it| it.base_offset);
+    match parts.iter().map(Part::len).sum::<u64>() {
+        bytes if bytes == removal.bytes => Ok(parts),
+        bytes => Err(LogError::Missing {
+            path: folder.to_path_buf(),
+            reason: format!("has {bytes} bytes of segments instead of {}", removal.bytes),
+        }),
+    }
+}
+
+impl PartitionLog {
+    /// The log as it was at `time`, with deleted segments back to `from_offset`.
+    pub fn view(self: &Arc<Self>, time: TimeMs, from_offset: i64) -> Result<LogView, LogError> {
+        let key = self.archive_key().unwrap_or_default();
+        let (view, removals) = {
+            let w = self.lock_writer();
+            let segments = self.segments.load();
+            let mut parts = Vec::from_iter(segments.iter().cloned().map(Part::whole));
+            if let Some(last) = parts.last_mut() {
+                last.is_active = true;
+            }
+            let view = LogView {
+                parts,
+                end_offset: self.log_end_offset(),
+                compacted_to: self.compaction_bound(),
+                live: Some((Arc::clone(self), w.truncations)),
+            };
+            (view, self.state.removals().of(&key))
+        };
+        view.undo(&self.state, &key, &removals, time, from_offset)
+    }
+}
+
+impl LogView {
+    /// As [`PartitionLog::view`], for a log that the directory no longer has.
+    pub fn of_deleted(
+        dir: &LogDirState,
+        key: &LogKey,
+        time: TimeMs,
+        from_offset: i64,
+    ) -> Result<LogView, LogError> {
+        let removals = dir.removals().of(key);
+        LogView::default().undo(dir, key, &removals, time, from_offset)
+    }
+
+    fn undo(
+        mut self,
+        dir: &LogDirState,
+        key: &LogKey,
+        removals: &[Removal],
+        time: TimeMs,
+        from_offset: i64,
+    ) -> Result<LogView, LogError> {
+        for removal in removals.iter().rev() {
+            let Range { start, end } = removal.offsets;
+            let segments = || load(&dir.removals().path(key, removal), removal);
+            match removal.kind {
+                // Only adds records before the others, so the clocks need not agree.
+                RemovalKind::Deleted if end > from_offset && end == self.start_offset() => {
+                    self.parts.splice(..0, segments()?);
+                }
+                RemovalKind::Deleted => {}
+                RemovalKind::Truncated if removal.time_ms <= time.0 => {
+                    if start <= self.start_offset() {
+                        break;
+                    }
+                }
+                RemovalKind::Compacted if removal.time_ms <= time.0 => {}
+                RemovalKind::Truncated => {
+                    self.parts = [self.slice(0..start)?, segments()?].concat();
+                    (self.end_offset, self.compacted_to) = (end, removal.compacted_to);
+                }
+                RemovalKind::Compacted => {
+                    if start < end && end >= self.start_offset() {
+                        let after = self.slice(end..i64::MAX)?;
+                        self.parts = [self.slice(0..start)?, segments()?, after].concat();
+                    }
+                    self.compacted_to = removal.compacted_to;
+                }
+            }
+        }
+        Ok(self)
+    }
+
+    /// It has all batches from this offset on.
+    pub fn start_offset(&self) -> i64 {
+        let first = self.parts.first();
+        first.map_or(self.end_offset, |it| it.base_offset)
+    }
+
+    /// The log end offset.
+    pub fn end_offset(&self) -> i64 {
+        self.end_offset
+    }
+
+    /// Only records below this offset can have made a cleaner drop older ones.
+    pub fn compacted_to(&self) -> i64 {
+        self.compacted_to
+    }
+
+    /// The parts with the batches that end in `offsets`.
+    pub(super) fn slice(&self, offsets: Range<i64>) -> Result<Vec<Part>, LogError> {
+        let after = self
+            .parts
+            .partition_point(|it| it.base_offset <= offsets.start);
+        let mut parts = Vec::new();
+        for (at, part) in self.parts.iter().enumerate().skip(after.saturating_sub(1)) {
+            if part.base_offset >= offsets.end {
+                break;
+            }
+            let mut part = part.clone();
+            let next = self.parts.get(at + 1);
+            if offsets.end < next.map_or(self.end_offset, |it| it.base_offset) {
+                part.bytes.end = part.position(offsets.end)?;
+            }
+            if offsets.start > part.base_offset {
+                (part.bytes.start, part.base_offset) =
+                    (part.position(offsets.start)?, offsets.start);
+            }
+            parts.push(part);
+        }
+        Ok(parts)
+    }
+
+    /// The size of the batches that end in `offsets`.
+    pub fn size_bytes(&self, offsets: Range<i64>) -> Result<u64, LogError> {
+        Ok(self.slice(offsets)?.iter().map(Part::len).sum())
+    }
+
+    /// The batch that contains `offset`, or the next one.
+    pub fn batch_from(&self, offset: i64) -> Result<Option<BatchHeader>, LogError> {
+        for part in self.slice(offset..i64::MAX)? {
+            if let Some(header) = part.first_batch()? {
+                return Ok(Some(header));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The first batches that end in `offsets`: at least one, and otherwise at most `bytes_max`.
+    /// `buffer` only provides the memory.
+    pub fn read(
+        &self,
+        offsets: Range<i64>,
+        bytes_max: usize,
+        mut buffer: Vec<u8>,
+    ) -> Result<Vec<u8>, LogError> {
+        let parts = self.slice(offsets)?;
+        let Some(first) = parts.iter().find(|it| it.len() > 0) else {
+            return Ok(Vec::new());
+        };
+        let first_size = first.first_batch()?.map_or(0, |it| it.size());
+        let available = parts.iter().map(Part::len).sum::<u64>();
+        let wanted = available.min(bytes_max.max(first_size) as u64) as usize;
+        buffer.resize(wanted, 0);
+        let mut filled = 0;
+        for part in &parts {
+            let room = &mut buffer[filled..wanted.min(filled + part.len() as usize)];
+            if !room.is_empty() && part.segment.log.read_at(room, part.bytes.start)? < room.len() {
+                return Err(LogError::Superseded);
+            }
+            filled += room.len();
+        }
+        let whole = whole_batches_len(&buffer);
+        if whole == 0 || (whole < wanted && wanted as u64 == available) {
+            return Err(LogError::Missing {
+                path: first.segment.log.path().to_path_buf(),
+                reason: format!("a batch after offset {} is corrupt", first.base_offset),
+            });
+        }
+        buffer.truncate(whole);
+        Ok(buffer)
+    }
+
+    /// Fails with [`LogError::Superseded`] if what was read may come from another state.
+    pub fn check_current(&self) -> Result<(), LogError> {
+        match &self.live {
+            Some((log, truncations)) if log.lock_writer().truncations != *truncations => {
+                Err(LogError::Superseded)
+            }
+            _ => Ok(()),
+        }
+    }
+}
