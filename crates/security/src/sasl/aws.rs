@@ -8,7 +8,8 @@ use jiff::Timestamp;
 use ring::{digest, hmac};
 use serde_json::json;
 
-use self::credentials::{AwsCredentials, REGION};
+use self::credentials::REGION;
+pub use self::credentials::{AwsCredentials, AwsKeys, AwsSource};
 use super::{LoginError, LoginRules};
 use crate::{InvalidKey, Properties, Secret};
 

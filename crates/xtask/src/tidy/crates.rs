@@ -13,7 +13,7 @@ const LAYERS: &[&[&str]] = &[
     &["metadata"],
     &["raft"],
     &["security"],
-    &["client"],
+    &["archive", "client"],
     &["controller"],
     &["fetch"],
     &["replica"],

@@ -16,7 +16,7 @@ use super::context::context;
 use crate::sasl::cache::Cache;
 use crate::sasl::rules::AWS_ENVIRONMENT;
 use crate::sasl::{LoginRules, jaas};
-use crate::{InvalidKey, Properties};
+use crate::{InvalidKey, Properties, Secret};
 
 /// Key id, secret key and session token: Tarn's options, and Amazon's for assuming a role.
 const KEYS: [[&str; 3]; 2] = [
@@ -54,7 +54,36 @@ struct Fetched {
     expires_at_ms: i64,
 }
 
-pub(super) struct AwsCredentials {
+/// One provider of credentials. Unlike Amazon's default chain, it has no fallback.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AwsSource {
+    /// `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`.
+    Environment,
+    /// The profile of `AWS_PROFILE`, or the default one.
+    Profile,
+    /// `AWS_WEB_IDENTITY_TOKEN_FILE` and `AWS_ROLE_ARN`, as on EKS.
+    WebIdentity,
+    /// The endpoint of ECS or EKS Pod Identity.
+    Container,
+    /// The instance metadata service of EC2.
+    Instance,
+}
+
+/// The keys that sign a request.
+#[derive(Clone, Debug)]
+pub struct AwsKeys {
+    /// The access key id.
+    pub key_id: String,
+    /// The secret access key.
+    pub secret_key: Secret,
+    /// The session token of temporary keys.
+    pub token: Option<Secret>,
+}
+
+/// Credentials that are renewed before they expire.
+pub struct AwsCredentials {
+    /// `None`: the options decide.
+    source: Option<AwsSource>,
     options: Arc<Properties>,
     cache: Cache<Fetched>,
 }
@@ -84,17 +113,38 @@ impl AwsCredentials {
             )));
         }
         Ok(AwsCredentials {
+            source: None,
             options: Arc::new(options.clone()),
             cache: Cache::new(),
+        })
+    }
+
+    /// The credentials of one provider. Does no I/O.
+    pub fn of(source: AwsSource) -> AwsCredentials {
+        AwsCredentials {
+            source: Some(source),
+            options: Arc::default(),
+            cache: Cache::new(),
+        }
+    }
+
+    /// The current keys for a service in `region`.
+    pub async fn keys(&self, region: &str) -> Result<AwsKeys, String> {
+        let credential = self.current(region).await?;
+        Ok(AwsKeys {
+            key_id: credential.access_key_id.clone(),
+            secret_key: Secret::new(&credential.secret_access_key),
+            token: credential.session_token.as_ref().map(Secret::new),
         })
     }
 
     /// Credentials for a cluster in `region`. While the provider fails, the last ones are used
     /// until they expire.
     pub(super) async fn current(&self, region: &str) -> Result<Credential, String> {
-        let (options, region) = (self.options.clone(), region.to_owned());
+        let (source, options, region) = (self.source, self.options.clone(), region.to_owned());
         let renewal = self.cache.renew(PAUSE, move || {
-            let fetched = tokio::runtime::Handle::current().block_on(fetch(&options, &region));
+            let fetched =
+                tokio::runtime::Handle::current().block_on(fetch(source, &options, &region));
             fetched.map_err(|error| format!("no AWS credentials: {error}"))
         });
         let known = self.cache.get();
@@ -125,28 +175,40 @@ fn given_keys(options: &Properties) -> Option<StaticCredentialProvider> {
     })
 }
 
+fn provider(source: AwsSource, options: &Properties, sts_region: &str) -> Provider {
+    match source {
+        AwsSource::Environment => Box::new(EnvCredentialProvider::new()),
+        AwsSource::Profile => {
+            let profiles = DefaultCredentialProvider::builder()
+                .no_env()
+                .no_web_identity();
+            let profiles = profiles.no_process().no_ecs().no_imds();
+            match options.get(PROFILE) {
+                Some(name) => Box::new(profiles.with_profile(name).build()),
+                None => Box::new(profiles.build()),
+            }
+        }
+        AwsSource::WebIdentity => Box::new(
+            AssumeRoleWithWebIdentityCredentialProvider::new()
+                .with_region(sts_region.to_owned())
+                .with_regional_sts_endpoint(),
+        ),
+        AwsSource::Container => Box::new(ECSCredentialProvider::new()),
+        AwsSource::Instance => Box::new(IMDSv2CredentialProvider::new()),
+    }
+}
+
 /// The providers to try, in the order of Amazon's Java SDK.
 fn chain(options: &Properties, sts_region: &str) -> Vec<Provider> {
+    use AwsSource::{Container, Environment, Instance, Profile, WebIdentity};
     if let Some(keys) = given_keys(options) {
         return vec![Box::new(keys)];
     }
-    let profiles = DefaultCredentialProvider::builder()
-        .no_env()
-        .no_web_identity();
-    let profiles = profiles.no_process().no_ecs().no_imds();
-    if let Some(name) = options.get(PROFILE) {
-        return vec![Box::new(profiles.with_profile(name).build())];
-    }
-    let web_identity = AssumeRoleWithWebIdentityCredentialProvider::new()
-        .with_region(sts_region.to_owned())
-        .with_regional_sts_endpoint();
-    vec![
-        Box::new(EnvCredentialProvider::new()),
-        Box::new(web_identity),
-        Box::new(profiles.build()),
-        Box::new(ECSCredentialProvider::new()),
-        Box::new(IMDSv2CredentialProvider::new()),
-    ]
+    let sources: &[AwsSource] = match options.get(PROFILE) {
+        Some(_) => &[Profile],
+        None => &[Environment, WebIdentity, Profile, Container, Instance],
+    };
+    Vec::from_iter(sources.iter().map(|it| provider(*it, options, sts_region)))
 }
 
 /// A provider that is configured and fails ends the search: the next one is another identity.
@@ -163,14 +225,25 @@ async fn first_of(providers: Vec<Provider>, context: &Context) -> Result<Credent
 }
 
 /// Blocks.
-async fn fetch(options: &Properties, cluster_region: &str) -> Result<Fetched, Error> {
+async fn fetch(
+    source: Option<AwsSource>,
+    options: &Properties,
+    cluster_region: &str,
+) -> Result<Fetched, Error> {
     let context = context();
     let own_region = context.env_var("AWS_REGION");
     let region = options
         .get(STS_REGION)
         .or(own_region.as_deref())
         .unwrap_or(cluster_region);
-    let mut credential = first_of(chain(options, region), &context).await?;
+    let mut credential = match source {
+        None => first_of(chain(options, region), &context).await?,
+        Some(source) => {
+            let provider = provider(source, options, region);
+            let found = provider.provide_credential_dyn(&context).await?;
+            found.ok_or_else(|| Error::config_invalid("the configured provider has none"))?
+        }
+    };
     if let Some(arn) = options.get(ROLE) {
         let token = credential.session_token.as_deref();
         let caller = fixed(

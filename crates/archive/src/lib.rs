@@ -1,0 +1,27 @@
+//! The archive in a bucket (docs/archive-internals.md): its layout and formats, the upload of a
+//! log, and the cache through which tiered logs are read.
+//!
+//! It knows logs but no metadata. The caller decides when to upload, commits the manifest, and only
+//! then deletes what that has released.
+
+mod bucket;
+mod cache;
+mod codec;
+mod connect;
+mod error;
+mod folder;
+mod manifest;
+pub mod point;
+mod reader;
+pub mod summary;
+#[cfg(test)]
+mod tests;
+mod upload;
+
+pub use bucket::{Bucket, BucketStats};
+pub use connect::{BucketSettings, Credentials, InvalidSetting};
+pub use error::ArchiveError;
+pub use folder::{ArchiveFolder, PartitionFolder};
+pub use manifest::{Manifest, Object, ObjectId};
+pub use reader::Downloads;
+pub use upload::{OBJECT_BYTES, Upload, Uploaded, Uploads};

@@ -1,0 +1,217 @@
+//! The list of a partition's objects. Pure.
+//!
+//! An object is a valid Kafka segment file. The current objects hold the log as it was last
+//! uploaded. With the removed ones and their times, they give its earlier states.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tarn_log::{AbortedTxn, EpochEntry};
+use tarn_types::LeaderEpoch;
+use tarn_wire::Uuid;
+
+use crate::codec;
+use crate::error::ArchiveError;
+
+const KIND: [u8; 4] = *b"TRNM";
+
+/// The name of an object or of a manifest. No name is used twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ObjectId {
+    /// The sequence number of the manifest with which it was uploaded.
+    pub sequence: i64,
+    /// Tells the attempts with that number apart.
+    pub random: [u8; 16],
+}
+
+impl ObjectId {
+    /// A new name.
+    pub fn new(sequence: i64) -> ObjectId {
+        let random = Uuid::random().0;
+        ObjectId { sequence, random }
+    }
+
+    pub(crate) fn file_name(self, extension: &str) -> String {
+        format!("{}.{}.{extension}", self.sequence, Uuid(self.random))
+    }
+
+    pub(crate) fn parse(name: &str, extension: &str) -> Option<ObjectId> {
+        let mut parts = name.split('.');
+        let id = ObjectId {
+            sequence: parts.next()?.parse().ok()?,
+            random: parts.next()?.parse::<Uuid>().ok()?.0,
+        };
+        (id.file_name(extension) == name).then_some(id)
+    }
+}
+
+/// An aborted transaction whose marker is in an object, and which began before that object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EarlyAbort {
+    pub producer_id: i64,
+    pub first_offset: i64,
+    pub marker_offset: i64,
+}
+
+impl From<EarlyAbort> for AbortedTxn {
+    fn from(it: EarlyAbort) -> AbortedTxn {
+        AbortedTxn {
+            producer_id: it.producer_id,
+            first_offset: it.first_offset,
+            last_offset: it.marker_offset,
+            // Only the search in local indexes needs it.
+            last_stable_offset: it.first_offset,
+        }
+    }
+}
+
+/// Consecutive batches of a log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Object {
+    /// Its name.
+    pub id: ObjectId,
+    /// It has all batches that end in these offsets. After a truncation it also has others.
+    pub offsets: Range<i64>,
+    /// The times in epoch ms at which it was a part of the log.
+    pub times: Range<i64>,
+    /// Its size. Offsets without a batch have no object in the bucket.
+    pub bytes: u64,
+    /// The CRC-32C of its bytes.
+    pub(crate) crc: u32,
+    /// The base offset and the CRC of the last batch in `offsets`, if they are known.
+    pub(crate) last_batch: Option<(i64, u32)>,
+    /// The largest timestamp of its batches, or the time of the upload if they have none.
+    pub max_timestamp: i64,
+    /// [`tarn_log::LogView::compacted_to`] of the log that it was read from.
+    pub compacted_to: i64,
+    /// Its leader epochs, each with its first offset.
+    pub(crate) epochs: Vec<(i32, i64)>,
+    pub(crate) early_aborts: Vec<EarlyAbort>,
+}
+
+impl Object {
+    /// The leader epoch of the last batch that begins at or before `offset`.
+    pub fn epoch_for_offset(&self, offset: i64) -> Option<LeaderEpoch> {
+        let found = self.epochs.iter().rfind(|it| it.1 <= offset);
+        found.map(|it| LeaderEpoch(it.0))
+    }
+}
+
+/// What the bucket has of one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// It has every state of the log up to this time, in epoch ms.
+    pub captured_ms: i64,
+    /// Offsets below it need no upload.
+    pub(crate) start_offset: i64,
+    /// In ascending order, without overlaps.
+    pub current: Vec<Object>,
+    /// Those that the log no longer has.
+    pub removed: Vec<Object>,
+}
+
+impl Manifest {
+    /// The bytes of its object.
+    pub fn encode(&self) -> Result<Bytes, ArchiveError> {
+        codec::encode(KIND, self)
+    }
+
+    /// `name` is for the error.
+    pub fn decode(name: &str, bytes: &[u8]) -> Result<Manifest, ArchiveError> {
+        let manifest: Manifest = codec::decode(KIND, name, bytes)?;
+        let is_valid = |it: &Object| {
+            (0..it.offsets.end).contains(&it.offsets.start) && u32::try_from(it.bytes).is_ok()
+        };
+        let is_ordered = |a: &Object, b: &Object| a.offsets.end <= b.offsets.start;
+        if !(0..i64::MAX / 2).contains(&manifest.captured_ms)
+            || !manifest.objects().all(is_valid)
+            || !manifest
+                .current
+                .iter()
+                .is_sorted_by(|a, b| is_ordered(a, b))
+        {
+            return Err(ArchiveError::corrupt(
+                name,
+                "its offsets, sizes or times are invalid",
+            ));
+        }
+        Ok(manifest)
+    }
+
+    fn objects(&self) -> impl Iterator<Item = &Object> {
+        self.current.iter().chain(&self.removed)
+    }
+
+    /// The objects that must exist.
+    pub fn ids(&self) -> BTreeSet<ObjectId> {
+        let stored = self.objects().filter(|it| it.bytes > 0);
+        stored.map(|it| it.id).collect()
+    }
+
+    /// Their size.
+    pub fn bytes(&self) -> u64 {
+        let sizes = BTreeSet::from_iter(self.objects().map(|it| (it.id, it.bytes)));
+        sizes.iter().map(|it| it.1).sum()
+    }
+
+    /// The current objects from `offset` on, up to the first gap.
+    pub fn contiguous_from(&self, offset: i64) -> &[Object] {
+        let first = self.current.partition_point(|it| it.offsets.end <= offset);
+        let (rest, mut next) = (&self.current[first..], offset);
+        let is_next =
+            |it: &&Object| it.offsets.start <= std::mem::replace(&mut next, it.offsets.end);
+        &rest[..rest.iter().take_while(is_next).count()]
+    }
+
+    /// The objects that held `offsets` at `time_ms`, or the first offset that none held.
+    pub fn at(&self, time_ms: i64, offsets: Range<i64>) -> Result<Vec<Object>, i64> {
+        let mut all = Vec::from_iter(self.objects().filter(|it| it.times.contains(&time_ms)));
+        all.sort_by_key(|it| it.offsets.start);
+        let (mut found, mut next) = (Vec::new(), offsets.start);
+        for object in all {
+            if next < offsets.end && object.offsets.contains(&next) {
+                let offsets = next..object.offsets.end;
+                next = offsets.end;
+                found.push(Object {
+                    offsets,
+                    ..object.clone()
+                });
+            }
+        }
+        if next < offsets.end {
+            Err(next)
+        } else {
+            Ok(found)
+        }
+    }
+
+    /// The leader epochs of consecutive objects.
+    pub fn epochs(objects: &[Object]) -> Vec<EpochEntry> {
+        let of_object = |object: &Object| {
+            let known = object.epochs.iter().copied();
+            Vec::from_iter(known.filter(|it| it.0 >= 0 && it.1 < object.offsets.end))
+        };
+        let mut all = Vec::from_iter(objects.iter().flat_map(of_object));
+        all.dedup_by_key(|it| it.0);
+        Vec::from_iter(all.into_iter().map(|(epoch, start_offset)| EpochEntry {
+            epoch: LeaderEpoch(epoch),
+            start_offset,
+        }))
+    }
+
+    /// Moves an object out of the log from `time_ms` on.
+    pub(crate) fn remove(&mut self, mut object: Object, time_ms: i64) {
+        object.times.end = time_ms;
+        if !object.times.is_empty() {
+            self.removed.push(object);
+        }
+    }
+
+    /// Forgets the objects that the log has not had since `time_ms`.
+    pub fn expire(&mut self, time_ms: i64) {
+        self.removed
+            .retain(|it| it.times.end > time_ms.saturating_add(1));
+    }
+}

@@ -1,0 +1,147 @@
+//! A restore point: where each partition of a mirror began and ended at one time, with the configs
+//! of the topics and the offsets of the groups. Its time is its name, so an idle mirror has equal
+//! points.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::codec;
+use crate::error::ArchiveError;
+
+const KIND: [u8; 4] = *b"TRNP";
+const EXTENSION: &str = ".point";
+/// The largest encoded point.
+pub const POINT_BYTES_MAX: u64 = 32 << 20;
+
+/// The name of the point with this time, in a directory or in the bucket.
+pub fn file_name(time_ms: i64) -> String {
+    format!("{time_ms}{EXTENSION}")
+}
+
+/// The time of the point with this name.
+pub fn parse_file_name(name: &str) -> Option<i64> {
+    let time_ms = name.strip_suffix(EXTENSION)?.parse().ok()?;
+    (file_name(time_ms) == name).then_some(time_ms)
+}
+
+/// The state of a mirror at one time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Point {
+    /// The source's cluster id.
+    pub source_cluster_id: String,
+    /// Sorted by name.
+    pub topics: Vec<PointTopic>,
+    /// The mirrored topics that it lacks, because a partition had no leader or was not uploaded.
+    pub omitted_topics: Vec<String>,
+    /// The groups with offsets on them.
+    pub groups: Vec<PointGroup>,
+    /// Why the groups could not be read.
+    pub groups_missing_because: Option<String>,
+}
+
+/// A topic in a point.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PointTopic {
+    /// Its name.
+    pub name: String,
+    /// Its id on the destination.
+    pub id: [u8; 16],
+    /// The number of replicas.
+    pub replication_factor: u16,
+    /// The configs that were set on it.
+    pub configs: Vec<(String, String)>,
+    /// Why its transactions may be torn. It then ends at its high watermarks.
+    pub inconsistent_because: Option<String>,
+    /// Topics with the same number have transactions in common.
+    pub tie: Option<u32>,
+    /// All of its partitions, in order.
+    pub partitions: Vec<PointPartition>,
+}
+
+/// A partition in a point.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PointPartition {
+    /// The log start offset.
+    pub start_offset: i64,
+    /// The restored records end here.
+    pub end_offset: i64,
+    /// The high watermark. With `last_epoch`, it tells the log from one that was truncated.
+    pub high_watermark: i64,
+    /// The leader epoch of the record before the high watermark, or -1.
+    pub last_epoch: i32,
+    /// [`tarn_log::LogView::compacted_to`] of the leader's log.
+    pub compacted_to: i64,
+    /// The producers whose transactions are open at the end, and must be committed.
+    pub commits: Vec<i64>,
+}
+
+impl PointPartition {
+    /// Whether a log that was compacted to this offset still has the point's value of each key.
+    pub fn allows_compaction_to(&self, offset: i64) -> bool {
+        offset <= self.end_offset.max(self.compacted_to)
+    }
+}
+
+/// A group in a point.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PointGroup {
+    /// The group id.
+    pub id: String,
+    /// It is a share group, and the offsets are its start offsets.
+    pub is_share: bool,
+    /// Sorted by topic id and partition.
+    pub offsets: Vec<PointOffset>,
+}
+
+/// A committed offset in a point.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PointOffset {
+    /// [`PointTopic::id`].
+    pub topic_id: [u8; 16],
+    /// The partition.
+    pub partition: i32,
+    /// The offset.
+    pub offset: i64,
+    /// Its leader epoch, or -1.
+    pub leader_epoch: i32,
+    /// What the client committed with it.
+    pub metadata: String,
+}
+
+impl Point {
+    /// The bytes of its file.
+    pub fn encode(&self) -> Result<Bytes, ArchiveError> {
+        let bytes = codec::encode(KIND, self)?;
+        if bytes.len() as u64 > POINT_BYTES_MAX {
+            let text = format!("a restore point of {} bytes is too large", bytes.len());
+            return Err(ArchiveError::Request(text.into()));
+        }
+        Ok(bytes)
+    }
+
+    /// `name` is for the error.
+    pub fn decode(name: &str, bytes: &[u8]) -> Result<Point, ArchiveError> {
+        let point: Point = codec::decode(KIND, name, bytes)?;
+        let is_valid = |it: &PointPartition| {
+            [0, it.start_offset, it.end_offset, it.high_watermark].is_sorted()
+        };
+        if !point
+            .topics
+            .iter()
+            .all(|it| it.partitions.iter().all(is_valid))
+            || !point.topics.iter().is_sorted_by(|a, b| a.name < b.name)
+        {
+            return Err(ArchiveError::corrupt(
+                name,
+                "its offsets or topics are out of order",
+            ));
+        }
+        Ok(point)
+    }
+
+    /// The topic with this name.
+    pub fn topic(&self, name: &str) -> Option<&PointTopic> {
+        let at = self.topics.binary_search_by_key(&name, |it| &it.name);
+        self.topics.get(at.ok()?)
+    }
+}
