@@ -386,7 +386,7 @@ impl Preparation<'_> {
         LocalLog {
             reason: self.request.reason,
             log_start: log.log_start_offset(),
-            chain: EpochChain::new(log.epochs(), log.log_end_offset()),
+            chain: EpochChain::new(log.epochs_with_remote(), log.log_end_offset()),
             written_by_this_mirror: self.request.origin.written_by_this_mirror
                 || self.request.reason == PrepareReason::Divergence,
             last_mirror_offset: self.request.origin.last_mirror_offset,
@@ -434,7 +434,7 @@ impl Preparation<'_> {
             let mut at = offset;
             while at < end {
                 let slice = log
-                    .read(at, SCAN_BYTES, end, true)
+                    .read_waiting(at, SCAN_BYTES, end)
                     .map_err(|e| e.to_string())?;
                 let Some(slice) = slice else { break };
                 let bytes = slice.read().map_err(|e| e.to_string())?;

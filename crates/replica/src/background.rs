@@ -205,7 +205,7 @@ impl ReplicaManager {
 
     /// A mirror keeps what its source keeps: nothing local deletes from it until it is failed over,
     /// unless the operator wants that.
-    fn retention_rule(&self, partition: &Partition) -> RetentionRule {
+    pub(crate) fn retention_rule(&self, partition: &Partition) -> RetentionRule {
         let membership = match (partition.guard(), partition.membership()) {
             (MirrorGuard::Writable, _) | (_, None) => return RetentionRule::Configured,
             (_, Some(membership)) => membership,

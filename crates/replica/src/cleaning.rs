@@ -212,6 +212,8 @@ impl ReplicaManager {
     fn may_clean(&self, partition: &Partition) -> bool {
         partition.leader().is_known()
             && partition.log().config().compact
+            // Dropping a tombstone would bring back the remote records of its key.
+            && !partition.log().has_remote_part()
             && !self.keeps_history(partition)
             && (partition.guard() == MirrorGuard::Writable || !self.needs_repair(partition))
     }

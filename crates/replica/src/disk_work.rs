@@ -264,14 +264,16 @@ impl ReplicaManager {
                     if !is_current && *log.config() != job.config.log {
                         log.update_config(job.config.log.clone());
                     }
-                    Hosted::Online(Partition::new(
+                    let partition = Partition::new(
                         (job.topic.clone(), job.topic_id, job.index),
                         (log.clone(), self.syncer_of(&log)),
                         job.assignment,
                         job.membership,
                         &job.config,
                         self.shared.clone(),
-                    ))
+                    );
+                    self.set_remote(&image, &partition);
+                    Hosted::Online(partition)
                 }
                 Err(error) => self.failed_to_open(&job, &error),
             };

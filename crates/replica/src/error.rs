@@ -227,6 +227,9 @@ fn log_code(error: &LogError) -> ErrorCode {
         LogError::BadBatch(_)
         | LogError::OldFormat { .. }
         | LogError::NotContinuous { .. }
+        | LogError::Remote {
+            is_corrupt: true, ..
+        }
         | LogError::EpochBeyondClaim { .. } => ErrorCode::CORRUPT_MESSAGE,
         LogError::BatchTooLarge { .. } => ErrorCode::MESSAGE_TOO_LARGE,
         LogError::AppendTooLarge { .. } => ErrorCode::RECORD_LIST_TOO_LARGE,
@@ -247,6 +250,8 @@ fn log_code(error: &LogError) -> ErrorCode {
         | LogError::InvalidJournal { .. }
         | LogError::Missing { .. }
         | LogError::WrongIndex { .. }
+        | LogError::RemotePending
+        | LogError::Remote { .. }
         | LogError::Locked { .. } => ErrorCode::KAFKA_STORAGE_ERROR,
         // The partition is being deleted or the broker is stopping: the client finds out by
         // refreshing.

@@ -337,7 +337,11 @@ fn goes_on_elsewhere(reader: Reader, data: &FetchData, read: &FetchRead) -> bool
         Reader::Consumer if data.aborted.is_some() => data.last_stable_offset,
         Reader::Consumer => data.high_watermark,
     };
-    match read.partition.log().read(upper - 1, 1, upper, true) {
+    let log = read.partition.log();
+    if read.fetch_offset < log.local_start_offset() {
+        return true;
+    }
+    match log.read(upper - 1, 1, upper, true) {
         Ok(Some(last)) => !Arc::ptr_eq(&last.file, &range.file),
         _ => false,
     }
@@ -484,10 +488,10 @@ fn read_for_consumer(
         return Ok(data);
     };
     if isolation == Isolation::ReadCommitted {
-        data.aborted = Some(
-            disk::look_up(log, || log.aborted_in(read.fetch_offset, &slice, upper))
-                .map_err(|error: LogError| partition.failed(error))?,
-        );
+        match disk::look_up(log, || log.aborted_in(read.fetch_offset, &slice, upper)) {
+            Err(LogError::RemotePending) => return Ok(data),
+            aborted => data.aborted = Some(aborted.map_err(|error| partition.failed(error))?),
+        }
     }
     data.records = records(slice);
     Ok(data)
@@ -525,7 +529,8 @@ fn read_for_replica(
     let mut data = FetchData {
         last_stable_offset: log.last_stable_offset(),
         high_watermark: log.high_watermark(),
-        log_start_offset: log.log_start_offset(),
+        // A follower copies only the local part of a tiered log.
+        log_start_offset: log.local_start_offset(),
         ..FetchData::default()
     };
     if read.fetch_offset < data.log_start_offset {
@@ -563,6 +568,8 @@ fn find(read: &FetchRead, upper: i64, room: Room) -> Result<Option<Slice>, Repli
         match found {
             // The records are in a write buffer. A later fetch copies them or finds space.
             Err(LogError::NoSpace { .. }) => Ok(None),
+            // The end of the download wakes the fetch.
+            Err(LogError::RemotePending) => Ok(None),
             found => found.map_err(|error| read.partition.failed(error)),
         }
     })

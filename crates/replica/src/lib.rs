@@ -48,6 +48,7 @@ mod role;
 mod scrub;
 mod shared;
 mod throttle;
+mod tiering;
 mod topic_config;
 mod unused;
 mod visibility;
@@ -77,4 +78,5 @@ pub use partition::{
 pub use replication::{FollowerPolicy, ReplicationConfig};
 pub use tarn_log::AppendOrigin;
 pub use throttle::ThrottledReplicas;
+pub use tiering::{RemoteStorage, Wake};
 pub use topic_config::{BrokerValues, COMPACTS_BY_DEFAULT, TopicConfig};

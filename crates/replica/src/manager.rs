@@ -29,6 +29,7 @@ use crate::hosted::{Hosted, HostedPartitions};
 use crate::isr::IsrWriter;
 use crate::partition::{Assignment, Partition};
 use crate::shared::Shared;
+use crate::tiering::{self, RemoteStorage};
 use crate::topic_config::{self, BrokerValues, TopicConfig};
 
 /// Syncs under way at the same time. They wait for the disk, not for a core, and syncs of several
@@ -72,6 +73,8 @@ pub struct ReplicaConfig {
     /// `replica.selector.class` is Kafka's `RackAwareReplicaSelector`: consumers are sent to an
     /// in-sync replica in their rack (KIP-392).
     pub selects_by_rack: bool,
+    /// The bucket of `archive.url`.
+    pub remote_storage: Option<Arc<dyn RemoteStorage>>,
 }
 
 impl ReplicaConfig {
@@ -93,6 +96,7 @@ impl ReplicaConfig {
             replica_lag_max: Duration::from_millis(defaults::REPLICA_LAG_TIME_MAX_MS),
             recovery_wait: Duration::from_millis(defaults::BROKER_SESSION_TIMEOUT_MS),
             selects_by_rack: false,
+            remote_storage: None,
         }
     }
 }
@@ -339,6 +343,7 @@ impl ReplicaManager {
                 backlog.delete(id, self.hosted.remove_topic(&id), true);
             }
         }
+        self.apply_archives(&image, delta);
         for (id, change) in &delta.topics {
             if change.change == Change::Deleted {
                 backlog.delete(*id, self.hosted.remove_topic(id), true);
@@ -357,6 +362,11 @@ impl ReplicaManager {
         self.apply_throttles(&image);
         self.apply_configs(&image, delta);
         self.apply_mirror_configs(&image, delta);
+        for name in tiering::reconfigured_by_mirror(&before, &image, delta) {
+            if let Some(topic) = image.topic(&name) {
+                self.update_config(&image, &name, &topic.id);
+            }
+        }
         if !delta.brokers.is_empty() {
             let led = self.hosted.online().into_iter();
             led.filter(|partition| partition.has_followers())
@@ -463,7 +473,7 @@ impl ReplicaManager {
             .configs
             .iter()
             .any(|resource| resource.kind == ResourceType::BROKER);
-        if broker_changed {
+        if broker_changed || delta.features {
             for topic in image.topics().iter() {
                 self.update_config(image, &topic.name, &topic.id);
             }

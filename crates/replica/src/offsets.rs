@@ -1,8 +1,9 @@
 //! ListOffsets, OffsetForLeaderEpoch, DeleteRecords and DescribeProducers of one partition.
 
 use tarn_log::{ActiveProducer, TimestampAndOffset};
+use tarn_metadata::tier_offsets;
 use tarn_records::{StreamPace, Unpaced};
-use tarn_types::LeaderEpoch;
+use tarn_types::{LeaderEpoch, TopicIdPartition};
 
 use crate::error::ReplicaError;
 use crate::fetch::Isolation;
@@ -17,9 +18,9 @@ pub const EARLIEST_TIMESTAMP: i64 = -2;
 pub const MAX_TIMESTAMP: i64 = -3;
 /// ListOffsets: the first offset on local disk.
 pub const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
-/// ListOffsets: the last tiered offset (nothing is tiered here).
+/// ListOffsets: the last tiered offset.
 pub const LATEST_TIERED_TIMESTAMP: i64 = -5;
-/// ListOffsets: the first offset not yet uploaded (nothing is tiered here).
+/// ListOffsets: the first offset not yet uploaded.
 pub const EARLIEST_PENDING_UPLOAD_TIMESTAMP: i64 = -6;
 
 /// Whether [`Partition::list_offset`] searches the log for this timestamp, and so belongs on a
@@ -86,7 +87,10 @@ impl Partition {
                 });
             }
             EARLIEST_TIMESTAMP | EARLIEST_LOCAL_TIMESTAMP => {
-                let offset = log.log_start_offset();
+                let offset = match timestamp {
+                    EARLIEST_TIMESTAMP => log.log_start_offset(),
+                    _ => log.local_start_offset(),
+                };
                 let leader_epoch = self.epoch_at_start(offset);
                 return Ok(ListedOffset {
                     timestamp: -1,
@@ -95,7 +99,7 @@ impl Partition {
                 });
             }
             LATEST_TIERED_TIMESTAMP | EARLIEST_PENDING_UPLOAD_TIMESTAMP => {
-                return Ok(ListedOffset::NONE);
+                return Ok(self.tiered_offset(timestamp));
             }
             MAX_TIMESTAMP => log.max_timestamp(pace),
             timestamp => log.offset_for_timestamp(timestamp, pace),
@@ -110,6 +114,21 @@ impl Partition {
             offset: found.offset,
             leader_epoch: found.leader_epoch,
         }))
+    }
+
+    /// The last offset in the bucket, or the one after it.
+    fn tiered_offset(&self, timestamp: i64) -> ListedOffset {
+        let image = self.shared().image.load();
+        let record = image.archive(TopicIdPartition::new(self.topic_id(), self.index()));
+        let Some(tier) = record.and_then(|it| tier_offsets(it)) else {
+            return ListedOffset::NONE;
+        };
+        let offset = tier.end - i64::from(timestamp == LATEST_TIERED_TIMESTAMP);
+        ListedOffset {
+            timestamp: -1,
+            offset,
+            leader_epoch: self.epoch_at_start(offset),
+        }
     }
 
     fn end_unknown(&self) -> ReplicaError {
@@ -130,7 +149,7 @@ impl Partition {
         self.check_epoch(current_leader_epoch)?;
         let offset = match timestamp {
             LATEST_TIMESTAMP => self.log().log_end_offset(),
-            EARLIEST_TIMESTAMP => self.log().log_start_offset(),
+            EARLIEST_TIMESTAMP => self.log().local_start_offset(),
             _ => {
                 let isolation = Isolation::ReadUncommitted;
                 return self.list_offset(timestamp, isolation, current_leader_epoch, &mut Unpaced);

@@ -180,7 +180,7 @@ impl Pass {
             let log = partition.log();
             reads += u32::from(log.segment_count() > 0);
             let from = self.next_offset.take();
-            let from = from.unwrap_or_else(|| log.log_start_offset());
+            let from = from.unwrap_or_else(|| log.local_start_offset());
             match log.scrub(from, until - self.bytes) {
                 Ok(step) => self.next_offset = self.take(&partition, step),
                 Err(error) => debug!(?partition, %error, "skipped scrubbing the partition"),

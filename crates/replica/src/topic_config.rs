@@ -2,12 +2,13 @@
 //! then Kafka's default.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use tarn_log::{LogConfig, TimestampType};
+use tarn_log::{LocalRetention, LogConfig, TimestampType};
 use tarn_metadata::config::{ConfigValue, topic};
-use tarn_metadata::{ConfigResource, Image, Membership, ResourceType};
+use tarn_metadata::{ARCHIVE_FORMAT, ConfigResource, Image, Membership, ResourceType};
 use tarn_records::{Compression, Compressor};
-use tarn_types::{NodeId, defaults};
+use tarn_types::{NodeId, defaults, topics};
 use tarn_wire::Str;
 use tracing::warn;
 
@@ -51,7 +52,7 @@ impl TopicConfig {
             .text("message.timestamp.type")
             .is_some_and(|text| text == "LogAppendTime");
         let throttled = |key| ThrottledReplicas::parse(&lookup.list(key), node_id);
-        TopicConfig {
+        let mut config = TopicConfig {
             min_in_sync_replicas: lookup.number("min.insync.replicas") as i32,
             leader_throttled: throttled("leader.replication.throttled.replicas"),
             follower_throttled: throttled("follower.replication.throttled.replicas"),
@@ -96,9 +97,76 @@ impl TopicConfig {
                     .broker_value("producer.ids.per.partition.max")
                     .and_then(|text| text.parse().ok())
                     .unwrap_or(defaults.producer_ids_max),
+                archive: None,
+                local_retention: None,
             },
+        };
+        if image.allows_format(ARCHIVE_FORMAT) {
+            config.log.archive = archive(&lookup);
+            apply_tiering(&lookup, &mut config.log);
         }
+        config
     }
+}
+
+/// The mirror configs that change the settings of logs.
+pub(crate) const MIRROR_ARCHIVE: &str = "mirror.archive.retention.ms";
+pub(crate) const MIRROR_TIERING: &str = "mirror.remote.storage.enable";
+
+/// Local retention deletes whole segments, so a tiered log has at least this many within it.
+const LOCAL_SEGMENTS_MIN: i64 = 4;
+/// They are not made smaller or younger than this for it.
+const TIERED_SEGMENT_BYTES_MIN: u32 = 16 << 20;
+const TIERED_SEGMENT_MS_MIN: i64 = 60_000;
+
+/// The topic's mirror, if that has an archive.
+fn archive(lookup: &Lookup<'_>) -> Option<Arc<str>> {
+    let mirror = &lookup.image.membership(lookup.topic)?.mirror;
+    let retention_ms = lookup.image.mirror(mirror)?.get(MIRROR_ARCHIVE)?;
+    (retention_ms.trim().parse::<i64>().ok()? > 0).then(|| mirror.as_str().into())
+}
+
+fn apply_tiering(lookup: &Lookup<'_>, log: &mut LogConfig) {
+    let (image, topic) = (lookup.image, lookup.topic);
+    let own = |key: &str| image.topic_configs(topic)?.get(key);
+    let of_mirror = || {
+        image
+            .mirror(&image.membership(topic)?.mirror)?
+            .get(MIRROR_TIERING)
+    };
+    let is_true =
+        |value: Option<&Str>| value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+    let is_tiered = lookup
+        .broker
+        .get("archive.url")
+        .is_some_and(|it| !it.trim().is_empty())
+        && is_true(own("remote.storage.enable").or_else(of_mirror))
+        && !is_true(own("remote.log.copy.disable"))
+        && !log.compact
+        && !topics::is_internal(topic);
+    if !is_tiered {
+        return;
+    }
+    let limit = |key, total| match lookup.number(key) {
+        -2 => total,
+        limit => limit,
+    };
+    let local = LocalRetention {
+        ms: limit("local.retention.ms", log.retention_ms),
+        bytes: limit("local.retention.bytes", log.retention_bytes),
+    };
+    if local.ms >= 0 {
+        let ms = (local.ms / LOCAL_SEGMENTS_MIN).max(TIERED_SEGMENT_MS_MIN);
+        log.segment_ms = log.segment_ms.min(ms);
+    }
+    if local.bytes >= 0 {
+        let bytes = u32::try_from(local.bytes / LOCAL_SEGMENTS_MIN).unwrap_or(u32::MAX);
+        let bytes = bytes
+            .max(TIERED_SEGMENT_BYTES_MIN)
+            .max(log.max_message_bytes);
+        log.segment_bytes = log.segment_bytes.min(bytes);
+    }
+    log.local_retention = Some(local);
 }
 
 /// What `compression.type` asks for.

@@ -302,7 +302,7 @@ impl PartitionFetchState {
         backoff: Duration,
     ) -> Arc<PartitionFetchState> {
         tracker.lock().progress.appended = false;
-        let offsets = local.log().log_start_offset()..local.log().log_end_offset();
+        let offsets = local.log().local_start_offset()..local.log().log_end_offset();
         let ends = LogEnds {
             source: -1,
             local: offsets.end,

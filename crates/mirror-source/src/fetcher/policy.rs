@@ -40,6 +40,8 @@ use crate::source::{AskError, NoValue, SourceClient, believed_bound, throttled};
 const CONSUMER: i32 = -1;
 /// First version of Fetch in which the source compares the epoch of our last record with its log.
 const DIVERGING_FROM: i16 = 12;
+/// How often a partition that waits for its uploads is checked.
+const UPLOAD_WAIT: Duration = Duration::from_millis(50);
 /// The least of `mirror.socket.timeout.ms` that is obeyed.
 const SOCKET_TIMEOUT_MS_MIN: u64 = 1_000;
 /// Shortest time between two warnings about records that the source withholds.
@@ -241,6 +243,9 @@ impl FetchPolicy for MirrorPolicy {
         if !partition.is_ready(now) || starts {
             let later = blocked.filter(|&until| until > now);
             return later.map_or(NextRequest::Never, NextRequest::NotBefore);
+        }
+        if partition.local.awaits_upload() {
+            return NextRequest::NotBefore(now + UPLOAD_WAIT);
         }
         let overlap = if partition.assignment.source_topic_id.is_some() {
             None

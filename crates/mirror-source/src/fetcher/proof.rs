@@ -90,7 +90,7 @@ impl OverlapProof {
 
 /// The header of the local batch that holds `offset`, as bytes.
 pub(super) fn local_header(log: &PartitionLog, offset: i64) -> Option<Vec<u8>> {
-    let from = offset.max(log.log_start_offset());
+    let from = offset.max(log.local_start_offset());
     let slice = log.read(from, 1, log.log_end_offset(), true).ok()??;
     let head = Slice {
         len: slice.len.min(HEADER_BYTES as u64),
@@ -106,7 +106,7 @@ pub(super) fn tail(log: &PartitionLog) -> Option<(i64, i32)> {
     let head = local_header(log, end.checked_sub(1)?)?;
     let header = BatchHeader::parse(&head).ok()?;
     let size = i32::try_from(header.size()).ok()?;
-    (end > log.log_start_offset()).then_some((header.last_offset(), size))
+    (end > log.local_start_offset()).then_some((header.last_offset(), size))
 }
 
 #[cfg(test)]

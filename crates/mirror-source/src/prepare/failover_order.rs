@@ -28,7 +28,12 @@ pub(super) fn failed_over_after(
     {
         return Ok(true);
     }
-    for entry in local.log().epochs().iter().filter(|it| it.epoch > seen) {
+    for entry in local
+        .log()
+        .epochs_with_remote()
+        .iter()
+        .filter(|it| it.epoch > seen)
+    {
         if markers_include_reset(local, entry.start_offset).map_err(|e| e.to_string())? {
             return Ok(true);
         }
@@ -41,7 +46,7 @@ fn markers_include_reset(local: &Partition, offset: i64) -> Result<bool, tarn_lo
     let log = local.log();
     let (mut offset, end) = (offset.max(log.log_start_offset()), log.log_end_offset());
     while offset < end
-        && let Some(slice) = log.read(offset, 1, end, true)?
+        && let Some(slice) = log.read_waiting(offset, 1, end)?
     {
         let bytes = slice.read()?;
         let batch = batches(&bytes).next().transpose()?;

@@ -535,7 +535,7 @@ pub(crate) fn batch_from(
 fn read(log: &PartitionLog, offset: i64, bytes: u64) -> Result<Option<Bytes>, String> {
     let end = log.log_end_offset();
     let slice = log
-        .read(offset, bytes, end, true)
+        .read_waiting(offset, bytes, end)
         .map_err(|e| e.to_string())?;
     slice
         .map(|s| s.read().map_err(|e| e.to_string()))

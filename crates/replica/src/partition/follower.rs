@@ -120,7 +120,7 @@ impl Partition {
     /// Has the log begin where the leader's does, as far as the high watermark allows it. Blocks on
     /// disk when it moves. Returns whether [`Self::store_log_starts`] must precede the next Fetch.
     pub(crate) fn follow_log_start(&self) -> Result<bool, ReplicaError> {
-        let before = self.log.log_start_offset();
+        let before = self.log.local_start_offset();
         let (wanted, is_unstored) = match &*self.role() {
             Role::Follower(following) => (following.leader.log_start, following.has_unstored_start),
             Role::Alone | Role::Leader(_) => return Ok(false),
@@ -129,7 +129,7 @@ impl Partition {
             return Ok(is_unstored);
         }
         let start = disk::run(&self.log, || {
-            self.as_follower(self.leader_epoch(), || self.log.advance_log_start(wanted))
+            self.as_follower(self.leader_epoch(), || self.log.advance_local_start(wanted))
         })?;
         if start > before {
             self.set_unstored_start(true);
@@ -198,7 +198,7 @@ impl Partition {
                     "the leader's log start offset is above the local log end offset; truncating \
                      the whole log and restarting at that offset"
                 );
-                self.log.truncate_fully_and_start_at(offset)
+                self.log.restart_local_part_at(offset)
             })
         })
     }

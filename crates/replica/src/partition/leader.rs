@@ -85,7 +85,7 @@ impl Partition {
             Err(_) => return,
             Ok(Standing::Known) => {}
             Ok(Standing::New) => {
-                let log = self.log.log_start_offset()..=self.log.log_end_offset();
+                let log = self.log.local_start_offset()..=self.log.log_end_offset();
                 if self.divergence(reader.id, read).is_some() || !log.contains(&read.fetch_offset) {
                     return;
                 }
@@ -201,7 +201,8 @@ impl Partition {
 
     /// Whether a follower would learn a higher high watermark or log start from an answer.
     pub(crate) fn has_news_for(&self, id: NodeId) -> bool {
-        let (high_watermark, log_start) = (self.log.high_watermark(), self.log.log_start_offset());
+        let (high_watermark, log_start) =
+            (self.log.high_watermark(), self.log.local_start_offset());
         match &mut *self.role() {
             Role::Leader(leading) => leading.leadership.follower(id).is_some_and(|follower| {
                 follower.told.high_watermark < high_watermark || follower.told.log_start < log_start

@@ -206,7 +206,7 @@ impl FetchPolicy for FollowerPolicy {
             current_leader_epoch: epoch,
             fetch_offset: log.log_end_offset(),
             last_fetched_epoch: log.latest_epoch().unwrap_or(LeaderEpoch::NONE),
-            log_start_offset: log.log_start_offset(),
+            log_start_offset: log.local_start_offset(),
             bytes_max: limits.bytes_max,
         })
     }
