@@ -97,6 +97,38 @@ groups:
             This happens in a failback and after an unclean leader election at the source. `tarn
             mirror truncated list {{ $labels.mirror }}` shows the saved records.
 
+      - alert: TarnMirrorUnusualDeletion
+        expr: time() - tarn_mirror_last_unusual_deletion_timestamp_seconds < 3600
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            The source of mirror {{ $labels.mirror }} deleted records before their retention
+          description: >-
+            `tarn mirror status {{ $labels.mirror }}` names the topics, and the command that
+            restores them. They stay restorable for mirror.archive.retention.ms.
+
+      - alert: TarnMirrorRestorePointsStale
+        expr: time() - tarn_mirror_archive_newest_point_timestamp_seconds > 10 * 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Mirror {{ $labels.mirror }} has no recent restore point on {{ $labels.instance }}
+          description: >-
+            A restore would go back {{ $value | humanizeDuration }}. Run `tarn mirror status
+            {{ $labels.mirror }}` for the cause.
+
+      - alert: TarnMirrorUploadsFailing
+        expr: tarn_mirror_archive_failing_uploads > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Mirror {{ $labels.mirror }} cannot upload {{ $value }} partitions to the bucket
+          description: >-
+            Their records stay on disk, and the mirror pauses tiered partitions before the disk is
+            full. Run `tarn mirror status {{ $labels.mirror }}` for the error.
+
       - alert: TarnMirrorSplitBrain
         expr: tarn_mirror_split_brain_partitions > 0
         labels: {severity: critical}

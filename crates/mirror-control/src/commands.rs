@@ -19,6 +19,7 @@ mod plan;
 pub mod promotion;
 pub(crate) mod quotas;
 pub mod rejoin;
+pub mod restore;
 pub mod retention;
 mod topics;
 

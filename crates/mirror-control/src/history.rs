@@ -65,6 +65,10 @@ pub enum EventKind {
     Repair,
     /// A failback to Apache Kafka entered a phase, or was released.
     Failback,
+    /// The source deleted records that their retention would have kept.
+    Deletion,
+    /// Topics were restored or purged, or the archive discarded points to stay within its bounds.
+    Archive,
 }
 
 impl EventKind {

@@ -23,7 +23,7 @@ pub mod epochs;
 pub mod error;
 pub mod history;
 pub mod lifecycle;
-mod placement;
+pub mod placement;
 pub mod refresh;
 pub mod replicas;
 pub mod revision;

@@ -22,7 +22,7 @@ pub(crate) fn name_coordinator_partition(mirror: &str, partitions: i32) -> i32 {
 
 /// Checks a name for a new mirror: topic-name rules, and no suffix the April revision gives a
 /// meaning to.
-pub(crate) fn validate_mirror_name(name: &str) -> Result<(), MirrorError> {
+pub fn validate_mirror_name(name: &str) -> Result<(), MirrorError> {
     let refuse = |text: String| Err(MirrorError::InvalidName(text));
     if name.is_empty() {
         return refuse("Mirror name must not be empty".into());

@@ -195,11 +195,11 @@ fn to_end(partition: &Partition, request: &StopRequest) -> Vec<OpenTransaction> 
 }
 
 /// The batch that ends a transaction which the source left open.
-pub fn abort_marker(open: &OpenTransaction, now_ms: i64) -> Result<Vec<u8>, RecordsError> {
-    marker(open, false, now_ms)
-}
-
-fn marker(open: &OpenTransaction, committed: bool, now_ms: i64) -> Result<Vec<u8>, RecordsError> {
+pub fn marker(
+    open: &OpenTransaction,
+    committed: bool,
+    now_ms: i64,
+) -> Result<Vec<u8>, RecordsError> {
     let marker = EndTxnMarker {
         committed,
         coordinator_epoch: open.coordinator_epoch.max(0),
@@ -243,7 +243,7 @@ fn end_open_transactions(
 fn reset_is_last(partition: &Partition, last_mirror_epoch: Option<i32>) -> Result<bool, String> {
     let log = partition.log();
     let end = log.log_end_offset();
-    if end <= log.log_start_offset() {
+    if end <= log.local_start_offset() {
         return Ok(false);
     }
     let text = |e: tarn_log::LogError| e.to_string();

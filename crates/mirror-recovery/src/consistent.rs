@@ -19,14 +19,16 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tarn_metadata::Image;
+use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::notice::Notice;
 use tarn_mirror_model::task::Task;
 use tarn_wire::Str;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use self::adopter::Adopter;
 pub use self::adopter::LocalTransactions;
 use self::checkpoint::Checkpoints;
+pub(crate) use self::cycle::CurrentPoint;
 use self::cycle::{Context, Shared};
 use self::status::SyncStatus;
 use crate::offsets::round::Round;
@@ -137,6 +139,16 @@ impl ConsistentPoints {
 
     fn shared(&self, mirror: &str) -> Option<Arc<Mutex<Shared>>> {
         Some(self.mirrors.lock().get(mirror)?.shared.clone())
+    }
+
+    /// The mirror's topics after the next step of its loop.
+    pub(crate) async fn current(&self, mirror: &str) -> Result<CurrentPoint, MirrorError> {
+        let (sender, receiver) = oneshot::channel();
+        let requests = self.shared(mirror).and_then(|it| it.lock().current.clone());
+        let moving = || unavailable("the mirror's coordinator is moving or loading");
+        let sent = requests.ok_or_else(moving)?.send(sender).await;
+        sent.map_err(|_| moving())?;
+        receiver.await.map_err(|_| moving())
     }
 
     /// Held offsets and the consistent point; `None` unless this broker coordinates the mirror.

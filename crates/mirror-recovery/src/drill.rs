@@ -31,10 +31,10 @@ use tarn_replica::{AppendOrigin, Partition};
 use tarn_security::acl::Operation::{Alter, Create, Delete, Describe, Read};
 use tarn_security::acl::{Resource, Rights};
 use tarn_types::{LeaderEpoch, NodeId, TimeMs};
-use tarn_wire::ErrorCode;
 use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
 use tarn_wire::messages::drill_mirror_topics_response::{DrillPartitionResult, DrillTopic};
 use tarn_wire::messages::{DrillMirrorTopicsRequest, DrillMirrorTopicsResponse};
+use tarn_wire::{ErrorCode, Str};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -67,10 +67,15 @@ pub struct Drills {
 }
 
 impl Drills {
-    /// Starts the task that removes abandoned snapshots.
-    pub fn start(broker: Arc<Broker>, history: History, groups: Arc<GroupSync>) -> Drills {
+    /// Starts the task that removes abandoned snapshots. `is_in_use` gets their topic ids.
+    pub(crate) fn start(
+        broker: Arc<Broker>,
+        history: History,
+        groups: Arc<GroupSync>,
+        is_in_use: impl Fn(&str) -> bool + Clone + Send + 'static,
+    ) -> Drills {
         let own = broker.clone();
-        let run = move |task| discard_abandoned(own.clone(), task);
+        let run = move |task| discard_abandoned(own.clone(), is_in_use.clone(), task);
         broker
             .tasks
             .start("drill-cleanup", None, &Handle::current(), run);
@@ -144,20 +149,20 @@ fn check_rights(
         Alter
     };
     need(rights, operation, Resource::mirror(&request.mirror_name))?;
-    for topic in BTreeSet::from_iter(request.partitions.iter().map(|it| &it.topic_name)) {
-        need(rights, Read, Resource::topic(topic))?;
-        if !rights.may(Create, Resource::CLUSTER) {
-            need(
-                rights,
-                Create,
-                Resource::topic(&format!("{}{topic}", request.prefix)),
-            )?;
-        }
-    }
-    Ok(())
+    let topics = BTreeSet::from_iter(request.partitions.iter().map(|it| &it.topic_name));
+    (topics.iter()).try_for_each(|topic| need_copy(rights, &request.prefix, topic))
 }
 
-async fn logs_followed(broker: &Broker) {
+/// The permissions to copy a topic under a prefix.
+pub(crate) fn need_copy(rights: &Rights, prefix: &str, topic: &str) -> Result<(), MirrorError> {
+    need(rights, Read, Resource::topic(topic))?;
+    match rights.may(Create, Resource::CLUSTER) {
+        true => Ok(()),
+        false => need(rights, Create, Resource::topic(&format!("{prefix}{topic}"))),
+    }
+}
+
+pub(crate) async fn logs_followed(broker: &Broker) {
     let (offset, mut progress) = (broker.image().offset(), broker.replicas.progress());
     let followed = progress.wait_for(|it| it.complete >= offset);
     let _ = tokio::time::timeout(LOGS_WAIT_MAX, followed).await;
@@ -270,17 +275,14 @@ async fn on_partition(
                 last_epoch: LeaderEpoch(asked.last_epoch),
                 now_ms: request.time_ms,
             };
-            let source = config.source_cluster_id().unwrap_or_default();
-            let reset = mirror_pid_reset(&source, request.time_ms);
-            let reset = reset.map_err(|e| failed(e.to_string()))?;
-            snapshot(
-                partition.log().clone(),
-                options,
-                drill::marker_epoch(asked)?,
-                asked.offset_gap.clamp(0, OFFSET_GAP_MAX),
-                reset,
-            )
-            .await
+            let ending = Ending {
+                epoch: drill::marker_epoch(asked.last_epoch)?,
+                offset_gap: asked.offset_gap.clamp(0, OFFSET_GAP_MAX),
+                commits: Vec::new(),
+                source_cluster_id: config.source_cluster_id().unwrap_or_default(),
+                now_ms: request.time_ms,
+            };
+            snapshot(partition.log().clone(), options, ending).await
         }
     };
     Ok(DrillPartitionResult {
@@ -323,29 +325,47 @@ fn choose_end(
     })
 }
 
+/// The batches with which a copy ends, as a failover would end its original.
+#[derive(Clone, Debug)]
+pub(crate) struct Ending {
+    pub epoch: LeaderEpoch,
+    pub offset_gap: i32,
+    /// The producers whose open transactions are committed. All others are aborted.
+    pub commits: Vec<i64>,
+    pub source_cluster_id: Str,
+    pub now_ms: i64,
+}
+
+impl Ending {
+    /// Returns the number of aborted transactions.
+    pub(crate) fn append_to(&self, copy: &PartitionLog) -> Result<i32, LogError> {
+        let (now_ms, mut aborted) = (self.now_ms, 0);
+        let append = |mut batch: Vec<u8>| {
+            copy.append_as_leader(&mut batch, self.epoch, AppendOrigin::MirrorStop, now_ms)
+        };
+        if self.offset_gap > 0 {
+            append(stop::gap_batch(self.offset_gap)?)?;
+        }
+        for open in copy.open_transactions() {
+            let is_committed = self.commits.contains(&open.producer_id);
+            append(stop::marker(&open, is_committed, now_ms)?)?;
+            aborted += i32::from(!is_committed);
+        }
+        append(mirror_pid_reset(&self.source_cluster_id, now_ms)?)?;
+        Ok(aborted)
+    }
+}
+
 async fn snapshot(
     log: Arc<PartitionLog>,
     options: SnapshotOptions,
-    epoch: LeaderEpoch,
-    offset_gap: i32,
-    reset: Vec<u8>,
+    ending: Ending,
 ) -> Result<DrillPartitionResult, String> {
-    let (began, end, now_ms) = (Instant::now(), options.end_offset, options.now_ms);
+    let (began, end, offset_gap) = (Instant::now(), options.end_offset, ending.offset_gap);
     while log.log_end_offset() < end && began.elapsed() < END_WAIT_MAX {
         tokio::time::sleep(POLL).await;
     }
-    let finish = move |copy: &PartitionLog| {
-        let append = |mut batch: Vec<u8>| {
-            copy.append_as_leader(&mut batch, epoch, AppendOrigin::MirrorStop, now_ms)
-        };
-        if offset_gap > 0 {
-            append(stop::gap_batch(offset_gap)?)?;
-        }
-        for open in copy.open_transactions() {
-            append(stop::abort_marker(&open, now_ms)?)?;
-        }
-        append(reset.clone()).map(drop)
-    };
+    let finish = move |copy: &PartitionLog| ending.append_to(copy).map(drop);
     let taken = blocking(move || {
         let mut attempts = (0..SNAPSHOT_ATTEMPTS_MAX).map(|_| log.snapshot(&options, &finish));
         attempts.find(|taken| !matches!(taken, Err(LogError::Superseded)))
@@ -365,7 +385,10 @@ async fn snapshot(
     })
 }
 
-async fn discard(broker: &Broker, which: impl Fn(&str, SystemTime) -> bool + Send + 'static) {
+pub(crate) async fn discard(
+    broker: &Broker,
+    which: impl Fn(&str, SystemTime) -> bool + Send + 'static,
+) {
     let replicas = broker.replicas.clone();
     blocking(move || {
         let dirs = replicas.log_dirs().iter();
@@ -379,12 +402,17 @@ async fn discard(broker: &Broker, which: impl Fn(&str, SystemTime) -> bool + Sen
 }
 
 /// Removes the snapshots that a killed tool left behind, until it is dropped.
-async fn discard_abandoned(broker: Arc<Broker>, task: Task) {
+async fn discard_abandoned(
+    broker: Arc<Broker>,
+    is_in_use: impl Fn(&str) -> bool + Clone + Send + 'static,
+    task: Task,
+) {
     loop {
         task.idle(tokio::time::sleep(SNAPSHOT_AGE_MAX)).await;
-        let image = broker.image();
+        let (image, is_in_use) = (broker.image(), is_in_use.clone());
         let is_abandoned = move |id: &str, changed: SystemTime| {
             changed.elapsed().is_ok_and(|age| age > SNAPSHOT_AGE_MAX)
+                && !is_in_use(id)
                 && id.parse().is_ok_and(|id| image.topic_by_id(&id).is_none())
         };
         discard(&broker, is_abandoned).await;

@@ -1,8 +1,9 @@
 //! The recovery features of mirroring, on top of its control plane: consumer group offsets, loss
-//! reports, the event history, verification, repairs, promotions and drills. Each is a struct that
-//! receives the parts that it uses and serves its own requests. A plain failover does not depend on
-//! any of them succeeding. A consistent failover needs `consistent` and `offsets`.
+//! reports, the event history, verification, repairs, promotions, drills and the archive. Each is a
+//! struct that receives the parts that it uses and serves its own requests. A plain failover does
+//! not depend on any of them succeeding. A consistent failover needs `consistent` and `offsets`.
 
+mod archive;
 pub mod check;
 mod configs;
 mod consistent;
@@ -34,6 +35,7 @@ use tarn_wire::messages::{
     WriteMirrorRecordsResponse,
 };
 
+pub use self::archive::{Archive, ArchiveMetrics, Remote};
 use self::check::Checks;
 use self::configs::ConfigComparer;
 use self::consistent::ConsistentPoints;
@@ -75,6 +77,8 @@ pub struct Recovery {
     pub promotions: Arc<Promotions>,
     /// Drills.
     pub drills: Drills,
+    /// Restores and uploads.
+    pub archive: Arc<Archive>,
     /// Failbacks to Apache Kafka.
     pub failbacks: Failbacks,
 }
@@ -89,29 +93,33 @@ fn new_verifier(describer: &Describer, events: &History) -> Arc<Verifier> {
     )
 }
 
+/// What this broker offers besides its replicas; `None` if it lacks it.
+pub struct LocalServices {
+    /// The group coordinator.
+    pub groups: Option<Arc<dyn LocalGroups>>,
+    /// The transaction coordinator.
+    pub transactions: Option<Arc<dyn LocalTransactions>>,
+    /// The bucket.
+    pub remote: Option<Arc<Remote>>,
+}
+
 impl Recovery {
     /// Starts every feature, and then the life cycle with their hooks.
     pub fn start(
         describer: &Arc<Describer>,
         events: &History,
         creator: TopicCreator,
-        local_groups: Option<Arc<dyn LocalGroups>>,
-        local_transactions: Option<Arc<dyn LocalTransactions>>,
+        local: LocalServices,
     ) -> Recovery {
-        let Describer {
-            broker,
-            store,
-            data,
-            life,
-            refresher,
-        } = &**describer;
+        let (broker, data, life) = (&describer.broker, &describer.data, &describer.life);
+        let (store, refresher) = (&describer.store, &describer.refresher);
         let topics = RecordTopics {
             broker: broker.clone(),
             creator,
         };
         let history = HistoryLog::start(topics.clone(), events.clone(), &data.threads());
-        let groups = GroupSync::new(describer, events.clone(), local_groups);
-        let points = ConsistentPoints::new(groups.clone(), topics.clone(), local_transactions);
+        let groups = GroupSync::new(describer, events.clone(), local.groups);
+        let points = ConsistentPoints::new(groups.clone(), topics.clone(), local.transactions);
         let losses = Losses::start(
             describer.clone(),
             groups.clone(),
@@ -120,6 +128,7 @@ impl Recovery {
         );
         let repairs = Repairs::start(broker.clone(), data.clone(), events.clone());
         let verifier = new_verifier(describer, events);
+        let archive = Archive::start(groups.clone(), points.clone(), local.remote);
         let readiness = Arc::new(Readiness {
             broker: broker.clone(),
             store: store.clone(),
@@ -131,6 +140,7 @@ impl Recovery {
             points: points.clone(),
             repairs: repairs.clone(),
             verifier: verifier.clone(),
+            archive: archive.clone(),
             configs: ConfigComparer::new(broker.clone()),
         });
         life.start(Arc::new(RecoveryHooks {
@@ -146,10 +156,13 @@ impl Recovery {
             readiness.clone(),
             checks.clone(),
         );
+        let restores = archive.clone();
+        let is_in_use = move |id: &str| restores.is_restoring(id);
         Recovery {
+            archive,
             checks,
             promotions,
-            drills: Drills::start(broker.clone(), events.clone(), groups.clone()),
+            drills: Drills::start(broker.clone(), events.clone(), groups.clone(), is_in_use),
             failbacks: Failbacks::new(broker.clone(), events.clone()),
             topics,
             history,
@@ -162,10 +175,11 @@ impl Recovery {
         }
     }
 
-    /// Starts and stops the offset sync and the transaction tracking of the image's mirrors.
+    /// Starts and stops the offset sync, transaction tracking and restore points of each mirror.
     pub fn apply_groups(&self, image: &Image) {
         self.groups.apply(image);
         self.points.apply(image);
+        self.archive.apply(image);
     }
 
     /// Writes what is pending and closes the internal topics. Call it after the tasks have ended.

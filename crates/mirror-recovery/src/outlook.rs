@@ -9,8 +9,10 @@ use tarn_mirror_control::cuts::Truncations;
 use tarn_mirror_control::replicas::led_by;
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::words;
+use tarn_types::TopicIdPartition;
 use tarn_wire::Str;
 
+use crate::archive::has_expired_objects;
 use crate::configs::has_local_retention;
 
 /// The size of one record batch at Kafka's default limit. With less room than this, even the
@@ -35,11 +37,17 @@ pub(crate) fn expiring_records<'a>(
         if has_local_retention(&image, &config, name) {
             return None;
         }
-        let logs = led_logs(broker, image.topic(name)?);
+        let topic = image.topic(name)?;
+        let logs = led_logs(broker, topic);
         // A log that cannot be read is reported as a fault of its disk.
         let counts = logs
             .iter()
             .filter_map(|log| log.expired_offsets(now_ms).ok());
+        let counts = counts.chain(logs.iter().filter_map(|log| {
+            let record = image.archive(TopicIdPartition::new(topic.id, log.partition()))?;
+            let remote = log.local_start_offset() - log.log_start_offset();
+            has_expired_objects(log, record, now_ms).then_some(remote)
+        }));
         let count = Some(counts.sum::<i64>()).filter(|count| *count > 0)?;
         let limits = logs.first()?.config();
         let text = format!(

@@ -24,6 +24,7 @@ use tarn_wire::Str;
 use tarn_wire::messages::describe_mirror_loss_response::FailoverFinding;
 use tarn_wire::messages::{DescribeMirrorLossRequest, DescribeMirrorLossResponse};
 
+use crate::archive::Archive;
 use crate::configs::{ConfigComparer, is_active};
 use crate::consistent::ConsistentPoints;
 use crate::history::hide_groups;
@@ -65,6 +66,8 @@ pub struct Readiness {
     pub repairs: Arc<Repairs>,
     /// Reports differences from the source.
     pub verifier: Arc<Verifier>,
+    /// Reports unusual deletions and failing uploads.
+    pub(crate) archive: Arc<Archive>,
     /// Reports config differences.
     pub(crate) configs: ConfigComparer,
 }
@@ -78,6 +81,7 @@ impl Readiness {
         notices.extend(self.points.notices(mirror));
         notices.extend(self.repairs.notices(mirror));
         notices.extend(self.verifier.notices(mirror));
+        notices.extend(self.archive.notices(mirror));
         let fences = self.refresher.fences(mirror).into_iter();
         notices.extend(fences.map(|(topic, text)| Notice::of_topic(Cause::Fence, &topic, text)));
         notices.extend(crate::failback::notices(&self.broker, mirror));

@@ -4,7 +4,8 @@
 //! * `tarn_mirror_model`: states, configs and the types shared with tools;
 //! * `tarn_mirror_source`: the data plane, which talks to source clusters;
 //! * `tarn_mirror_control`: the control plane, which decides and stores states;
-//! * `tarn_mirror_recovery`: group offsets, loss, history, verify, repair, promote and drill.
+//! * `tarn_mirror_recovery`: group offsets, loss, history, verify, repair, promote, drill and
+//!   the archive.
 
 pub mod service;
 
@@ -14,8 +15,10 @@ pub use tarn_mirror_control::durable::{DURABLE_WRITES, DurableWrites, Moment};
 pub use tarn_mirror_control::revision;
 pub use tarn_mirror_model::state::MirrorState;
 pub use tarn_mirror_model::transition::RetryPolicy;
-pub use tarn_mirror_model::{config, drill, failback, findings, partition, promotion};
-pub use tarn_mirror_recovery::{GroupSyncStats, LocalGroups, LocalTransactions};
+pub use tarn_mirror_model::{archive, config, drill, failback, findings, partition, promotion};
+pub use tarn_mirror_recovery::{
+    ArchiveMetrics, GroupSyncStats, LocalGroups, LocalTransactions, Remote,
+};
 pub use tarn_mirror_source::{FetchPlane, seam};
 
 /// Verification: results, continuous rounds and the offline comparison.

@@ -40,7 +40,7 @@ use tarn_mirror_model::task::{Task, Tasks};
 use tarn_mirror_recovery::Recovery;
 use tarn_mirror_recovery::check::LocalNode;
 use tarn_mirror_recovery::verify::Verification;
-use tarn_mirror_recovery::{LocalGroups, LocalTransactions};
+use tarn_mirror_recovery::{LocalGroups, LocalServices, LocalTransactions, Remote};
 use tarn_mirror_source::seam::{DataPlane, FetchEvents};
 use tarn_mirror_source::throttles::ThrottleSettings;
 use tarn_replica::ReplicaManager;
@@ -94,6 +94,8 @@ pub struct Seams {
     pub transactions: Option<Arc<dyn LocalTransactions>>,
     /// The disks, listeners and authorizer of this broker; `None` = checks find none.
     pub node: Option<Arc<dyn LocalNode>>,
+    /// The bucket; `None` = nothing is uploaded.
+    pub remote: Option<Arc<Remote>>,
 }
 
 impl MirrorService {
@@ -143,8 +145,12 @@ impl MirrorService {
             refresher: refresher.clone(),
         });
         bind(life.clone());
-        let (groups, transactions) = (seams.groups, seams.transactions);
-        let recovery = Recovery::start(&describer, &history, creator, groups, transactions);
+        let local = LocalServices {
+            groups: seams.groups,
+            transactions: seams.transactions,
+            remote: seams.remote,
+        };
+        let recovery = Recovery::start(&describer, &history, creator, local);
         if let Some(node) = seams.node {
             recovery.checks.set_node(node);
         }
@@ -162,13 +168,15 @@ impl MirrorService {
             describer,
             recovery,
         });
-        let own = service.clone();
+        service.start_following();
+        service
+    }
+
+    fn start_following(self: &Arc<Self>) {
+        let own = self.clone();
         let follow = move |task| own.clone().follow(task);
-        service
-            .broker
-            .tasks
-            .start("metadata", None, &Handle::current(), follow);
-        service
+        let tasks = &self.broker.tasks;
+        tasks.start("metadata", None, &Handle::current(), follow);
     }
 
     /// Records that these configs of a mirror were altered.

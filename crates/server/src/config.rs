@@ -4,6 +4,7 @@
 //! Not here: topic keys (`tarn_metadata::config`) and mirror keys (`tarn_mirror`). Nothing here is
 //! global: two configurations live side by side.
 
+mod archive;
 mod authorizer;
 mod between_nodes;
 mod console;

@@ -36,7 +36,7 @@ mod share_state;
 mod shares;
 mod transactions;
 
-pub(crate) use mirror::{Mirroring, mirror, rules};
+pub(crate) use mirror::{Mirroring, mirror, remote, rules};
 pub use replication::isr_writer;
 pub(crate) use replication::start_replication;
 pub(crate) use share_state::share_state;

@@ -301,10 +301,28 @@ pub fn delete_mirror(
             )));
         }
         members::check_unchanged(member, state_validation_offset)?;
+        records.extend(keep_tiering(image, mirror, topic));
         records.push(members::cleared(member));
     }
     records.extend(stored.keys().map(|key| config_record(mirror, key, None)));
     Ok(records)
+}
+
+/// Turns the tiering that a topic has from its mirror into a config of the topic.
+fn keep_tiering(image: &Image, mirror: &str, topic: &Str) -> Option<Record> {
+    const KEY: &str = "remote.storage.enable";
+    let default = image.mirror(mirror)?.get("mirror.remote.storage.enable")?;
+    let is_set = image
+        .topic_configs(topic)
+        .is_some_and(|it| it.contains_key(KEY));
+    let record = ConfigRecord {
+        resource_type: tarn_metadata::ResourceType::TOPIC.0,
+        resource_name: topic.clone(),
+        name: KEY.into(),
+        value: Some(default.clone()),
+        ..Default::default()
+    };
+    (!is_set && image.topic(topic).is_some()).then_some(Record::Config(record))
 }
 
 /// Topic configs this mirror has set on a topic.

@@ -4,16 +4,18 @@
 //! A hidden key of the mirror remembers each drill topic with its id, so that no other topic of
 //! that name is ever taken for it. Not here: the snapshots (`drill.rs`).
 
-mod acls;
+pub(super) mod acls;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ring::digest::{SHA256, digest};
 use tarn_controller::plan::plan_deletion;
-use tarn_metadata::{DesiredState, Image, PartitionImage, Record, TopicImage, check_topic_name};
-use tarn_types::{LeaderEpoch, NodeId, topics};
-use tarn_wire::messages::DrillMirrorTopicsRequest;
+use tarn_metadata::{
+    DesiredState, Image, PartitionImage, Record, TopicImage, check_topic_name, tier_offsets,
+};
+use tarn_types::{LeaderEpoch, NodeId, TopicIdPartition, topics};
 use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
+use tarn_wire::messages::{ArchiveRecord, DrillMirrorTopicsRequest};
 use tarn_wire::{Str, Uuid};
 
 use super::definition::{config_record, hidden_keys};
@@ -48,37 +50,101 @@ impl<'a> DrillTarget<'a> {
             return Err(MirrorError::TopicNotInMirror(text));
         };
         let name = Str::from(format!("{}{topic}", request.prefix));
-        check_topic_name(&name).map_err(|problem| {
-            MirrorError::InvalidTopic(format!("choose another prefix: topic {problem}"))
-        })?;
-        let is_taken = image.topic(&name).is_some() || image.membership(&name).is_some();
-        if is_taken || topics::is_internal(&name) {
-            let text = format!("Topic '{name}' already exists: choose another prefix");
-            return Err(MirrorError::TopicExists(text));
-        }
-        // A hash, so that no caller can lay a snapshot ready for the id of another topic.
-        let of = format!("{} {} {name}", request.drill_id, original.id);
-        let hash = digest(&SHA256, of.as_bytes());
-        let mut id: [u8; 16] = std::array::from_fn(|at| hash.as_ref()[at]);
-        // Kafka gives no id whose text begins with a dash.
-        id[0] &= 0x7f;
+        check_copy_name(image, &name)?;
         Ok(DrillTarget {
             original,
+            id: copy_id(request.drill_id, original.id, &name),
             name,
-            id: Uuid(id),
         })
     }
 }
 
+pub(super) fn check_copy_name(image: &Image, name: &str) -> Result<(), MirrorError> {
+    check_topic_name(name).map_err(|problem| {
+        MirrorError::InvalidTopic(format!("choose another prefix: topic {problem}"))
+    })?;
+    let is_taken = image.topic(name).is_some() || image.membership(name).is_some();
+    if is_taken || topics::is_internal(name) {
+        let text = format!("Topic '{name}' already exists: choose another prefix");
+        return Err(MirrorError::TopicExists(text));
+    }
+    Ok(())
+}
+
+/// A hash, so that no caller can prepare a snapshot for the id of another topic.
+pub(super) fn copy_id(drill_id: Uuid, original_id: Uuid, name: &str) -> Uuid {
+    let of = format!("{drill_id} {original_id} {name}");
+    let hash = digest(&SHA256, of.as_bytes());
+    let mut id: [u8; 16] = std::array::from_fn(|at| hash.as_ref()[at]);
+    // Kafka gives no id whose text begins with a dash.
+    id[0] &= 0x7f;
+    Uuid(id)
+}
+
 /// The leader epoch of the markers at the end of a snapshot.
-pub fn marker_epoch(partition: &DrillPartition) -> Result<LeaderEpoch, MirrorError> {
-    match LeaderEpoch(partition.last_epoch) {
+pub fn marker_epoch(last_epoch: i32) -> Result<LeaderEpoch, MirrorError> {
+    match LeaderEpoch(last_epoch) {
         last if (LeaderEpoch::NONE..LEADER_EPOCH_MAX).contains(&last) => {
             Ok(LeaderEpoch(last.0 + 1))
         }
         last => Err(MirrorError::InvalidRequest(format!(
             "leader epoch {last} is out of range"
         ))),
+    }
+}
+
+/// The configs that a copy takes from its original.
+pub(super) fn copied_configs<'a>(
+    set: impl IntoIterator<Item = (&'a Str, &'a Str)>,
+) -> Vec<(Str, Str)> {
+    let set = set.into_iter();
+    let set = set.filter(|(key, _)| !key.starts_with("mirror.") && !key.contains("throttled"));
+    Vec::from_iter(set.map(|(key, value)| (key.clone(), value.clone())))
+}
+
+/// A topic whose logs wait as snapshots.
+pub(super) struct TopicCopy<'a> {
+    pub original: &'a str,
+    pub name: &'a Str,
+    pub id: Uuid,
+    pub configs: Vec<(Str, Str)>,
+    pub partitions: Vec<PartitionImage>,
+}
+
+impl TopicCopy<'_> {
+    pub(super) fn create(
+        &self,
+        image: &Image,
+        planner: &mut dyn Planner,
+        creator: &Str,
+    ) -> Result<Vec<Record>, MirrorError> {
+        let new = NewTopic {
+            source_replication_factor: 0,
+            name: self.name,
+            id: self.id,
+            partitions: 1,
+            replication_factor: Some(1),
+            configs: &self.configs,
+        };
+        let mut records = acls::create(image, self.original, self.name, creator);
+        // The planner checks name and configs; the snapshots decide where partitions are.
+        let planned = planner.create_topic(image, new)?.into_iter();
+        records.extend(planned.filter(|record| !matches!(record, Record::Partition(_))));
+        let partitions = (0..).zip(&self.partitions);
+        records.extend(partitions.map(|(index, it)| it.to_record(self.id, index).into()));
+        Ok(records)
+    }
+}
+
+/// Lets a drill partition read the remote part of its original.
+fn borrow_tier(original: &ArchiveRecord, id: Uuid, end_offset: i64) -> ArchiveRecord {
+    ArchiveRecord {
+        topic_id: id,
+        origin_topic_id: original.topic_id,
+        mirror_name: Str::default(),
+        bytes: 0,
+        tier_end_offset: original.tier_end_offset.min(end_offset),
+        ..original.clone()
     }
 }
 
@@ -97,34 +163,32 @@ pub fn create(
     let mut records = Vec::new();
     for (topic, snapshots) in topics {
         let DrillTarget { original, name, id } = DrillTarget::new(image, request, topic)?;
-        let set = image
-            .topic_configs(topic)
-            .into_iter()
-            .flat_map(|it| it.iter());
-        let set = set.filter(|(key, _)| !key.starts_with("mirror.") && !key.contains("throttled"));
-        let configs: Vec<_> = set
-            .map(|(key, value)| (key.clone(), value.clone()))
-            .collect();
-        let new = NewTopic {
-            source_replication_factor: 0,
+        let set = image.topic_configs(topic).into_iter();
+        let mut configs = copied_configs(set.flat_map(|it| it.iter()));
+        // The objects that it reads are not its own, so it cannot add to them.
+        configs.retain(|it| it.0 != *"remote.storage.enable");
+        let (mut partitions, mut tiers) = (Vec::new(), Vec::new());
+        for (index, partition) in (0..).zip(&original.partitions) {
+            let snapshot = snapshots.get(&index);
+            let placed = snapshot.and_then(|it| place_snapshot(image, partition, it));
+            let text = || format!("{topic}-{index} has no snapshot on a live replica; retry");
+            partitions.push(placed.ok_or_else(|| MirrorError::InvalidStates(text()))?);
+            let archive = image.archive(TopicIdPartition::new(original.id, index));
+            let tier = archive
+                .filter(|it| tier_offsets(it).is_some())
+                .zip(snapshot);
+            tiers.extend(tier.map(|(it, snapshot)| borrow_tier(it, id, snapshot.end_offset)));
+        }
+        let copy = TopicCopy {
+            original: topic,
             name: &name,
             id,
-            partitions: 1,
-            replication_factor: Some(1),
-            configs: &configs,
+            configs,
+            partitions,
         };
-        records.extend(acls::create(image, topic, &name, creator));
-        // The planner checks name and configs; the snapshots decide where partitions are.
-        let planned = planner.create_topic(image, new)?.into_iter();
-        records.extend(planned.filter(|record| !matches!(record, Record::Partition(_))));
-        for (index, partition) in (0..).zip(&original.partitions) {
-            let placed = snapshots
-                .get(&index)
-                .and_then(|it| place(image, partition, it));
-            let text = || format!("{topic}-{index} has no snapshot on a live replica; retry");
-            let placed = placed.ok_or_else(|| MirrorError::InvalidStates(text()))?;
-            records.push(placed.to_record(id, index).into());
-        }
+        // Before the topic, so that its logs are never seen without their remote parts.
+        records.extend(tiers.into_iter().map(Record::from));
+        records.extend(copy.create(image, planner, creator)?);
         let value = format!(
             "{id};{};{};{}",
             request.drill_id, request.time_ms, request.prefix
@@ -134,22 +198,39 @@ pub fn create(
     Ok(records)
 }
 
-/// On the disks of the original. Replicas without a snapshot are not in sync, and copy the leader.
-fn place(
+/// On the disks of the original.
+fn place_snapshot(
     image: &Image,
     original: &PartitionImage,
     snapshot: &DrillPartition,
 ) -> Option<PartitionImage> {
-    let has_it = |id: &NodeId| {
-        snapshot.replicas.contains(&id.0) && image.broker(*id).is_some_and(|it| it.is_active())
-    };
-    let isr: Vec<NodeId> = original.replicas.iter().copied().filter(has_it).collect();
+    let epoch = marker_epoch(snapshot.last_epoch).ok()?;
+    let (replicas, directories) = (original.replicas.clone(), original.directories.clone());
+    let leader_epoch = original.leader_epoch.max(epoch);
+    place(
+        image,
+        (replicas, directories),
+        &snapshot.replicas,
+        leader_epoch,
+    )
+}
+
+/// Replicas that have not `built` the log are not in sync, and copy the leader.
+pub(super) fn place(
+    image: &Image,
+    (replicas, directories): (Vec<NodeId>, Vec<Uuid>),
+    built: &[i32],
+    leader_epoch: LeaderEpoch,
+) -> Option<PartitionImage> {
+    let has_it =
+        |id: &NodeId| built.contains(&id.0) && image.broker(*id).is_some_and(|it| it.is_active());
+    let isr: Vec<NodeId> = replicas.iter().copied().filter(has_it).collect();
     Some(PartitionImage {
-        replicas: original.replicas.clone(),
-        directories: original.directories.clone(),
+        replicas,
+        directories,
         leader: *isr.first()?,
         isr,
-        leader_epoch: original.leader_epoch.max(marker_epoch(snapshot).ok()?),
+        leader_epoch,
         log_ends: Vec::new(),
         removing: Vec::new(),
         adding: Vec::new(),

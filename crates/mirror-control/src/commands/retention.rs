@@ -26,7 +26,7 @@ pub(crate) fn unlimited(is_excluded: impl Fn(&str) -> bool) -> Vec<(Str, Str)> {
 }
 
 /// Whether the mirror does not know the topic's retention at the source.
-pub(crate) fn is_unknown(image: &Image, mirror: &str, topic: &str) -> bool {
+pub fn is_unknown(image: &Image, mirror: &str, topic: &str) -> bool {
     let key = format!("{MARK_PREFIX}{topic}");
     let stored = image.mirror(mirror);
     stored.is_some_and(|keys| keys.get(key.as_str()).is_some())

@@ -6,7 +6,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tarn_metadata::DesiredState;
+use tarn_controller::Ctx;
+use tarn_metadata::{DesiredState, Image, Record};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_source::seam::{CutError, PersistIntent, PlannedCut};
 use tarn_replica::Partition;
@@ -15,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::tail::Tail;
 use super::{CutBytesMax, Truncations, file, works};
+use crate::error::MirrorError;
 use crate::history::{Event, EventKind};
 
 impl Truncations {
@@ -53,7 +55,9 @@ impl Truncations {
                 |e| CutError::NotNow(format!("cannot store the pending truncation: {e}"));
             intent(job.planned.offset).await.map_err(unstored)?;
         }
-        job.on_disk(move |job| job.run(kept.as_ref())).await
+        let offset = job.on_disk(CutJob::truncation_offset).await?;
+        job.end_tier_at(offset).await?;
+        job.on_disk(move |job| job.run(kept.as_ref(), offset)).await
     }
 }
 
@@ -85,6 +89,41 @@ impl CutJob {
         CutError::NotNow(format!(
             "offsets {first} to {last} must be saved before they are truncated: {why}"
         ))
+    }
+
+    /// The planned offset, unless the log would lose track of a transaction there, because that
+    /// began in the remote part. Its records are then copied again.
+    fn truncation_offset(&self) -> Result<i64, CutError> {
+        let (log, mut offset) = (self.local.log(), self.planned.offset);
+        while self.desired != DesiredState::Stopped && log.has_remote_part() {
+            let spanning = log.aborted_with_remote(offset..offset);
+            let spanning = spanning.map_err(|e| self.not_now(&e.to_string()))?;
+            let firsts = spanning
+                .iter()
+                .map(|it| it.first_offset.max(log.log_start_offset()));
+            match firsts
+                .min()
+                .filter(|it| *it < offset.min(log.local_start_offset()))
+            {
+                Some(first) => offset = first,
+                None => break,
+            }
+        }
+        Ok(offset)
+    }
+
+    /// No replica may read the truncated offsets from the bucket. This needs only the controller.
+    async fn end_tier_at(&self, offset: i64) -> Result<(), CutError> {
+        let (broker, key) = (&self.owner.broker, self.name.key());
+        if broker.image().archive(key).is_none() {
+            return Ok(());
+        }
+        let decide = move |image: &Image, _: &mut Ctx| {
+            let records = image.truncate_archive(key, offset).map(Record::from);
+            Ok::<_, MirrorError>((Vec::from_iter(records), ()))
+        };
+        let decided = broker.controller.submit("truncate an archived log", decide);
+        decided.await.map_err(|e| self.not_now(&e.to_string()))
     }
 
     fn tail(&self) -> Result<Tail<'_>, String> {
@@ -139,7 +178,7 @@ impl CutJob {
         Ok(missing)
     }
 
-    fn run(&self, kept: Option<&ListedCut>) -> Result<i64, CutError> {
+    fn run(&self, kept: Option<&ListedCut>, offset: i64) -> Result<i64, CutError> {
         let (cuts, log) = (&self.owner.kept, self.local.log());
         let turn = cuts.turn(self.name.key());
         let turn = turn.ok_or_else(|| self.not_now("an earlier attempt is still running"))?;
@@ -154,7 +193,7 @@ impl CutJob {
         let start = log.log_start_offset();
         let made = if is_wanted && !self.given_up.is_cancelled() && log.log_end_offset() == self.end
         {
-            let made = self.local.mirror_truncate_to(self.planned.offset);
+            let made = self.local.mirror_truncate_to(offset);
             made.map_err(|e| CutError::Failed(e.to_string()))
         } else {
             Err(self.not_now("the partition changed in the meantime"))

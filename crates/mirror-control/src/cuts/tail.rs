@@ -53,7 +53,7 @@ impl<'a> Tail<'a> {
     ) -> Result<Tail<'a>, String> {
         let no_cleaning = log.pause_cleaner();
         let offsets = offset.max(log.log_start_offset())..log.log_end_offset();
-        let aborted = log.aborted_transactions(offsets.clone());
+        let aborted = log.aborted_with_remote(offsets.clone());
         let mut uncommitted = BTreeMap::new();
         for it in log.open_transactions() {
             uncommitted.insert((it.producer_id, it.first_offset), (i64::MAX, Status::Open));
@@ -99,7 +99,7 @@ impl<'a> Tail<'a> {
             if self.given_up.is_cancelled() {
                 return Err("the operation was cancelled".to_owned());
             }
-            let slice = self.log.read(at, READ_BYTES, end, true);
+            let slice = self.log.read_waiting(at, READ_BYTES, end);
             let Some(slice) = slice.map_err(|e| e.to_string())? else {
                 break;
             };

@@ -7,6 +7,7 @@
 mod adoption;
 mod applications;
 mod boundary;
+mod current;
 pub(super) mod failover;
 mod holds;
 mod local;
@@ -30,12 +31,13 @@ use tarn_mirror_model::config::output_rules::OutputRules;
 use tarn_types::TopicIdPartition;
 use tarn_types::topics::MIRROR_CHECKPOINTS;
 use tarn_wire::{Str, Uuid};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use self::adoption::Adopting;
 use self::applications::Selected;
 use self::boundary::Boundary;
+pub(crate) use self::current::CurrentPoint;
 use self::failover::PointRequest;
 use self::holds::Holds;
 use self::pace::{Load, Pace};
@@ -75,6 +77,8 @@ pub(super) struct Shared {
     /// `None` unless this broker is the coordinator.
     pub status: Option<SyncStatus>,
     pub requests: Option<mpsc::Sender<PointRequest>>,
+    /// Takes the requests of the archive.
+    pub current: Option<mpsc::Sender<oneshot::Sender<CurrentPoint>>>,
     /// Transactions are being adopted, as of the image with this offset.
     pub adoption: Option<(bool, i64)>,
 }
@@ -243,9 +247,11 @@ impl<'a> Cycle<'a> {
     async fn run(&mut self, polls: &mut mpsc::Receiver<Poll>, changes: &mut watch::Receiver<()>) {
         let (sender, mut requests) = mpsc::channel(REQUESTS_MAX);
         self.shared.lock().requests = Some(sender);
+        let (sender, mut currents) = mpsc::channel(1);
+        self.shared.lock().current = Some(sender);
         let mut due = Some(Instant::now());
         loop {
-            let (mut poll, mut request) = (None, None);
+            let (mut poll, mut request, mut current) = (None, None, None);
             tokio::select! {
                 biased;
                 it = requests.recv() => request = it,
@@ -254,12 +260,16 @@ impl<'a> Cycle<'a> {
                     self.adopted(&aborted).await;
                 }
                 Ok(()) = changes.changed() => {}
+                it = currents.recv() => current = it,
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
             }
             if current_term(self.round) != Some(self.term) || self.update_view().await.is_err() {
                 return;
             }
             self.step(poll, request, &mut requests).await;
+            if let Some(current) = current.filter(|_| !self.stored.is_restoring()) {
+                let _ = current.send(self.current_point().await);
+            }
             self.adopt();
             self.find_flink_jobs(false);
             self.publish();

@@ -70,6 +70,11 @@ fn bounds_of(
         log_end_offset: end.unwrap_or(log.log_end_offset()),
         first_epoch: epoch(start),
         last_epoch: epoch(high_watermark - 1),
+        compaction_bound: log
+            .config()
+            .archive
+            .as_ref()
+            .map_or(0, |_| log.compaction_bound()),
         ..Default::default()
     }
 }

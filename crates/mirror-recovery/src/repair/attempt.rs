@@ -163,7 +163,9 @@ impl<'a> Attempt<'a> {
     ) -> Result<Downloaded, RepairError> {
         let (mut done, mut progress_at) = (Downloaded::default(), Instant::now());
         loop {
-            let offset = done.end_offset.max(self.partition.log().log_start_offset());
+            let offset = done
+                .end_offset
+                .max(self.partition.log().local_start_offset());
             if offset >= end {
                 return Ok(done);
             }

@@ -142,7 +142,7 @@ impl Cursor {
         (result.next_offset, result.end_offset) = (result.start_offset, end);
         if self.is_sample() && start < end {
             // Each pass looks at other windows.
-            let windows = (log.size_bytes() / WINDOW_BYTES as u64).max(1) as i64;
+            let windows = (log.total_bytes() / WINDOW_BYTES as u64).max(1) as i64;
             let window = ((log.log_end_offset() - log.log_start_offset()) / windows).max(1);
             let choices = self.gap_after(window).min(end - start - window).max(0) as u64 + 1;
             self.skip_unsampled((RandomState::new().hash_one(start) % choices) as i64);
@@ -407,7 +407,7 @@ fn local_file(
     log: &PartitionLog,
     offsets: std::ops::Range<i64>,
 ) -> Result<Option<FileRange>, Fault> {
-    let read = log.read(offsets.start, u64::MAX, i64::MAX, true);
+    let read = log.read_waiting(offsets.start, u64::MAX, i64::MAX);
     if log.log_end_offset() < offsets.end {
         return Err(Fault::Unreadable(
             "the destination log was truncated in the meantime".into(),

@@ -11,8 +11,8 @@ use tarn_mirror_model::counters::{FetchCounters, RefreshCounters};
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::task::TaskState;
-use tarn_mirror_recovery::GroupSyncStats;
 use tarn_mirror_recovery::check::LastCheck;
+use tarn_mirror_recovery::{ArchiveMetrics, GroupSyncStats, Remote};
 use tarn_mirror_source::seam::{FetchProgress, Reachability};
 use tarn_types::TopicIdPartition;
 use tarn_wire::Str;
@@ -92,6 +92,8 @@ pub struct MirrorMetrics {
     pub groups: Option<GroupSyncStats>,
     /// `None` unless this broker has run the readiness check as the mirror's coordinator.
     pub check: Option<LastCheck>,
+    /// `None` without an archive and without tiered topics.
+    pub archive: Option<ArchiveMetrics>,
 }
 
 /// Mirroring on this broker.
@@ -131,6 +133,11 @@ impl MirrorService {
         }
     }
 
+    /// `None` without `archive.url`.
+    pub fn remote(&self) -> Option<&Remote> {
+        self.recovery.archive.remote()
+    }
+
     fn metrics_of(&self, image: &Image, name: &Str) -> MirrorMetrics {
         let source = self.refresher.source(name);
         let mut metrics = MirrorMetrics {
@@ -143,6 +150,7 @@ impl MirrorService {
             refresh: self.refresher.counters(name).unwrap_or_default(),
             groups: self.recovery.groups.stats(name),
             check: self.recovery.checks.last(name),
+            archive: self.recovery.archive.metrics(name),
             split_brain: self.recovery.losses.split_brain_partitions(name),
             ..MirrorMetrics::default()
         };

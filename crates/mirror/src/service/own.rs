@@ -47,6 +47,7 @@ routes! {
     FailbackMirrorTopicsRequest => recovery.failbacks.serve,
     ListMirrorCutsRequest => truncations.list,
     ListSourceEndsRequest => recovery.promotions.list_source_ends,
+    MirrorArchiveRequest => recovery.archive.serve,
     PreviewMirrorCutsRequest => truncations.preview,
     PromoteMirrorTopicsRequest => recovery.promotions.promote,
     ReadGroupOffsetsRequest => recovery.groups.read_offsets,

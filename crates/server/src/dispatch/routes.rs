@@ -243,6 +243,7 @@ pub(crate) static ROUTES: &[Route] = &[
     route!(CheckMirrorRequest, in_handler, h::mirrors::own),
     route!(FailbackMirrorTopicsRequest, in_handler, h::mirrors::own),
     route!(AdoptTransactionsRequest, in_handler, h::mirrors::own),
+    route!(MirrorArchiveRequest, in_handler, h::mirrors::own),
     route!(ReadReplicaRequest, in_handler, h::mirrors::own),
 ];
 

@@ -4,7 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_types::topics;
+use tarn_controller::ApiError;
+use tarn_metadata::Record;
+use tarn_types::{TopicIdPartition, topics};
 use tarn_wire::messages::delete_records_request::DeleteRecordsPartition;
 use tarn_wire::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
@@ -30,6 +32,7 @@ pub(crate) async fn handle(
         }
         for result in &mut partitions {
             wait_for_followers(node, &topic.name, result, deadline).await;
+            store_remote_start(node, &topic.name, result).await;
         }
         topics.push(DeleteRecordsTopicResult {
             name: topic.name.clone(),
@@ -66,6 +69,26 @@ async fn wait_for_followers(
         Err(_) => ErrorCode::REQUEST_TIMED_OUT,
     };
     (result.error_code, result.low_watermark) = (error.0, -1);
+}
+
+/// The log start offset of a tiered partition is in the metadata, where the next leader finds it.
+async fn store_remote_start(node: &Node, topic: &Str, result: &mut DeleteRecordsPartitionResult) {
+    let (image, offset) = (node.controller.image(), result.low_watermark);
+    let key = image
+        .topic(topic)
+        .map(|it| TopicIdPartition::new(it.id, result.partition_index));
+    let Some(key) = key.filter(|key| image.raise_tier_start(*key, offset).is_some()) else {
+        return;
+    };
+    let raised = node
+        .controller
+        .submit("delete remote records", move |image, _| {
+            let record = image.raise_tier_start(key, offset).map(Record::from);
+            Ok::<_, ApiError>((Vec::from_iter(record), ()))
+        });
+    if raised.await.is_err() {
+        (result.error_code, result.low_watermark) = (ErrorCode::REQUEST_TIMED_OUT.0, -1);
+    }
 }
 
 async fn delete(

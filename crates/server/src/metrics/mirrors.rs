@@ -2,11 +2,12 @@
 
 use std::cmp::Reverse;
 
-use tarn_mirror::GroupSyncStats;
+use tarn_archive::BucketStats;
 use tarn_mirror::service::MirrorService;
 use tarn_mirror::service::check::{CheckStatus, LastCheck};
 use tarn_mirror::service::metrics::{Lag, MirrorMetrics, MirroringMetrics};
 use tarn_mirror::verify::Verification;
+use tarn_mirror::{ArchiveMetrics, GroupSyncStats};
 
 use super::scrape::{Metric, Scrape, Value, counter, gauge, histogram, labels, seconds};
 
@@ -131,6 +132,40 @@ const VERIFY: &[Metric<Verification>] = &[
 ];
 
 #[rustfmt::skip]
+const ARCHIVE: &[Metric<ArchiveMetrics>] = &[
+    gauge("tarn_mirror_archive_local_bytes", |a| a.local_bytes.into(),
+        "Disk space of the archive on this broker."),
+    gauge("tarn_mirror_archive_bucket_bytes", |a| a.bucket_bytes.into(),
+        "Size in the bucket of the partitions that this broker leads."),
+    gauge("tarn_mirror_archive_oldest_point_timestamp_seconds",
+        |a| a.oldest_point_ms.map(seconds).into(),
+        "Time of the oldest restore point of which this broker has discarded nothing."),
+    gauge("tarn_mirror_archive_newest_point_timestamp_seconds",
+        |a| a.newest_point_ms.map(seconds).into(),
+        "Time of the newest restore point. Absent while there is nothing to mirror."),
+    gauge("tarn_mirror_archive_upload_lag_seconds",
+        |a| a.upload_lag.map(|it| it.as_secs_f64()).into(),
+        "Age of the oldest change that is not in the bucket yet."),
+    gauge("tarn_mirror_archive_failing_uploads", |a| a.failing_uploads.into(),
+        "Partitions whose last upload failed."),
+    gauge("tarn_mirror_last_unusual_deletion_timestamp_seconds",
+        |a| a.deletion_ms.map(seconds).into(),
+        "Time when the source last deleted records that its retention would have kept."),
+];
+
+#[rustfmt::skip]
+const BUCKET: &[Metric<BucketStats>] = &[
+    counter("tarn_bucket_requests_total", |b| b.requests.get().into(),
+        "Operations on the bucket of archive.url. Retries and pages of a listing do not count."),
+    counter("tarn_bucket_errors_total", |b| b.errors.get().into(),
+        "Operations on the bucket that failed."),
+    counter("tarn_bucket_uploaded_bytes_total", |b| b.uploaded_bytes.get().into(),
+        "Bytes written to the bucket."),
+    counter("tarn_bucket_downloaded_bytes_total", |b| b.downloaded_bytes.get().into(),
+        "Bytes read from the bucket."),
+];
+
+#[rustfmt::skip]
 const CHECK: &[Metric<LastCheck>] = &[
     gauge("tarn_mirror_ready", |c| c.items.iter().all(|it| it.1 <= CheckStatus::Warn).into(),
         "1 if no item of the last readiness check failed or was unknown."),
@@ -220,6 +255,9 @@ pub(super) fn collect(scrape: &mut Scrape, service: &MirrorService, topics_max: 
     });
     scrape.add(PROBLEMS, problems);
     scrape.add(GROUPS, mirrors().filter_map(|m| Some((of(m), m.groups?))));
+    scrape.add(ARCHIVE, mirrors().filter_map(|m| Some((of(m), m.archive?))));
+    let bucket = service.remote().map(|it| (labels([]), it.bucket.stats()));
+    scrape.add(BUCKET, bucket);
     collect_checks(scrape, &all.mirrors);
     let verified = service.verifications().into_iter();
     scrape.add(

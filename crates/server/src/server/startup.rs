@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tarn_archive::Bucket;
 use tarn_controller::Controller;
 use tarn_group::GroupCoordinator;
 use tarn_log::{LogDir, LogError};
+use tarn_mirror::Remote;
 use tarn_replica::{ReplicaConfig, ReplicaError, ReplicaManager};
 use tarn_share_state::ShareCoordinator;
 use tarn_transaction::TransactionCoordinator;
@@ -40,9 +42,9 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
     settings::log_memory(&config);
     let (bound, sockets) = bind_all(&config).await?;
     let metrics_socket = bind_metrics(&config).await?;
-    let between_nodes = {
+    let (between_nodes, bucket) = {
         let config = config.clone();
-        blocking(move || Ok(BetweenNodes::load(&config)?)).await?
+        blocking(move || Ok((BetweenNodes::load(&config)?, config.bucket()?))).await?
     };
     let tls = {
         let (config, between_nodes) = (config.clone(), between_nodes.clone());
@@ -72,6 +74,7 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
         .map_err(|error| wiring::controller_failed(&config, error))?;
     let assembly = Assembly {
         between_nodes,
+        bucket: bucket.map(Arc::new),
         advertised: with_bound_ports(&config, &bound),
         cluster_id: Str::from(identity.cluster_id.as_str()),
         serving: Serving::new(&config, &controller.image()),
@@ -99,6 +102,7 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
 /// What a node is made of.
 struct Assembly {
     between_nodes: BetweenNodes,
+    bucket: Option<Arc<Bucket>>,
     config: Config,
     cluster_id: Str,
     /// Advertised listeners with the ports that were really bound.
@@ -205,7 +209,18 @@ impl Assembly {
             false => (Registration::none(), Vec::new()),
         };
         let config = &config.with_stored(&controller.image());
-        let replicas = start_replicas(config, controller, std::mem::take(dirs), missing).await?;
+        let remote = self
+            .bucket
+            .clone()
+            .map(|it| wiring::remote(config, it, dirs, &self.cluster_id));
+        let replicas = start_replicas(
+            config,
+            controller,
+            std::mem::take(dirs),
+            missing,
+            remote.clone(),
+        )
+        .await?;
         let (security, id) = (&self.between_nodes.brokers, &self.cluster_id);
         let shares = wiring::share_state(config, security, id, &replicas, controller);
         let groups = wiring::groups(settings::groups(config), &replicas, &shares, controller);
@@ -220,6 +235,7 @@ impl Assembly {
             controller,
             coordinators,
             &self.tls,
+            remote,
         );
         Ok(self.assemble(replicas, shares, groups, transactions, mirror, registration))
     }
@@ -301,9 +317,11 @@ async fn start_replicas(
     controller: &Controller,
     dirs: Dirs,
     missing: Vec<Uuid>,
+    remote: Option<Arc<Remote>>,
 ) -> Result<Arc<ReplicaManager>, StartError> {
     let mut replica_settings = settings::replicas(config);
     replica_settings.missing_dirs = missing;
+    replica_settings.remote_storage = remote.map(|it| it as _);
     ReplicaManager::start_with_dirs(replica_settings, dirs, controller.image())
         .await
         .map_err(partitions_failed)

@@ -4,17 +4,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tarn_archive::{Bucket, Downloads};
 use tarn_controller::{Controller, Rules};
 use tarn_group::GroupCoordinator;
+use tarn_log::LogDir;
 use tarn_metadata::ResourceType;
 use tarn_mirror::FetchPlane;
-use tarn_mirror::RetryPolicy;
 use tarn_mirror::config::BrokerSettings;
 use tarn_mirror::service::{MirrorService, Seams, alter_hook};
+use tarn_mirror::{Remote, RetryPolicy};
 use tarn_replica::ReplicaManager;
 use tarn_security::ClientSecurity;
 use tarn_transaction::TransactionCoordinator;
 use tarn_wire::Str;
+use tokio::runtime::Handle;
 
 use super::adoption::Adoption;
 use super::group_offsets::GroupOffsets;
@@ -47,6 +50,25 @@ pub(crate) fn rules() -> Rules {
     }
 }
 
+/// The bucket, with its cache in the first log directory.
+pub(crate) fn remote(
+    config: &Config,
+    bucket: Arc<Bucket>,
+    dirs: &[Arc<LogDir>],
+    cluster_id: &str,
+) -> Arc<Remote> {
+    let directory = dirs
+        .first()
+        .map(|it| it.path().to_owned())
+        .unwrap_or_default();
+    let cache_bytes = config.number(keys::ARCHIVE_CACHE_BYTES).unsigned_abs();
+    Arc::new(Remote {
+        bucket,
+        downloads: Downloads::new(&Handle::current(), directory, cache_bytes),
+        cluster_id: cluster_id.into(),
+    })
+}
+
 /// Starts mirroring, unless it is switched off. Waits for no source.
 pub(crate) fn mirror(
     config: &Config,
@@ -56,6 +78,7 @@ pub(crate) fn mirror(
     controller: &Controller,
     (groups, transactions): (&Arc<GroupCoordinator>, &Arc<TransactionCoordinator>),
     tls: &Arc<TlsListeners>,
+    remote: Option<Arc<Remote>>,
 ) -> Option<Mirroring> {
     if !config.flag(keys::MIRROR_ENABLE) || !config.is_broker {
         return None;
@@ -74,6 +97,7 @@ pub(crate) fn mirror(
             replicas: replicas.clone(),
             tls: tls.clone(),
         })),
+        remote,
         ..Seams::default()
     };
     let service = MirrorService::start(

@@ -60,7 +60,7 @@ pub(super) fn create(image: &Image, original: &str, copy: &Str, creator: &Str) -
     records
 }
 
-pub(super) fn delete(image: &Image, copy: &str) -> Vec<Record> {
+pub(in crate::commands) fn delete(image: &Image, copy: &str) -> Vec<Record> {
     let own = covering(image, copy).filter(|(found, acl)| *found == id(acl));
     own.map(|(id, _)| Acl::removal(id)).collect()
 }

@@ -274,7 +274,10 @@ impl Cycle<'_> {
     }
 
     /// The offsets of the point in `topics`, and those of them that are only a lower bound.
-    fn kept_offsets(&self, topics: &BTreeSet<Str>) -> (Offsets, Vec<(Str, TopicIdPartition)>) {
+    pub(super) fn kept_offsets(
+        &self,
+        topics: &BTreeSet<Str>,
+    ) -> (Offsets, Vec<(Str, TopicIdPartition)>) {
         let (mut offsets, mut lower_bounds) = (Offsets::new(), Vec::new());
         let Some(tracker) = self.tracker() else {
             return (offsets, lower_bounds);

@@ -39,6 +39,33 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "Appends per second to a log directory from which small batches are collected in memory, \
          and written to their segments later. This applies only to batches that are synced to \
          the journal or to a follower before they are acknowledged or visible."),
+    read_only("archive.url", String, Some(""), Any,
+        "Bucket for the archives of mirrors and for tiered topics: s3://BUCKET/PREFIX, or \
+         file:///DIRECTORY for a directory that all brokers share. Empty keeps everything on the \
+         brokers' disks."),
+    read_only("archive.s3.endpoint", String, None, Any,
+        "Address of an S3-compatible store: https://HOST:PORT. If not set, AWS is used."),
+    read_only("archive.s3.region", String, Some("us-east-1"), Any, "Region of the bucket."),
+    read_only("archive.s3.ca.file", String, None, Any,
+        "PEM file with the CA certificates of the endpoint. If not set, those of the host apply."),
+    read_only("archive.s3.credentials", String, Some("keys"),
+        OneOf(&["keys", "environment", "profile", "web-identity", "container", "instance"]),
+        "Where the credentials for the bucket come from: archive.s3.access.key.id and \
+         archive.s3.secret.access.key, or one AWS provider. No other provider is tried."),
+    read_only("archive.s3.access.key.id", String, None, Any, "Access key for the bucket."),
+    read_only("archive.s3.secret.access.key", Password, None, Any, "Secret key for the bucket."),
+    read_only("archive.cache.bytes", Long, Some("1073741824"), AtLeast(33554432),
+        "Disk space in the first log directory for remote records that consumers are reading."),
+    dynamic("archive.upload.interval.ms", Long, Some(text::ARCHIVE_UPLOAD_INTERVAL_MS),
+        Between(100, 86400000),
+        "Maximum time that a change of a partition waits for its upload. A partition with 64 MiB \
+         of new records, or whose local retention is due, is uploaded sooner."),
+    dynamic("archive.local.max.bytes", Long, Some("-1"), AtLeast(-1),
+        "Maximum disk space of all archives on a broker; above it, the oldest restore points are \
+         discarded. -1 disables the limit."),
+    dynamic("archive.local.min.free.percent", Int, Some(text::ARCHIVE_FREE_PERCENT),
+        Between(0, 100),
+        "Free space of a log directory below which its oldest archived segments are discarded."),
     read_only("decompression.threads", Int, Some("2"), AtLeast(1),
         "Number of compressed batches that are decompressed concurrently to validate or recompress \
          them, or to look up offsets by timestamp."),

@@ -83,7 +83,10 @@ fn every_effective_config_is_read() {
         names(&server, name)
             || super::OF_GROUPS.iter().any(|key| key.def.name == name)
             || names(&logs, topic_key.map_or(name, |def| def.name))
-            || (name.starts_with("mirror.") && names(&mirror, name))
+            || (["mirror.", "archive."]
+                .iter()
+                .any(|it| name.starts_with(it))
+                && names(&mirror, name))
             || is_read_by_security(&security, name)
     };
     assert_read(super::all().map(|key| &key.def), is_read);
@@ -96,7 +99,7 @@ fn every_effective_topic_config_is_read() {
     let is_read =
         |name: &str| names(&logs, name) || (name.starts_with("mirror.") && names(&mirror, name));
     assert_read(TOPIC_CONFIGS, is_read);
-    assert!(!is_read("remote.storage.enable"));
+    assert!(!is_read("remote.log.delete.on.disable"));
 }
 
 #[test]

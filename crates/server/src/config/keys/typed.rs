@@ -236,6 +236,14 @@ pub(crate) const OFFSETS_TOPIC_NUM_PARTITIONS: Key<i64> = int("offsets.topic.num
 pub(crate) const OFFSETS_TOPIC_REPLICATION_FACTOR: Key<i64> =
     int("offsets.topic.replication.factor");
 pub(crate) const OFFSETS_TOPIC_SEGMENT_BYTES: Key<i64> = int("offsets.topic.segment.bytes");
+pub(crate) const ARCHIVE_CACHE_BYTES: Key<i64> = int("archive.cache.bytes");
+pub(crate) const ARCHIVE_S3_ACCESS_KEY_ID: Key<Text> = text("archive.s3.access.key.id");
+pub(crate) const ARCHIVE_S3_CA_FILE: Key<Text> = text("archive.s3.ca.file");
+pub(crate) const ARCHIVE_S3_CREDENTIALS: Key<Text> = text("archive.s3.credentials");
+pub(crate) const ARCHIVE_S3_ENDPOINT: Key<Text> = text("archive.s3.endpoint");
+pub(crate) const ARCHIVE_S3_REGION: Key<Text> = text("archive.s3.region");
+pub(crate) const ARCHIVE_S3_SECRET_ACCESS_KEY: Key<Text> = text("archive.s3.secret.access.key");
+pub(crate) const ARCHIVE_URL: Key<Text> = text("archive.url");
 pub(crate) const ADD_PARTITIONS_BACKOFF_MAX_MS: Key<i64> =
     int("add.partitions.to.txn.retry.backoff.max.ms");
 pub(crate) const ADD_PARTITIONS_BACKOFF_MS: Key<i64> =

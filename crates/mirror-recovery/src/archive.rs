@@ -1,0 +1,149 @@
+//! The archive of a mirror, restores from it, and the uploads of tiered logs (docs/restore.md,
+//! docs/archive-internals.md).
+//!
+//! The logs keep what they remove by themselves. Here a mirror's coordinator takes the restore
+//! points ([`points`]), every broker stores them ([`store`]) and bounds its archive ([`local`]),
+//! leaders upload ([`uploader`]), and one broker uploads the points and cleans up ([`custodian`]).
+//! A failover needs none of this.
+
+mod build;
+mod catalog;
+mod choice;
+mod custodian;
+mod deletions;
+mod due;
+mod local;
+mod plan;
+mod points;
+mod purge;
+mod remote;
+mod report;
+mod requests;
+mod sources;
+mod store;
+mod uploader;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tarn_metadata::Image;
+use tarn_mirror_control::broker::Broker;
+use tarn_mirror_control::history::History;
+use tarn_mirror_model::archive::ArchiveConfig;
+use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::task::Task;
+use tarn_wire::Str;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+use self::build::Restores;
+use self::catalog::LoadedPoint;
+use self::deletions::Deletion;
+pub(crate) use self::due::has_expired_objects;
+pub use self::remote::Remote;
+pub use self::report::ArchiveMetrics;
+use self::store::PointStore;
+use self::uploader::UploadStatus;
+use crate::consistent::ConsistentPoints;
+use crate::offsets::GroupSync;
+
+/// The archive on this broker.
+pub struct Archive {
+    broker: Arc<Broker>,
+    history: History,
+    groups: Arc<GroupSync>,
+    consistent: Arc<ConsistentPoints>,
+    /// `None` without `archive.url`.
+    remote: Option<Arc<Remote>>,
+    store: PointStore,
+    restores: Restores,
+    /// The mirrors whose archive is enabled.
+    enabled: watch::Sender<BTreeMap<Str, ArchiveConfig>>,
+    point_tasks: Mutex<BTreeMap<Str, Task>>,
+    /// The latest unusual deletion, by mirror and topic.
+    deletions: Mutex<BTreeMap<(Str, Str), Deletion>>,
+    uploads: Mutex<UploadStatus>,
+    /// Every request of a restore needs the same point.
+    last_point: Mutex<Option<Arc<LoadedPoint>>>,
+}
+
+/// A time in epoch ms, as `--to` accepts it. It is rounded up, to select a point of that time.
+fn time_text(ms: i64) -> String {
+    let time = jiff::Timestamp::from_second(ms.saturating_add(999) / 1000);
+    time.map_or_else(|_| format!("{ms} ms"), |it| it.to_string())
+}
+
+impl Archive {
+    pub(crate) fn start(
+        groups: Arc<GroupSync>,
+        consistent: Arc<ConsistentPoints>,
+        remote: Option<Arc<Remote>>,
+    ) -> Arc<Archive> {
+        let broker = groups.broker.clone();
+        let archive = Arc::new(Archive {
+            history: groups.history.clone(),
+            store: PointStore::new(broker.replicas.clone()),
+            restores: Restores::default(),
+            enabled: watch::Sender::default(),
+            point_tasks: Mutex::default(),
+            deletions: Mutex::default(),
+            uploads: Mutex::default(),
+            last_point: Mutex::default(),
+            broker,
+            groups,
+            consistent,
+            remote,
+        });
+        archive.apply(&archive.broker.image());
+        archive.start_task("archive-local", None, local::run);
+        if let Some(remote) = &archive.remote {
+            let own = remote.clone();
+            let upload = move |archive, task| uploader::run(archive, own.clone(), task);
+            archive.start_task("archive-upload", None, upload);
+            let own = remote.clone();
+            let tend = move |archive, task| custodian::run(archive, own.clone(), task);
+            archive.start_task("archive-bucket", None, tend);
+        }
+        archive
+    }
+
+    fn start_task<F: Future<Output = ()> + Send + 'static>(
+        self: &Arc<Self>,
+        name: &'static str,
+        mirror: Option<Str>,
+        body: impl Fn(Arc<Archive>, Task) -> F + Send + 'static,
+    ) -> Task {
+        let own = self.clone();
+        let run = move |task| body(own.clone(), task);
+        (self.broker.tasks).start(name, mirror, &Handle::current(), run)
+    }
+
+    /// Starts and stops the tasks that take points.
+    pub(crate) fn apply(self: &Arc<Self>, image: &Image) {
+        let mut mirrors = Vec::from_iter(image.mirrors());
+        mirrors.retain(|it| it.1.contains_key("mirror.archive.retention.ms"));
+        let enabled = BTreeMap::from_iter(mirrors.into_iter().filter_map(|(name, _)| {
+            let config = MirrorConfig::of(image, name, &self.broker.settings);
+            Some((name.clone(), config.archive(image)?))
+        }));
+        if *self.enabled.borrow() == enabled {
+            return;
+        }
+        let before = self.enabled.send_replace(enabled.clone());
+        let mut tasks = self.point_tasks.lock();
+        let changed = tasks.extract_if(.., |name, _| before.get(name) != enabled.get(name));
+        changed.for_each(|(_, task)| task.stop());
+        for (name, config) in enabled {
+            let mirror = name.clone();
+            let take = move |archive, task| points::run(archive, mirror.clone(), config, task);
+            let start = || self.start_task("archive-points", Some(name.clone()), take);
+            tasks.entry(name.clone()).or_insert_with(start);
+        }
+    }
+
+    /// `None` unless the mirror's archive is enabled.
+    fn config(&self, mirror: &str) -> Option<ArchiveConfig> {
+        self.enabled.borrow().get(mirror).copied()
+    }
+}

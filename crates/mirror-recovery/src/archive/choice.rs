@@ -1,0 +1,104 @@
+//! Chooses the restore point for a time.
+
+use std::sync::Arc;
+
+use tarn_archive::point::Point;
+use tarn_mirror_control::error::MirrorError;
+use tarn_wire::Str;
+use tarn_wire::messages::MirrorArchiveRequest as Request;
+
+use super::catalog::{Catalog, LoadedPoint, rejected};
+use super::{Archive, time_text};
+
+/// A time may be this far ahead of the broker's clock, and a point this far before the time
+/// without a warning.
+const TIME_TOLERANCE_MS: i64 = 120_000;
+/// How many points are tried. An election spoils only those that are taken during it.
+const CANDIDATES_MAX: usize = 30;
+/// They are at most this much older than the first.
+const FALLBACK_MS_MAX: i64 = 300_000;
+
+/// How well a point serves a restore, from worst to best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Fitness {
+    LacksTopic,
+    Inexact,
+    Exact,
+}
+
+fn fitness(point: &Point, topics: &[Str]) -> Fitness {
+    let of_topic = |name: &Str| match point.topic(name) {
+        None => Fitness::LacksTopic,
+        Some(it) if it.inconsistent_because.is_some() => Fitness::Inexact,
+        Some(_) if point.groups_missing_because.is_some() => Fitness::Inexact,
+        Some(_) => Fitness::Exact,
+    };
+    topics.iter().map(of_topic).min().unwrap_or(Fitness::Exact)
+}
+
+pub(super) fn available(catalog: &Catalog, mirror: &str) -> String {
+    let (first, last) = (catalog.complete_times().next(), catalog.times.last());
+    let notes = String::from_iter(catalog.warnings.iter().map(|it| format!(". {it}")));
+    match first.zip(last) {
+        Some((first, last)) => format!(
+            "the available range is {} to {}{notes}",
+            time_text(first),
+            time_text(*last)
+        ),
+        None => format!(
+            "mirror {mirror} has no complete restore points; they need \
+             mirror.archive.retention.ms{notes}"
+        ),
+    }
+}
+
+impl Archive {
+    /// The newest point that is not after the requested time, or a slightly earlier one that serves
+    /// the topics better. The text is a warning.
+    pub(super) async fn choose_point(
+        self: &Arc<Self>,
+        catalog: &Catalog,
+        request: &Request,
+    ) -> Result<(Arc<LoadedPoint>, Option<String>), MirrorError> {
+        let (mirror, now_ms) = (&request.mirror_name, self.broker.now_ms());
+        let mut times = catalog.times.range(..=request.time_ms).rev().copied();
+        let is_future = request.time_ms > now_ms + TIME_TOLERANCE_MS;
+        let Some(newest_ms) = times.next().filter(|_| !is_future) else {
+            let (time, range) = (time_text(request.time_ms), available(catalog, mirror));
+            return Err(rejected(format!(
+                "there is no restore point for {time}; {range}"
+            )));
+        };
+        let load = |time_ms| self.load_point(mirror, time_ms, catalog.foreign.clone());
+        let rank = |it: &LoadedPoint| fitness(&it.point, &request.topics);
+        let mut best = load(newest_ms).await?;
+        let newest = rank(&best);
+        let is_near = |ms: &i64| newest_ms != request.time_ms && newest_ms - ms <= FALLBACK_MS_MAX;
+        for time_ms in times.take(CANDIDATES_MAX).take_while(is_near) {
+            if rank(&best) == Fitness::Exact {
+                break;
+            }
+            if let Some(better) = load(time_ms).await.ok().filter(|it| rank(it) > rank(&best)) {
+                best = better;
+            }
+        }
+        let (chosen, is_old) = (
+            time_text(best.time_ms),
+            request.time_ms.min(now_ms) - newest_ms > TIME_TOLERANCE_MS,
+        );
+        let warning = match newest {
+            _ if best.time_ms == newest_ms => {
+                is_old.then(|| format!("The last point before that time is that of {chosen}"))
+            }
+            Fitness::LacksTopic => Some(format!(
+                "The point of {chosen} is used, because later ones lack a topic"
+            )),
+            _ => Some(format!(
+                "The point of {chosen} is used, because later ones may have incomplete \
+                 transactions or lack groups. To use the last one anyway: --to {}",
+                jiff::Timestamp::from_millisecond(newest_ms).unwrap_or_default()
+            )),
+        };
+        Ok((best, warning))
+    }
+}

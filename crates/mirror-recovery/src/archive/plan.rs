@@ -1,0 +1,489 @@
+//! Plans a restore: finds who can build each log, and says what is not exact.
+//! It changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream};
+use tarn_archive::Object;
+use tarn_archive::point::{Point, PointPartition, PointTopic};
+use tarn_controller::Ctx;
+use tarn_metadata::Image;
+use tarn_mirror_control::commands::restore::{self, RestoredTopic};
+use tarn_mirror_control::error::MirrorError;
+use tarn_mirror_model::archive::ArchiveAction;
+use tarn_mirror_model::words;
+use tarn_security::acl::Operation::{Describe, Read};
+use tarn_security::acl::{Resource, Rights};
+use tarn_types::{NodeId, TopicIdPartition};
+use tarn_wire::messages::mirror_archive_request::RestorePartition;
+use tarn_wire::messages::mirror_archive_response::{
+    RestoredGroup, RestoredOffset, RestoredPartition,
+};
+use tarn_wire::messages::{MirrorArchiveRequest as Request, MirrorArchiveResponse as Response};
+use tarn_wire::{Str, Uuid};
+
+use super::catalog::{LoadedPoint, in_time, rejected};
+use super::choice::available;
+use super::sources::{self, Unavailable};
+use super::{Archive, time_text};
+
+const MANIFESTS_AT_ONCE: usize = 32;
+/// A restore is rejected if retention would keep less than this share of it.
+const RETAINED_SHARE_MIN: f64 = 0.25;
+
+/// What each broker has of one partition.
+type Probes = BTreeMap<NodeId, RestoredPartition>;
+
+/// The topic of a point, if it can be restored.
+pub(super) fn topic_of<'a>(
+    image: &Image,
+    loaded: &'a LoadedPoint,
+    name: &str,
+) -> Result<&'a PointTopic, MirrorError> {
+    let (time, name) = (time_text(loaded.time_ms), tarn_client::text_cut(name));
+    let topic = loaded.point.topic(name).ok_or_else(|| {
+        rejected(format!(
+            "topic {name} is not in the point of {time}, because it was not mirrored or had a \
+             partition without a leader; --list shows the topics and their points"
+        ))
+    })?;
+    match image.purged_ms(Uuid(topic.id)) {
+        purged_ms if loaded.foreign.is_none() && purged_ms >= loaded.time_ms => {
+            Err(rejected(format!(
+                "topic {name} was purged at {}; only later points can be restored",
+                time_text(purged_ms)
+            )))
+        }
+        _ => Ok(topic),
+    }
+}
+
+/// The topic that `request` makes of one in its point.
+pub(super) fn restored(request: &Request, topic: &PointTopic) -> RestoredTopic {
+    let stored = topic
+        .configs
+        .iter()
+        .map(|it| (Str::from(&it.0), Str::from(&it.1)));
+    let given = request
+        .configs
+        .iter()
+        .map(|it| (it.name.detach(), it.value.detach()));
+    RestoredTopic {
+        restore_id: request.restore_id,
+        prefix: request.prefix.detach(),
+        original: topic.name.as_str().into(),
+        original_id: Uuid(topic.id),
+        configs: stored.chain(given).collect(),
+        replication_factor: topic.replication_factor.into(),
+        last_epochs: topic.partitions.iter().map(|it| it.last_epoch).collect(),
+    }
+}
+
+/// The groups with offsets on `topics`, and how many the caller may not see.
+fn groups(
+    rights: &Rights,
+    prefix: &str,
+    point: &Point,
+    topics: &[&PointTopic],
+) -> (Vec<RestoredGroup>, usize) {
+    let by_id = BTreeMap::from_iter(topics.iter().map(|it| (it.id, *it)));
+    let (mut groups, mut hidden) = (Vec::new(), 0);
+    for group in &point.groups {
+        let offsets = Vec::from_iter(group.offsets.iter().filter_map(|it| {
+            let topic = by_id.get(&it.topic_id)?;
+            let partition = topic.partitions.get(usize::try_from(it.partition).ok()?)?;
+            // A consumer would wait for an epoch that the restored partition does not have.
+            let has_epoch =
+                it.offset <= partition.end_offset && it.leader_epoch <= partition.last_epoch;
+            Some(RestoredOffset {
+                topic_name: topic.name.as_str().into(),
+                partition_index: it.partition,
+                offset: it.offset.min(partition.end_offset),
+                leader_epoch: if has_epoch { it.leader_epoch } else { -1 },
+                metadata: it.metadata.as_str().into(),
+                ..Default::default()
+            })
+        }));
+        if offsets.is_empty() {
+            continue;
+        }
+        let copy = format!("{prefix}{}", group.id);
+        if !rights.may(Read, Resource::group(&copy))
+            && !rights.may(Describe, Resource::group(&group.id))
+        {
+            hidden += 1;
+            continue;
+        }
+        groups.push(RestoredGroup {
+            group_id: group.id.as_str().into(),
+            is_share: group.is_share,
+            offsets,
+            ..Default::default()
+        });
+    }
+    (groups, hidden)
+}
+
+/// What is not exact about the selected topics of a point.
+fn warnings(rights: &Rights, point: &Point, topics: &[&PointTopic]) -> Vec<String> {
+    let mut reasons = BTreeMap::<&str, Vec<&str>>::new();
+    for topic in topics {
+        if let Some(why) = &topic.inconsistent_because {
+            reasons.entry(why).or_default().push(&topic.name);
+        }
+    }
+    let mut warnings = Vec::from_iter(reasons.into_iter().map(|(why, names)| {
+        format!(
+            "Transactions in {} may be incomplete, because the point is not consistent: {why}",
+            listed(&names)
+        )
+    }));
+    let selected = BTreeSet::from_iter(topics.iter().map(|it| it.id));
+    let ties = BTreeSet::from_iter(topics.iter().filter_map(|it| it.tie));
+    let partners = point
+        .topics
+        .iter()
+        .filter(|it| !selected.contains(&it.id) && it.tie.is_some_and(|tie| ties.contains(&tie)));
+    let shown = |name| {
+        if rights.may(Describe, Resource::topic(name)) {
+            name
+        } else {
+            "(hidden)"
+        }
+    };
+    let partners = Vec::from_iter(partners.map(|it| shown(it.name.as_str())));
+    if !partners.is_empty() {
+        warnings.push(format!(
+            "Transactions in the restored topics also wrote or read {}; restore those to the \
+             same time",
+            listed(&partners)
+        ));
+    }
+    let omitted = Vec::from_iter(point.omitted_topics.iter().map(|it| shown(it)));
+    if !omitted.is_empty() {
+        let why = "a partition had no leader or was not uploaded";
+        warnings.push(format!(
+            "The point lacks {}, because {why}",
+            listed(&omitted)
+        ));
+    }
+    let missing = point.groups_missing_because.iter();
+    warnings.extend(missing.map(|why| format!("The point lacks the offsets of groups: {why}")));
+    warnings
+}
+
+fn listed(names: &[&str]) -> String {
+    const NAMED_MAX: usize = 10;
+    match names.split_at_checked(NAMED_MAX) {
+        Some((named, rest @ [_, ..])) => format!("{} and {} more", named.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}
+
+/// Who builds a log, and from what. `placed` are the replicas that a new topic would get.
+fn choose(
+    point: &PointPartition,
+    placed: &[NodeId],
+    probes: &Probes,
+    remote: impl Fn(i64) -> Result<Vec<Object>, Unavailable>,
+) -> Result<RestoredPartition, String> {
+    let mut found = Vec::from_iter(probes.iter().filter(|it| it.1.obstacle.is_none()));
+    found.sort_by_key(|it| (it.1.start_offset, !placed.contains(it.0)));
+    let local = found.first().map(|it| it.1);
+    let local_start = local.map_or(point.end_offset, |it| it.start_offset);
+    let objects = match local_start > point.start_offset {
+        true => remote(local_start).map_err(|why| {
+            let obstacles = probes
+                .iter()
+                .filter_map(|(id, it)| Some(format!("; broker {id}: {}", it.obstacle.as_ref()?)));
+            format!("{why}{}", String::from_iter(obstacles.take(placed.len())))
+        })?,
+        false => Vec::new(),
+    };
+    // A broker that begins later would need more of the bucket, which has not been checked.
+    let is_whole = local.is_none() || (!objects.is_empty() && remote(point.end_offset).is_ok());
+    found.retain(|it| it.1.start_offset == local_start);
+    let mut builders = Vec::from_iter(found.iter().map(|it| *it.0).take(placed.len()));
+    builders.sort_by_key(|id| placed.iter().position(|it| it == id).unwrap_or(usize::MAX));
+    let mut replicas = builders.clone();
+    replicas.extend(
+        placed
+            .iter()
+            .filter(|it| !builders.contains(it))
+            .take(placed.len() - builders.len()),
+    );
+    let remote_bytes = objects.iter().map(|it| it.bytes.cast_signed()).sum::<i64>();
+    let oldest_remote = objects
+        .iter()
+        .map(|it| it.max_timestamp)
+        .find(|it| *it >= 0);
+    Ok(RestoredPartition {
+        start_offset: point.start_offset,
+        end_offset: point.end_offset,
+        builders: NodeId::numbers(if is_whole { &replicas } else { &builders }),
+        replicas: NodeId::numbers(&replicas),
+        bytes: remote_bytes + local.map_or(0, |it| it.bytes),
+        remote_bytes,
+        oldest_timestamp_ms: oldest_remote
+            .or(local.map(|it| it.oldest_timestamp_ms))
+            .unwrap_or(-1),
+        ..Default::default()
+    })
+}
+
+impl Archive {
+    /// Serves [`ArchiveAction::Probe`]. Blocks on disk.
+    pub(super) fn probe(&self, loaded: &LoadedPoint, request: &Request) -> Response {
+        let probe = |asked: &RestorePartition| -> Option<RestoredPartition> {
+            let topic = loaded.point.topic(&asked.topic_name)?;
+            let point = topic
+                .partitions
+                .get(usize::try_from(asked.partition_index).ok()?)?;
+            let key = TopicIdPartition::new(Uuid(topic.id), asked.partition_index);
+            let found = self
+                .local_source(key, loaded.time_ms, point)
+                .and_then(|it| {
+                    let first = it.view.batch_from(it.start_offset)?;
+                    Ok(RestoredPartition {
+                        start_offset: it.start_offset,
+                        bytes: it
+                            .view
+                            .size_bytes(it.start_offset..point.end_offset)?
+                            .cast_signed(),
+                        oldest_timestamp_ms: first.map_or(-1, |it| it.max_timestamp),
+                        ..Default::default()
+                    })
+                });
+            let found = match found {
+                Ok(found) => found,
+                Err(Unavailable::Missing(_)) => return None,
+                Err(why) => RestoredPartition {
+                    obstacle: Some(why.to_string().into()),
+                    ..Default::default()
+                },
+            };
+            Some(RestoredPartition {
+                topic_name: asked.topic_name.clone(),
+                partition_index: asked.partition_index,
+                ..found
+            })
+        };
+        Response {
+            partitions: request.partitions.iter().filter_map(probe).collect(),
+            ..Default::default()
+        }
+    }
+
+    async fn probe_brokers(
+        self: &Arc<Self>,
+        loaded: &LoadedPoint,
+        topics: &[&PointTopic],
+    ) -> BTreeMap<(Str, i32), Probes> {
+        let partitions = topics.iter().flat_map(|topic| {
+            (0..topic.partitions.len() as i32).map(|partition_index| RestorePartition {
+                topic_name: topic.name.as_str().into(),
+                partition_index,
+                ..Default::default()
+            })
+        });
+        let request = Request {
+            mirror_name: loaded.mirror.clone(),
+            action: ArchiveAction::Probe as i8,
+            time_ms: loaded.time_ms,
+            partitions: partitions.collect(),
+            ..Default::default()
+        };
+        let mut all = BTreeMap::<_, Probes>::new();
+        if loaded.foreign.is_none() {
+            for (id, response) in self.ask_brokers(&request).await {
+                for it in response.map(|it| it.partitions).unwrap_or_default() {
+                    let key = (it.topic_name.clone(), it.partition_index);
+                    all.entry(key).or_default().insert(id, it);
+                }
+            }
+        }
+        all
+    }
+
+    async fn plan_partition(
+        &self,
+        loaded: &LoadedPoint,
+        (topic, index): (&PointTopic, usize),
+        placed: &[NodeId],
+        probes: Probes,
+    ) -> Result<RestoredPartition, String> {
+        let (point, key) = (
+            &topic.partitions[index],
+            TopicIdPartition::new(Uuid(topic.id), index as i32),
+        );
+        let is_local = point.start_offset == point.end_offset
+            || (probes.values())
+                .any(|it| it.obstacle.is_none() && it.start_offset == point.start_offset);
+        let manifest = match is_local {
+            true => Ok(None),
+            false => in_time(self.remote_source(loaded, key)).await,
+        };
+        let remote = |end_offset| match &manifest {
+            Ok(Some((_, manifest))) => {
+                sources::objects(manifest, loaded.time_ms, point, end_offset)
+            }
+            Ok(None) => Err(Unavailable::Missing(point.start_offset)),
+            Err(error) => Err(error.clone().into()),
+        };
+        let chosen = choose(point, placed, &probes, remote);
+        Ok(RestoredPartition {
+            topic_name: topic.name.as_str().into(),
+            partition_index: index as i32,
+            ..chosen.map_err(|why| {
+                format!(
+                    "{}-{index} cannot be restored to {}: {why}",
+                    topic.name,
+                    time_text(loaded.time_ms)
+                )
+            })?
+        })
+    }
+
+    /// Rejects a topic whose retention would delete most of it again, and warns if it would delete
+    /// some. A config that the caller has set only causes the warning.
+    fn check_retention(
+        &self,
+        request: &Request,
+        topic: &RestoredTopic,
+        partitions: &[RestoredPartition],
+        time_ms: i64,
+    ) -> Result<Option<String>, MirrorError> {
+        let value = |key: &str| {
+            let inherited = || self.broker.replicas.inherited_topic_config(key);
+            let set = topic
+                .configs
+                .get(key)
+                .and_then(|it| tarn_metadata::config::topic::find(key)?.parse(it).ok());
+            set.or_else(inherited)
+        };
+        let limit = |key: &'static str| Some((key, value(key)?.as_i64().filter(|it| *it >= 0)?));
+        let is_given = |key: &str| request.configs.iter().any(|it| it.name == *key);
+        let policies = value("cleanup.policy")
+            .and_then(|it| it.into_list())
+            .unwrap_or_default();
+        let oldest_ms = partitions
+            .iter()
+            .map(|it| it.oldest_timestamp_ms)
+            .filter(|it| *it >= 0)
+            .min();
+        let by_time = limit("retention.ms")
+            .zip(oldest_ms)
+            .map(|((key, ms), oldest_ms)| {
+                let retained = time_ms - self.broker.now_ms().saturating_sub(ms);
+                (
+                    retained as f64 / (time_ms - oldest_ms).max(1) as f64,
+                    key,
+                    ms,
+                )
+            });
+        let largest = partitions
+            .iter()
+            .map(|it| it.bytes)
+            .max()
+            .filter(|it| *it > 0);
+        let by_size = limit("retention.bytes")
+            .zip(largest)
+            .map(|((key, bytes), size)| (bytes as f64 / size as f64, key, bytes));
+        let limits = by_time.into_iter().chain(by_size);
+        let deletes = policies.iter().any(|it| it == "delete");
+        let (name, mut warning) = (format!("{}{}", topic.prefix, topic.original), None);
+        for (share, key, value) in limits.filter(|it| deletes && it.0 < 1.0) {
+            if share < RETAINED_SHARE_MIN && !is_given(key) {
+                return Err(rejected(format!(
+                    "with the point's {key}={value}, retention would delete most of {name} within \
+                     minutes; add --config {key}=-1 or another value, or choose an earlier time"
+                )));
+            }
+            warning = Some(format!(
+                "With {key}={value}, retention will soon delete records of {name}; \
+                 --config {key}=-1 keeps them"
+            ));
+        }
+        Ok(warning)
+    }
+
+    /// Serves [`ArchiveAction::Plan`].
+    pub(super) async fn plan(
+        self: &Arc<Self>,
+        rights: &Rights,
+        request: &Request,
+    ) -> Result<Response, MirrorError> {
+        let catalog = self.catalog(rights, request).await?;
+        let (loaded, skipped) = self.choose_point(&catalog, request).await?;
+        let time_ms = loaded.time_ms;
+        let (image, names) = (self.broker.image(), BTreeSet::from_iter(&request.topics));
+        let topics = names
+            .into_iter()
+            .map(|name| topic_of(&image, &loaded, name));
+        let topics = topics.collect::<Result<Vec<_>, _>>()?;
+        let new = Vec::from_iter(topics.iter().map(|it| restored(request, it)));
+        let wanted = new.clone();
+        let place = move |image: &Image, ctx: &mut Ctx| {
+            let placed = wanted.iter().map(|it| restore::place(image, ctx, it));
+            Ok::<_, MirrorError>((Vec::new(), placed.collect::<Result<Vec<_>, _>>()?))
+        };
+        let placed = self
+            .broker
+            .controller
+            .submit("plan a restore", place)
+            .await?;
+        let (mut probes, mut jobs) = (self.probe_brokers(&loaded, &topics).await, Vec::new());
+        for (topic, placed) in topics.iter().zip(&placed) {
+            for (index, placed) in placed.iter().enumerate() {
+                let probes = probes.remove(&(topic.name.as_str().into(), index as i32));
+                jobs.push(self.plan_partition(
+                    &loaded,
+                    (topic, index),
+                    placed,
+                    probes.unwrap_or_default(),
+                ));
+            }
+        }
+        let (mut results, mut partitions) =
+            (stream::iter(jobs).buffered(MANIFESTS_AT_ONCE), Vec::new());
+        let is_listed = catalog.complete_times().any(|it| it == time_ms);
+        let failed = |why| match is_listed {
+            true => rejected(why),
+            false => rejected(format!(
+                "{why}; {}",
+                available(&catalog, &request.mirror_name)
+            )),
+        };
+        while let Some(result) = results.next().await {
+            partitions.push(result.map_err(failed)?);
+        }
+        let mut warnings = warnings(rights, &loaded.point, &topics);
+        for (topic, partitions) in new
+            .iter()
+            .zip(partitions.chunk_by(|a, b| a.topic_name == b.topic_name))
+        {
+            warnings.extend(self.check_retention(request, topic, partitions, time_ms)?);
+        }
+        warnings.extend(skipped);
+        let (groups, hidden) = groups(rights, &request.prefix, &loaded.point, &topics);
+        if hidden > 0 {
+            let hidden = words::subject(hidden, "group", ["is", "are"]);
+            warnings.push(format!(
+                "{hidden} omitted: you lack READ on their restored groups"
+            ));
+        }
+        Ok(Response {
+            archive_id: catalog.foreign.as_ref().map_or("", |it| it.name()).into(),
+            point_times: vec![time_ms],
+            partitions,
+            groups,
+            warnings: warnings
+                .into_iter()
+                .map(Str::from)
+                .chain(catalog.warnings.clone())
+                .collect(),
+            ..Default::default()
+        })
+    }
+}

@@ -1,0 +1,157 @@
+//! The point as it is now, for the archive. Unlike a failover, it also has the topics without a
+//! consistent point, which end at their high watermarks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tarn_archive::point::{PointOffset, PointPartition, PointTopic};
+use tarn_types::TopicIdPartition;
+use tarn_wire::Str;
+use tarn_wire::messages::read_mirror_bounds_response::MirrorBounds;
+
+use super::Cycle;
+use crate::consistent::tracker::point::PartitionPoint;
+use crate::offsets::bounds;
+
+/// An offset that a kept transaction has committed.
+#[derive(Debug)]
+pub(crate) struct KeptGroupOffset {
+    pub group: String,
+    pub offset: PointOffset,
+    /// A plain commit has replaced it.
+    pub is_lower_bound: bool,
+}
+
+/// The topics of a mirror at one time.
+#[derive(Debug)]
+pub(crate) struct CurrentPoint {
+    /// Epoch ms. Nothing that happened later is in it.
+    pub time_ms: i64,
+    /// Sorted by name.
+    pub topics: Vec<PointTopic>,
+    /// Those with a partition that has no leader or is being compared.
+    pub omitted_topics: Vec<String>,
+    pub offsets: Vec<KeptGroupOffset>,
+}
+
+/// `None` if a new leader does not show the end of the point yet.
+fn partition(log: &MirrorBounds, point: Option<&PartitionPoint<'_>>) -> Option<PointPartition> {
+    bounds::stable_offset(log)?;
+    let cut = point.map(|it| it.offset).filter(|it| *it != i64::MAX);
+    let (start_offset, high_watermark) = (log.log_start_offset, log.high_watermark);
+    let end_offset = cut.unwrap_or(high_watermark).max(start_offset);
+    (end_offset <= high_watermark).then(|| PointPartition {
+        start_offset,
+        end_offset,
+        high_watermark,
+        last_epoch: log.last_epoch,
+        compacted_to: log.compaction_bound,
+        commits: point.map(|it| it.commits.clone()).unwrap_or_default(),
+    })
+}
+
+impl Cycle<'_> {
+    /// The sets of mirrored topics that have transactions in common.
+    fn ties(&self) -> Vec<BTreeSet<&str>> {
+        let tied = self.tracker().into_iter().flat_map(|it| it.tied_topics());
+        let active = |topic: &&str| self.view.active.contains_key(*topic);
+        Vec::from_iter(tied.map(|set| set.filter(active).collect()))
+    }
+
+    /// Why topics have no consistent point.
+    fn inconsistent(&self, ties: &[BTreeSet<&str>]) -> BTreeMap<&str, String> {
+        let mut found = BTreeMap::new();
+        if self.check(&|_| true).is_ok() {
+            return found;
+        }
+        // Halving finds the few that lack one without a check for each.
+        let tied = BTreeSet::from_iter(ties.iter().flatten().copied());
+        let others = self
+            .view
+            .active
+            .keys()
+            .map(Str::as_str)
+            .filter(|it| !tied.contains(it));
+        let sets = Vec::from_iter(ties.iter().cloned().chain(others.map(|it| [it].into())));
+        let (mut left, lacks_all) = (vec![&sets[..]], self.check(&|_| false).is_err());
+        while let Some(part) = left.pop() {
+            let selected = BTreeSet::from_iter(part.iter().flatten().copied());
+            match self.check(&|topic| selected.contains(topic)) {
+                Ok(_) => {}
+                Err(_) if part.len() > 1 && !lacks_all => {
+                    left.extend(<[_; 2]>::from(part.split_at(part.len() / 2)));
+                }
+                Err(why) => {
+                    let names = self.view.active.keys().map(Str::as_str);
+                    let names = names.filter(|it| selected.contains(it));
+                    found.extend(names.map(|topic| (topic, why.to_string())));
+                }
+            }
+        }
+        found
+    }
+
+    pub(super) async fn current_point(&mut self) -> CurrentPoint {
+        self.scan(false, &mut BTreeSet::new()).await;
+        let (time_ms, image, ties) = (self.round.broker.now_ms(), &self.view.image, self.ties());
+        let inconsistent = self.inconsistent(&ties);
+        let is_consistent = |topic: &str| !inconsistent.contains_key(topic);
+        let points = self
+            .tracker()
+            .map(|it| it.point(&is_consistent))
+            .unwrap_or_default();
+        let points = BTreeMap::from_iter(points.iter().map(|it| ((it.topic, it.partition), it)));
+        let tie_of = (0..)
+            .zip(&ties)
+            .flat_map(|(tie, set)| set.iter().map(move |it| (*it, tie)));
+        let tie_of = BTreeMap::from_iter(tie_of);
+        let topics = self.view.active.iter().filter_map(|(name, id)| {
+            let topic = image.topic_by_id(id)?;
+            let partitions = (0..topic.partition_count()).map(|index| {
+                let log = self.bounds.get(&TopicIdPartition::new(*id, index))?;
+                partition(log, points.get(&(name.as_str(), index)).copied())
+            });
+            let configs = image
+                .topic_configs(name)
+                .into_iter()
+                .flat_map(|it| it.iter());
+            Some(PointTopic {
+                name: name.to_string(),
+                id: id.0,
+                replication_factor: topic.partition(0)?.replicas.len() as u16,
+                configs: configs
+                    .map(|it| (it.0.to_string(), it.1.to_string()))
+                    .collect(),
+                inconsistent_because: inconsistent.get(name.as_str()).cloned(),
+                tie: tie_of.get(name.as_str()).copied(),
+                partitions: partitions.collect::<Option<_>>()?,
+            })
+        });
+        let mut topics = Vec::from_iter(topics);
+        topics.sort_by(|a, b| a.name.cmp(&b.name));
+        let names = self.view.active.keys().map(Str::to_string);
+        let is_omitted = |name: &String| topics.binary_search_by_key(&name, |it| &it.name).is_err();
+        let omitted_topics = names.filter(is_omitted).collect();
+        let consistent = self.view.active.keys().filter(|it| is_consistent(it));
+        let (kept, lower_bounds) = self.kept_offsets(&consistent.cloned().collect());
+        let (lower_bounds, mut offsets) = (BTreeSet::from_iter(lower_bounds), Vec::new());
+        for (group, of_group) in kept {
+            offsets.extend(of_group.into_iter().map(|(key, it)| KeptGroupOffset {
+                group: group.to_string(),
+                is_lower_bound: lower_bounds.contains(&(group.clone(), key)),
+                offset: PointOffset {
+                    topic_id: key.topic_id.0,
+                    partition: key.partition,
+                    offset: it.offset,
+                    leader_epoch: it.leader_epoch,
+                    metadata: it.metadata.into(),
+                },
+            }));
+        }
+        CurrentPoint {
+            time_ms,
+            topics,
+            omitted_topics,
+            offsets,
+        }
+    }
+}
