@@ -16,6 +16,7 @@ use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
 use tarn_wire::messages::drill_mirror_topics_response::DrillGroup;
 use tarn_wire::{Str, Uuid};
 
+pub(crate) use self::snapshots::Ends;
 use crate::client::Admin;
 use crate::error::AdminError;
 use crate::error_codes::accepted;
@@ -27,7 +28,7 @@ use crate::topics::Topics;
 /// The prefix of a drill's topics and groups, unless the operator chooses another.
 pub const DEFAULT_DRILL_PREFIX: &str = "drill.";
 /// How long a step is retried that may meet a new leader or a loading coordinator.
-const STEP_LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const STEP_LIMIT: Duration = Duration::from_secs(60);
 
 /// A topic of an existing drill.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -65,6 +66,37 @@ impl Admin {
             time_ms: tarn_types::now_ms(),
             began: Instant::now(),
         }
+    }
+
+    /// Gives the twins of groups their offsets and configs. Unless `force` skips it, one that is
+    /// rejected is an error that begins with `outcome`.
+    pub(crate) async fn copy_groups(
+        &self,
+        prefix: &str,
+        found: &[DrillGroup],
+        force: bool,
+        outcome: &str,
+    ) -> Result<Phase, AdminError> {
+        let (progress, mut copied) = (self.events.progress("groups"), Vec::new());
+        for (done, group) in (0..).zip(found) {
+            progress.of(found.len() as u64).set(done);
+            let copy = || groups::copy(self, prefix, group);
+            match retry_for(STEP_LIMIT, copy).await? {
+                None => copied.push(group),
+                Some(rejected) if force => self.events.warn(rejected.to_string()),
+                Some(rejected) => {
+                    let text = format!("{outcome}. {rejected}. --force leaves the group out");
+                    return Err(AdminError::Precondition(text));
+                }
+            }
+        }
+        drop(progress);
+        retry_for(STEP_LIMIT, || group_configs::copy(self, prefix, &copied)).await?;
+        Ok(Phase::GroupsCopied {
+            groups: copied.len(),
+            refused: found.len() - copied.len(),
+            prefix: prefix.into(),
+        })
     }
 }
 
@@ -211,27 +243,11 @@ impl Drill<'_> {
             topics: names,
             prefix: prefix.into(),
         });
-        let (progress, mut copied) = (self.admin.events.progress("groups"), Vec::new());
-        for (done, group) in (0..).zip(&found) {
-            progress.of(found.len() as u64).set(done);
-            let copy = || groups::copy(admin, prefix, group);
-            match retry_for(STEP_LIMIT, copy).await? {
-                None => copied.push(group),
-                Some(rejected) if force => admin.events.warn(rejected.to_string()),
-                Some(rejected) => {
-                    let text =
-                        format!("No drill was created. {rejected}. --force leaves the group out");
-                    return Err(AdminError::Precondition(text));
-                }
-            }
-        }
-        drop(progress);
-        retry_for(STEP_LIMIT, || group_configs::copy(admin, prefix, &copied)).await?;
-        self.report(Phase::GroupsCopied {
-            groups: copied.len(),
-            refused: found.len() - copied.len(),
-            prefix: prefix.into(),
-        });
+        self.report(
+            admin
+                .copy_groups(prefix, &found, force, "No drill was created")
+                .await?,
+        );
         Ok(())
     }
 

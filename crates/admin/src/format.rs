@@ -7,8 +7,13 @@ pub fn utc(ms: i64) -> String {
 }
 
 /// As [`utc`], with the milliseconds.
-pub(crate) fn utc_ms(ms: i64) -> String {
+pub fn utc_ms(ms: i64) -> String {
     jiff::Timestamp::from_millisecond(ms).map_or_else(|_| format!("{ms} ms"), |t| format!("{t:.3}"))
+}
+
+/// The time of a restore point. It is rounded up, so that a restore to it finds the point.
+pub fn point_time(ms: i64) -> String {
+    utc(ms.saturating_add(999))
 }
 
 /// Milliseconds as one word, or `-` for a negative number, which means unknown.

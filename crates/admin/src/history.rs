@@ -17,7 +17,7 @@ use crate::loss::Loss;
 use crate::topics::Topics;
 
 /// The kinds of events that this release records.
-pub const EVENT_KINDS: [&str; 17] = [
+pub const EVENT_KINDS: [&str; 19] = [
     "command",
     "transition",
     "failure",
@@ -33,6 +33,8 @@ pub const EVENT_KINDS: [&str; 17] = [
     "promote",
     "drill",
     "failback",
+    "deletion",
+    "archive",
     "split-brain",
     "dropped",
 ];

@@ -1,6 +1,6 @@
 //! The mirror workflows of an operator, as a library: status, topic changes, loss reports, verify,
-//! promote, drills, history and truncated records. [`administration`] has the workflows that any
-//! Kafka cluster supports.
+//! promote, drills, restores, history and truncated records. [`administration`] has the workflows
+//! that any Kafka cluster supports.
 //!
 //! [`Admin`] is a client of one destination cluster. Its methods return serializable reports and
 //! send progress to an [`Events`] callback; those that must clean up take a [`Cancellation`]. The
@@ -10,6 +10,7 @@ mod action;
 pub mod administration;
 mod applications;
 pub mod apply;
+mod archive;
 mod brokers;
 mod change;
 pub mod check;
@@ -35,6 +36,7 @@ mod plan;
 mod problems;
 mod promote;
 mod prototype;
+mod restore;
 mod retry;
 mod status;
 mod topic_results;
@@ -46,6 +48,7 @@ mod verify_report;
 mod wait;
 
 pub use action::{Action, TopicChange};
+pub use archive::{Archive, ArchivedTopic, BrokerUsage, BucketUsage};
 pub use client::{Admin, ConfigChange, cluster_client};
 pub use consistent::{ApplicationEffects, Consistency, TornTransaction, TruncatedPartition};
 pub use describe::{
@@ -55,7 +58,7 @@ pub use drill::{DEFAULT_DRILL_PREFIX, Drill, DrillTopic};
 pub use error::{AdminError, ErrorKind};
 pub use events::{Cancellation, Event, Events, Progress, ProgressUpdate};
 pub use findings::finding_lines;
-pub use format::{span, utc};
+pub use format::{point_time, span, utc, utc_ms};
 pub use groups::{GroupOffset, GroupOffsets, MirrorGroups};
 pub use health::Health;
 pub use history::{EVENT_KINDS, History, HistoryEvent, HistoryQuery, RecordedLoss};
@@ -67,6 +70,7 @@ pub use phases::{LateRange, Phase, PhaseReport};
 pub use plan::{BeforeChange, ChangePlan, ChangeReport, Limits, TopicFailure};
 pub use problems::Problem;
 pub use promote::{PromoteOptions, PromotePlan};
+pub use restore::{DEFAULT_RESTORE_PREFIX, PlannedPartition, RestoreOptions, RestorePlan};
 pub use status::{MirrorStatus, PartitionStatus, StateCounts, Status, TopicStatus};
 pub use tarn_mirror_model::state::MirrorState;
 pub use topic_results::TopicResult;

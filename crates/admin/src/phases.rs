@@ -1,4 +1,4 @@
-//! The phases that a promote, a drill and a failback report when they complete.
+//! The phases that a promote, a drill, a restore and a failback report when they complete.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -59,20 +59,20 @@ pub enum Phase {
     },
     /// The fences are removed.
     Lift {},
-    /// The replicas have taken a drill's snapshots.
+    /// The replicas have the logs of a drill or a restore.
     Snapshot {
         partitions: usize,
         linked_bytes: i64,
         copied_bytes: i64,
         aborted_transactions: i32,
     },
-    /// A drill's topics accept writes.
+    /// Their topics accept writes.
     Topics {
         topics: Vec<String>,
         #[serde(skip)]
         prefix: String,
     },
-    /// A drill's groups have their offsets.
+    /// Their groups have their offsets.
     GroupsCopied {
         groups: usize,
         refused: usize,

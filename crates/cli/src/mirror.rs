@@ -9,6 +9,7 @@ mod command;
 mod failback;
 mod manage;
 mod recovery;
+mod restore;
 mod session;
 
 use std::process::ExitCode;
@@ -70,6 +71,8 @@ async fn run(arguments: &MirrorArguments, console: &Console) -> Result<(), CliEr
         Command::Unfence(it) => connect().await?.unfence(it).await,
         Command::Verify(it) => connect().await?.verify(it).await,
         Command::Drill(it) => connect().await?.drill(it).await,
+        Command::Restore(it) => connect().await?.restore(it).await,
+        Command::Purge(it) => connect().await?.purge(it).await,
         Command::History(it) => connect().await?.history(it).await,
         Command::Truncated(it) => connect().await?.truncated(it).await,
         Command::VerifyDirs(it) => {

@@ -8,6 +8,7 @@ pub(crate) mod failback;
 pub(crate) mod failover;
 mod history;
 mod recovery;
+pub(crate) mod restore;
 mod status;
 mod table;
 

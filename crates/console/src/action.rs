@@ -1,7 +1,7 @@
 //! What a user can ask the console to do.
 
 use serde::{Deserialize, Serialize};
-use tarn_admin::{DEFAULT_DRILL_PREFIX, Topics, check_pattern};
+use tarn_admin::{DEFAULT_DRILL_PREFIX, DEFAULT_RESTORE_PREFIX, Topics, check_pattern};
 use tarn_security::properties_file;
 
 use crate::error::ApiError;
@@ -18,6 +18,7 @@ pub(crate) enum Verb {
     Verify,
     Drill,
     DeleteDrill,
+    Restore,
     Promote,
     Failover,
     Failback,
@@ -47,7 +48,8 @@ pub(crate) struct ActionRequest {
     #[serde(default)]
     pub(crate) all: bool,
     pub(crate) source: Option<String>,
-    /// In the format of a properties file: mirror configs, or a failback's client properties.
+    /// In the format of a properties file: mirror configs, a restore's topic configs, or a
+    /// failback's client properties.
     pub(crate) config: Option<String>,
     /// Mirror configs to delete.
     #[serde(default)]
@@ -59,6 +61,8 @@ pub(crate) struct ActionRequest {
     #[serde(default)]
     pub(crate) options: Vec<FailbackOption>,
     pub(crate) prefix: Option<String>,
+    /// The time of a restore, in epoch ms.
+    pub(crate) time_ms: Option<i64>,
     #[serde(default)]
     pub(crate) consistent: bool,
     #[serde(default)]
@@ -81,14 +85,19 @@ impl ActionRequest {
             (
                 "config",
                 self.config.is_some(),
-                is(&[Create, Configure, Failback]),
+                is(&[Create, Configure, Failback, Restore]),
             ),
             ("unset", !self.unset.is_empty(), is(&[Configure])),
             ("user", self.user.is_some(), is(&[Configure])),
             ("options", !self.options.is_empty(), is(&[Failback])),
-            ("prefix", self.prefix.is_some(), is(&[Drill, DeleteDrill])),
+            (
+                "prefix",
+                self.prefix.is_some(),
+                is(&[Drill, DeleteDrill, Restore]),
+            ),
+            ("timeMs", self.time_ms.is_some(), is(&[Restore])),
             ("consistent", self.consistent, is(&[Failover])),
-            ("force", self.force, is(&[Drill, Promote])),
+            ("force", self.force, is(&[Drill, Promote, Restore])),
         ] {
             if is_set && !applies {
                 return Err(ApiError::usage(format!(
@@ -140,6 +149,9 @@ impl ActionRequest {
     }
 
     pub(crate) fn prefix(&self) -> &str {
-        self.prefix.as_deref().unwrap_or(DEFAULT_DRILL_PREFIX)
+        self.prefix.as_deref().unwrap_or(match self.action {
+            Verb::Restore => DEFAULT_RESTORE_PREFIX,
+            _ => DEFAULT_DRILL_PREFIX,
+        })
     }
 }

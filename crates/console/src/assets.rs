@@ -28,6 +28,7 @@ const FILES: &[(&str, &str)] = files![
     "topics.js",
     "groups.js",
     "verify.js",
+    "restore.js",
     "history.js",
     "actions.js",
     "reports.js",

@@ -25,16 +25,14 @@ fn subcommand(verb: Verb) -> &'static str {
         Verb::Verify => "verify",
         Verb::Drill => "drill create",
         Verb::DeleteDrill => "drill delete",
+        Verb::Restore => "restore",
         Verb::Promote => "promote",
         Verb::Failover => "failover",
         Verb::Failback => "failback",
     }
 }
 
-/// Configs are left to a file, because they may be secrets.
-pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
-    let verb = subcommand(it.action);
-    let is_secured = client.security.login.is_some() || client.security.tls.is_some();
+fn flags(it: &ActionRequest) -> impl Iterator<Item = String> + use<> {
     let flags = [
         // These two apply to all topics by default.
         (
@@ -50,6 +48,16 @@ pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
         ("--copy-acls", it.has(CopyAcls)),
         ("--accept-removal", it.has(AcceptRemoval)),
     ];
+    flags
+        .into_iter()
+        .filter(|it| it.1)
+        .map(|it| it.0.to_owned())
+}
+
+/// Configs other than those of topics are left to a file, because they may be secrets.
+pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
+    let verb = subcommand(it.action);
+    let is_secured = client.security.login.is_some() || client.security.tls.is_some();
     let new_source = (it.source.as_ref()).map(|source| format!("bootstrap.servers={source}"));
     let source = match it.action {
         Verb::Configure => ("--set", new_source.as_deref()),
@@ -61,9 +69,15 @@ pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
             "--to-command-config",
             has_file.then_some("kafka.properties"),
         ),
+        Verb::Restore => ("--config", None),
         _ => ("--config-file", has_file.then_some("mirror.properties")),
     };
+    let time = it.time_ms.map(tarn_admin::utc_ms);
+    let topic_configs = it.properties().ok().filter(|_| it.action == Verb::Restore);
+    let topic_configs = topic_configs.iter().flatten();
+    let topic_configs = Vec::from_iter(topic_configs.map(|(key, value)| format!("{key}={value}")));
     let values = [
+        ("--to", time.as_deref()),
         source,
         file,
         ("--prefix", it.prefix.as_deref()),
@@ -73,13 +87,18 @@ pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
             is_secured.then_some("client.properties"),
         ),
     ];
-    let flags = flags.iter().filter(|it| it.1).map(|it| it.0.to_owned());
     let unset = it.unset.iter().map(|key| ("--unset", Some(key.as_str())));
-    let values = unset.chain(values).filter_map(|(name, value)| {
-        let separator = if value?.starts_with('-') { '=' } else { ' ' };
-        Some(format!("{name}{separator}{}", quoted(value?)))
-    });
-    let options = Vec::from_iter(flags.chain(values)).join(" ");
+    let configs = topic_configs
+        .iter()
+        .map(|it| ("--config", Some(it.as_str())));
+    let values = unset
+        .chain(configs)
+        .chain(values)
+        .filter_map(|(name, value)| {
+            let separator = if value?.starts_with('-') { '=' } else { ' ' };
+            Some(format!("{name}{separator}{}", quoted(value?)))
+        });
+    let options = Vec::from_iter(flags(it).chain(values)).join(" ");
     let names = Vec::from_iter(
         [&it.mirror]
             .into_iter()

@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tarn_admin::{
     Action, Admin, AdminError, Cancellation, ChangePlan, ConfigChange, DrillTopic, ErrorKind,
-    Events, Limits, PromoteOptions, PromotePlan, TopicChange, Topics, VerifyOptions,
+    Events, Limits, PromoteOptions, PromotePlan, RestoreOptions, RestorePlan, TopicChange, Topics,
+    VerifyOptions,
 };
 use tarn_wire::Uuid;
 
@@ -37,6 +38,7 @@ enum Work {
     Verify(Topics),
     Drill(BTreeSet<String>),
     DeleteDrill(Vec<DrillTopic>),
+    Restore(Box<RestorePlan>),
 }
 
 pub(crate) struct Plan {
@@ -108,6 +110,7 @@ impl Plan {
             Verb::Resume => change(admin, &request, Action::Resume).await?,
             Verb::Failover => change(admin, &request, Action::Failover).await?,
             Verb::Promote => promote(admin, &request).await?,
+            Verb::Restore => restore(admin, &request).await?,
             Verb::Verify => verify(admin, &request).await?,
             Verb::Drill | Verb::DeleteDrill => drill(admin, &request).await?,
         };
@@ -125,7 +128,11 @@ impl Plan {
         let is_irreversible = match &self.work {
             Work::Change(plan) => plan.is_irreversible(),
             Work::Promote(_) | Work::Failback(_) | Work::DeleteDrill(_) => true,
-            Work::Create(_) | Work::Configure(_) | Work::Verify(_) | Work::Drill(_) => false,
+            Work::Create(_)
+            | Work::Configure(_)
+            | Work::Verify(_)
+            | Work::Drill(_)
+            | Work::Restore(_) => false,
         };
         is_irreversible.then_some(&self.request.mirror)
     }
@@ -134,7 +141,11 @@ impl Plan {
     pub(crate) fn is_cancellable(&self) -> bool {
         matches!(
             self.work,
-            Work::Promote(_) | Work::Failback(_) | Work::Verify(_) | Work::Drill(_)
+            Work::Promote(_)
+                | Work::Failback(_)
+                | Work::Verify(_)
+                | Work::Drill(_)
+                | Work::Restore(_)
         )
     }
 
@@ -186,6 +197,10 @@ impl Plan {
                 drill
                     .create(topics, self.request.force, cancellation)
                     .await?;
+            }
+            Work::Restore(plan) => {
+                admin.restore(plan, cancellation).await?;
+                *report = reports::restore(plan);
             }
             Work::DeleteDrill(topics) => {
                 let drill = admin.drill(mirror, prefix);
@@ -248,6 +263,23 @@ async fn verify(admin: &Admin, request: &ActionRequest) -> Planned {
         .rows;
     let names = BTreeSet::from_iter(rows.into_iter().map(|it| it.topic));
     Ok((Work::Verify(topics), json!({"topics": first(names)})))
+}
+
+async fn restore(admin: &Admin, request: &ActionRequest) -> Planned {
+    let options = RestoreOptions {
+        time_ms: (request.time_ms)
+            .ok_or_else(|| ApiError::usage("Specify the time to restore to"))?,
+        prefix: request.prefix().into(),
+        configs: request.properties()?,
+        from: None,
+        force: request.force,
+    };
+    let plan = admin
+        .plan_restore(&request.mirror, &request.topics()?, &options)
+        .await?;
+    plan.warnings.iter().for_each(|it| admin.events().warn(it));
+    let preview = reports::restore(&plan);
+    Ok((Work::Restore(Box::new(plan)), preview))
 }
 
 async fn drill(admin: &Admin, request: &ActionRequest) -> Planned {

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 
 use serde_json::{Value, json};
 use tarn_admin::{
-    ChangeReport, Consistency, GroupOffsets, History, Loss, MirrorGroups, RecordedLoss,
-    TruncationPreview, Verdict, VerifyReport, finding_lines,
+    Archive, ChangeReport, Consistency, GroupOffsets, History, Loss, MirrorGroups, RecordedLoss,
+    RestorePlan, TruncationPreview, Verdict, VerifyReport, finding_lines,
 };
 
 use crate::json::{Page, ROWS_MAX, first, merged};
@@ -71,6 +71,29 @@ pub(crate) fn verification(mut it: VerifyReport) -> Value {
         "bytes": totals.bytes,
         "partitions": {"total": total, "rows": json!(it)["partitions"]},
     })
+}
+
+pub(crate) fn archive(it: &Archive) -> Value {
+    json!({
+        "retentionMs": it.retention_ms,
+        "points": it.points_ms.len(),
+        "firstMs": it.points_ms.first(),
+        "lastMs": it.points_ms.last(),
+        "topics": first(&it.topics),
+        "brokers": it.brokers,
+        "bucket": it.bucket,
+        "warnings": it.warnings,
+    })
+}
+
+pub(crate) fn restore(it: &RestorePlan) -> Value {
+    let restore = json!({
+        "pointMs": it.point_ms,
+        "bytes": it.partitions.iter().map(|it| it.bytes).sum::<i64>(),
+        "partitions": first(&it.partitions),
+        "groups": first(&it.groups),
+    });
+    json!({"topics": first(&it.topics), "restore": restore})
 }
 
 fn held_back_by(group: &GroupOffsets) -> i64 {

@@ -57,6 +57,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/mirrors/{mirror}/groups", get(groups))
         .route("/mirrors/{mirror}/history", get(history))
         .route("/mirrors/{mirror}/drills", get(drills))
+        .route("/mirrors/{mirror}/archive", get(archive))
         .route("/plans", post(plan))
         .route("/jobs", get(jobs).post(start_job))
         .route("/jobs/{id}", get(job))
@@ -317,6 +318,11 @@ async fn drills(user: User, Path(mirror): Path<String>) -> ApiResult {
         json!({"prefix": prefix, "createdMs": created_ms, "topics": names})
     });
     Ok(Json(json!({"drills": Vec::from_iter(drills)})))
+}
+
+async fn archive(user: User, Path(mirror): Path<String>) -> ApiResult {
+    let archive = user.admin().await?.archive(&mirror, None, i64::MAX).await?;
+    Ok(Json(reports::archive(&archive)))
 }
 
 async fn plan(

@@ -133,6 +133,19 @@ class ActionDialog {
     return [boxes, this.field('Client properties for Kafka, if it needs TLS or SASL', 'config', 'security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512')];
   }
 
+  restoreFields() {
+    const oninput = (/** @type {Event} */ event) => {
+      this.request.timeMs = Date.parse(`${inputOf(event).value}Z`) || undefined;
+    };
+    const value = this.request.timeMs && new Date(this.request.timeMs).toJSON().slice(0, 19);
+    return [
+      h('label.field', {}, 'Time (UTC)', h('input', { type: 'datetime-local', step: 1, required: true, oninput, value })),
+      this.field('Prefix', 'prefix', 'restore.'),
+      this.field('Topic configs that replace those of that time (optional)', 'config', 'retention.ms=-1'),
+      this.checkbox('Force', 'force', 'Leave out groups whose offsets cannot be set.'),
+    ];
+  }
+
   topicFields() {
     const oninput = (/** @type {Event} */ event) => {
       this.request.topics = inputOf(event).value.split(/\s+/).filter(Boolean);
@@ -157,6 +170,7 @@ class ActionDialog {
       action === 'configure' && this.configureFields(),
       this.hasTopics && this.topicFields(),
       action === 'failback' && this.failbackFields(),
+      action === 'restore' && this.restoreFields(),
       action === 'drill' && this.field('Prefix', 'prefix', 'drill.'),
       action === 'drill' && this.checkbox('Force', 'force', 'Leave out groups whose offsets cannot be copied.'),
       action === 'promote' && this.checkbox('Force', 'force', 'Continue although groups, ACLs or configs cannot be synced.'),

@@ -10,13 +10,13 @@ const [EVENTS_STEP, EVENTS_MAX] = [100, 1_000];
 const FILTERS = {
   'All events': '',
   Commands: 'command',
-  Problems: 'failure,skip,cut,split-brain,dropped',
+  Problems: 'failure,skip,cut,deletion,split-brain,dropped',
   'Failovers and promotes': 'failover,loss,promote',
   'Verifications and drills': 'verify,repair,drill',
   'State changes': 'transition',
 };
 /** @type {Record<string, Tone>} */
-const TONES = { failure: 'bad', 'split-brain': 'bad', skip: 'warn', cut: 'warn', loss: 'warn', dropped: 'warn', failover: 'warn', command: 'info', promote: 'info' };
+const TONES = { failure: 'bad', 'split-brain': 'bad', skip: 'warn', cut: 'warn', deletion: 'warn', loss: 'warn', dropped: 'warn', failover: 'warn', command: 'info', promote: 'info' };
 
 /** @param {MirrorEvent} event */
 function subject({ topic, partitions: { total, rows }, broker }) {

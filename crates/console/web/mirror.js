@@ -5,6 +5,7 @@ import { mirrorPath } from './api.js';
 import { h } from './dom.js';
 import { groupsTab } from './groups.js';
 import { historyTab } from './history.js';
+import { restoreTab } from './restore.js';
 import { isActive, summaryTab, useCheck, verdict } from './summary.js';
 import { partitionsTab, topicsTab } from './topics.js';
 import { verifyTab } from './verify.js';
@@ -18,6 +19,7 @@ const TABS = [
   ['topics', 'Topics', topicsTab],
   ['groups', 'Groups', groupsTab],
   ['verify', 'Verify and drill', () => verifyTab],
+  ['restore', 'Restore', () => restoreTab],
   ['history', 'History', historyTab],
 ];
 

@@ -113,6 +113,20 @@ function failbackReport(it) {
   ];
 }
 
+/** @param {Restore} it */
+function restoreReport(it) {
+  return [
+    note('info', `The restore point is that of ${dateTime(it.pointMs + 999)}. Its records take ${bytes(it.bytes)} on each replica.`),
+    partitions(it.partitions, [
+      ['Partition', partitionName, 'wide'],
+      ['Start', (row) => number(row.startOffset), 'number'],
+      ['End', (row) => number(row.endOffset), 'number'],
+      ['Size', (row) => bytes(row.bytes), 'number'],
+    ]),
+    names('Groups', it.groups),
+  ];
+}
+
 /** @type {Record<string, [Tone, string]>} */
 const VERDICTS = { NO_DIFFERENCE: ['good', 'No difference'], INCOMPLETE: ['warn', 'Incomplete'], DIFFERENT: ['bad', 'Different'] };
 
@@ -143,6 +157,7 @@ export function report(it, action, isConsistent) {
     it.lag !== undefined && note('info', `Offsets still to copy: ${it.lag === null ? 'unknown' : number(it.lag)}.`),
     it.loss && (action === 'promote' ? lossWarnings(it.loss) : lossReport(it.loss)),
     it.failback && failbackReport(it.failback),
+    it.restore && restoreReport(it.restore),
     it.truncation && truncationReport(it.truncation),
     it.verification && verification(it.verification),
     names('Configs', it.configs),

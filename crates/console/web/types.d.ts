@@ -3,7 +3,7 @@
 type Tone = 'good' | 'warn' | 'bad' | 'info' | 'muted';
 type Child = Node | string | number | false | null | undefined | Child[];
 type States = Record<string, number>;
-type Verb = 'create' | 'configure' | 'add' | 'pause' | 'resume' | 'verify' | 'drill' | 'deleteDrill' | 'promote' | 'failover' | 'failback';
+type Verb = 'create' | 'configure' | 'add' | 'pause' | 'resume' | 'verify' | 'drill' | 'deleteDrill' | 'restore' | 'promote' | 'failover' | 'failback';
 type FailbackOption = 'resumeMirroring' | 'reconcileTables' | 'copyConfigs' | 'copyAcls' | 'acceptRemoval';
 type Situation = 'empty' | 'healthy' | 'needsAttention' | 'lagging' | 'paused' | 'stalled' | 'rejected' | 'credentialsUnusable'
   | 'partlyUnreachable' | 'sourceDown' | 'failedOver' | 'splitBrain' | 'failingBack' | 'failedBack';
@@ -76,6 +76,24 @@ interface GroupOffset {
 
 interface Group { group: string; shareGroup: boolean; skippedBecause: string | null; heldBackBy: number; equal: boolean | null; offsets: Rows<GroupOffset> }
 interface Drill { prefix: string; createdMs: number; topics: Rows<string> }
+
+interface Archive {
+  retentionMs: number;
+  points: number;
+  firstMs: number | null;
+  lastMs: number | null;
+  topics: Rows<{ topic: string; partitions: number; firstMs: number | null; lastMs: number | null }>;
+  brokers: { broker: number; bytes: number; discardedMs: number | null }[];
+  bucket: { url: string; bytes: number; newestPointMs: number | null } | null;
+  warnings: string[];
+}
+
+interface Restore {
+  pointMs: number;
+  bytes: number;
+  partitions: Rows<{ topic: string; partition: number; startOffset: number; endOffset: number; bytes: number }>;
+  groups: Rows<string>;
+}
 
 interface MirrorEvent {
   timeMs: number;
@@ -159,6 +177,7 @@ interface ActionReport {
   verdict?: Verdict | null;
   nextSteps?: string[];
   failback?: Failback;
+  restore?: Restore;
   lag?: number | null;
   unset?: Rows<string>;
   configs?: Rows<string>;
@@ -184,6 +203,7 @@ interface ActionRequest {
   password?: string;
   options?: FailbackOption[];
   prefix?: string;
+  timeMs?: number;
   consistent?: boolean;
   force?: boolean;
 }

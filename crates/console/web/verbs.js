@@ -42,6 +42,11 @@ export const VERBS = {
     done: 'The drill was deleted.',
     help: 'Deletes the topics of the drill, with their records and groups.',
   },
+  restore: {
+    label: 'Restore',
+    done: 'The topics and groups were restored, and accept writes.',
+    help: 'Creates writable copies of topics and their groups as they were at an earlier time, under a prefix. Mirroring continues.',
+  },
   promote: {
     label: 'Promote',
     done: 'The topics were promoted and accept writes.',

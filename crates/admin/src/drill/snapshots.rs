@@ -12,7 +12,7 @@ use tarn_wire::messages::drill_mirror_topics_response::DrillPartitionResult;
 use tokio::task::JoinSet;
 
 use super::{Drill, STEP_LIMIT};
-use crate::client::call_own_on;
+use crate::client::{Admin, call_own_on};
 use crate::error::AdminError;
 use crate::events::Progress;
 use crate::phases::Phase;
@@ -22,12 +22,12 @@ use crate::retry::retry_for;
 const PARTITIONS_PER_REQUEST_MAX: usize = 500;
 
 /// Where the snapshots end, by drill topic and partition.
-type Ends = BTreeMap<(Str, i32), i64>;
+pub(crate) type Ends = BTreeMap<(Str, i32), i64>;
 
 impl Drill<'_> {
     /// Ends when every drill partition serves all of its snapshot.
     pub(super) async fn make_topics(&self, topics: &BTreeSet<Str>) -> Result<(), AdminError> {
-        let mut partitions = self.locate(topics).await?;
+        let mut partitions = self.admin.locate(topics).await?;
         self.at_replicas(DrillAction::CloseSegments, &partitions)
             .await?;
         partitions.iter_mut().for_each(|it| it.replicas.truncate(1));
@@ -57,8 +57,7 @@ impl Drill<'_> {
                 self.admin.call_own(&request).await?;
             }
         }
-        let progress = self.admin.events.progress("partitions served");
-        retry_for(STEP_LIMIT, || self.check_served(ends.clone(), &progress)).await
+        self.admin.await_served(ends).await
     }
 
     async fn take_snapshots(&self, partitions: &[DrillPartition]) -> Result<Ends, AdminError> {
@@ -87,33 +86,6 @@ impl Drill<'_> {
             aborted_transactions: aborted,
         });
         Ok(ends)
-    }
-
-    /// The partitions of topics with their in-sync replicas, the leader first.
-    async fn locate(&self, topics: &BTreeSet<Str>) -> Result<Vec<DrillPartition>, AdminError> {
-        let names = MetadataTopics::Names(topics.iter().cloned().collect());
-        let metadata = self.admin.cluster.metadata(&names).await;
-        let mut partitions = Vec::new();
-        for topic in metadata?.topics {
-            let name = topic.name.unwrap_or_default();
-            if topic.error_code != 0 || topic.partitions.iter().any(|it| it.leader_id < 0) {
-                let text =
-                    format!("Topic {name} does not exist, has no leader, or is not authorized");
-                return Err(AdminError::Failed(text));
-            }
-            for mut partition in topic.partitions {
-                partition
-                    .isr_nodes
-                    .sort_by_key(|id| *id != partition.leader_id);
-                partitions.push(DrillPartition {
-                    topic_name: name.clone(),
-                    partition_index: partition.partition_index,
-                    replicas: partition.isr_nodes,
-                    ..Default::default()
-                });
-            }
-        }
-        Ok(partitions)
     }
 
     /// Has every replica of each partition run `step`.
@@ -156,6 +128,41 @@ impl Drill<'_> {
         }
         Ok(results)
     }
+}
+
+impl Admin {
+    /// The partitions of topics with their in-sync replicas, the leader first.
+    async fn locate(&self, topics: &BTreeSet<Str>) -> Result<Vec<DrillPartition>, AdminError> {
+        let names = MetadataTopics::Names(topics.iter().cloned().collect());
+        let metadata = self.cluster.metadata(&names).await;
+        let mut partitions = Vec::new();
+        for topic in metadata?.topics {
+            let name = topic.name.unwrap_or_default();
+            if topic.error_code != 0 || topic.partitions.iter().any(|it| it.leader_id < 0) {
+                let text =
+                    format!("Topic {name} does not exist, has no leader, or is not authorized");
+                return Err(AdminError::Failed(text));
+            }
+            for mut partition in topic.partitions {
+                partition
+                    .isr_nodes
+                    .sort_by_key(|id| *id != partition.leader_id);
+                partitions.push(DrillPartition {
+                    topic_name: name.clone(),
+                    partition_index: partition.partition_index,
+                    replicas: partition.isr_nodes,
+                    ..Default::default()
+                });
+            }
+        }
+        Ok(partitions)
+    }
+
+    /// Waits until the leader of each partition serves it up to its end.
+    pub(crate) async fn await_served(&self, ends: Ends) -> Result<(), AdminError> {
+        let progress = self.events.progress("partitions served");
+        retry_for(STEP_LIMIT, || self.check_served(ends.clone(), &progress)).await
+    }
 
     async fn check_served(&self, mut ends: Ends, progress: &Progress) -> Result<(), AdminError> {
         let (total, topics) = (ends.len(), ends.keys().map(|it| it.0.clone()).collect());
@@ -170,7 +177,7 @@ impl Drill<'_> {
             by_leader.entry(leader).or_default().push(key);
         }
         for (leader, keys) in by_leader {
-            let broker = self.admin.cluster.broker(leader).await?;
+            let broker = self.cluster.broker(leader).await?;
             let served = broker.list_offsets(&keys, Bound::HighWatermark).await?;
             ends.retain(|key, end| !matches!(served.get(key), Some(Ok(offset)) if *offset >= *end));
         }

@@ -370,7 +370,7 @@ pub(super) struct TruncatedDelete {
     pub(super) confirm: Confirm,
 }
 
-fn key_value(text: &str) -> Result<(String, String), &'static str> {
+pub(super) fn key_value(text: &str) -> Result<(String, String), &'static str> {
     let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     Ok((key.trim().into(), value.into()))
 }

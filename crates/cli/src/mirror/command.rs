@@ -9,6 +9,7 @@ use super::arguments::{
 };
 use super::check::Check;
 use super::failback::Failback;
+use super::restore::{Purge, Restore};
 use crate::from_mm2::FromMm2Arguments;
 use crate::options::Common;
 
@@ -98,6 +99,8 @@ pub(super) enum Command {
   tarn mirror drill delete prod")]
     #[command(subcommand)]
     Drill(Drill),
+    Restore(Restore),
+    Purge(Purge),
     /// Stop mirroring and make topics writable, even if the source is down.
     ///
     /// Records that have not been mirrored are lost. The command shows how many and asks for
@@ -185,6 +188,9 @@ mod tests {
             "failover m --regex",
             "failover m t --all",
             "promote m",
+            "restore m --to 1h",
+            "restore m t",
+            "purge m",
             "truncated delete m",
             "list --timeout 30",
             "list --timeout 0s",

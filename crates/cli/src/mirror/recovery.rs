@@ -76,19 +76,9 @@ impl Session<'_> {
             json: console.json,
         });
         let cancellation = &Interrupts::listen()?.cancellation;
-        // A timeout cancels the drill instead of dropping it, so that it is rolled back.
-        let timer = async {
-            if let Some(limit) = self.timeout {
-                tokio::time::sleep(limit).await;
-                eprintln!("The drill did not end within {limit:?} and is being removed");
-                cancellation.cancel();
-            }
-            std::future::pending().await
-        };
-        tokio::select! {
-            done = drill::create(&mut drill, &topics, it.force, test, cancellation) => done?,
-            () = timer => {}
-        }
+        let create = drill::create(&mut drill, &topics, it.force, test, cancellation);
+        self.cancelled_in_time("drill", cancellation, create)
+            .await?;
         let verb = if it.run.is_some() {
             "Tested and deleted"
         } else {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tarn_admin::{Admin, AdminError, ErrorKind};
+use tarn_admin::{Admin, AdminError, Cancellation, ErrorKind};
 use tarn_wire::ProtocolRevision;
 
 use crate::console::Console;
@@ -63,6 +63,27 @@ impl<'a> Session<'a> {
         step: impl Future<Output = Result<T, AdminError>>,
     ) -> Result<T, CliError> {
         within(Some(self.step_limit()), step).await
+    }
+
+    /// Cancels `work` after `--timeout` instead of dropping it, so that it is rolled back.
+    pub(super) async fn cancelled_in_time(
+        &self,
+        name: &str,
+        cancellation: &Cancellation,
+        work: impl Future<Output = Result<(), AdminError>>,
+    ) -> Result<(), AdminError> {
+        let timer = async {
+            if let Some(limit) = self.timeout {
+                tokio::time::sleep(limit).await;
+                eprintln!("The {name} did not end within {limit:?} and is being removed");
+                cancellation.cancel();
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            done = work => done,
+            never = timer => never,
+        }
     }
 
     /// Records the JSON fields that every change has.

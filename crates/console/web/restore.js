@@ -1,0 +1,61 @@
+// The restore points of a mirror, and the space that they take.
+
+import { actionButton } from './actions.js';
+import { mirrorPath } from './api.js';
+import { h } from './dom.js';
+import { UNKNOWN, bytes, count, dateTime, duration, number } from './format.js';
+import { timeline } from './history.js';
+import { use } from './poll.js';
+import { card, empty, loaded, more, note, table } from './widgets.js';
+
+const EVERY_MS = 10_000;
+
+/** @param {number | null} ms Rounded up, so that a restore to the shown time finds the point. */
+const pointTime = (ms) => (ms === null ? UNKNOWN : dateTime(ms + 999));
+
+/** @param {Archive} archive */
+function points({ points: total, firstMs, lastMs, retentionMs, topics, warnings }) {
+  return [
+    warnings.map((text) => note('warn', text)),
+    retentionMs === 0 && note('info', 'No restore points are being taken. To survive a deletion at the source, set mirror.archive.retention.ms.'),
+    total === 0 ? empty('No restore points.') : [
+      h('p', {}, `${count(total, 'point')} from ${pointTime(firstMs)} to ${pointTime(lastMs)}.`,
+        retentionMs > 0 && ` They are kept for ${duration(retentionMs)}.`),
+      table(topics.rows, [
+        ['Topic', (it) => h('span.name', {}, it.topic), 'wide'],
+        ['Partitions', (it) => number(it.partitions), 'number optional'],
+        ['First point', (it) => pointTime(it.firstMs), 'number'],
+        ['Last point', (it) => pointTime(it.lastMs), 'number'],
+      ]),
+      more(topics),
+    ],
+  ];
+}
+
+/** @param {Archive} archive */
+function space({ brokers, bucket }) {
+  const rows = brokers.map((it) => ({
+    place: `Broker ${it.broker}`,
+    size: it.bytes,
+    remark: it.discardedMs === null ? '' : `At its bound, it discarded what was removed before ${pointTime(it.discardedMs)}`,
+  }));
+  const remark = bucket?.newestPointMs ? `Newest point: ${pointTime(bucket.newestPointMs)}` : 'No point yet';
+  return table(bucket ? [...rows, { place: bucket.url, size: bucket.bytes, remark }] : rows, [
+    ['Place', (it) => it.place],
+    ['Size', (it) => bytes(it.size), 'number'],
+    ['', (it) => it.remark, 'wide'],
+  ]);
+}
+
+/** @type {import('./mirror.js').Tab} */
+export function restoreTab({ mirror }) {
+  /** @type {import('./poll.js').Resource<Archive>} */
+  const archive = use(mirrorPath(mirror, 'archive'), EVERY_MS);
+  /** @type {import('./poll.js').Resource<MirrorHistory>} */
+  const history = use(`${mirrorPath(mirror, 'history')}?kind=deletion,archive&limit=20`, EVERY_MS);
+  return [
+    card('Restore points', Boolean(archive.data?.points) && actionButton('restore', mirror), loaded(archive, points)),
+    card('Deletions, restores and purges', null, loaded(history, timeline)),
+    card('Space', null, loaded(archive, space)),
+  ];
+}
