@@ -17,6 +17,7 @@ core='^(broker|crash|failover|fidelity|readd|cluster::(failover|mirror)|combined
 slow='^cluster::(network|reassign|unclean)::|^(garbage::absurd|history::a_real_kafka|scale::a_thousand)'
 slow+='|^kafka_failback::kills::|^recovery::(alerts::planned|isolation::dead)|^source::a_hundred'
 slow+='|^security::clients::java_(2_8|3_9)$|^transactions::bank::power'
+slow+='|^archive::faults::|^consistent::restore::'
 # The releases that a cluster can be upgraded from node by node.
 rolling_releases=(c2014736 4652932)
 
@@ -63,8 +64,8 @@ prepare() {
   required "fetch Kafka" bin/fetch-kafka.sh
 }
 
-# Cases report a missing client language, Prometheus or KDC themselves, as "could not run".
-install_clients() { tests/install.sh python node go prometheus dpkg-dev helm chromium kdc || true; }
+# Cases report a missing client language, Prometheus, KDC or S3 store themselves, as "could not run".
+install_clients() { tests/install.sh python node go prometheus dpkg-dev helm chromium kdc seaweedfs || true; }
 
 # Building the cases too gives the dependencies the features that all tests use. The cases run a
 # copy of the binary, so that another build does not replace it under them.
@@ -213,7 +214,7 @@ case $#:${1:-} in
     # In CI, lint follows and reports what this run has found in the CPU time that the cases leave.
     [ "${CI:-}" != true ] || nice -n 19 "${clippy[@]}" 2>/dev/null &
     phase "remaining cases" selected_cases -v "$core|$slow" ;;
-  1:slow) prepare; build; phase "slow cases" selected_cases "$slow" ;;
+  1:slow) prepare; install_clients; build; phase "slow cases" selected_cases "$slow" ;;
   [12]:crates) prepare; crate_tests "${@:2}" ;;
   1:lint) lint ;;
   1:portable)

@@ -2,7 +2,7 @@
 # Installs the named test dependencies that are missing, if run as root with a known package manager.
 # Exits with 1 and names those that are still missing.
 #   tests/install.sh cc make openssl curl jdk maven python node go prometheus valgrind shellcheck
-#     dpkg-dev helm chromium kdc kube-apiserver
+#     dpkg-dev helm chromium kdc kube-apiserver seaweedfs
 set -uo pipefail
 wanted=("$@")
 
@@ -16,6 +16,7 @@ is_installed() {
     python) python3 -c 'import venv, ensurepip' ;;
     node) command -v npm ;;
     kdc) PATH=$PATH:/usr/sbin command -v krb5kdc && PATH=$PATH:/usr/sbin command -v kadmin.local ;;
+    seaweedfs) command -v weed ;;
     dpkg-dev) command -v dpkg-shlibdeps ;;
     prometheus) command -v prometheus && command -v promtool ;;
     kube-apiserver) command -v kube-apiserver && command -v kubectl && command -v etcd ;;
@@ -45,7 +46,7 @@ packages() { # package manager, thing: names of its packages
     apt-get:kdc) echo krb5-kdc krb5-admin-server ;;
     dnf:kdc) echo krb5-server krb5-workstation ;;
     apt-get:prometheus) ;; # see unpack_prometheus
-    apt-get:helm|apt-get:kube-apiserver) ;; # see install_from_conda
+    apt-get:helm|apt-get:kube-apiserver|*:seaweedfs) ;; # see install_from_conda
     dnf:prometheus) echo golang-github-prometheus ;;
     zypper:prometheus) echo golang-github-prometheus-prometheus ;;
     *) echo "$2" ;;
@@ -77,6 +78,7 @@ install_missing() {
   [ "$manager" != apt-get ] || apt-get update -qq
   if [[ $manager = apt-get && $(missing) == *prometheus* ]]; then unpack_prometheus; fi
   if [[ $manager = apt-get && $(missing) == *helm* ]]; then install_from_conda kubernetes-helm helm; fi
+  if [[ $(missing) == *seaweedfs* ]]; then install_from_conda seaweedfs weed; fi
   if [[ $manager = apt-get && $(missing) == *kube-apiserver* ]]; then
     install_from_conda kubernetes-server kube-apiserver
     install_from_conda kubernetes-client kubectl

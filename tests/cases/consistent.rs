@@ -11,6 +11,7 @@ mod checker;
 mod lag;
 mod load;
 mod plan;
+mod restore;
 mod round;
 mod snapshot;
 mod source;

@@ -3,6 +3,7 @@
 
 mod administration;
 mod applications;
+mod archive;
 mod broker;
 mod check;
 mod clients;

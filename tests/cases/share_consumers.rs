@@ -31,7 +31,7 @@ fn call(port: u16, api: &str, version: i16, request: &Value) -> Value {
 }
 
 /// Sets group configs, and waits until the broker at `port` has them.
-fn configure(port: u16, group: &str, configs: &[(&str, &str)]) {
+pub(crate) fn configure(port: u16, group: &str, configs: &[(&str, &str)]) {
     let entry = |(name, value): &(&str, &str)| json!({"Name": name, "Value": value});
     let entries: Vec<Value> = configs.iter().map(entry).collect();
     let resource = json!({"ResourceType": 32, "ResourceName": group});

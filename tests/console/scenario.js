@@ -206,6 +206,29 @@ async function verifyAndDrill() {
   await see(page, 'No drills');
 }
 
+async function restore() {
+  await follow('Restore');
+  await see(page, 'No restore points are being taken');
+  await click(page, 'Edit mirror…');
+  const dialog = page.getByRole('dialog');
+  await dialog.getByLabel('Configs to set').fill('mirror.archive.retention.ms=600000\nmirror.archive.point.interval.ms=500');
+  await click(dialog, 'Preview');
+  await complete('Edit mirror', 'The mirror was changed');
+  await click(page, 'Restore…');
+  await dialog.getByLabel('All topics').setChecked(false);
+  await dialog.getByLabel('Topics, separated').fill('orders');
+  await dialog.getByLabel('Time (UTC)').fill('2020-01-01T00:00:01');
+  await click(dialog, 'Preview');
+  await see(dialog, 'the available range is');
+  await dialog.getByLabel('Time (UTC)').fill(new Date(Date.now() + 1000).toJSON().slice(0, 19).replace(/:00$/, ''));
+  await click(dialog, 'Preview');
+  await see(dialog, 'restore.orders');
+  await see(dialog, /tarn mirror restore prod orders/);
+  await complete('Restore', 'were restored');
+  await see(page, /restored to .* as restore.orders by User:ann/);
+  await look(page, 'restore');
+}
+
 async function closeTheTabDuringAPromote() {
   const dialog = await preview(page, 'Promote', 'clicks');
   await dialog.getByLabel('to confirm').fill('prod');
@@ -321,6 +344,6 @@ async function failBack() {
 }
 
 await run([
-  loginIsRequired, createAndAdd, namesStayText, aWrongPasswordIsNoDisaster, problemsComeFirst, verifyAndDrill,
+  loginIsRequired, createAndAdd, namesStayText, aWrongPasswordIsNoDisaster, problemsComeFirst, verifyAndDrill, restore,
   closeTheTabDuringAPromote, permissionsAreTheBrokers, thePromoteHasCompleted, theSourceAndThisNodeDie, failOver, failBack,
 ]);

@@ -27,6 +27,7 @@ pub mod process;
 pub mod prometheus;
 pub mod raw;
 pub mod records;
+pub mod s3;
 pub mod sasl;
 pub mod schema;
 pub mod segments;

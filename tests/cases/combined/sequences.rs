@@ -41,11 +41,12 @@ fn random_sequences_agree_with_the_model() {
     let threads =
         number("TARN_TEST_SEQUENCE_THREADS").map_or(cpus * THREADS_PER_CPU, |n| n as usize);
     let can_fill_disks = tarn_model::can_fill_disks();
+    let is_tiered = number("TARN_TEST_TIERED") == Some(1);
     if !can_fill_disks {
         not_run::note("device: cannot mount a tmpfs, so sequences run without full disks");
     }
     run_seeds(&seeds, threads, REPLAY, |seed, dir| {
-        let scenario = Scenario::new(seed, can_fill_disks);
+        let scenario = Scenario::new(seed, can_fill_disks).with_tiering(is_tiered);
         // The harness panics when a node's log shows a panic or an invariant violation.
         let run = AssertUnwindSafe(|| tarn_model::run(&scenario, &Machine::new(), dir));
         catch_unwind(run).unwrap_or_else(|panic| {

@@ -72,6 +72,14 @@ impl Admin {
         self.call("CreateTopics", 3, fields);
     }
 
+    pub(super) fn delete_topics(&self, names: &Value) {
+        self.call(
+            "DeleteTopics",
+            3,
+            json!({"TopicNames": names, "TimeoutMs": 60_000}),
+        );
+    }
+
     pub(super) fn replace_configs(&self, topic: &str, configs: &[(&str, &str)]) {
         let configs = config_list(configs);
         let resource = json!({"ResourceType": 2, "ResourceName": topic, "Configs": configs});

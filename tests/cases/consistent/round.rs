@@ -76,7 +76,7 @@ pub(super) fn run(plan: Plan, source: &mut Source, tally: &mut Tally) {
 
 /// Waits until tracking is established and the consistent point has passed a new transfer of every
 /// teller. Returns the `latest` topic with those transfers.
-fn establish(standby: &Standby) -> Snapshot {
+pub(super) fn establish(standby: &Standby) -> Snapshot {
     standby.await_point(|_| true);
     let first = standby.read(&[LATEST], Isolation::Committed);
     let floor = wait::until(LIMIT, "every teller commits", || {

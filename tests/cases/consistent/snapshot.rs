@@ -39,7 +39,11 @@ pub(super) struct Snapshot {
 }
 
 pub(super) fn partitions(topic: &str) -> impl Iterator<Item = Partition> {
-    let count = if topic == LATEST { 1 } else { PARTITIONS };
+    let count = if topic.ends_with(LATEST) {
+        1
+    } else {
+        PARTITIONS
+    };
     (0..count).map(move |partition| (topic.to_owned(), partition))
 }
 

@@ -169,6 +169,10 @@ impl Source {
         true
     }
 
+    pub(super) fn stop_load(&mut self) {
+        self.load.stop();
+    }
+
     /// Lets the source compact `latest`, until the next round.
     pub(super) fn start_compacting(&self) {
         let configs = [&COMPACTED[..], &[NO_COMPACTION_LAG]].concat();

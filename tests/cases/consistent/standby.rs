@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tarn_tests::cluster::TarnCluster;
 use tarn_tests::process::{self, Output};
+use tarn_tests::settings::Settings;
 use tarn_tests::{tarn, wait};
 
 use super::admin::{Admin, LIMIT};
@@ -52,6 +53,16 @@ pub(super) fn unknown_because(output: &Output) -> Option<String> {
 
 impl Standby {
     pub(super) fn start(source: &Source, count: usize) -> Standby {
+        Standby::start_with(source, count, &Settings::default(), "")
+    }
+
+    /// With more broker configs, and more `options` for the mirror's creation.
+    pub(super) fn start_with(
+        source: &Source,
+        count: usize,
+        more: &Settings,
+        options: &str,
+    ) -> Standby {
         let (replicas, in_sync) = (count.to_string(), count.min(2).to_string());
         let partitions = STATE_PARTITIONS.to_string();
         let settings = [
@@ -65,7 +76,7 @@ impl Standby {
             ("broker.heartbeat.interval.ms", "500"),
             ("log.cleaner.backoff.ms", "100"),
         ];
-        let mut nodes = TarnCluster::start_of(count, &settings);
+        let mut nodes = TarnCluster::start_of(count, &more.clone().with("", settings).pairs());
         let standby = Standby {
             admin: Admin(nodes.ids().map(|id| nodes.node(id).port()).collect()),
             nodes,
@@ -73,7 +84,7 @@ impl Standby {
             groups: source.groups(),
         };
         let bootstrap = source.mirror_bootstrap();
-        standby.run_ok(&format!("mirror create m --source {bootstrap}"));
+        standby.run_ok(format!("mirror create m --source {bootstrap} {options}").trim_end());
         standby.run_ok(&format!("mirror add m {}", standby.topics.join(" ")));
         let (name, value) = NO_COMPACTION_LAG;
         standby.admin.set_config(LATEST, name, value);

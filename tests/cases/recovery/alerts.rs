@@ -13,6 +13,7 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use regex::{Captures, Regex};
 use serde_json::{Value, json};
 use tarn_tests::pki::Store;
+use tarn_tests::process::Scratch;
 use tarn_tests::prometheus::{self, Prometheus};
 use tarn_tests::raw::{self, RawClient, Topic};
 use tarn_tests::{http, wait};
@@ -32,6 +33,9 @@ const SYNTHETIC: &[(&str, &[(&str, &str)])] = &[
         (r#"tarn_mirror_missing_topics{mirror="m"}"#, "0x30"),
     ]),
     ("TarnMirrorGroupSyncFailing", &[("tarn_mirror_group_sync_failing", "1x30")]),
+    ("TarnMirrorRestorePointsStale",
+        &[("tarn_mirror_archive_newest_point_timestamp_seconds", "1x30")]),
+    ("TarnMirrorUploadsFailing", &[("tarn_mirror_archive_failing_uploads", "1x30")]),
     ("TarnMirrorSplitBrain", &[("tarn_mirror_split_brain_partitions", "1x30")]),
     ("TarnMirrorGroupsSkipped", &[("tarn_mirror_skipped_groups", "1x30")]),
     ("TarnMirrorNotVerified", &[("tarn_mirror_verify_incomplete_partitions", "1x30")]),
@@ -81,7 +85,13 @@ fn planned_faults_fire_their_alerts_and_no_others() {
     let long = number_from("TARN_TEST_ALERT_MINUTE_MS");
     let rules = scaled(long.unwrap_or(MINUTE_MS));
     // Most faults would also fail a readiness check, so it runs only in a step of its own.
-    let extra = [("log.scrub.interval.ms", "1000"), (CHECK_INTERVAL, "0")];
+    let bucket = Scratch::new("bucket");
+    let url = format!("file://{}", bucket.path().display());
+    let extra = [
+        ("log.scrub.interval.ms", "1000"),
+        (CHECK_INTERVAL, "0"),
+        ("archive.url", &url),
+    ];
     let mut watched = Watched::start(&rules, Duration::from_millis(SCRAPE_INTERVAL_MS), &extra);
     watched.is_strict = long.is_some();
     println!("| fault | begins to fire | settled after | others on the way |\n|---|---|---|---|");
@@ -203,6 +213,15 @@ fn faults_that_stay(watched: &mut Watched) -> i32 {
     alerts.push("MirrorOffsetsCut");
     watched.expect("a topic with records of its own is mirrored again", &alerts);
     watched.await_true("sum(tarn_mirror_kept_cut_bytes) > 300");
+
+    let archive = "mirror.archive.retention.ms=3600000,mirror.archive.point.interval.ms=200";
+    watched.mirrors(&format!("--alter --add-config {archive}"));
+    watched.await_true("tarn_mirror_archive_newest_point_timestamp_seconds > 0");
+    watched.await_true("tarn_mirror_archive_bucket_bytes > 0");
+    source.call("delete_records", json!({"topic": "purged", "before": 20}));
+    alerts.push("MirrorUnusualDeletion");
+    watched.expect("the source deletes records before their retention", &alerts);
+    watched.mirrors("--alter --add-config mirror.archive.retention.ms=0");
 
     let damaged = watched.nodes.leader("rotten", 0);
     let dir = watched.nodes.partition_dir(damaged, "rotten", 0);

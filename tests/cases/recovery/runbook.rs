@@ -69,6 +69,7 @@ impl Site {
                 "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,NAMED:PLAINTEXT",
             ),
             ("mirror.check.min.disk.free.percent", "0"),
+            ("archive.local.min.free.percent", "0"),
         ]);
         let (home, scratch) = (Tarn::start(), Scratch::new("runbook"));
         let tool = scratch.path().join("tarn");
@@ -109,6 +110,27 @@ impl Site {
                 commit(&kafka, "billing", 1, 1000);
             }
             "offsets are synced" => await_offset(&dr, "billing", "orders", 990),
+            "an audit trail exists" => {
+                kafka.create_topic("audit", 1, json!({}));
+                produce(&kafka, "audit", 0, 0..1000);
+                let commit = json!({"group": "auditors", "topic": "audit", "offset": 600});
+                kafka.call("commit_offset", commit);
+            }
+            "the audit trail is deleted" => {
+                await_offset(&dr, "auditors", "audit", 600);
+                // The suggested time is up to six seconds before the deletion.
+                thread::sleep(Duration::from_secs(9));
+                kafka.call("delete_records", json!({"topic": "audit", "before": 1000}));
+            }
+            "the audit trail is retired" => {
+                for line in ["failover vault --all --yes", "delete vault --yes"] {
+                    crate::archive::succeeds(&dr.bootstrap, line);
+                }
+                kafka.call("delete_topic", json!({"topic": "audit"}));
+                for topic in ["audit", "restore.audit"] {
+                    dr.call("delete_topic", json!({"topic": topic}));
+                }
+            }
             "applications start" => {
                 self.applications = Some(Applications::start(self.scratch.path()));
             }
@@ -257,6 +279,8 @@ fn steady(output: &str) -> Vec<String> {
             r"did not respond: .*",
             r"\((producer|cluster) [\w-]+\)",
             r"\b[0-9a-f]{16}\b",
+            r" [\w-]{22} ",
+            r"\d+ restore points",
             r#""(leaderEpoch|producerId)":\d+"#,
             r"\b\d[\d.m]* ?(ms|s|batch|batches|bytes|[kKM]i?B(/s)?)\b",
         ];

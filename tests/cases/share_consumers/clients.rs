@@ -12,13 +12,13 @@ use tarn_tests::{tools, wait};
 use super::{SETTINGS, configure};
 use crate::fixture::{SOON, unique};
 
-pub(super) struct Console {
+pub(crate) struct Console {
     process: Process,
     _scratch: Scratch,
 }
 
 /// `kafka-console-share-consumer.sh`, printing offsets.
-pub(super) fn console_consumer(bootstrap: &str, group: &str, topic: &str) -> Console {
+pub(crate) fn console_consumer(bootstrap: &str, group: &str, topic: &str) -> Console {
     let scratch = Scratch::new("share-console");
     let mut command = jars::java(KAFKA_CURRENT, 128, &Logging::write(scratch.path(), "ERROR"));
     let arguments = format!(
@@ -33,7 +33,7 @@ pub(super) fn console_consumer(bootstrap: &str, group: &str, topic: &str) -> Con
 }
 
 /// Waits until the consumer has printed `count` different offsets.
-pub(super) fn await_lines(console: &mut Console, count: usize) {
+pub(crate) fn await_lines(console: &mut Console, count: usize) {
     wait::until(4 * SOON, "the console consumer prints all records", || {
         console.process.check_running().unwrap();
         let output = console.process.output();

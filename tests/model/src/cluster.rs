@@ -30,6 +30,12 @@ use nodes::{Layout, Node};
 /// A full disk still takes appends that fit in a file's last page.
 const MORE_THAN_A_PAGE: usize = 5000;
 
+const ARCHIVE: &str = "\
+mirror.archive.retention.ms=10000
+mirror.archive.point.interval.ms=1000
+mirror.remote.storage.enable=true
+";
+
 pub(crate) fn text(error: impl Into<anyhow::Error>) -> String {
     format!("{:#}", error.into())
 }
@@ -72,9 +78,10 @@ impl<'a> Cluster<'a> {
             .collect::<anyhow::Result<_>>()?;
         let source = source.bootstrap(source.topology.broker_ids());
         let config = dir.join(format!("{side:?}-mirror.properties"));
+        let archive = if scenario.tiered { ARCHIVE } else { "" };
         fs::write(
             &config,
-            format!("bootstrap.servers={source}\nmirror.acl.sync.enable=true\n"),
+            format!("bootstrap.servers={source}\nmirror.acl.sync.enable=true\n{archive}"),
         )?;
         Ok(Self {
             layout,

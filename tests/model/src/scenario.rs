@@ -75,6 +75,8 @@ pub struct Scenario {
     pub(crate) partitions: usize,
     pub(crate) producers: usize,
     pub(crate) compacted: bool,
+    /// Both clusters have a bucket, and keep as little as possible on their disks.
+    pub(crate) tiered: bool,
     /// Transactions, group members, transfers and readiness checks are added between the other
     /// steps, and some failovers are consistent ones.
     pub(crate) transactional: bool,
@@ -109,6 +111,7 @@ impl Scenario {
             partitions: random.pick([1, 1, 2, 3]),
             producers: random.pick([1, PRODUCERS]),
             compacted: false,
+            tiered: false,
             transactional: seed % 4 == 3,
             focus: random.pick([50, 50, 90]),
             consent: random.pick([0, 50, 100]),
@@ -119,6 +122,12 @@ impl Scenario {
         scenario
     }
 
+    /// The same steps, with an archive and tiering on both clusters.
+    #[must_use]
+    pub fn with_tiering(self, tiered: bool) -> Self {
+        Self { tiered, ..self }
+    }
+
     /// Whether the sequence may contain this operation.
     pub(crate) fn uses(&self, operation: Operation) -> bool {
         self.weights.iter().any(|(used, _)| *used == operation)
@@ -126,6 +135,7 @@ impl Scenario {
 
     pub(crate) fn topic_configs(&self) -> &'static [(&'static str, &'static str)] {
         match self.compacted {
+            false if self.tiered => &[("remote.storage.enable", "true"), ("segment.ms", "200")],
             false => &[],
             true => &[
                 ("cleanup.policy", "compact"),
@@ -143,8 +153,8 @@ impl fmt::Display for Scenario {
         writeln!(f, "A: {a:?}\nB: {b:?}")?;
         write!(
             f,
-            "partitions: {}, compacted: {}",
-            self.partitions, self.compacted
+            "partitions: {}, compacted: {}, tiered: {}",
+            self.partitions, self.compacted, self.tiered
         )
     }
 }

@@ -184,6 +184,12 @@ impl<'a> Node<'a> {
                 &layout.controllers(|id, at| format!("{id}@{at}")),
             );
         }
+        if scenario.tiered {
+            let bucket = self.dir.with_file_name("bucket");
+            set("archive.url", &format!("file://{}", bucket.display()));
+            set("archive.upload.interval.ms", &300);
+            set("log.local.retention.bytes", &1);
+        }
         if scenario.uses(Operation::Clean) {
             set("log.cleaner.backoff.ms", &150);
         }

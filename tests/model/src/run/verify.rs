@@ -1,13 +1,24 @@
 //! Compares the clusters with the model.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Run;
 use super::transactions::check_committed;
 use crate::cluster::Cluster;
 use crate::ledger::Ledger;
-use crate::requests::{Admin, MIRROR, Result, Settings, TOPIC};
+use crate::requests::{Admin, Log, MIRROR, Result, Settings, TOPIC};
 use crate::state::{Role, Side};
+
+/// Each disk of a tiered partition has an end of the same log. Consumers check the rest.
+fn check_local_parts(replicas: &BTreeMap<i32, Log>) -> Result {
+    let all = replicas.values().map(|it| &it.batches);
+    let longest = all.clone().max_by_key(|it| it.len());
+    let longest = longest.ok_or("no replica is in sync")?;
+    match all.clone().all(|it| longest.ends_with(it)) {
+        true => Ok(()),
+        false => Err(format!("the replicas differ: {:?}", Vec::from_iter(all))),
+    }
+}
 
 impl Run<'_> {
     /// Checks every side that must be available.
@@ -117,6 +128,10 @@ impl Run<'_> {
         let compacted = self.scenario.compacted;
         for (index, ledger) in self.state[side].ledgers.iter().enumerate() {
             let replicas = self.cluster(side).replicas(index)?;
+            if self.scenario.tiered && !compacted {
+                check_local_parts(&replicas).map_err(|it| format!("partition {index}: {it}"))?;
+                continue;
+            }
             let (first, reference) = replicas.first_key_value().ok_or("no replica is in sync")?;
             for (node, log) in &replicas {
                 let place = format!("partition {index} on node {node}");

@@ -1,0 +1,269 @@
+//! Everything that reads a tiered topic, and what it sees of a bucket that is corrupt.
+
+use std::fs;
+
+use serde_json::json;
+use tarn_tests::driver::Cluster;
+use tarn_tests::kafka::Kafka;
+use tarn_tests::process::Scratch;
+use tarn_tests::raw::{self, RawClient, Topic};
+use tarn_tests::settings::Settings;
+use tarn_tests::tarn::Tarn;
+use tarn_tests::{librdkafka, segments, wait};
+
+use super::{
+    ARCHIVE, await_output, await_start, delete_records, directory_bucket, fails, files, next_point,
+    size, succeeds, time_text,
+};
+use crate::fixture::{SOON, leave_open, three_transactions, unique};
+use crate::share_consumers::clients::{await_lines, console_consumer};
+use crate::share_consumers::configure;
+
+pub(super) const TIERING: &str = "--set mirror.remote.storage.enable=true";
+const CORRUPT_MESSAGE: i16 = 2;
+const KAFKA_STORAGE_ERROR: i16 = 56;
+
+pub(super) fn small_disk(settings: Settings) -> Settings {
+    settings.set("log.local.retention.bytes", 1 << 20)
+}
+
+/// The base offset of the first batch on the disk.
+fn local_start(tarn: &Tarn, topic: &str) -> Result<i64, String> {
+    let batches = segments::batches(&tarn.partition_dir(topic, 0)).map_err(|it| it.to_string())?;
+    Ok(batches.first().ok_or("no batches")?.base_offset)
+}
+
+fn await_evicted(tarn: &Tarn, topic: &str, offset: i64) {
+    wait::until(2 * SOON, &format!("offset {offset} is only remote"), || {
+        let start = local_start(tarn, topic)?;
+        (start > offset).then_some(()).ok_or(start.to_string())
+    });
+}
+
+/// About 6 MB. One aborted transaction spans several segments.
+fn fill(source: &Cluster, topic: &str) {
+    source.create_topic(topic, 1, json!({"segment.bytes": "1048576"}));
+    three_transactions(source, topic, &unique("writer"));
+    let long = unique("writer");
+    leave_open(source, topic, &long, 5);
+    source.produce_many(topic, 1, 2_500, 1_000, json!({}));
+    source.call("txn_abort", json!({"name": long}));
+    source.call("producer_close", json!({"name": long}));
+    source.produce_many(topic, 1, 3_500, 1_000, json!({}));
+}
+
+fn tiered_mirror(bucket: &Scratch, source: &Cluster, topic: &str, more: &str) -> Tarn {
+    fill(source, topic);
+    let tarn = Tarn::start_with(&small_disk(directory_bucket(bucket.path())).pairs());
+    succeeds(
+        &tarn.bootstrap(),
+        &format!("create m --source {} {more}", source.bootstrap),
+    );
+    succeeds(&tarn.bootstrap(), &format!("add m {topic}"));
+    tarn.await_caught_up(source, topic, 1, SOON);
+    await_evicted(&tarn, topic, 3_000);
+    tarn
+}
+
+#[test]
+fn every_reader_gets_the_remote_offsets() {
+    let (source, topic, bucket) = (
+        Kafka::shared().cluster(),
+        &unique("t"),
+        Scratch::new("bucket"),
+    );
+    let mut tarn = tiered_mirror(&bucket, &source, topic, TIERING);
+    tarn.kill();
+    tarn.restart();
+    let (at, here) = (&tarn.bootstrap(), tarn.cluster());
+    for committed in [false, true] {
+        let expected = source.consume(topic, 0, committed);
+        assert!(here.consume(topic, 0, committed) == expected);
+        assert!(librdkafka::consume(at, topic, 0, committed, SOON).unwrap() == expected);
+    }
+    let committed = source.consume(topic, 0, true);
+    let timestamp: i64 = committed[1_000].split(':').nth(2).unwrap().parse().unwrap();
+    for time in [json!(timestamp), json!("earliest"), json!("max")] {
+        let ask = |it: &Cluster| it.call("offset", json!({"topic": topic, "at": time}));
+        assert_eq!(ask(&here)["offset"], ask(&source)["offset"], "{time}");
+    }
+    let verified = succeeds(at, "verify m");
+    assert!(
+        verified["partitions"][0]["bytes"].as_i64() > Some(6_000_000),
+        "{verified}"
+    );
+
+    succeeds(at, "drill create m");
+    let drill = &format!("drill.{topic}");
+    assert!(here.consume(drill, 0, true) == committed);
+    let configs = [
+        ("share.auto.offset.reset", "earliest"),
+        ("share.isolation.level", "read_committed"),
+    ];
+    configure(tarn.port(), "queue", &configs);
+    await_lines(&mut console_consumer(at, "queue", drill), committed.len());
+    // The drill keeps its records when the source deletes them.
+    delete_records(&source, topic, 0, 2_600);
+    await_start(&here, topic, 0, 2_600);
+    assert!(here.consume(topic, 0, true) == source.consume(topic, 0, true));
+    assert!(here.consume(drill, 0, true) == committed);
+    succeeds(at, "drill delete m --yes");
+
+    succeeds(at, "failover m --all --yes");
+    let end = here.end_offset(topic, 0);
+    here.produce_many(topic, 1, 4_000, 1_000, json!({}));
+    await_evicted(&tarn, topic, end + 1_000);
+    succeeds(at, "failback m --all --quiet-period 0s --yes");
+    let content = |it: &Cluster| {
+        let records = it.consume(topic, 0, true).into_iter();
+        Vec::from_iter(records.map(|it| it.splitn(3, ':').last().unwrap().to_owned()))
+    };
+    assert!(content(&source) == content(&here));
+    tarn.check_healthy();
+}
+
+#[test]
+fn after_a_failover_deletions_and_retention_reach_the_bucket() {
+    let (source, topic, bucket) = (
+        Kafka::shared().cluster(),
+        &unique("t"),
+        Scratch::new("bucket"),
+    );
+    let mut tarn = tiered_mirror(&bucket, &source, topic, TIERING);
+    let here = tarn.cluster();
+    let retain = |ms: &str| {
+        here.call(
+            "alter_topic",
+            json!({"topic": topic, "set": {"retention.ms": ms}}),
+        )
+    };
+    succeeds(
+        &tarn.bootstrap(),
+        "config m --set mirror.topic.properties.exclude=retention.ms --yes",
+    );
+    retain("1");
+    await_output(
+        &tarn.bootstrap(),
+        "failover m --all --dry-run",
+        "delete up to 6016 copied records",
+    );
+    retain("-1");
+    succeeds(&tarn.bootstrap(), "failover m --all --yes");
+    succeeds(&tarn.bootstrap(), "delete m --yes");
+    delete_records(&here, topic, 0, 100);
+    tarn.kill();
+    tarn.restart();
+    assert_eq!(here.start_offset(topic, 0), 100);
+    assert!(here.consume(topic, 0, true)[0].starts_with("0:100:"));
+    let end = here.end_offset(topic, 0);
+    here.produce_many(topic, 1, 3_000, 1_000, json!({}));
+    await_evicted(&tarn, topic, end);
+    retain("1");
+    await_start(&here, topic, 0, end);
+    here.call("delete_topic", json!({"topic": topic}));
+    wait::until(SOON, "the bucket is empty", || {
+        let bytes = size(bucket.path());
+        (bytes < 100)
+            .then_some(())
+            .ok_or(format!("{:?}", files(bucket.path())))
+    });
+    tarn.check_healthy();
+}
+
+#[test]
+fn a_corrupt_or_missing_object_is_an_error_and_never_an_empty_read() {
+    let (source, topic, bucket) = (
+        Kafka::shared().cluster(),
+        &unique("t"),
+        Scratch::new("bucket"),
+    );
+    let mut tarn = tiered_mirror(&bucket, &source, topic, &format!("{TIERING} {ARCHIVE}"));
+    let at = &tarn.bootstrap();
+    let restore = format!("restore m {topic} --to {}", time_text(next_point(at)));
+    let mut objects = files(bucket.path());
+    objects.retain(|it| it.extension().is_some_and(|it| it == "log"));
+    let intact = Vec::from_iter(objects.iter().map(|it| fs::read(it).unwrap()));
+    for (fault, code) in [
+        ("is corrupt", CORRUPT_MESSAGE),
+        ("is missing", KAFKA_STORAGE_ERROR),
+    ] {
+        for (path, bytes) in objects.iter().zip(&intact) {
+            let mut changed = bytes.clone();
+            changed[70] ^= 1;
+            match fault {
+                "is corrupt" => fs::write(path, changed).unwrap(),
+                _ => fs::remove_file(path).unwrap(),
+            }
+        }
+        tarn.stop();
+        tarn.restart();
+        tarn.await_caught_up(&source, topic, 1, SOON);
+        let mut client = RawClient::connect(tarn.port()).unwrap();
+        let name = Topic::Name(topic.clone());
+        let read = raw::fetch_once(&mut client, &name, 0, 0, 1 << 20, false, 10_000).unwrap();
+        assert_eq!(read.error_code, code);
+        fails(at, &restore, fault);
+        await_output(at, "status m", fault);
+    }
+    for (path, bytes) in objects.iter().zip(&intact) {
+        fs::write(path, bytes).unwrap();
+    }
+    let expected = source.consume(topic, 0, true);
+    let away = bucket.path().with_extension("away");
+    tarn.stop();
+    fs::rename(bucket.path(), &away).unwrap();
+    tarn.restart();
+    await_output(at, "status m", "MIRRORING");
+    let (mut client, name) = (
+        RawClient::connect(tarn.port()).unwrap(),
+        Topic::Name(topic.clone()),
+    );
+    let read = raw::fetch_once(&mut client, &name, 0, 0, 1 << 20, false, 10_000).unwrap();
+    assert_eq!(read.error_code, KAFKA_STORAGE_ERROR);
+    await_output(at, "status m", "cannot read remote records");
+    fs::rename(&away, bucket.path()).unwrap();
+    assert!(tarn.cluster().consume(topic, 0, true) == expected);
+    succeeds(at, &restore);
+    assert!(tarn.cluster().consume(&format!("restore.{topic}"), 0, true) == expected);
+}
+
+#[test]
+fn a_topic_whose_objects_are_lost_is_copied_and_uploaded_again() {
+    let (source, topic, bucket) = (
+        Kafka::shared().cluster(),
+        &unique("t"),
+        Scratch::new("bucket"),
+    );
+    let mut tarn = tiered_mirror(&bucket, &source, topic, &format!("{TIERING} {ARCHIVE}"));
+    let mut objects = files(bucket.path());
+    objects.retain(|it| it.extension().is_some_and(|it| it == "log"));
+    objects.iter().for_each(|it| fs::remove_file(it).unwrap());
+    tarn.cluster().call("delete_topic", json!({"topic": topic}));
+    succeeds(&tarn.bootstrap(), &format!("add m {topic}"));
+    tarn.await_caught_up(&source, topic, 1, SOON);
+    await_evicted(&tarn, topic, 3_000);
+    assert!(tarn.cluster().consume(topic, 0, true) == source.consume(topic, 0, true));
+    tarn.check_healthy();
+}
+
+#[test]
+fn compacted_topics_stay_local() {
+    let (source, topic, bucket) = (
+        Kafka::shared().cluster(),
+        &unique("t"),
+        Scratch::new("bucket"),
+    );
+    let table = &unique("table");
+    source.create_topic(
+        table,
+        1,
+        json!({"segment.bytes": "1048576", "cleanup.policy": "compact"}),
+    );
+    source.produce_many(table, 1, 4_000, 1_000, json!({}));
+    let tarn = tiered_mirror(&bucket, &source, topic, TIERING);
+    succeeds(&tarn.bootstrap(), &format!("add m {table}"));
+    tarn.await_caught_up(&source, table, 1, SOON);
+    source.produce_many(topic, 1, 3_000, 1_000, json!({}));
+    await_evicted(&tarn, topic, 6_100);
+    assert_eq!(local_start(&tarn, table), Ok(0));
+}
