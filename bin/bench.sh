@@ -42,6 +42,9 @@ case " $* " in
         [ -n "${TARN_PREVIOUS_BIN:-}" ] || build_previous_release ;;
     esac
     case " $* " in
+      *" archive "* | *" published "* | *" all "*) tests/install.sh seaweedfs >&2 || true ;;
+    esac
+    case " $* " in
       *" wan "* | *" standby-wan "* | *" X8 "* | *" published "* | *" all "*)
         # The WAN link is made with `ip`.
         if ! command -v ip >/dev/null && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then

@@ -81,6 +81,10 @@ pub mod measure {
     pub const BEHIND_SLOWEST_S: &str = "s behind the slowest partition";
     /// How many processes do the job.
     pub const PROCESSES: &str = "processes";
+    /// Requests to a bucket.
+    pub const REQUESTS: &str = "requests";
+    /// The most space that was in use on a file system.
+    pub const DISK_MB: &str = "MB on disk";
     /// What the disk of this machine took in the same round, appended and synced.
     pub const DISK_MB_PER_S: &str = "disk MB/s";
 }
@@ -95,6 +99,9 @@ pub const KEYED_CASES: [&str; 4] = [
 
 /// The cases of S1 to S3.
 pub const STANDBY_CASES: [&str; 2] = ["100 partitions", "1,000 partitions"];
+
+/// The cases of A2.
+pub const ARCHIVE_READ_CASES: [&str; 2] = ["8 partitions", "1 partition"];
 
 /// The cases of Z1.
 pub const SIZE_CASES: [&str; 2] = ["10,000 segments", "100,000 segments"];
@@ -296,6 +303,7 @@ pub fn all() -> Vec<Goal> {
     goals.extend(recovery_goals());
     goals.extend(standby_goals());
     goals.push(size_goal());
+    goals.extend(archive_goals());
     goals
 }
 
@@ -416,6 +424,23 @@ fn size_goal() -> Goal {
         absolute(3.0),
     ));
     goal("Z1", "A node with many files", cases)
+}
+
+fn archive_goals() -> Vec<Goal> {
+    use measure::*;
+    let absolute = Bound::absolute;
+    let costs = vec![
+        case("added", PROCESSOR_S_PER_GB, absolute(1.0), absolute(0.5)),
+        case("added", MIB, absolute(128.0), absolute(64.0)),
+        case("idle", REQUESTS, absolute(0.0), absolute(0.0)),
+    ];
+    let reads = ARCHIVE_READ_CASES.map(|it| case(it, MB_PER_S, absolute(100.0), absolute(200.0)));
+    let disk = case("", DISK_MB, absolute(1000.0), absolute(500.0));
+    vec![
+        goal("A1", "Cost of uploads", costs),
+        goal("A2", "Reading from a bucket", reads.into()),
+        goal("A3", "10 GB through a disk of 1 GB", vec![disk]),
+    ]
 }
 
 fn recovery_goals() -> Vec<Goal> {
@@ -658,7 +683,7 @@ mod tests {
     fn every_goal_is_here_once() {
         let ids: Vec<&str> = all().iter().map(|goal| goal.id).collect();
         let expected = "P9 P10 P13 P14 R3 X1 X2 X3 X4 X5 X7 X8 X10 X11 X12 X13 C1 C2 C3 C5 \
-                        K1 K2 K3 K4 F1 F2 F3 F4 F5 S1 S2 S3 Z1";
+                        K1 K2 K3 K4 F1 F2 F3 F4 F5 S1 S2 S3 Z1 A1 A2 A3";
         assert_eq!(ids.join(" "), expected);
     }
 }

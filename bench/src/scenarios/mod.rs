@@ -18,6 +18,7 @@ pub mod scale_start;
 pub mod stock_clients;
 
 // Mirrors, alone or beside MirrorMaker 2 and an earlier release.
+pub mod archive;
 pub mod mirror_bystander;
 pub mod mirror_compressed;
 pub mod mirror_copy;
@@ -50,6 +51,7 @@ pub const ALL: &[&dyn Scenario] = &[
     &scale_mirror::Failover,
     &consistent_failover::ConsistentFailover,
     &kafka_failback::KafkaFailback,
+    &archive::Archive,
     &scale_start::Start,
     &size::Size,
     &mirror_lag::MirrorLag,
