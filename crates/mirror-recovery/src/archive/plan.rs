@@ -408,6 +408,18 @@ impl Archive {
         Ok(warning)
     }
 
+    /// The replicas that each partition of the new topics would get.
+    async fn place(
+        &self,
+        topics: Vec<RestoredTopic>,
+    ) -> Result<Vec<Vec<Vec<NodeId>>>, MirrorError> {
+        let place = move |image: &Image, ctx: &mut Ctx| {
+            let placed = topics.iter().map(|it| restore::place(image, ctx, it));
+            Ok((Vec::new(), placed.collect::<Result<Vec<_>, _>>()?))
+        };
+        self.broker.controller.submit("plan a restore", place).await
+    }
+
     /// Serves [`ArchiveAction::Plan`].
     pub(super) async fn plan(
         self: &Arc<Self>,
@@ -423,16 +435,7 @@ impl Archive {
             .map(|name| topic_of(&image, &loaded, name));
         let topics = topics.collect::<Result<Vec<_>, _>>()?;
         let new = Vec::from_iter(topics.iter().map(|it| restored(request, it)));
-        let wanted = new.clone();
-        let place = move |image: &Image, ctx: &mut Ctx| {
-            let placed = wanted.iter().map(|it| restore::place(image, ctx, it));
-            Ok::<_, MirrorError>((Vec::new(), placed.collect::<Result<Vec<_>, _>>()?))
-        };
-        let placed = self
-            .broker
-            .controller
-            .submit("plan a restore", place)
-            .await?;
+        let placed = self.place(new.clone()).await?;
         let (mut probes, mut jobs) = (self.probe_brokers(&loaded, &topics).await, Vec::new());
         for (topic, placed) in topics.iter().zip(&placed) {
             for (index, placed) in placed.iter().enumerate() {
