@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use object_store::{ObjectStore, ObjectStoreExt};
 use tarn_log::*;
-use tarn_model::Random;
+use tarn_model::{Random, numbers};
 use tarn_records::{BatchBuilder, EndTxnMarker, batches, end_transaction_marker};
 use tarn_types::{LeaderEpoch, TimeMs, TopicIdPartition, now_ms};
 use tarn_wire::Uuid;
@@ -348,7 +348,16 @@ impl World {
     }
 
     fn note_state(&mut self) {
-        std::thread::sleep(Duration::from_millis(3));
+        // Each removal gets a millisecond of its own, so without syncs they run ahead of the clock.
+        let mut newest_ms = now_ms();
+        for log in self.logs() {
+            log.dir_state().removals().for_each(|_, all| {
+                newest_ms = all.iter().fold(newest_ms, |ms, it| ms.max(it.time_ms));
+            });
+        }
+        std::thread::sleep(Duration::from_millis(
+            (newest_ms - now_ms()).max(0) as u64 + 3,
+        ));
         let log = &self.plain.log;
         self.states.push(State {
             time_ms: now_ms(),
@@ -462,9 +471,11 @@ impl World {
 
 #[test]
 fn every_state_is_restored_from_the_disks_and_from_a_faulty_bucket() {
-    let seeds = std::env::var("TARN_ARCHIVE_SEEDS").map_or(15, |it| it.parse().unwrap());
+    let seeds = numbers("TARN_ARCHIVE_SEEDS").map_or(15, |it| it[0]);
     let mut evictions = 0;
-    for seed in 0..seeds {
+    // Seed 47 truncates the marker of a transaction whose records are remote.
+    let first = numbers("TARN_ARCHIVE_FIRST_SEED").map_or(33, |it| it[0]);
+    for seed in first..first + seeds {
         let kind = [Kind::Plain, Kind::Compacted, Kind::Tiered][seed as usize % 3];
         println!("seed {seed}: {kind:?}");
         let mut world = World::new(seed, kind);
@@ -480,5 +491,5 @@ fn every_state_is_restored_from_the_disks_and_from_a_faulty_bucket() {
         world.upload(u64::MAX, false).unwrap();
         world.check_states();
     }
-    assert!(evictions > 0);
+    assert!(evictions > 0 || seeds < 3);
 }

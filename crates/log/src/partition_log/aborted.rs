@@ -52,7 +52,12 @@ impl PartitionLog {
         upper_offset: i64,
     ) -> Result<Vec<AbortedTxn>, LogError> {
         if let Some(remote) = &slice.remote {
-            return Ok(remote.aborted.clone());
+            // A transaction whose marker was truncated gets a new one, which is uploaded later.
+            let mut all = self.find_aborted(from..remote.end_offset)?;
+            all.extend(&remote.aborted);
+            all.sort_by_key(|it| (it.last_offset, it.first_offset));
+            all.dedup_by_key(|it| it.last_offset);
+            return Ok(all);
         }
         let end = self.with_snapshot(|segments, end| {
             let at = floor(segments, slice.first_batch_base_offset);

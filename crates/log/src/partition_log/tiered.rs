@@ -15,7 +15,9 @@ use super::{Generation, PRODUCED_BYTES_MAX, PartitionLog};
 use crate::epochs::EpochCache;
 use crate::error::LogError;
 use crate::remote::RemoteLog;
-use crate::types::{AbortedTxn, EpochEntry, RetentionOutcome, Slice, TimestampAndOffset};
+use crate::types::{
+    AbortedTxn, EpochEntry, RemoteSlice, RetentionOutcome, Slice, TimestampAndOffset,
+};
 
 /// How long a blocking call waits for one download, and how often it checks.
 const DOWNLOAD_WAIT_MAX: Duration = Duration::from_secs(20);
@@ -91,6 +93,13 @@ impl PartitionLog {
                     self.read(part.end, max_bytes, upper_offset, min_one)
                 }
                 Ok(Some(slice)) if slice.first_batch_size > max_bytes && !min_one => Ok(None),
+                Ok(Some(mut slice)) => {
+                    // After a truncation, the objects have markers that the log no longer has.
+                    if let Some(RemoteSlice { aborted, .. }) = slice.remote.as_deref_mut() {
+                        aborted.retain(|it| it.last_offset < remote.offsets.end);
+                    }
+                    Ok(Some(slice))
+                }
                 read => read,
             },
         )
@@ -120,9 +129,7 @@ impl PartitionLog {
             }
         }
         all.retain(|it| it.first_offset < offsets.end);
-        if at < offsets.end || at == offsets.start {
-            all.extend(self.aborted_transactions(at..offsets.end)?);
-        }
+        all.extend(self.aborted_transactions(offsets)?);
         all.sort_by_key(|it| (it.last_offset, it.first_offset));
         all.dedup_by_key(|it| it.last_offset);
         Ok(all)
