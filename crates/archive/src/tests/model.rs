@@ -226,10 +226,10 @@ impl World {
         let Some(&offset) = bases.get(self.random.below(bases.len() + 1)) else {
             return;
         };
-        self.tier.end = self.tier.end.min(offset);
-        self.publish();
         self.logs()
             .for_each(|it| assert_eq!(it.truncate_to(offset).unwrap(), offset));
+        self.tier.end = self.tier.end.min(offset);
+        self.publish();
         self.epoch.0 += 1;
     }
 

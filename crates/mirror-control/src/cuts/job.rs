@@ -56,8 +56,10 @@ impl Truncations {
             intent(job.planned.offset).await.map_err(unstored)?;
         }
         let offset = job.on_disk(CutJob::truncation_offset).await?;
-        job.end_tier_at(offset).await?;
-        job.on_disk(move |job| job.run(kept.as_ref(), offset)).await
+        let run = move |job: &CutJob| job.run(kept.as_ref(), offset);
+        let end = job.on_disk(run).await?;
+        job.end_tier_at(end).await;
+        Ok(end)
     }
 }
 
@@ -112,18 +114,21 @@ impl CutJob {
         Ok(offset)
     }
 
-    /// No replica may read the truncated offsets from the bucket. This needs only the controller.
-    async fn end_tier_at(&self, offset: i64) -> Result<(), CutError> {
+    /// Tells the metadata of a truncation; otherwise the next upload does. It must not come first:
+    /// a remote part that ends before the local one begins would count as deleted.
+    async fn end_tier_at(&self, offset: i64) {
         let (broker, key) = (&self.owner.broker, self.name.key());
         if broker.image().archive(key).is_none() {
-            return Ok(());
+            return;
         }
         let decide = move |image: &Image, _: &mut Ctx| {
             let records = image.truncate_archive(key, offset).map(Record::from);
             Ok::<_, MirrorError>((Vec::from_iter(records), ()))
         };
         let decided = broker.controller.submit("truncate an archived log", decide);
-        decided.await.map_err(|e| self.not_now(&e.to_string()))
+        if let Err(error) = decided.await {
+            tracing::warn!(partition = ?self.local, %error, "cannot record a truncation");
+        }
     }
 
     fn tail(&self) -> Result<Tail<'_>, String> {
