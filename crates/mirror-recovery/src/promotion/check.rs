@@ -184,7 +184,8 @@ impl Promotions {
                 carried_configs(image, mirror, topic),
             );
             let is_local = |key: &&Str| {
-                !(key.starts_with("mirror.")
+                let own = ["mirror.", "remote.", "local.retention."];
+                !(own.iter().any(|it| key.starts_with(it))
                     || excluded.matches(key)
                     || carried.contains_key(*key)
                     || synced.iter().any(|it| it == key.as_str()))
