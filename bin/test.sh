@@ -17,7 +17,7 @@ core='^(broker|crash|failover|fidelity|readd|cluster::(failover|mirror)|combined
 slow='^cluster::(network|reassign|unclean)::|^(garbage::absurd|history::a_real_kafka|scale::a_thousand)'
 slow+='|^kafka_failback::kills::|^recovery::(alerts::planned|isolation::dead)|^source::a_hundred'
 slow+='|^security::clients::java_(2_8|3_9)$|^transactions::bank::power'
-slow+='|^archive::faults::|^consistent::restore::'
+slow+='|^archive::faults::|^consistent::restore::|^combined::sequences::tiered'
 # The releases that a cluster can be upgraded from node by node.
 rolling_releases=(c2014736 4652932)
 

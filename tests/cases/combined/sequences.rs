@@ -27,21 +27,31 @@ const SEEDS: [u64; 7] = [
     9014,  // An add truncates acknowledged records without consent.
     89444, // In-sync replicas differ after a second failover.
 ];
+/// They truncate remote records, also with a crash or a failover, and promote a tiered topic.
+const TIERED_SEEDS: [u64; 5] = [12, 19, 22, 28, 30];
 /// Sequences mostly wait, so several share a CPU.
 const THREADS_PER_CPU: usize = 4;
 const EXIT_TIMEOUT: Duration = Duration::from_secs(150);
 
 #[test]
 fn random_sequences_agree_with_the_model() {
+    run_sequences(&SEEDS, false);
+}
+
+#[test]
+fn tiered_sequences_agree_with_the_model() {
+    run_sequences(&TIERED_SEEDS, true);
+}
+
+fn run_sequences(default_seeds: &[u64], is_tiered: bool) {
     let number = |variable| numbers(variable).map(|it| it[0]);
     let first = number("TARN_TEST_FIRST_SEQUENCE").unwrap_or(0);
     let range = number("TARN_TEST_SEQUENCES").map(|count| Vec::from_iter(first..first + count));
-    let seeds = numbers(REPLAY).or(range).unwrap_or(SEEDS.to_vec());
+    let seeds = numbers(REPLAY).or(range).unwrap_or(default_seeds.to_vec());
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     let threads =
         number("TARN_TEST_SEQUENCE_THREADS").map_or(cpus * THREADS_PER_CPU, |n| n as usize);
     let can_fill_disks = tarn_model::can_fill_disks();
-    let is_tiered = number("TARN_TEST_TIERED") == Some(1);
     if !can_fill_disks {
         not_run::note("device: cannot mount a tmpfs, so sequences run without full disks");
     }

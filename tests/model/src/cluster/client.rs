@@ -205,6 +205,7 @@ impl Client<'_> {
         let name = TopicName(topic.to_owned().into());
         let read = |partition: &Partition| {
             let (mut leader, mut log) = (self.connect(partition.leader_id.0)?, Log::default());
+            let mut wait_ms = 0;
             loop {
                 let (index, offset) = (partition.partition_index, log.end);
                 let wanted = FetchPartition::default()
@@ -216,6 +217,8 @@ impl Client<'_> {
                     .with_partitions(vec![wanted]);
                 let request = FetchRequest::default()
                     .with_isolation_level(1)
+                    .with_min_bytes(wait_ms.min(1))
+                    .with_max_wait_ms(wait_ms)
                     .with_topics(vec![wanted]);
                 let data = leader
                     .call(12, &request)?
@@ -226,9 +229,11 @@ impl Client<'_> {
                 check(data.error_code)?;
                 let aborted = data.aborted_transactions.unwrap_or_default();
                 decode(data.records.unwrap_or_default(), aborted, &mut log)?;
-                if log.end >= data.last_stable_offset || log.end == offset {
+                if log.end >= data.last_stable_offset || (log.end == offset && wait_ms > 0) {
                     return anyhow::Ok(log);
                 }
+                // Remote records come only after their download.
+                wait_ms = if log.end == offset { 2_000 } else { 0 };
             }
         };
         let named =
