@@ -17,8 +17,10 @@ const SET_ON_TOPIC: i8 = 1;
 /// Topics in one DescribeConfigs request.
 const DESCRIBED_AT_ONCE: usize = 200;
 /// Prefixes of topic configs that only make sense on the cluster where they are set.
-const LOCAL_CONFIGS: [&str; 5] = [
+const LOCAL_CONFIGS: [&str; 7] = [
     "mirror.",
+    "remote.",
+    "local.retention.",
     "tarn.",
     "leader.replication.",
     "follower.replication.",
@@ -286,6 +288,12 @@ mod tests {
         let harmless = "segment.ms=6 !segment.bytes=9999 !cleanup.policy=delete,compact";
         let local = "!min.insync.replicas=2 !cleanup.policy=compact,delete";
         assert_eq!(names(local, harmless), [""; 0]);
+        let tiered = "!remote.storage.enable=true !local.retention.ms=1";
+        assert_eq!(names(tiered, "remote.storage.enable=false"), [""; 0]);
+        assert_eq!(
+            overrides(&for_creation(&configs(tiered), Some(configs("")))),
+            ""
+        );
         assert_eq!(names("!segment.ms=6", ""), ["segment.ms"]);
         assert_eq!(names("", "!segment.ms=6"), ["segment.ms"]);
         assert_eq!(names("retention.ms=-1", ""), ["retention.ms"]);
