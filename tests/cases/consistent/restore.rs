@@ -58,11 +58,12 @@ fn check_restore(admin: &Admin, source: &Source, prefix: &str, time_ms: i64) -> 
     (report["pointMs"].as_i64().unwrap(), snapshot)
 }
 
-/// The points of a while in which the mirror lags, leaders move and a node dies.
-fn disturb(source: &Source, standby: &mut Standby, steps: usize, random: &mut Random) -> Vec<i64> {
+/// At least `count` points of a while in which the mirror lags, leaders move and a node dies.
+fn disturb(source: &Source, standby: &mut Standby, count: usize, random: &mut Random) -> Vec<i64> {
     let at = &standby.nodes.bootstrap();
     let first_ms = next_point(at);
-    for step in 0..steps {
+    let taken = || Vec::from_iter(points(at).into_iter().filter(|ms| *ms >= first_ms));
+    for step in (0..2 * count).take_while(|step| *step < 2 || taken().len() < count) {
         let victim = 1 + random.below(3) as i32;
         match step % 4 {
             0 => drop(standby.run_ok(&format!("mirror pause m {CREDITS}"))),
@@ -80,7 +81,7 @@ fn disturb(source: &Source, standby: &mut Standby, steps: usize, random: &mut Ra
             _ => {}
         }
     }
-    Vec::from_iter(points(at).into_iter().filter(|ms| *ms >= first_ms))
+    taken()
 }
 
 fn lose_records(source: &Source, standby: &Standby) {
@@ -111,7 +112,7 @@ fn transfers_balance_at_every_restore_point() {
     let local = Standby::start_with(&source, 1, &quick(Settings::default()), ARCHIVE);
     establish(&standby);
     establish(&local);
-    let mut times = disturb(&source, &mut standby, (count / 6).max(2), &mut random);
+    let mut times = disturb(&source, &mut standby, count, &mut random);
     next_point(&local.nodes.bootstrap());
     lose_records(&source, &standby);
     let at = &standby.nodes.bootstrap();
