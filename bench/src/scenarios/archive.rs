@@ -32,6 +32,7 @@ const LEAST_BYTES: u64 = 200_000_000;
 const SMALL_DISK_MIB: u64 = 953;
 const LATENCY: Duration = Duration::from_millis(50);
 const IDLE_SECONDS: u64 = 15;
+const SETTLE: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(20);
 const LIMIT: Duration = Duration::from_secs(900);
 const ARCHIVE: [(&str, &str); 3] = [
@@ -151,7 +152,7 @@ impl Archives {
                 Ok(relay.is_none() || (0..topic.partitions).all(|it| segments(it) <= 2))
             })?;
         }
-        thread::sleep(Duration::from_secs(3));
+        thread::sleep(SETTLE);
         let (usage, mut read_mb_per_s) = (Usage::of(&[tarn.process().id()]), Vec::new());
         relay.inspect(|it| it.set_delay(LATENCY));
         disk::sync()?;
@@ -165,6 +166,8 @@ impl Archives {
             read_mb_per_s.push(consume(&to, &topic.name, records.unsigned_abs())?);
         }
         if let Some(relay) = relay {
+            // The consumer's last commit changes the next point.
+            thread::sleep(SETTLE);
             let before = relay.requests();
             thread::sleep(Duration::from_secs(ctx.scaled(IDLE_SECONDS, 3)));
             let requests = (relay.requests() - before) as f64;
