@@ -16,7 +16,7 @@ use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
 use tarn_wire::messages::drill_mirror_topics_response::DrillGroup;
 use tarn_wire::{Str, Uuid};
 
-pub(crate) use self::snapshots::Ends;
+pub(crate) use self::snapshots::{Ends, agreed_ends};
 use crate::client::Admin;
 use crate::error::AdminError;
 use crate::error_codes::accepted;

@@ -9,7 +9,9 @@ use tarn_mirror_model::archive::ArchiveAction;
 use tarn_mirror_model::drill::PARTITIONS_PER_DECISION;
 use tarn_types::NodeId;
 use tarn_wire::messages::MirrorArchiveRequest;
-use tarn_wire::messages::drill_mirror_topics_response::{DrillGroup, DrillOffset};
+use tarn_wire::messages::drill_mirror_topics_response::{
+    DrillGroup, DrillOffset, DrillPartitionResult,
+};
 use tarn_wire::messages::mirror_archive_request::{
     RestoreConfig, RestorePartition, RestoreReplica,
 };
@@ -18,7 +20,7 @@ use tarn_wire::{Str, Uuid};
 
 use crate::archive::{ArchivedTopic, request};
 use crate::client::Admin;
-use crate::drill::{Ends, STEP_LIMIT};
+use crate::drill::{Ends, STEP_LIMIT, agreed_ends};
 use crate::error::AdminError;
 use crate::events::{Cancellation, Event};
 use crate::phases::Phase;
@@ -343,28 +345,17 @@ impl Restore<'_> {
 
     /// Checks that the replicas agree, and reports the phase.
     fn ends(&self, built: &Built) -> Result<Ends, AdminError> {
-        let (mut ends, mut linked, mut copied, mut aborted) = (Ends::new(), 0, 0, 0);
-        for log in built.values() {
-            let (topic, index) = (&log.topic_name, log.partition_index);
-            linked += log.linked_bytes;
-            copied += log.bytes - log.linked_bytes;
-            let key = (format!("{}{topic}", self.plan.request.prefix).into(), index);
-            match ends.insert(key, log.end_offset) {
-                None => aborted += log.aborted_transactions,
-                Some(end) if end == log.end_offset => {}
-                Some(_) => {
-                    let text =
-                        format!("The replicas of {topic}-{index} differ in open transactions");
-                    return Err(AdminError::Failed(text));
-                }
-            }
-        }
-        self.report(Phase::Snapshot {
-            partitions: ends.len(),
-            linked_bytes: linked,
-            copied_bytes: copied,
-            aborted_transactions: aborted,
+        let snapshots = built.values().map(|log| DrillPartitionResult {
+            topic_name: log.topic_name.clone(),
+            partition_index: log.partition_index,
+            end_offset: log.end_offset,
+            linked_bytes: log.linked_bytes,
+            copied_bytes: log.bytes - log.linked_bytes,
+            aborted_transactions: log.aborted_transactions,
+            ..Default::default()
         });
+        let (ends, phase) = agreed_ends(&self.plan.request.prefix, snapshots)?;
+        self.report(phase);
         Ok(ends)
     }
 

@@ -87,7 +87,7 @@ pub struct Upload {
     pub keeps_history: bool,
     /// Whether an object that the log start offset has passed in part is written again.
     pub erases: bool,
-    /// Whether the log is uploaded anew, because objects of its predecessor may be lost.
+    /// Whether the log is uploaded again, because objects of its predecessor may be lost.
     pub replaces: bool,
     /// It begins no further object after this many bytes. With 0, it only removes objects.
     pub bytes_max: u64,

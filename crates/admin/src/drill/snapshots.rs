@@ -24,6 +24,34 @@ const PARTITIONS_PER_REQUEST_MAX: usize = 500;
 /// Where the snapshots end, by drill topic and partition.
 pub(crate) type Ends = BTreeMap<(Str, i32), i64>;
 
+/// Checks that the replicas of each partition agree on its end, and sums up their snapshots.
+pub(crate) fn agreed_ends(
+    prefix: &str,
+    snapshots: impl IntoIterator<Item = DrillPartitionResult>,
+) -> Result<(Ends, Phase), AdminError> {
+    let (mut ends, mut linked_bytes, mut copied_bytes, mut aborted) = (Ends::new(), 0, 0, 0);
+    for taken in snapshots {
+        let (topic, index) = (taken.topic_name, taken.partition_index);
+        linked_bytes += taken.linked_bytes;
+        copied_bytes += taken.copied_bytes;
+        match ends.insert((format!("{prefix}{topic}").into(), index), taken.end_offset) {
+            None => aborted += taken.aborted_transactions,
+            Some(end) if end == taken.end_offset => {}
+            Some(_) => {
+                let text = format!("The replicas of {topic}-{index} differ in open transactions");
+                return Err(AdminError::Failed(text));
+            }
+        }
+    }
+    let phase = Phase::Snapshot {
+        partitions: ends.len(),
+        linked_bytes,
+        copied_bytes,
+        aborted_transactions: aborted,
+    };
+    Ok((ends, phase))
+}
+
 impl Drill<'_> {
     /// Ends when every drill partition serves all of its snapshot.
     pub(super) async fn make_topics(&self, topics: &BTreeSet<Str>) -> Result<(), AdminError> {
@@ -61,30 +89,9 @@ impl Drill<'_> {
     }
 
     async fn take_snapshots(&self, partitions: &[DrillPartition]) -> Result<Ends, AdminError> {
-        let (mut ends, mut linked, mut copied, mut aborted) = (Ends::new(), 0, 0, 0);
-        for taken in self.at_replicas(DrillAction::Snapshot, partitions).await? {
-            let (topic, index) = (taken.topic_name, taken.partition_index);
-            linked += taken.linked_bytes;
-            copied += taken.copied_bytes;
-            match ends.insert(
-                (format!("{}{topic}", self.prefix).into(), index),
-                taken.end_offset,
-            ) {
-                None => aborted += taken.aborted_transactions,
-                Some(end) if end == taken.end_offset => {}
-                Some(_) => {
-                    let text =
-                        format!("The replicas of {topic}-{index} differ in open transactions");
-                    return Err(AdminError::Failed(text));
-                }
-            }
-        }
-        self.report(Phase::Snapshot {
-            partitions: ends.len(),
-            linked_bytes: linked,
-            copied_bytes: copied,
-            aborted_transactions: aborted,
-        });
+        let taken = self.at_replicas(DrillAction::Snapshot, partitions).await?;
+        let (ends, phase) = agreed_ends(&self.prefix, taken)?;
+        self.report(phase);
         Ok(ends)
     }
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_mirror_model::config::comparison::{Difference, Effect, EffectiveConfigs, compare_topic};
-use tarn_mirror_model::config::exclusions::Exclusions;
+use tarn_mirror_model::config::exclusions::{Exclusions, is_tiering_config};
 use tarn_wire::Str;
 use tarn_wire::messages as m;
 
@@ -17,10 +17,8 @@ const SET_ON_TOPIC: i8 = 1;
 /// Topics in one DescribeConfigs request.
 const DESCRIBED_AT_ONCE: usize = 200;
 /// Prefixes of topic configs that only make sense on the cluster where they are set.
-const LOCAL_CONFIGS: [&str; 7] = [
+const LOCAL_CONFIGS: [&str; 5] = [
     "mirror.",
-    "remote.",
-    "local.retention.",
     "tarn.",
     "leader.replication.",
     "follower.replication.",
@@ -60,7 +58,9 @@ impl TopicConfigs {
     }
 
     fn portable(&self) -> impl Iterator<Item = (&Str, &Str)> {
-        let is_local = |name: &Str| LOCAL_CONFIGS.iter().any(|prefix| name.starts_with(prefix));
+        let is_local = |name: &Str| {
+            is_tiering_config(name) || LOCAL_CONFIGS.iter().any(|it| name.starts_with(it))
+        };
         self.values.iter().filter(move |(name, _)| !is_local(name))
     }
 }

@@ -6,17 +6,21 @@ use super::MirrorConfig;
 use super::keys::EXCLUDED_PROPERTIES;
 use super::patterns::{PatternError, Patterns};
 
+const TIERING: [&str; 4] = [
+    "remote.",
+    "local.retention.",
+    "retention.local.",
+    "initial.retention.local.",
+];
+
+/// Whether a topic config is about tiered storage, which each cluster configures for itself.
+pub fn is_tiering_config(key: &str) -> bool {
+    TIERING.iter().any(|it| key.starts_with(it))
+}
+
 /// Prefixes of configs that cannot have an effect on Tarn, with the reason.
 const INAPPLICABLE: [(&[&str], &str); 3] = [
-    (
-        &[
-            "remote.",
-            "local.retention.",
-            "retention.local.",
-            "initial.retention.local.",
-        ],
-        "each cluster has its own tiered storage",
-    ),
+    (&TIERING, "each cluster has its own tiered storage"),
     (
         &[
             "automq.",

@@ -11,6 +11,7 @@ use tarn_mirror_control::commands::{carried_configs, synced_keys};
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::refresh::ask::within;
 use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::config::exclusions::is_tiering_config;
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::promotion::PromoteAction;
 use tarn_mirror_source::seam::SourceError;
@@ -184,8 +185,8 @@ impl Promotions {
                 carried_configs(image, mirror, topic),
             );
             let is_local = |key: &&Str| {
-                let own = ["mirror.", "remote.", "local.retention."];
-                !(own.iter().any(|it| key.starts_with(it))
+                !(key.starts_with("mirror.")
+                    || is_tiering_config(key)
                     || excluded.matches(key)
                     || carried.contains_key(*key)
                     || synced.iter().any(|it| it == key.as_str()))

@@ -7,7 +7,7 @@ fields
   PartitionId int32 0+
 # The bucket no longer has anything of the partition.
   IsRemoved bool 0+
-# The topic was deleted. If it is created again with its id, its log is uploaded anew.
+# The topic was deleted. If it is created again with its id, its log is uploaded again.
   IsStale bool 0+
 # Raised by every change that invalidates an upload in progress.
   Version int64 0+
