@@ -5,6 +5,7 @@ mod erasure;
 mod faults;
 mod mistakes;
 mod tiering;
+mod truncation;
 
 use std::fs;
 use std::path::{Path, PathBuf};

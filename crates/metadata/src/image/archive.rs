@@ -62,7 +62,7 @@ impl Image {
         })
     }
 
-    /// The record that precedes a truncation at `offset`, if the partition has been uploaded.
+    /// The record that follows a truncation at `offset`, if the partition has been uploaded.
     pub fn truncate_archive(&self, key: TopicIdPartition, offset: i64) -> Option<ArchiveRecord> {
         let record = self.archive(key)?;
         Some(ArchiveRecord {

@@ -11,6 +11,7 @@ use tarn_metadata::{DesiredState, Image, Record};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_source::seam::{CutError, PersistIntent, PlannedCut};
 use tarn_replica::Partition;
+use tarn_types::TopicIdPartition;
 use tarn_wire::messages::list_mirror_cuts_response::ListedCut;
 use tokio_util::sync::CancellationToken;
 
@@ -56,10 +57,33 @@ impl Truncations {
             intent(job.planned.offset).await.map_err(unstored)?;
         }
         let offset = job.on_disk(CutJob::truncation_offset).await?;
-        let run = move |job: &CutJob| job.run(kept.as_ref(), offset);
-        let end = job.on_disk(run).await?;
-        job.end_tier_at(end).await;
-        Ok(end)
+        job.on_disk(move |job| job.run(kept.as_ref(), offset)).await
+    }
+
+    /// Tells the metadata that the bucket has records beyond the log's end; otherwise the next
+    /// upload does. Call it after the other replicas have truncated: see [`shortens_tier_early`].
+    ///
+    /// [`shortens_tier_early`]: crate::replicas::shortens_tier_early
+    pub(crate) async fn shorten_archive(&self, key: TopicIdPartition) {
+        let replicas = &self.broker.replicas;
+        let Ok(local) = replicas.partition_by_id(&key.topic_id, key.partition) else {
+            return;
+        };
+        if self.broker.image().archive(key).is_none() {
+            return;
+        }
+        let (epoch, end) = (local.leader_epoch(), local.log().log_end_offset());
+        let decide = move |image: &Image, _: &mut Ctx| {
+            let partition = image.partition_by_id(&key.topic_id, key.partition);
+            let record = partition
+                .filter(|it| it.leader_epoch == epoch && local.is_leader())
+                .and_then(|_| image.truncate_archive(key, end));
+            Ok::<_, MirrorError>((Vec::from_iter(record.map(Record::from)), ()))
+        };
+        let controller = &self.broker.controller;
+        if let Err(error) = controller.submit("truncate an archived log", decide).await {
+            tracing::warn!(?key, %error, "cannot record a truncation");
+        }
     }
 }
 
@@ -112,23 +136,6 @@ impl CutJob {
             }
         }
         Ok(offset)
-    }
-
-    /// Tells the metadata of a truncation; otherwise the next upload does. It must not come first:
-    /// a remote part that ends before the local one begins would count as deleted.
-    async fn end_tier_at(&self, offset: i64) {
-        let (broker, key) = (&self.owner.broker, self.name.key());
-        if broker.image().archive(key).is_none() {
-            return;
-        }
-        let decide = move |image: &Image, _: &mut Ctx| {
-            let records = image.truncate_archive(key, offset).map(Record::from);
-            Ok::<_, MirrorError>((Vec::from_iter(records), ()))
-        };
-        let decided = broker.controller.submit("truncate an archived log", decide);
-        if let Err(error) = decided.await {
-            tracing::warn!(partition = ?self.local, %error, "cannot record a truncation");
-        }
     }
 
     fn tail(&self) -> Result<Tail<'_>, String> {

@@ -58,7 +58,8 @@ impl LifeCycle {
             false => "a consistent failover ends before this transaction",
         };
         let first = blocking(move || truncation(&log, &point)).await;
-        if let Some(offset) = first.map_err(|e| e.to_string())? {
+        let first = first.map_err(|e| e.to_string())?;
+        if let Some(offset) = first {
             let planned = PlannedCut {
                 offset,
                 reason: reason.into(),
@@ -72,6 +73,9 @@ impl LifeCycle {
         if partition.assignment().replicas.len() > 1 {
             replicas::cut(partition, &image, false).await?;
             stale_replicas::record(&self.broker, partition).await?;
+        }
+        if first.is_some() {
+            self.truncations.shorten_archive(name.key()).await;
         }
         Ok(())
     }

@@ -311,6 +311,9 @@ impl LifeCycle {
             let delayed = |why| self.with_partition(partition, |it, at| it.delayed(why, at.ms));
             hooks.prepared(partition, was_cut, &delayed).await;
             self.cut_replicas(partition, was_cut, newest).await;
+            if was_cut {
+                self.truncations.shorten_archive(key).await;
+            }
         }
         self.finish(key, generation, |state, at| match outcome {
             PrepareOutcome::Ready { truncated_to } => {

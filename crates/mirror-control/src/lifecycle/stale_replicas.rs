@@ -11,6 +11,7 @@ use tarn_types::{LeaderEpoch, NodeId, TopicIdPartition};
 use crate::broker::Broker;
 use crate::durable;
 use crate::error::MirrorError;
+use crate::replicas::electable;
 
 /// Followers whose logs may extend beyond the leader's.
 struct Unconfirmed {
@@ -53,12 +54,7 @@ impl Unconfirmed {
             .partition_by_id(&topic_id, index)
             .filter(|it| it.leader_epoch == self.leader_epoch)
             .ok_or_else(|| MirrorError::InvalidStates("the leader epoch changed".into()))?;
-        let mut electable = partition
-            .isr
-            .iter()
-            .chain(&partition.eligible_leader_replicas)
-            .chain(&partition.last_known_elr);
-        if let Some(id) = electable.find(|id| self.replicas.contains(id)) {
+        if let Some(id) = electable(partition).find(|id| self.replicas.contains(id)) {
             return Err(MirrorError::InvalidStates(format!(
                 "waiting for broker {id}, which is eligible to lead, to truncate to offset {}",
                 self.log_end

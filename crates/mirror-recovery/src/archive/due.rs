@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use tarn_archive::OBJECT_BYTES;
 use tarn_log::{Generation, LogError, PartitionLog, RemovalKind};
 use tarn_metadata::{ARCHIVE_FORMAT, DesiredState, Image, tier_offsets};
+use tarn_mirror_control::replicas::shortens_tier_early;
 use tarn_replica::Partition;
 use tarn_types::{LeaderEpoch, TimeMs, TopicIdPartition};
 use tarn_wire::Str;
@@ -214,7 +215,10 @@ impl Archive {
                 || (1..now_ms - interval.as_millis() as i64).contains(&record.expiry_ms)
                 || (has_expired_objects(log, record, now_ms)
                     && replicas.applies_retention(&job.partition));
-            if is_due && tracked.not_before.is_none_or(|it| it <= now) {
+            if is_due
+                && tracked.not_before.is_none_or(|it| it <= now)
+                && !shortens_tier_early(&job.partition, &image)
+            {
                 due.jobs.push(job);
             }
         }

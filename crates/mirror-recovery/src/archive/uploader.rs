@@ -15,6 +15,7 @@ use tarn_client::Backoff;
 use tarn_log::{Generation, LogError, PartitionLog};
 use tarn_metadata::Image;
 use tarn_mirror_control::error::{MirrorError, unavailable};
+use tarn_mirror_control::replicas::shortens_tier_early;
 use tarn_mirror_model::task::{Task, blocking};
 use tarn_types::{NodeId, TopicIdPartition};
 use tarn_wire::messages::ArchiveRecord;
@@ -148,7 +149,8 @@ fn if_unchanged(
     let partition = image.partition_by_id(&job.key.topic_id, job.key.partition)?;
     let current = image.archive(job.key).cloned().unwrap_or_default();
     let is_same = (partition.leader, partition.leader_epoch) == (leader, job.epoch)
-        && (current.version, current.manifest_id) == (job.record.version, job.record.manifest_id);
+        && (current.version, current.manifest_id) == (job.record.version, job.record.manifest_id)
+        && !shortens_tier_early(&job.partition, image);
     // DeleteRecords may have been acknowledged in the meantime.
     let raised = Some(current.start_offset).filter(|it| *it > job.record.start_offset);
     is_same.then(|| ArchiveRecord {
