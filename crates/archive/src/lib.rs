@@ -5,6 +5,7 @@
 //! then deletes what that has released.
 
 mod bucket;
+mod buffers;
 mod cache;
 mod codec;
 mod connect;
@@ -19,9 +20,10 @@ mod tests;
 mod upload;
 
 pub use bucket::{Bucket, BucketStats};
+pub use buffers::UploadBuffers;
 pub use connect::{BucketSettings, Credentials, InvalidSetting};
 pub use error::ArchiveError;
 pub use folder::{ArchiveFolder, PartitionFolder};
 pub use manifest::{Manifest, Object, ObjectId};
 pub use reader::Downloads;
-pub use upload::{OBJECT_BYTES, Upload, Uploaded, Uploads};
+pub use upload::{OBJECT_BYTES, Upload, Uploaded};

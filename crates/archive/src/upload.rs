@@ -8,75 +8,27 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use tarn_log::{LogError, LogView, PartitionLog, RemovalKind};
-use tarn_records::{batches, crc32c};
+use tarn_records::Crc32c;
 use tarn_types::TimeMs;
-use tokio::sync::Semaphore;
 use tokio::task::{JoinSet, spawn_blocking};
 
+use crate::buffers::UploadBuffers;
 use crate::error::ArchiveError;
 use crate::folder::PartitionFolder;
 use crate::manifest::{EarlyAbort, Manifest, Object, ObjectId};
 
 /// The size of an object, unless one batch is larger. It is written and read with one request.
 pub const OBJECT_BYTES: usize = 16 << 20;
-/// The memory of all uploads in progress, in objects.
-const OBJECTS_IN_FLIGHT_MAX: usize = 4;
 /// Small objects at the end of a log are uploaded again with the next batches, up to this share of
 /// a full one. A slow partition would otherwise get an object for every upload.
 const MERGED_SHARE: u64 = 4;
-
-/// What the uploads of a broker share.
-#[derive(Debug)]
-pub struct Uploads {
-    object_bytes: usize,
-    /// In bytes.
-    memory: Arc<Semaphore>,
-    /// New memory costs more CPU than reading the batches into it.
-    buffers: Mutex<Vec<Vec<u8>>>,
-}
-
-impl Uploads {
-    /// `object_bytes` is [`OBJECT_BYTES`], except in tests.
-    pub fn new(object_bytes: usize) -> Arc<Uploads> {
-        Arc::new(Uploads {
-            object_bytes,
-            memory: Arc::new(Semaphore::new(OBJECTS_IN_FLIGHT_MAX * object_bytes)),
-            buffers: Mutex::default(),
-        })
-    }
-
-    /// Frees the buffers while there is nothing to upload.
-    pub fn rest(&self) {
-        self.buffers.lock().clear();
-    }
-
-    fn is_large(&self, bytes: usize) -> bool {
-        (self.object_bytes / 2..=self.object_bytes).contains(&bytes)
-    }
-
-    fn buffer(&self, bytes: usize) -> Vec<u8> {
-        let reused = self.is_large(bytes).then(|| self.buffers.lock().pop());
-        reused.flatten().unwrap_or_default()
-    }
-
-    fn recycle(&self, bytes: Bytes) {
-        let mut buffers = self.buffers.lock();
-        if self.is_large(bytes.len())
-            && buffers.len() < OBJECTS_IN_FLIGHT_MAX / 2
-            && let Ok(buffer) = bytes.try_into_mut()
-        {
-            buffers.push(buffer.into());
-        }
-    }
-}
 
 /// One upload of one partition.
 #[derive(Clone, Debug)]
 pub struct Upload {
     /// What all uploads share.
-    pub uploads: Arc<Uploads>,
+    pub buffers: Arc<UploadBuffers>,
     /// Where the objects go.
     pub folder: PartitionFolder,
     /// The leader's log.
@@ -331,7 +283,7 @@ impl Upload {
             state.merge(
                 &mut manifest,
                 gap,
-                self.uploads.object_bytes as u64 / MERGED_SHARE,
+                self.buffers.object_bytes() as u64 / MERGED_SHARE,
             );
         }
         state.view.check_current()?;
@@ -349,17 +301,12 @@ impl Upload {
         let (mut objects, mut requests, mut is_complete) = (Vec::new(), JoinSet::new(), true);
         for mut gap in gaps {
             while !gap.offsets.is_empty() && is_complete {
-                let size = gap.bytes.min(self.uploads.object_bytes as u64);
+                let size = gap.bytes.min(self.buffers.object_bytes() as u64);
                 if *left == 0 && (self.bytes_max == 0 || size < gap.bytes) {
                     is_complete = false;
                     break;
                 }
-                let memory = self
-                    .uploads
-                    .memory
-                    .clone()
-                    .acquire_many_owned(size as u32)
-                    .await;
+                let memory = self.buffers.reserve(gap.bytes).await;
                 while let Some(done) = requests.try_join_next() {
                     done??;
                 }
@@ -369,10 +316,9 @@ impl Upload {
                 gap.bytes = gap.bytes.saturating_sub(object.bytes);
                 *left = left.saturating_sub(object.bytes);
                 if object.bytes > 0 {
-                    let (upload, id) = (self.clone(), object.id);
+                    let (folder, id) = (self.folder.clone(), object.id);
                     requests.spawn(async move {
-                        upload.folder.put_object(id, bytes.clone()).await?;
-                        upload.uploads.recycle(bytes);
+                        folder.put_object(id, bytes).await?;
                         drop(memory);
                         Ok::<_, ArchiveError>(())
                     });
@@ -387,26 +333,29 @@ impl Upload {
     }
 
     /// The first object of a gap. Blocks on disk.
-    fn read(&self, state: &State, gap: &Gap) -> Result<(Object, Bytes), LogError> {
-        let (uploads, Range { start, end }) = (&self.uploads, gap.offsets.clone());
-        let buffer = uploads.buffer(uploads.object_bytes.min(gap.bytes as usize));
-        let bytes = state.view.read(start..end, uploads.object_bytes, buffer)?;
+    fn read(&self, state: &State, gap: &Gap) -> Result<(Object, Bytes), ArchiveError> {
+        let (view, Range { start, end }) = (&state.view, gap.offsets.clone());
+        let size = view.read_size(start..end, self.buffers.object_bytes())?;
+        let mut buffer = self.buffers.take(size).map_err(|error| {
+            ArchiveError::Request(format!("cannot allocate {size} bytes: {error}").into())
+        })?;
         let mut object = Object {
             id: ObjectId::new(self.sequence),
             offsets: start..end,
             times: gap.since_ms..i64::MAX,
-            bytes: bytes.len() as u64,
-            crc: crc32c(&bytes),
+            bytes: 0,
+            crc: 0,
             last_batch: None,
             max_timestamp: -1,
-            compacted_to: state.view.compacted_to(),
+            compacted_to: view.compacted_to(),
             epochs: Vec::new(),
             early_aborts: gap.early_aborts.clone(),
         };
-        for batch in batches(&bytes) {
-            let batch = batch?;
+        let (mut crc, mut next_offset) = (Crc32c::new(), end);
+        let len = view.read(start..end, buffer.as_mut(), &mut |batch| {
             // The bucket may become the only copy.
             batch.check_crc()?;
+            crc.update(batch.bytes);
             let header = batch.header;
             if object
                 .epochs
@@ -419,9 +368,12 @@ impl Upload {
             }
             object.last_batch = Some((header.base_offset, header.crc));
             object.max_timestamp = object.max_timestamp.max(header.max_timestamp);
-            if object.bytes < gap.bytes {
-                object.offsets.end = header.next_offset();
-            }
+            next_offset = header.next_offset();
+            Ok(())
+        })?;
+        (object.bytes, object.crc) = (len as u64, crc.value());
+        if object.bytes < gap.bytes {
+            object.offsets.end = next_offset;
         }
         if object.max_timestamp < 0 && object.bytes > 0 {
             object.max_timestamp = self.now_ms;
@@ -438,8 +390,8 @@ impl Upload {
         aborts.retain(|it| it.first_offset < start && (start..end).contains(&it.marker_offset));
         aborts.sort_by_key(|it| (it.marker_offset, it.first_offset));
         aborts.dedup_by_key(|it| it.marker_offset);
-        state.view.check_current()?;
-        Ok((object, bytes.into()))
+        view.check_current()?;
+        Ok((object, buffer.into_bytes(len)))
     }
 
     /// Removes the objects that the log start offset has passed.

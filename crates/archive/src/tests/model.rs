@@ -266,7 +266,7 @@ impl World {
         let id = ObjectId::new(self.committed.map_or(1, |it| it.sequence + 1));
         let log = self.replicas[self.leader].log.clone();
         let upload = Upload {
-            uploads: Uploads::new(OBJECT_BYTES),
+            buffers: UploadBuffers::new(OBJECT_BYTES),
             folder: self.folder.clone(),
             log: log.clone(),
             sequence: id.sequence,

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use tarn_records::{BatchHeader, whole_batches_len};
+use tarn_records::{BatchHeader, BatchView, batches};
 use tarn_types::TimeMs;
 
 use super::PartitionLog;
@@ -16,6 +16,9 @@ use crate::names;
 use crate::removals::{LogKey, Removal, RemovalKind};
 use crate::segment::Segment;
 use crate::txn_index::TxnFiles;
+
+/// Small enough to stay in a CPU's second-level cache.
+const READ_STEP_BYTES: usize = 256 << 10;
 
 /// Consecutive batches of one segment.
 #[derive(Clone, Debug)]
@@ -215,39 +218,50 @@ impl LogView {
         Ok(None)
     }
 
-    /// The first batches that end in `offsets`: at least one, and otherwise at most `bytes_max`.
-    /// `buffer` only provides the memory.
+    /// The size of the buffer for [`Self::read`]: at most `bytes_max`, unless the first batch that
+    /// ends in `offsets` is larger.
+    pub fn read_size(&self, offsets: Range<i64>, bytes_max: usize) -> Result<usize, LogError> {
+        let first_size = self.batch_from(offsets.start)?.map_or(0, |it| it.size());
+        let available = self.size_bytes(offsets)?;
+        Ok(available.min(bytes_max.max(first_size) as u64) as usize)
+    }
+
+    /// Reads the first batches that end in `offsets`, as many as fit, and returns their size.
+    /// `visit` gets each of them while it is still in the CPU's cache.
     pub fn read(
         &self,
         offsets: Range<i64>,
-        bytes_max: usize,
-        mut buffer: Vec<u8>,
-    ) -> Result<Vec<u8>, LogError> {
+        buffer: &mut [u8],
+        visit: &mut dyn FnMut(&BatchView<'_>) -> Result<(), LogError>,
+    ) -> Result<usize, LogError> {
         let parts = self.slice(offsets)?;
         let Some(first) = parts.iter().find(|it| it.len() > 0) else {
-            return Ok(Vec::new());
+            return Ok(0);
         };
-        let first_size = first.first_batch()?.map_or(0, |it| it.size());
-        let available = parts.iter().map(Part::len).sum::<u64>();
-        let wanted = available.min(bytes_max.max(first_size) as u64) as usize;
-        buffer.resize(wanted, 0);
-        let mut filled = 0;
+        let (mut filled, mut whole) = (0, 0);
         for part in &parts {
-            let room = &mut buffer[filled..wanted.min(filled + part.len() as usize)];
-            if !room.is_empty() && part.segment.log.read_at(room, part.bytes.start)? < room.len() {
-                return Err(LogError::Superseded);
+            let (begin, end) = (filled, buffer.len().min(filled + part.len() as usize));
+            while filled < end {
+                let room = &mut buffer[filled..end.min(filled + READ_STEP_BYTES)];
+                let position = part.bytes.start + (filled - begin) as u64;
+                if part.segment.log.read_at(room, position)? < room.len() {
+                    return Err(LogError::Superseded);
+                }
+                filled += room.len();
+                for batch in batches(&buffer[whole..filled]).map_while(Result::ok) {
+                    visit(&batch)?;
+                    whole += batch.bytes.len();
+                }
             }
-            filled += room.len();
         }
-        let whole = whole_batches_len(&buffer);
-        if whole == 0 || (whole < wanted && wanted as u64 == available) {
+        let is_all = filled as u64 == parts.iter().map(Part::len).sum::<u64>();
+        if whole == 0 || (whole < filled && is_all) {
             return Err(LogError::Missing {
                 path: first.segment.log.path().to_path_buf(),
                 reason: format!("a batch after offset {} is corrupt", first.base_offset),
             });
         }
-        buffer.truncate(whole);
-        Ok(buffer)
+        Ok(whole)
     }
 
     /// Fails with [`LogError::Superseded`] if what was read may come from another state.

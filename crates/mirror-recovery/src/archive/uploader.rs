@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures_util::{StreamExt, stream};
 use tarn_archive::{
     ArchiveError, ArchiveFolder, Manifest, OBJECT_BYTES, ObjectId, PartitionFolder, Upload,
-    Uploaded, Uploads,
+    UploadBuffers, Uploaded,
 };
 use tarn_client::Backoff;
 use tarn_log::{Generation, LogError, PartitionLog};
@@ -28,6 +28,8 @@ use super::due::{Job, Tracked};
 use super::remote::{self, Remote, borrowed_topics, key_of, manifest_id};
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// How long the buffers stay allocated after an upload.
+const BUFFERS_KEPT: Duration = Duration::from_secs(10);
 /// The first and the longest pause after a round that has failed.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 /// A round is small, because nothing is deleted from disk before its end.
@@ -162,7 +164,7 @@ fn if_unchanged(
 struct Uploader {
     archive: Arc<Archive>,
     remote: Arc<Remote>,
-    uploads: Arc<Uploads>,
+    buffers: Arc<UploadBuffers>,
     tracked: BTreeMap<TopicIdPartition, Tracked>,
     /// `None` until this broker has seen the marker, and after an error.
     folder: Option<ArchiveFolder>,
@@ -172,11 +174,12 @@ pub(super) async fn run(archive: Arc<Archive>, remote: Arc<Remote>, task: Task) 
     let mut uploader = Uploader {
         archive,
         remote,
-        uploads: Uploads::new(OBJECT_BYTES),
+        buffers: UploadBuffers::new(OBJECT_BYTES),
         tracked: BTreeMap::new(),
         folder: None,
     };
     let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
+    let mut last_upload = Instant::now();
     loop {
         let round = uploader.round().await;
         let pause = match round {
@@ -190,8 +193,12 @@ pub(super) async fn run(archive: Arc<Archive>, remote: Arc<Remote>, task: Task) 
             Err(_) => {}
         }
         task.report(round.err());
-        if !pause.is_zero() {
-            uploader.uploads.rest();
+        if pause.is_zero() {
+            last_upload = Instant::now();
+        } else {
+            if last_upload.elapsed() > BUFFERS_KEPT {
+                uploader.buffers.release();
+            }
             task.idle(tokio::time::sleep(pause)).await;
         }
     }
@@ -256,9 +263,9 @@ impl Uploader {
                 break;
             }
             bytes += job.bytes;
-            let (archive, uploads) = (self.archive.clone(), self.uploads.clone());
+            let (archive, buffers) = (self.archive.clone(), self.buffers.clone());
             let folder = folder.partition(job.key);
-            selected.push(async move { (prepare(&archive, uploads, folder, &job).await, job) });
+            selected.push(async move { (prepare(&archive, buffers, folder, &job).await, job) });
         }
         let mut results = stream::iter(selected).buffer_unordered(PARTITIONS_AT_ONCE);
         let (mut prepared, mut failures) = (Vec::new(), 0);
@@ -416,7 +423,7 @@ async fn committed_manifest(folder: &PartitionFolder, job: &Job) -> Result<Manif
 /// Uploads the objects and the manifest of one partition.
 async fn prepare(
     archive: &Archive,
-    uploads: Arc<Uploads>,
+    buffers: Arc<UploadBuffers>,
     folder: PartitionFolder,
     job: &Job,
 ) -> Result<Prepared, ArchiveError> {
@@ -433,7 +440,7 @@ async fn prepare(
     };
     let (before, generation, id) = (manifest.ids(), log.generation(), ObjectId::new(sequence));
     let upload = Upload {
-        uploads,
+        buffers,
         folder: folder.clone(),
         log: log.clone(),
         sequence,
