@@ -90,7 +90,7 @@ impl Drill<'_> {
 
     async fn take_snapshots(&self, partitions: &[DrillPartition]) -> Result<Ends, AdminError> {
         let taken = self.at_replicas(DrillAction::Snapshot, partitions).await?;
-        let (ends, phase) = agreed_ends(&self.prefix, taken)?;
+        let (ends, phase) = agreed_ends(self.prefix, taken)?;
         self.report(phase);
         Ok(ends)
     }

@@ -454,9 +454,10 @@ impl World {
                     .log
                     .view(TimeMs(state.time_ms), state.offsets.start)
                     .unwrap();
-                let bytes = view
-                    .read(state.offsets.clone(), usize::MAX, Vec::new())
-                    .unwrap();
+                let offsets = state.offsets.clone();
+                let mut bytes = vec![0; view.read_size(offsets.clone(), usize::MAX).unwrap()];
+                let read = view.read(offsets, &mut bytes, &mut |_| Ok(())).unwrap();
+                assert_eq!(read, bytes.len());
                 self.assert_same(&bytes, state, "a disk");
             }
         }
