@@ -4,6 +4,7 @@
 //! collects the facts, and the other modules derive the items from them. A check changes nothing.
 
 mod applications;
+mod bucket;
 mod cluster;
 mod configs;
 mod copy;

@@ -15,7 +15,7 @@ use tarn_tests::ports::free_port;
 use tarn_tests::s3::S3;
 use tarn_tests::{librdkafka, segments, wait};
 
-use super::tiering::{TIERING, small_disk};
+use super::tiering::{TIERING, checked_disks, small_disk};
 use super::{ARCHIVE, await_start, delete_records, next_point, quick, succeeds, time_text};
 use crate::cluster::kills::number_of;
 use crate::fixture::{three_transactions, unique};
@@ -188,6 +188,8 @@ fn kills_and_a_failing_bucket_lose_nothing() {
     site.link.set(Condition::Silent);
     site.produce();
     site.await_caught_up();
+    let disk = checked_disks(at);
+    assert_eq!(disk["status"], "unknown", "{disk}");
     let began = Instant::now();
     succeeds(at, "failover m --all --consistent --yes --timeout 30s");
     site.nodes

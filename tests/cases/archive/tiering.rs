@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tarn_tests::driver::Cluster;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::process::Scratch;
@@ -13,7 +13,7 @@ use tarn_tests::{librdkafka, segments, wait};
 
 use super::{
     ARCHIVE, await_output, await_start, delete_records, directory_bucket, fails, files, next_point,
-    size, succeeds, time_text,
+    run, size, succeeds, time_text,
 };
 use crate::fixture::{SOON, leave_open, three_transactions, unique};
 use crate::share_consumers::clients::{await_lines, console_consumer};
@@ -38,6 +38,15 @@ fn await_evicted(tarn: &Tarn, topic: &str, offset: i64) {
         let start = local_start(tarn, topic)?;
         (start > offset).then_some(()).ok_or(start.to_string())
     });
+}
+
+/// The `disk` item of a readiness check.
+pub(super) fn checked_disks(bootstrap: &str) -> Value {
+    let output = run(bootstrap, "check m --json");
+    let report: Value = serde_json::from_str(&output.stdout).unwrap();
+    let mut items = report["items"].as_array().into_iter().flatten();
+    let disk = items.find(|it| it["id"] == "disk");
+    disk.unwrap_or_else(|| panic!("{output:?}")).clone()
 }
 
 /// About 6 MB. One aborted transaction spans several segments.
@@ -221,7 +230,13 @@ fn a_corrupt_or_missing_object_is_an_error_and_never_an_empty_read() {
     let read = raw::fetch_once(&mut client, &name, 0, 0, 1 << 20, false, 10_000).unwrap();
     assert_eq!(read.error_code, KAFKA_STORAGE_ERROR);
     await_output(at, "status m", "cannot read remote records");
+    let disk = checked_disks(at);
+    assert_eq!(disk["status"], "fail", "{disk}");
+    assert!(disk.to_string().contains("marker is missing"), "{disk}");
     fs::rename(&away, bucket.path()).unwrap();
+    let disk = checked_disks(at);
+    assert_ne!(disk["status"], "fail", "{disk}");
+    assert!(disk.to_string().contains("the bucket responds"), "{disk}");
     assert!(tarn.cluster().consume(topic, 0, true) == expected);
     succeeds(at, &restore);
     assert!(tarn.cluster().consume(&format!("restore.{topic}"), 0, true) == expected);

@@ -67,7 +67,7 @@ pub(super) async fn commit(
 
 impl Remote {
     /// `None` until the first upload.
-    pub(super) fn folder(&self, image: &Image) -> Option<ArchiveFolder> {
+    pub(crate) fn folder(&self, image: &Image) -> Option<ArchiveFolder> {
         Some(self.folder_with(image.archive_id()?))
     }
 

@@ -19,7 +19,7 @@ use tarn_wire::{Str, Uuid};
 
 use super::facts::{Facts, mirrored_topics};
 use super::survey::Survey;
-use super::{Checks, local, verified};
+use super::{Checks, bucket, local, verified};
 use crate::configs::ReadErrors;
 use crate::offsets::promotion::{self, GroupFinding, Purpose};
 
@@ -193,13 +193,16 @@ impl Checks {
             .map(|(name, at)| (format!("listener {name} on broker {id}"), at))
             .chain(client.map(|at| (format!("the mirror on broker {id}"), at)));
         items.extend(certificates.map(|it| local::certificate(it, settings, now_ms)));
-        let results = match image.partition(MIRROR_HISTORY, 0) {
-            Some(it) if it.leader == id => {
-                let read = self.results.read(image.clone());
-                within(RESULTS_WAIT_MAX, read).await.ok()
-            }
-            _ => None,
+        let results = async {
+            image
+                .partition(MIRROR_HISTORY, 0)
+                .filter(|it| it.leader == id)?;
+            let read = self.results.read(image.clone());
+            within(RESULTS_WAIT_MAX, read).await.ok()
         };
+        let probe = bucket::probe(&self.broker, self.readiness.archive.remote(), mirror);
+        let (results, probed) = tokio::join!(results, probe);
+        items.extend(probed);
         if let Some(results) = results {
             items.extend(verified::check(&image, mirror, &results, settings, now_ms));
         }
