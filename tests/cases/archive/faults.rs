@@ -13,10 +13,13 @@ use tarn_tests::kafka::Kafka;
 use tarn_tests::link::{Condition, Link};
 use tarn_tests::ports::free_port;
 use tarn_tests::s3::S3;
+use tarn_tests::tarn::Tarn;
 use tarn_tests::{librdkafka, segments, wait};
 
 use super::tiering::{TIERING, checked_disks, small_disk};
-use super::{ARCHIVE, await_start, delete_records, next_point, quick, succeeds, time_text};
+use super::{
+    ARCHIVE, await_start, await_uploaded, delete_records, next_point, quick, succeeds, time_text,
+};
 use crate::cluster::kills::number_of;
 use crate::fixture::{three_transactions, unique};
 
@@ -40,6 +43,26 @@ struct Site {
 }
 
 impl Site {
+    fn start(s3: &S3, seed: u64) -> Site {
+        let port = free_port();
+        let settings = small_disk(quick(S3::settings(port)))
+            .set("broker.session.timeout.ms", 3_000)
+            .set("broker.heartbeat.interval.ms", 500);
+        let site = Site {
+            source: Kafka::shared().cluster(),
+            topic: unique("tiered"),
+            link: Link::start(port, s3.port()),
+            nodes: TarnCluster::start(&settings.pairs()),
+            random: Random(seed),
+        };
+        let (at, topic, from) = (&site.nodes.bootstrap(), &site.topic, &site.source.bootstrap);
+        let configs = json!({"segment.bytes": "1048576"});
+        site.source.create_topic(topic, 1, configs);
+        succeeds(at, &format!("create m --source {from} {ARCHIVE} {TIERING}"));
+        succeeds(at, &format!("add m {topic} --replication-factor 3"));
+        site
+    }
+
     fn read(&self, bootstrap: &str, topic: &str) -> Vec<String> {
         librdkafka::consume(bootstrap, topic, 0, true, 2 * SETTLE_LIMIT).unwrap()
     }
@@ -63,6 +86,14 @@ impl Site {
             let is_there = found.as_ref().is_ok_and(|it| it["offset"] == end);
             is_there.then_some(()).ok_or(format!("{found:?}"))
         });
+    }
+
+    /// It produces, because a point that equals the previous one is not uploaded.
+    fn await_points_uploaded(&mut self) {
+        let at = &self.nodes.bootstrap();
+        let point_ms = next_point(at);
+        self.produce();
+        await_uploaded(at, point_ms);
     }
 
     fn local_start(&self, id: i32) -> Option<i64> {
@@ -122,28 +153,13 @@ impl Site {
 #[test]
 fn kills_and_a_failing_bucket_lose_nothing() {
     let Some(s3) = S3::start() else { return };
-    let (port, seed) = (free_port(), number_of("TARN_TEST_SEED", 1));
-    let settings = small_disk(quick(S3::settings(port)))
-        .set("broker.session.timeout.ms", 3_000)
-        .set("broker.heartbeat.interval.ms", 500);
-    let mut site = Site {
-        source: Kafka::shared().cluster(),
-        topic: unique("tiered"),
-        link: Link::start(port, s3.port()),
-        nodes: TarnCluster::start(&settings.pairs()),
-        random: Random(seed as u64),
-    };
+    let seed = number_of("TARN_TEST_SEED", 1);
+    let mut site = Site::start(&s3, seed as u64);
     let (at, topic, source) = (
         &site.nodes.bootstrap(),
         &site.topic.clone(),
         &site.source.clone(),
     );
-    source.create_topic(topic, 1, json!({"segment.bytes": "1048576"}));
-    succeeds(
-        at,
-        &format!("create m --source {} {ARCHIVE} {TIERING}", source.bootstrap),
-    );
-    succeeds(at, &format!("add m {topic} --replication-factor 3"));
     use Fault::*;
     let (faults, mut states) = (
         [BucketClosed, KillLeader, LoseDisk, BucketSilent, KillAll],
@@ -203,4 +219,36 @@ fn kills_and_a_failing_bucket_lose_nothing() {
     let (read, expected) = (site.read(at, topic), site.read(&source.bootstrap, topic));
     assert!(read[..read.len() - 1] == expected);
     site.nodes.check_healthy();
+}
+
+/// The broker with the lowest id uploads the points.
+#[test]
+fn the_bucket_gets_the_points_from_while_the_first_broker_was_down() {
+    let Some(s3) = S3::start() else { return };
+    let mut site = Site::start(&s3, 1);
+    let (at, topic) = (&site.nodes.bootstrap(), &site.topic.clone());
+    site.await_points_uploaded();
+    site.link.set(Condition::Closed);
+    site.nodes.node(1).kill();
+    site.produce();
+    let expected = site.read(&site.source.bootstrap, topic);
+    wait::until(SETTLE_LIMIT, "the mirror catches up", || {
+        let read = site.read(at, topic);
+        (read == expected)
+            .then_some(())
+            .ok_or(read.len().to_string())
+    });
+    let time = time_text(next_point(at));
+    site.produce();
+    site.nodes.node(1).launch_again();
+    site.await_caught_up();
+    site.link.set(UP);
+    site.await_points_uploaded();
+
+    let empty = Tarn::start_with(&quick(S3::settings(s3.port())).pairs());
+    succeeds(
+        &empty.bootstrap(),
+        &format!("restore m {topic} --to {time}"),
+    );
+    assert!(site.read(&empty.bootstrap(), &format!("restore.{topic}")) == expected);
 }

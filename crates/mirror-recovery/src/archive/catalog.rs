@@ -260,7 +260,7 @@ impl Archive {
         Ok(loaded)
     }
 
-    async fn point_of_brokers(
+    pub(super) async fn point_of_brokers(
         self: &Arc<Self>,
         mirror: &Str,
         time_ms: i64,

@@ -31,9 +31,11 @@ const CLEARED_AT_ONCE_MAX: usize = 100;
 #[derive(Debug)]
 struct UploadedPoints {
     times: BTreeSet<i64>,
-    /// The newest local point that has been dealt with, and the bytes that were last uploaded.
+    /// The newest point that has been dealt with, and the bytes that were last uploaded.
     done_ms: i64,
     bytes: Bytes,
+    /// The later points that any broker has.
+    pending: BTreeSet<i64>,
     /// The next point, while it waits.
     waiting: Option<(i64, Point)>,
 }
@@ -152,10 +154,12 @@ impl Custodian {
                     done_ms: times.last().copied().unwrap_or(0),
                     times,
                     bytes: Bytes::new(),
+                    pending: BTreeSet::new(),
                     waiting: None,
                 }
             }
         };
+        self.find_pending(mirror, &mut points).await;
         while let Some((time_ms, bytes)) = self.next_point(mirror, &mut points).await? {
             if bytes != points.bytes {
                 let stored = folder.put_point(mirror, time_ms, bytes.clone()).await;
@@ -181,7 +185,19 @@ impl Custodian {
         Ok(())
     }
 
-    /// The oldest local point that is not uploaded, once the bucket has its records.
+    /// Asks all brokers, because this one lacks the points from while it was down.
+    async fn find_pending(&self, mirror: &Str, points: &mut UploadedPoints) {
+        let (store, done_ms) = (&self.archive.store, points.done_ms);
+        points.pending.retain(|it| *it > done_ms);
+        let newest = store.with(mirror, |it| it.points.keys().last().copied());
+        // A point that is newer than the newest one here may still be on its way to the brokers.
+        if let Some(newest_ms) = newest.filter(|it| *it > done_ms && points.pending.is_empty()) {
+            let times = self.archive.local_catalog(mirror).await.times;
+            points.pending.extend(times.range(done_ms + 1..=newest_ms));
+        }
+    }
+
+    /// The oldest pending point, once the bucket has its records.
     async fn next_point(
         &self,
         mirror: &Str,
@@ -189,21 +205,13 @@ impl Custodian {
     ) -> Result<Option<(i64, Bytes)>, MirrorError> {
         let (archive, broker) = (&self.archive, &self.archive.broker);
         loop {
-            let later = points.done_ms + 1..;
-            let Some(time_ms) = archive
-                .store
-                .with(mirror, |it| it.points.range(later).next().map(|it| *it.0))
-            else {
+            let Some(&time_ms) = points.pending.range(points.done_ms + 1..).next() else {
                 return Ok(None);
             };
             let mut point = match points.waiting.take().filter(|it| it.0 == time_ms) {
                 Some((_, point)) => point,
-                None => {
-                    let (own, name) = (archive.clone(), mirror.clone());
-                    // One that has expired or is corrupt is left out.
-                    let read = blocking(move || own.store.read(&name, time_ms)).await;
-                    read.map(|it| it.1).unwrap_or_default()
-                }
+                // One that has expired or is corrupt is left out.
+                None => (archive.point_of_brokers(mirror, time_ms).await).unwrap_or_default(),
             };
             let (image, patience) = (
                 broker.image(),
