@@ -69,7 +69,8 @@ pub struct PointPartition {
     pub high_watermark: i64,
     /// The leader epoch of the record before the high watermark, or -1.
     pub last_epoch: i32,
-    /// [`tarn_log::LogView::compacted_to`] of the leader's log.
+    /// The highest [`tarn_log::LogView::compacted_to`] that keeps the point's values. It is below
+    /// the end if a restore aborts a transaction, whose records must not have replaced any.
     pub compacted_to: i64,
     /// The producers whose transactions are open at the end, and must be committed.
     pub commits: Vec<i64>,
@@ -78,7 +79,7 @@ pub struct PointPartition {
 impl PointPartition {
     /// Whether a log that was compacted to this offset still has the point's value of each key.
     pub fn allows_compaction_to(&self, offset: i64) -> bool {
-        offset <= self.end_offset.max(self.compacted_to)
+        offset <= self.compacted_to
     }
 }
 

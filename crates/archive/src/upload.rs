@@ -23,6 +23,8 @@ pub const OBJECT_BYTES: usize = 16 << 20;
 /// Small objects at the end of a log are uploaded again with the next batches, up to this share of
 /// a full one. A slow partition would otherwise get an object for every upload.
 const MERGED_SHARE: u64 = 4;
+/// Each removal has a millisecond of its own, so a burst of them can run ahead of the clock.
+const REMOVAL_LEAD_MS_MAX: i64 = 1_000;
 
 /// One upload of one partition.
 #[derive(Clone, Debug)]
@@ -58,7 +60,7 @@ pub struct Uploaded {
     pub end_offset: i64,
     /// Its current objects match the log as it is.
     pub is_compared: bool,
-    /// They also reach its high watermark.
+    /// It has every state of the log up to `now_ms`.
     pub is_complete: bool,
     /// The objects that it has written. A later state may have replaced some of them.
     pub written: Vec<ObjectId>,
@@ -209,7 +211,7 @@ impl Upload {
             if state.is_current {
                 self.follow_log_start(&mut manifest, &state);
             }
-            if state.is_current || !is_complete {
+            if state.until_ms == self.now_ms || !is_complete {
                 let start = manifest.start_offset.max(state.offsets.start);
                 let last = manifest.contiguous_from(start).last();
                 return Ok(Uploaded {
@@ -224,16 +226,24 @@ impl Upload {
         }
     }
 
+    /// The time of the first truncation or compaction that `manifest` has not captured.
+    fn next_change(&self, manifest: &Manifest) -> Option<i64> {
+        let times = manifest.captured_ms + 2..=self.latest_ms() + REMOVAL_LEAD_MS_MAX;
+        let key = self.log.archive_key()?;
+        self.log.dir_state().removals().with(&key, |all| {
+            let changes = all.iter().filter(|it| it.kind != RemovalKind::Deleted);
+            changes.map(|it| it.time_ms).find(|it| times.contains(it))
+        })
+    }
+
+    /// The log can change while it is being uploaded, and so after `now_ms`.
+    fn latest_ms(&self) -> i64 {
+        self.now_ms.max(tarn_types::now_ms())
+    }
+
     /// The first state of the log that `manifest` has not captured. Blocks on disk.
     fn next_state(&self, manifest: &Manifest, keeps_history: bool) -> Result<State, LogError> {
-        let (log, times) = (&self.log, manifest.captured_ms + 2..=self.now_ms);
-        let key = log.archive_key().filter(|_| keeps_history);
-        let change_ms = key.and_then(|key| {
-            log.dir_state().removals().with(&key, |all| {
-                let changes = all.iter().filter(|it| it.kind != RemovalKind::Deleted);
-                changes.map(|it| it.time_ms).find(|it| times.contains(it))
-            })
-        });
+        let log = &self.log;
         let (log_start, local_start) = (log.log_start_offset(), log.local_start_offset());
         let protected = if log_start < local_start {
             local_start
@@ -245,10 +255,15 @@ impl Upload {
             false => log_start,
         };
         let (start, high_watermark) = (start.max(protected), log.high_watermark());
-        let view = log.view(TimeMs(change_ms.map_or(i64::MAX, |it| it - 1)), start)?;
-        let end = change_ms.map_or(high_watermark, |_| i64::MAX);
+        // In this order, so that no change that the view has is overlooked.
+        let current = log.view(TimeMs(i64::MAX), start)?;
+        let change_ms = self.next_change(manifest).filter(|_| keeps_history);
+        let (view, end) = match change_ms {
+            Some(time_ms) => (log.view(TimeMs(time_ms - 1), start)?, i64::MAX),
+            None => (current, high_watermark),
+        };
         Ok(State {
-            until_ms: change_ms.map_or(self.now_ms, |it| it - 1),
+            until_ms: change_ms.map_or(self.now_ms, |it| self.now_ms.min(it - 1)),
             is_current: change_ms.is_none(),
             offsets: start.max(view.start_offset())..end.min(view.end_offset()),
             trusted_below: protected.max(view.start_offset()),
@@ -399,10 +414,7 @@ impl Upload {
         let uploaded = manifest.contiguous_from(state.offsets.start).last();
         let uploaded = uploaded.map_or(state.offsets.start, |it| it.offsets.end);
         // The log start offset may have moved after `now_ms`, and a point may lie in between.
-        let (start, time_ms) = (
-            self.log.log_start_offset(),
-            self.now_ms.max(tarn_types::now_ms()),
-        );
+        let (start, time_ms) = (self.log.log_start_offset(), self.latest_ms());
         manifest.start_offset = start.min(uploaded);
         let passed = manifest
             .current

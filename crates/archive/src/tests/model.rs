@@ -276,6 +276,13 @@ impl World {
             bytes_max,
             now_ms: now_ms(),
         };
+        if self.kind == Kind::Compacted && self.random.below(3) == 0 {
+            // The log changes after the upload has begun.
+            std::thread::sleep(Duration::from_millis(2));
+            (0..10).for_each(|_| self.append());
+            log.flush().unwrap();
+            log.clean(1 << 20, now_ms(), &mut |_| true).unwrap();
+        }
         let (generation, uploaded) = (
             log.generation(),
             self.runtime.block_on(upload.run(self.manifest()?))?,

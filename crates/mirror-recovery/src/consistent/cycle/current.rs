@@ -35,16 +35,19 @@ pub(crate) struct CurrentPoint {
 
 /// `None` if a new leader does not show the end of the point yet.
 fn partition(log: &MirrorBounds, point: Option<&PartitionPoint<'_>>) -> Option<PointPartition> {
-    bounds::stable_offset(log)?;
-    let cut = point.map(|it| it.offset).filter(|it| *it != i64::MAX);
+    let last_stable = bounds::stable_offset(log)?;
+    let point = point.filter(|it| it.offset != i64::MAX);
+    let stable = point.map_or(last_stable, |it| it.stable);
     let (start_offset, high_watermark) = (log.log_start_offset, log.high_watermark);
-    let end_offset = cut.unwrap_or(high_watermark).max(start_offset);
+    let end_offset = point
+        .map_or(high_watermark, |it| it.offset)
+        .max(start_offset);
     (end_offset <= high_watermark).then(|| PointPartition {
         start_offset,
         end_offset,
         high_watermark,
         last_epoch: log.last_epoch,
-        compacted_to: log.compaction_bound,
+        compacted_to: stable.min(end_offset).max(log.compaction_bound),
         commits: point.map(|it| it.commits.clone()).unwrap_or_default(),
     })
 }
@@ -152,6 +155,35 @@ impl Cycle<'_> {
             topics,
             omitted_topics,
             offsets,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_records_of_a_transaction_that_a_restore_aborts_must_not_have_replaced_any() {
+        let log = MirrorBounds {
+            high_watermark: 90,
+            stable_offset: 80,
+            compaction_bound: 50,
+            ..Default::default()
+        };
+        let point = PartitionPoint {
+            topic: "t",
+            partition: 0,
+            offset: 74,
+            stable: 70,
+            is_exact: false,
+            truncated_ms: None,
+            commits: Vec::new(),
+        };
+        for (point, end, limit) in [(Some(&point), 74, 70), (None, 90, 80)] {
+            let found = partition(&log, point).unwrap();
+            assert_eq!(found.end_offset, end);
+            assert!(found.allows_compaction_to(limit) && !found.allows_compaction_to(limit + 1));
         }
     }
 }

@@ -63,6 +63,8 @@ pub(crate) struct PartitionPoint<'a> {
     pub partition: i32,
     /// The log is truncated at the first COMMIT marker at or after it.
     pub offset: i64,
+    /// The point aborts no record below it.
+    pub stable: i64,
     /// It has offsets of connectors, and is truncated at `offset` itself.
     pub is_exact: bool,
     /// The times of the first and the last commit that is truncated, if one is known.
@@ -178,6 +180,7 @@ impl Tracker {
                 topic: self.topic_of(id),
                 partition: id.partition,
                 offset: covered.unwrap_or(offset),
+                stable: log.point_stable(),
                 is_exact: covered.is_some(),
                 truncated_ms,
                 commits,
