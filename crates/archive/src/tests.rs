@@ -1,5 +1,7 @@
 //! Seeded tests of the local archive and the uploads together, and of the decoders.
 
+mod catch_up;
 mod decoding;
 mod faulty;
 mod model;
+mod replica;

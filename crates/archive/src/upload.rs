@@ -265,7 +265,7 @@ impl Upload {
         Ok(State {
             until_ms: change_ms.map_or(self.now_ms, |it| self.now_ms.min(it - 1)),
             is_current: change_ms.is_none(),
-            offsets: start.max(view.start_offset())..end.min(view.end_offset()),
+            offsets: start.max(view.start_offset())..end.min(view.exact_end_offset()),
             trusted_below: protected.max(view.start_offset()),
             view,
         })

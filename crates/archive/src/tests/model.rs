@@ -15,15 +15,14 @@ use tarn_model::{Random, numbers};
 use tarn_records::{BatchBuilder, EndTxnMarker, batches, end_transaction_marker};
 use tarn_types::{LeaderEpoch, TimeMs, TopicIdPartition, now_ms};
 use tarn_wire::Uuid;
-use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 use super::faulty::FaultyStore;
+use super::replica::{Replica, read_all};
 use crate::*;
 
 const STEPS: usize = 70;
 const OBJECT_BYTES: usize = 3_000;
-const TOPIC_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -32,66 +31,11 @@ enum Kind {
     Tiered,
 }
 
-struct Replica {
-    log: Arc<PartitionLog>,
-    root: TempDir,
-}
-
-impl Replica {
-    fn open(
-        root: &TempDir,
-        config: LogConfig,
-        state: Arc<LogDirState>,
-        start: i64,
-    ) -> Arc<PartitionLog> {
-        let options = OpenOptions {
-            clean_shutdown: false,
-            recovery_point: None,
-            log_start_offset: start,
-            high_watermark: i64::MAX,
-            topic_id: Some(TOPIC_ID.into()),
-            now_ms: now_ms(),
-            dir_state: state,
-        };
-        PartitionLog::open(&root.path().join("t-0"), config, options).unwrap()
-    }
-
-    fn new(config: LogConfig) -> Replica {
-        // The syncs of a disk would take most of the time.
-        let root = TempDir::new_in("/dev/shm")
-            .or_else(|_| TempDir::new())
-            .unwrap();
-        let log = Replica::open(&root, config, LogDirState::detached(root.path()), 0);
-        Replica { log, root }
-    }
-
-    fn kill_and_restart(&mut self) {
-        self.log.flush().unwrap();
-        let (config, state) = (
-            LogConfig::clone(&self.log.config()),
-            self.log.dir_state().clone(),
-        );
-        let start = self.log.local_start_offset();
-        self.log = Replica::open(&self.root, config, state, start);
-    }
-}
-
 /// The batches that end in `offsets`.
 fn within(bytes: &[u8], offsets: &Range<i64>) -> Vec<u8> {
     let all = batches(bytes).map(Result::unwrap);
     let wanted = all.filter(|it| offsets.contains(&it.header.last_offset()));
     wanted.flat_map(|it| it.bytes.to_vec()).collect()
-}
-
-fn read_all(log: &PartitionLog) -> Vec<u8> {
-    let (mut all, mut offset) = (Vec::new(), log.log_start_offset());
-    while let Some(slice) = log.read_waiting(offset, 2_000, i64::MAX).unwrap() {
-        let bytes = slice.read().unwrap();
-        let whole = &bytes[..tarn_records::whole_batches_len(&bytes)];
-        offset = batches(whole).last().unwrap().unwrap().header.next_offset();
-        all.extend_from_slice(whole);
-    }
-    all
 }
 
 /// The last value of each key that has one.

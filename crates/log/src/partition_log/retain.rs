@@ -156,10 +156,12 @@ impl PartitionLog {
         }
     }
 
-    /// As [`Self::retain`], before [`Self::compaction_bound`] changes.
+    /// As [`Self::retain`], before [`Self::compaction_bound`] changes. The removal has no
+    /// segments, and its empty offsets are at the log end offset.
     pub(super) fn retain_compaction_state(&self) {
         if self.config.load().compact {
-            self.retain(&Doomed::new(RemovalKind::Compacted, 0..0, &[]));
+            let end = self.log_end_offset();
+            self.retain(&Doomed::new(RemovalKind::Compacted, end..end, &[]));
         }
     }
 

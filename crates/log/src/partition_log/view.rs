@@ -63,6 +63,7 @@ pub struct LogView {
     pub(super) parts: Vec<Part>,
     end_offset: i64,
     compacted_to: i64,
+    copied_to: i64,
     /// The log, and its count of truncations.
     pub(super) live: Option<(Arc<PartitionLog>, u64)>,
 }
@@ -104,6 +105,7 @@ impl PartitionLog {
                 parts,
                 end_offset: self.log_end_offset(),
                 compacted_to: self.compaction_bound(),
+                copied_to: i64::MAX,
                 live: Some((Arc::clone(self), w.truncations)),
             };
             (view, self.state.removals().of(&key))
@@ -150,9 +152,14 @@ impl LogView {
                 RemovalKind::Truncated => {
                     self.parts = [self.slice(0..start)?, segments()?].concat();
                     (self.end_offset, self.compacted_to) = (end, removal.compacted_to);
+                    self.copied_to = i64::MAX;
+                }
+                RemovalKind::Compacted if start == end => {
+                    self.copied_to = self.copied_to.min(end);
+                    self.compacted_to = removal.compacted_to;
                 }
                 RemovalKind::Compacted => {
-                    if start < end && end >= self.start_offset() {
+                    if end >= self.start_offset() {
                         let after = self.slice(end..i64::MAX)?;
                         self.parts = [self.slice(0..start)?, segments()?, after].concat();
                     }
@@ -172,6 +179,12 @@ impl LogView {
     /// The log end offset.
     pub fn end_offset(&self) -> i64 {
         self.end_offset
+    }
+
+    /// The end of the batches that are as they were at the view's time. A replica that was behind
+    /// then has copied the later ones from a log that may have been compacted in the meantime.
+    pub fn exact_end_offset(&self) -> i64 {
+        self.end_offset.min(self.copied_to)
     }
 
     /// Only records below this offset can have made a cleaner drop older ones.

@@ -47,7 +47,7 @@ fn check_view(view: &LogView, point: &PointPartition) -> Result<i64, Unavailable
         point.start_offset.max(view.start_offset()),
         point.high_watermark - 1,
     );
-    if start >= point.end_offset || view.end_offset() <= last {
+    if start >= point.end_offset || view.exact_end_offset() <= last {
         return Err(Unavailable::Missing(point.end_offset - 1));
     }
     // A batch after it means that the cleaner has dropped the last one.
