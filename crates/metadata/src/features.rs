@@ -11,7 +11,7 @@ pub const FORMAT_VERSION: &str = "tarn.format.version";
 /// The format of the single-node release, which has no SCRAM records.
 pub const FORMAT_FIRST: i16 = 1;
 /// The newest format that this release supports. New clusters start with it.
-pub const FORMAT_LATEST: i16 = 4;
+pub const FORMAT_LATEST: i16 = 5;
 /// The first format whose release checks the level when it reads the metadata log. It is the lowest
 /// level that an upgrade can be finalized at.
 pub const FORMAT_CHECKED: i16 = 3;
@@ -34,6 +34,8 @@ pub const GROUP_FORMAT: i16 = 3;
 pub const APPLICATION_FORMAT: i16 = 4;
 /// The format that the archive and tiered storage need.
 pub const ARCHIVE_FORMAT: i16 = 4;
+/// The format that deferred offset gaps and the protections against partial failures need.
+pub const PARTIAL_FAILURE_FORMAT: i16 = 5;
 /// The feature levels of a new cluster, in the order in which they are set.
 pub const NEW_CLUSTER_FEATURES: [(&str, i16); 5] = [
     (FORMAT_VERSION, FORMAT_LATEST),
