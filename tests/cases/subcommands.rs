@@ -16,7 +16,7 @@ use tarn_tests::wait;
 use crate::fixture::{SOON, sample_topic, unique};
 
 /// Runs a shell script in which `tarn` is the program under test.
-fn shell(tarn: &Tarn, script: &str) -> Output {
+pub(crate) fn shell(tarn: &Tarn, script: &str) -> Output {
     let mut command = Command::new("bash");
     command
         .args(["-c", &script.replace("tarn mirror", "$TARN mirror")])

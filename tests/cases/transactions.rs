@@ -9,6 +9,7 @@ mod failover;
 mod mirroring;
 mod producer;
 pub(crate) mod protocol;
+mod spanning;
 
 use rdkafka::Message;
 use serde_json::json;

@@ -61,6 +61,14 @@ pub struct TornTransaction {
     pub missing_in: Vec<String>,
 }
 
+/// A group that resumes before its offset at the source, because that offset was held back.
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct HeldGroup {
+    /// `(hidden)` if the caller may not describe it.
+    pub(crate) group: String,
+    pub(crate) reason: String,
+}
+
 /// What a failover does to checkpoints and to the offsets of connectors.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -135,6 +143,9 @@ pub struct Consistency {
     /// What becomes of applications that keep their own checkpoints.
     #[serde(flatten)]
     pub applications: Option<ApplicationEffects>,
+    /// The loss report shows these.
+    #[serde(skip)]
+    pub(crate) held_groups: Vec<HeldGroup>,
 }
 
 impl Consistency {
@@ -148,6 +159,10 @@ impl Consistency {
             producer_epoch: it.producer_epoch,
             committed_in: names(it.committed_in),
             missing_in: names(it.missing_in),
+        });
+        let held_groups = response.held_groups.into_iter().map(|held| HeldGroup {
+            group: held.group_id.into(),
+            reason: held.reason.into(),
         });
         let rows = response.partitions.iter();
         let first = rows.clone().filter_map(|it| known(it.timestamp_ms)).min();
@@ -177,6 +192,7 @@ impl Consistency {
             uncovered_topics: names(response.uncovered_topics),
             awaited_topics: names(response.awaited_topics),
             applications: effects.map(ApplicationEffects::from),
+            held_groups: held_groups.collect(),
         }
     }
 

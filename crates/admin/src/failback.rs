@@ -17,11 +17,13 @@ mod groups;
 mod kafka_offset;
 mod key_table;
 mod lanes;
+mod outcomes;
 mod partition;
 mod plan;
 mod records;
 mod report;
 mod resume;
+mod spanning;
 mod state;
 mod survey;
 mod tables;
@@ -42,6 +44,7 @@ pub use self::report::{
     FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback, StateItem, StateKind,
 };
 use self::resume::Resume;
+pub use self::spanning::{SpanningTransaction, TransactionOutcome};
 use crate::brokers::{Key, Result};
 use crate::error::AdminError;
 use crate::events::{Cancellation, Event};
@@ -270,6 +273,10 @@ impl Failback<'_> {
         let will_write = reconciles && differs.into_values().any(|differs| differs);
         self.follow(copy, waiting_for).run(will_write).await?;
         self.check_partition_count(copy).await?;
+        let settle = copy
+            .lanes
+            .each(|mut lane| async move { survey::settle_outcomes(&mut lane).await });
+        settle.await?;
         let mark = copy.lanes.map(|partition| {
             let state = &mut partition.state;
             state.returned_at.get_or_insert(state.kafka_next);

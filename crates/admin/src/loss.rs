@@ -1,6 +1,7 @@
 //! What a failover would lose, or has lost. Every broker is asked for the partitions that it leads.
 
 mod report;
+mod unfinished;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

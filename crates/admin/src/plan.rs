@@ -93,6 +93,8 @@ impl ChangeReport {
         let effects = self.consistency.as_ref();
         let effects = effects.and_then(|it| it.applications.as_ref());
         applications::explain(&mut loss, change, effects);
+        let point = self.consistency.as_ref();
+        loss.held_groups = point.map(|point| point.held_groups.clone());
         self.loss = Some(loss);
     }
 

@@ -8,6 +8,7 @@ mod known;
 mod missing;
 mod preview;
 mod rounds;
+mod spanning;
 mod split_brain;
 mod store;
 mod table;
@@ -253,6 +254,7 @@ impl Losses {
             change_offset,
             failed_over_at_ms: self.broker.now_ms(),
             last_mirror_offset,
+            spanning_transactions: spanning::record(&log, last_mirror_offset, point),
             aborted_transactions: match log.log_end_offset() == last_mirror_offset {
                 true => log.open_transactions().len().saturating_sub(kept) as i32,
                 // An earlier run may have aborted some.

@@ -23,11 +23,11 @@ use crate::subcommands::{json, text};
 const STOPS_THE_JOB: i64 = 49;
 /// The versions of EndTxn without and with KIP-890.
 const VERSIONS: [i16; 2] = [3, 5];
-const PLAIN: &str = "failover m --all";
-const CONSISTENT: &str = "failover m --all --consistent";
+pub(super) const PLAIN: &str = "failover m --all";
+pub(super) const CONSISTENT: &str = "failover m --all --consistent";
 
 /// A mirror of `topics` that has a consistent point. The ids of `job` are two-phase.
-fn mirror(source: &str, topics: &[&str], job: &str) -> Tarn {
+pub(super) fn mirror(source: &str, topics: &[&str], job: &str) -> Tarn {
     let (tarn, ids) = (Tarn::start_with(&SETTINGS), format!("{job}-.*"));
     tarn.create_mirror("m", source, &[("mirror.transactions.two.phase.ids", &ids)]);
     tarn.add_topics("m", &topics.join("|"));
@@ -35,7 +35,7 @@ fn mirror(source: &str, topics: &[&str], job: &str) -> Tarn {
     tarn
 }
 
-fn await_preview(tarn: &Tarn, line: &str, is_it: impl Fn(&Value) -> bool) -> Value {
+pub(super) fn await_preview(tarn: &Tarn, line: &str, is_it: impl Fn(&Value) -> bool) -> Value {
     wait::until(SOON, line, || {
         let preview = json(tarn, &format!("{line} --dry-run"))["consistency"].take();
         is_it(&preview)
@@ -51,7 +51,7 @@ fn commit(port: u16, id: &str, topic: &str, version: i16) -> Raw {
 }
 
 /// As Flink at a checkpoint: the subtask's next id is initialized when the transaction is flushed.
-fn prepare(port: u16, (subtask, number): (&str, usize), topic: &str) -> Raw {
+pub(super) fn prepare(port: u16, (subtask, number): (&str, usize), topic: &str) -> Raw {
     let id = format!("{subtask}-{number}");
     let raw = Raw::begin(port, &id, topic, &id);
     // The two records of the transaction log must have different times.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use tarn_mirror_model::words::count;
 
 use super::report::{FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback, StateKind};
+use crate::consistent::some_of;
 
 /// What to do before applications start on Kafka, after any failback.
 pub const STORED_OFFSETS: &str = "\
@@ -38,6 +39,7 @@ impl FailbackReport {
         let warnings = [
             (duplicates > 0).then(|| format!("Kafka has {duplicates} of the copied records twice")),
             ahead.filter(|_| is_reconciled),
+            self.unresolved_warning(),
             (expired > 0)
                 .then(|| format!("Tarn deleted {} before the copy", count(expired, "offset"))),
             warning(
@@ -54,6 +56,19 @@ impl FailbackReport {
             ),
         ];
         warnings.into_iter().flatten().collect()
+    }
+
+    fn unresolved_warning(&self) -> Option<String> {
+        let rows = self.partitions.iter();
+        let rows = rows.filter(|row| row.unresolved_transactions > 0);
+        let names = Vec::from_iter(rows.map(|row| format!("{}-{}", row.topic, row.partition)));
+        (!names.is_empty()).then(|| {
+            format!(
+                "transactions that were open at the failover may have ended differently on the \
+                 two clusters, so groups can miss or repeat their records in: {}",
+                some_of(&names)
+            )
+        })
     }
 
     /// What remains to be done after a failback that has not resumed mirroring.

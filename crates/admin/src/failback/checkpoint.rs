@@ -88,8 +88,12 @@ pub(super) struct Checkpoint {
     pub(super) failed_over_at_ms: i64,
     pub(super) producer_id: i64,
     pub(super) sequence: i32,
-    /// Both logs are the same below this offset.
+    /// Both logs have the same bytes below this offset.
     pub(super) start: i64,
+    /// The offset on Tarn at which the copy has begun. It is below `start` if it includes
+    /// transactions that span the failover.
+    #[serde(default)]
+    pub(super) origin: Option<i64>,
     /// Every committed record before it has been read back from Kafka, or has `expired`.
     pub(super) next: Position,
     /// The number of records that have been read back.
@@ -229,8 +233,8 @@ mod tests {
     fn the_largest_checkpoint_fits_the_metadata_of_an_offset() {
         let mut state = stored();
         state.translated = (0..TRANSLATIONS_MAX as u32).map(|n| u32::MAX - n).collect();
-        // Each of its 20 numbers may have 19 digits.
-        assert!(state.to_commit().1.len() + 20 * 19 + 100 < 4096);
+        // Each of its 21 numbers may have 19 digits.
+        assert!(state.to_commit().1.len() + 21 * 19 + 100 < 4096);
     }
 
     #[test]

@@ -14,6 +14,7 @@ use super::fence::Fence;
 use super::kafka_offset::KafkaOffset;
 use super::lanes::{Lane, Lanes, topics_of};
 use super::report::{GroupOutcome, GroupTranslation};
+use super::spanning::Spanning;
 use crate::brokers::{Brokers, Group, Key, Offsets, Result};
 use crate::error::AdminError;
 
@@ -64,7 +65,7 @@ impl Groups {
     }
 
     /// The groups that have members on Kafka and must move there: those that have read records
-    /// written since the failover, or may still do so.
+    /// that are copied, or may still do so.
     pub(super) async fn active_on_kafka(
         &self,
         (tarn, kafka): (&Brokers, &Brokers),
@@ -85,7 +86,10 @@ impl Groups {
             async move {
                 let mut offsets = Vec::new();
                 for partition in lane.partitions.iter().filter(|it| keys.contains(&it.key)) {
-                    let offset = partition.first_new_offset(&lane.tarn).await?;
+                    let offset = match partition.spanning.first_copied() {
+                        Some(offset) => offset,
+                        None => partition.first_new_offset(&lane.tarn).await?,
+                    };
                     offsets.push((partition.key.clone(), offset));
                 }
                 Ok(offsets)
@@ -121,8 +125,8 @@ impl Groups {
             let keys = Vec::from_iter(offsets.keys().cloned());
             let ends = kafka.offsets(&keys, Bound::HighWatermark).await?;
             let mut lowered = Offsets::new();
-            for ((key, (offset, metadata)), end) in offsets.into_iter().zip(ends) {
-                lowered.extend((offset > end).then_some((key, (end, metadata))));
+            for ((key, (offset, _)), end) in offsets.into_iter().zip(ends) {
+                lowered.extend((offset > end).then_some((key, (end, Str::EMPTY))));
             }
             // Members reset an offset that is out of range themselves.
             commit_unless_active(kafka, &group.id, &lowered).await?;
@@ -150,7 +154,8 @@ impl Groups {
             async move { translate_lane(&lane, &wanted).await }
         });
         let translated = Translated::from_iter(translated.await?.into_iter().flatten());
-        let states = lanes.map(|it| it.state.clone()).await;
+        let states = lanes.map(|partition| (partition.state.clone(), partition.spanning.clone()));
+        let states = states.await;
         let mut rows = Vec::new();
         for (group, offsets) in groups {
             fence.confirm(&topics_of(&offsets)).await?;
@@ -198,7 +203,7 @@ async fn apply(
     group: &Group,
     offsets: Offsets,
     translated: &Translated,
-    states: &BTreeMap<Key, Checkpoint>,
+    states: &BTreeMap<Key, (Checkpoint, Spanning)>,
 ) -> Result<Vec<GroupTranslation>> {
     let current = match group.is_share_group {
         true => Offsets::new(),
@@ -211,16 +216,14 @@ async fn apply(
         let before = current
             .get(&key)
             .map(|(offset, _)| KafkaOffset::reported(*offset));
-        let only = states[&key].kafka_only;
-        let shared_end = KafkaOffset::shared(states[&key].start);
+        let (state, spanning) = &states[&key];
         let id = translation_id(&group.id, offset);
-        let has_moved = states[&key].translated.contains(&id);
+        let has_moved = state.translated.contains(&id);
         let (outcome, position) = match before {
             _ if group.is_share_group => (GroupOutcome::ShareGroup, target),
             Some(before) if before >= target || has_moved => (GroupOutcome::Unchanged, before),
             _ => (GroupOutcome::Committed, target),
         };
-        let unread_from = before.unwrap_or(KafkaOffset::shared(offset.min(states[&key].start)));
         rows.push(GroupTranslation {
             group: group.id.to_string(),
             topic: key.0.to_string(),
@@ -229,12 +232,16 @@ async fn apply(
             kafka_offset: position.get(),
             translated_offset: target.get(),
             exact,
-            passes_kafka_only: only.records > 0
-                && unread_from.max(only.from) < position.min(only.to)
-                && position > shared_end,
+            passes_kafka_only: spanning.passes(state.kafka_only, before, position),
             outcome,
         });
         if outcome == GroupOutcome::Committed {
+            // Metadata can refer to other records by their offsets, so it does not move.
+            let metadata = if target.get() == offset {
+                metadata
+            } else {
+                Str::EMPTY
+            };
             commits.insert(key, (target.get(), metadata));
         }
     }

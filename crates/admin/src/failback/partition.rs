@@ -7,7 +7,9 @@ use tarn_records::RecordsError;
 use super::batches::{Batch, Digest, TopicRules};
 use super::checkpoint::{self, Checkpoint, Intent, Position};
 use super::kafka_offset::KafkaOffset;
+use super::outcomes::Recorded;
 use super::records::Fetched;
+use super::spanning::{Placement, Spanning};
 use crate::brokers::{Brokers, Key, Result, label};
 use crate::error::AdminError;
 
@@ -28,13 +30,10 @@ pub(super) struct Partition {
     /// Tarn's last stable offset when it was last listed.
     pub(super) end: i64,
     pub(super) other_writer: Option<OtherWriter>,
-    /// The markers with which the failover aborted transactions, as far as they are known.
-    pub(super) abort_markers: i64,
+    pub(super) recorded: Recorded,
     /// The offsets that the failover skipped.
     pub(super) gap: Range<i64>,
-    /// The producer ID and the first offset of the transactions that the failover left open, and
-    /// that Kafka has aborted. If Tarn has committed them, their records are copied too.
-    pub(super) adopted: Vec<(i64, i64)>,
+    pub(super) spanning: Spanning,
     /// Until then, Tarn removes no tombstone that has to be copied.
     pub(super) tombstones_held_until_ms: i64,
     /// How far the copy was when this run last compared the tables.
@@ -52,13 +51,10 @@ impl Partition {
         (range.end - range.start - skipped.max(0)).max(0)
     }
 
-    /// Hides the batches from before the start of the copy, except those of adopted transactions.
+    /// Hides the mirrored batches that are not part of the copy.
     pub(super) fn hide_mirrored(&self, batches: &mut [Batch]) {
         for batch in batches {
-            let header = &batch.header;
-            let is_it = |it: &(i64, i64)| it.0 == header.producer_id && it.1 <= header.base_offset;
-            batch.is_visible &=
-                header.next_offset() > self.state.start || self.adopted.iter().any(is_it);
+            batch.is_visible &= self.spanning.copies(&batch.header);
         }
     }
 
@@ -243,7 +239,7 @@ impl Partition {
         loop {
             let fetched = tarn.read(&self.key, offset, SCAN_BYTES).await?;
             let skipped = self.gap.end - self.gap.start;
-            let after_markers = self.state.start + skipped + self.abort_markers;
+            let after_markers = self.state.start + skipped + self.recorded.markers();
             if fetched.deleted_to.is_some() {
                 return Ok(offset.max(after_markers));
             }
@@ -267,9 +263,10 @@ impl Partition {
 
     /// The timestamp of the first batch on Tarn that Kafka has, or will have, only as a copy.
     pub(super) async fn oldest_new_timestamp(&self, tarn: &Brokers) -> Result<Option<i64>> {
-        let mut offset = self.state.start;
+        let mut offset = self.spanning.origin;
         loop {
-            let fetched = tarn.read(&self.key, offset, SCAN_BYTES).await?;
+            let mut fetched = tarn.read(&self.key, offset, SCAN_BYTES).await?;
+            self.hide_mirrored(&mut fetched.batches);
             if let Some(first) = fetched.batches.iter().find(|batch| batch.is_visible) {
                 return Ok(Some(first.header.max_timestamp));
             }
@@ -289,16 +286,20 @@ impl Partition {
         tarn: &Brokers,
     ) -> Result<Vec<(KafkaOffset, bool)>> {
         let (state, end) = (&self.state, self.state.next.offset);
+        let first_copied = self.spanning.first_copied().unwrap_or(state.start);
         let inside = offsets
             .iter()
-            .filter(|it| (state.start + 1..end).contains(it));
+            .filter(|it| (first_copied + 1..end).contains(it));
         // Only a count of the whole copy shows what compaction has removed since.
         let from = match inside.min() {
-            Some(_) if self.rules.is_compacted => state.start,
+            Some(_) if self.rules.is_compacted => first_copied,
             lowest => lowest.copied().unwrap_or(end),
         };
         let (mut total, mut unread) = (0, vec![0; offsets.len()]);
         let count = |batch: &Batch| {
+            if !self.spanning.copies(&batch.header) {
+                return Ok(());
+            }
             total += batch.count_from(from)?;
             for (offset, unread) in offsets.iter().zip(&mut unread) {
                 *unread += batch.count_from(*offset)?;
@@ -311,9 +312,9 @@ impl Partition {
             false => state.start,
         };
         let translate = |(offset, unread): (&i64, i64)| {
-            if end.min(*offset) <= first_new {
-                // It has read nothing new, so it receives the records that only Kafka has.
-                return (KafkaOffset::shared(state.start.min(*offset)), true);
+            let placement = self.spanning.place(end.min(*offset), first_new);
+            if let Placement::Shared { offset, is_exact } = placement {
+                return (offset, is_exact);
             }
             // Records that were copied, may be at or above the offset, and are gone from Tarn.
             let removed = match *offset {

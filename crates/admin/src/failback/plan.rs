@@ -256,7 +256,7 @@ impl Failback<'_> {
         let mut failovers = self.tarn.retrying(failovers).await?;
         for name in &comparison.new_topics {
             let keys = (0..topics[name].partitions).map(|index| (name.clone(), index));
-            failovers.extend(keys.map(|key| (key, survey::Failover::NONE)));
+            failovers.extend(keys.map(|key| (key, survey::Failover::none())));
         }
         Ok(Arc::new(Known {
             topics,

@@ -4,6 +4,7 @@ use serde::Serialize;
 use tarn_wire::Str;
 
 use super::partition::Partition;
+use super::spanning::SpanningTransaction;
 
 /// The state of a failback.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -139,6 +140,10 @@ pub struct PartitionFailback {
     pub reconciled_keys: i64,
     /// Copied records that Kafka has twice.
     pub duplicate_records: i64,
+    /// The transactions that were open at `start_offset`.
+    pub spanning_transactions: Vec<SpanningTransaction>,
+    /// How many of those may have different outcomes that the failback could not handle.
+    pub unresolved_transactions: usize,
     #[serde(skip)]
     remaining: i64,
 }
@@ -162,6 +167,8 @@ impl PartitionFailback {
             differing_keys: state.differing_keys,
             reconciled_keys: state.reconciled_keys,
             duplicate_records: state.duplicates,
+            spanning_transactions: partition.spanning.transactions.clone(),
+            unresolved_transactions: partition.spanning.unresolved(),
             remaining: partition.used_offsets(state.next.offset..partition.end),
         }
     }

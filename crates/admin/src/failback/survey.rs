@@ -9,12 +9,13 @@ use tarn_mirror_model::state::MirrorState;
 use tarn_records::BatchHeader;
 use tarn_wire::Str;
 
-use super::batches::Batch;
 use super::checkpoint::{self, Checkpoint, KafkaOnly, Position};
 use super::fence::Fence;
 use super::kafka_offset::KafkaOffset;
 use super::lanes::Lane;
-use super::partition::{OtherWriter, Partition};
+use super::outcomes::{self, Recorded};
+use super::partition::Partition;
+use super::spanning::{Origin, Spanning};
 use super::target::{TargetTopics, Topic};
 use crate::brokers::{Brokers, Key, Result, label};
 use crate::client::Admin;
@@ -22,28 +23,27 @@ use crate::error::AdminError;
 use crate::loss::LossState;
 
 /// The latest failover of a partition.
-#[derive(Clone, Copy)]
 pub(super) struct Failover {
     /// The first offset that was not mirrored. `None` for a partition that was added later.
     offset: Option<i64>,
     at_ms: i64,
     /// The last leader epoch that was mirrored, or -1.
     epoch: i32,
-    aborted_transactions: i64,
-    prepared_transactions: i32,
+    transactions: Recorded,
     offset_gap: i32,
 }
 
 impl Failover {
     /// For a topic that was created on Tarn.
-    pub(super) const NONE: Failover = Failover {
-        offset: None,
-        at_ms: 0,
-        epoch: -1,
-        aborted_transactions: 0,
-        prepared_transactions: 0,
-        offset_gap: 0,
-    };
+    pub(super) fn none() -> Failover {
+        Failover {
+            offset: None,
+            at_ms: 0,
+            epoch: -1,
+            transactions: Recorded::default(),
+            offset_gap: 0,
+        }
+    }
 }
 
 pub(super) type Failovers = BTreeMap<Key, Failover>;
@@ -71,8 +71,7 @@ pub(super) async fn failovers(admin: &Admin, mirror: &str, topics: &[String]) ->
                 offset: loss.local_end,
                 at_ms,
                 epoch: row.last_mirror_epoch,
-                aborted_transactions: loss.open_transactions.unwrap_or(0),
-                prepared_transactions: loss.prepared_transactions,
+                transactions: Recorded::of(loss),
                 offset_gap: loss.offset_gap,
             };
             failovers.insert(key, failover);
@@ -105,10 +104,11 @@ pub(super) async fn partitions(
         let topic = &topics[&key.0];
         let failover = failovers.get(&key).ok_or_else(|| unknown_failover(&key))?;
         // A new topic gets the tombstones from before the failover too, which are not held.
-        let (mut hold_ms, mut abort_markers) = (0, 0);
+        let mut hold_ms = 0;
+        let mut recorded = Recorded::default();
         if !topic.is_new {
             hold_ms = fence.candidate(&key.0).tombstone_hold_ms;
-            abort_markers = failover.aborted_transactions;
+            recorded = failover.transactions.clone();
         }
         partitions.push(Partition {
             state: initial(&clusters.each_ref().map(Str::as_str), &key, topic, failover),
@@ -116,9 +116,9 @@ pub(super) async fn partitions(
             rules: topic.rules,
             end,
             other_writer: None,
-            abort_markers,
+            recorded,
             gap: (failover.offset).map_or(0..0, |from| from..from + i64::from(failover.offset_gap)),
-            adopted: Vec::new(),
+            spanning: Spanning::default(),
             tombstones_held_until_ms: failover.at_ms.saturating_add(hold_ms),
             compared_to: None,
         });
@@ -136,6 +136,7 @@ fn initial(clusters: &[&str; 2], key: &Key, topic: &Topic, failover: &Failover) 
         producer_id: checkpoint::producer_id(target, failover.at_ms),
         sequence: 0,
         start,
+        origin: None,
         next: Position {
             offset: start,
             epoch: -1,
@@ -192,7 +193,8 @@ pub(super) async fn restore(lane: &mut Lane, known: &Known) -> Result<bool> {
                 is_resuming: false,
                 ..state
             };
-            find_adopted(partition, &known.failovers[key], kafka).await?;
+            let origin = partition.recorded.origin(partition.state.origin);
+            outcomes::survey(partition, origin, (tarn, kafka)).await?;
             is_complete &= !partition.is_behind();
             if !partition.is_behind() {
                 let state = &mut partition.state;
@@ -219,13 +221,11 @@ pub(super) async fn restore(lane: &mut Lane, known: &Known) -> Result<bool> {
         state.start = start;
         state.kafka_next =
             KafkaOffset::shared(start).max(KafkaOffset::reported(kafka_starts[index]));
-        state.next.offset = if is_new { tarn_starts[index] } else { start };
-        if start > 0 {
-            count_torn_transactions(partition, tarn, kafka).await?;
-        }
-        find_adopted(partition, &known.failovers[key], kafka).await?;
-        let (firsts, next) = (partition.adopted.iter(), &mut partition.state.next);
-        next.offset = firsts.fold(next.offset, |lowest, it| lowest.min(it.1));
+        outcomes::survey(partition, Origin::Unchosen, (tarn, kafka)).await?;
+        partition.state.next.offset = match is_new {
+            true => tarn_starts[index],
+            false => partition.spanning.origin,
+        };
     }
     Ok(is_complete)
 }
@@ -358,58 +358,13 @@ async fn check_common_prefix(
     }
 }
 
-/// Finds the transactions from before the start of the copy that Kafka has aborted, if the failover
-/// has left any open.
-async fn find_adopted(
-    partition: &mut Partition,
-    failover: &Failover,
-    kafka: &Brokers,
-) -> Result<()> {
-    let start = partition.state.start;
-    if failover.prepared_transactions == 0 || start == 0 {
-        return Ok(());
-    }
-    let fetched = kafka.read(&partition.key, start, 1).await?;
-    // Kafka lists aborted transactions only with a batch, which an open one withholds.
-    if fetched.deleted_to.is_none() && fetched.last_stable < fetched.high_watermark.min(start + 1) {
-        partition.other_writer = Some(OtherWriter::OpenTransaction(fetched.last_stable));
-        return partition.check_only_writer();
-    }
-    partition.adopted = fetched.aborted;
-    (partition.adopted).retain(|(_, first_offset)| *first_offset < start);
-    Ok(())
-}
-
-/// Counts the mirrored records of transactions that the failover aborted and Kafka committed.
-async fn count_torn_transactions(
-    partition: &mut Partition,
-    tarn: &Brokers,
-    kafka: &Brokers,
-) -> Result<()> {
-    let start = partition.state.start;
-    if start >= partition.end {
-        return Ok(());
-    }
-    let mut torn = tarn.read(&partition.key, start, 1).await?.aborted;
-    torn.retain(|(_, first_offset)| *first_offset < start);
-    let Some(from) = torn.iter().map(|it| it.1).min() else {
-        return Ok(());
-    };
-    let stable = kafka.read(&partition.key, start, 1).await?;
-    if stable.deleted_to.is_none() && stable.last_stable < start {
-        partition.other_writer = Some(OtherWriter::OpenTransaction(stable.last_stable));
-        return partition.check_only_writer();
-    }
-    let mut found = KafkaOnly::default();
-    let count = |batch: &Batch| {
-        let header = &batch.header;
-        let is_torn = |it: &(i64, i64)| it.0 == header.producer_id && it.1 <= header.base_offset;
-        if batch.is_visible && torn.iter().any(is_torn) {
-            found.add(header);
+/// Reads the outcomes that an open transaction on Tarn has hidden. Call it after the copy.
+pub(super) async fn settle_outcomes(lane: &mut Lane) -> Result<()> {
+    for partition in &mut lane.partitions {
+        if partition.spanning.is_provisional {
+            let origin = Origin::Stored(partition.spanning.origin);
+            outcomes::survey(partition, origin, (&lane.tarn, &lane.kafka)).await?;
         }
-        Ok(())
-    };
-    partition.scan(kafka, from..start, count).await?;
-    partition.state.kafka_only = found;
+    }
     Ok(())
 }

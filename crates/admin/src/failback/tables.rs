@@ -44,6 +44,8 @@ pub(super) async fn finish(lane: &mut Lane, reconciles: bool) -> Result<()> {
         let partition = &lane.partitions[index];
         let is_current = partition.compared_to == Some(partition.state.next.offset);
         let is_settled = match partition.state.differing_keys {
+            // A spanning transaction is copied after mirrored records that may have replaced it.
+            Some(0) if partition.spanning.first_copied().is_some() => is_current,
             // The copy cannot have missed a tombstone while Tarn holds them.
             Some(0) => is_current || now_ms() < partition.tombstones_held_until_ms,
             _ => is_current && !reconciles,

@@ -9,9 +9,12 @@ use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words::count;
 use tarn_wire::Str;
 use tarn_wire::messages::DescribeMirrorLossResponse;
-use tarn_wire::messages::describe_mirror_loss_response::MirrorLossPartition;
+use tarn_wire::messages::describe_mirror_loss_response::{
+    MirrorLossPartition, SpanningTransaction,
+};
 
-use crate::consistent::Consistency;
+use super::unfinished::Unfinished;
+use crate::consistent::{Consistency, HeldGroup};
 use crate::describe::parse_state;
 use crate::format::{known, span, utc};
 
@@ -68,6 +71,9 @@ pub struct PartitionLoss {
     pub blind_ms: Option<i64>,
     /// Transactions that the failover aborts.
     pub open_transactions: Option<i64>,
+    /// The transactions that were open at the failover, as far as it has recorded them.
+    #[serde(skip)]
+    pub(crate) spanning_transactions: Vec<SpanningTransaction>,
     /// The number of groups that have consumed lost records.
     pub groups_ahead: Option<i64>,
     /// Some of these groups.
@@ -116,6 +122,7 @@ impl PartitionLoss {
             lost_ms,
             blind_ms: distance(row.source_end_at_ms..failed_over_at_ms.unwrap_or(now_ms)),
             open_transactions: known(row.open_transactions),
+            spanning_transactions: row.spanning_transactions,
             groups_ahead: known(row.group_count),
             groups: row.groups.into_iter().map(String::from).collect(),
             failed_over_at_ms,
@@ -135,6 +142,8 @@ pub struct Loss {
     pub findings: BTreeSet<Finding>,
     /// A leader has not responded, or a failover has not completed yet.
     pub is_partial: bool,
+    /// `None` unless the mirror's coordinator has responded.
+    pub(crate) held_groups: Option<Vec<HeldGroup>>,
     /// `mirror.failover.offset.gap`, if the cluster can skip offsets.
     pub(crate) default_offset_gap: Option<i32>,
 }
@@ -234,8 +243,31 @@ impl Loss {
         self.partitions().all(|row| row.exact)
     }
 
+    fn unfinished(&self) -> Unfinished<'_> {
+        let aborting = self
+            .partitions()
+            .filter(|row| row.open_transactions > Some(0));
+        let prepared = self
+            .partitions()
+            .filter(|row| row.prepared_transactions > 0);
+        Unfinished {
+            has_failed_over: self.has_failed_over(),
+            aborting_partitions: aborting.count(),
+            prepared_partitions: prepared.count(),
+            held_groups: self.held_groups.as_deref().unwrap_or_default(),
+        }
+    }
+
     /// The total in one sentence; `None` if the loss of no partition is known.
     pub fn headline(&self) -> Option<String> {
+        let sentence = self.lost_offsets()?;
+        Some(match self.lost() {
+            Some(0) => self.unfinished().qualify(sentence),
+            _ => sentence,
+        })
+    }
+
+    fn lost_offsets(&self) -> Option<String> {
         // A partition whose loss is exact does not date the others.
         let times = |is_exact| {
             let rows = self.known_rows().filter(move |row| row.exact == is_exact);
@@ -287,6 +319,7 @@ impl Loss {
         if let unknown @ 1.. = self.unknown() {
             lines.push(format!("The loss of {unknown} of {all} is not known."));
         }
+        lines.extend(self.unfinished().lines());
         if !self.has_all_leaders() {
             lines.push("Where STATE is -, no leader of the partition has responded.".into());
         }
@@ -308,12 +341,13 @@ impl Serialize for Loss {
             topic: it.topic.as_deref(),
             text: &it.text,
         });
-        let mut report = serializer.serialize_struct("Loss", 5)?;
+        let mut report = serializer.serialize_struct("Loss", 6)?;
         report.serialize_field("lostAtLeast", &self.lost())?;
         report.serialize_field("unknownPartitions", &self.unknown())?;
         report.serialize_field("partitions", &Vec::from_iter(self.partitions()))?;
         report.serialize_field("notes", &self.notes)?;
         report.serialize_field("warnings", &Vec::from_iter(warnings))?;
+        report.serialize_field("heldGroups", &self.held_groups)?;
         report.end()
     }
 }

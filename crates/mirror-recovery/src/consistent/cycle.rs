@@ -9,6 +9,7 @@ mod applications;
 mod boundary;
 mod current;
 pub(super) mod failover;
+mod held;
 mod holds;
 mod local;
 mod pace;
@@ -39,6 +40,7 @@ use self::applications::Selected;
 use self::boundary::Boundary;
 pub(crate) use self::current::CurrentPoint;
 use self::failover::PointRequest;
+use self::held::HeldOffset;
 use self::holds::Holds;
 use self::pace::{Load, Pace};
 use self::stored::StoredPoint;
@@ -123,6 +125,9 @@ struct Cycle<'a> {
 
     logs: SourceLogs,
     leaders_due: Instant,
+    /// The source's `transaction.max.timeout.ms`, and when it may be read again.
+    timeout_max: Option<Duration>,
+    timeout_max_due: Instant,
     follower: Option<Follower>,
     blocked: [Option<Blocked>; 2],
     stored: StoredPoint,
@@ -152,6 +157,8 @@ struct PendingOffsets {
     types: BTreeMap<Str, GroupType>,
     /// How many offsets the groups of this cluster had at the last write.
     count_here: usize,
+    /// The offsets that were waiting when their topic failed over.
+    held_at_failover: Vec<HeldOffset>,
 }
 
 /// Runs the loop whenever this broker is the coordinator. Never ends.
@@ -226,6 +233,8 @@ impl<'a> Cycle<'a> {
             last_active: now.checked_sub(AFTER_FAILOVER).unwrap_or(now),
             logs: SourceLogs::new(settings),
             leaders_due: now,
+            timeout_max: None,
+            timeout_max_due: now,
             follower: None,
             blocked: [None; 2],
             stored: StoredPoint::new(view.image.topic(MIRROR_CHECKPOINTS).is_some(), now),
@@ -386,7 +395,9 @@ impl<'a> Cycle<'a> {
         if image.offset() == known.offset() {
             return Ok(());
         }
-        self.view = View::new(self.round, Some(&self.view)).await?;
+        let next = View::new(self.round, Some(&self.view)).await?;
+        self.remember_held(&next);
+        self.view = next;
         self.apply_view();
         Ok(())
     }

@@ -30,7 +30,7 @@ const HELD_GROUPS_MAX: usize = 100_000;
 const PARTNERS_MAX: usize = 1_000;
 
 /// Removes the names that the caller may not describe.
-fn hide(response: &mut Response, rights: &Rights) {
+fn hide(response: &mut Response, action: ConsistentAction, rights: &Rights) {
     let hide_all = |names: &mut Vec<Str>, resource: fn(&str) -> Resource<'_>| {
         names.truncate(PARTNERS_MAX);
         for name in names {
@@ -39,8 +39,15 @@ fn hide(response: &mut Response, rights: &Rights) {
             }
         }
     };
-    let held = &mut response.held_groups;
-    held.retain(|it| rights.may(Describe, Resource::group(&it.group_id)));
+    response.held_groups.truncate(HELD_GROUPS_MAX);
+    response.held_groups.retain_mut(|held| {
+        if rights.may(Describe, Resource::group(&held.group_id)) {
+            return true;
+        }
+        held.group_id = Str::from_static("(hidden)");
+        // The report of a failover still counts the group.
+        action != ConsistentAction::Describe
+    });
     hide_all(&mut response.uncovered_topics, |it| Resource::topic(it));
     hide_all(&mut response.awaited_topics, |it| Resource::topic(it));
     for effects in &mut response.effects {
@@ -97,7 +104,7 @@ impl ConsistentPoints {
                 response
             }
         };
-        hide(&mut response, rights);
+        hide(&mut response, action, rights);
         Ok(response)
     }
 

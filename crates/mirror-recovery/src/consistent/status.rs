@@ -58,7 +58,7 @@ pub(crate) struct SyncStatus {
     pub point: Result<Duration, NoPoint>,
     /// What that transaction waits for.
     pub oldest_wait: Option<Wait>,
-    /// The transactions that have been open for longer than `mirror.transactions.max.wait.ms`.
+    /// The open transactions that are no longer waited for.
     pub hanging: BTreeSet<Wait>,
     /// Whether transactions have been seen on the mirror's topics.
     pub has_transactions: bool,

@@ -69,12 +69,16 @@ pub(super) fn merge(known: &mut Known, other: &Known, now_ms: i64) {
         known.change_offset = other.change_offset;
         known.failed_over_at_ms = other.failed_over_at_ms;
         known.last_mirror_offset = other.last_mirror_offset;
+        known.spanning_transactions = other.spanning_transactions.clone();
         known.aborted_transactions = other.aborted_transactions;
         known.reported = other.reported;
     } else if other.change_offset == known.change_offset {
         // Another run of the same stop: the first one saw the most.
         let times = [known.failed_over_at_ms, other.failed_over_at_ms];
         known.failed_over_at_ms = times.into_iter().filter(|ms| *ms >= 0).min().unwrap_or(-1);
+        if other.spanning_transactions.len() > known.spanning_transactions.len() {
+            known.spanning_transactions = other.spanning_transactions.clone();
+        }
         known.aborted_transactions = known.aborted_transactions.max(other.aborted_transactions);
         known.reported = known.reported.max(other.reported);
     }
@@ -147,6 +151,9 @@ mod tests {
             change_offset,
             failed_over_at_ms,
             aborted_transactions,
+            spanning_transactions: (0..aborted_transactions)
+                .map(|_| Default::default())
+                .collect(),
             reported,
             ..Known::default()
         };

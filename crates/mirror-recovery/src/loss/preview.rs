@@ -134,6 +134,7 @@ fn row(
         let point = consistent::point(&image, partition.key());
         let row = Row {
             offset_gap: led.member.offset_gap,
+            spanning_transactions: super::spanning::describe(&known),
             prepared_transactions: point.map_or(0, |it| it.prepared.len() as i32),
             ..table::failover_row(&known, state)
         };

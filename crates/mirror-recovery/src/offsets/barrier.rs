@@ -159,6 +159,16 @@ impl Barrier {
         Some(self.waiting.get(group)?.get(&key)?.front()?.since)
     }
 
+    /// The newest offset that waits, for each group and partition.
+    pub(crate) fn newest_offsets(&self) -> impl Iterator<Item = (&str, TopicIdPartition, i64)> {
+        self.waiting.iter().flat_map(|(group, queues)| {
+            let queues = queues.iter();
+            queues.filter_map(|(key, queue)| {
+                Some((group.as_str(), *key, queue.back()?.offset.offset))
+            })
+        })
+    }
+
     /// Drops all waiting offsets.
     pub(crate) fn clear(&mut self) {
         (self.waiting, self.held, self.len) = Default::default();

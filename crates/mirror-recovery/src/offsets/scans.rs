@@ -10,11 +10,15 @@ use tarn_mirror_control::broker::Broker;
 use tarn_replica::MirrorHold;
 use tarn_types::TopicIdPartition;
 use tarn_wire::messages::read_mirror_bounds_request::{PartitionHold, RequestedScan};
-use tarn_wire::messages::read_mirror_bounds_response::{ScannedLog, ScannedTransaction};
+use tarn_wire::messages::read_mirror_bounds_response::{
+    OldestOpenTransaction, ScannedLog, ScannedTransaction,
+};
 use tokio::time::Instant;
 
 /// The markers of one partition, and of all partitions, in one response.
 const MARKERS_MAX: (usize, usize) = (5_000, 50_000);
+/// The open transactions of one partition whose age is reported.
+const OLDEST_OPEN_MAX: usize = 32;
 /// A hold outlives its last renewal by two sync intervals and this margin.
 const HOLD_MARGIN: Duration = Duration::from_secs(600);
 
@@ -74,9 +78,20 @@ impl Scanner {
             end_offset: end,
             compacted_to: log.compacted_to(),
             transactions: transactions.collect(),
+            oldest_open: oldest_open(log),
             ..Default::default()
         })
     }
+}
+
+fn oldest_open(log: &PartitionLog) -> Vec<OldestOpenTransaction> {
+    let oldest = log.open_transactions().into_iter().take(OLDEST_OPEN_MAX);
+    let described = oldest.map(|open| OldestOpenTransaction {
+        producer_id: open.producer_id,
+        last_timestamp_ms: open.last_timestamp,
+        ..Default::default()
+    });
+    described.collect()
 }
 
 /// Replaces the holds of a mirror's replicas on this broker.

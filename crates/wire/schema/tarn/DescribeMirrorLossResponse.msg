@@ -28,6 +28,13 @@ fields
       Groups []string 0+
 # The offsets that the failover has skipped after LocalEnd.
       OffsetGap int32 0+ tag=0
+# Up to 64 transactions that were open at the failover. It has aborted those that it has neither
+# committed nor left prepared.
+      SpanningTransactions []SpanningTransaction 0+ tag=10
+        ProducerId int64 0+
+        FirstOffset int64 0+
+        IsCommitted bool 0+
+        IsPrepared bool 0+
 # Transactions that the failover has left open.
       PreparedTransactions int32 0+ tag=1
 # Why something is not known.

@@ -16,6 +16,13 @@ fields
 # What the history has of it: 0 nothing, 1 the table, 2 also the source's later answer.
 # 3: the source has mirrored the topic back.
   Reported int8 0+
+# Up to 64 transactions that were open at the failover. It has aborted those that it has neither
+# committed nor left prepared.
+  SpanningTransactions []OpenAtFailover 0+ tag=10
+    ProducerId int64 0+
+    FirstOffset int64 0+
+    IsCommitted bool 0+
+    IsPrepared bool 0+
 # Stored with partition 0: partitions of the topic that only the source had, ascending.
   MissingPartitions []MissingPartition 0+ tag=0
     PartitionIndex int32 0+

@@ -48,3 +48,7 @@ fields
       MarkerOffset int64 0+ default=-1
       Committed bool 0+
       TimestampMs int64 0+
+# The oldest open transactions of the whole log, each with the timestamp of its latest batch.
+    OldestOpen []OldestOpenTransaction 0+ tag=10
+      ProducerId int64 0+
+      LastTimestampMs int64 0+

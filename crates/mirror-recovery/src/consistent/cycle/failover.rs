@@ -92,10 +92,13 @@ impl Cycle<'_> {
     pub(super) async fn serve(&mut self, request: PointRequest) {
         // A caller that has given up must not cause a failover later.
         if !request.done.is_closed() {
-            let response = self.respond(&request).await;
+            let mut response = self.respond(&request).await;
             // The caller may ask next whether the transactions are adopted.
             self.adopt();
             self.publish_adoption();
+            if let Ok(response) = &mut response {
+                response.held_groups = self.groups_left_behind(&request.topics).await;
+            }
             let _ = request.done.send(response);
         }
     }

@@ -196,13 +196,14 @@ impl Cycle<'_> {
 
     fn advance(&mut self, scans: &[ScannedLog]) {
         let (now_ms, limit) = (self.round.broker.now_ms(), self.wait_max());
+        let timeout_max = self.timeout_max;
         let is_source_up = !self.pace.is_source_down && !self.view.active.is_empty();
         self.apply_boundary();
         let Some(tracker) = self.tracker_mut().filter(|it| it.is_started()) else {
             return;
         };
         tracker.scanned(scans);
-        let hanging = is_source_up.then(|| tracker.limit_open(limit, now_ms));
+        let hanging = is_source_up.then(|| tracker.limit_open(limit, timeout_max, now_ms));
         let restart = tracker.advance(now_ms);
         let restart = restart.or_else(|| is_source_up.then(|| tracker.expire(limit, now_ms))?);
         let cause = tracker.restart_cause().map(|wait| format!(" ({wait})"));
@@ -213,7 +214,8 @@ impl Cycle<'_> {
         for wait in hanging.into_iter().flatten().take(HANGING_RECORDED_MAX) {
             self.round.record(format!(
                 "the transaction of producer {} in {}-{} has been open for longer than \
-                 mirror.transactions.max.wait.ms, and is no longer waited for",
+                 mirror.transactions.max.wait.ms or than the source allows, and is no longer \
+                 waited for",
                 wait.producer_id, wait.topic, wait.partition
             ));
         }

@@ -20,6 +20,10 @@ pub(super) const HELD_MIN: Duration = Duration::from_secs(5);
 /// Producers that a history event names.
 const TORN_NAMED_MAX: usize = 10;
 
+fn ago(ms: i64) -> Duration {
+    Duration::from_millis(ms.max(0).unsigned_abs())
+}
+
 impl Cycle<'_> {
     /// Records the transactions that a plain failover has torn, once they are known.
     pub(super) fn report_torn(&mut self) {
@@ -97,10 +101,9 @@ impl Cycle<'_> {
         self.shared.lock().adoption = Some((is_adopting, self.view.image.offset()));
     }
 
-    pub(super) fn publish(&self) {
-        self.publish_adoption();
+    /// The groups that have been held back for at least `held_min`.
+    pub(super) fn held_groups(&self, held_min: Duration) -> Vec<HeldGroup> {
         let (tracker, now_ms) = (self.tracker(), self.round.broker.now_ms());
-        let ago = |ms: i64| Duration::from_millis(ms.max(0).unsigned_abs());
         let mut causes = BTreeMap::new();
         let mut held = BTreeMap::from_iter(self.offsets.barrier.held().iter().map(
             |(id, (topic, since))| {
@@ -116,7 +119,7 @@ impl Cycle<'_> {
                 held.insert(group, (tracker.topic_of(log), ago(now_ms - since_ms)));
             }
         }
-        held.retain(|group, it| it.1 >= HELD_MIN && self.view.selection.rejects(group).is_none());
+        held.retain(|group, it| it.1 >= held_min && self.view.selection.rejects(group).is_none());
         let mut reasons = BTreeMap::new();
         let held_groups = held.into_iter().map(|(group, (topic, held_for))| {
             let reason = reasons
@@ -129,6 +132,13 @@ impl Cycle<'_> {
                 held_for,
             }
         });
+        held_groups.collect()
+    }
+
+    pub(super) fn publish(&self) {
+        self.publish_adoption();
+        let tracker = self.tracker();
+        let now_ms = self.round.broker.now_ms();
         let tied = tracker.into_iter().flat_map(Tracker::tied_topics);
         let mut tied_topics = Vec::from_iter(tied.map(|it| BTreeSet::from_iter(it.map(Str::from))));
         let is_mirrored = |it: &Str| self.view.active.contains_key(it);
@@ -143,7 +153,7 @@ impl Cycle<'_> {
             has_transactions,
             tied_topics,
             flink_jobs: self.flink_jobs.clone(),
-            held_groups: held_groups.collect(),
+            held_groups: self.held_groups(HELD_MIN),
         });
     }
 }

@@ -10,7 +10,7 @@ use tarn_mirror_source::seam::groups::{GroupOffset, SourceGroup, SourceGroups};
 use tarn_types::TopicIdPartition;
 use tarn_types::topics::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal};
 use tarn_wire::{Str, Uuid};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::{Blocked, Cycle};
 use crate::consistent::follower::{Broken, Internal, PlainCommit};
@@ -21,6 +21,10 @@ use crate::consistent::tracker::{Committed, Tracker};
 const LEADERS_INTERVAL: Duration = Duration::from_secs(2);
 /// Otherwise only an error or a poll causes a lookup.
 const LEADERS_VALID: Duration = Duration::from_secs(600);
+/// How often the source's limit of transaction timeouts is read while it is needed, and how long
+/// the source has for it.
+const TIMEOUT_MAX_INTERVAL: Duration = Duration::from_secs(60);
+const TIMEOUT_MAX_WAIT: Duration = Duration::from_secs(4);
 /// How long a topic that cannot be processed is left alone.
 const SUSPENSION: Duration = Duration::from_secs(3_600);
 
@@ -61,7 +65,26 @@ impl Cycle<'_> {
         if needs_ends && (is_listed || self.list_topics(true).await) {
             self.observe().await;
         }
+        self.read_timeout_max().await;
         has_news || needs_ends
+    }
+
+    /// Reads the age beyond which an orphaned transaction counts as hanging.
+    async fn read_timeout_max(&mut self) {
+        let is_due = Instant::now() >= self.timeout_max_due;
+        if !is_due || !self.tracker().is_some_and(Tracker::has_orphans) {
+            return;
+        }
+        let Some(source) = self.round.sync.refresher.source(self.round.mirror) else {
+            return;
+        };
+        if let Ok(Ok(configs)) = timeout(TIMEOUT_MAX_WAIT, source.broker_configs()).await {
+            let value = configs.get("transaction.max.timeout.ms");
+            self.timeout_max = value
+                .and_then(|ms| ms.parse().ok())
+                .map(Duration::from_millis);
+        }
+        self.timeout_max_due = Instant::now() + TIMEOUT_MAX_INTERVAL;
     }
 
     /// Reads what must be known before the high watermarks that cover it.

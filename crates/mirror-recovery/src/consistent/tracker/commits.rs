@@ -171,8 +171,14 @@ impl Tracker {
         let (Some(kept), Some(input)) = (self.offsets.get_mut(group), input) else {
             return;
         };
-        let replace = |it: &mut Committed| {
-            (it.offset, it.is_replaced) = (it.offset.min(offset.unwrap_or(i64::MAX)), true);
+        let replace = |committed: &mut Committed| {
+            committed.is_replaced = true;
+            if let Some(lower) = offset.filter(|offset| *offset < committed.offset) {
+                // The metadata and the epoch describe the higher offset.
+                committed.offset = lower;
+                committed.leader_epoch = -1;
+                committed.metadata.clear();
+            }
         };
         self.has_moved |= kept.contains_key(&input);
         match (kept.get_mut(&input), offset) {
@@ -184,6 +190,13 @@ impl Tracker {
         for it in pending.filter(|it| it.input == input && it.group == group) {
             replace(&mut it.committed);
         }
+    }
+
+    /// The group, input and offset of each commit that is not kept yet.
+    pub(crate) fn unkept_offsets(&self) -> impl Iterator<Item = (&str, LogId, i64)> {
+        let commits = self.logs.values().flat_map(|log| &log.commits);
+        let offsets = commits.flat_map(|commit| &commit.offsets);
+        offsets.map(|pending| (&*pending.group, pending.input, pending.committed.offset))
     }
 
     /// `is_matched`: they are of tracked transactions.

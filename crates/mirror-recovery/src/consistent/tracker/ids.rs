@@ -89,6 +89,9 @@ pub(crate) struct Ids {
     pub(super) writing: BTreeMap<i64, i16>,
     pub(super) flushes: u64,
     pub table: CommitTable,
+    /// An open transaction of the source may be missing.
+    #[serde(skip)]
+    pub(super) is_incomplete: bool,
 }
 
 impl Ids {
@@ -162,6 +165,7 @@ impl Ids {
             self.open.remove(id);
             let is_ambiguous = self.reuse(id, record.producer);
             if self.open.len() >= IDS_MAX {
+                self.is_incomplete = true;
                 return;
             }
             let init = flink_subtask(id).and_then(|(subtask, number)| {
@@ -239,6 +243,7 @@ impl Tracker {
     /// Takes a record of `__transaction_state`, after [`Tracker::state_changed`].
     pub(crate) fn id_changed(&mut self, id: &str, record: IdRecord, now_ms: i64) {
         if id.len() > ID_BYTES_MAX {
+            self.applications.ids.is_incomplete = true;
             return;
         }
         let ids = &mut self.applications.ids;
@@ -262,6 +267,7 @@ impl Tracker {
         let flushes = self.applications.ids.flushes;
         self.applications.ids = Ids {
             flushes,
+            is_incomplete: true,
             ..Ids::default()
         };
         self.applications.coverage.reset();

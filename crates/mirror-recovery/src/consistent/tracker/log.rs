@@ -62,6 +62,12 @@ pub(super) struct Open {
     pub seen_ms: Option<i64>,
     #[serde(skip)]
     pub is_hanging: bool,
+    /// The timestamp of its latest batch, which the producer has chosen.
+    #[serde(skip)]
+    pub written_ms: Option<i64>,
+    /// The source's high watermark when it was first found that no coordinator has it.
+    #[serde(skip)]
+    pub orphaned_at: Option<i64>,
 }
 
 /// The end of a transaction in one partition.
@@ -176,6 +182,8 @@ impl Log {
             offsets: Vec::new(),
             seen_ms: None,
             is_hanging: false,
+            written_ms: None,
+            orphaned_at: None,
         });
         open.records.end = records.end;
         open
@@ -211,6 +219,11 @@ impl Log {
                     committed: it.committed,
                     time_ms: it.timestamp_ms,
                 });
+            }
+        }
+        for oldest in &scan.oldest_open {
+            if let Some(open) = self.open.get_mut(&oldest.producer_id) {
+                open.written_ms = Some(oldest.last_timestamp_ms).filter(|ms| *ms >= 0);
             }
         }
         self.has_transactions |= !scan.transactions.is_empty();

@@ -1,4 +1,8 @@
 //! Limits what a transaction without a marker can hold back. It may never get one.
+//!
+//! An *orphan* is open in a log although no coordinator of the source has it, so not even a timeout
+//! ends it. Only an orphan is judged by its timestamps, because a running producer can write old
+//! ones.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -46,14 +50,59 @@ impl Tracker {
         }
     }
 
-    /// Stops waiting for the transactions that have been open for longer than `wait_max`, and
-    /// returns the new ones. Call it only while the source responds.
-    pub(crate) fn limit_open(&mut self, wait_max: Duration, now_ms: i64) -> Vec<Wait> {
-        let wait_ms_max = i64::try_from(wait_max.as_millis()).unwrap_or(i64::MAX);
-        let (known, mut has_old) = (self.hanging(), false);
-        for open in self.logs.values_mut().flat_map(|log| log.open.values_mut()) {
-            open.is_hanging = now_ms - *open.seen_ms.get_or_insert(now_ms) > wait_ms_max;
-            has_old |= open.is_hanging;
+    /// Notes which open transactions the source's transaction log lacks.
+    fn find_orphans(&mut self) {
+        let ids = &self.applications.ids;
+        let mut coordinated = BTreeSet::new();
+        for (_, transaction) in ids.unfinished() {
+            let partitions = transaction.partitions.iter();
+            coordinated.extend(partitions.map(|log| (*log, transaction.producer.id)));
+        }
+        for (id, log) in &mut self.logs {
+            let is_tracked = log.has_point() && !ids.is_incomplete;
+            for (producer_id, open) in &mut log.open {
+                let is_state_read = is_tracked && open.records.start < log.horizon;
+                if is_state_read && !coordinated.contains(&(*id, *producer_id)) {
+                    open.orphaned_at.get_or_insert(log.observed);
+                } else {
+                    open.orphaned_at = None;
+                }
+            }
+        }
+    }
+
+    /// Whether [`Tracker::limit_open`] needs the source's limit.
+    pub(crate) fn has_orphans(&self) -> bool {
+        let mut open = self.logs.values().flat_map(|log| log.open.values());
+        open.any(|open| open.orphaned_at.is_some())
+    }
+
+    /// Stops waiting for the transactions that have been open for longer than `wait_max`, and for
+    /// orphans that are older than `timeout_max`, the source's `transaction.max.timeout.ms`.
+    /// Returns the new ones. Call it only while the source responds.
+    pub(crate) fn limit_open(
+        &mut self,
+        wait_max: Duration,
+        timeout_max: Option<Duration>,
+        now_ms: i64,
+    ) -> Vec<Wait> {
+        let orphan_age_max = timeout_max.unwrap_or(wait_max).min(wait_max);
+        let age = |since_ms: i64| Duration::from_millis((now_ms - since_ms).max(0).unsigned_abs());
+        let known = self.hanging();
+        let mut has_old = false;
+        self.find_orphans();
+        for log in self.logs.values_mut() {
+            for open in log.open.values_mut() {
+                let seen_ms = *open.seen_ms.get_or_insert(now_ms);
+                // A copy that is behind may only lack the marker.
+                let is_orphan = open.orphaned_at.is_some_and(|end| log.scanned >= end);
+                open.is_hanging = if is_orphan {
+                    age(open.written_ms.unwrap_or(seen_ms).min(seen_ms)) > orphan_age_max
+                } else {
+                    age(seen_ms) > wait_max
+                };
+                has_old |= open.is_hanging;
+            }
         }
         if !has_old {
             return Vec::new();

@@ -1,6 +1,9 @@
 //! Sequences of single records that the model of a source does not produce.
 
+use tarn_wire::messages::read_mirror_bounds_response::OldestOpenTransaction;
+
 use super::*;
+use crate::consistent::tracker::ids::{IdRecord, Status};
 
 const PRODUCER: Producer = Producer { id: 7, epoch: 0 };
 const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -18,6 +21,8 @@ struct Script {
     uncopied: BTreeMap<&'static str, Vec<ScannedTransaction>>,
     log_starts: BTreeMap<&'static str, i64>,
     source_starts: BTreeMap<&'static str, i64>,
+    /// The timestamp of the producer's records.
+    written_ms: i64,
 }
 
 fn topic_id(name: &str) -> [u8; 16] {
@@ -70,7 +75,7 @@ impl Script {
         let committed = Committed {
             offset,
             leader_epoch: 0,
-            metadata: String::new(),
+            metadata: offset.to_string(),
             position: self.offsets_ends[self.home],
             is_replaced: false,
         };
@@ -132,6 +137,11 @@ impl Script {
                 log_start_offset: self.log_starts.get(topic).copied().unwrap_or(0),
                 source_log_start_offset: self.source_starts.get(topic).copied().unwrap_or(-1),
                 transactions: uncopied.unwrap_or_default(),
+                oldest_open: vec![OldestOpenTransaction {
+                    producer_id: PRODUCER.id,
+                    last_timestamp_ms: self.written_ms,
+                    ..Default::default()
+                }],
                 ..Default::default()
             }
         });
@@ -175,9 +185,9 @@ impl Script {
     }
 
     fn pass_wait_max(&mut self) -> Vec<Wait> {
-        assert_eq!(self.tracker.limit_open(WAIT_MAX, 0), []);
-        assert_eq!(self.tracker.limit_open(WAIT_MAX, 10_000), []);
-        self.tracker.limit_open(WAIT_MAX, 10_001)
+        assert_eq!(self.tracker.limit_open(WAIT_MAX, None, 0), []);
+        assert_eq!(self.tracker.limit_open(WAIT_MAX, None, 10_000), []);
+        self.tracker.limit_open(WAIT_MAX, None, 10_001)
     }
 }
 
@@ -373,8 +383,68 @@ fn a_hanging_transaction_holds_its_partition_only_for_the_longest_wait() {
     let hanging = script.pass_wait_max();
     assert_eq!((hanging[0].producer_id, &*hanging[0].topic), (7, "debit"));
     assert_eq!(state(&mut script), (Some(90), 100));
-    assert_eq!(script.tracker.limit_open(WAIT_MAX, 20_000), []);
+    assert_eq!(script.tracker.limit_open(WAIT_MAX, None, 20_000), []);
     assert_eq!(script.tracker.hanging().len(), 1);
+}
+
+#[test]
+fn only_a_transaction_without_a_coordinator_is_judged_by_the_age_of_its_records() {
+    let long_id = "x".repeat(300);
+    let limit = Some(Duration::from_secs(1));
+    // The timestamp, the source's limit, the producer's ongoing transaction, and the verdict.
+    let table = [
+        (18_000, limit, None, true),
+        (19_000, limit, None, false),
+        (-1, limit, None, false),
+        (i64::MAX, limit, None, false),
+        (18_000, None, None, false),
+        (9_000, None, None, true),
+        (0, limit, Some(("id", "debit")), false),
+        (0, limit, Some(("id", "credit")), true),
+        (0, limit, Some((long_id.as_str(), "debit")), false),
+    ];
+    for (row, (written_ms, limit, ongoing, is_hanging)) in table.into_iter().enumerate() {
+        let mut script = Script::new();
+        script.written_ms = written_ms;
+        script.append("debit", None);
+        script.copy(&NAMES);
+        // The transaction log has not been read since the record was written.
+        assert_eq!(script.tracker.limit_open(WAIT_MAX, limit, 20_000), []);
+        if let Some((id, topic)) = ongoing {
+            let record = IdRecord {
+                status: Status::Ongoing,
+                producer: PRODUCER,
+                has_own_epoch: false,
+                partitions: vec![script.tracker.log_id(topic, 0)],
+                timeout_ms: 1_000,
+                started_ms: 20_000,
+                updated_ms: 20_000,
+            };
+            script.tracker.id_changed(id, record, 20_000);
+        }
+        script.ends.insert("debit", 100);
+        script.settle(&[]);
+        // The marker may be among the records that are not copied.
+        assert_eq!(script.tracker.limit_open(WAIT_MAX, limit, 20_000), []);
+        script.settle(&NAMES);
+        let hanging = script.tracker.limit_open(WAIT_MAX, limit, 20_000);
+        assert_eq!(hanging.len(), usize::from(is_hanging), "row {row}");
+    }
+}
+
+#[test]
+fn a_kept_offset_loses_its_metadata_when_a_plain_commit_lowers_it() {
+    for (plain, offset, metadata) in [(9, 5, "5"), (5, 5, "5"), (3, 3, "")] {
+        let mut script = Script::new();
+        script.transact(&["debit"], 5);
+        script.settle(&NAMES);
+        let input = script.tracker.log_id("in", 0);
+        script
+            .tracker
+            .offset_replaced(("g", Some(input)), Some(plain));
+        let kept = &script.tracker.kept_offset("g", input).unwrap().committed;
+        assert_eq!((kept.offset, kept.metadata.as_str()), (offset, metadata));
+    }
 }
 
 #[test]
