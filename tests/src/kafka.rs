@@ -14,7 +14,8 @@ use serde_json::json;
 
 use crate::driver::Cluster;
 use crate::jars::{self, KAFKA_CURRENT, Logging};
-use crate::ports::{Placement, free_port, placements};
+use crate::network::Network;
+use crate::ports::{Placement, free_port, placements, placements_at};
 use crate::process::{Process, Scratch};
 use crate::settings::with_settings;
 use crate::{raw, wait};
@@ -246,15 +247,41 @@ impl Kafka {
     }
 
     fn start_cluster_as(jvm: Jvm, settings: &[Vec<(&str, &str)>]) -> Vec<Self> {
+        Self::start_placed(jvm, None, &placements(settings.len()), settings)
+    }
+
+    /// As [`Kafka::start_each`], with each node on the host of `network` that has its id.
+    pub(crate) fn start_each_in(network: &Network, settings: &[Vec<(&str, &str)>]) -> Vec<Self> {
+        let placements = placements_at(&network.addresses()[..settings.len()]);
+        Self::start_placed(Jvm::Fast, Some(network), &placements, settings)
+    }
+
+    fn start_placed(
+        jvm: Jvm,
+        network: Option<&Network>,
+        placements: &[Placement],
+        settings: &[Vec<(&str, &str)>],
+    ) -> Vec<Self> {
         let cluster_id = random_id();
         let start = |(placement, settings): (&Placement, &Vec<(&str, &str)>)| {
             let scratch = Scratch::new(&format!("kafka-node-{}", placement.id));
             let dir = scratch.path();
             let logging = Logging::write(dir, "WARN");
-            let config = with_settings(kraft_config(dir, placement, jvm), settings);
+            let host = format!("//{}:", placement.host);
+            let config = kraft_config(dir, placement, jvm).replace("//127.0.0.1:", &host);
+            let config = with_settings(config, settings);
+            let space = network.map(|network| network.namespace(placement.id));
             fs::write(dir.join("server.properties"), config).expect("server.properties");
             let id = Some(cluster_id.as_str());
-            let process = launch(KAFKA_CURRENT, dir, &logging, jvm, None, id, false);
+            let process = launch(
+                KAFKA_CURRENT,
+                dir,
+                &logging,
+                jvm,
+                space.as_deref(),
+                id,
+                false,
+            );
             Self {
                 version: KAFKA_CURRENT.into(),
                 port: placement.port,
@@ -262,10 +289,9 @@ impl Kafka {
                 logging,
                 scratch,
                 jvm,
-                elsewhere: None,
+                elsewhere: space.map(|space| (space, placement.host)),
             }
         };
-        let placements = placements(settings.len());
         let mut all: Vec<Self> = placements.iter().zip(settings).map(start).collect();
         all.iter_mut().for_each(Self::await_ready);
         all
@@ -337,7 +363,7 @@ impl Kafka {
     }
 
     fn await_ready(&mut self) {
-        let address = SocketAddr::from((self.host(), self.port));
+        let address = self.address();
         let process = &mut self.process;
         wait::until(START_LIMIT, "kafka answers ApiVersions", || {
             process.check_running().unwrap_or_else(|e| panic!("{e:#}"));
@@ -357,6 +383,12 @@ impl Kafka {
         self.elsewhere
             .as_ref()
             .map_or(Ipv4Addr::LOCALHOST, |(_, address)| *address)
+    }
+
+    /// The address of its client listener.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        SocketAddr::from((self.host(), self.port))
     }
 
     /// Its address.
@@ -509,20 +541,20 @@ fn launch(
     Process::spawn(&format!("kafka-{version}"), command, &dir.join("kafka.log"))
 }
 
-/// The same command in a network namespace; `ip` becomes the command, so the process id stays the
-/// same.
+/// The same command in a network namespace, with the same process id. See [`Network::launcher`].
 #[must_use]
 pub fn inside(namespace: &str, command: &Command) -> Command {
-    let mut ip = Command::new("ip");
-    ip.args(["netns", "exec", namespace])
+    let mut moved = Command::new("nsenter");
+    moved
+        .arg(format!("--net=/run/netns/{namespace}"))
         .arg(command.get_program())
         .args(command.get_args());
     for (key, value) in command.get_envs() {
         if let Some(value) = value {
-            ip.env(key, value);
+            moved.env(key, value);
         }
     }
-    ip
+    moved
 }
 
 fn common_config(dir: &Path, port: u16, jvm: Jvm) -> String {

@@ -1,12 +1,14 @@
 //! Owns several real Kafka nodes that are one cluster, each broker and controller, and says who
 //! leads what. What one node can do is in `kafka.rs`.
 
-use std::net::{Ipv4Addr, SocketAddr};
+mod hosts;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
 use kafka_protocol::messages::metadata_response::MetadataResponsePartition;
 
+pub use self::hosts::{BROKERS, KafkaHosts};
 use crate::cluster::{self, index};
 use crate::driver::Cluster;
 use crate::kafka::Kafka;
@@ -70,8 +72,7 @@ impl KafkaCluster {
     pub fn partitions(&self, topic: &str) -> Result<Vec<MetadataResponsePartition>, String> {
         let mut refused = String::from("no node");
         for node in &self.0 {
-            let address = SocketAddr::from((Ipv4Addr::LOCALHOST, node.port()));
-            match cluster::partitions(address, topic) {
+            match cluster::partitions(node.address(), topic) {
                 Ok(partitions) => return Ok(partitions),
                 Err(e) => refused = format!("{}: {e:#}", node.bootstrap()),
             }

@@ -4,12 +4,14 @@
 //!
 //! Packets vanish as they do in a network: nobody is told, and connections stay open.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
@@ -29,6 +31,8 @@ pub struct Network {
     /// The first three bytes of all addresses.
     subnet: [u8; 3],
     hosts: u8,
+    /// The `ip` commands that end the current losses.
+    repairs: Mutex<BTreeSet<String>>,
 }
 
 impl Network {
@@ -45,6 +49,7 @@ impl Network {
             name: format!("{PREFIX}{process}x{number}"),
             subnet: [10, 128 | high, low],
             hosts,
+            repairs: Mutex::default(),
         };
         let switch = &network.name;
         ip(&format!("link add {switch} type bridge"))?;
@@ -84,7 +89,7 @@ impl Network {
             .collect()
     }
 
-    fn namespace(&self, host: i32) -> String {
+    pub(crate) fn namespace(&self, host: i32) -> String {
         format!("{}-{host}", self.name)
     }
 
@@ -117,10 +122,36 @@ impl Network {
     /// # Panics
     /// When that cannot be done.
     pub fn lose(&self, from: i32, to: i32) {
-        self.neighbour(
-            from,
-            &format!("replace {} lladdr {NOBODY} nud permanent", self.address(to)),
-        );
+        let change = format!("replace {} lladdr {NOBODY} nud permanent", self.address(to));
+        apply(&self.neighbour(from, &change));
+        self.repairs().insert(self.delivery(from, to));
+    }
+
+    /// Loses everything between two hosts, in both directions.
+    pub fn cut(&self, one: i32, other: i32) {
+        self.lose(one, other);
+        self.lose(other, one);
+    }
+
+    /// Loses what the host `from`, which is not 0, sends to one TCP port of `to`.
+    pub fn lose_port(&self, from: i32, to: i32, port: u16) {
+        let space = self.namespace(from);
+        let rule = format!("to {} ipproto tcp dport {port} blackhole", self.address(to));
+        let repair = format!("-n {space} rule delete {rule}");
+        if self.repairs().insert(repair) {
+            apply(&format!("-n {space} rule add {rule}"));
+        }
+    }
+
+    /// Ends every loss of packets.
+    pub fn heal(&self) {
+        for repair in std::mem::take(&mut *self.repairs()) {
+            apply(&repair);
+        }
+    }
+
+    fn repairs(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.repairs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Ends what [`Network::lose`] began.
@@ -128,16 +159,21 @@ impl Network {
     /// # Panics
     /// When it had not begun.
     pub fn deliver(&self, from: i32, to: i32) {
-        self.neighbour(from, &format!("delete {}", self.address(to)));
+        let repair = self.delivery(from, to);
+        apply(&repair);
+        self.repairs().remove(&repair);
     }
 
-    fn neighbour(&self, host: i32, change: &str) {
-        let command = if host == 0 {
+    fn delivery(&self, from: i32, to: i32) -> String {
+        self.neighbour(from, &format!("delete {}", self.address(to)))
+    }
+
+    fn neighbour(&self, host: i32, change: &str) -> String {
+        if host == 0 {
             format!("neighbour {change} dev {}", self.name)
         } else {
             format!("-n {} neighbour {change} dev eth0", self.namespace(host))
-        };
-        ip(&command).unwrap_or_else(|e| panic!("{e:#}"));
+        }
     }
 
     /// Pulls the cable of a host, or plugs it in again.
@@ -147,7 +183,7 @@ impl Network {
     pub fn plug(&self, host: i32, plugged: bool) {
         let state = if plugged { "up" } else { "down" };
         let cable = format!("{}-{host}", self.name);
-        ip(&format!("link set {cable} {state}")).unwrap_or_else(|e| panic!("{e:#}"));
+        apply(&format!("link set {cable} {state}"));
     }
 }
 
@@ -185,6 +221,10 @@ fn remove_left_behind() -> Result<()> {
         ip(&format!("link delete {name}")).ok();
     }
     Ok(())
+}
+
+fn apply(arguments: &str) {
+    ip(arguments).unwrap_or_else(|e| panic!("{e:#}"));
 }
 
 fn ip(arguments: &str) -> Result<String> {
