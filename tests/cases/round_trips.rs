@@ -7,9 +7,12 @@ mod cluster;
 mod comparison;
 mod failback;
 mod failover;
+mod faults;
 mod names;
+mod partial;
 mod plan;
 mod scene;
+mod sink;
 mod snapshot;
 mod standby;
 mod workload;
@@ -23,7 +26,8 @@ use self::plan::{Plan, TRIPS_PER_SEED, Trip};
 use self::scene::{Primary, Scene};
 use crate::cluster::kills::number_of;
 
-/// Its first trip has a suspended command, and its second a rebuilt Kafka.
+/// Its first trip has a deposed leader and a suspended command. Its second has a rebuilt Kafka, and
+/// a stalled follower on Tarn.
 const DEFAULT_SEED: usize = 151;
 const DEFAULT_TRIPS: usize = 2;
 
@@ -65,7 +69,10 @@ fn run_plan(primary: &Primary, plan: &Plan) {
 
 #[test]
 fn every_claim_holds_from_kafka_to_tarn_and_back() {
-    let (plans, primary) = (plans(), Primary::start());
+    let plans = plans();
+    let Some(primary) = Primary::start() else {
+        return;
+    };
     assert!(!plans.is_empty(), "no trips are selected");
     let mut failures = Vec::new();
     for plan in &plans {
@@ -90,7 +97,9 @@ fn a_hundred_trips_contain_every_kind_of_step_and_trouble() {
     }
     println!("{text}");
     let kinds = "Transfer Hang Count Crash Put Delete( Append Read CreateTopic DeleteTopic Grow \
-                 Configure ToggleAcl Idle Suspended Overlapping EarlyConsumer Rebuilt LostTopic";
+                 Configure ToggleAcl Idle Suspended Overlapping EarlyConsumer Rebuilt LostTopic \
+                 Check Switchover Failover Failback DeposedLeader StalledFollower TooFewInSync \
+                 BrokenLink NoQuorum";
     for kind in kinds.split(' ') {
         assert!(text.contains(kind), "no plan has {kind}");
     }

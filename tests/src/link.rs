@@ -3,10 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
+
+use crate::ports::on_loopback;
 
 /// The longest request that is recorded. Bulk data is only relayed.
 const RECORDED_BYTES_MAX: usize = 4096;
@@ -37,7 +39,7 @@ type Tap = (Direction, Box<dyn Fn(&mut Vec<u8>) + Send + Sync>);
 #[derive(Debug)]
 struct State {
     condition: Condition,
-    broker: u16,
+    broker: SocketAddr,
     /// Both ends of each connection, by its number.
     open: BTreeMap<u64, [TcpStream; 2]>,
     connections: u64,
@@ -58,10 +60,10 @@ fn lock<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A relay between two loopback ports. It stops when it is dropped.
+/// A relay between two ports. It stops when it is dropped.
 #[derive(Debug)]
 pub struct Link {
-    port: u16,
+    front: SocketAddr,
     state: Shared,
 }
 
@@ -69,7 +71,13 @@ impl Link {
     /// Relays connections from `port` to `to`, without a delay. Panics if the port is taken.
     #[must_use]
     pub fn start(port: u16, to: u16) -> Self {
-        Self::listen(port, to, None)
+        Self::between(on_loopback(port), on_loopback(to))
+    }
+
+    /// As [`Link::start`], with addresses in a network of the test.
+    #[must_use]
+    pub fn between(front: SocketAddr, to: SocketAddr) -> Self {
+        Self::listen(front, to, None)
     }
 
     /// As [`Link::start`], and passes each frame of one direction through `tap`.
@@ -80,11 +88,15 @@ impl Link {
         direction: Direction,
         tap: impl Fn(&mut Vec<u8>) + Send + Sync + 'static,
     ) -> Self {
-        Self::listen(port, to, Some((direction, Box::new(tap))))
+        Self::listen(
+            on_loopback(port),
+            on_loopback(to),
+            Some((direction, Box::new(tap))),
+        )
     }
 
-    fn listen(port: u16, to: u16, tap: Option<Tap>) -> Self {
-        let listener = TcpListener::bind(("127.0.0.1", port)).expect("port of the link");
+    fn listen(front: SocketAddr, to: SocketAddr, tap: Option<Tap>) -> Self {
+        let listener = TcpListener::bind(front).expect("port of the link");
         let state = Arc::new(Mutex::new(State {
             condition: Condition::Up(Duration::ZERO),
             broker: to,
@@ -99,13 +111,13 @@ impl Link {
                 connect(client, &shared, tap.as_ref()).ok();
             }
         });
-        Self { port, state }
+        Self { front, state }
     }
 
     /// The address that clients connect to.
     #[must_use]
     pub fn bootstrap(&self) -> String {
-        format!("127.0.0.1:{}", self.port)
+        self.front.to_string()
     }
 
     /// The number of connections that were relayed.
@@ -126,7 +138,7 @@ impl Link {
     /// Closes the connections, and relays new ones to another port.
     pub fn to(&self, port: u16) {
         let mut state = lock(&self.state);
-        state.broker = port;
+        state.broker = on_loopback(port);
         state.close();
     }
 }
@@ -136,7 +148,7 @@ impl Drop for Link {
         self.set(Condition::Closed);
         lock(&self.state).dropped = true;
         // Wakes the listener.
-        TcpStream::connect(("127.0.0.1", self.port)).ok();
+        TcpStream::connect(self.front).ok();
     }
 }
 
@@ -177,7 +189,7 @@ fn connect(client: TcpStream, shared: &Shared, tap: Option<&Arc<Tap>>) -> io::Re
     if state.condition == Condition::Closed {
         return Ok(());
     }
-    let broker = TcpStream::connect(("127.0.0.1", state.broker))?;
+    let broker = TcpStream::connect(state.broker)?;
     state.connections += 1;
     let number = state.connections;
     for (from, to, direction) in [

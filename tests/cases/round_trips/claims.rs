@@ -11,6 +11,8 @@ pub(super) enum Claim {
     Preview,
     /// A failover keeps everything below the offset that it reports, and loses what it reports.
     Loss,
+    /// No command overlooks an acknowledged record that is not replicated yet.
+    Drained,
     /// The applications process each input once, unless an exception was named.
     Applications,
     /// A rejected failback has written nothing.

@@ -1,9 +1,10 @@
-//! Kafka or Tarn as the applications of one seed reach it. Both have a single broker.
+//! Kafka or Tarn as the applications of one seed reach it. Both have three brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tarn_tests::driver::{Driver, DriverError};
 use tarn_tests::raw::{self, RawClient};
@@ -24,10 +25,71 @@ const LITERAL: i8 = 3;
 const READ: i8 = 3;
 const ALLOW: i8 = 3;
 const EARLIEST: i64 = -2;
+const LATEST: i64 = -1;
+/// The replica IDs for which ListOffsets returns the high watermark and the log end.
+const CONSUMER: i32 = -1;
+const DEBUGGER: i32 = -2;
+pub(super) const GROUP: i8 = 0;
+pub(super) const TRANSACTION: i8 = 1;
+
+/// `GROUP` or `TRANSACTION`, and its id.
+type CoordinatorKey<'a> = (i8, &'a str);
+
+/// A connection to each broker.
+struct Clients([RawClient; 3]);
+
+impl Clients {
+    fn first(&mut self) -> &mut RawClient {
+        &mut self.0[0]
+    }
+
+    fn of(&mut self, id: i64) -> Result<&mut RawClient> {
+        let index = usize::try_from(id - 1).context("no leader")?;
+        Ok(&mut self.0[index])
+    }
+
+    fn coordinator(&mut self, (kind, key): CoordinatorKey<'_>) -> Result<i64> {
+        let fields = json!({"Key": key, "KeyType": kind});
+        Ok(number(
+            &request(self.first(), "FindCoordinator", 2, &fields)?["NodeId"],
+        ))
+    }
+
+    /// The leader of partition 0.
+    fn leader(&mut self, topic: &str) -> Result<i64> {
+        let topics = self.metadata()?;
+        Ok(number(
+            &topics.get(topic).context("no topic")?["Partitions"][0]["LeaderId"],
+        ))
+    }
+
+    /// All topics with their partitions in order, if the brokers agree.
+    fn metadata(&mut self) -> Result<BTreeMap<String, Value>> {
+        let mut views = Vec::new();
+        for client in &mut self.0 {
+            let response = request(client, "Metadata", 12, &json!({"Topics": null}))?;
+            ensure!(items(&response["Brokers"]).len() == 3, "a broker is fenced");
+            let mut topics = BTreeMap::new();
+            for mut topic in items(&response["Topics"]).iter().cloned() {
+                let partitions = topic["Partitions"].as_array_mut().expect("partitions");
+                partitions.sort_by_key(|row| number(&row["PartitionIndex"]));
+                topics.insert(text(&topic["Name"]), topic);
+            }
+            views.push(topics);
+        }
+        views.dedup();
+        ensure!(views.len() == 1, "the brokers disagree");
+        Ok(views.remove(0))
+    }
+}
+
+fn number(value: &Value) -> i64 {
+    value.as_i64().expect("a number")
+}
 
 pub(super) struct Cluster<'a> {
     pub(super) label: &'static str,
-    pub(super) port: u16,
+    pub(super) brokers: [SocketAddr; 3],
     pub(super) names: Names,
     pub(super) driver: &'a Driver,
 }
@@ -43,7 +105,9 @@ pub(super) fn text(value: &Value) -> String {
 fn has_error(value: &Value) -> bool {
     match value {
         Value::Object(fields) => {
-            fields.get("ErrorCode").is_some_and(|code| *code != 0) || fields.values().any(has_error)
+            let is_error =
+                |(name, code): (&String, &Value)| name.ends_with("ErrorCode") && *code != 0;
+            fields.iter().any(is_error) || fields.values().any(has_error)
         }
         other => items(other).iter().any(has_error),
     }
@@ -59,7 +123,11 @@ impl Cluster<'_> {
     /// Runs a command of the Java driver.
     pub(super) fn try_call(&self, op: &str, mut fields: Value) -> Result<Value, DriverError> {
         fields["op"] = op.into();
-        fields["b"] = format!("127.0.0.1:{}", self.port).into();
+        fields["b"] = self
+            .brokers
+            .map(|address| address.to_string())
+            .join(",")
+            .into();
         self.driver.call(fields)
     }
 
@@ -69,15 +137,79 @@ impl Cluster<'_> {
     }
 
     /// Repeats `attempt` until it succeeds. A broker applies changes after it has confirmed them.
-    fn until<T>(&self, what: &str, mut attempt: impl FnMut(&mut RawClient) -> Result<T>) -> T {
-        let mut client = RawClient::connect(self.port).expect(self.label);
+    fn until<T>(&self, what: &str, mut attempt: impl FnMut(&mut Clients) -> Result<T>) -> T {
+        let connect = |address| RawClient::connect_to(address).expect(self.label);
+        let mut clients = Clients(self.brokers.map(connect));
         wait::until(LIMIT, &format!("{} {what}", self.label), || {
-            attempt(&mut client).map_err(|error| format!("{error:#}"))
+            attempt(&mut clients).map_err(|error| format!("{error:#}"))
         })
     }
 
     pub(super) fn request(&self, api: &str, version: i16, fields: Value) -> Value {
-        self.until("responds", |client| request(client, api, version, &fields))
+        self.until("responds", |clients| {
+            request(clients.first(), api, version, &fields)
+        })
+    }
+
+    pub(super) fn request_coordinator(
+        &self,
+        key: CoordinatorKey<'_>,
+        api: &str,
+        version: i16,
+        fields: &Value,
+    ) -> Value {
+        self.until("responds", |clients| {
+            let id = clients.coordinator(key)?;
+            request(clients.of(id)?, api, version, fields)
+        })
+    }
+
+    /// Sends a request to the leader of partition 0.
+    pub(super) fn request_leader(
+        &self,
+        topic: &str,
+        api: &str,
+        version: i16,
+        fields: &Value,
+    ) -> Value {
+        self.until("responds", |clients| {
+            let id = clients.leader(topic)?;
+            request(clients.of(id)?, api, version, fields)
+        })
+    }
+
+    pub(super) fn address(&self, id: i32) -> SocketAddr {
+        self.brokers[id as usize - 1]
+    }
+
+    pub(super) fn coordinator(&self, key: CoordinatorKey<'_>) -> i32 {
+        self.until("has a coordinator", |clients| clients.coordinator(key)) as i32
+    }
+
+    /// The leader of partition 0.
+    pub(super) fn leader(&self, topic: &str) -> i32 {
+        self.until("has a leader", |clients| clients.leader(topic)) as i32
+    }
+
+    /// Waits for a quorum, and until all replicas are in sync and have the applications' records.
+    pub(super) fn await_in_sync(&self) {
+        self.until("is in sync", |clients| {
+            for address in self.brokers {
+                tarn_tests::cluster::quorum_voters(address)?;
+            }
+            for (name, topic) in clients.metadata()? {
+                for (index, row) in (0..).zip(items(&topic["Partitions"])) {
+                    let replicas = items(&row["ReplicaNodes"]).len();
+                    ensure!(items(&row["IsrNodes"]).len() == replicas, "{name}: {row}");
+                    let leader = clients.of(number(&row["LeaderId"]))?;
+                    if name.starts_with(&self.names.prefix) {
+                        let end = list_offset(leader, DEBUGGER, &name, index, LATEST)?;
+                        ensure!(list_offset(leader, CONSUMER, &name, index, LATEST)? >= end);
+                    }
+                }
+            }
+            Ok(())
+        });
     }
 
     pub(super) fn topics(&self) -> Vec<String> {
@@ -111,14 +243,16 @@ impl Cluster<'_> {
             1,
             json!({"Resources": [resource]}),
         );
-        self.until("applies its defaults", |client| {
+        self.until("applies its defaults", |clients| {
             let keys = configs.each_ref().map(|(name, _)| *name);
-            let found = read_configs(client, BROKER_RESOURCE, "1", &keys)?;
-            ensure!(
-                configs
-                    .iter()
-                    .all(|(name, value)| found[*name].value == *value)
-            );
+            for (id, client) in ["1", "2", "3"].into_iter().zip(&mut clients.0) {
+                let found = read_configs(client, BROKER_RESOURCE, id, &keys)?;
+                ensure!(
+                    configs
+                        .iter()
+                        .all(|(name, value)| found[*name].value == *value)
+                );
+            }
             Ok(())
         });
     }
@@ -163,42 +297,41 @@ impl Cluster<'_> {
         self.await_state("ends its transactions", topics, |_| true)
     }
 
-    fn metadata(&self, client: &mut RawClient) -> Result<BTreeMap<String, Value>> {
-        let response = request(client, "Metadata", 12, &json!({"Topics": null}))?;
-        let topics = items(&response["Topics"]).iter();
-        let mut topics = BTreeMap::from_iter(topics.map(|row| (text(&row["Name"]), row.clone())));
+    fn metadata(&self, clients: &mut Clients) -> Result<BTreeMap<String, Value>> {
+        let mut topics = clients.metadata()?;
         topics.retain(|name, _| name.starts_with(&self.names.prefix));
         Ok(topics)
     }
 
     /// Reads the offsets first, so that the logs have the output of everything before them.
-    fn read(&self, client: &mut RawClient, only: Option<&[String]>) -> Result<Snapshot> {
+    fn read(&self, clients: &mut Clients, only: Option<&[String]>) -> Result<Snapshot> {
         let mut snapshot = Snapshot::default();
         for group in Group::ALL.map(|group| self.names.group(group)) {
-            let offsets = read_offsets(client, &group)?;
+            let coordinator = clients.coordinator((GROUP, &group))?;
+            let offsets = read_offsets(clients.of(coordinator)?, &group)?;
             snapshot.offsets.insert(group, offsets);
         }
-        for (name, metadata) in self.metadata(client)? {
+        for (name, metadata) in self.metadata(clients)? {
             if only.is_some_and(|topics| !topics.contains(&name)) {
                 continue;
             }
-            let partitions = 0..items(&metadata["Partitions"]).len() as i32;
-            let logs = partitions.map(|partition| read_log(client, &name, partition));
+            let logs = (0..)
+                .zip(items(&metadata["Partitions"]))
+                .map(|(index, row)| read_log(clients.of(number(&row["LeaderId"]))?, &name, index));
             let state = TopicState {
                 id: text(&metadata["TopicId"]),
                 logs: logs.collect::<Result<_>>()?,
-                configs: read_configs(client, TOPIC_RESOURCE, &name, &CONFIGS)?,
+                configs: read_configs(clients.first(), TOPIC_RESOURCE, &name, &CONFIGS)?,
             };
             snapshot.topics.insert(name, state);
         }
-        snapshot.acls = read_acls(client)?;
+        snapshot.acls = read_acls(clients.first())?;
         (snapshot.acls).retain(|acl| acl.topic.starts_with(&self.names.prefix));
         Ok(snapshot)
     }
 }
 
 fn read_offsets(client: &mut RawClient, group: &str) -> Result<BTreeMap<Partition, i64>> {
-    request(client, "FindCoordinator", 2, &json!({"Key": group}))?;
     let fields = json!({"GroupId": group, "Topics": null, "RequireStable": true});
     let response = request(client, "OffsetFetch", 7, &fields)?;
     let mut offsets = BTreeMap::new();
@@ -257,13 +390,21 @@ fn read_acls(client: &mut RawClient) -> Result<BTreeSet<Acl>> {
     Ok(acls)
 }
 
-fn read_log(client: &mut RawClient, topic: &str, partition: i32) -> Result<Log> {
-    let wanted = json!({"PartitionIndex": partition, "Timestamp": EARLIEST});
-    let fields = json!({"ReplicaId": -1, "Topics": [{"Name": topic, "Partitions": [wanted]}]});
+fn list_offset(
+    client: &mut RawClient,
+    replica: i32,
+    topic: &str,
+    partition: i32,
+    timestamp: i64,
+) -> Result<i64> {
+    let wanted = json!({"PartitionIndex": partition, "Timestamp": timestamp});
+    let fields = json!({"ReplicaId": replica, "Topics": [{"Name": topic, "Partitions": [wanted]}]});
     let response = request(client, "ListOffsets", 3, &fields)?;
-    let start = response["Topics"][0]["Partitions"][0]["Offset"]
-        .as_i64()
-        .expect("an offset");
+    Ok(number(&response["Topics"][0]["Partitions"][0]["Offset"]))
+}
+
+fn read_log(client: &mut RawClient, topic: &str, partition: i32) -> Result<Log> {
+    let start = list_offset(client, CONSUMER, topic, partition, EARLIEST)?;
     let (name, mut offset, mut records) = (raw::Topic::Name(topic.into()), start, Vec::new());
     loop {
         let data = raw::fetch_once(client, &name, partition, offset, 1 << 20, true, 0)?;

@@ -10,11 +10,12 @@ use tarn_tests::wait;
 
 use super::audit::Promise;
 use super::claims::Claim;
-use super::cluster::{LIMIT, items, text};
+use super::cluster::{GROUP, LIMIT, items, text};
 use super::comparison::Comparison;
 use super::failover::Failover;
+use super::faults::Broken;
 use super::names::{Group, Topic};
-use super::plan::{Consent, Return, Step, Trip, Trouble};
+use super::plan::{Consent, During, Fault, Return, Side, Step, Trip, Trouble};
 use super::scene::Scene;
 use super::snapshot::{Record, Snapshot, now_ms};
 use super::standby::{Outcome, PROBE_PAUSE, Standby};
@@ -48,7 +49,7 @@ pub(super) fn run(scene: &mut Scene<'_>, trip: &Trip, failover: &Failover) {
         scene.workload.run(&scene.tarn, &steps);
     }
     let returned = restore_kafka(scene, trip);
-    let tarn = scene.tarn.settled(None);
+    let mut tarn = scene.tarn.settled(None);
     let mut operator = Operator {
         scene,
         consent: if *HAS_CONSENT_FLAGS {
@@ -69,6 +70,9 @@ pub(super) fn run(scene: &mut Scene<'_>, trip: &Trip, failover: &Failover) {
     let resumes = trip.resumes_at_once && !is_rebuilt && !operator.consent.new_topics;
     if let Some(trouble) = trip.trouble {
         operator.cause(trouble, &failover.tarn, &tarn, &returned);
+    }
+    if let Some(fault) = trip.fault_during(During::Failback) {
+        operator.attempt_during(fault, &mut tarn);
     }
     let reports = operator.fail_back(&mirrors, if resumes { "--resume-mirroring" } else { "" });
     operator.stop_member();
@@ -114,7 +118,8 @@ fn restore_kafka(scene: &Scene<'_>, trip: &Trip) -> Snapshot {
     };
     let state = kafka.await_state("forgets deleted topics", None, has_no_stale_offsets);
     if trip.offsets_expire && !state.offsets[&reader].is_empty() {
-        kafka.request("DeleteGroups", 1, json!({"GroupsNames": [reader]}));
+        let fields = json!({"GroupsNames": [reader]});
+        kafka.request_coordinator((GROUP, &reader), "DeleteGroups", 1, &fields);
     }
     scene.reconnect_kafka();
     kafka.settled(None)
@@ -222,6 +227,29 @@ impl Operator<'_, '_> {
         }
     }
 
+    /// Runs the command while a cluster is half alive. It may fail, but if it succeeds, it has left
+    /// nothing to copy. Adds the record that is written during the fault to `tarn`.
+    fn attempt_during(&mut self, fault: Fault, tarn: &mut Snapshot) {
+        let topic = self.scene.names.topic(Topic::Events);
+        let mirror = self.scene.standby.mirror_of(&topic);
+        let mut broken = Broken::enter(self.scene, fault);
+        if fault.side == Side::Tarn {
+            broken.write(self.scene);
+        }
+        let outcome = broken.run_and_heal(self.scene, &self.line(mirror, ""));
+        tarn.topics
+            .extend(self.scene.tarn.settled(Some(&[topic])).topics);
+        if outcome.code == 0 {
+            let before = self.scene.kafka.snapshot();
+            self.run_until_accepted(mirror, "");
+            let written = self.scene.kafka.snapshot().written_since(&before);
+            if !written.is_empty() {
+                let detail = format!("a verified failback had not copied {written:?}");
+                self.scene.claims.violate(Claim::Drained, detail);
+            }
+        }
+    }
+
     fn stop_member(&mut self) {
         if std::mem::take(&mut self.has_member) {
             self.scene.kafka.call("leave", json!({}));
@@ -251,7 +279,7 @@ impl Operator<'_, '_> {
         self.scene.workload.run(&self.scene.tarn, &[Step::Hang]);
         let standby = &self.scene.standby;
         let command = standby.command(&self.line(mirror, ""));
-        let log = standby.node.dir().join(unique("failback.log"));
+        let log = standby.dir.join(unique("failback.log"));
         let mut earlier = Process::spawn("the earlier failback", command, &log).unwrap();
         wait::until(LIMIT, "the earlier failback catches up", || {
             sleep(PROBE_PAUSE);

@@ -11,14 +11,12 @@ use super::audit::Promise;
 use super::claims::Claim;
 use super::cluster::{LIMIT, items, text};
 use super::names::Topic;
-use super::plan::{Step, Trip};
+use super::partial;
+use super::plan::{During, Step, Trip};
 use super::scene::Scene;
+use super::sink::Sink;
 use super::snapshot::{Partition, Snapshot, now_ms};
 use super::standby::{Outcome, PROBE_PAUSE};
-use crate::transactions::protocol::Raw;
-
-/// Without KIP-890.
-const END_TXN_VERSION: i16 = 3;
 
 /// Both clusters, before anything is written on Tarn.
 pub(super) struct Failover {
@@ -35,6 +33,10 @@ pub(super) fn prepare(scene: &mut Scene<'_>, trip: &Trip) -> bool {
     }
     scene.workload.run(&scene.kafka, &trip.mirrored);
     scene.standby.await_copy(&scene.kafka, &scene.tarn);
+    if let Some(fault) = trip.fault_during(During::Check) {
+        partial::check(scene, fault);
+        scene.standby.await_copy(&scene.kafka, &scene.tarn);
+    }
     let mut is_ready = true;
     for mirror in &scene.standby.mirrors {
         is_ready &= wait::until(LIMIT, "the check passes", || {
@@ -53,14 +55,13 @@ pub(super) fn prepare(scene: &mut Scene<'_>, trip: &Trip) -> bool {
 }
 
 /// Commits the checkpoint of a two-phase sink on Kafka, and waits until the mirror knows of it.
-fn checkpoint(scene: &mut Scene<'_>) -> Raw {
+fn checkpoint(scene: &mut Scene<'_>) -> Sink {
     let (topic, number) = (
         scene.names.topic(Topic::Archive),
         scene.workload.next_number(),
     );
     let id = format!("{}sink-0-{number}", scene.names.prefix);
-    let sink = Raw::begin(scene.kafka.port, &id, &topic, &number.to_string());
-    assert_eq!(sink.commit_at(scene.kafka.port, END_TXN_VERSION), 0);
+    let sink = Sink::commit(&scene.kafka, &id, &topic, &number.to_string());
     scene.standby.await_copy(&scene.kafka, &scene.tarn);
     let line = format!(
         "failover {} {topic} --dry-run",
@@ -75,9 +76,8 @@ fn checkpoint(scene: &mut Scene<'_>) -> Raw {
     sink
 }
 
-pub(super) fn run(scene: &mut Scene<'_>, trip: &Trip, is_ready: bool) -> Failover {
-    let sink = checkpoint(scene);
-    let kafka = lose_kafka(scene, trip);
+/// Returns the report of each mirror, and whether all of them failed over consistently.
+fn fail_over_all(scene: &mut Scene<'_>, trip: &Trip, is_ready: bool) -> (Vec<Value>, bool) {
     let needs_point = is_ready && !changes_topics(trip) && !scene.plan.setup.splits_bank();
     let (mut reports, mut is_consistent) = (Vec::new(), trip.is_consistent);
     for mirror in scene.standby.mirrors.clone() {
@@ -98,14 +98,49 @@ pub(super) fn run(scene: &mut Scene<'_>, trip: &Trip, is_ready: bool) -> Failove
             }
         });
     }
+    (reports, is_consistent)
+}
+
+/// Makes Tarn the primary, and leaves Kafka isolated. Returns what [`fail_over_all`] does.
+fn leave_kafka(scene: &mut Scene<'_>, trip: &Trip, is_ready: bool) -> (Vec<Value>, bool) {
+    if let Some(fault) = trip.fault_during(During::Switchover) {
+        partial::switch_over(scene, fault);
+        lose_kafka(scene, trip);
+        return (Vec::new(), true);
+    }
+    fall_behind(scene, trip);
+    let Some(fault) = trip.fault_during(During::Failover) else {
+        lose_kafka(scene, trip);
+        return fail_over_all(scene, trip, is_ready);
+    };
+    let broken = partial::break_kafka(scene, fault);
+    let (reports, is_consistent) = fail_over_all(scene, trip, is_ready);
+    partial::judge_failover(scene, fault, &broken, &reports);
+    scene.isolate_kafka();
+    broken.heal(scene);
+    let healed = scene.kafka.snapshot();
+    if !broken.is_in(&healed) {
+        // An election has dropped the record that the report counts. Another one gets its offset.
+        let partitions = healed.topics[&broken.partition.topic].logs.len();
+        scene
+            .workload
+            .run(&scene.kafka, &[Step::Append(Topic::Events, partitions)]);
+    }
+    lose_kafka(scene, trip);
+    (reports, is_consistent)
+}
+
+pub(super) fn run(scene: &mut Scene<'_>, trip: &Trip, is_ready: bool) -> Failover {
+    let sink = checkpoint(scene);
+    let (reports, is_consistent) = leave_kafka(scene, trip, is_ready);
     let failover = Failover {
-        kafka,
+        kafka: scene.kafka.settled(None),
         tarn: scene.tarn.settled(None),
     };
     for report in &reports {
         judge_loss(scene, &failover, report);
     }
-    if is_ready && let Err(code) = sink.await_commit_at(scene.tarn.port) {
+    if is_ready && let Err(code) = sink.restore(&scene.tarn) {
         let detail = format!("the commit of a restored checkpoint gets error {code}");
         scene.claims.violate(Claim::Ready, detail);
     }
@@ -128,8 +163,7 @@ fn changes_topics(trip: &Trip) -> bool {
     trip.lagging.iter().any(is_change)
 }
 
-/// Returns Kafka's last state.
-fn lose_kafka(scene: &mut Scene<'_>, trip: &Trip) -> Snapshot {
+fn fall_behind(scene: &mut Scene<'_>, trip: &Trip) {
     let paused = trip.paused.map(|topic| scene.names.topic(topic));
     if let Some(topic) = &paused {
         let mirror = scene.standby.mirror_of(topic);
@@ -145,10 +179,12 @@ fn lose_kafka(scene: &mut Scene<'_>, trip: &Trip) -> Snapshot {
         });
         behind.map_or(Ok(()), |(partition, _)| Err(partition.to_string()))
     });
+}
+
+fn lose_kafka(scene: &mut Scene<'_>, trip: &Trip) {
     scene.isolate_kafka();
     scene.workload.run(&scene.kafka, &trip.isolated);
     scene.workload.abort_hanging_transaction(&scene.kafka);
-    scene.kafka.settled(None)
 }
 
 /// The lost offsets of each partition.

@@ -92,6 +92,39 @@ pub(super) struct Trip {
     /// Whether mirroring resumes with the failback, or once the applications are back on Kafka.
     pub(super) resumes_at_once: bool,
     pub(super) offset_gap: i32,
+    pub(super) fault: Option<Fault>,
+}
+
+/// A cluster is half alive during a command.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Fault {
+    pub(super) during: During,
+    pub(super) side: Side,
+    pub(super) state: State,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum During {
+    Check,
+    /// It takes the place of the disaster and the failover.
+    Switchover,
+    Failover,
+    Failback,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Side {
+    Kafka,
+    Tarn,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    DeposedLeader,
+    StalledFollower,
+    TooFewInSync,
+    BrokenLink,
+    NoQuorum,
 }
 
 /// The state of Kafka after the outage.
@@ -138,9 +171,11 @@ impl Plan {
         Plan {
             seed,
             setup: Setup::draw(random),
-            trips: Vec::from_iter((0..trips.min(TRIPS_PER_SEED)).map(|index| Trip {
-                offset_gap: [0, 1_000_000, 3][(seed as usize + index) % 3],
-                ..Trip::draw(random)
+            trips: Vec::from_iter((0..trips.min(TRIPS_PER_SEED)).map(|index| {
+                let mut trip = Trip::draw(random);
+                trip.offset_gap = [0, 1_000_000, 3][(seed as usize + index) % 3];
+                trip.add_fault(Fault::nth(seed as usize * TRIPS_PER_SEED + index));
+                trip
             })),
         }
     }
@@ -199,7 +234,53 @@ impl Setup {
     }
 }
 
+impl Fault {
+    /// Any 30 consecutive trips have every state during every command.
+    fn nth(trip: usize) -> Fault {
+        const COMMANDS: [(During, Side); 6] = [
+            (During::Check, Side::Kafka),
+            (During::Failback, Side::Kafka),
+            (During::Switchover, Side::Tarn),
+            (During::Switchover, Side::Kafka),
+            (During::Failover, Side::Kafka),
+            (During::Failback, Side::Tarn),
+        ];
+        const STATES: [State; 5] = [
+            State::StalledFollower,
+            State::BrokenLink,
+            State::TooFewInSync,
+            State::NoQuorum,
+            State::DeposedLeader,
+        ];
+        let (during, side) = COMMANDS[trip % COMMANDS.len()];
+        Fault {
+            during,
+            side,
+            state: STATES[trip % STATES.len()],
+        }
+    }
+}
+
 impl Trip {
+    pub(super) fn fault_during(&self, command: During) -> Option<Fault> {
+        self.fault.filter(|fault| fault.during == command)
+    }
+
+    /// Removes what the fault takes the place of.
+    fn add_fault(&mut self, fault: Fault) {
+        self.fault = Some(fault);
+        match fault.during {
+            During::Check => {}
+            During::Switchover => {
+                self.paused = None;
+                self.lagging.clear();
+                self.isolated.clear();
+            }
+            During::Failover => self.paused = self.paused.filter(|topic| *topic != Topic::Events),
+            During::Failback => self.trouble = None,
+        }
+    }
+
     fn draw(random: &mut Random) -> Trip {
         let new_defaults = Defaults::draw(random, [WEEK_MS, WEEK_MS, WEEK_MS, UNLIMITED]);
         let troubles = [
@@ -231,6 +312,7 @@ impl Trip {
             trouble: one_in(random, 2).then(|| random.pick(troubles)),
             resumes_at_once: !one_in(random, 3),
             offset_gap: 0,
+            fault: None,
         }
     }
 }

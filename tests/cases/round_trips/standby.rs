@@ -1,12 +1,16 @@
-//! The Tarn node of one seed, its mirrors, and the routine work of its operator.
+//! The Tarn cluster of one seed, its mirrors, and the routine work of its operator.
 
+use std::path::PathBuf;
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use tarn_tests::cluster::TarnCluster;
+use tarn_tests::network::Network;
+use tarn_tests::ports::placements_at;
 use tarn_tests::settings::Settings;
-use tarn_tests::tarn::{Tarn, program};
+use tarn_tests::tarn::{program, run_under};
 use tarn_tests::{process, wait};
 
 use super::cluster::{Cluster, LIMIT};
@@ -17,9 +21,13 @@ use super::workload::ARCHIVE_AGE_MS;
 
 /// A comparison of both clusters is too expensive for the usual interval between probes.
 pub(super) const PROBE_PAUSE: Duration = Duration::from_millis(200);
+/// Kafka has the first hosts of the network, and Tarn the next ones.
+pub(super) const TARN_HOSTS_AFTER: i32 = 3;
 
 pub(super) struct Standby {
-    pub(super) node: Tarn,
+    pub(super) nodes: TarnCluster,
+    /// The directory of the first node.
+    pub(super) dir: PathBuf,
     pub(super) mirrors: Vec<&'static str>,
     second_mirror: Vec<String>,
 }
@@ -39,12 +47,15 @@ pub(super) fn common_settings() -> Settings {
         .set("super.users", "User:ANONYMOUS")
         .set("offsets.topic.num.partitions", 2)
         .set("transaction.state.log.num.partitions", 2)
+        .set("broker.session.timeout.ms", 4_000)
+        .set("broker.heartbeat.interval.ms", 500)
+        .set("replica.lag.time.max.ms", 10_000)
         .set("log.cleaner.backoff.ms", 200)
         .set("log.retention.check.interval.ms", 500)
 }
 
 impl Standby {
-    pub(super) fn start(setup: &Setup, names: &Names, source: &str) -> Standby {
+    pub(super) fn start(setup: &Setup, names: &Names, network: &Network, source: &str) -> Standby {
         let settings = common_settings()
             .with("", setup.tarn.configs())
             .set("mirror.state.topic.num.partitions", 2)
@@ -52,8 +63,13 @@ impl Standby {
             .set("mirror.fetch.backoff.ms", 100)
             .set("mirror.truncation.backoff.ms", 100);
         let second_mirror = setup.second_mirror.iter().map(|topic| names.topic(*topic));
+        let places = placements_at(&network.addresses()[TARN_HOSTS_AFTER as usize..]);
+        let mut nodes = TarnCluster::start_at(places, &settings.pairs(), |place, dir| {
+            run_under(dir, &network.launcher(TARN_HOSTS_AFTER + place.id));
+        });
         let mut standby = Standby {
-            node: Tarn::start_with(&settings.pairs()),
+            dir: nodes.node(1).dir().to_owned(),
+            nodes,
             mirrors: vec!["first"],
             second_mirror: second_mirror.collect(),
         };
@@ -69,7 +85,10 @@ impl Standby {
             ("mirror.check.ignore.items", "credentials"),
         ];
         for mirror in &standby.mirrors {
-            standby.node.create_mirror(mirror, source, &configs);
+            standby
+                .nodes
+                .node(1)
+                .create_mirror(mirror, source, &configs);
         }
         standby
     }
@@ -82,7 +101,7 @@ impl Standby {
     pub(super) fn command(&self, line: &str) -> Command {
         let mut command = Command::new(program());
         command
-            .args(["mirror", "--bootstrap-server", &self.node.bootstrap()])
+            .args(["mirror", "--bootstrap-server", &self.nodes.bootstrap()])
             .args(line.split_whitespace())
             .env_remove("TARN_COMMAND_CONFIG");
         command

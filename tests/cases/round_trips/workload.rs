@@ -40,7 +40,7 @@ fn keyed(key: i64, value: Option<i64>) -> Value {
 }
 
 fn create_topic(cluster: &Cluster<'_>, topic: &str, configs: Value) {
-    let fields = json!({"topic": topic, "partitions": PARTITIONS, "configs": configs});
+    let fields = json!({"topic": topic, "partitions": PARTITIONS, "rf": 3, "configs": configs});
     cluster.call("create_topic", fields);
 }
 
