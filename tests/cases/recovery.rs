@@ -3,6 +3,7 @@
 
 mod alerts;
 mod conversion;
+mod drained;
 mod drill;
 mod failback;
 pub(crate) mod groups;

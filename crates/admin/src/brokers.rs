@@ -1,5 +1,6 @@
 //! One cluster: its leaders and offsets, and the retry of requests across leader changes.
 
+mod ends;
 mod groups;
 
 use std::collections::BTreeMap;

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tarn_client::{Cluster, MetadataTopics};
-use tarn_mirror_model::findings::Finding;
+use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::promotion::PromoteAction;
 use tarn_mirror_model::state::MirrorState;
 use tarn_wire::{Request, Str, Uuid, messages as m};
@@ -291,7 +291,11 @@ impl<'a> Promotion<'a> {
             ..Default::default()
         };
         let response = accepted(self.admin.cluster.call_any(&request).await?)?;
-        Ok(Ends::new(&response.partitions))
+        let ends = Ends::new(&response.partitions);
+        if let Some(text) = ends.unknown_log_end() {
+            self.warn([Finding::warning(FindingKind::Other, text)].into());
+        }
+        Ok(ends)
     }
 
     async fn rows(&self) -> Result<Vec<PartitionRow>, AdminError> {
@@ -416,7 +420,8 @@ impl<'a> Promotion<'a> {
             .map(|it| ((it.topic.to_string(), it.partition_index), it.end_offset))
             .collect();
         let mut late = Vec::new();
-        for (key, (end, _)) in self.source_ends().await?.0 {
+        for (key, source) in self.source_ends().await?.0 {
+            let end = source.end();
             // The destination has nothing of a partition that was created since.
             let first = copied.get(&key).copied().unwrap_or(0);
             if end > first {

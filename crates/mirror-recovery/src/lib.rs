@@ -17,6 +17,7 @@ mod outlook;
 mod promotion;
 mod readiness;
 mod repair;
+mod source_health;
 mod topics;
 pub mod verify;
 

@@ -38,6 +38,7 @@ use self::known::{Known, merge, observed};
 use self::store::{PARTITIONS_PER_REQUEST_MAX, SourceEnds};
 use crate::history::HistoryLog;
 use crate::offsets::GroupSync;
+use crate::source_health::SourceHealth;
 use crate::topics::{self, RecordTopics};
 
 #[derive(Default)]
@@ -58,6 +59,7 @@ pub struct Losses {
     life: Arc<LifeCycle>,
     refresher: Arc<Refresher>,
     describer: Arc<Describer>,
+    pub(crate) source_health: Arc<SourceHealth>,
     groups: Arc<GroupSync>,
     history: Arc<HistoryLog>,
     topics: RecordTopics,
@@ -88,6 +90,7 @@ impl Losses {
             data: describer.data.clone(),
             life: describer.life.clone(),
             refresher: describer.refresher.clone(),
+            source_health: SourceHealth::start(&describer),
             describer,
             groups,
             history,
@@ -223,6 +226,10 @@ fn take_progress(losses: &Losses, partition: &MirrorPartition) -> bool {
     let Some((end, at_ms)) = progress.source_high_watermark.zip(progress.source_end_ms) else {
         return false;
     };
+    if let Some(log_end) = losses.source_health.stalled_end(partition, end) {
+        losses.learn(partition, &observed(log_end, TimeMs(at_ms)));
+        return false;
+    }
     let mut news = observed(end, TimeMs(at_ms));
     if let Some((log, until_ms)) = log_of(losses, partition).zip(progress.complete_until_ms) {
         (news.copied_offset, news.copied_at_ms) = (log.log_end_offset().min(end), until_ms);

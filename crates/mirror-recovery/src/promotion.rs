@@ -116,11 +116,14 @@ impl Promotions {
         let partitions = ends
             .map_err(unanswered)?
             .into_iter()
-            .map(|end| SourcePartitionEnd {
-                topic_name: end.topic,
-                partition_index: end.partition,
+            .map(|((topic, partition), end)| SourcePartitionEnd {
+                topic_name: topic,
+                partition_index: partition,
                 high_watermark: end.high_watermark,
-                last_stable_offset: end.last_stable_offset,
+                last_stable_offset: end.last_stable,
+                log_end_offset: end.log_end.unwrap_or(-1),
+                leader_id: end.leader.0,
+                isr_nodes: end.isr,
                 ..Default::default()
             });
         Ok(ListSourceEndsResponse {

@@ -77,6 +77,7 @@ impl Readiness {
     pub fn notices(&self, mirror: &Str) -> Vec<Notice> {
         let mut notices = self.losses.split_brain_notices(mirror);
         notices.extend(self.describer.notices(mirror));
+        notices.extend(self.losses.source_health.notices(mirror));
         notices.extend(self.groups.notices(mirror));
         notices.extend(self.points.notices(mirror));
         notices.extend(self.repairs.notices(mirror));

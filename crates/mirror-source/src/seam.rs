@@ -18,6 +18,7 @@ pub mod groups;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use tarn_client::{PartitionEnd, PartitionEnds, PartitionKey};
 use tarn_metadata::QuotaKey;
 use tarn_metadata::acl::{Acl, InvalidAcl};
 use tarn_mirror_model::config::SourceSettings;
@@ -122,19 +123,6 @@ pub struct SourceTopicConfigs {
     pub entries: Result<SourceEntries, String>,
 }
 
-/// Where a log of the source ends.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StableEnd {
-    /// Topic name.
-    pub topic: Str,
-    /// Partition number.
-    pub partition: i32,
-    /// The high watermark.
-    pub high_watermark: i64,
-    /// Below the high watermark while a transaction is open.
-    pub last_stable_offset: i64,
-}
-
 /// All ACLs of the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SourceAcls {
@@ -178,7 +166,7 @@ pub enum Reachability {
 /// How long the path of a topic is waited for.
 pub const TRACE_MS_MAX: i32 = 4_000;
 
-/// High watermarks by topic and partition.
+/// Log ends by topic and partition.
 pub type LogEndsByPartition = BTreeMap<(Str, i32), i64>;
 
 /// The SCRAM mechanisms of each user, by their numbers on the wire.
@@ -196,14 +184,31 @@ pub trait Source: Send + Sync + 'static {
     fn all_topics(&self) -> BoxFuture<'_, Result<Vec<SourceTopic>, SourceError>>;
     /// The named topics, one answer per name, in the order asked.
     fn topics(&self, names: Vec<Str>) -> BoxFuture<'_, Result<Vec<TopicAnswer>, SourceError>>;
-    /// Fresh high watermarks of these topics, each named with the id that it must have, if any. A
-    /// partition is left out unless its leader has told it within `wait`.
-    fn log_ends(
+    /// Fresh ends of these topics, as far as their leaders report them within `wait`. Each topic is
+    /// named with the id that it must have, if any.
+    fn partition_ends(
         &self,
         _topics: Vec<(Str, Option<Uuid>)>,
         _wait: std::time::Duration,
-    ) -> BoxFuture<'_, Result<LogEndsByPartition, SourceError>> {
+    ) -> BoxFuture<'_, Result<PartitionEnds, SourceError>> {
         Box::pin(async { Err(SourceError::Unsupported("log end offset queries".into())) })
+    }
+    /// The log ends of [`Source::partition_ends`], which include unreplicated records.
+    fn log_ends(
+        &self,
+        topics: Vec<(Str, Option<Uuid>)>,
+        wait: std::time::Duration,
+    ) -> BoxFuture<'_, Result<LogEndsByPartition, SourceError>> {
+        Box::pin(async move {
+            let ends = self
+                .partition_ends(topics, wait)
+                .await?
+                .partitions
+                .into_iter();
+            Ok(ends
+                .filter_map(|(key, end)| Some((key, end.ok()?.end())))
+                .collect())
+        })
     }
     /// Configurations of the named topics, one answer per name.
     fn topic_configs(
@@ -236,7 +241,7 @@ pub trait Source: Send + Sync + 'static {
     fn stable_ends(
         &self,
         _topics: Vec<(Str, Option<Uuid>)>,
-    ) -> BoxFuture<'_, Result<Vec<StableEnd>, SourceError>> {
+    ) -> BoxFuture<'_, Result<Vec<(PartitionKey, PartitionEnd)>, SourceError>> {
         Box::pin(async { Err(SourceError::Unsupported("ListOffsets".into())) })
     }
     /// Its ACLs. A source without an authorizer gives an error, not an empty list.

@@ -44,7 +44,7 @@ use crate::claims::OFFSET_END_MAX;
 use crate::seam::groups::{GroupConfigQuery, GroupQuery, SourceGroupConfigs, SourceGroups};
 use crate::seam::{
     Reachability, ScramMechanisms, Source, SourceAcls, SourceCluster, SourceError, SourceMirror,
-    SourceTopic, SourceTopicConfigs, StableEnd, TopicAnswer,
+    SourceTopic, SourceTopicConfigs, TopicAnswer,
 };
 pub use content::REMOTE_READ_WAIT_MS;
 pub(crate) use content::{Finding, Subject, batch_from, compare_all};
@@ -412,7 +412,10 @@ impl Source for SourceClient {
     fn stable_ends(
         &self,
         topics: Vec<(Str, Option<Uuid>)>,
-    ) -> BoxFuture<'_, Result<Vec<StableEnd>, SourceError>> {
+    ) -> BoxFuture<
+        '_,
+        Result<Vec<(tarn_client::PartitionKey, tarn_client::PartitionEnd)>, SourceError>,
+    > {
         Box::pin(ends::stable(self, topics))
     }
 
@@ -450,11 +453,11 @@ impl Source for SourceClient {
         Box::pin(lookup::mirrors_from(self, cluster_id))
     }
 
-    fn log_ends(
+    fn partition_ends(
         &self,
         topics: Vec<(Str, Option<tarn_wire::Uuid>)>,
         wait: Duration,
-    ) -> BoxFuture<'_, Result<crate::seam::LogEndsByPartition, SourceError>> {
+    ) -> BoxFuture<'_, Result<tarn_client::PartitionEnds, SourceError>> {
         Box::pin(ends::of_topics(self, topics, wait))
     }
 

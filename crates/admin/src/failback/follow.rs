@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use tarn_client::Bound;
+use tarn_client::{PartitionEnd, Undrained};
 use tarn_mirror_model::failback::FailbackAction;
 use tarn_wire::Str;
 
@@ -44,19 +44,18 @@ impl Follow<'_> {
             done: 0.into(),
         });
         let keys = Vec::from_iter(self.lanes.map(|_| ()).await.into_keys());
-        let mut last = self.tarn.offsets(&keys, Bound::HighWatermark).await?;
+        let mut last = self.tarn.ends(&keys).await?;
         let (mut moved_at, mut moved) = (Instant::now(), None);
         let (mut has_copied, mut explain_at) = (false, None);
         let mut groups_checked_at = Instant::now();
         loop {
             self.fence.confirm(self.topics).await?;
             let listed_at = Instant::now();
-            let stable = self.tarn.offsets(&keys, Bound::LastStable).await?;
-            let ends = self.tarn.offsets(&keys, Bound::HighWatermark).await?;
-            if let Some(key) = first_difference(&keys, &ends, &last) {
-                (moved_at, moved) = (Instant::now(), Some(label(key)));
+            let ends = self.tarn.ends(&keys).await?;
+            if let Some(at) = (0..keys.len()).find(|at| ends[*at].has_moved(&last[*at])) {
+                (moved_at, moved) = (Instant::now(), Some(label(&keys[at])));
             }
-            let remaining = self.set_ends(&keys, &stable).await;
+            let remaining = self.set_ends(&keys, &ends).await;
             if remaining > 0 || (will_write && !has_copied) {
                 let done = meter.done.load(Ordering::Relaxed);
                 meter.progress.of(done + remaining).set(done);
@@ -71,9 +70,9 @@ impl Follow<'_> {
                 self.copy(&meter).await?;
             }
             let is_quiet = listed_at >= moved_at + self.quiet_period;
-            let reason = match (first_difference(&keys, &stable, &ends), &moved) {
+            let reason = match (first_undrained(&keys, &ends), &moved) {
                 (_, Some(name)) if !is_quiet => format!("producers to stop writing to {name}"),
-                (Some(key), _) => format!("the open transaction of {}", label(key)),
+                (Some(reason), _) => reason,
                 _ if !is_quiet => "the quiet period".into(),
                 _ => match self.active_group().await? {
                     Some(group) => format!("the consumers of group {group} to stop"),
@@ -101,8 +100,11 @@ impl Follow<'_> {
     pub(super) async fn has_new_records(&self) -> Result<bool> {
         let copied = self.lanes.map(|it| it.state.next.offset).await;
         let keys = Vec::from_iter(copied.keys().cloned());
-        let ends = self.tarn.offsets(&keys, Bound::HighWatermark).await?;
-        Ok(copied.into_values().zip(ends).any(|(next, end)| next < end))
+        let ends = self.tarn.ends(&keys).await?;
+        Ok(copied
+            .into_values()
+            .zip(ends)
+            .any(|(next, end)| next < end.end()))
     }
 
     fn wait_for(&self, meter: &Meter, what: String) {
@@ -111,9 +113,11 @@ impl Follow<'_> {
     }
 
     /// Returns the number of offsets to copy.
-    async fn set_ends(&self, keys: &[Key], ends: &[i64]) -> u64 {
+    async fn set_ends(&self, keys: &[Key], ends: &[PartitionEnd]) -> u64 {
         let remaining = self.lanes.map(|it| {
-            it.end = keys.binary_search(&it.key).map_or(it.end, |at| ends[at]);
+            it.end = keys
+                .binary_search(&it.key)
+                .map_or(it.end, |at| ends[at].last_stable);
             it.used_offsets(it.state.next.offset..it.end).unsigned_abs()
         });
         remaining.await.into_values().sum()
@@ -173,7 +177,14 @@ impl Follow<'_> {
     }
 }
 
-fn first_difference<'a>(keys: &'a [Key], a: &[i64], b: &[i64]) -> Option<&'a Key> {
-    let index = a.iter().zip(b).position(|(a, b)| a != b)?;
-    keys.get(index)
+/// What to wait for in the first partition that is not drained.
+fn first_undrained(keys: &[Key], ends: &[PartitionEnd]) -> Option<String> {
+    keys.iter().zip(ends).find_map(|(key, end)| {
+        Some(match end.undrained()? {
+            Undrained::Unreplicated => {
+                format!("the replication of {} ({})", label(key), end.replication())
+            }
+            Undrained::OpenTransaction => format!("the open transaction of {}", label(key)),
+        })
+    })
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use tarn_client::{Bound, Read, Retention};
+use tarn_client::{Read, Retention};
 use tarn_wire::Str;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinSet;
@@ -148,10 +148,7 @@ impl Lane {
 
     /// Reads what Kafka has appended to any partition.
     pub(super) async fn read_new(&mut self) -> Result<()> {
-        let ends = self
-            .kafka
-            .offsets(&self.keys(), Bound::HighWatermark)
-            .await?;
+        let ends = self.kafka.replicated_ends(&self.keys()).await?;
         let mut moved = Vec::from_iter(0..ends.len());
         moved.retain(|index| ends[*index] != self.partitions[*index].state.kafka_next.get());
         self.read_back(moved).await
@@ -196,19 +193,7 @@ impl Lane {
     /// That shows the outcome of a request that got no response.
     async fn settle(&mut self, indexes: Vec<usize>) -> Result<()> {
         let keys = Vec::from_iter(indexes.iter().map(|at| self.partitions[*at].key.clone()));
-        let kafka = &self.kafka;
-        let replicated = || async {
-            let ends = kafka.list_offsets(&keys, Bound::LogEnd).await?;
-            let watermarks = kafka.list_offsets(&keys, Bound::HighWatermark).await?;
-            match (0..keys.len()).find(|at| watermarks[*at] < ends[*at]) {
-                Some(at) => Err(AdminError::Retriable(format!(
-                    "Kafka has not replicated the end of {}",
-                    label(&keys[at])
-                ))),
-                None => Ok(()),
-            }
-        };
-        kafka.retrying(replicated).await?;
+        self.kafka.replicated_ends(&keys).await?;
         self.read_back(indexes).await?;
         self.check_only_writer()
     }

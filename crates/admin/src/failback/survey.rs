@@ -177,7 +177,7 @@ pub(super) struct Known {
 /// Returns whether stored checkpoints show that everything has been copied.
 pub(super) async fn restore(lane: &mut Lane, known: &Known) -> Result<bool> {
     let keys = lane.keys();
-    let kafka_ends = lane.kafka.offsets(&keys, Bound::HighWatermark).await?;
+    let kafka_ends = lane.kafka.replicated_ends(&keys).await?;
     let kafka_starts = lane.kafka.offsets(&keys, Bound::LogStart).await?;
     let tarn_starts = lane.tarn.offsets(&keys, Bound::LogStart).await?;
     let mut stored = current_checkpoints(lane, known).await?;

@@ -4,23 +4,63 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use tarn_client::{PartitionEnd, Undrained};
 use tarn_mirror_model::state::MirrorState;
+use tarn_types::NodeId;
 use tarn_wire::messages::list_source_ends_response::SourcePartitionEnd;
 
 use crate::describe::PartitionRow;
 use crate::error::AdminError;
+use crate::format::known;
 
-/// High watermark and last stable offset at the source, by topic and partition.
+/// The ends of the logs at the source, by topic and partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Ends(pub BTreeMap<(String, i32), (i64, i64)>);
+pub(super) struct Ends(pub BTreeMap<(String, i32), PartitionEnd>);
 
 impl Ends {
     pub(super) fn new(response: &[SourcePartitionEnd]) -> Ends {
         let entry = |it: &SourcePartitionEnd| {
             let key = (it.topic_name.to_string(), it.partition_index);
-            (key, (it.high_watermark, it.last_stable_offset))
+            let end = PartitionEnd {
+                log_end: known(it.log_end_offset),
+                high_watermark: it.high_watermark,
+                last_stable: it.last_stable_offset,
+                leader: NodeId(it.leader_id),
+                isr: it.isr_nodes.clone(),
+            };
+            (key, end)
         };
         Ends(response.iter().map(entry).collect())
+    }
+
+    /// A warning if unreplicated records would go unnoticed.
+    pub(super) fn unknown_log_end(&self) -> Option<String> {
+        let ((topic, index), _) = self.0.iter().find(|(_, end)| end.log_end.is_none())?;
+        Some(format!(
+            "Cannot read the source's log end of {topic}-{index}: the source rejects that, or a \
+             broker of the destination runs an earlier release. The promote does not wait for \
+             records that the source has not replicated"
+        ))
+    }
+
+    /// Fails with the first partition in which more records can become visible.
+    fn check_drained(&self) -> Result<(), AdminError> {
+        for ((topic, index), end) in &self.0 {
+            let text = match end.undrained() {
+                None => continue,
+                Some(Undrained::Unreplicated) => format!(
+                    "{topic}-{index} has records that the source has not replicated ({}): restore \
+                     its replicas",
+                    end.replication()
+                ),
+                Some(Undrained::OpenTransaction) => format!(
+                    "{topic}-{index} has an open transaction at the source: end it, or wait for \
+                     its transaction.timeout.ms"
+                ),
+            };
+            return Err(AdminError::Retriable(text));
+        }
+        Ok(())
     }
 
     /// Why partitions are not ready: each must be MIRRORING, at a high watermark that `fits` the
@@ -35,7 +75,8 @@ impl Ends {
             .map(|it| ((&it.topic, it.partition), it))
             .collect();
         let mut lacking = Vec::new();
-        for ((topic, index), (_, stable)) in &self.0 {
+        for ((topic, index), end) in &self.0 {
+            let stable = &end.last_stable;
             let why = match here.get(&(topic, *index)) {
                 None => "does not exist on the destination yet".to_owned(),
                 Some(row) if row.state != MirrorState::Mirroring => format!("is {}", row.state),
@@ -77,11 +118,11 @@ impl Quiet {
         asked: Range<Instant>,
         period: Duration,
     ) -> Result<(), AdminError> {
-        if self.since.is_some() && ends != self.ends {
-            let moved = ends
-                .0
-                .iter()
-                .find(|(key, end)| self.ends.0.get(key) != Some(end));
+        let moved = ends.0.iter().find(|(key, end)| {
+            let earlier = self.ends.0.get(key);
+            earlier.is_none_or(|earlier| end.has_moved(earlier))
+        });
+        if self.since.is_some() && (moved.is_some() || ends.0.len() != self.ends.0.len()) {
             self.moved = moved.map(|((topic, index), _)| format!("{topic}-{index}"));
             self.since = None;
         }
@@ -97,18 +138,7 @@ impl Quiet {
                 None => "the quiet period is not over".to_owned(),
             }));
         }
-        match self
-            .ends
-            .0
-            .iter()
-            .find(|(_, (high, stable))| high != stable)
-        {
-            Some(((topic, index), _)) => Err(AdminError::Retriable(format!(
-                "{topic}-{index} has an open transaction at the source: end it, or wait for its \
-                 transaction.timeout.ms"
-            ))),
-            None => Ok(()),
-        }
+        self.ends.check_drained()
     }
 }
 
@@ -117,7 +147,31 @@ mod tests {
     use super::*;
 
     fn ends(high: i64, stable: i64) -> Ends {
-        Ends([(("t".to_owned(), 0), (high, stable))].into())
+        with_log_end(high, high, stable)
+    }
+
+    fn with_log_end(log_end_offset: i64, high_watermark: i64, last_stable_offset: i64) -> Ends {
+        Ends::new(&[SourcePartitionEnd {
+            topic_name: "t".into(),
+            log_end_offset,
+            high_watermark,
+            last_stable_offset,
+            isr_nodes: vec![1, 3],
+            ..Default::default()
+        }])
+    }
+
+    #[test]
+    fn unreplicated_records_are_awaited_and_an_unknown_log_end_is_a_warning() {
+        let stalled = with_log_end(100, 0, 0);
+        let reason = stalled.check_drained().unwrap_err().to_string();
+        assert!(
+            reason.contains("t-0") && reason.contains("ISR [1, 3]"),
+            "{reason}"
+        );
+        assert_eq!(stalled.unknown_log_end(), None);
+        let unknown = with_log_end(-1, 7, 7);
+        assert!(unknown.check_drained().is_ok() && unknown.unknown_log_end().is_some());
     }
 
     #[test]

@@ -76,7 +76,7 @@ impl Promotion<'_> {
         .await
     }
 
-    fn warn(&self, found: Findings) {
+    pub(super) fn warn(&self, found: Findings) {
         let mut reported = self.reported.lock();
         for line in finding_lines(found.difference(&reported)) {
             self.admin.events.warn(line);

@@ -48,6 +48,13 @@ impl Facts<'_> {
         rows.map(|row| row.topic.as_str()).collect()
     }
 
+    /// What the source cannot serve, if the mirror is stalled although some of its brokers respond.
+    fn outage(&self) -> Option<&str> {
+        let mut notices = self.notices.iter().map(|row| &row.notice);
+        let outage = notices.find(|notice| notice.cause == Cause::SourceUnavailable)?;
+        (self.situation == Situation::Stalled).then_some(&outage.text)
+    }
+
     /// Such as `1 of 8 partitions`.
     fn share(&self, healths: &[Health]) -> String {
         let matching = self
@@ -98,7 +105,10 @@ impl Facts<'_> {
             Situation::Paused => format!("is paused in {}", self.share(&[Health::Paused])),
             Situation::Stalled => {
                 let stalled = self.share(&[Health::Failed, Health::Stalled]);
-                format!("is not copying {stalled}")
+                match self.outage() {
+                    Some(outage) => format!("is not copying {stalled}: {outage}"),
+                    None => format!("is not copying {stalled}"),
+                }
             }
             Situation::FailedOver => {
                 let stopping = self
@@ -144,6 +154,12 @@ impl Facts<'_> {
             Situation::NeedsAttention => vec!["at least the records still being copied".into()],
             _ => self.lag(),
         };
+        if !self
+            .topics_with_notice(Cause::SourceUnreplicated)
+            .is_empty()
+        {
+            parts.push("the records that the source has not replicated".into());
+        }
         if let unjoined @ 1.. = self.topics_with_notice(Cause::Unjoined).len() {
             parts.push(format!(
                 "{} that could not be added",
@@ -213,6 +229,10 @@ impl Facts<'_> {
                 ("To switch over without loss:", of_all("promote"))
             }
             Situation::Paused => ("To continue copying:", resume(Health::Paused)),
+            Situation::Stalled if self.outage().is_some() => (
+                "Mirroring resumes if the source recovers. If it is lost, fail over:",
+                of_all("failover"),
+            ),
             Situation::Stalled if self.active().any(PartitionRow::is_failed) => (
                 "Resolve the errors that the status shows, and then retry:",
                 resume(Health::Failed),

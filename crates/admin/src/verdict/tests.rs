@@ -34,6 +34,13 @@ fn faulty(fault: ConnectFault) -> PartitionRow {
     row
 }
 
+/// Its leader does not respond, but other brokers of the source do.
+fn silent() -> PartitionRow {
+    let mut row = behind(0);
+    row.tarn.lag_unknown_since_ms = Some(TIME_MS);
+    row
+}
+
 fn verdict(rows: &[PartitionRow], causes: &[Cause]) -> MirrorVerdict {
     let notice = |cause: &Cause| NoticeRow {
         mirror: "m".into(),
@@ -71,6 +78,10 @@ fn each_situation_names_its_next_command_and_only_a_disaster_has_no_safer_step()
         (vec![stopped("a"), stopped("b")], Some(Cause::FailbackVerified), FailedBack,
             Some("failback"), false),
         (vec![faulty(Credentials), faulty(NoResponse)], None, SourceDown, Some("failover"), false),
+        (vec![ok(), silent()], None, Stalled, None, true),
+        (vec![ok(), silent()], Some(Cause::SourceUnavailable), Stalled, Some("failover"), true),
+        (vec![ok()], Some(Cause::SourceUnavailable), Healthy, Some("promote"), true),
+        (vec![ok()], Some(Cause::SourceUnreplicated), NeedsAttention, None, true),
         (vec![behind(100), behind(-1)], None, Lagging, Some("promote"), true),
     ];
     for (rows, cause, situation, verb, warns) in cases {

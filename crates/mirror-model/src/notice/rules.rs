@@ -129,6 +129,40 @@ causes! {
                   the source",
         remedy: "Correct what the text names, with tarn mirror config.",
     }
+    SourceUnavailable {
+        name: "source-unavailable",
+        kind: "source-unavailable",
+        attention: Attention::Fact,
+        check: Some((Item::Source, CheckStatus::Warn)),
+        visibility: Visibility::Cluster,
+        failover: None,
+        promote: Promote::Proceeds,
+        summary: "The source responds, but cannot serve some partitions",
+        remedy: "Restore its brokers. If they are lost, fail over.",
+    }
+    SourceUnreplicated {
+        name: "source-unreplicated",
+        kind: "source-unreplicated",
+        attention: Attention::Problem,
+        check: Some((Item::Rpo, CheckStatus::Fail)),
+        visibility: Visibility::Topic,
+        failover: Some(FindingKind::Other),
+        promote: Promote::Warns,
+        summary: "Partitions with records behind a stalled high watermark at the source:",
+        remedy: "Restore the source's replicas, or lower its min.insync.replicas. A promote waits \
+                 for these records, and a failover loses them.",
+    }
+    SourceHidesEnds {
+        name: "source-hides-ends",
+        kind: "source-hides-ends",
+        attention: Attention::Fact,
+        check: Some((Item::Rpo, CheckStatus::Pass)),
+        visibility: Visibility::Cluster,
+        failover: None,
+        promote: Promote::Proceeds,
+        summary: "The source rejects requests for its log end offsets",
+        remedy: "Before a promote, make sure that its replicas are in sync.",
+    }
     RefreshStep {
         name: "refresh-step",
         kind: "refresh",

@@ -22,6 +22,7 @@ use super::survey::Survey;
 use super::{Checks, bucket, local, verified};
 use crate::configs::ReadErrors;
 use crate::offsets::promotion::{self, GroupFinding, Purpose};
+use crate::source_health::SourceHealth;
 
 /// How long another broker or the controller has to respond.
 const PEER_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -53,6 +54,7 @@ impl Checks {
         let known = self.mirrors.lock().get(mirror).map(|it| it.survey.clone());
         let mut survey: Survey = known.unwrap_or_default();
         let configs = &self.readiness.configs;
+        let health = &self.readiness.losses.source_health;
         let at_source = async {
             survey.ping(broker, &*source, source_wait).await;
             let error = survey.broker_ids.error.as_ref().map(ToString::to_string);
@@ -70,15 +72,19 @@ impl Checks {
                 within(source_wait, self.group_findings(mirror, rights, &mirrored)).await
             };
             let updated = survey.update(broker, &*source, source_wait);
-            let ((), findings, config_errors) = tokio::join!(updated, findings, read_configs);
+            let probed = health.probe(mirror, source_wait * u32::from(is_reachable));
+            let ((), (), findings, config_errors) =
+                tokio::join!(updated, probed, findings, read_configs);
             (findings, config_errors)
         };
-        let ((group_findings, config_errors), (described, notices), brokers, quorum) = tokio::join!(
+        let ((group_findings, config_errors), (described, mut notices), brokers, quorum) = tokio::join!(
             at_source,
             self.describe(mirror),
             self.ask_brokers(mirror, &settings),
             within(PEER_WAIT_MAX, broker.latest_image()),
         );
+        notices.retain(|notice| !SourceHealth::reports(notice));
+        notices.extend(health.notices(mirror));
         let ignored = Patterns::prepared(settings.ignored_names.clone()).await;
         let comparison = configs.compare(mirror, &mirrored).await;
         Ok(Facts {

@@ -38,7 +38,8 @@ impl Losses {
     ) -> DescribeMirrorLossResponse {
         let (losses, image) = (self, self.broker.image());
         let led = led(losses, &image, is_chosen);
-        let (fresh, loaded) = tokio::join!(
+        let ((), fresh, loaded) = tokio::join!(
+            self.source_health.probe(mirror, wait),
             rounds::ask_source(losses, &led, wait),
             tokio::time::timeout(wait.max(PEERS_WAIT_MIN), load(losses, &led)),
         );

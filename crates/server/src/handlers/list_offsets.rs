@@ -23,6 +23,8 @@ use crate::turn::Turn;
 /// Longest wait for the disk before an end is answered that may lie behind what was acknowledged
 /// with `acks=1`.
 const SYNC_WAIT_MAX: Duration = Duration::from_secs(1);
+/// As in Kafka, any client gets the log end with this replica ID.
+const DEBUGGING_REPLICA_ID: i32 = -2;
 
 pub(crate) async fn handle(
     node: &Arc<Node>,
@@ -43,10 +45,12 @@ pub(crate) async fn handle(
         for asked in &topic.partitions {
             turn.spend(1).await;
             let is_bound = matches!(asked.timestamp, LATEST_TIMESTAMP | EARLIEST_TIMESTAMP);
-            partitions.push(if is_consumer || !is_bound {
-                list(node, call, &topic.name, asked, isolation).await
-            } else {
+            let wants_log_end =
+                request.replica_id == DEBUGGING_REPLICA_ID && asked.timestamp == LATEST_TIMESTAMP;
+            partitions.push(if wants_log_end || (is_bound && !is_consumer) {
                 bound_for_replica(node, &topic.name, asked)
+            } else {
+                list(node, call, &topic.name, asked, isolation).await
             });
         }
         topics.push(ListOffsetsTopicResponse {

@@ -10,3 +10,7 @@ fields
     PartitionIndex int32 0+
     HighWatermark int64 0+ default=-1
     LastStableOffset int64 0+ default=-1
+# -1 if the source does not reveal it, or this broker runs an earlier release.
+    LogEndOffset int64 0+ tag=0 default=-1
+    LeaderId int32 0+ tag=1 default=-1
+    IsrNodes []int32 0+ tag=2

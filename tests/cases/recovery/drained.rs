@@ -1,0 +1,170 @@
+//! Commands at a source that has acknowledged more than it serves, or has lost most of its brokers.
+
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tarn_tests::cluster::TarnCluster;
+use tarn_tests::kafka::Kafka;
+use tarn_tests::kafka_cluster::KafkaHosts;
+use tarn_tests::raw::{self, RawClient};
+use tarn_tests::tarn::{Tarn, program};
+use tarn_tests::{process, wait};
+
+const LIMIT: Duration = Duration::from_secs(120);
+/// A stalled follower stays in the ISR for the whole case.
+const STAYS_IN_SYNC: (&str, &str) = ("replica.lag.time.max.ms", "600000");
+
+/// The exit code and the report of `tarn mirror LINE`.
+fn run(tarn: &Tarn, line: &str) -> (i32, Value) {
+    let mut command = Command::new(program());
+    command.args(["mirror", "--bootstrap-server", &tarn.bootstrap()]);
+    command.args(line.split(' ')).arg("--json");
+    let output = process::run(command, LIMIT).unwrap();
+    let report = serde_json::from_str(&output.stdout);
+    (
+        output.code,
+        report.unwrap_or_else(|_| panic!("{line}: {output:?}")),
+    )
+}
+
+fn mirror_of(source: &str, settings: &[(&str, &str)]) -> Tarn {
+    let tarn = Tarn::start();
+    tarn.create_mirror("m", source, settings);
+    tarn.add_topics("m", "[a-z]+");
+    tarn
+}
+
+/// The check and the preview each name the 100 records of `topic` and its ISR.
+fn assert_undrained(tarn: &Tarn, topic: &str, isr: &str) {
+    let assert_named = |value: &Value| {
+        let text = value.to_string();
+        assert!(
+            text.contains(&format!("{topic}-0")) && text.contains(isr),
+            "{text}"
+        );
+    };
+    let (code, report) = run(tarn, "check m");
+    let mut items = report["items"].as_array().unwrap().iter();
+    let rpo = items.find(|item| item["id"] == "rpo").unwrap();
+    assert!(code != 0 && rpo["status"] == "fail", "{rpo}");
+    assert_named(rpo);
+    let (_, preview) = run(tarn, &format!("failover m {topic} --dry-run"));
+    assert_eq!(preview["loss"]["lostAtLeast"], 100, "{preview}");
+    assert_named(&preview["loss"]["warnings"]);
+}
+
+fn promote(topic: &str) -> String {
+    format!("promote m {topic} --quiet-period 200ms --force --yes")
+}
+
+#[test]
+fn commands_see_what_a_half_alive_kafka_holds_back() {
+    let Some(mut hosts) = KafkaHosts::start(&[STAYS_IN_SYNC]) else {
+        return;
+    };
+    hosts.create_topic("stalled", &[&[1, 2, 3]], json!({}));
+    hosts.create_topic("short", &[&[1, 3]], json!({}));
+    hosts.create_topic("wide", &[&[1, 2, 3], &[2, 3, 1]], json!({}));
+    let tarn = mirror_of(&hosts.kafka.bootstrap(), &[("request.timeout.ms", "5000")]);
+
+    hosts.stall_follower(2, 1);
+    hosts.produce(1, "stalled", 0, 100, 1);
+    assert_undrained(&tarn, "stalled", "ISR [1, 2, 3]");
+    let (code, report) = run(&tarn, &(promote("stalled") + " --timeout 8s"));
+    let reason = report["error"]["message"].to_string();
+    assert!(
+        code == 2 && reason.contains("stalled-0") && reason.contains("ISR [1, 2, 3]"),
+        "{report}"
+    );
+    hosts.heal();
+    let (code, report) = run(&tarn, &promote("stalled"));
+    assert_eq!(code, 0, "{report}");
+    assert_eq!(tarn.cluster().consume("stalled", 0, true).len(), 100);
+
+    hosts.kafka.node(3).stop();
+    hosts.await_partition(1, "short", 0, |row| row.isr_nodes.len() == 1);
+    hosts.produce(1, "short", 0, 100, 1);
+    assert_undrained(&tarn, "short", "ISR [1]");
+
+    hosts.kafka.node(2).process().freeze(true);
+    wait::until(LIMIT, "the verdict offers a failover", || {
+        std::thread::sleep(Duration::from_millis(500));
+        let status = run(&tarn, "status m").1.to_string();
+        let is_offered = status.contains("partitions: 2 of 3 source brokers do not respond (2, 3)")
+            && status.contains(r#""command":"tarn mirror failover m --all""#);
+        is_offered.then_some(()).ok_or(status)
+    });
+    let (code, report) = run(&tarn, "failover m --all --yes");
+    assert_eq!(
+        (code, &report["loss"]["lostAtLeast"]),
+        (0, &json!(100)),
+        "{report}"
+    );
+}
+
+/// Writes 100 records to the topic `held` with `acks=1`.
+fn write_unreplicated(client: &mut RawClient) {
+    let batch = raw::batch(raw::PLAIN, &["record"; 100]);
+    let response = raw::produce(client, &raw::Topic::Name("held".into()), 0, batch, 1, 7);
+    assert_eq!(response.unwrap().unwrap().code, 0);
+}
+
+#[test]
+fn a_tarn_source_reveals_its_log_end() {
+    let mut source = TarnCluster::start(&[STAYS_IN_SYNC, ("broker.session.timeout.ms", "600000")]);
+    let leader = source.controller();
+    let follower = leader % 3 + 1;
+    let topic = json!({"topic": "held", "assignment": [[leader, follower]]});
+    source.cluster().call("create_topic", topic);
+    let tarn = mirror_of(&source.bootstrap(), &[("request.timeout.ms", "2000")]);
+    source.node(follower).kill();
+    write_unreplicated(&mut RawClient::connect(source.node(leader).port()).unwrap());
+    assert_undrained(&tarn, "held", "ISR [");
+}
+
+/// An ACL takes every permission on the cluster from the mirror. It also stalls the follower.
+#[test]
+#[ignore = "starts two brokers of each release"]
+fn every_kafka_reveals_its_log_end_without_cluster_permissions() {
+    const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
+    for (version, authorizer) in [
+        ("2.1.1", "kafka.security.auth.SimpleAclAuthorizer"),
+        ("2.8.2", "kafka.security.authorizer.AclAuthorizer"),
+        ("3.9.1", crate::security::AUTHORIZER),
+        ("4.4.0", crate::security::AUTHORIZER),
+    ] {
+        let settings = [
+            STAYS_IN_SYNC,
+            ("authorizer.class.name", authorizer),
+            ("allow.everyone.if.no.acl.found", "true"),
+        ];
+        let leader = Kafka::start_with(version, &settings);
+        let _follower = leader.join(2);
+        wait::until(LIMIT, "the follower registers", || {
+            let topic = json!({"topic": "held", "assignment": [[1, 2]]});
+            leader
+                .cluster()
+                .try_call("create_topic", topic)
+                .map_err(|error| error.to_string())
+        });
+        let tarn = mirror_of(&leader.bootstrap(), &[]);
+        let mut client = RawClient::connect(leader.port()).unwrap();
+        let acl = json!({"ResourceType": 4, "ResourceName": "kafka-cluster",
+            "ResourcePatternType": 3, "Principal": "User:admin", "Host": "*", "Operation": 2,
+            "PermissionType": 3});
+        client
+            .call_json("CreateAcls", 1, &json!({"Creations": [acl]}))
+            .unwrap();
+        wait::until(LIMIT, "the ACL applies", || {
+            let any = json!({"ResourceTypeFilter": 1, "PatternTypeFilter": 1, "Operation": 1,
+                "PermissionType": 1});
+            let response = client.call_json("DescribeAcls", 1, &any).unwrap();
+            let is_denied = response["ErrorCode"] == CLUSTER_AUTHORIZATION_FAILED;
+            is_denied.then_some(()).ok_or(response.to_string())
+        });
+        write_unreplicated(&mut client);
+        assert_undrained(&tarn, "held", "ISR [1, 2]");
+        println!("Kafka {version} reveals its log end");
+    }
+}
