@@ -24,6 +24,9 @@ const REPORTS_MAX: usize = 10_000;
 /// Maximum wait for a decision.
 const DECISION_WAIT_MAX: Duration = Duration::from_secs(30);
 
+/// How many times longer a replica waits for the other candidates if recovery has dropped data.
+const DROPPED_DATA_WAIT_FACTOR: u32 = 10;
+
 /// Since when each partition has had no leader in a leader epoch.
 type Waiting = BTreeMap<(Uuid, i32, LeaderEpoch), Instant>;
 
@@ -52,7 +55,7 @@ impl Reporter {
                 }
                 Hosted::Offline(_) => true,
             });
-            let is_quiet = troubled.is_empty();
+            let is_quiet = self.clear_dropped_data().await && troubled.is_empty();
             self.report(&troubled).await;
             for (.., hosted) in troubled {
                 if let Hosted::Online(open) = hosted {
@@ -79,7 +82,7 @@ impl Reporter {
             let key = (*topic_id, *index, partition.leader_epoch);
             let since = before.get(&key).copied().unwrap_or(now);
             self.waiting.insert(key, since);
-            let timed_out = now >= since + self.manager.config.recovery_wait;
+            let timed_out = now >= since + self.recovery_wait(partition, hosted);
             let condition = self.condition(&image, partition, hosted, timed_out);
             reports.extend(condition.map(|condition| ReplicaReport {
                 topic_id: *topic_id,
@@ -98,6 +101,51 @@ impl Reporter {
                 );
             }
         }
+    }
+
+    /// How long this replica waits for the other candidates. After a plain crash it has every
+    /// acknowledged record. If recovery has dropped data, only a comparison can show that.
+    fn recovery_wait(&self, partition: &PartitionImage, hosted: &Hosted) -> Duration {
+        let node = self.manager.node_id();
+        let has_dropped = match hosted {
+            Hosted::Online(open) => open.log().dir_state().dropped_data.is_set(),
+            Hosted::Offline(_) => false,
+        };
+        let has_others = partition.candidates().any(|id| id != node);
+        let wait = self.manager.config.recovery_wait;
+        if has_dropped && has_others {
+            return wait.saturating_mul(DROPPED_DATA_WAIT_FACTOR);
+        }
+        wait
+    }
+
+    /// Forgets that data was dropped once no replica can be elected with the log that it recovered.
+    /// Returns whether nothing is left to forget.
+    async fn clear_dropped_data(&self) -> bool {
+        let mut dirs = self.manager.log_dirs().to_vec();
+        dirs.retain(|dir| {
+            dir.state().dropped_data.is_set() && dir.state().offline_reason().is_none()
+        });
+        if dirs.is_empty() {
+            return true;
+        }
+        let node = self.manager.node_id();
+        let image = self.manager.image();
+        // The registration is what moves the replicas to the last known ELR.
+        let is_registered = image
+            .broker(node)
+            .is_some_and(|own| own.epoch == self.broker_epoch());
+        let is_unproven = image.topics().iter().any(|topic| {
+            let mut partitions = topic.partitions.iter();
+            partitions.any(|partition| partition.last_known_elr.contains(&node))
+        });
+        if !is_registered || is_unproven {
+            return false;
+        }
+        let clear = move || dirs.iter().for_each(|dir| dir.state().dropped_data.clear());
+        // A disk that hangs must not delay the reports.
+        let cleared = tokio::time::timeout(CHECK_EVERY, tokio::task::spawn_blocking(clear));
+        cleared.await.is_ok()
     }
 
     fn broker_epoch(&self) -> i64 {

@@ -61,6 +61,13 @@ impl LogDir {
             }
             return self.remove_journal();
         };
+        if replay.has_invalid_frame {
+            tracing::warn!(
+                dir = %self.path.display(),
+                "dropped the last frame of the journal, which is incomplete or corrupt"
+            );
+            self.state.dropped_data.set();
+        }
         if replay.pending.len() >= TOGETHER_MIN {
             self.state.write_back();
         }

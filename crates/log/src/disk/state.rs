@@ -16,6 +16,7 @@ use tarn_types::{Counter, DurationHistogram, TimeMs};
 
 use crate::checkpoint;
 use crate::descriptors::{DescriptorShares, is_shortage};
+use crate::disk::dropped::DroppedData;
 use crate::disk::open_files::OpenFiles;
 use crate::disk::stall::{self, Health, Responsiveness};
 use crate::error::{LogError, is_out_of_space};
@@ -98,6 +99,8 @@ pub struct LogDirState {
     /// failed since. `None` where the kernel or the file system does not.
     file_system: Option<File>,
     removals: Removals,
+    /// Whether recovery has dropped data that may have been acknowledged.
+    pub dropped_data: DroppedData,
     #[cfg(test)]
     pub(crate) faults: Faults,
 }
@@ -172,7 +175,8 @@ impl LogDirState {
             dead: Mutex::default(),
         };
         let files = Arc::clone(OpenFiles::of_process());
-        let state = LogDirState::new(dir, Some(points), Health::watched(), files);
+        let mut state = LogDirState::new(dir, Some(points), Health::watched(), files);
+        state.dropped_data = DroppedData::load(dir);
         let state = Arc::new(state);
         stall::watch(&state);
         state
@@ -205,6 +209,7 @@ impl LogDirState {
             file_system: File::open(dir)
                 .ok()
                 .filter(|dir| tarn_os::system().can_sync_file_system(dir)),
+            dropped_data: DroppedData::default(),
             removals: Removals::new(dir),
             #[cfg(test)]
             faults: Faults::default(),

@@ -47,6 +47,8 @@ pub(crate) struct Replay {
     /// The frame that would follow the last valid one, and its position.
     pub(super) next: FrameId,
     pub(super) position: u64,
+    /// Whether an invalid frame follows the last valid one.
+    pub(crate) has_invalid_frame: bool,
 }
 
 impl Replay {
@@ -62,6 +64,7 @@ impl Replay {
             pending: BTreeSet::new(),
             next: first,
             position: 0,
+            has_invalid_frame: false,
         };
         for index in 0..2 {
             let start = FrameId {
@@ -74,6 +77,8 @@ impl Replay {
                 _ => LogError::reading("cannot read", &path, e),
             })?;
             let (next, position) = read_generation((&file, &path), index, start, &mut replay.logs)?;
+            replay.has_invalid_frame |= was_written(&file, position, next)
+                .map_err(|e| LogError::reading("cannot read", &path, e))?;
             if next != start {
                 (replay.next, replay.position) = (next, position);
             } else if index == 0 {
@@ -195,6 +200,16 @@ fn read_generation(
         }
     }
     Ok((next, position))
+}
+
+/// Whether the bytes at `position` are the remains of the frame `id`, rather than zeros or an
+/// earlier generation. One half of the ID is enough, because the other may be what is corrupt.
+fn was_written(file: &File, position: u64, id: FrameId) -> io::Result<bool> {
+    let mut block = [0; BLOCK];
+    let length = file.read_at(&mut block, position)?;
+    Ok(Header::parse(&block[..length]).is_some_and(|header| {
+        header.id.generation == id.generation || header.id.sequence == id.sequence
+    }))
 }
 
 /// Returns whether the frame has an append entry; `None` if it is malformed.

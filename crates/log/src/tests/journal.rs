@@ -267,6 +267,28 @@ fn a_torn_last_frame_is_dropped() {
 }
 
 #[test]
+fn dropped_data_is_remembered_across_restarts_until_it_is_cleared() {
+    let has_dropped = |home: &Home| {
+        let broker = Broker::start(home);
+        broker.log(0);
+        broker.dir.state().dropped_data.is_set()
+    };
+    // The checksum, length, generation, sequence number and entries of the last frame.
+    for position in [0, 4, 8, 20, 100] {
+        let (home, _) = crashed();
+        corrupt(&data_files(&home)[0], 3 * BLOCK + position);
+        assert!(has_dropped(&home), "byte {position}");
+        assert!(has_dropped(&home), "byte {position}, second start");
+        Broker::start(&home).dir.state().dropped_data.clear();
+        assert!(!has_dropped(&home));
+    }
+    let (home, contents) = crashed();
+    assert!(!has_dropped(&home), "a crash alone");
+    corrupt(&home.segment(0, "log"), contents[2].len() as u64 - 10);
+    assert!(has_dropped(&home), "the last batch of a segment");
+}
+
+#[test]
 fn a_missing_or_corrupt_journal_fails_the_directory_and_changes_no_log() {
     type Fault = fn(&Home);
     let faults: [(Fault, &str); 10] = [

@@ -1,5 +1,7 @@
 //! Which replica leads after brokers were stopped or killed, or came back with another disk.
 
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
@@ -97,6 +99,76 @@ fn a_disk_restored_from_an_earlier_run_is_not_elected() {
     assert!(log.contains("older than this broker's last run"), "{log}");
     start(&mut cluster, &[2]);
     assert_complete(&mut cluster, 15);
+}
+
+/// Flips a bit in the last frame of the journal, and removes the segment's last record as a power
+/// loss would.
+fn corrupt_last_write(data: &Path, sequence: i32) {
+    let value = format!("{sequence:100}");
+    let find = |bytes: &[u8]| {
+        bytes
+            .windows(value.len())
+            .rposition(|window| window == value.as_bytes())
+    };
+    let mut flipped = 0;
+    for name in ["journal.0", "journal.1"] {
+        let mut journal = fs::read(data.join(name)).unwrap();
+        if let Some(position) = find(&journal) {
+            journal[position] ^= 1;
+            fs::write(data.join(name), journal).unwrap();
+            flipped += 1;
+        }
+    }
+    assert_eq!(flipped, 1);
+    let path = data.join(format!("{TOPIC}-0/{:020}.log", 0));
+    let segment = fs::read(&path).unwrap();
+    if find(&segment).is_some() {
+        let batch_bytes = segment.len() / usize::try_from(sequence + 1).unwrap();
+        fs::write(&path, &segment[..segment.len() - batch_bytes]).unwrap();
+    }
+}
+
+#[test]
+fn a_replica_that_dropped_a_journal_frame_waits_longer_for_the_other_candidate() {
+    const SESSION: Duration = Duration::from_secs(2);
+    let mut cluster = with_topic(TarnCluster::start_separate(3, 1, |_| {
+        Settings::default()
+            .set("broker.session.timeout.ms", SESSION.as_millis())
+            .set("broker.heartbeat.interval.ms", 200)
+    }));
+    let data = cluster.node(1).dir().join("data");
+    cluster.node(3).stop();
+    write(&cluster, 5..15);
+    cluster.node(1).kill();
+    cluster.node(2).kill();
+    corrupt_last_write(&data, 14);
+    start(&mut cluster, &[1, 3]);
+    // The second start finds no journal.
+    cluster.node(1).kill();
+    start(&mut cluster, &[1]);
+    wait::stays(SESSION * 5 / 2, "no leader", || {
+        match cluster.partitions(TOPIC)?[0].leader_id.0 {
+            -1 => Ok(()),
+            leader => Err(format!("broker {leader} leads")),
+        }
+    });
+    start(&mut cluster, &[2]);
+    assert_complete(&mut cluster, 15);
+    wait::until(SETTLE_LIMIT, "the marker is removed", || {
+        (!data.join(".dropped-data").exists())
+            .then_some(())
+            .ok_or_else(String::new)
+    });
+
+    // The wait has a bound.
+    write(&cluster, 15..20);
+    for id in 1..=3 {
+        cluster.node(id).kill();
+    }
+    corrupt_last_write(&data, 19);
+    start(&mut cluster, &[1]);
+    assert_no_leader(&mut cluster, &[1]);
+    assert_eq!(cluster.leader(TOPIC, 0), 1);
 }
 
 #[test]
