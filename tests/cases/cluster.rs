@@ -7,6 +7,7 @@ mod drain;
 mod failover;
 mod growth;
 pub(crate) mod kills;
+mod links;
 mod log_dirs;
 pub(crate) mod mirror;
 mod network;

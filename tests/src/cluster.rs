@@ -124,19 +124,34 @@ impl TarnCluster {
         controllers: usize,
         settings: impl Fn(i32) -> Settings,
     ) -> Self {
-        let mut all = placements(brokers + controllers);
+        Self::start_separate_at(placements(brokers + controllers), brokers, |at, _| {
+            settings(at.id)
+        })
+    }
+
+    /// As [`TarnCluster::start_separate`], with the places and settings of
+    /// [`TarnCluster::start_each`].
+    ///
+    /// # Panics
+    /// When they do not find each other.
+    #[must_use]
+    pub fn start_separate_at(
+        mut all: Vec<Placement>,
+        brokers: usize,
+        settings: impl Fn(&Placement, &Path) -> Settings,
+    ) -> Self {
         for placement in &mut all {
             let voters: Vec<&str> = placement.voters.split(',').skip(brokers).collect();
             placement.voters = voters.join(",");
         }
-        Self::launch(CLUSTER_ID, all, brokers, |at, _| {
+        Self::launch(CLUSTER_ID, all, brokers, |at, dir| {
             let (role, name, port) = if index(at.id) < brokers {
                 ("broker", "PLAINTEXT", at.port)
             } else {
                 ("controller", "CONTROLLER", at.controller_port)
             };
             let listener = format!("{name}://{}:{port}", at.host);
-            settings(at.id)
+            settings(at, dir)
                 .set("process.roles", role)
                 .set("listeners", &listener)
                 .set("advertised.listeners", &listener)

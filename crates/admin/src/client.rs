@@ -1,19 +1,23 @@
 //! The client of a destination cluster. It detects which revision of the mirror protocol the
 //! cluster supports, and sends single requests in that revision.
 
+mod contact;
 mod own_requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tarn_client::{Cluster, ClusterOptions, ConnectionOptions, Handle, HostPort, MetadataTopics};
+use tarn_client::{
+    ClientError, Cluster, ClusterOptions, ConnectionOptions, Handle, HostPort, MetadataTopics,
+};
 use tarn_mirror_model::older_peers;
 use tarn_security::ClientSecurity;
 use tarn_types::NodeId;
 use tarn_wire::messages as m;
 use tarn_wire::{Message, ProtocolRevision, Request, Str, decode_exact, encode_body};
 
+pub(crate) use self::contact::contact_check;
 pub(crate) use self::own_requests::call_own_on;
 use crate::describe::{
     ConfigRow, Description, MirrorRow, NoticeRow, PartitionRow, TarnFields, parse_state,
@@ -66,6 +70,14 @@ pub enum ConfigChange {
 /// A plain client of any Kafka cluster. An empty host in `bootstrap` means localhost.
 pub fn cluster_client(bootstrap: &str, security: &ClientSecurity) -> Result<Cluster, AdminError> {
     Ok(cluster(addresses(bootstrap)?, security))
+}
+
+/// The same cluster through a client that avoids brokers without a controller.
+pub fn with_contact_check(cluster: &Cluster, events: Events) -> Cluster {
+    Cluster::new(ClusterOptions {
+        contact_check: Some(contact_check(events)),
+        ..cluster.options().clone()
+    })
 }
 
 /// Addresses of `--bootstrap-server`; an empty host is this machine.
@@ -177,8 +189,8 @@ impl Admin {
         };
         // The probe has proven July 2026 on its connection, so it is not used again.
         Ok(Self {
+            cluster: with_contact_check(&cluster(addresses, security), events.clone()),
             events,
-            cluster: cluster(addresses, security),
             implementation,
             tarn_revision,
         })
@@ -251,11 +263,7 @@ impl Admin {
 
     /// Sends a request to any broker and decodes the response.
     pub(crate) async fn call<R: Request>(&self, request: &R) -> Result<R::Response, AdminError> {
-        self.any()
-            .await?
-            .call(request)
-            .await
-            .map_err(AdminError::from)
+        self.cluster.call_through(|| self.any(), request).await
     }
 
     /// The brokers that are alive now.
@@ -541,6 +549,10 @@ impl Admin {
         for (id, node) in self.cluster.view().brokers {
             let handle = match self.cluster.broker(id).await {
                 Ok(handle) => handle,
+                Err(error @ ClientError::NoController(_)) => {
+                    unreachable_brokers.push(format!("Broker {id} is cut off: {error}"));
+                    continue;
+                }
                 Err(e) => {
                     unreachable_brokers.push(format!(
                         "Broker {id} at {} did not respond: {e}",

@@ -49,7 +49,7 @@ mod wait;
 
 pub use action::{Action, TopicChange};
 pub use archive::{Archive, ArchivedTopic, BrokerUsage, BucketUsage};
-pub use client::{Admin, ConfigChange, cluster_client};
+pub use client::{Admin, ConfigChange, cluster_client, with_contact_check};
 pub use consistent::{ApplicationEffects, Consistency, TornTransaction, TruncatedPartition};
 pub use describe::{
     ConfigRow, Description, MirrorRow, NoticeRow, PartitionRow, TarnFields, Throttle,

@@ -187,6 +187,9 @@ impl Admin {
     /// Resolves and validates a change. An entry that matches no topic is an error.
     pub async fn plan(&self, change: TopicChange) -> Result<ChangePlan, AdminError> {
         let (action, mirror) = (change.action, change.mirror.as_str());
+        if !change.dry_run {
+            self.require_controller().await?;
+        }
         if change.offset_gap > Some(0) {
             self.check_offset_gap(mirror).await?;
         }

@@ -74,6 +74,16 @@ impl Admin {
         let progress = self.events.progress(format!("topics {target}"));
         loop {
             let rows = self.describe(Some(&change.mirror)).await?.rows;
+            if let Some(reason) = self.stale_warning() {
+                // Stale metadata can show the target state of an earlier change.
+                if began.elapsed() >= limit {
+                    return Err(AdminError::NotReached(format!(
+                        "Not known to be {target}. {reason}"
+                    )));
+                }
+                tokio::time::sleep(POLL).await;
+                continue;
+            }
             let mut arrived: BTreeMap<&str, bool> = BTreeMap::new();
             for row in &rows {
                 *arrived.entry(&row.topic).or_insert(true) &= row.state == target;

@@ -77,10 +77,11 @@ pub(crate) fn client_config(option: &str, path: Option<&Path>) -> Result<ClientS
 
 /// A client for `--bootstrap-server` and `--command-config`.
 pub(crate) fn client(bootstrap: &str, config: Option<&Path>) -> Result<Cluster, CliError> {
-    Ok(tarn_admin::cluster_client(
-        bootstrap,
-        &command_config(config)?,
-    )?)
+    let cluster = tarn_admin::cluster_client(bootstrap, &command_config(config)?)?;
+    Ok(tarn_admin::with_contact_check(
+        &cluster,
+        crate::terminal::events(drop),
+    ))
 }
 
 /// A client for `--to-bootstrap-server` and `--to-command-config`.

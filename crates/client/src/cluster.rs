@@ -9,6 +9,8 @@
 //! (backoff), and a broken connection is made anew at the next call. There is no task here but
 //! those of the handles.
 
+pub(crate) mod contact;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -63,6 +65,8 @@ pub struct ClusterOptions {
     pub reconnect_backoff_max: Duration,
     /// Closes connections nobody used for this long; `None` keeps them.
     pub idle_max: Option<Duration>,
+    /// Avoids Tarn brokers that have no contact with the controller.
+    pub contact_check: Option<contact::ContactCheck>,
     /// The id of the cluster that must answer; `None` = not known, the first that answers is
     /// believed.
     pub cluster_id: Option<Str>,
@@ -79,6 +83,7 @@ impl ClusterOptions {
             reconnect_backoff: Duration::from_millis(50),
             reconnect_backoff_max: Duration::from_secs(1),
             idle_max: Some(Duration::from_secs(540)),
+            contact_check: None,
             cluster_id: None,
         }
     }
@@ -131,6 +136,7 @@ struct Inner {
     view: Mutex<ClusterView>,
     peers: Mutex<HashMap<Peer, Arc<PeerConnection>>>,
     rotation: AtomicUsize,
+    contacts: Mutex<contact::Contacts>,
     rebootstraps: AtomicUsize,
     has_stale_epochs: AtomicBool,
     round_trip_min: Mutex<Option<Duration>>,
@@ -157,6 +163,7 @@ impl Cluster {
             view: Mutex::default(),
             peers: Mutex::default(),
             rotation: AtomicUsize::new(0),
+            contacts: Mutex::default(),
             rebootstraps: AtomicUsize::new(0),
             has_stale_epochs: AtomicBool::new(false),
             round_trip_min: Mutex::new(None),
@@ -183,6 +190,13 @@ impl Cluster {
     /// right one at none, else [`ClientError::NoBroker`] with the reason of every address that was
     /// tried.
     pub async fn any(&self) -> Result<Handle> {
+        match &self.inner.options.contact_check {
+            Some(check) => self.any_current(check).await,
+            None => self.any_reachable().await,
+        }
+    }
+
+    async fn any_reachable(&self) -> Result<Handle> {
         let mut reasons = Vec::new();
         let mut wrong = None;
         let attempt = |peer: Peer| async move { self.connect(&peer).await };
@@ -249,7 +263,11 @@ impl Cluster {
     /// else why it cannot be reached.
     pub async fn broker(&self, node: NodeId) -> Result<Handle> {
         let peer = self.peer_of(node)?;
-        self.connect(&peer).await
+        let handle = self.connect(&peer).await?;
+        match self.inner.options.contact_check {
+            Some(_) => self.unless_cut_off(handle).await,
+            None => Ok(handle),
+        }
     }
 
     /// A connection of one's own to this node, for a fetcher, with a request timeout of its own. No
@@ -394,7 +412,7 @@ impl Cluster {
     /// # Errors
     /// Any [`ClientError`].
     pub async fn call_any<R: Request>(&self, request: &R) -> Result<R::Response> {
-        self.any().await?.call(request).await
+        self.call_through(|| self.any(), request).await
     }
 
     /// Asks any broker something that may safely be asked twice; the next broker is tried on every

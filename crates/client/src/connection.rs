@@ -38,6 +38,8 @@ pub(crate) use login::LoginSession;
 const IN_FLIGHT_MAX: usize = 128;
 /// Longest answer accepted before the peer has proven to be a Kafka.
 const HANDSHAKE_BYTES_MAX: usize = 256 * 1024;
+/// Room for the length and the header of a typical request.
+const RAW_HEADER_CAPACITY: usize = 64;
 /// How long one address of a host name is tried before the next one is tried as well.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(500);
 
@@ -578,22 +580,16 @@ pub(crate) fn encode<R: Request>(
     })
 }
 
-/// A request whose body the caller encoded. Header version 2 when `flexible`, else 1.
+/// A request whose body the caller encoded. The header has version 2 with `tags`, else 1.
 pub(crate) fn encode_raw(
     correlation_id: i32,
     client_id: &str,
     key: ApiKey,
     version: i16,
-    flexible: bool,
+    tags: Option<&[(u32, Bytes)]>,
     body: Bytes,
 ) -> Result<Frame> {
-    let len = 10 + client_id.len() + usize::from(flexible) + body.len();
-    let too_long = |_| ClientError::Encode {
-        api: "a raw request",
-        detail: "the body is too long".to_string(),
-    };
-    let mut w = Writer::with_capacity(4 + len);
-    w.i32(i32::try_from(len).map_err(too_long)?);
+    let mut w = Writer::frame(RAW_HEADER_CAPACITY + body.len());
     w.i16(key.0);
     w.i16(version);
     w.i32(correlation_id);
@@ -603,11 +599,11 @@ pub(crate) fn encode_raw(
     };
     w.nullable_str(false, Some(client_id.as_bytes()))
         .map_err(encode_error)?;
-    if flexible {
-        w.uvarint(0);
+    if let Some(tags) = tags {
+        w.unknown_tags(tags);
     }
     w.raw(&body);
-    Ok(w.finish())
+    w.finish_frame().map_err(encode_error)
 }
 
 /// The body of an answer whose frame starts with the correlation id.

@@ -136,6 +136,9 @@ pub enum ClientError {
         /// Text of the broker, or the meaning of the code.
         detail: String,
     },
+    /// The broker responds, but its metadata may be out of date.
+    #[error("{0} has no contact with an active controller")]
+    NoController(Peer),
     /// The cluster has no such broker (any more).
     #[error("node {0} is not in the cluster metadata")]
     UnknownNode(NodeId),
@@ -214,6 +217,7 @@ impl ClientError {
                 | ClientError::NotKafka { .. }
                 | ClientError::NoBroker(_)
                 | ClientError::UnknownNode(_)
+                | ClientError::NoController(_)
                 | ClientError::BackingOff(_)
                 | ClientError::Login { .. }
         )

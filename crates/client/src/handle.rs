@@ -161,8 +161,25 @@ impl Handle {
         flexible: bool,
         body: Bytes,
     ) -> Result<Bytes> {
+        let tags = flexible.then_some([].as_slice());
+        self.call_tagged(key, version, tags, body).await
+    }
+
+    /// As [`Handle::call_raw`], with these tagged fields in the header. `None` is for a version
+    /// that has no tagged fields.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn call_tagged(
+        &self,
+        key: ApiKey,
+        version: i16,
+        tags: Option<&[(u32, Bytes)]>,
+        body: Bytes,
+    ) -> Result<Bytes> {
         let shared = &*self.shared;
-        let encoder = |id| encode_raw(id, &shared.client_id, key, version, flexible, body);
+        let flexible = tags.is_some();
+        let encoder = |id| encode_raw(id, &shared.client_id, key, version, tags, body);
         let frame = self.exchange(encoder, shared.request_timeout).await?;
         let (_, body) = decode_response_header(frame, i16::from(flexible)).map_err(|e| {
             shared.task.abort();

@@ -28,6 +28,7 @@ mod versions;
 
 pub use address::{HostPort, Peer};
 pub use backoff::Backoff;
+pub use cluster::contact::{ContactCheck, ControllerContact};
 pub use cluster::{BrokerNode, Cluster, ClusterOptions, ClusterView, MetadataTopics};
 pub use connect::refuses;
 pub use connection::{Connection, ConnectionOptions};

@@ -11,6 +11,8 @@ use crate::{ClientError, Peer, Result};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Versions {
     ranges: BTreeMap<i16, (i16, i16)>,
+    /// Whether it is a Tarn broker that reports its contact with the controller.
+    pub(crate) reports_contact: bool,
 }
 
 impl Versions {
@@ -22,7 +24,10 @@ impl Versions {
             .filter(|k| k.min_version >= 0 && k.max_version >= k.min_version)
             .map(|k| (k.api_key, (k.min_version, k.max_version)))
             .collect();
-        Versions { ranges }
+        Versions {
+            ranges,
+            reports_contact: response.controller_contact != 0,
+        }
     }
 
     /// The range announced for a key, `None` = the broker has no such request.

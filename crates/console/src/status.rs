@@ -52,7 +52,8 @@ impl StatusCache {
                 None => client.connect(Events::default()).await?,
             };
             let began = Instant::now();
-            let status = admin.status(None, &Topics::All).await?;
+            let mut status = admin.status(None, &Topics::All).await?;
+            status.unreachable_brokers.extend(admin.stale_warning());
             let snapshot = Snapshot::new(status, admin.client_address(), began);
             *connected = Some(admin);
             Ok::<_, AdminError>(latest.insert(Arc::new(snapshot)).clone())

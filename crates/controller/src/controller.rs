@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
+use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -10,8 +11,10 @@ use tarn_metadata::{Delta, Image, Record};
 use tarn_raft::{Status, Voters};
 use tokio::sync::{Semaphore, oneshot, watch};
 
+use crate::contact::Active;
 use crate::event_loop::{Command, Decision, EventLoop, Start};
 use crate::plan::end_eligibility;
+use crate::relay::mailboxes::Mailboxes;
 use crate::subscription::Subscribers;
 use crate::{ControllerError, Ctx, Settings, Subscription};
 
@@ -30,6 +33,8 @@ pub(crate) struct Shared {
     caught_up: watch::Sender<bool>,
     /// Who votes, as far as this node's log says.
     voters: ArcSwap<Voters>,
+    pub(crate) active: watch::Sender<Active>,
+    pub(crate) mailboxes: Mailboxes,
 }
 
 impl Shared {
@@ -41,6 +46,10 @@ impl Shared {
             halted: watch::Sender::new(None),
             caught_up: watch::Sender::new(false),
             voters: ArcSwap::default(),
+            active: watch::Sender::new(Active::Missing {
+                since: Instant::now(),
+            }),
+            mailboxes: Mailboxes::default(),
         }
     }
 
@@ -117,7 +126,7 @@ impl Drop for LastHandle {
 #[derive(Clone)]
 pub struct Controller {
     pub(crate) settings: Arc<Settings>,
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     commands: Sender<Command>,
     permits: Arc<Semaphore>,
     /// Lives as long as a handle does.
@@ -236,6 +245,7 @@ impl Controller {
         T: Send + 'static,
         E: From<ControllerError> + Send + 'static,
     {
+        self.check_contact()?;
         let Ok(_permit) = self.permits.acquire().await else {
             return Err(ControllerError::ShutDown.into());
         };

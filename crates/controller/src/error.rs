@@ -83,6 +83,17 @@ pub enum ControllerError {
         /// Its leader, [`NodeId::NONE`] if unknown.
         leader: NodeId,
     },
+    /// This node is cut off, or the quorum is down. The decision was not made.
+    #[error(
+        "node {node} has had no contact with an active controller for {seconds} s; use another \
+         broker, or check that a majority of the controllers is running and reachable"
+    )]
+    NoContact {
+        /// This node.
+        node: NodeId,
+        /// The time since the last contact.
+        seconds: u64,
+    },
     /// The queue of decisions that wait for a majority of the voters is full.
     #[error(
         "{waiting} metadata changes are waiting for a majority of the controllers; check that the \
@@ -177,7 +188,9 @@ impl ControllerError {
     /// Kafka's code for a caller.
     pub fn code(&self) -> ErrorCode {
         match self {
-            Self::NotLeader { .. } | Self::ShutDown => ErrorCode::NOT_CONTROLLER,
+            Self::NotLeader { .. } | Self::NoContact { .. } | Self::ShutDown => {
+                ErrorCode::NOT_CONTROLLER
+            }
             Self::Refused { code, .. } => *code,
             Self::NoMajority { .. } | Self::Undecided { .. } => ErrorCode::REQUEST_TIMED_OUT,
             Self::TooManyRecords { .. } => ErrorCode::POLICY_VIOLATION,

@@ -1,21 +1,17 @@
 //! The client with which a broker sends requests to the other brokers of its cluster.
 
-use std::collections::BTreeMap;
+pub(crate) mod fence;
+pub(crate) mod network;
+mod relayed;
+
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
-use tarn_client::{BrokerNode, ClientError, Cluster, ClusterOptions, ConnectionOptions, HostPort};
-use tarn_metadata::Image;
+use tarn_client::ClientError;
 use tarn_types::{BoxFuture, NodeId};
 use tarn_wire::{
-    ApiKey, ErrorCode, Message, Outcome, Request, Str, WireError, decode_exact, encode_body,
+    ApiKey, ErrorCode, Message, Outcome, Request, WireError, decode_exact, encode_body,
 };
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Long enough for a write that waits for the disks of its replicas.
-const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 /// Why a request to another broker failed.
 #[derive(Debug, thiserror::Error)]
@@ -26,6 +22,21 @@ pub enum PeerError {
     /// The connection failed. The broker may have processed the request.
     #[error(transparent)]
     Connection(#[from] ClientError),
+    /// Neither route works. The broker may have processed the request.
+    #[error(
+        "broker {from} cannot reach broker {to} ({cause}), and cannot relay through the controller \
+         ({relay}); if both brokers are running, repair the link between them or stop one of them"
+    )]
+    BrokenLink {
+        /// This broker.
+        from: NodeId,
+        /// The other one.
+        to: NodeId,
+        /// Why the direct connection failed.
+        cause: Box<ClientError>,
+        /// Why the relay failed.
+        relay: String,
+    },
     /// No response arrived in time. The broker may have processed the request.
     #[error("the request timed out")]
     TimedOut,
@@ -113,93 +124,5 @@ impl PeerClient {
         };
         let response = self.0.send(node, request).await?;
         decode_exact(response, version).map_err(PeerError::InvalidResponse)
-    }
-}
-
-/// Reaches the other brokers on the inter-broker listener, and checks the cluster id on each new
-/// connection. A connection's requests are processed in order, and some of them wait for a third
-/// broker, so each API has its own connections.
-pub struct NetworkPeers {
-    options: ClusterOptions,
-    listener: Option<Str>,
-    image: Box<dyn Fn() -> Arc<Image> + Send + Sync>,
-    clients: Mutex<BTreeMap<ApiKey, Cluster>>,
-}
-
-impl NetworkPeers {
-    /// Connects on first use, with the security and at most the request timeout of `connection`.
-    /// Without a `listener` it uses each broker's first one. `image` returns the latest metadata.
-    pub fn new(
-        cluster_id: Str,
-        listener: Option<Str>,
-        connection: ConnectionOptions,
-        image: impl Fn() -> Arc<Image> + Send + Sync + 'static,
-    ) -> NetworkPeers {
-        let connection = ConnectionOptions {
-            client_id: Str::from("tarn-broker"),
-            connect_timeout: CONNECT_TIMEOUT,
-            request_timeout: REQUEST_TIMEOUT_MAX.min(connection.request_timeout),
-            ..connection
-        };
-        NetworkPeers {
-            options: ClusterOptions {
-                connection,
-                cluster_id: Some(cluster_id),
-                ..ClusterOptions::new(Vec::new())
-            },
-            listener,
-            image: Box::new(image),
-            clients: Mutex::default(),
-        }
-    }
-
-    fn address(&self, node: NodeId) -> Option<HostPort> {
-        let image = (self.image)();
-        let broker = image.broker(node)?;
-        let endpoint = match &self.listener {
-            Some(name) => broker.endpoint(name),
-            None => broker.endpoints.first(),
-        }?;
-        Some(HostPort {
-            host: endpoint.host.clone(),
-            port: endpoint.port,
-        })
-    }
-}
-
-impl PeerTransport for NetworkPeers {
-    fn send(
-        &self,
-        node: NodeId,
-        request: PeerRequest,
-    ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
-        let PeerRequest {
-            key,
-            version,
-            flexible,
-            body,
-        } = request;
-        let address = self.address(node);
-        // Reads and writes of mirror states must stay in order.
-        let api = match key {
-            ApiKey::READ_MIRROR_STATES => ApiKey::WRITE_MIRROR_STATES,
-            other => other,
-        };
-        let connect = || Cluster::new(self.options.clone());
-        let cluster = self
-            .clients
-            .lock()
-            .entry(api)
-            .or_insert_with(connect)
-            .clone();
-        Box::pin(async move {
-            cluster.learn_node(BrokerNode {
-                id: node,
-                address: address.ok_or(PeerError::NotRegistered(node))?,
-                rack: None,
-            });
-            let handle = cluster.broker(node).await?;
-            Ok(handle.call_raw(key, version, flexible, body).await?)
-        })
     }
 }

@@ -465,9 +465,10 @@ fn network(settings: &BrokerSettings, controller: Controller) -> Arc<dyn PeerTra
         settings.inter_broker_listener.clone(),
     );
     Arc::new(NetworkPeers::new(
+        settings.broker_id,
         cluster_id,
         listener,
         connection,
-        move || controller.image(),
+        controller,
     ))
 }

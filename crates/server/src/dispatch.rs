@@ -313,7 +313,11 @@ pub(crate) fn waits(frame: &[u8]) -> bool {
     };
     matches!(
         ApiKey(i16::from_be_bytes(*key)),
-        ApiKey::FETCH | ApiKey::SHARE_FETCH | ApiKey::JOIN_GROUP | ApiKey::SYNC_GROUP
+        ApiKey::FETCH
+            | ApiKey::SHARE_FETCH
+            | ApiKey::JOIN_GROUP
+            | ApiKey::SYNC_GROUP
+            | ApiKey::RELAY_MESSAGES
     )
 }
 
@@ -359,6 +363,24 @@ fn future_api_versions(
     Some(call.encode(&crate::handlers::api_versions::unsupported()))
 }
 
+/// Whether clients of this API expect NOT_CONTROLLER.
+fn is_administrative(key: ApiKey) -> bool {
+    key.api().is_some_and(|api| api.flags.forwarded)
+}
+
+/// Rejects a broker's request that a later one has overtaken.
+fn reject_if_late(node: &Node, call: &Call, header_tags: Vec<(u32, Bytes)>) -> Result<(), Refusal> {
+    if header_tags.is_empty()
+        || !node.may_be_broker(call)
+        || node.late_requests.admits(&header_tags)
+    {
+        return Ok(());
+    }
+    Err(Refusal::Close(
+        "a later request of the same broker has overtaken this one",
+    ))
+}
+
 /// Answers one frame.
 pub(crate) async fn handle(
     node: &Arc<Node>,
@@ -384,7 +406,6 @@ pub(crate) async fn handle(
     // Detached: a client id must not keep the whole frame in memory, nor stand in the way of
     // changing it in place.
     let client_id = header.client_id.as_ref().map(Str::detach);
-    drop(header.unknown_tagged);
     drop(header.client_id);
     let mut call = Call {
         key,
@@ -399,6 +420,7 @@ pub(crate) async fn handle(
         }),
         account: None,
     };
+    reject_if_late(node, &call, header.unknown_tagged)?;
     if node.quotas.limit_requests() {
         call.account = metering::open(node, &call, frame_bytes);
     }
@@ -409,6 +431,9 @@ pub(crate) async fn handle(
                 Decision::Made(answer) => Ok(answer),
                 Decision::Pending(decision) => decision.await,
             },
+            Run::Waiting(run) if is_administrative(key) => {
+                tarn_controller::for_client(run(node.clone(), call, body)).await
+            }
             Run::Waiting(run) => run(node.clone(), call, body).await,
         }
     });

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tarn_controller::Controller;
+use tarn_coordinator::{LateRequestFence, NetworkPeers};
 use tarn_group::GroupCoordinator;
 use tarn_metadata::Image;
 use tarn_replica::{ReplicaError, ReplicaManager};
@@ -39,6 +40,8 @@ pub(crate) struct Node {
     pub(crate) between_nodes: crate::config::BetweenNodes,
     pub(crate) cluster_id: Str,
     pub(crate) controller: Controller,
+    pub(crate) peers: NetworkPeers,
+    pub(crate) late_requests: LateRequestFence,
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) share_state: Arc<ShareCoordinator>,
     pub(crate) groups: Arc<GroupCoordinator>,

@@ -87,6 +87,7 @@ impl Followers {
         }
         if node.config.is_broker {
             tasks.spawn(registration::keep(node.clone(), stop.clone()));
+            tasks.spawn(stop.clone().run_until_cancelled_owned(node.peers.run()));
         }
         Followers { tasks, stop }
     }

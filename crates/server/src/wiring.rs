@@ -41,7 +41,7 @@ pub use replication::isr_writer;
 pub(crate) use replication::start_replication;
 pub(crate) use share_state::share_state;
 pub(crate) use shares::shares;
-pub(crate) use transactions::transactions;
+pub(crate) use transactions::{peers, transactions};
 
 /// What a controller that does not start means for the operator.
 pub(crate) fn controller_failed(config: &Config, error: ControllerError) -> StartError {

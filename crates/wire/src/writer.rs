@@ -66,14 +66,14 @@ impl Writer {
     }
 
     /// Starts a frame: leaves room for the length that [`Writer::finish_frame`] fills in.
-    pub(crate) fn frame(capacity: usize) -> Writer {
+    pub fn frame(capacity: usize) -> Writer {
         let mut writer = Writer::with_capacity(capacity);
         writer.i32(0);
         writer
     }
 
     /// Ends a frame begun with [`Writer::frame`]. Errors: [`WireError::TooLong`] past 2 GiB.
-    pub(crate) fn finish_frame(mut self) -> Result<Frame, WireError> {
+    pub fn finish_frame(mut self) -> Result<Frame, WireError> {
         let len = self.len() - 4;
         let len = i32::try_from(len).map_err(|_| WireError::TooLong(len as usize))?;
         self.buffer[..4].copy_from_slice(&len.to_be_bytes());

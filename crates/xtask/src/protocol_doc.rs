@@ -57,7 +57,8 @@ CreateTopics 8 are therefore advertised only to:
 
 [mirror-protocol.md](mirror-protocol.md) describes the messages. AppendMetadata is internal: a node
 sends metadata records to the active controller, which appends them only if the log still ends at
-the offset that the node expected.
+the offset that the node expected. So is RelayMessages, which carries requests between brokers
+that [cannot reach each other](internals.md#requests-between-brokers).
 ";
 
 /// Where the page is.

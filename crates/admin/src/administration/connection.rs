@@ -8,7 +8,7 @@ use tarn_types::NodeId;
 use tarn_wire::{ErrorCode, Request, Str};
 
 use crate::brokers::{Brokers, Result};
-use crate::client::cluster_client;
+use crate::client::{cluster_client, contact_check};
 use crate::error::AdminError;
 use crate::events::Events;
 use crate::retry::POLL;
@@ -49,6 +49,7 @@ impl ClusterAdmin {
         options.connection.client_id = "tarn-admin".into();
         options.connection.request_timeout = limit;
         options.connection.connect_timeout = options.connection.connect_timeout.min(limit);
+        options.contact_check = Some(contact_check(events.clone()));
         let cluster = Cluster::new(options);
         match cluster.metadata(&MetadataTopics::None).await {
             Ok(_) => Ok(ClusterAdmin {
@@ -88,7 +89,10 @@ impl ClusterAdmin {
     }
 
     pub(super) async fn call<R: Request>(&self, request: &R) -> Result<R::Response> {
-        Ok(self.broker().await?.call(request).await?)
+        self.brokers
+            .cluster
+            .call_through(|| self.broker(), request)
+            .await
     }
 
     pub(super) async fn retry<T>(&self, step: impl AsyncFn() -> Result<T>) -> Result<T> {

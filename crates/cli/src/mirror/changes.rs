@@ -52,6 +52,7 @@ impl Session<'_> {
 
     async fn plan(&self, change: TopicChange, dry_run: bool) -> Result<ChangePlan, CliError> {
         self.begin_change(&change.mirror, dry_run);
+        let change = TopicChange { dry_run, ..change };
         let plan = self.step(self.admin.plan(change)).await?;
         if let Err(error) = plan.check() {
             self.console

@@ -2,9 +2,10 @@
 //! the result for decisions and images.
 
 use std::mem;
+use std::time::Instant;
 
 use tarn_metadata::{METADATA_VERSION, Replay, feature_records};
-use tarn_raft::{Action, Event};
+use tarn_raft::{Action, Event, Role};
 use tarn_types::{NodeId, now_ms};
 use tarn_wire::Str;
 use tarn_wire::messages::{
@@ -16,6 +17,7 @@ use super::decisions::Group;
 use super::standing::{Leading, PendingGroup};
 use super::{EventLoop, Standing};
 use crate::ControllerError;
+use crate::contact::Active;
 use crate::formatting::initial_users;
 use crate::journal::{Batches, EncodedDecision};
 use crate::plan::METADATA_VERSION_LEVEL;
@@ -42,7 +44,30 @@ impl EventLoop {
         if !self.shared.is_caught_up() && self.has_caught_up() {
             self.shared.set_caught_up();
         }
+        self.publish_active();
         Ok(())
+    }
+
+    /// Knowing the leader is not enough: another voter may name one that this node cannot reach.
+    fn publish_active(&self) {
+        let reached = match self.core.role() {
+            Role::Leader(_) => Some(Active::Local),
+            Role::Follower { heard: true, .. } => self
+                .leader_elsewhere()
+                .map(|(node, address)| Active::Remote(node, address)),
+            _ => None,
+        };
+        let before = self.shared.active.borrow().clone();
+        let now = match reached.filter(|_| self.has_caught_up()) {
+            Some(active) => active,
+            None if matches!(before, Active::Missing { .. }) => return,
+            None => Active::Missing {
+                since: Instant::now(),
+            },
+        };
+        if now != before {
+            self.shared.active.send_replace(now);
+        }
     }
 
     /// Whether everything is published that was committed when a leader was first heard: a record

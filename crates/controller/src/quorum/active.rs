@@ -25,7 +25,7 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// The feature by which a node says whether it can be a voter of a set that the log names.
 pub const KRAFT_VERSION_FEATURE: &str = "kraft.version";
 
-async fn connect(
+pub(crate) async fn connect(
     settings: &Settings,
     node: NodeId,
     address: HostPort,

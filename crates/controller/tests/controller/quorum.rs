@@ -86,6 +86,14 @@ async fn decisions_need_two_of_three_and_a_tail_that_nobody_else_has_is_cut() {
         .unwrap_err();
     assert_eq!(lost.code, ErrorCode::REQUEST_TIMED_OUT, "{lost}");
     assert_eq!(value(&quorum.controller(leader).image(), "lost"), None);
+    // After another such wait, a client is rejected at once. The node's own decisions still wait.
+    let alone = quorum.controller(leader);
+    let own = set(alone, "lost", "v").await.unwrap_err();
+    assert_eq!(own.code, ErrorCode::REQUEST_TIMED_OUT, "{own}");
+    let rejected = tarn_controller::for_client(set(alone, "lost", "v"))
+        .await
+        .unwrap_err();
+    assert_eq!(rejected.code, ErrorCode::NOT_CONTROLLER, "{rejected}");
     quorum.kill(leader).await;
     for id in &others {
         quorum.revive(*id).await;

@@ -160,7 +160,7 @@ fn describe_offset(
     let skipped_because = match (desired, log) {
         (DesiredState::Stopped, _) => Some("the topic is failed over"),
         (DesiredState::Paused, _) => Some("the topic is paused"),
-        (_, None) => Some("no leader of the partition here answered"),
+        (_, None) => Some("the destination has not reported the partition's offsets"),
         (_, Some(log)) if !log.mirroring => Some("the partition is not MIRRORING"),
         (_, Some(log)) if bounds::precedes_copy(log, source_offset) => {
             Some("it is before the first copied record")

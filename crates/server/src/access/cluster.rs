@@ -167,6 +167,7 @@ refused_at_the_top! {
     ListConfigResourcesRequest,
     ListPartitionReassignmentsRequest error_message,
     OffsetDeleteRequest,
+    RelayMessagesRequest error_message,
     RemoveRaftVoterRequest error_message,
     ShareGroupHeartbeatRequest error_message,
     SyncGroupRequest,

@@ -79,8 +79,19 @@ pub(crate) async fn handle(
         supported_features: supported(call.version, mirror),
         finalized_features_epoch: image.offset(),
         finalized_features,
+        controller_contact: controller_contact(node, call),
         ..ApiVersionsResponse::default()
     }
+}
+
+/// 0 where a client has nothing to check: the only voter always has itself.
+fn controller_contact(node: &Node, call: &Call) -> i8 {
+    let connection = &call.connection;
+    let is_own_client = connection.mirror.lock().is_own_product();
+    if !is_own_client || connection.listener.controller || node.controller.is_only_voter() {
+        return 0;
+    }
+    node.controller.contact() as i8
 }
 
 /// The features of this node, as this version of the request can tell them.

@@ -1,6 +1,6 @@
 //! The RPCs between the nodes of a cluster that the controller checks and answers: Vote (52),
 //! BeginQuorumEpoch (53), EndQuorumEpoch (54), FetchSnapshot (59), BrokerRegistration (62),
-//! BrokerHeartbeat (63), AppendMetadata (10001). (Fetch is in `fetch.rs`.)
+//! BrokerHeartbeat (63), AppendMetadata (10001), RelayMessages (10040). (Fetch is in `fetch.rs`.)
 
 use std::sync::Arc;
 
@@ -9,7 +9,8 @@ use tarn_wire::messages::{
     AppendMetadataRequest, AppendMetadataResponse, BeginQuorumEpochRequest,
     BeginQuorumEpochResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
     BrokerRegistrationRequest, BrokerRegistrationResponse, EndQuorumEpochRequest,
-    EndQuorumEpochResponse, FetchSnapshotRequest, FetchSnapshotResponse, VoteRequest, VoteResponse,
+    EndQuorumEpochResponse, FetchSnapshotRequest, FetchSnapshotResponse, RelayMessagesRequest,
+    RelayMessagesResponse, VoteRequest, VoteResponse,
 };
 
 use crate::dispatch::Call;
@@ -84,4 +85,18 @@ pub(crate) async fn append_metadata(
     request: AppendMetadataRequest,
 ) -> AppendMetadataResponse {
     node.controller.append_metadata(request).await
+}
+
+/// RelayMessages (10040).
+pub(crate) async fn relay_messages(
+    node: &Arc<Node>,
+    _call: &Call,
+    request: RelayMessagesRequest,
+) -> RelayMessagesResponse {
+    let relayed = node.controller.relay_messages(request);
+    let response = node.stop.run_until_cancelled(relayed).await;
+    response.unwrap_or_else(|| RelayMessagesResponse {
+        error_code: ErrorCode::NOT_CONTROLLER.0,
+        ..RelayMessagesResponse::default()
+    })
 }

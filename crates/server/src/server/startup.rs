@@ -8,6 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tarn_archive::Bucket;
 use tarn_controller::Controller;
+use tarn_coordinator::NetworkPeers;
 use tarn_group::GroupCoordinator;
 use tarn_log::{LogDir, LogError};
 use tarn_mirror::Remote;
@@ -72,11 +73,13 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
     let controller = Controller::start(settings)
         .await
         .map_err(|error| wiring::controller_failed(&config, error))?;
+    let cluster_id = Str::from(identity.cluster_id.as_str());
     let assembly = Assembly {
+        peers: wiring::peers(&config, &between_nodes.brokers, &cluster_id, &controller),
         between_nodes,
         bucket: bucket.map(Arc::new),
         advertised: with_bound_ports(&config, &bound),
-        cluster_id: Str::from(identity.cluster_id.as_str()),
+        cluster_id,
         serving: Serving::new(&config, &controller.image()),
         controller,
         config,
@@ -101,6 +104,7 @@ pub(super) async fn start(config: Config) -> Result<Server, StartError> {
 
 /// What a node is made of.
 struct Assembly {
+    peers: NetworkPeers,
     between_nodes: BetweenNodes,
     bucket: Option<Arc<Bucket>>,
     config: Config,
@@ -182,11 +186,10 @@ impl Assembly {
         let replicas = ReplicaManager::start_with_dirs(settings, Vec::new(), Arc::default());
         let replicas = replicas.await.map_err(partitions_failed)?;
         let (config, controller) = (&self.config, &self.controller);
-        let (security, id) = (&self.between_nodes.brokers, &self.cluster_id);
-        let shares = wiring::share_state(config, security, id, &replicas, controller);
+        let shares = wiring::share_state(config, &self.peers, &replicas, controller);
         let groups = wiring::groups(settings::groups(config), &replicas, &shares, controller);
         let transactions =
-            wiring::transactions(config, security, id, &replicas, controller, &groups);
+            wiring::transactions(config, &self.peers, &replicas, controller, &groups);
         let none = Registration::none();
         let node = self.assemble(replicas, shares, groups, transactions, None, none);
         // There are no partitions that would have to follow.
@@ -222,14 +225,14 @@ impl Assembly {
         )
         .await?;
         let (security, id) = (&self.between_nodes.brokers, &self.cluster_id);
-        let shares = wiring::share_state(config, security, id, &replicas, controller);
+        let shares = wiring::share_state(config, &self.peers, &replicas, controller);
         let groups = wiring::groups(settings::groups(config), &replicas, &shares, controller);
         let transactions =
-            wiring::transactions(&self.config, security, id, &replicas, controller, &groups);
+            wiring::transactions(&self.config, &self.peers, &replicas, controller, &groups);
         let coordinators = (&groups, &transactions);
         let mirror = wiring::mirror(
             config,
-            security,
+            (security, &self.peers),
             id,
             &replicas,
             controller,
@@ -274,6 +277,8 @@ impl Assembly {
             between_nodes: self.between_nodes.clone(),
             cluster_id: self.cluster_id.clone(),
             controller: controller.clone(),
+            peers: self.peers.clone(),
+            late_requests: Default::default(),
             share_state,
             groups,
             transactions,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use tarn_archive::{Bucket, Downloads};
 use tarn_controller::{Controller, Rules};
+use tarn_coordinator::NetworkPeers;
 use tarn_group::GroupCoordinator;
 use tarn_log::LogDir;
 use tarn_metadata::ResourceType;
@@ -72,7 +73,7 @@ pub(crate) fn remote(
 /// Starts mirroring, unless it is switched off. Waits for no source.
 pub(crate) fn mirror(
     config: &Config,
-    between_brokers: &ClientSecurity,
+    (between_brokers, peers): (&ClientSecurity, &NetworkPeers),
     cluster_id: &str,
     replicas: &Arc<ReplicaManager>,
     controller: &Controller,
@@ -90,6 +91,7 @@ pub(crate) fn mirror(
         ..broker_settings(config, cluster_id)
     };
     let seams = Seams {
+        peers: Some(Arc::new(peers.clone())),
         groups: Some(Arc::new(GroupOffsets(groups.clone()))),
         transactions: Some(Arc::new(Adoption(transactions.clone()))),
         node: Some(Arc::new(ThisNode {

@@ -19,8 +19,7 @@ use crate::server::settings::request_timeout;
 
 pub(crate) fn transactions(
     config: &Config,
-    between_brokers: &ClientSecurity,
-    cluster_id: &Str,
+    peers: &NetworkPeers,
     replicas: &Arc<ReplicaManager>,
     controller: &Controller,
     groups: &Arc<GroupCoordinator>,
@@ -28,31 +27,33 @@ pub(crate) fn transactions(
     let parts = TransactionParts {
         replicas: replicas.clone(),
         groups: groups.clone(),
-        peers: peers(config, between_brokers, cluster_id, controller),
+        peers: PeerClient::new(Arc::new(peers.clone())),
         creator: super::topic_creator(controller, replicas),
         clock: system_clock(),
     };
     TransactionCoordinator::new(settings(config), parts)
 }
 
-/// A client with its own connections to the other brokers.
-pub(super) fn peers(
+/// The connections to the other brokers, which all coordinators share.
+pub(crate) fn peers(
     config: &Config,
     between_brokers: &ClientSecurity,
     cluster_id: &Str,
     controller: &Controller,
-) -> PeerClient {
+) -> NetworkPeers {
     let connection = ConnectionOptions {
         security: between_brokers.clone(),
         request_timeout: request_timeout(config),
         ..ConnectionOptions::default()
     };
     let listener = Some(Str::from(config.listener_between_brokers()));
-    let metadata = controller.clone();
-    let peers = NetworkPeers::new(cluster_id.clone(), listener, connection, move || {
-        metadata.image()
-    });
-    PeerClient::new(Arc::new(peers))
+    NetworkPeers::new(
+        config.node_id,
+        cluster_id.clone(),
+        listener,
+        connection,
+        controller.clone(),
+    )
 }
 
 fn settings(config: &Config) -> TransactionConfig {

@@ -223,7 +223,7 @@ fn the_audit_log_has_denials_and_changes_and_cannot_be_flooded_or_forged() {
 }
 
 /// What only nodes send: whether to a controller, API, version.
-const OF_NODES: [(bool, &str, i16); 12] = [
+const OF_NODES: [(bool, &str, i16); 13] = [
     (true, "Fetch", 17),
     (true, "FetchSnapshot", 1),
     (true, "Vote", 2),
@@ -233,6 +233,7 @@ const OF_NODES: [(bool, &str, i16); 12] = [
     (true, "BrokerHeartbeat", 1),
     (true, "UpdateRaftVoter", 0),
     (true, "AppendMetadata", 0),
+    (true, "RelayMessages", 0),
     (false, "ReadMirrorStates", 0),
     (false, "WriteMirrorStates", 0),
     (false, "BumpLeaderEpochs", 0),

@@ -108,7 +108,7 @@ fn served(tarn: &Tarn) -> Vec<Api> {
     for (port, controller) in tarn.ports().into_iter().zip([false, true]) {
         for (key, (min, max)) in raw::api_versions(port).unwrap() {
             let name = ApiKey(key).name();
-            if name.starts_with("Sasl") || name == "AppendMetadata" {
+            if name.starts_with("Sasl") || ["AppendMetadata", "RelayMessages"].contains(&name) {
                 continue;
             }
             // Both announce Produce from 0 on, and serve it from 3 on.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_metadata::{ConsistentPoint, DesiredState};
+use tarn_metadata::{ConsistentPoint, DesiredState, Image};
 use tarn_mirror_control::commands::consistent::{self, ConsistentFailover};
 use tarn_mirror_control::durable;
 use tarn_mirror_control::error::{MirrorError, unavailable};
@@ -88,6 +88,25 @@ fn truncated(point: &PartitionPoint<'_>, end_offset: i64) -> Option<ConsistentPa
     })
 }
 
+/// Why the scan has no result for a partition.
+fn unscanned(
+    image: &Image,
+    point: &PartitionPoint<'_>,
+    problems: &BTreeSet<String>,
+) -> MirrorError {
+    let name = format!("{}-{}", point.topic, point.partition);
+    let partition = image.partition(point.topic, point.partition);
+    let Some(leader) = partition.and_then(|partition| partition.leader.known()) else {
+        return unavailable(format!("{name} has no leader"));
+    };
+    let mut text = format!("broker {leader}, the leader of {name}, has not reported its log");
+    for problem in problems {
+        text.push_str("; ");
+        text.push_str(problem);
+    }
+    unavailable(text)
+}
+
 impl Cycle<'_> {
     pub(super) async fn serve(&mut self, request: PointRequest) {
         // A caller that has given up must not cause a failover later.
@@ -100,8 +119,8 @@ impl Cycle<'_> {
         }
     }
 
-    /// Reads the source and scans the copied logs once more.
-    async fn catch_up(&mut self, topics: &BTreeSet<Str>) {
+    /// Reads the source and scans the copied logs once more. Returns the failures of the scan.
+    async fn catch_up(&mut self, topics: &BTreeSet<Str>) -> BTreeSet<String> {
         if !self.pace.is_source_down {
             self.pace.is_source_busy = true;
             let is_over = topics.iter().any(|it| !self.view.active.contains_key(it));
@@ -123,6 +142,7 @@ impl Cycle<'_> {
                 break;
             }
         }
+        problems
     }
 
     async fn respond(
@@ -138,7 +158,7 @@ impl Cycle<'_> {
             self.round.broker.latest_image().await?;
             self.update_view().await.map_err(unavailable)?;
         }
-        self.catch_up(topics).await;
+        let problems = self.catch_up(topics).await;
         if let Some(response) = self.describe_past(topics) {
             return Ok(response);
         }
@@ -148,7 +168,7 @@ impl Cycle<'_> {
             .unwrap_or_default();
         let plain = self.handover(topics, false).1;
         (response.effects).push(self.describe_effects(&plain, topics, false));
-        let mut failover = match self.plan(request, &mut response)? {
+        let mut failover = match self.plan(request, &problems, &mut response)? {
             Ok(failover) => failover,
             Err(why) => {
                 response.unknown_because = Some(why.to_string().into());
@@ -215,6 +235,7 @@ impl Cycle<'_> {
     fn plan(
         &self,
         request: &PointRequest,
+        problems: &BTreeSet<String>,
         response: &mut ConsistentMirrorFailoverResponse,
     ) -> Result<Result<ConsistentFailover, NoPoint>, MirrorError> {
         let topics = &request.topics;
@@ -246,8 +267,7 @@ impl Cycle<'_> {
                 (it.topic, it.partition),
             );
             let log = self.bounds.get(&key);
-            let log =
-                log.ok_or_else(|| unavailable(format!("{}-{} has no leader", name.0, name.1)))?;
+            let log = log.ok_or_else(|| unscanned(image, &it, problems))?;
             if bounds::stable_offset(log).is_none() {
                 let text = format!("{}-{} is being compared with the source", name.0, name.1);
                 return Ok(Err(NoPoint::Unproven(text)));
