@@ -16,9 +16,14 @@ pub const METADATA_SHELL: &str = "shell-4.3.1";
 pub const MIRROR_MAKER: &str = "mirrormaker-4.3.1";
 
 /// Settings that make short JVM runs start fast.
-pub const JVM_FAST: [&str; 4] = [
+pub const JVM_FAST: [&str; 8] = [
     "-XX:+UseSerialGC",
     "-XX:TieredStopAtLevel=1",
+    "-XX:+UnlockDiagnosticVMOptions",
+    "-XX:-BytecodeVerificationRemote",
+    // Below this size, loading classes causes no full garbage collection.
+    "-XX:MetaspaceSize=256m",
+    "-XX:-UsePerfData",
     "-Xshare:auto",
     "-Djava.net.preferIPv4Stack=true",
 ];
