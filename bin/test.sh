@@ -3,8 +3,8 @@
 #   bin/test.sh                  crate tests and the core black-box cases against a real Kafka
 #   bin/test.sh FILTER           black-box cases whose name contains FILTER; if there are none, crate tests
 #   bin/test.sh crates [FILTER]  crate tests only
-#   bin/test.sh remaining        the black-box cases that are neither core cases nor slow ones
-#   bin/test.sh slow             the black-box cases for which CI has no time
+#   bin/test.sh unit [FILTER]    unit tests and simulations, without Java, Kafka or librdkafka
+#   bin/test.sh remaining        the black-box cases that are not core cases
 #   bin/test.sh lint             rustfmt, clippy, shellcheck, eslint, tsc and tidy
 #   bin/test.sh full             all of the above, then those of the next line
 #   bin/test.sh portable | memcheck | gates | storm [--long] | rolling-upgrade
@@ -14,12 +14,8 @@ set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 
 core='^(broker|crash|failover|fidelity|readd|cluster::(failover|mirror)|combined::(failover|requests))::'
-slow='^cluster::(network|reassign|unclean)::|^(garbage::absurd|history::a_real_kafka|scale::a_thousand)'
-slow+='|^kafka_failback::kills::|^recovery::(alerts::planned|isolation::dead)|^source::a_hundred'
-slow+='|^security::clients::java_(2_8|3_9)$|^transactions::bank::power'
-slow+='|^archive::faults::|^consistent::restore::|^combined::sequences::tiered'
 # The releases that a cluster can be upgraded from node by node.
-rolling_releases=(c2014736 4652932)
+rolling_releases=(2c6efc13 c2014736 4652932)
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 # Always the whole workspace: another selection changes the features of dependencies and rebuilds them.
@@ -28,6 +24,7 @@ clippy=(cargo clippy -q --workspace --all-targets -- -D warnings)
 work=$(mktemp -d)
 trap 'jobs -p | xargs -r kill 2>/dev/null; rm -rf "$work"' EXIT
 export TARN_NOT_RUN=$work/not-run
+export TARN_TEST_TIMES=$work/case-times
 export TARN_KAFKA_LIBS=${TARN_KAFKA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tarn/kafka}/4.3.1/libs
 export AWS_EC2_METADATA_DISABLED=true
 given_bin=${TARN_BIN:-}
@@ -43,6 +40,11 @@ phase() { # title, command…
 }
 
 finish() {
+  if [ -s "$TARN_TEST_TIMES" ]; then
+    sort -rn "$TARN_TEST_TIMES" > "$target/case-times.txt"
+    echo "== slowest cases (all are in $target/case-times.txt)"
+    head -20 "$target/case-times.txt"
+  fi
   if [ -s "$TARN_NOT_RUN" ]; then
     echo "== could not run"
     sort -u "$TARN_NOT_RUN"
@@ -93,7 +95,14 @@ cargo_test() { run_tests cargo test --no-fail-fast "$@"; }
 # Not through cargo, which would wait for a build that runs at the same time.
 blackbox() (cd tests && exec "$blackbox_bin" "$@")
 list_cases() { blackbox --list "$@" | sed -n 's/: test$//p'; }
-cases() { run_tests blackbox --test-threads="${TARN_TEST_THREADS:-3}" "$@"; }
+
+# Every case gets a thread and waits for tests/src/schedule.rs, which the harness takes for running.
+scheduled() {
+  blackbox --test-threads="${TARN_TEST_THREADS:-10000}" "$@" |
+    grep -a --line-buffered -v ' has been running for over 60 seconds$'
+}
+
+cases() { run_tests scheduled "$@"; }
 
 selected_cases() { # arguments of grep
   local names
@@ -101,8 +110,15 @@ selected_cases() { # arguments of grep
   [ ${#names[@]} -gt 0 ] && cases --exact "${names[@]}"
 }
 
+# In CI, lint follows and reports what this has found. The delay lets the caller's cargo go first.
+lint_in_idle_time() {
+  [ "${CI:-}" = true ] || return 0
+  (sleep 5 && exec nice -n 19 "${clippy[@]}" 2>/dev/null) &
+}
+
 crate_tests() { # filter…
   required "build the crate tests" cargo test -q "${crates[@]}" --tests --no-run
+  lint_in_idle_time
   # Many of them wait for timers, so two threads would leave the CPUs idle.
   phase "crate tests" cargo_test -q "${crates[@]}" --tests -- --test-threads=$(($(nproc) * 2)) "$@"
 }
@@ -211,10 +227,13 @@ case $#:${1:-} in
     crate_tests ;;
   1:remaining)
     prepare; install_clients; build
-    # In CI, lint follows and reports what this run has found in the CPU time that the cases leave.
-    [ "${CI:-}" != true ] || nice -n 19 "${clippy[@]}" 2>/dev/null &
-    phase "remaining cases" selected_cases -v "$core|$slow" ;;
-  1:slow) prepare; install_clients; build; phase "slow cases" selected_cases "$slow" ;;
+    lint_in_idle_time
+    phase "remaining cases" selected_cases -v "$core" ;;
+  [12]:unit)
+    # The benchmarks link librdkafka. The test that needs Kafka's jars reports that it did not run.
+    crates+=(--exclude tarn-bench)
+    unset TARN_KAFKA_LIBS CI
+    crate_tests "${@:2}" ;;
   [12]:crates) prepare; crate_tests "${@:2}" ;;
   1:lint) lint ;;
   1:portable)
@@ -236,7 +255,7 @@ case $#:${1:-} in
     phase storm storm ;;
   1:rolling-upgrade) prepare; build; rolling_upgrades ;;
   1:full)
-    for part in "" lint remaining slow portable memcheck gates storm rolling-upgrade; do
+    for part in "" lint remaining portable memcheck gates storm rolling-upgrade; do
       phase "bin/test.sh $part" bin/test.sh "$part"
     done ;;
   [12]:soak) prepare; install_clients; build; soak "${2:-}" ;;

@@ -1,6 +1,10 @@
 //! The black-box cases: each says one thing that must hold between a real Apache Kafka and Tarn,
 //! seen from outside.
 
+// Replaces `#[test]` in every module, so that no case can bypass the scheduler.
+#[macro_use]
+extern crate tarn_test_attribute;
+
 mod administration;
 mod applications;
 mod archive;

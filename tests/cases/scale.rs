@@ -14,7 +14,8 @@ const PARTITIONS: i32 = 20;
 
 #[test]
 fn a_thousand_partitions_mirror_beside_a_live_producer() {
-    let source = Kafka::shared();
+    // These partitions would slow down every later case on the shared Kafka.
+    let source = &Kafka::start();
     let stem = unique("scale");
     let topics: Vec<String> = (0..TOPICS).map(|i| format!("{stem}-{i}")).collect();
     for topic in &topics {

@@ -29,6 +29,7 @@ pub mod raw;
 pub mod records;
 pub mod s3;
 pub mod sasl;
+pub mod schedule;
 pub mod schema;
 pub mod segments;
 pub mod settings;

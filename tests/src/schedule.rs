@@ -1,0 +1,154 @@
+//! Decides when each black-box case starts, and records how long it took.
+//!
+//! Most cases wait for timers most of the time, and a few keep every CPU busy, so no fixed number
+//! of threads fits. `bin/test.sh` gives every case a thread. One case for each CPU always runs, and
+//! another one starts whenever the CPUs were partly idle.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Write;
+use std::sync::LazyLock;
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::time::{Duration, Instant};
+use std::{env, thread};
+
+/// The limit of concurrent cases for each CPU. Idle cases can all become busy at once.
+const CASES_PER_CPU_MAX: usize = 3;
+/// The time over which the CPU usage is measured.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(400);
+/// The share of the CPU time that must have been idle for another case to start.
+const IDLE_PERCENT_MIN: u64 = 25;
+
+/// How a case is scheduled. Cases start in this order, and then by name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Weight {
+    /// The case has a tight time limit. While it runs, there is at most one case for each CPU.
+    Sensitive,
+    /// The case starts early, so that the run does not end by waiting for it.
+    Long,
+    /// Any other case.
+    Normal,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Case {
+    weight: Weight,
+    name: String,
+}
+
+enum Event {
+    Queued(Case, Sender<()>),
+    Finished(Case),
+}
+
+static SCHEDULER: LazyLock<Sender<Event>> = LazyLock::new(|| {
+    let (sender, events) = mpsc::channel();
+    thread::spawn(move || schedule(&events));
+    sender
+});
+
+/// The permission of a case to run. Dropping it appends the duration to `TARN_TEST_TIMES`.
+#[derive(Debug)]
+pub struct Turn {
+    case: Case,
+    started: Instant,
+}
+
+/// Blocks until the calling case may start.
+///
+/// # Panics
+/// If the scheduler has panicked.
+#[must_use]
+pub fn await_turn(weight: Weight) -> Turn {
+    let name = thread::current().name().unwrap_or_default().to_owned();
+    let case = Case { weight, name };
+    let (start, permission) = mpsc::channel();
+    SCHEDULER.send(Event::Queued(case.clone(), start)).ok();
+    permission.recv().expect("the scheduler runs");
+    Turn {
+        case,
+        started: Instant::now(),
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        SCHEDULER.send(Event::Finished(self.case.clone())).ok();
+        let Some(path) = env::var_os("TARN_TEST_TIMES") else {
+            return;
+        };
+        let seconds = self.started.elapsed().as_secs_f64();
+        let line = format!("{seconds:7.1} s  {}\n", self.case.name);
+        let file = File::options().append(true).create(true).open(path);
+        if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
+            eprintln!("cannot record the duration of the case: {error}");
+        }
+    }
+}
+
+fn schedule(events: &Receiver<Event>) {
+    let cpus = thread::available_parallelism().map_or(1, usize::from);
+    let mut queue = BTreeMap::new();
+    let mut running: Vec<Case> = Vec::new();
+    let mut sample = CpuSample::take();
+    loop {
+        let timeout = SAMPLE_INTERVAL.saturating_sub(sample.time.elapsed());
+        match events.recv_timeout(timeout) {
+            Ok(Event::Queued(case, start)) => drop(queue.insert(case, start)),
+            Ok(Event::Finished(case)) => running.retain(|other| *other != case),
+            Err(_) => {}
+        }
+        let mut is_idle = false;
+        if sample.time.elapsed() >= SAMPLE_INTERVAL {
+            let earlier = std::mem::replace(&mut sample, CpuSample::take());
+            is_idle = sample.was_idle_since(&earlier);
+        }
+        while let Some(next) = queue.first_entry() {
+            let is_sensitive = next.key().weight == Weight::Sensitive
+                || running.iter().any(|case| case.weight == Weight::Sensitive);
+            let limit = if is_idle && !is_sensitive {
+                cpus * CASES_PER_CPU_MAX
+            } else {
+                cpus
+            };
+            if running.len() >= limit {
+                break;
+            }
+            let (case, start) = next.remove_entry();
+            start.send(()).ok();
+            running.push(case);
+            is_idle = false;
+        }
+    }
+}
+
+/// The CPU time of the machine so far, in clock ticks. Without `/proc` it is never idle.
+struct CpuSample {
+    time: Instant,
+    idle: u64,
+    total: u64,
+}
+
+impl CpuSample {
+    fn take() -> Self {
+        let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
+        let columns = stat.lines().next().unwrap_or_default().split_whitespace();
+        let ticks: Vec<u64> = columns.filter_map(|column| column.parse().ok()).collect();
+        // Builds run beside the cases at the lowest priority, so their time is available too.
+        let idle = match ticks[..] {
+            [_user, nice, _system, idle, io_wait, ..] => nice + idle + io_wait,
+            _ => 0,
+        };
+        Self {
+            time: Instant::now(),
+            idle,
+            total: ticks.iter().sum(),
+        }
+    }
+
+    fn was_idle_since(&self, earlier: &Self) -> bool {
+        let idle = self.idle.saturating_sub(earlier.idle);
+        let total = self.total.saturating_sub(earlier.total);
+        idle * 100 > total * IDLE_PERCENT_MIN
+    }
+}
