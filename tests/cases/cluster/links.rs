@@ -186,10 +186,12 @@ fn neither_a_broken_link_nor_a_node_without_a_quorum_blocks_a_failover() {
     tarn_ok(&cut_off, "mirror failover m late --yes");
     assert_eq!(brokers(address).unwrap(), 2);
     assert_eq!(stopped(cluster.node(1), "late"), PARTITIONS);
-    tarn_ok(&cluster.bootstrap(), "topic create fresh");
+    tarn_ok(&cluster.bootstrap(), "topic delete plain --yes");
     let listed = tarn_ok(&cut_off, "topic list");
     assert!(
-        listed.stdout.contains("fresh") && listed.stderr.is_empty(),
+        listed.stdout.contains("late")
+            && !listed.stdout.contains("plain")
+            && listed.stderr.is_empty(),
         "{listed:?}"
     );
     cluster.check_healthy();
