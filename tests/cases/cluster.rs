@@ -2,6 +2,7 @@
 //!
 //! Each case starts a cluster of its own and runs as long as its elections take.
 
+mod deposed;
 mod disks;
 mod drain;
 mod failover;

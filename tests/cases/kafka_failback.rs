@@ -1,6 +1,7 @@
 //! The failback to Apache Kafka. Results are read with Kafka's own consumer and admin client.
 
 mod guards;
+mod incomplete;
 mod kills;
 mod logs;
 mod round_trip;

@@ -174,7 +174,7 @@ impl Brokers {
 
     pub(crate) async fn metadata(&self) -> Result<BTreeMap<Str, TopicInfo>> {
         let names = MetadataTopics::Names(self.topics.clone());
-        let response = self.cluster.metadata(&names).await?;
+        let response = self.cluster.confirmed_metadata(&names).await?;
         if response.brokers.is_empty() {
             return Err(AdminError::Retriable(format!("{} is starting", self.name)));
         }

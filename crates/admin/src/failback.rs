@@ -41,6 +41,7 @@ use self::plan::Transfer;
 pub use self::report::{
     FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback, StateItem, StateKind,
 };
+pub use self::resume::INCOMPLETE_STANDBY;
 use self::resume::Resume;
 use crate::brokers::{Key, Result};
 use crate::error::AdminError;

@@ -7,7 +7,9 @@
 //!
 //! Addresses are tried in rotation, a broker that cannot be reached is left alone for a while
 //! (backoff), and a broken connection is made anew at the next call. There is no task here but
-//! those of the handles.
+//! those of the handles and of a poll.
+
+mod current;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -22,11 +24,12 @@ use tarn_wire::messages::{MetadataRequest, MetadataResponse};
 use tarn_wire::{ErrorCode, Request, Str, Uuid, VersionRange};
 use tokio::time::Instant;
 
+use self::current::Confirm;
 use crate::backoff::Backoff;
 use crate::connection::{Connection, ConnectionOptions};
 use crate::handle::Handle;
 use crate::race::first_success;
-use crate::{ClientError, HostPort, Peer, Result, text_cut};
+use crate::{ClientError, HostPort, LeaderView, Peer, Result, text_cut};
 
 /// Longest host name that is accepted from a broker, in bytes: the limit of the domain name
 /// system.
@@ -51,6 +54,8 @@ const NEXT_PEER_AFTER: Duration = Duration::from_secs(1);
 pub struct ClusterOptions {
     /// Addresses somebody wrote down; never empty.
     pub bootstrap: Vec<HostPort>,
+    /// Keeps requests away from brokers with old metadata. Without it, any broker is believed.
+    pub leaders: Option<LeaderView>,
     /// For every connection.
     pub connection: ConnectionOptions,
     /// Takes the place of the security of `connection`, and is asked before each connection.
@@ -73,6 +78,7 @@ impl ClusterOptions {
     pub fn new(bootstrap: Vec<HostPort>) -> Self {
         ClusterOptions {
             bootstrap,
+            leaders: None,
             connection: ConnectionOptions::default(),
             credentials: None,
             allowed_addresses: Vec::new(),
@@ -181,8 +187,19 @@ impl Cluster {
     /// # Errors
     /// [`ClientError::WrongCluster`] when another cluster answers at one of the addresses and the
     /// right one at none, else [`ClientError::NoBroker`] with the reason of every address that was
-    /// tried.
+    /// tried. With a [`LeaderView`], [`ClientError::Outdated`] if no current broker responds.
     pub async fn any(&self) -> Result<Handle> {
+        let handle = self.any_reachable().await?;
+        if self.trusts(handle.peer()) {
+            return Ok(handle);
+        }
+        Ok(self
+            .resolve(&MetadataTopics::None, Confirm::InDoubt)
+            .await?
+            .0)
+    }
+
+    async fn any_reachable(&self) -> Result<Handle> {
         let mut reasons = Vec::new();
         let mut wrong = None;
         let attempt = |peer: Peer| async move { self.connect(&peer).await };
@@ -237,7 +254,11 @@ impl Cluster {
                     .is_ok_and(|s| s.handle.as_ref().is_some_and(|h| !h.is_closed()))
             })
         };
-        all.sort_by_key(|peer| !open(peer));
+        all.sort_by_cached_key(|peer| match open(peer) {
+            true if self.trusts(peer) => 0,
+            true => 1,
+            false => 2,
+        });
         all.truncate(TRIES_MAX);
         all
     }
@@ -345,6 +366,8 @@ impl Cluster {
         let options = self.inner.options.connection.clone();
         let connection = self.open(peer.clone(), options).await?;
         let handle = Handle::new(connection, self.inner.options.idle_max);
+        let current = handle.versions().common::<MetadataRequest>(CURRENT_EPOCHS);
+        let handle = handle.with_leaders(current.and(self.inner.options.leaders.clone()));
         if self.inner.options.cluster_id.is_some() {
             let question = metadata_request(&MetadataTopics::None);
             let response = handle.call_within(&question, METADATA_VERSIONS).await?;
@@ -430,36 +453,44 @@ impl Cluster {
     /// # Errors
     /// Any [`ClientError`]. Errors of single topics are in the answer.
     pub async fn metadata(&self, topics: &MetadataTopics) -> Result<MetadataResponse> {
+        Ok(self.resolve(topics, Confirm::InDoubt).await?.1)
+    }
+
+    /// The metadata of whichever broker responds.
+    async fn any_metadata(&self, topics: &MetadataTopics) -> Result<(Handle, MetadataResponse)> {
         let request = metadata_request(topics);
-        let wanted = match topics {
-            MetadataTopics::Ids(_) => VersionRange::new(12..=METADATA_VERSIONS.max),
-            _ => METADATA_VERSIONS,
-        };
         let mut last = None;
         for _ in 0..QUESTION_TRIES_MAX {
-            let handle = self.any().await?;
-            match handle.call_within(&request, wanted).await {
+            let handle = self.any_reachable().await?;
+            match handle
+                .call_within(&request, metadata_versions(topics))
+                .await
+            {
                 Err(e) if e.is_connectivity() => last = Some(e),
                 Err(e) => return Err(e),
-                Ok(response) if response.error_code != ErrorCode::NONE.0 => {
-                    let code = response.error_code;
-                    if code == ErrorCode::REBOOTSTRAP_REQUIRED.0 {
-                        self.rebootstrap();
-                    }
-                    last = Some(ClientError::refused(handle.peer(), "Metadata", code, None));
-                }
-                Ok(response) => {
-                    self.prove(handle.peer(), &response)?;
-                    let current = handle.versions().common::<MetadataRequest>(CURRENT_EPOCHS);
-                    self.inner
-                        .has_stale_epochs
-                        .store(current.is_none(), Ordering::Relaxed);
-                    self.learn(&response);
-                    return Ok(response);
-                }
+                Ok(response) => match self.check_metadata(&handle, &response) {
+                    Err(e @ ClientError::Refused { .. }) => last = Some(e),
+                    checked => return checked.map(|()| (handle, response)),
+                },
             }
         }
         Err(last.unwrap_or(ClientError::NoBroker(Vec::new())))
+    }
+
+    fn check_metadata(&self, handle: &Handle, response: &MetadataResponse) -> Result<()> {
+        let code = response.error_code;
+        if code == ErrorCode::REBOOTSTRAP_REQUIRED.0 {
+            self.rebootstrap();
+        }
+        if code != ErrorCode::NONE.0 {
+            return Err(ClientError::refused(handle.peer(), "Metadata", code, None));
+        }
+        self.prove(handle.peer(), response)?;
+        let current = handle.versions().common::<MetadataRequest>(CURRENT_EPOCHS);
+        self.inner
+            .has_stale_epochs
+            .store(current.is_none(), Ordering::Relaxed);
+        Ok(())
     }
 
     /// Forgets all brokers and shared connections, leaving the bootstrap addresses (KIP-1102).
@@ -483,26 +514,7 @@ impl Cluster {
     }
 
     fn learn(&self, response: &MetadataResponse) {
-        let node = |b: &tarn_wire::messages::metadata_response::MetadataResponseBroker| {
-            let port = u16::try_from(b.port).ok().filter(|&p| p > 0)?;
-            // No name is longer, so whoever sends a longer one has no address.
-            if b.host.len() > HOST_BYTES_MAX {
-                return None;
-            }
-            let address = HostPort {
-                host: b.host.detach(),
-                port,
-            };
-            let id = NodeId(b.node_id);
-            let rack = b.rack.as_ref().map(|rack| Str::from(text_cut(rack)));
-            Some((id, BrokerNode { id, address, rack }))
-        };
-        let brokers: BTreeMap<NodeId, BrokerNode> = response
-            .brokers
-            .iter()
-            .take(BROKERS_MAX)
-            .filter_map(node)
-            .collect();
+        let brokers = brokers_of(response);
         {
             let mut view = self.inner.view.lock();
             view.cluster_id = response
@@ -554,6 +566,32 @@ fn alternate(a: Vec<Peer>, b: Vec<Peer>) -> Vec<Peer> {
             return all;
         }
         all.extend(pair.into_iter().flatten());
+    }
+}
+
+fn brokers_of(response: &MetadataResponse) -> BTreeMap<NodeId, BrokerNode> {
+    let node = |b: &tarn_wire::messages::metadata_response::MetadataResponseBroker| {
+        let port = u16::try_from(b.port).ok().filter(|&p| p > 0)?;
+        // No name is longer, so whoever sends a longer one has no address.
+        if b.host.len() > HOST_BYTES_MAX {
+            return None;
+        }
+        let address = HostPort {
+            host: b.host.detach(),
+            port,
+        };
+        let id = NodeId(b.node_id);
+        let rack = b.rack.as_ref().map(|rack| Str::from(text_cut(rack)));
+        Some((id, BrokerNode { id, address, rack }))
+    };
+    let brokers = response.brokers.iter().take(BROKERS_MAX);
+    brokers.filter_map(node).collect()
+}
+
+fn metadata_versions(topics: &MetadataTopics) -> VersionRange {
+    match topics {
+        MetadataTopics::Ids(_) => VersionRange::new(12..=METADATA_VERSIONS.max),
+        _ => METADATA_VERSIONS,
     }
 }
 

@@ -149,6 +149,15 @@ pub enum ClientError {
         /// The id that was to answer.
         expected: Str,
     },
+    /// The brokers that respond have older metadata than the cluster is known to have.
+    #[error(
+        "only brokers with outdated metadata respond: they are cut off from their cluster, or it \
+         was restored (no response from brokers {silent:?})"
+    )]
+    Outdated {
+        /// The IDs of the other brokers.
+        silent: Vec<i32>,
+    },
     /// Every address was tried in vain.
     #[error("no broker in the cluster is reachable: {}", reasons(.0))]
     NoBroker(Vec<ClientError>),
@@ -213,6 +222,7 @@ impl ClientError {
                 | ClientError::Tls { .. }
                 | ClientError::NotKafka { .. }
                 | ClientError::NoBroker(_)
+                | ClientError::Outdated { .. }
                 | ClientError::UnknownNode(_)
                 | ClientError::BackingOff(_)
                 | ClientError::Login { .. }

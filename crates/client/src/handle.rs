@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tarn_transport::Transport;
+use tarn_types::LeaderEpoch;
 use tarn_wire::{ApiKey, Frame, Request, Str, VersionRange, decode_response_header};
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -21,7 +22,7 @@ use tokio::task::AbortHandle;
 use crate::connection::{Connection, LoginSession, decode, encode, encode_raw, write_frame};
 use crate::inbound::Inbound;
 use crate::versions::Versions;
-use crate::{ClientError, Peer, Result};
+use crate::{ClientError, LeaderView, Peer, Result};
 
 /// Requests that may wait to be written.
 const QUEUE_MAX: usize = 64;
@@ -34,6 +35,7 @@ const CORRELATION_ID_FIRST: i32 = 8;
 #[derive(Clone, Debug)]
 pub struct Handle {
     shared: Arc<Shared>,
+    leaders: Option<LeaderView>,
 }
 
 #[derive(Debug)]
@@ -91,7 +93,19 @@ impl Handle {
         };
         Handle {
             shared: Arc::new(shared),
+            leaders: None,
         }
+    }
+
+    pub(crate) fn with_leaders(self, leaders: Option<LeaderView>) -> Handle {
+        Handle { leaders, ..self }
+    }
+
+    /// The current leader epoch for a request about this partition, so that a deposed leader
+    /// rejects it. There is none without a [`LeaderView`], or before Kafka 2.4.
+    pub fn leader_epoch(&self, topic: &str, partition: i32) -> LeaderEpoch {
+        let leaders = self.leaders.as_ref();
+        leaders.map_or(LeaderEpoch::NONE, |view| view.epoch(topic, partition))
     }
 
     /// Whom this connection goes to.

@@ -20,6 +20,7 @@ mod connection;
 mod error;
 mod handle;
 mod inbound;
+mod leaders;
 mod lookup;
 mod operations;
 mod race;
@@ -33,6 +34,7 @@ pub use connect::refuses;
 pub use connection::{Connection, ConnectionOptions};
 pub use error::{ClientError, ConnectFault, FOREIGN_TEXT_BYTES_MAX, text_cut};
 pub use handle::Handle;
+pub use leaders::LeaderView;
 pub use lookup::CoordinatorKind;
 pub use operations::{
     Bound, Commit, FETCH_VERSIONS, FetchOptions, FetchResult, Fetched, PartitionError,

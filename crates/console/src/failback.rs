@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tarn_admin::failback::{FailbackOptions, FailbackReport, PartitionFailback, STORED_OFFSETS};
+use tarn_admin::failback::{
+    FailbackOptions, FailbackReport, INCOMPLETE_STANDBY, PartitionFailback, STORED_OFFSETS,
+};
 use tarn_admin::{AdminError, Cancellation, Events, Topics};
 use tarn_security::Credentials;
 use tokio::sync::Semaphore;
@@ -146,6 +148,7 @@ impl FailbackPlan {
                 true => "Start the applications on Kafka.".to_owned(),
                 false => result.next_steps(&self.mirror),
             });
+            steps.extend(result.resumed.then(|| INCOMPLETE_STANDBY.to_owned()));
         }
         *report = json!({
             "topics": first(&result.topics),

@@ -14,8 +14,8 @@ mod reconciler;
 mod stale_replicas;
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 use tarn_coordinator::Leadership;
@@ -23,7 +23,7 @@ use tarn_metadata::{DesiredState, Image, Membership};
 use tarn_mirror_model::partition::{FailureKind, MirrorPartition};
 use tarn_mirror_model::transition::{Event, PartitionRecord};
 use tarn_mirror_source::seam::{
-    CutError, DataPlane, FetchEvents, FetchFailure, PersistIntent, PlannedCut,
+    CutError, DataPlane, FetchEvents, FetchFailure, PersistIntent, PlannedCut, Shortfall,
 };
 use tarn_types::{BoxFuture, LeaderEpoch, NodeId, TopicIdPartition};
 use tarn_wire::{Str, Uuid};
@@ -61,6 +61,13 @@ pub struct PartitionStatus {
 
 /// The steps that the recovery layer adds to a preparation and to a failover.
 pub trait LifeCycleHooks: Send + Sync + 'static {
+    /// Records are about to be truncated. That waits for the future.
+    fn truncating<'a>(
+        &'a self,
+        partition: &'a MirrorPartition,
+        shortfall: &'a Shortfall,
+    ) -> BoxFuture<'a, ()>;
+
     /// The log is a prefix of the source's. Fetching begins when the future resolves; `delayed`
     /// receives the reason for a long wait.
     fn prepared<'a>(
@@ -100,6 +107,8 @@ pub struct LifeCycle {
     stops: Arc<Semaphore>,
     /// One permit: topics are marked as stopped by one task at a time.
     marking: Arc<Semaphore>,
+    /// Owned by the reconciler.
+    hooks: OnceLock<Weak<dyn LifeCycleHooks>>,
 
     /// Mirrors whose refresh the data plane asked for; taken by the refresher.
     refresh: Mutex<Option<RefreshHook>>,
@@ -132,6 +141,7 @@ impl LifeCycle {
             preparations: Mutex::default(),
             stops: Arc::new(Semaphore::new(STOPS_MAX)),
             marking: Arc::new(Semaphore::new(1)),
+            hooks: OnceLock::new(),
 
             refresh: Mutex::new(None),
         })
@@ -139,6 +149,7 @@ impl LifeCycle {
 
     /// Starts the reconciler.
     pub fn start(self: &Arc<Self>, hooks: Arc<dyn LifeCycleHooks>) {
+        let _ = self.hooks.set(Arc::downgrade(&hooks));
         let life = self.clone();
         let reconcile = move |task| life.clone().reconcile(task, hooks.clone());
         self.broker
@@ -448,6 +459,13 @@ impl FetchEvents for LifeCycle {
         planned: PlannedCut,
         intent: Option<PersistIntent>,
     ) -> BoxFuture<'static, Result<i64, CutError>> {
+        let hooks = self.hooks.get().and_then(Weak::upgrade);
+        let intent = match (intent, hooks.zip(planned.shortfall.clone())) {
+            (Some(intent), Some((hooks, shortfall))) => {
+                Some(with_note(intent, hooks, partition.clone(), shortfall))
+            }
+            (intent, _) => intent,
+        };
         Box::pin(self.truncations.clone().cut(
             partition.clone(),
             (planned, DesiredState::Mirroring),
@@ -467,6 +485,24 @@ impl FetchEvents for LifeCycle {
         let text = wrong_cluster_text(stored.as_deref().unwrap_or_default(), found);
         self.fail_mirror(mirror, &text);
     }
+}
+
+/// Notes the shortfall before the intent, which any later leader carries out without a comparison.
+fn with_note(
+    intent: PersistIntent,
+    hooks: Arc<dyn LifeCycleHooks>,
+    partition: MirrorPartition,
+    shortfall: Shortfall,
+) -> PersistIntent {
+    let shared = Arc::new((intent, hooks, partition, shortfall));
+    Arc::new(move |offset| {
+        let shared = shared.clone();
+        Box::pin(async move {
+            let (intent, hooks, partition, shortfall) = &*shared;
+            hooks.truncating(partition, shortfall).await;
+            intent(offset).await
+        })
+    })
 }
 
 /// A number in [0, 1) for jitter.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tarn_mirror_control::lifecycle::LifeCycleHooks;
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::transition::PartitionRecord;
+use tarn_mirror_source::seam::Shortfall;
 use tarn_types::BoxFuture;
 
 use crate::loss::Losses;
@@ -19,6 +20,14 @@ pub(crate) struct RecoveryHooks {
 }
 
 impl LifeCycleHooks for RecoveryHooks {
+    fn truncating<'a>(
+        &'a self,
+        partition: &'a MirrorPartition,
+        shortfall: &'a Shortfall,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(self.losses.note_truncation(partition, shortfall))
+    }
+
     fn prepared<'a>(
         &'a self,
         partition: &'a MirrorPartition,

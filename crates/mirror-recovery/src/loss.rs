@@ -11,6 +11,7 @@ mod rounds;
 mod split_brain;
 mod store;
 mod table;
+mod truncated;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,8 +32,8 @@ use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_source::seam::DataPlane;
 use tarn_mirror_source::seam::FetchProgress;
-use tarn_types::TimeMs;
 use tarn_types::topics::MIRROR_SOURCE_ENDS;
+use tarn_types::{LeaderEpoch, TimeMs};
 
 use self::known::{Known, merge, observed};
 use self::store::{PARTITIONS_PER_REQUEST_MAX, SourceEnds};
@@ -129,6 +130,14 @@ impl Losses {
 
     /// The topic has this record.
     fn learn_stored(&self, partition: &MirrorPartition, stored: Known) {
+        if let Some(member) = self.broker.image().membership(&partition.topic) {
+            self.data.leaders(&partition.mirror).remember(
+                &partition.topic,
+                member.source_topic_id,
+                partition.partition,
+                LeaderEpoch(stored.source_leader_epoch),
+            );
+        }
         let mut partitions = self.partitions.lock();
         let tracked = partitions.entry(partition.clone()).or_default();
         merge(&mut tracked.known, &stored, self.broker.now_ms());
@@ -215,6 +224,13 @@ fn log_of(losses: &Losses, of: &MirrorPartition) -> Option<Arc<PartitionLog>> {
     found.ok().map(|found| found.log().clone())
 }
 
+fn source_epoch(losses: &Losses, of: &MirrorPartition) -> LeaderEpoch {
+    losses
+        .data
+        .leaders(&of.mirror)
+        .epoch(&of.topic, of.partition)
+}
+
 /// Takes over what the fetcher has heard. Returns whether the partition is known to be caught up.
 fn take_progress(losses: &Losses, partition: &MirrorPartition) -> bool {
     let Some(progress) = losses.data.progress(partition) else {
@@ -223,7 +239,16 @@ fn take_progress(losses: &Losses, partition: &MirrorPartition) -> bool {
     let Some((end, at_ms)) = progress.source_high_watermark.zip(progress.source_end_ms) else {
         return false;
     };
+    // After a restart, a fetcher can find a deposed leader before the stored epoch is read.
+    let epoch = source_epoch(losses, partition);
+    let is_deposed = progress
+        .source_leader_epoch
+        .is_some_and(|seen| seen < epoch);
+    if is_deposed && end < losses.known(partition).source_end {
+        return false;
+    }
     let mut news = observed(end, TimeMs(at_ms));
+    news.source_leader_epoch = epoch.0;
     if let Some((log, until_ms)) = log_of(losses, partition).zip(progress.complete_until_ms) {
         (news.copied_offset, news.copied_at_ms) = (log.log_end_offset().min(end), until_ms);
     }

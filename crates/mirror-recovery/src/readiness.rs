@@ -80,6 +80,7 @@ impl Readiness {
         notices.extend(self.groups.notices(mirror));
         notices.extend(self.points.notices(mirror));
         notices.extend(self.repairs.notices(mirror));
+        notices.extend(self.losses.incomplete_notices(mirror));
         notices.extend(self.verifier.notices(mirror));
         notices.extend(self.archive.notices(mirror));
         let fences = self.refresher.fences(mirror).into_iter();

@@ -43,6 +43,11 @@ impl EpochChain {
         (above > 0).then(|| self.entries.get(above).map_or(self.end, |e| e.start_offset))
     }
 
+    /// The epoch of the last record.
+    pub(crate) fn last_epoch(&self) -> Option<LeaderEpoch> {
+        self.entries.last().map(|entry| entry.epoch)
+    }
+
     /// Where the last epoch begins; 0 without one.
     pub(crate) fn last_epoch_start(&self) -> i64 {
         self.entries.last().map_or(0, |e| e.start_offset)
@@ -122,7 +127,7 @@ impl ChainWalk {
             ));
         }
         if !epoch.is_known() || end_offset < 0 {
-            // It has no epoch that low, or none at all.
+            // The epoch is above its own, or it keeps none. See `prepare::decide::Standing`.
             return Ok(self.go_below(asked));
         }
         match (self.chain.end_of(epoch), self.chain.floor(epoch)) {

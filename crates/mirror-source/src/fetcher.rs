@@ -31,6 +31,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use tarn_client::LeaderView;
 use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_model::counters::FetchCounters;
 use tarn_mirror_model::partition::{FailureKind, MirrorPartition};
@@ -59,6 +60,8 @@ pub struct FetchPlane {
     replicas: Arc<ReplicaManager>,
     events: OnceLock<Arc<dyn FetchEvents>>,
     mirrors: Mutex<HashMap<Str, Arc<MirrorPlane>>>,
+    /// By mirror. A reader can start before its mirror is configured.
+    views: Mutex<HashMap<Str, LeaderView>>,
     throttles: Arc<ArcSwap<Throttles>>,
     threads: Threads,
     cancel: CancellationToken,
@@ -72,6 +75,7 @@ impl FetchPlane {
             replicas,
             events: OnceLock::new(),
             mirrors: Mutex::default(),
+            views: Mutex::default(),
             throttles: Arc::default(),
             threads: Threads::default(),
             cancel: CancellationToken::new(),
@@ -110,11 +114,12 @@ impl DataPlane for FetchPlane {
         }
         let Some(events) = self.events.get() else {
             // Nobody to report to yet: good for questions only.
-            return Arc::new(SourceClient::new(&settings));
+            return Arc::new(SourceClient::new(&settings, LeaderView::default()));
         };
         let name = settings.mirror.clone();
         let mirror = MirrorPlane::new(
             settings,
+            self.leaders(&name),
             self.replicas.clone(),
             events.clone(),
             self.throttles.clone(),
@@ -141,11 +146,16 @@ impl DataPlane for FetchPlane {
             .for_each(|mirror| mirror.wake());
     }
 
+    fn leaders(&self, mirror: &Str) -> LeaderView {
+        self.views.lock().entry(mirror.clone()).or_default().clone()
+    }
+
     fn probe(&self, settings: SourceSettings) -> Arc<dyn Source> {
-        Arc::new(SourceClient::new(&settings))
+        Arc::new(SourceClient::new(&settings, LeaderView::default()))
     }
 
     fn forget_mirror(&self, mirror: Str) -> BoxFuture<'static, ()> {
+        self.views.lock().remove(&mirror);
         let Some(mirror) = self.mirrors.lock().remove(&mirror) else {
             return Box::pin(std::future::ready(()));
         };

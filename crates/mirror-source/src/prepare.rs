@@ -24,7 +24,9 @@ use crate::seam::{
 };
 use crate::source::lookup::{self, LookupOutcome};
 use crate::source::{AskError, Finding, LeaderOf, SourceClient};
-use decide::{Decision, Evidence, LocalLog, by_content, decide, shared_at_most};
+use decide::{
+    Decision, Evidence, LocalLog, Standing, by_content, decide, shared_at_most, shortfall,
+};
 
 /// Bytes read at once when looking whether only markers follow.
 const SCAN_BYTES: u64 = 256 * 1024;
@@ -197,6 +199,7 @@ impl Preparation<'_> {
                 offset,
                 reason,
                 refusal: None,
+                shortfall: None,
             }))
         };
         if let Some(offset) = self.request.pending_truncation {
@@ -222,22 +225,37 @@ impl Preparation<'_> {
             }
             return Ok(None);
         }
+        self.compare().await
+    }
+
+    /// The plan for a log that has records.
+    async fn compare(&self) -> Result<Option<PlannedCut>, Stop> {
+        let local = self.local_log();
+        if let Some(epoch) = local.copied().and_then(|copied| copied.last_epoch()) {
+            self.source.remember(&self.request.assignment, epoch);
+        }
         let leader = self.leader().await?;
         let lookup = self.look_up(leader.topic_id).await?;
-        let local = self.local_log();
-        match self.decision(&leader, &local, &lookup).await? {
+        let evidence = self.evidence(&leader, &local, &lookup).await?;
+        let (offset, reason) = match self.decision(&leader, &local, &lookup, &evidence).await? {
             Decision::NoTruncation => {
                 self.same_content(&leader, local.chain.end()).await?;
-                Ok(None)
+                return Ok(None);
             }
             Decision::TruncateTo { offset, reason } => {
                 self.same_content(&leader, offset).await?;
-                cut(offset, reason)
+                (offset, reason)
             }
-            Decision::DiscardAll { reason } => cut(0, reason),
-            Decision::Refuse(text) => Err(Stop::Fail(FailureKind::Permanent, text)),
-            Decision::RetryLater(reason) => Err(Stop::Retry(reason)),
-        }
+            Decision::DiscardAll { reason } => (0, reason),
+            Decision::Refuse(text) => return Err(Stop::Fail(FailureKind::Permanent, text)),
+            Decision::RetryLater(reason) => return Err(Stop::Retry(reason)),
+        };
+        Ok(Some(PlannedCut {
+            offset,
+            reason,
+            refusal: None,
+            shortfall: shortfall(&local, &lookup, &evidence, offset),
+        }))
     }
 
     /// Whether an empty log has got to `end` by writes that did not come from this source.
@@ -256,9 +274,9 @@ impl Preparation<'_> {
         leader: &LeaderOf<'_>,
         local: &LocalLog,
         lookup: &Lookup,
+        evidence: &Evidence,
     ) -> Result<Decision, Stop> {
-        let evidence = self.evidence(leader, local, lookup).await?;
-        let by_record = decide(local, lookup, &evidence);
+        let by_record = decide(local, lookup, evidence);
         let stays = match (lookup, local.written_by_this_mirror) {
             (Lookup::NoRecord, false) => local.log_start,
             _ => shared_at_most(local, lookup).unwrap_or(local.chain.end()),
@@ -418,6 +436,7 @@ impl Preparation<'_> {
         };
         Ok(Evidence {
             matched,
+            standing: standing(leader, local, lookup, matched).await?,
             source_end: Some(source_end),
             only_markers_behind,
             tail_is_same,
@@ -463,6 +482,28 @@ impl Preparation<'_> {
             finding => Ok(finding == Finding::Same),
         }
     }
+}
+
+async fn standing(
+    leader: &LeaderOf<'_>,
+    local: &LocalLog,
+    lookup: &Lookup,
+    matched: ChainMatch,
+) -> Result<Standing, Stop> {
+    // A source that has taken over from this cluster has proven its order by its failover.
+    let copied = local.copied().filter(|_| *lookup == Lookup::NoRecord);
+    let Some((epoch, end)) = copied.and_then(|copied| Some((copied.last_epoch()?, copied.end())))
+    else {
+        return Ok(Standing::Later);
+    };
+    let is_disputed = matches!(matched, ChainMatch::UpTo(offset) if offset < end);
+    Ok(if leader.precedes(epoch) {
+        Standing::Earlier(epoch)
+    } else if is_disputed && !leader.succeeds(epoch).await? {
+        Standing::NotLater(epoch)
+    } else {
+        Standing::Later
+    })
 }
 
 /// Runs file work on the pool for it.

@@ -18,6 +18,7 @@ pub mod groups;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use tarn_client::LeaderView;
 use tarn_metadata::QuotaKey;
 use tarn_metadata::acl::{Acl, InvalidAcl};
 use tarn_mirror_model::config::SourceSettings;
@@ -333,6 +334,19 @@ pub struct PlannedCut {
     pub reason: String,
     /// Why it may not be made without the operator's consent.
     pub refusal: Option<String>,
+    /// What the standby lacks afterwards, if anything.
+    pub shortfall: Option<Shortfall>,
+}
+
+/// Truncated records that a failover loses until they are copied again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Shortfall {
+    /// Their offsets in the local log.
+    pub offsets: std::ops::Range<i64>,
+    /// Some were written to this cluster, not copied from the source.
+    pub has_local_writes: bool,
+    /// The source's high watermark.
+    pub source_end: i64,
 }
 
 /// Why a log was not cut.
@@ -475,6 +489,10 @@ pub trait DataPlane: Send + Sync + 'static {
     /// hold from the next Fetch on. Equal settings: no-op.
     fn throttle(&self, settings: ThrottleSettings) {
         let _ = settings;
+    }
+    /// The view of a mirror's source. Every reader with its own connections shares it.
+    fn leaders(&self, _mirror: &Str) -> LeaderView {
+        LeaderView::default()
     }
     /// A source for one question (preflight); closed when dropped, not part of any mirror.
     fn probe(&self, settings: SourceSettings) -> Arc<dyn Source>;

@@ -27,7 +27,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tarn_client::{
-    ClientError, Cluster, ClusterOptions, ConnectionOptions, HostPort, MetadataTopics, text_cut,
+    ClientError, Cluster, ClusterOptions, ConnectionOptions, HostPort, LeaderView, MetadataTopics,
+    text_cut,
 };
 use tarn_fetch::NoOffset;
 use tarn_metadata::QuotaKey;
@@ -43,8 +44,8 @@ use self::lookup::Lookups;
 use crate::claims::OFFSET_END_MAX;
 use crate::seam::groups::{GroupConfigQuery, GroupQuery, SourceGroupConfigs, SourceGroups};
 use crate::seam::{
-    Reachability, ScramMechanisms, Source, SourceAcls, SourceCluster, SourceError, SourceMirror,
-    SourceTopic, SourceTopicConfigs, StableEnd, TopicAnswer,
+    PartitionAssignment, Reachability, ScramMechanisms, Source, SourceAcls, SourceCluster,
+    SourceError, SourceMirror, SourceTopic, SourceTopicConfigs, StableEnd, TopicAnswer,
 };
 pub use content::REMOTE_READ_WAIT_MS;
 pub(crate) use content::{Finding, Subject, batch_from, compare_all};
@@ -58,6 +59,8 @@ pub(crate) use topics::source_topic;
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
 /// Longest pause between connection attempts, so that a source that comes back is found at once.
 const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(1);
+
+const MINORITY: &str = "most source brokers do not respond, so the others may be outdated";
 
 /// Why nothing comes: a quota of the source.
 pub fn throttled(throttle_ms: i32) -> String {
@@ -163,6 +166,7 @@ impl Reach {
 #[derive(Debug)]
 pub struct SourceClient {
     cluster: Result<Cluster, String>,
+    leaders: LeaderView,
     expected_cluster_id: Option<Str>,
     reach: Arc<Reach>,
     lookups: Lookups,
@@ -173,9 +177,10 @@ pub struct SourceClient {
 impl SourceClient {
     /// A source behind these settings. Connects when first asked; an address that is none is told
     /// then.
-    pub fn new(settings: &SourceSettings) -> SourceClient {
+    pub fn new(settings: &SourceSettings, leaders: LeaderView) -> SourceClient {
         SourceClient {
-            cluster: cluster_of(settings),
+            cluster: cluster_of(settings, leaders.clone()),
+            leaders,
             expected_cluster_id: settings.cluster_id.clone(),
             reach: Reach::new(),
             lookups: Lookups::default(),
@@ -197,6 +202,27 @@ impl SourceClient {
         self.cluster
             .as_ref()
             .map_err(|e| SourceError::Unreachable(e.clone()))
+    }
+
+    /// What is known about the source's leaders.
+    pub fn leaders(&self) -> &LeaderView {
+        &self.leaders
+    }
+
+    /// Notes an epoch that the source is known to have reached.
+    pub(crate) fn remember(&self, assignment: &PartitionAssignment, epoch: LeaderEpoch) {
+        let name = &assignment.partition;
+        let id = assignment.source_topic_id.unwrap_or(Uuid::ZERO);
+        self.leaders
+            .remember(&name.topic, id, name.partition, epoch);
+    }
+
+    /// As [`SourceClient::cluster`], to read state that has no epoch to show its age.
+    pub(crate) fn confirmed_cluster(&self) -> Result<&Cluster, SourceError> {
+        if self.leaders.is_unconfirmed() {
+            return Err(SourceError::Other(MINORITY.to_owned()));
+        }
+        self.cluster()
     }
 
     /// The current leader epoch to send in a request. A leader would reject a stale one for as long
@@ -245,7 +271,21 @@ impl SourceClient {
         &self,
         topics: &MetadataTopics,
     ) -> Result<MetadataResponse, AskError> {
-        let outcome = self.cluster()?.metadata(topics).await;
+        self.note_metadata(self.cluster()?.metadata(topics).await)
+    }
+
+    /// As [`SourceClient::metadata`], after a poll of all brokers.
+    pub(crate) async fn confirmed_metadata(
+        &self,
+        topics: &MetadataTopics,
+    ) -> Result<MetadataResponse, AskError> {
+        self.note_metadata(self.cluster()?.confirmed_metadata(topics).await)
+    }
+
+    fn note_metadata(
+        &self,
+        outcome: Result<MetadataResponse, ClientError>,
+    ) -> Result<MetadataResponse, AskError> {
         if let Err(ClientError::WrongCluster { found, .. }) = &outcome {
             return Err(AskError::WrongCluster {
                 found: found.clone(),
@@ -293,7 +333,7 @@ impl From<AskError> for SourceError {
     }
 }
 
-fn cluster_of(settings: &SourceSettings) -> Result<Cluster, String> {
+fn cluster_of(settings: &SourceSettings, leaders: LeaderView) -> Result<Cluster, String> {
     let ConnectionSettings {
         bootstrap_servers, ..
     } = &settings.connection;
@@ -311,6 +351,7 @@ fn cluster_of(settings: &SourceSettings) -> Result<Cluster, String> {
     options.reconnect_backoff_max = RECONNECT_BACKOFF_MAX;
     options.idle_max = positive_ms(settings.connection.idle_ms_max);
     options.cluster_id = settings.cluster_id.clone();
+    options.leaders = Some(leaders);
     Ok(Cluster::new(options))
 }
 

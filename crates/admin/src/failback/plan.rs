@@ -72,7 +72,12 @@ impl Admin {
             return Err(AdminError::Unsupported("a failback"));
         }
         let row = self.list(Some(mirror)).await?.remove(0);
-        let tarn = Brokers::new("Tarn", self.cluster.clone(), vec![], options.retry_limit);
+        let tarn = Brokers::new(
+            "Tarn",
+            self.cluster.with_leader_view(),
+            vec![],
+            options.retry_limit,
+        );
         let fence = Fence::plan(self, &tarn, mirror).await?;
         let (rows, has_new_topics) = self.select(mirror, topics, &fence, &options).await?;
         let mut report = FailbackReport {
@@ -258,6 +263,12 @@ impl Failback<'_> {
             let keys = (0..topics[name].partitions).map(|index| (name.clone(), index));
             failovers.extend(keys.map(|key| (key, survey::Failover::NONE)));
         }
+        let epochs = Vec::from_iter(
+            failovers
+                .iter()
+                .map(|(key, failover)| (key, failover.epoch)),
+        );
+        target::confirm_leaders(kafka, &topics, epochs).await?;
         Ok(Arc::new(Known {
             topics,
             failovers,

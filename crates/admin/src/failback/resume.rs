@@ -18,6 +18,11 @@ use crate::topics::Topics;
 
 const CONSENT: &str = "mirror.allow.full.truncation";
 
+/// What to know after mirroring has resumed.
+pub const INCOMPLETE_STANDBY: &str = "\
+Tarn has truncated what was written to it since the failover. The standby is incomplete until it
+has copied those records again from Kafka; tarn mirror status and tarn mirror check show that.";
+
 pub(super) struct Resume<'a> {
     pub(super) admin: &'a Admin,
     /// Sets and unsets the consent. On the connections of `admin`, its withdrawal would wait

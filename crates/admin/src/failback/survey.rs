@@ -28,7 +28,7 @@ pub(super) struct Failover {
     offset: Option<i64>,
     at_ms: i64,
     /// The last leader epoch that was mirrored, or -1.
-    epoch: i32,
+    pub(super) epoch: i32,
     aborted_transactions: i64,
     prepared_transactions: i32,
     offset_gap: i32,

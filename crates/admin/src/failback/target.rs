@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tarn_client::{Cluster, ClusterOptions, MetadataTopics};
+use tarn_client::{Cluster, ClusterOptions, LeaderView, MetadataTopics};
 use tarn_mirror_model::config::comparison::Difference;
 use tarn_mirror_model::config::exclusions::Exclusions;
 use tarn_security::ClientSecurity;
+use tarn_types::LeaderEpoch;
 use tarn_wire::messages as m;
 use tarn_wire::{ApiKey, ErrorCode, Str, Uuid};
 
 use super::batches::TopicRules;
 use super::configs::{self, ConfigDifference, TopicConfigs};
-use crate::brokers::{Brokers, Result, TopicInfo};
+use crate::brokers::{Brokers, Key, Result, TopicInfo};
 use crate::client::cluster_client;
 use crate::describe::MirrorRow;
 use crate::error::AdminError;
@@ -71,6 +72,7 @@ pub(super) async fn connect(
     }
     Ok(Cluster::new(ClusterOptions {
         cluster_id: found,
+        leaders: Some(LeaderView::default()),
         ..probe.options().clone()
     }))
 }
@@ -168,6 +170,23 @@ pub(super) async fn compare(
         topics.insert(name, topic);
     }
     Ok(topics)
+}
+
+/// Finds Kafka's leaders again, and rejects those below the `epochs` that were mirrored. With a
+/// deposed leader, Kafka would seem to have lost records, and they would be copied twice.
+pub(super) async fn confirm_leaders(
+    kafka: &Brokers,
+    topics: &TargetTopics,
+    epochs: Vec<(&Key, i32)>,
+) -> Result<()> {
+    for ((name, partition), epoch) in epochs {
+        if let Some(leaders) = &kafka.cluster.options().leaders
+            && let Some(topic) = topics.get(name).filter(|topic| !topic.is_new)
+        {
+            leaders.remember(name, topic.id, *partition, LeaderEpoch(epoch));
+        }
+    }
+    kafka.topics().await.map(drop)
 }
 
 struct KafkaTopics {

@@ -60,6 +60,9 @@ pub struct PartitionLoss {
     pub local_end: Option<i64>,
     /// The number of lost offsets; a lower bound unless `exact`.
     pub lost: Option<i64>,
+    /// How many of them the mirror has truncated and not copied again.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub truncated: i64,
     /// Whether the source has responded after the failover.
     pub exact: bool,
     /// The time span in which the lost records were written.
@@ -92,7 +95,8 @@ fn distance(range: std::ops::Range<i64>) -> Option<i64> {
 
 impl PartitionLoss {
     fn new(topic: &str, row: MirrorLossPartition, now_ms: i64) -> PartitionLoss {
-        let lost = distance(row.local_end..row.source_end);
+        let truncated = Some(row.truncated_offsets).filter(|offsets| *offsets > 0);
+        let lost = distance(row.local_end..row.source_end).max(truncated);
         let failed_over_at_ms = known(row.failed_over_at_ms);
         // Rounded up to the next second: both times are those of requests, and a Fetch may wait
         // that long for its records.
@@ -112,8 +116,9 @@ impl PartitionLoss {
             source_end_at_ms: known(row.source_end_at_ms),
             local_end: known(row.local_end),
             lost,
+            truncated: truncated.unwrap_or(0),
             exact: lost.is_some() && (0..row.source_end_at_ms).contains(&row.failed_over_at_ms),
-            lost_ms,
+            lost_ms: lost_ms.filter(|_| truncated.is_none()),
             blind_ms: distance(row.source_end_at_ms..failed_over_at_ms.unwrap_or(now_ms)),
             open_transactions: known(row.open_transactions),
             groups_ahead: known(row.group_count),
@@ -205,6 +210,11 @@ impl Loss {
             .reduce(i64::saturating_add)
     }
 
+    fn truncated(&self) -> i64 {
+        let offsets = self.partitions().map(|row| row.truncated);
+        offsets.fold(0, i64::saturating_add)
+    }
+
     fn unknown(&self) -> usize {
         self.rows.len() - self.known_rows().count()
     }
@@ -216,9 +226,11 @@ impl Loss {
             let Some(row) = self.rows.get_mut(&key) else {
                 continue;
             };
-            if row.local_end > Some(truncated.offset) {
+            if let Some(end) = row.local_end.filter(|end| *end > truncated.offset) {
                 row.local_end = Some(truncated.offset);
-                row.lost = (row.source_end).and_then(|end| distance(truncated.offset..end));
+                row.lost = row
+                    .lost
+                    .map(|lost| lost.saturating_add(end - truncated.offset));
                 row.lost_ms = None;
             }
         }
@@ -256,7 +268,7 @@ impl Loss {
             0 if self.is_exact() => {
                 format!("Tarn has everything that the source had, as of {as_of}.")
             }
-            _ if self.is_exact() => format!("Only at the source: {loss}"),
+            _ if self.is_exact() && self.truncated() == 0 => format!("Only at the source: {loss}"),
             0 if self.unknown() > 0 => {
                 format!("{verb} nothing in the partitions whose loss is known, as of {as_of}.")
             }
@@ -279,6 +291,13 @@ impl Loss {
             lines.push(format!(
                 "Records that the source acknowledged after that ({blind} until {until}) are not \
                  counted."
+            ));
+        }
+        if let truncated @ 1.. = self.truncated() {
+            lines.push(format!(
+                "The copy is incomplete: the loss includes {} that the mirror has truncated and \
+                 not copied again. See tarn mirror truncated list.",
+                count(truncated, "offset")
             ));
         }
         if self.lost() > Some(0) {
@@ -323,6 +342,31 @@ mod tests {
     use tarn_wire::messages::describe_mirror_loss_response::MirrorLossTopic;
 
     use super::*;
+
+    #[test]
+    fn truncated_offsets_are_lost_whatever_the_source_reports() {
+        for (source_end, failed_over_at_ms, expected) in [
+            (1, -1, "A failover now loses at least 100 offsets"),
+            (1, 2_000, "The failover lost at least 100 offsets"),
+            (1, 500, "The failover lost at least 100 offsets"),
+            (151, 2_000, "The failover lost at least 150 offsets"),
+        ] {
+            let row = MirrorLossPartition {
+                local_end: 1,
+                truncated_offsets: 100,
+                source_end,
+                source_end_at_ms: 1_000,
+                failed_over_at_ms,
+                ..Default::default()
+            };
+            let mut loss = Loss::default();
+            loss.rows
+                .insert(("t".into(), 0), PartitionLoss::new("t", row, 3_000));
+            let summary = loss.summary().join("\n");
+            assert!(summary.starts_with(expected), "{summary}");
+            assert!(summary.contains("includes 100 offsets"), "{summary}");
+        }
+    }
 
     #[test]
     fn a_partition_without_a_leader_is_unknown_and_not_zero() {

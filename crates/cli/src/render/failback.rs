@@ -1,8 +1,8 @@
 //! The report of `failback` as text.
 
 use tarn_admin::failback::{
-    FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback, STORED_OFFSETS, StateItem,
-    StateKind,
+    FailbackReport, GroupOutcome, GroupTranslation, INCOMPLETE_STANDBY, PartitionFailback,
+    STORED_OFFSETS, StateItem, StateKind,
 };
 
 use super::table::{Layout, number};
@@ -102,6 +102,7 @@ pub(crate) fn result(report: &FailbackReport, mirror: &str, is_ok: bool, layout:
         text += &format!("\n{STORED_OFFSETS}\n");
     }
     if report.resumed {
+        text += &format!("\n{INCOMPLETE_STANDBY}\n");
         let topics = [report.resuming.as_slice(), &report.topics].concat();
         text += &list("Mirroring again", &topics);
     } else if is_ok && !report.topics.is_empty() {

@@ -130,8 +130,19 @@ impl Handle {
     /// # Errors
     /// Any [`crate::ClientError`].
     pub async fn fetch(&self, reads: &[Read], options: FetchOptions) -> Result<FetchResult> {
-        let request = fetch_request(reads, options);
+        let request = self.fence_fetch(fetch_request(reads, options));
         Ok(self.call_within(&request, FETCH_VERSIONS).await?.into())
+    }
+
+    /// Sets the [`Handle::leader_epoch`] of each partition, unless it has a higher one.
+    pub fn fence_fetch(&self, mut request: FetchRequest) -> FetchRequest {
+        for topic in &mut request.topics {
+            for partition in &mut topic.partitions {
+                let epoch = self.leader_epoch(&topic.topic, partition.partition);
+                partition.current_leader_epoch = partition.current_leader_epoch.max(epoch.0);
+            }
+        }
+        request
     }
 }
 

@@ -39,7 +39,19 @@ impl Handle {
         keys: &[PartitionKey],
         bound: Bound,
     ) -> Result<PerPartition<i64>> {
-        Ok(listed_offsets(self.call(&list_request(keys, bound)).await?))
+        let request = self.fence_list_offsets(list_request(keys, bound));
+        Ok(listed_offsets(self.call(&request).await?))
+    }
+
+    /// Sets the [`Handle::leader_epoch`] of each partition.
+    pub fn fence_list_offsets(&self, mut request: ListOffsetsRequest) -> ListOffsetsRequest {
+        for topic in &mut request.topics {
+            for partition in &mut topic.partitions {
+                let epoch = self.leader_epoch(&topic.name, partition.partition_index);
+                partition.current_leader_epoch = epoch.0;
+            }
+        }
+        request
     }
 
     /// For each leader epoch, the latest one at or below it and its end offset, if there is one.
@@ -51,7 +63,14 @@ impl Handle {
         epochs: &[(PartitionKey, i32)],
     ) -> Result<PerPartition<Option<(i32, i64)>>> {
         let mut ends = PerPartition::new();
-        for topic in self.call(&epochs_request(epochs)).await?.topics {
+        let mut request = epochs_request(epochs);
+        for topic in &mut request.topics {
+            for partition in &mut topic.partitions {
+                let epoch = self.leader_epoch(&topic.topic, partition.partition);
+                partition.current_leader_epoch = epoch.0;
+            }
+        }
+        for topic in self.call(&request).await?.topics {
             let name = topic.topic.detach();
             for found in topic.partitions {
                 let is_known = found.leader_epoch >= 0 && found.end_offset >= 0;

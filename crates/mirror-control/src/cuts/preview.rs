@@ -168,6 +168,7 @@ async fn preview(
         offset,
         reason,
         refusal,
+        ..
     } = planned;
     let (cuts, bytes_max) = (truncations.clone(), CutBytesMax(config.cut_bytes_max()));
     let given_up = CancellationToken::new();

@@ -64,6 +64,7 @@ impl LifeCycle {
                 offset,
                 reason: reason.into(),
                 refusal: None,
+                shortfall: None,
             };
             let truncations = self.truncations.clone();
             let cut = truncations.cut(name.clone(), (planned, DesiredState::Stopped), None);

@@ -276,6 +276,18 @@ causes! {
         summary: "Partitions that wait for a repair:",
         remedy: "Keep the source available until the brokers have repaired them.",
     }
+    Incomplete {
+        name: "incomplete",
+        kind: "incomplete",
+        attention: Attention::Problem,
+        check: Some((Item::Partitions, CheckStatus::Fail)),
+        visibility: Visibility::Topic,
+        failover: None,
+        promote: Promote::Proceeds,
+        summary: "Topics that have yet to copy again what they truncated:",
+        remedy: "Keep the source available until the mirror has caught up. tarn mirror truncated \
+                 list shows the saved records.",
+    }
     Uncompacted {
         name: "uncompacted",
         kind: "compaction",

@@ -224,7 +224,7 @@ impl<'a> Cycle<'a> {
             term_offset: view.image.offset(),
             pace: Pace::default(),
             last_active: now.checked_sub(AFTER_FAILOVER).unwrap_or(now),
-            logs: SourceLogs::new(settings),
+            logs: SourceLogs::new(settings, round.sync.data.leaders(round.mirror)),
             leaders_due: now,
             follower: None,
             blocked: [None; 2],
@@ -398,7 +398,9 @@ impl<'a> Cycle<'a> {
             .config
             .source_settings(self.round.mirror, &broker.settings);
         if settings != self.logs.settings {
-            (self.logs, self.leaders_due) = (SourceLogs::new(settings), Instant::now());
+            let leaders = self.round.sync.data.leaders(self.round.mirror);
+            self.logs = SourceLogs::new(settings, leaders);
+            self.leaders_due = Instant::now();
         }
         self.holds.metadata_changed();
         self.adopting.is_due = true;

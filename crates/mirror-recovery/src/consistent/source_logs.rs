@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tarn_client::{Bound, FetchOptions, Handle, MetadataTopics, PartitionKey, Read};
+use tarn_client::{Bound, FetchOptions, Handle, LeaderView, MetadataTopics, PartitionKey, Read};
 use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_model::task::join_all;
 use tarn_mirror_source::source::{SourceClient, is_denial};
@@ -78,9 +78,9 @@ pub(super) struct SourceLogs {
 }
 
 impl SourceLogs {
-    pub(super) fn new(settings: SourceSettings) -> SourceLogs {
+    pub(super) fn new(settings: SourceSettings, leaders: LeaderView) -> SourceLogs {
         SourceLogs {
-            client: SourceClient::new(&settings),
+            client: SourceClient::new(&settings, leaders),
             settings,
             topics: HashMap::new(),
             listing_valid_until: Instant::now(),
@@ -145,8 +145,17 @@ impl SourceLogs {
     }
 
     async fn metadata(&self, topics: MetadataTopics) -> Option<MetadataResponse> {
-        let response = self.client.cluster().ok()?.metadata(&topics);
-        timeout(REQUEST_LIMIT, response).await.ok()?.ok()
+        let cluster = self.client.cluster().ok()?;
+        let leaders = self.client.leaders();
+        let request = async {
+            match leaders.is_unconfirmed() {
+                true => cluster.confirmed_metadata(&topics).await,
+                false => cluster.metadata(&topics).await,
+            }
+        };
+        let response = timeout(REQUEST_LIMIT, request).await.ok()?.ok();
+        // The epochs of the internal topics are not stored, so nothing else shows a deposed leader.
+        response.filter(|_| !leaders.is_unconfirmed())
     }
 
     async fn creates_internal_topics(&self) -> Option<bool> {

@@ -51,6 +51,12 @@ pub(super) fn merge(known: &mut Known, other: &Known, now_ms: i64) {
     let end = |it: &Known| (rank(it.source_end_at_ms), it.source_end);
     if end(other) > end(known) {
         (known.source_end, known.source_end_at_ms) = (other.source_end, other.source_end_at_ms);
+        known.source_leader_epoch = other.source_leader_epoch;
+    }
+    if other.truncated_at_ms > known.truncated_at_ms {
+        known.truncated_end = other.truncated_end;
+        known.truncated_offsets = other.truncated_offsets;
+        known.truncated_at_ms = other.truncated_at_ms;
     }
     if rank(other.copied_at_ms) > rank(known.copied_at_ms) {
         (known.copied_offset, known.copied_at_ms) = (other.copied_offset, other.copied_at_ms);
@@ -85,6 +91,7 @@ pub(super) fn is_worth_storing(known: &Known, stored: &Known, now_ms: i64) -> bo
         (
             it.source_end,
             it.copied_offset,
+            it.truncated_at_ms,
             it.change_offset,
             it.reported,
             Vec::from_iter(it.missing_partitions.iter().map(|it| it.source_end)),

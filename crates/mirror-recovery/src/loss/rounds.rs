@@ -27,7 +27,7 @@ use super::known::{
 };
 use super::store::{self, PARTITIONS_PER_REQUEST_MAX};
 use super::table::{self, Rows};
-use super::{Led, Losses, Tracked, led, load, missing, split_brain, take_progress};
+use super::{Led, Losses, Tracked, led, load, missing, source_epoch, split_brain, take_progress};
 use crate::failback::has_returned;
 use crate::topics::encode;
 
@@ -292,7 +292,13 @@ fn summary(rows: &Rows) -> String {
         }
     }
     let all = rows.len();
-    format!("{lost} offsets that were not mirrored (partitions: {all}, unknown: {unknown})")
+    let text =
+        format!("{lost} offsets that were not mirrored (partitions: {all}, unknown: {unknown})");
+    let truncated = rows.iter().map(|(_, row)| row.truncated_offsets);
+    match truncated.fold(0, i64::saturating_add) {
+        0 => text,
+        offsets => format!("{text}; {offsets} offsets were truncated and not copied again"),
+    }
 }
 
 /// The partitions of a mirror whose ends have to be asked for.
@@ -403,6 +409,7 @@ pub(super) async fn ask_source(
             let end = ends.get(&(partition.topic.clone(), partition.partition));
             let news = end.map(|end| Known {
                 missing_partitions: missing::partitions(&image, partition, &ends, asked_ms),
+                source_leader_epoch: source_epoch(losses, partition).0,
                 ..observed(*end, TimeMs(asked_ms))
             });
             found.extend(news.map(|news| (partition.clone(), news)));

@@ -13,7 +13,7 @@ use tarn_wire::messages::DescribeMirrorLossResponse as Table;
 use tarn_wire::messages::describe_mirror_loss_response::MirrorLossTopic;
 
 use super::known::{Known, complete_until_ms};
-use super::{Losses, log_of};
+use super::{Losses, log_of, truncated};
 use crate::offsets::{LastKnown, assumed_source_start};
 pub(super) use tarn_wire::messages::describe_mirror_loss_response::MirrorLossPartition as Row;
 
@@ -37,6 +37,7 @@ pub(super) fn row(known: &Known, state: MirrorState, local_end: i64) -> Row {
         },
         source_end_at_ms: known.source_end_at_ms,
         complete_until_ms: complete_until_ms(known, local_end),
+        truncated_offsets: truncated::missing(known, local_end),
         ..Default::default()
     }
 }

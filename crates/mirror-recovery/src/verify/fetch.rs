@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tarn_client::{
-    ClientError, Connection, FETCH_VERSIONS, FetchOptions, RateLimiter, Read, fetch_request,
+    ClientError, Connection, FETCH_VERSIONS, FetchOptions, Handle, RateLimiter, Read, fetch_request,
 };
 use tarn_mirror_source::source::{REMOTE_READ_WAIT_MS, source_error};
 use tarn_records::BatchView;
@@ -120,6 +120,7 @@ impl Fetcher {
     pub(super) async fn fetch(
         &mut self,
         connection: &mut Connection,
+        leader: &Handle,
         wanted: Vec<Read>,
         into: &mut Fetched,
     ) -> Result<(), String> {
@@ -132,7 +133,7 @@ impl Fetcher {
             max_wait_ms: REMOTE_READ_WAIT_MS,
             ..FetchOptions::new(allowed.clamp(1, self.bytes_max.into()) as i32)
         };
-        let request = fetch_request(&wanted, options);
+        let request = leader.fence_fetch(fetch_request(&wanted, options));
         for wanted in wanted {
             let left_out = Answer {
                 offset: wanted.offset,

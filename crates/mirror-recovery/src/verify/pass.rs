@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tarn_client::{Backoff, Connection};
+use tarn_client::{Backoff, Connection, Handle};
 use tarn_fetch::LogBounds;
 use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_model::task::blocking;
@@ -65,7 +65,7 @@ impl Pass {
         let settings = source_settings(verifier, &scope.mirror_name);
         let work = Work {
             verifier: verifier.clone(),
-            source: SourceClient::new(&settings),
+            source: SourceClient::new(&settings, verifier.data.leaders(&settings.mirror)),
             settings,
             fetcher: Fetcher::new(scope.bytes_per_second),
             buffers: Default::default(),
@@ -127,7 +127,8 @@ impl Work {
             tokio::time::sleep(pause.next_wait()).await;
             let settings = source_settings(&self.verifier, &self.settings.mirror);
             if settings != self.settings {
-                (self.source, self.settings) = (SourceClient::new(&settings), settings);
+                self.source = SourceClient::new(&settings, self.source.leaders().clone());
+                self.settings = settings;
             }
         }
     }
@@ -264,7 +265,7 @@ impl Work {
     }
 
     /// The connection that asks has proven the cluster id at the leader's address.
-    async fn ask_bounds(&self, leader: NodeId, cursors: &mut [Cursor]) -> Result<(), String> {
+    async fn ask_bounds(&self, leader: NodeId, cursors: &mut [Cursor]) -> Result<Handle, String> {
         let cluster = self.source.cluster().map_err(|e| e.to_string())?;
         let handle = cluster.broker(leader).await.map_err(text)?;
         let keys: Vec<_> = cursors.iter().map(Cursor::key).collect();
@@ -276,7 +277,7 @@ impl Work {
                 (Err(why), _) | (_, Err(why)) => cursor.refused("ListOffsets", &why),
             }
         }
-        Ok(())
+        Ok(handle)
     }
 
     /// Fetches and compares until none of these partitions is running.
@@ -287,7 +288,7 @@ impl Work {
         cursors: &mut Vec<Cursor>,
     ) -> Result<(), String> {
         let before = offsets(cursors);
-        self.ask_bounds(leader, cursors).await?;
+        let handle = self.ask_bounds(leader, cursors).await?;
         self.count(before, cursors);
         self.buffers.0.clear();
         while cursors.iter().any(Cursor::is_running) {
@@ -298,7 +299,7 @@ impl Work {
                 moved.iter_mut().for_each(|it| it.take(&last, &mut local));
                 (moved, last, local)
             });
-            let fetching = self.fetcher.fetch(connection, wanted, &mut next);
+            let fetching = self.fetcher.fetch(connection, &handle, wanted, &mut next);
             let ((moved, last, local), fetched) = tokio::join!(comparing, fetching);
             *cursors = moved;
             self.count(before, cursors);

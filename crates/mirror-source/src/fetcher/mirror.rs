@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use tarn_client::Backoff;
+use tarn_client::{Backoff, LeaderView};
 use tarn_log::LogError;
 use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_model::counters::FetchCounters;
@@ -32,7 +32,9 @@ use super::answers::{BothEpochs, EpochRule, NewStart, epoch_wanted};
 use super::gap;
 use super::lag::Exchange;
 use super::partition_response::{AppendError, PartitionProgress};
-use super::partition_state::{LogEnds, PartitionFetchState, ProgressTracker, SourceLeader};
+use super::partition_state::{
+    LogEnds, PartitionFetchState, ProgressTracker, SourceLeader, last_epoch,
+};
 use super::throttles::Throttles;
 use crate::seam::{FetchEvents, FetchFailure, FetchProgress, PartitionAssignment, SourceTopic};
 use crate::source::SourceClient;
@@ -112,12 +114,13 @@ fn close(partitions: Vec<Arc<PartitionFetchState>>) -> BoxFuture<'static, ()> {
 impl MirrorPlane {
     pub(super) fn new(
         settings: SourceSettings,
+        leaders: LeaderView,
         replicas: Arc<ReplicaManager>,
         events: Arc<dyn FetchEvents>,
         throttles: Arc<ArcSwap<Throttles>>,
         cancel: CancellationToken,
     ) -> Arc<MirrorPlane> {
-        let source = Arc::new(SourceClient::new(&settings));
+        let source = Arc::new(SourceClient::new(&settings, leaders));
         Arc::new(MirrorPlane {
             name: settings.mirror.clone(),
             settings: ArcSwap::from_pointee(settings),
@@ -175,7 +178,9 @@ impl MirrorPlane {
         let reconnect =
             old.connection != settings.connection || old.cluster_id != settings.cluster_id;
         if reconnect {
-            self.source.store(Arc::new(SourceClient::new(&settings)));
+            let leaders = self.source().leaders().clone();
+            self.source
+                .store(Arc::new(SourceClient::new(&settings, leaders)));
         }
         self.settings.store(Arc::new(settings));
         if reconnect {
@@ -243,6 +248,7 @@ impl MirrorPlane {
         let tracker = self.trackers.lock().entry(key).or_default().clone();
         match self.replicas.partition_by_id(&key.topic_id, key.partition) {
             Ok(local) => {
+                self.source().remember(assignment, last_epoch(&local));
                 let backoff = Duration::from_millis(
                     u64::try_from(self.settings().fetch.backoff_ms)
                         .unwrap_or(0)
@@ -397,6 +403,12 @@ impl MirrorPlane {
             node,
             epoch: found.and_then(|p| p.leader_epoch).unwrap_or_default(),
         };
+        // The metadata may be older than this assignment.
+        if leader.epoch.is_known()
+            && leader.epoch < self.source().leaders().epoch(&topic.name, number)
+        {
+            return false;
+        }
         if leader.epoch <= crate::claims::SOURCE_EPOCH_MAX {
             let seen = &mut partition.tracker.lock().progress.source_leader_epoch;
             *seen = leader.epoch.known().max(*seen);

@@ -100,6 +100,7 @@ fn mirror(
     let events = Arc::new(RecordedEvents::default());
     let mirror = MirrorPlane::new(
         settings(),
+        LeaderView::default(),
         world.replicas.clone(),
         events.clone(),
         Arc::default(),
@@ -167,6 +168,10 @@ async fn metadata_that_is_behind_brings_no_old_leader_back() {
     assert_eq!(leader(), newest);
     assert!(!mirror.learn_leader(&partition, &topic(id, LEADER.node, 4)));
     assert_eq!(leader(), newest);
+    mirror
+        .source()
+        .remember(&partition.assignment, LeaderEpoch(7));
+    assert!(!mirror.learn_leader(&partition, &topic(id, LEADER.node, 6)));
     let made_anew = topic(Uuid([9; 16]), NodeId(3), 9);
     assert!(!mirror.learn_leader(&partition, &made_anew));
     assert_eq!(leader(), newest, "it is another topic");

@@ -86,7 +86,12 @@ impl MirrorPolicy {
         });
         let hint = hint.filter(|h| h.node.is_known());
         let known = partition.with(|s| s.leader);
-        let moved = hint.filter(|h| known.is_none_or(|k| h.epoch >= k.epoch && *h != k));
+        let name = partition.name();
+        let highest = self.source.leaders().epoch(&name.topic, name.partition);
+        let moved = hint.filter(|hint| hint.epoch >= highest && known != Some(*hint));
+        if let Some(leader) = moved {
+            self.source.remember(&partition.assignment, leader.epoch);
+        }
         partition.with(|s| s.set_leader(moved));
         if moved.is_none() {
             partition.back_off(text, now_ms());

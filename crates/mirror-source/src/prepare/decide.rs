@@ -1,9 +1,9 @@
 //! How much of a local log must go before it can be mirrored on top of (docs/mirror-internals.md).
 //! Pure: what is known goes in, the decision comes out.
 //!
-//! Rules, in order of weight: an absence never cuts; what this mirror wrote may be cut to what the
-//! source has; what anybody else wrote is given up only with consent; everything is given up only
-//! when the source has records to replace it, or with consent.
+//! Rules, in order of weight: an absence never cuts; what this mirror wrote may be cut to what a
+//! later leader of the source has; what anybody else wrote is given up only with consent;
+//! everything is given up only when the source has records to replace it, or with consent.
 
 use std::ops::Range;
 
@@ -11,6 +11,7 @@ use tarn_mirror_model::partition::PrepareReason;
 use tarn_types::LeaderEpoch;
 
 use crate::chain::{ChainMatch, EpochChain};
+use crate::seam::Shortfall;
 use crate::source::lookup::Lookup;
 
 /// The local log and what is on record about it.
@@ -30,11 +31,35 @@ pub(crate) struct LocalLog {
     pub consent: bool,
 }
 
+impl LocalLog {
+    /// The part that this mirror copied. The epochs of later records are this cluster's, and
+    /// cannot be compared with the source's.
+    pub(crate) fn copied(&self) -> Option<EpochChain> {
+        let end = shared_at_most(self, &Lookup::NoRecord)?;
+        let has_copy = self.written_by_this_mirror && end > self.log_start;
+        has_copy.then(|| self.chain.cut_at(end))
+    }
+}
+
+/// The source's leader compared with the epoch of the last copied batch. Every election raises the
+/// epoch, so only a later leader is evidence that the source has given up copied records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// It was elected later, or no copied record is in question.
+    Later,
+    /// Nothing shows an election after this epoch.
+    NotLater(LeaderEpoch),
+    /// It is below this epoch.
+    Earlier(LeaderEpoch),
+}
+
 /// What was found out beyond the local log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Evidence {
     /// Result of the epoch walk over the chain cut at [`shared_at_most`].
     pub matched: ChainMatch,
+    /// The leader that the walk asked.
+    pub standing: Standing,
     /// Log end at the source.
     pub source_end: Option<i64>,
     /// Behind [`shared_at_most`] our log holds nothing but control records (our own stop markers).
@@ -105,7 +130,14 @@ pub(crate) fn decide(local: &LocalLog, lookup: &Lookup, evidence: &Evidence) -> 
         };
         return Decision::RetryLater(why.clone());
     };
-    let shared = match evidence.matched {
+    let matched = match (evidence.matched, evidence.standing) {
+        // All of our epochs are above the source's.
+        (ChainMatch::Nothing, Standing::Earlier(_)) if evidence.is_same_topic => {
+            ChainMatch::UpTo(start)
+        }
+        (matched, _) => matched,
+    };
+    let shared = match matched {
         ChainMatch::UpTo(offset) => bound.min(offset),
         ChainMatch::Nothing | ChainMatch::NotAskable => bound,
     };
@@ -115,8 +147,7 @@ pub(crate) fn decide(local: &LocalLog, lookup: &Lookup, evidence: &Evidence) -> 
     if is_unknown {
         return decide_unknown(local, evidence, shared);
     }
-    if local.reason == PrepareReason::Divergence && !matches!(evidence.matched, ChainMatch::UpTo(_))
-    {
+    if local.reason == PrepareReason::Divergence && !matches!(matched, ChainMatch::UpTo(_)) {
         return Decision::Refuse(format!(
             "the log diverged from the source, but the source cannot report at which offset (no \
              leader epochs); offsets {start} to {} are unchanged: compare both logs, then fail \
@@ -126,6 +157,30 @@ pub(crate) fn decide(local: &LocalLog, lookup: &Lookup, evidence: &Evidence) -> 
     }
     if shared >= end {
         return Decision::NoTruncation;
+    }
+    decide_truncation(local, lookup, evidence, shared..bound)
+}
+
+/// `differing` = what the logs do not share of what was mirrored. The rest of the log goes too.
+fn decide_truncation(
+    local: &LocalLog,
+    lookup: &Lookup,
+    evidence: &Evidence,
+    differing: Range<i64>,
+) -> Decision {
+    let (start, end) = (local.log_start, local.chain.end());
+    let (shared, bound) = (differing.start, differing.end);
+    if let Standing::NotLater(epoch) | Standing::Earlier(epoch) = evidence.standing
+        && shared < bound
+        && !local.consent
+    {
+        return Decision::Refuse(format!(
+            "the source lacks offsets {shared} to {}, which were copied up to leader epoch \
+             {epoch}, and has no later epoch: it was restored or has lost data. Nothing was \
+             truncated. To keep the records, fail over the topic. To follow the source, set \
+             mirror.allow.full.truncation=true on the mirror and resume the topic",
+            bound - 1
+        ));
     }
     let own_records_go =
         *lookup == Lookup::NoRecord && bound < end && !evidence.only_markers_behind;
@@ -155,6 +210,30 @@ pub(crate) fn decide(local: &LocalLog, lookup: &Lookup, evidence: &Evidence) -> 
         "the whole destination log, offsets {start} to {}, would be lost: {reason}",
         end - 1
     )))
+}
+
+/// What the standby lacks after a truncation to `offset`. What a source did not copy before it took
+/// over from this cluster is the loss of that failover, and is not counted again.
+pub(crate) fn shortfall(
+    local: &LocalLog,
+    lookup: &Lookup,
+    evidence: &Evidence,
+    offset: i64,
+) -> Option<Shortfall> {
+    if *lookup != Lookup::NoRecord || !local.written_by_this_mirror {
+        return None;
+    }
+    let has_local_writes = !evidence.only_markers_behind;
+    let end = match has_local_writes {
+        true => local.chain.end(),
+        false => local.copied()?.end(),
+    };
+    let offsets = offset.max(local.log_start)..end;
+    (!offsets.is_empty()).then_some(Shortfall {
+        offsets,
+        has_local_writes,
+        source_end: evidence.source_end?,
+    })
 }
 
 /// A prefix of the local log that the source has too, as its last batch proves.

@@ -18,6 +18,7 @@ fn local(entries: &[(i32, i64)], end: i64) -> LocalLog {
 fn evidence(matched: ChainMatch) -> Evidence {
     Evidence {
         matched,
+        standing: Standing::Later,
         source_end: Some(1_000),
         only_markers_behind: false,
         tail_is_same: None,
@@ -183,6 +184,67 @@ fn divergence_while_mirroring_cuts_to_the_common_point() {
         decide(&ours, &Lookup::NoRecord, &evidence(ChainMatch::Nothing)),
         Decision::Refuse(_)
     ));
+}
+
+#[test]
+fn copied_records_are_truncated_only_for_a_later_leader_or_with_consent() {
+    use ChainMatch::{Nothing, UpTo};
+    let earlier = Standing::Earlier(LeaderEpoch(3));
+    let same = Standing::NotLater(LeaderEpoch(3));
+    // The log end afterwards, without and with consent. `None` is a rejection.
+    for (standing, matched, expected) in [
+        (Standing::Later, UpTo(1), [Some(1), Some(1)]),
+        (same, UpTo(50), [None, Some(50)]),
+        (same, UpTo(101), [Some(101), Some(101)]),
+        (earlier, UpTo(1), [None, Some(1)]),
+        (earlier, UpTo(0), [None, Some(0)]),
+        (earlier, Nothing, [None, Some(0)]),
+    ] {
+        for reason in [PrepareReason::Divergence, PrepareReason::Start] {
+            let found = Evidence {
+                standing,
+                ..evidence(matched)
+            };
+            let end = |consent| {
+                let ours = LocalLog {
+                    reason,
+                    consent,
+                    written_by_this_mirror: true,
+                    ..local(&[(2, 0), (3, 1)], 101)
+                };
+                match decide(&ours, &Lookup::NoRecord, &found) {
+                    Decision::NoTruncation => Some(101),
+                    Decision::TruncateTo { offset, .. } => Some(offset),
+                    Decision::DiscardAll { .. } => Some(0),
+                    Decision::Refuse(_) | Decision::RetryLater(_) => None,
+                }
+            };
+            assert_eq!([false, true].map(end), expected, "{found:?} {reason:?}");
+        }
+    }
+}
+
+#[test]
+fn what_follows_a_failover_is_no_copy_and_its_markers_are_no_shortfall() {
+    let ours = LocalLog {
+        written_by_this_mirror: true,
+        last_mirror_offset: Some(100),
+        ..local(&[(2, 0), (13, 100)], 150)
+    };
+    assert_eq!(ours.copied().unwrap().last_epoch(), Some(LeaderEpoch(2)));
+    for (lookup, only_markers_behind, offset, expected) in [
+        (Lookup::NoRecord, true, 100, None),
+        (Lookup::NoRecord, true, 90, Some(90..100)),
+        (Lookup::NoRecord, false, 100, Some(100..150)),
+        (Lookup::Epoch(2), false, 100, None),
+    ] {
+        let found = Evidence {
+            only_markers_behind,
+            ..evidence(ChainMatch::UpTo(offset))
+        };
+        let lacking = shortfall(&ours, &lookup, &found, offset);
+        assert_eq!(lacking.map(|lacking| lacking.offsets), expected);
+    }
 }
 
 fn any_match() -> impl Strategy<Value = ChainMatch> {

@@ -14,7 +14,14 @@ const ACLS_MAX: usize = 100_000;
 pub(super) async fn all(client: &SourceClient) -> Result<SourceAcls, SourceError> {
     let request = Acl::describe_all();
     let versions = DescribeAclsRequest::VERSIONS;
-    checked(&client.note(client.cluster()?.ask_any(&request, versions).await)?)
+    checked(
+        &client.note(
+            client
+                .confirmed_cluster()?
+                .ask_any(&request, versions)
+                .await,
+        )?,
+    )
 }
 
 fn checked(response: &DescribeAclsResponse) -> Result<SourceAcls, SourceError> {

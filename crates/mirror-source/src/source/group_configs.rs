@@ -37,7 +37,7 @@ pub(super) async fn all(
     client: &SourceClient,
     query: GroupConfigQuery,
 ) -> Result<SourceGroupConfigs, SourceError> {
-    let cluster = client.cluster()?;
+    let cluster = client.confirmed_cluster()?;
     let mut found = SourceGroupConfigs::default();
     let mut ids = query.expected;
     let listed = client.note_answer(list(cluster, &mut found).await)?;

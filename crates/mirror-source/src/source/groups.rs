@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use tarn_client::{ClientError, Cluster, Handle, MetadataTopics, text_cut};
+use tarn_client::{ClientError, Cluster, Handle, LeaderView, MetadataTopics, text_cut};
 use tarn_metadata::GroupType;
 use tarn_mirror_model::task::join_all;
 use tarn_types::{NodeId, TopicIdPartition};
@@ -16,7 +16,7 @@ use tarn_wire::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use tarn_wire::{ApiKey, ErrorCode, Str};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{SourceClient, is_denial, source_error};
+use super::{MINORITY, SourceClient, is_denial, source_error};
 use crate::seam::groups::{GroupOffset, GroupQuery, SourceGroup, SourceGroups};
 
 /// Groups of one broker whose offsets are on their way at a time.
@@ -130,13 +130,18 @@ pub(super) async fn all(source: &SourceClient, query: GroupQuery) -> SourceGroup
         bytes_left: ANSWER_BYTES_MAX,
     });
     match source.cluster() {
-        Ok(cluster) => ask_brokers(cluster, &query, &answers).await,
+        Ok(cluster) => ask_brokers(cluster, source.leaders(), &query, &answers).await,
         Err(error) => answers.lock().problem(error.to_string()),
     }
     answers.into_inner().found
 }
 
-async fn ask_brokers(cluster: &Cluster, query: &GroupQuery, answers: &Mutex<Answers>) {
+async fn ask_brokers(
+    cluster: &Cluster,
+    leaders: &LeaderView,
+    query: &GroupQuery,
+    answers: &Mutex<Answers>,
+) {
     let note = |what: &str, outcome: Option<Result<(), ClientError>>| {
         let why = match outcome {
             Some(Ok(())) => return,
@@ -148,11 +153,19 @@ async fn ask_brokers(cluster: &Cluster, query: &GroupQuery, answers: &Mutex<Answ
     };
     // One silent broker must leave time for those that are known already.
     let share = query.deadline.saturating_duration_since(Instant::now()) / 2;
-    let named = timeout(share, cluster.metadata(&MetadataTopics::None)).await;
+    let named = timeout(share, cluster.confirmed_metadata(&MetadataTopics::None)).await;
     let named = named.ok().map(|answer| answer.map(drop));
     note("the source did not list its brokers", named);
+    if leaders.is_unconfirmed() {
+        return answers.lock().problem(MINORITY.to_owned());
+    }
     let note = &note;
     let ask = |node: NodeId| async move {
+        // A deposed coordinator still serves the offsets that it last had.
+        if leaders.is_outdated(node) {
+            let text = format!("source broker {node} is outdated, so its groups were not read");
+            return answers.lock().problem(text);
+        }
         let asked = timeout_at(query.deadline, ask_broker(cluster, node, query, answers)).await;
         let what = format!("source broker {node} did not list its groups");
         note(&what, asked.ok());

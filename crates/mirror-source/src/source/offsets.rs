@@ -24,8 +24,8 @@ const READ_COMMITTED: i8 = 1;
 /// The versions of ListOffsets that have an isolation level.
 const WITH_ISOLATION: VersionRange = VersionRange::new(2..=ListOffsetsRequest::VERSIONS.max);
 
-fn bounds_request(partitions: &[(Str, i32)], end: bool) -> ListOffsetsRequest {
-    tarn_fetch::bounds_request(CONSUMER, partitions, end)
+fn bounds_request(handle: &Handle, partitions: &[(Str, i32)], end: bool) -> ListOffsetsRequest {
+    handle.fence_list_offsets(tarn_fetch::bounds_request(CONSUMER, partitions, end))
 }
 
 /// The offset answered for one partition, unless it is not believed.
@@ -45,7 +45,7 @@ pub async fn list_bounds(
     partitions: &[(Str, i32)],
     end: bool,
 ) -> Result<Vec<Result<i64, NoValue>>, AskError> {
-    let request = bounds_request(partitions, end);
+    let request = bounds_request(handle, partitions, end);
     let wanted = ListOffsetsRequest::VERSIONS;
     let response = client.note_broker(handle.call_within(&request, wanted).await)?;
     let offsets = tarn_fetch::read_all_bounds(&response, partitions).into_iter();
@@ -110,7 +110,7 @@ impl<'a> LeaderOf<'a> {
     }
 
     async fn bound(&self, end: bool) -> Result<i64, AskError> {
-        let request = bounds_request(&[(self.topic.clone(), self.partition)], end);
+        let request = bounds_request(&self.handle, &[(self.topic.clone(), self.partition)], end);
         let wanted = ListOffsetsRequest::VERSIONS;
         let response = self
             .client
@@ -122,7 +122,8 @@ impl<'a> LeaderOf<'a> {
     /// The first offset with a timestamp at or after `time_ms`, but at most the last stable offset,
     /// so that no open transaction is split.
     pub(crate) async fn stable_offset_at(&self, time_ms: i64) -> Result<i64, AskError> {
-        let mut request = bounds_request(&[(self.topic.clone(), self.partition)], true);
+        let mut request =
+            bounds_request(&self.handle, &[(self.topic.clone(), self.partition)], true);
         request.isolation_level = READ_COMMITTED;
         let ask = async |request: &ListOffsetsRequest| {
             (self.client).note_broker(self.handle.call_within(request, WITH_ISOLATION).await)
@@ -140,6 +141,24 @@ impl<'a> LeaderOf<'a> {
             true => Ok(end),
             false => Ok(offset_in(&response)?.min(end)),
         }
+    }
+
+    /// Whether this leader was elected after `epoch`. Only then can it lack records of that epoch
+    /// without being out of date.
+    pub(crate) async fn succeeds(&self, epoch: LeaderEpoch) -> Result<bool, AskError> {
+        // A source that becomes a mirror truncates its log before it raises its epoch.
+        let may_be_mirror = crate::source::lookup::has_mirroring(self.handle.versions());
+        match self.client.fencing_epoch(self.leader_epoch).known() {
+            Some(current) => Ok(current > epoch || (current == epoch && may_be_mirror)),
+            // Before Kafka 2.4 only the leader knows. It has no end for an epoch above its own.
+            None => Ok(self.end_of_epoch(epoch.plus(1)).await?.0.is_known()),
+        }
+    }
+
+    /// Whether this leader's epoch is known to be below `epoch`.
+    pub(crate) fn precedes(&self, epoch: LeaderEpoch) -> bool {
+        let current = self.client.fencing_epoch(self.leader_epoch);
+        current.is_known() && current < epoch
     }
 
     /// Walks down our epochs until the chains meet.

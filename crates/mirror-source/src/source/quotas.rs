@@ -15,7 +15,14 @@ const QUOTAS_MAX: usize = 50_000;
 pub(super) async fn all(client: &SourceClient) -> Result<BTreeMap<QuotaKey, f64>, SourceError> {
     let request = DescribeClientQuotasRequest::default();
     let versions = DescribeClientQuotasRequest::VERSIONS;
-    read(client.note(client.cluster()?.ask_any(&request, versions).await)?)
+    read(
+        client.note(
+            client
+                .confirmed_cluster()?
+                .ask_any(&request, versions)
+                .await,
+        )?,
+    )
 }
 
 fn read(response: DescribeClientQuotasResponse) -> Result<BTreeMap<QuotaKey, f64>, SourceError> {

@@ -102,7 +102,7 @@ pub(super) async fn named(
     let mut missing = false;
     for chunk in names.chunks(NAMES_CHUNK) {
         let response = client
-            .metadata(&MetadataTopics::Names(chunk.to_vec()))
+            .confirmed_metadata(&MetadataTopics::Names(chunk.to_vec()))
             .await?;
         let mut unlisted = client.unlisted.lock();
         unlisted.retain(|_, at| at.elapsed() < LISTING_VALID);
@@ -185,6 +185,8 @@ pub(crate) fn source_topic(topic: &MetadataResponseTopic) -> Result<SourceTopic,
     if ![ErrorCode::NONE, ErrorCode::LEADER_NOT_AVAILABLE].contains(&code) {
         let what = if is_denial(code) {
             "not authorized at the source: "
+        } else if code == ErrorCode::REPLICA_NOT_AVAILABLE {
+            "not every source broker confirms that the topic was deleted or recreated: "
         } else {
             ""
         };
@@ -247,7 +249,8 @@ pub(super) async fn configs(
             ..Default::default()
         };
         // Some services disconnect at this request, which does not make them unreachable.
-        let response = client.note_answer(client.cluster()?.ask_any(&request, wanted).await)?;
+        let response =
+            client.note_answer(client.confirmed_cluster()?.ask_any(&request, wanted).await)?;
         for result in &response.results {
             found.insert(result.resource_name.detach(), entries_of(result));
         }

@@ -1,6 +1,9 @@
 //! Content decides between two histories, whatever numbers both carry.
 
 use bytes::Bytes;
+use tarn_mirror::service::Body;
+use tarn_wire::ApiKey;
+use tarn_wire::messages::DescribeMirrorLossRequest;
 
 use crate::fake::{Fake, NOW, batch};
 use crate::world::World;
@@ -90,6 +93,40 @@ async fn a_lost_tail_is_cut_where_the_epochs_part_and_the_content_agrees() {
             .await;
         world.until_state("t", "MIRRORING").await;
         world.stop().await;
+    }
+}
+
+/// The source is restored to an earlier state, in a lower epoch or in the same one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_source_without_a_later_epoch_is_followed_only_with_consent() {
+    const CONSENT: &str = "mirror.allow.full.truncation";
+    let mut batches = history(10, 3, "first");
+    batches.extend([batch(10, 4, 10, "first"), batch(20, 4, 10, "first")]);
+    for (fetch_version_max, epoch, kept) in [(16, 3, 1), (16, 4, 2), (11, 3, 1)] {
+        let (source, cautious) = mirrored(fetch_version_max, 4, batches.clone()).await;
+        let consenting = World::start_with(&source, &[(CONSENT, "true")]).await;
+        consenting.mirrored("t").await;
+        source.put("t", epoch, batches[..kept].to_vec());
+        cautious.until_told("t", &["epoch 4", CONSENT]).await;
+        assert_eq!(cautious.bytes("t"), joined(&batches));
+        consenting.until_caught_up("t").await;
+        consenting.remove("t").await;
+        consenting.until_state("t", "STOPPED").await;
+        let request = DescribeMirrorLossRequest {
+            mirror_name: crate::broker::MIRROR.into(),
+            ..Default::default()
+        };
+        let reply = consenting
+            .broker
+            .send(ApiKey::DESCRIBE_MIRROR_LOSS, &request)
+            .await;
+        let Body::DescribeMirrorLossResponse(loss) = reply.body() else {
+            panic!("not a loss report");
+        };
+        let truncated = loss.topics[0].partitions[0].truncated_offsets;
+        assert_eq!(truncated, 30 - 10 * kept as i64);
+        cautious.stop().await;
+        consenting.stop().await;
     }
 }
 

@@ -30,6 +30,8 @@ fields
       OffsetGap int32 0+ tag=0
 # Transactions that the failover has left open.
       PreparedTransactions int32 0+ tag=1
+# Offsets after LocalEnd that the mirror has truncated and not copied again.
+      TruncatedOffsets int64 0+ tag=2
 # Why something is not known.
   Notes []string 0+
 # Other risks of a failover that this broker knows of. Topic is empty for the whole mirror.

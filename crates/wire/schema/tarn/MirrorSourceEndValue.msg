@@ -21,3 +21,9 @@ fields
     PartitionIndex int32 0+
     SourceEnd int64 0+
     SourceEndAtMs int64 0+
+# The source's leader epoch at SourceEndAtMs.
+  SourceLeaderEpoch int32 0+ tag=1 default=-1
+# The last truncation: up to TruncatedOffsets are missing until the copy reaches TruncatedEnd.
+  TruncatedEnd int64 0+ tag=2 default=-1
+  TruncatedOffsets int64 0+ tag=3 default=-1
+  TruncatedAtMs int64 0+ tag=4 default=-1
