@@ -4,6 +4,7 @@
 //! Nothing here says whether the source can be reached: a slow coordinator is no dead source.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tarn_client::{ClientError, Cluster, Handle, LeaderView, MetadataTopics, text_cut};
@@ -27,6 +28,8 @@ const GROUPS_PER_REQUEST_MAX: usize = 50;
 const ANSWER_BYTES_MAX: usize = 128 << 20;
 /// What a group or an offset takes of that beside its text.
 const ENTRY_BYTES: usize = 128;
+/// With less time, as in the final sync of a failover, a round relies on the last poll.
+const POLL_TIME_MIN: Duration = Duration::from_secs(3);
 
 /// The answers so far.
 struct Answers {
@@ -153,7 +156,11 @@ async fn ask_brokers(
     };
     // One silent broker must leave time for those that are known already.
     let share = query.deadline.saturating_duration_since(Instant::now()) / 2;
-    let named = timeout(share, cluster.confirmed_metadata(&MetadataTopics::None)).await;
+    let topics = &MetadataTopics::None;
+    let named = match share >= POLL_TIME_MIN {
+        true => timeout(share, cluster.confirmed_metadata(topics)).await,
+        false => timeout(share, cluster.metadata(topics)).await,
+    };
     let named = named.ok().map(|answer| answer.map(drop));
     note("the source did not list its brokers", named);
     if leaders.is_unconfirmed() {

@@ -1,8 +1,7 @@
 //! Content decides between two histories, whatever numbers both carry.
 
 use bytes::Bytes;
-use tarn_mirror::service::Body;
-use tarn_wire::ApiKey;
+use tarn_mirror::service::OwnRequest;
 use tarn_wire::messages::DescribeMirrorLossRequest;
 
 use crate::fake::{Fake, NOW, batch};
@@ -116,13 +115,11 @@ async fn a_source_without_a_later_epoch_is_followed_only_with_consent() {
             mirror_name: crate::broker::MIRROR.into(),
             ..Default::default()
         };
-        let reply = consenting
-            .broker
-            .send(ApiKey::DESCRIBE_MIRROR_LOSS, &request)
-            .await;
-        let Body::DescribeMirrorLossResponse(loss) = reply.body() else {
-            panic!("not a loss report");
-        };
+        let caller = crate::broker::own_tool();
+        let loss = request
+            .serve(&consenting.broker.service, &caller)
+            .await
+            .unwrap();
         let truncated = loss.topics[0].partitions[0].truncated_offsets;
         assert_eq!(truncated, 30 - 10 * kept as i64);
         cautious.stop().await;
