@@ -1,7 +1,7 @@
 //! Content decides between two histories, whatever numbers both carry.
 
 use bytes::Bytes;
-use tarn_mirror::service::OwnRequest;
+use tarn_mirror::service::own::OwnRequest;
 use tarn_wire::messages::DescribeMirrorLossRequest;
 
 use crate::fake::{Fake, NOW, batch};
