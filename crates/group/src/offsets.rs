@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_types::TimeMs;
+use tarn_types::synced_offset::owns_metadata;
 use tarn_wire::{Str, Uuid};
 
 /// One committed offset.
@@ -24,6 +25,14 @@ pub(crate) struct CommittedOffset {
 }
 
 impl CommittedOffset {
+    /// The metadata that clients get; see [`owns_metadata`].
+    pub(crate) fn into_own_metadata(self) -> Str {
+        match owns_metadata(self.offset, self.origin.source_offset, self.origin.mirrored) {
+            true => self.metadata,
+            false => Str::EMPTY,
+        }
+    }
+
     /// False for an offset of an earlier topic of the same name.
     pub(crate) fn is_of(&self, topic_id: Uuid) -> bool {
         self.topic_id.is_zero() || self.topic_id == topic_id

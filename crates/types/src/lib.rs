@@ -12,6 +12,7 @@ mod epoch;
 mod future;
 mod node;
 mod partition;
+pub mod synced_offset;
 mod time;
 pub mod topics;
 

@@ -94,6 +94,29 @@ fn an_idle_group_follows_exactly_and_within_the_log_until_the_failover() {
 }
 
 #[test]
+fn metadata_appears_only_with_its_own_offset() {
+    let (topic, tarn, mut there, mut here) = mirror_of_100();
+    let group = "with-metadata";
+    there.commit_all(
+        group,
+        json!([{"CommittedOffset": 130, "CommittedMetadata": "of 130"}]),
+    );
+    here.await_offset(group, 100);
+    assert_eq!(here.committed(group, 0)["Metadata"], "");
+    crate::subcommands::text(&tarn, "drill create m --all");
+    let mut drill = Groups::at(tarn.port(), &format!("drill.{topic}"));
+    let copy = drill.committed("drill.with-metadata", 0);
+    assert_eq!(copy["CommittedOffset"], 100);
+    assert_eq!(copy["Metadata"], "");
+
+    Kafka::shared()
+        .cluster()
+        .produce_many(&topic, 1, 30, 10, json!({}));
+    here.await_offset(group, 130);
+    assert_eq!(here.committed(group, 0)["Metadata"], "of 130");
+}
+
+#[test]
 fn groups_of_an_emptied_partition_are_at_its_end() {
     let source = Kafka::shared();
     let topic = sample_topic(source, "emptied", 1, 100);

@@ -388,7 +388,11 @@ fn refused_topic(topic: Asked, error: ErrorCode) -> OffsetFetchResponseTopic {
 /// Offset, leader epoch and metadata; −1, −1 and nothing where none is committed.
 fn shown(found: Found) -> (i64, i32, Str) {
     match found {
-        Found::Committed(offset) => (offset.offset, offset.leader_epoch, offset.metadata),
+        Found::Committed(offset) => (
+            offset.offset,
+            offset.leader_epoch,
+            offset.into_own_metadata(),
+        ),
         Found::Nothing | Found::Unstable => (-1, -1, Str::EMPTY),
     }
 }

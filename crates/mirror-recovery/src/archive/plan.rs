@@ -93,15 +93,16 @@ fn groups(
         let offsets = Vec::from_iter(group.offsets.iter().filter_map(|it| {
             let topic = by_id.get(&it.topic_id)?;
             let partition = topic.partitions.get(usize::try_from(it.partition).ok()?)?;
+            let is_kept = it.offset <= partition.end_offset;
+            let metadata = if is_kept { it.metadata.as_str() } else { "" };
             // A consumer would wait for an epoch that the restored partition does not have.
-            let has_epoch =
-                it.offset <= partition.end_offset && it.leader_epoch <= partition.last_epoch;
+            let has_epoch = is_kept && it.leader_epoch <= partition.last_epoch;
             Some(RestoredOffset {
                 topic_name: topic.name.as_str().into(),
                 partition_index: it.partition,
                 offset: it.offset.min(partition.end_offset),
                 leader_epoch: if has_epoch { it.leader_epoch } else { -1 },
-                metadata: it.metadata.as_str().into(),
+                metadata: metadata.into(),
                 ..Default::default()
             })
         }));

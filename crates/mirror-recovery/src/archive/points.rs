@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Archive;
 use crate::consistent::CurrentPoint;
+use crate::offsets::plan::own_metadata;
 
 /// How soon a point that failed is tried again, and how soon a new coordinator begins.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -59,7 +60,7 @@ fn groups_of(stored: Vec<StoredGroup>, current: &CurrentPoint) -> Vec<PointGroup
             partition: it.partition,
             offset: it.offset,
             leader_epoch: it.leader_epoch,
-            metadata: it.metadata.into(),
+            metadata: own_metadata(&it).into(),
         });
         let offsets = offsets
             .map(|it| ((it.topic_id, it.partition), it))

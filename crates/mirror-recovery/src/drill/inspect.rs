@@ -13,6 +13,7 @@ use tarn_wire::messages::drill_mirror_topics_response::{DrillGroup, DrillOffset}
 use tarn_wire::messages::{DrillMirrorTopicsRequest, DrillMirrorTopicsResponse};
 
 use super::Drills;
+use crate::offsets::plan::own_metadata;
 
 /// Maximum number of topics that a warning names.
 const NAMED_MAX: usize = 10;
@@ -43,7 +44,7 @@ pub(super) async fn run(
                 partition_index: it.partition,
                 offset: it.offset,
                 leader_epoch: it.leader_epoch,
-                metadata: it.metadata,
+                metadata: own_metadata(&it),
                 ..Default::default()
             })
         });

@@ -4,12 +4,22 @@
 
 use tarn_mirror_source::seam::groups::GroupOffset;
 use tarn_types::TopicIdPartition;
+use tarn_types::synced_offset::owns_metadata;
+use tarn_wire::Str;
 use tarn_wire::messages::read_group_offsets_response::StoredOffset;
 use tarn_wire::messages::read_mirror_bounds_response::MirrorBounds;
 use tarn_wire::messages::write_group_offsets_request::WrittenOffset;
 
 pub(crate) fn key(stored: &StoredOffset) -> TopicIdPartition {
     TopicIdPartition::new(stored.topic_id, stored.partition)
+}
+
+/// The metadata that may be copied with a stored offset; see [`owns_metadata`].
+pub(crate) fn own_metadata(stored: &StoredOffset) -> Str {
+    match owns_metadata(stored.offset, stored.source_offset, stored.mirrored) {
+        true => stored.metadata.clone(),
+        false => Str::EMPTY,
+    }
 }
 
 /// The write that changes nothing but the commit time.
@@ -29,7 +39,8 @@ fn unchanged(here: &StoredOffset) -> WrittenOffset {
     }
 }
 
-/// The source's offset, brought within the log here.
+/// The source's offset, brought within the log here. Its metadata is stored even if the offset
+/// differs, because the copy may reach the source's offset after the source has gone.
 fn clamped(source: &GroupOffset, log: &MirrorBounds) -> WrittenOffset {
     let offset = source.offset.min(log.high_watermark);
     let offset = offset.max(log.log_start_offset);
@@ -92,6 +103,10 @@ pub(super) fn sync(
         true => WrittenOffset {
             source_offset: source.offset,
             source_leader_epoch: source.leader_epoch,
+            metadata: match here.mirrored {
+                true => source.metadata.clone(),
+                false => here.metadata.clone(),
+            },
             ..unchanged(here)
         },
         false => WrittenOffset {
@@ -152,9 +167,13 @@ pub(super) fn truncate(here: &StoredOffset, log: &MirrorBounds) -> Option<Writte
     let mut new = unchanged(here);
     if new.offset > log.log_end_offset {
         (new.offset, new.leader_epoch) = (log.log_end_offset, log.last_epoch);
+        new.metadata = Str::EMPTY;
     }
     if new.source_offset > new.offset {
         (new.source_offset, new.source_leader_epoch) = (new.offset, new.leader_epoch);
+        if here.mirrored {
+            new.metadata = Str::EMPTY;
+        }
     }
     (new != unchanged(here)).then_some(new)
 }

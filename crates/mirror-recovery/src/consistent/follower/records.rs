@@ -4,6 +4,7 @@ use bytes::Bytes;
 use tarn_coordinator::partition_for_key;
 use tarn_mirror_source::seam::groups::GroupOffset;
 use tarn_records::{BatchView, ControlType, Record, RecordsError, batches, parse_control_record};
+use tarn_types::synced_offset::owns_metadata;
 use tarn_wire::messages::{
     LegacyOffsetCommitKey, OffsetCommitKey, OffsetCommitValue, TransactionLogKey,
     TransactionLogValue,
@@ -179,7 +180,10 @@ impl Reader<'_> {
                 offset: GroupOffset {
                     offset: it.offset,
                     leader_epoch: it.leader_epoch.max(-1),
-                    metadata: it.metadata,
+                    metadata: match owns_metadata(it.offset, it.source_offset, it.mirrored) {
+                        true => it.metadata,
+                        false => Default::default(),
+                    },
                 },
             }));
         }

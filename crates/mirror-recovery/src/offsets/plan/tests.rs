@@ -117,3 +117,57 @@ fn a_start_offset_follows_the_source_but_not_a_low_high_watermark_or_after_the_f
     assert_eq!(written(130, 110, false), None);
     assert_eq!(written(20, 50, true), None);
 }
+
+fn with_metadata(stored: StoredOffset) -> StoredOffset {
+    StoredOffset {
+        metadata: "stored".into(),
+        ..stored
+    }
+}
+
+/// The offset and the metadata that a consumer gets after a write.
+fn fetched(written: Option<WrittenOffset>) -> (i64, Str) {
+    let written = written.unwrap();
+    let stored = StoredOffset {
+        metadata: written.metadata,
+        ..here(written.offset, written.source_offset, written.mirrored)
+    };
+    (stored.offset, own_metadata(&stored))
+}
+
+#[test]
+fn a_sync_shows_metadata_only_with_its_own_offset() {
+    for (at_source, stored, offset, metadata) in [
+        (Some(50), None, 50, "source"),
+        (Some(200), None, 100, ""),
+        (Some(5), None, 10, ""),
+        (None, Some(here(20, 70, true)), 70, "stored"),
+        (None, Some(here(20, 200, true)), 100, ""),
+        (Some(50), Some(here(80, -1, false)), 80, "stored"),
+        (Some(110), Some(here(110, 105, true)), 110, "source"),
+    ] {
+        let at_source = at_source.map(|offset| GroupOffset {
+            metadata: "source".into(),
+            ..source(offset, -1)
+        });
+        let stored = stored.map(with_metadata);
+        let written = sync(at_source.as_ref(), stored.as_ref(), &log());
+        assert_eq!(fetched(written), (offset, metadata.into()), "{stored:?}");
+    }
+}
+
+#[test]
+fn a_truncation_drops_the_metadata_of_the_offsets_that_it_removes() {
+    for (stored, offset, metadata) in [
+        (here(130, 130, true), 120, ""),
+        (here(130, -1, false), 120, ""),
+        (here(50, 130, true), 50, ""),
+        (here(50, 130, false), 50, "stored"),
+    ] {
+        let stored = with_metadata(stored);
+        for rule in [truncate, supersede] {
+            let written = rule(&stored, &log());
+            assert_eq!(fetched(written), (offset, metadata.into()), "{stored:?}");
+        }
+    }
+}
