@@ -11,6 +11,7 @@ mod copy;
 mod facts;
 mod gather;
 mod groups;
+mod internal_topics;
 mod local;
 mod report;
 mod security;
@@ -43,7 +44,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use self::facts::Facts;
-pub use self::local::{LocalNode, LogDirSpace, Logins};
+pub use self::local::{InternalReplication, LocalNode, LogDirSpace, Logins};
 use self::report::Report;
 use self::survey::Survey;
 use crate::verify::results::Results;
@@ -290,6 +291,7 @@ fn evaluate(facts: &Facts, report: &mut Report) {
     security::check(facts, report);
     cluster::brokers(facts, report);
     cluster::replication(facts, report);
+    internal_topics::check(facts, report);
     cluster::node_ids(facts, report);
     notices(facts, report);
     configs::check(facts, report);

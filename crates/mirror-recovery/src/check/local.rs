@@ -79,6 +79,19 @@ pub trait LocalNode: Send + Sync + 'static {
     fn static_config(&self, name: &str) -> Option<String>;
     /// Its authorizer.
     fn authorizer(&self) -> Option<&Authorizer>;
+    /// The replication factors of internal topics that its configs set.
+    fn internal_replication(&self) -> Vec<InternalReplication>;
+}
+
+/// The configured replication factor of an internal topic.
+#[derive(Clone, Copy, Debug)]
+pub struct InternalReplication {
+    /// The topic.
+    pub topic: &'static str,
+    /// The name of the config.
+    pub config: &'static str,
+    /// Its value.
+    pub factor: usize,
 }
 
 pub(super) fn disks(

@@ -17,7 +17,7 @@ use crate::node::Node;
 
 /// Internal topics, each with the keys that set its replication factor: one that is set is obeyed
 /// and nothing grows.
-const GROWING: [(&str, &[&str]); 7] = [
+pub(super) const GROWING: [(&str, &[&str]); 7] = [
     (
         topics::CONSUMER_OFFSETS,
         &[keys::OFFSETS_TOPIC_REPLICATION_FACTOR.name()],

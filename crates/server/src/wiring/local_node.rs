@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use tarn_mirror::service::check::{LocalNode, LogDirSpace, Logins};
+use tarn_mirror::service::check::{InternalReplication, LocalNode, LogDirSpace, Logins};
 use tarn_replica::ReplicaManager;
 use tarn_security::acl::Authorizer;
 use tarn_security::sasl::{Authenticator, KERBEROS_RULES, Mechanism, jaas_options};
 
+use super::internal_topics::GROWING;
 use crate::config::Config;
 use crate::handlers::describe_log_dirs::space;
 use crate::tls::TlsListeners;
@@ -86,6 +87,19 @@ impl LocalNode for ThisNode {
             KERBEROS_RULES => self.kerberos_rules(),
             _ => self.config.text_by_name(name).map(str::to_owned),
         }
+    }
+
+    fn internal_replication(&self) -> Vec<InternalReplication> {
+        let configured = GROWING.into_iter().filter_map(|(topic, configs)| {
+            let config = *configs.iter().find(|name| self.config.is_set(name))?;
+            let factor = self.config.text_by_name(config)?.trim().parse().ok()?;
+            Some(InternalReplication {
+                topic,
+                config,
+                factor,
+            })
+        });
+        configured.collect()
     }
 
     fn authorizer(&self) -> Option<&Authorizer> {
