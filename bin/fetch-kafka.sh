@@ -4,7 +4,8 @@
 #                                  shell-VERSION the metadata shell, streams-VERSION Kafka Streams,
 #                                  applications-VERSION Streams, Connect and the tools together,
 #                                  streams-tests-VERSION Streams with its test programs (not a default),
-#                                  flink-VERSION Flink, spark-VERSION Spark (not a default), each with its Kafka connector
+#                                  flink-VERSION Flink, spark-VERSION Spark (not a default), each with its Kafka connector,
+#                                  debezium-VERSION Debezium's schema history (not a default)
 # Each version ends up in $TARN_KAFKA_CACHE/VERSION/libs (default ~/.cache/tarn/kafka) with a marker file `complete`.
 # Not here: installing Java and Maven (bin/test.sh), starting a broker (tests/src/kafka.rs).
 set -euo pipefail
@@ -35,6 +36,10 @@ artifacts_of() { # version: the pom's dependencies
         dependency org.apache.flink $artifact "${1#flink-}"
       done
       dependency org.apache.flink flink-connector-kafka 5.0.0-2.2 ;;
+    debezium-*)
+      dependency io.debezium debezium-core "${1#debezium-}.Final"
+      dependency io.debezium debezium-storage-kafka "${1#debezium-}.Final"
+      dependency org.apache.kafka connect-runtime 4.3.1 ;;
     spark-*)
       dependency org.apache.spark spark-sql_2.13 "${1#spark-}"
       dependency org.apache.spark spark-sql-kafka-0-10_2.13 "${1#spark-}" ;;
@@ -73,7 +78,7 @@ POM
 logging_of() { # version: 4.x logs through log4j 2, which needs a binding; older ones bring theirs
   case $1 in
     spark-*) ;; # it brings its own
-    4.*|*-4.*|flink-*) dependency org.apache.logging.log4j log4j-slf4j-impl 2.25.4 ;;
+    4.*|*-4.*|flink-*|debezium-*) dependency org.apache.logging.log4j log4j-slf4j-impl 2.25.4 ;;
     3.*) ;; # reload4j comes with kafka_2.13
     2.[0-4].*) ;; # log4j 1 comes with it
     2.*) dependency org.slf4j slf4j-reload4j 1.7.36 ;;

@@ -6,6 +6,7 @@
 
 mod application;
 mod connect;
+mod debezium;
 mod flink;
 mod librdkafka;
 mod numbers;
@@ -162,6 +163,7 @@ fn applications_continue_with_exact_results_after_a_failover() {
     let mirror = [
         ("mirror.topics.include", ".*"),
         ("mirror.groups.sync.interval.ms", "500"),
+        standby::GAP_CONFIG,
     ];
     tarn.node(1).create_mirror("m", &there.bootstrap, &mirror);
     let port = free_port();

@@ -1,5 +1,7 @@
 //! A failover that skips offsets, and the features that must not take them for records.
 
+pub(crate) mod idle;
+
 use serde_json::{Value, json};
 use tarn_tests::cluster::TarnCluster;
 use tarn_tests::driver::Cluster;
@@ -80,8 +82,25 @@ fn the_option_overrides_the_config_and_a_switchover_skips_nothing() {
 fn a_failback_to_kafka_copies_the_records_and_not_the_gap() {
     let (kafka, source) = (Kafka::shared(), Kafka::shared().cluster());
     let [topic, unused] = ["gap", "unused"].map(|it| sample_topic(kafka, it, 1, 10));
-    let tarn = mirror(&source, &[&topic, &unused], &[DEFAULT_GAP]);
+    let idle = sample_topic(kafka, "idle", 1, 10);
+    let immediate = (
+        "mirror.failover.offset.gap.immediate.topics",
+        unused.as_str(),
+    );
+    let tarn = mirror(
+        &source,
+        &[&topic, &unused, &idle],
+        &[DEFAULT_GAP, immediate],
+    );
     text(&tarn, "failover m --all --yes");
+    let in_gap = json!({"group": unique("gap"), "topic": idle, "offset": 15});
+    tarn.cluster().call("commit_offset", in_gap.clone());
+    text(
+        &tarn,
+        &format!("failback m {idle} --quiet-period 0s --resume-mirroring --yes"),
+    );
+    assert_eq!(source.call("group_offset", in_gap)["offset"], 10);
+
     // Only the gap is truncated, which needs no consent.
     text(&tarn, &format!("add m {unused} --yes"));
     source.produce_many(&unused, 1, 5, 10, json!({}));
@@ -117,6 +136,8 @@ fn a_failback_to_kafka_copies_the_records_and_not_the_gap() {
     tarn.await_caught_up(&source, &topic, 1, SOON);
     assert_eq!(tarn.cluster().end_offset(&topic, 0), 17);
     text(&tarn, "verify m");
+    text(&tarn, &format!("failover m {idle} --offset-gap 7 --yes"));
+    assert_eq!(append(&tarn.cluster(), &idle), 17);
 }
 
 #[test]
@@ -140,6 +161,7 @@ fn the_gap_is_replicated_compacted_and_mirrored_back() {
     second.node(leader).kill();
     second.restart(leader);
     second.await_in_sync("t");
+    assert_eq!(second.cluster().end_offset("t", 0), 1);
     assert_eq!(append(&second.cluster(), "t"), 1_000_000_001);
 
     first.create_mirror("back", &second.bootstrap(), &[]);

@@ -75,6 +75,7 @@ pub use invariant::{InvariantCheck, invariants_broken};
 pub use listing::{ListedLog, list_logs};
 pub use meta_properties::MetaProperties;
 pub use mirror::{MirrorAppend, MirrorAppendInfo, MirrorBounds};
+pub use partition_log::offset_gap::gap_batch;
 pub use partition_log::restore::RestoredLog;
 pub use partition_log::snapshot::{SnapshotInfo, SnapshotOptions};
 pub use partition_log::view::LogView;

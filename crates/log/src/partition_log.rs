@@ -15,6 +15,7 @@ mod flush_state;
 mod integrity;
 mod journaled;
 mod maintain;
+pub(crate) mod offset_gap;
 mod produce;
 mod read;
 mod recent;
@@ -101,6 +102,8 @@ pub struct PartitionLog {
     cleaner: CleanerState,
     /// See [`PartitionLog::transactional_end`].
     transactional_end: AtomicI64,
+    /// See [`PartitionLog::set_gap_end`].
+    gap_end: AtomicI64,
     recent: recent::RecentBatches,
     tracking: Mutex<integrity::Tracking>,
     /// Shared while old segments are removed by path, exclusive for a replacement.

@@ -43,7 +43,8 @@ pub use image::{
     QuotaKey, ResourceType, ScramCredential, ScramUsers, TopicImage, Topics,
 };
 pub use image::{
-    ConsistentPoint, Failover, MIRROR_PARTITION_FORMAT, MirrorPartitionImage, StaleReplicas,
+    ConsistentPoint, Failover, MIRROR_PARTITION_FORMAT, MirrorPartitionImage, OffsetGap,
+    StaleReplicas,
 };
 pub use image::{LogEnd, ReplicaCondition, ReplicaReport, ReportedLogEnd};
 pub use image::{NO_PARTITION, tier_offsets};

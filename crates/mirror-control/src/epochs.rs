@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tarn_metadata::{Failover, Image, MIRROR_PARTITION_FORMAT, Record};
+use tarn_metadata::{
+    Failover, Image, MIRROR_PARTITION_FORMAT, OffsetGap, PARTIAL_FAILURE_FORMAT, Record,
+};
 use tarn_mirror_model::task::Task;
 use tarn_replica::Partition;
 use tarn_types::{Counter, LeaderEpoch, TopicIdPartition};
@@ -96,6 +98,7 @@ impl EpochBumper {
         &self,
         partition: &Partition,
         before: EpochsBeforeFailover,
+        offset_gap: i32,
     ) -> Result<(), String> {
         let key = TopicIdPartition::new(partition.topic_id(), partition.index());
         // Running out of epochs must not block a failover.
@@ -104,18 +107,19 @@ impl EpochBumper {
         let recorded = || partition.last_failover().filter(|it| it.epoch > stopping);
         let log = partition.log();
         let used = log.latest_epoch().unwrap_or_default().max(stopping);
-        let failover = recorded().unwrap_or(Failover {
+        let image = self.broker.replicas.image();
+        let offset = log.log_end_offset();
+        let gap = || OffsetGap {
+            start: log.empty_tail_start(),
+            end: offset.saturating_add(offset_gap.into()),
+        };
+        let failover = recorded().unwrap_or_else(|| Failover {
             epoch: used.max(before.source).min(highest).plus(1),
-            offset: log.log_end_offset(),
+            offset,
             source_epoch: before.source,
+            gap: image.allows_format(PARTIAL_FAILURE_FORMAT).then(gap),
         });
-        if self
-            .broker
-            .replicas
-            .image()
-            .allows_format(MIRROR_PARTITION_FORMAT)
-            && recorded().is_none()
-        {
+        if image.allows_format(MIRROR_PARTITION_FORMAT) && recorded().is_none() {
             self.failovers.lock().insert(key, failover);
             self.wake.notify_one();
             let mut progress = self.broker.replicas.progress();

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use tarn_controller::plan::low_producer_ids_end;
 use tarn_log::OpenTransaction;
-use tarn_metadata::{Image, MIRROR_PARTITION_FORMAT};
+use tarn_metadata::{Failover, Image, MIRROR_PARTITION_FORMAT};
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_source::claims;
 use tarn_records::{
-    BatchBuilder, ControlType, DECOMPRESSED_BYTES_MAX_DEFAULT, EndTxnMarker, RecordsError, batches,
+    ControlType, DECOMPRESSED_BYTES_MAX_DEFAULT, EndTxnMarker, RecordsError, batches,
     end_transaction_marker, mirror_pid_reset, parse_control_record,
 };
 use tarn_replica::{AppendOrigin, MirrorGuard, Partition};
@@ -45,6 +45,10 @@ pub(crate) struct StopRequest {
     pub prepared: Vec<i64>,
     /// The offsets that are skipped after the mirrored records.
     pub offset_gap: i32,
+    /// The topic matches `mirror.failover.offset.gap.immediate.topics`.
+    pub is_gap_immediate: bool,
+    /// The source's last known end offset, if this broker was fetching until the failover.
+    pub source_end: Option<i64>,
     /// Who watches what is written.
     pub writes: DurableWrites,
 }
@@ -73,7 +77,11 @@ pub(crate) async fn begin(
     partition
         .set_mirror_guard(request.change_offset, guard)
         .map_err(|e| e.to_string())?;
-    bumper.begin_failover(partition, request.epochs).await
+    bumper
+        .begin_failover(partition, request.epochs, request.offset_gap)
+        .await?;
+    partition.load_offset_gap();
+    Ok(())
 }
 
 /// Steps 4 to 6. After an error, retry from [`begin`].
@@ -155,9 +163,14 @@ pub(crate) async fn cut_unusable_tail(partition: &Arc<Partition>) -> Result<(), 
     Ok(())
 }
 
-/// An empty batch that covers `count` offsets.
-pub fn gap_batch(count: i32) -> Result<Vec<u8>, RecordsError> {
-    BatchBuilder::new().last_offset_delta(count - 1).build()
+/// Whether the gap waits for the first new batch, so that an idle partition keeps its end offset.
+/// After a loss it cannot wait: Spark fails if the end offset is below one that it has stored.
+fn defers_gap(partition: &Partition, request: &StopRequest, failover: Failover) -> bool {
+    let was_caught_up = request.source_end.is_some_and(|end| end <= failover.offset);
+    failover.gap.is_some()
+        && !request.is_gap_immediate
+        && partition.log().open_transactions().is_empty()
+        && (was_caught_up || partition.is_state_log())
 }
 
 /// The gap comes first, so that it is known from the offset of the failover.
@@ -170,19 +183,19 @@ fn skip_offsets(
         return Ok(());
     }
     let failover = partition.last_failover();
-    let from = failover.ok_or("the failover is not recorded yet")?.offset;
-    let appended = (partition.log().log_end_offset() - from).max(0);
-    let Ok(count @ 1..) = i32::try_from(i64::from(request.offset_gap) - appended) else {
+    let failover = failover.ok_or("the failover is not recorded yet")?;
+    let count = request.offset_gap;
+    let gap_end = failover.offset.saturating_add(count.into());
+    if partition.log().log_end_offset() >= gap_end || defers_gap(partition, request, failover) {
         return Ok(());
-    };
+    }
     let passes = |moment| {
         let passed = request.writes.passes(durable::SKIP_OFFSETS, moment);
         passed.map_err(|e| e.to_string())
     };
-    let mut batch = gap_batch(count).map_err(|e| e.to_string())?;
     passes(Moment::Before)?;
     partition
-        .append_in(epoch, &mut batch, AppendOrigin::MirrorStop, now_ms)
+        .skip_to(gap_end, epoch, now_ms)
         .map_err(|e| format!("cannot skip {count} offsets: {e}"))?;
     passes(Moment::After)
 }

@@ -344,7 +344,7 @@ impl Ending {
             copy.append_as_leader(&mut batch, self.epoch, AppendOrigin::MirrorStop, now_ms)
         };
         if self.offset_gap > 0 {
-            append(stop::gap_batch(self.offset_gap)?)?;
+            append(tarn_log::gap_batch(0..self.offset_gap.into(), self.epoch)?)?;
         }
         for open in copy.open_transactions() {
             let is_committed = self.commits.contains(&open.producer_id);

@@ -464,18 +464,8 @@ fn read_for_consumer(
         }
     }
     if read.last_fetched_epoch.is_known() {
-        let end = partition.end_of_epoch(read.last_fetched_epoch);
-        let out_of_range = || ReplicaError::OffsetOutOfRange {
-            offset: read.fetch_offset,
-            log_start: log_start_offset,
-            high_watermark,
-        };
-        let end = end.ok_or_else(out_of_range)?;
-        if read.fetch_offset < log_start_offset {
-            return Err(out_of_range());
-        }
-        if end.epoch < read.last_fetched_epoch || end.end_offset < read.fetch_offset {
-            data.diverging_epoch = Some(end);
+        data.diverging_epoch = diverging_epoch(read, &data)?;
+        if data.diverging_epoch.is_some() {
             return Ok(data);
         }
     }
@@ -483,7 +473,16 @@ fn read_for_consumer(
         Isolation::ReadUncommitted => high_watermark,
         Isolation::ReadCommitted => last_stable_offset,
     };
-    let found = find(read, upper, room).map_err(|error| out_of_range_or_retry(read, error));
+    let found = find(read, upper, room);
+    if matches!(
+        found,
+        Err(ReplicaError::Log(LogError::OffsetOutOfRange { .. }))
+    ) && params.may_copy
+        && let Some(records) = partition.read_in_gap(read.fetch_offset)
+    {
+        return Ok(FetchData { records, ..data });
+    }
+    let found = found.map_err(|error| out_of_range_or_retry(read, error));
     let Some(slice) = found? else {
         return Ok(data);
     };
@@ -495,6 +494,20 @@ fn read_for_consumer(
     }
     data.records = records(slice);
     Ok(data)
+}
+
+/// Where the log of a consumer that sends its last fetched epoch leaves this one, if it does.
+fn diverging_epoch(read: &FetchRead, data: &FetchData) -> Result<Option<EpochEnd>, ReplicaError> {
+    let end = read.partition.end_of_epoch(read.last_fetched_epoch);
+    let Some(end) = end.filter(|_| read.fetch_offset >= data.log_start_offset) else {
+        return Err(ReplicaError::OffsetOutOfRange {
+            offset: read.fetch_offset,
+            log_start: data.log_start_offset,
+            high_watermark: data.high_watermark,
+        });
+    };
+    let diverges = end.epoch < read.last_fetched_epoch || end.end_offset < read.fetch_offset;
+    Ok(diverges.then_some(end))
 }
 
 /// A consistent failover truncates the log before it starts its leader epoch. A consumer beyond

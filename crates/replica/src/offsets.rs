@@ -234,7 +234,13 @@ impl Partition {
             )));
         }
         let high_watermark = log.high_watermark();
-        let target = if offset == -1 { high_watermark } else { offset };
+        let gap = log.pending_gap();
+        let is_in_gap = gap.start < offset && offset <= gap.end;
+        let target = if offset == -1 || is_in_gap {
+            high_watermark
+        } else {
+            offset
+        };
         if target < 0 || target > high_watermark {
             return Err(ReplicaError::OffsetOutOfRange {
                 offset,

@@ -34,6 +34,7 @@ mod fault;
 mod follower;
 mod leader;
 mod mirrored;
+mod offset_gap;
 mod transactional;
 
 pub use commit_wait::{CommitWait, NotCommitted};
@@ -190,6 +191,7 @@ impl Partition {
             recent_transactions: Mutex::default(),
         });
         partition.store_config(config);
+        partition.load_offset_gap();
         {
             let state = partition.state.lock();
             partition.choose_visibility(&state);
@@ -493,6 +495,8 @@ impl Partition {
         assignment: Assignment,
         (membership, mirror_durable): (Option<Arc<Membership>>, bool),
     ) {
+        // Before the partition can become writable.
+        self.load_offset_gap();
         let (changed, elected) = {
             let mut state = self.state.lock();
             let me = self.shared.node_id;

@@ -15,6 +15,7 @@ use tarn_tests::tarn::Tarn;
 use tarn_tests::{http, wait};
 
 use super::application::{Application, Kind};
+use super::standby::GAP_CONFIG;
 use super::{LIMIT, SETTINGS, start_jvm, stop_jvm};
 use crate::subcommands::{json, text};
 
@@ -130,8 +131,8 @@ fn lose_output(connector: &Connector) -> (Tarn, Value) {
     let offsets = connector.feed(COPIED);
 
     let tarn = Tarn::start_with(&SETTINGS);
-    let interval = [("mirror.groups.sync.interval.ms", "500")];
-    tarn.create_mirror("m", &there.bootstrap, &interval);
+    let configs = [("mirror.groups.sync.interval.ms", "500"), GAP_CONFIG];
+    tarn.create_mirror("m", &there.bootstrap, &configs);
     tarn.add_topics("m", "connect-.*");
     tarn.await_caught_up(&there, &output, 1, LIMIT);
     await_worker_topics(&there, &tarn);

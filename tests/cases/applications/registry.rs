@@ -15,6 +15,7 @@ use tarn_tests::tarn::Tarn;
 use tarn_tests::{http, librdkafka, wait};
 
 use super::connect::assert_warns;
+use super::standby::GAP_CONFIG;
 use super::{LIMIT, SETTINGS};
 use crate::clients::command_of;
 use crate::subcommands::text;
@@ -150,7 +151,7 @@ fn a_placeholder_keeps_a_lost_schema_id_from_being_reused() {
     let kept = registry.register("Customer");
     produce(&there.bootstrap, kept);
     let mut tarn = Tarn::start_with(&SETTINGS);
-    tarn.create_mirror("m", &there.bootstrap, &[]);
+    tarn.create_mirror("m", &there.bootstrap, &[GAP_CONFIG]);
     text(&tarn, &format!("add m {SCHEMAS} orders"));
     tarn.await_caught_up(&there, SCHEMAS, 1, LIMIT);
 

@@ -40,7 +40,7 @@ fn query(bootstrap: &str, dir: &Path) -> Vec<u32> {
 }
 
 /// Returns the report of the failover, and what the query then reads on Tarn.
-fn fail_over_with_lag(options: &str) -> (Value, Vec<u32>) {
+fn fail_over_with_lag(gap: u32) -> (Value, Vec<u32>) {
     fetch_jars(SPARK);
     let scratch = Scratch::new("spark");
     let mut kafka = Kafka::start();
@@ -54,9 +54,13 @@ fn fail_over_with_lag(options: &str) -> (Value, Vec<u32>) {
     assert_eq!(query(&source, scratch.path()), Vec::from_iter(0..LOST.end));
 
     kafka.kill();
-    let report = standby.run_ok(&format!("failover m --all --yes {options}"));
+    let report = standby.run_ok(&format!("failover m --all --yes --offset-gap {gap}"));
     let tarn = standby.bootstrap();
     assert_eq!(numbers::read(&tarn, TOPIC), Vec::from_iter(COPIED));
+    if gap > 0 {
+        // The query may start before the producers do.
+        assert_eq!(query(&tarn, scratch.path()), [0_u32; 0]);
+    }
     numbers::write(&tarn, TOPIC, NEW);
     (report, query(&tarn, scratch.path()))
 }
@@ -64,14 +68,14 @@ fn fail_over_with_lag(options: &str) -> (Value, Vec<u32>) {
 #[test]
 #[ignore = "a long form"]
 fn spark_reads_every_new_record_after_an_offset_gap() {
-    let (_, read) = fail_over_with_lag(&format!("--offset-gap {GAP}"));
+    let (_, read) = fail_over_with_lag(GAP);
     assert_eq!(read, Vec::from_iter(NEW));
 }
 
 #[test]
 #[ignore = "a long form"]
 fn spark_skips_reused_offsets_and_the_failover_warns_of_it() {
-    let (report, read) = fail_over_with_lag("");
+    let (report, read) = fail_over_with_lag(0);
     assert_eq!(read, Vec::from_iter(NEW.skip(LOST.len())));
     let warnings = report["loss"]["warnings"].to_string();
     assert!(warnings.contains("--offset-gap"), "{report}");

@@ -16,6 +16,7 @@ use super::{LIMIT, SETTINGS};
 
 /// Far more offsets than a case can lose.
 pub(super) const GAP: u32 = 1_000_000;
+pub(super) const GAP_CONFIG: (&str, &str) = ("mirror.failover.offset.gap", "1000000");
 /// A dry run is too expensive for the usual interval between probes.
 const PROBE_PAUSE: Duration = Duration::from_millis(200);
 

@@ -54,7 +54,7 @@ impl PartitionLog {
     /// Appends whole batches: assigns offsets and `leader_epoch` (and the time, for LogAppendTime)
     /// in place in `bytes`, then one write. Duplicates of an idempotent producer answer with their
     /// old offsets and write nothing. Nothing is synced: wait with [`crate::Syncer::sync_upto`]. On
-    /// any error nothing was appended.
+    /// any error none of the batches was appended.
     pub fn append_as_leader(
         &self,
         bytes: &mut [u8],
@@ -101,7 +101,8 @@ impl PartitionLog {
         if let Some(answer) = self.check_producers(incoming, how.check)? {
             return Ok(answer);
         }
-        let first_offset = self.log_end_offset();
+        let gap = self.pending_gap();
+        let first_offset = gap.end;
         let next_offset = stamp(bytes, incoming, first_offset, leader_epoch, time)?;
         let max_timestamp = incoming
             .iter()
@@ -114,7 +115,10 @@ impl PartitionLog {
             last_offset: next_offset - 1,
             max_timestamp,
         };
-        let segment = self.segment_for(&mut w, span, now_ms)?;
+        let segment = match gap.is_empty() {
+            true => self.segment_for(&mut w, span, now_ms)?,
+            false => self.write_gap_before(&mut w, span, leader_epoch, now_ms)?,
+        };
         let start = segment.size();
         self.mark_unpublished(&mut w, &segment, start + span.bytes);
         let written = match how.is_buffered {

@@ -89,6 +89,7 @@ impl PartitionLog {
             flush_state: FlushState::default(),
             cleaner: CleanerState::default(),
             transactional_end: AtomicI64::new(0),
+            gap_end: AtomicI64::new(0),
             recent: Default::default(),
             tracking: Mutex::default(),
             removing: RwLock::new(()),

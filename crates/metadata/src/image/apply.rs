@@ -423,6 +423,15 @@ impl Image {
                 memberships.insert(topic.clone(), Arc::new(membership));
             }
         }
+        if record.stopped
+            && record.offset_gap > 0
+            && let Some(stopped) = Arc::make_mut(&mut self.topics).by_id_mut(&record.topic_id)
+        {
+            for partition in &mut stopped.partitions {
+                let mirror = &mut Arc::make_mut(partition).mirror;
+                mirror.stopped_with_gap(record.offset_gap);
+            }
+        }
         delta.memberships.insert(topic);
         Ok(())
     }

@@ -18,6 +18,24 @@ pub struct Failover {
     /// The latest leader epoch seen at the source, if any. It orders this failover after all
     /// failovers of the source up to that epoch.
     pub source_epoch: LeaderEpoch,
+    /// Recorded from format level 5. Below it, it is known only once the topic has stopped.
+    pub gap: Option<OffsetGap>,
+}
+
+impl Failover {
+    /// The lowest offset of a new batch, if this failover skips any offsets.
+    pub fn skips_to(self) -> Option<i64> {
+        self.gap.map(|gap| gap.end).filter(|end| *end > self.offset)
+    }
+}
+
+/// The offsets between the last mirrored record and the first new batch. It may be empty.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OffsetGap {
+    /// Below the offset of the failover if the mirrored log ended with an earlier gap.
+    pub start: i64,
+    /// Exclusive.
+    pub end: i64,
 }
 
 /// Replicas that were offline while the log was aligned with a source. Leader epochs cannot reveal
@@ -101,6 +119,17 @@ impl MirrorPartitionImage {
         }
     }
 
+    /// Below format level 5, only the membership records the size of a gap. The partition keeps it,
+    /// because the gap outlives the mirror.
+    pub(super) fn stopped_with_gap(&mut self, offsets: i32) {
+        if let Some(failover) = &mut self.failover {
+            failover.gap.get_or_insert(OffsetGap {
+                start: failover.offset,
+                end: failover.offset.saturating_add(offsets.into()),
+            });
+        }
+    }
+
     pub(super) fn from_record(record: &MirrorPartitionRecord) -> Self {
         MirrorPartitionImage {
             failover: LeaderEpoch(record.failover_epoch)
@@ -109,6 +138,10 @@ impl MirrorPartitionImage {
                     epoch,
                     offset: record.failover_offset,
                     source_epoch: LeaderEpoch(record.source_leader_epoch),
+                    gap: (record.gap_end_offset >= 0).then_some(OffsetGap {
+                        start: record.gap_start_offset,
+                        end: record.gap_end_offset,
+                    }),
                 }),
             stale: (!record.stale_replicas.is_empty()).then(|| StaleReplicas {
                 replicas: NodeId::from_numbers(&record.stale_replicas),
@@ -138,6 +171,10 @@ impl MirrorPartitionImage {
             record.failover_epoch = failover.epoch.0;
             record.failover_offset = failover.offset;
             record.source_leader_epoch = failover.source_epoch.0;
+            if let Some(gap) = failover.gap {
+                record.gap_start_offset = gap.start;
+                record.gap_end_offset = gap.end;
+            }
         }
         if let Some(stale) = &self.stale {
             record.stale_replicas = NodeId::numbers(&stale.replicas);

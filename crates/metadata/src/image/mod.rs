@@ -28,7 +28,8 @@ pub use archive::{NO_PARTITION, tier_offsets};
 pub use cluster::{BrokerEndpoint, BrokerFeature, BrokerImage, ProducerIds};
 pub use membership::{DesiredState, Membership};
 pub use mirror_partition::{
-    ConsistentPoint, Failover, MIRROR_PARTITION_FORMAT, MirrorPartitionImage, StaleReplicas,
+    ConsistentPoint, Failover, MIRROR_PARTITION_FORMAT, MirrorPartitionImage, OffsetGap,
+    StaleReplicas,
 };
 pub use replicas::{LogEnd, ReplicaCondition, ReplicaReport, ReportedLogEnd};
 pub use scram::{ScramCredential, ScramUsers};

@@ -8,6 +8,7 @@ use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::exclusions::Exclusions;
 use tarn_mirror_model::config::start::start_time_ms;
 use tarn_mirror_model::partition::{MirrorPartition, PrepareReason};
+use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::transition::{Event, PartitionRecord};
 use tarn_mirror_source::seam::{PersistIntent, PrepareOutcome, PrepareRequest};
 use tarn_types::{LeaderEpoch, TopicIdPartition};
@@ -227,8 +228,8 @@ impl LifeCycle {
             .partition_by_id(&partition.topic_id, partition.partition)
             .map_err(|e| e.to_string())?;
         let image = self.broker.image();
-        let source =
-            MirrorConfig::of(&image, &partition.mirror, &self.broker.settings).source_cluster_id();
+        let config = MirrorConfig::of(&image, &partition.mirror, &self.broker.settings);
+        let source = config.source_cluster_id();
         let progress = self.data.progress(partition);
         let (change_offset, stored) = match self.partitions.lock().get(&key) {
             Some(state) => (state.change_offset, state.stored.clone()),
@@ -238,6 +239,8 @@ impl LifeCycle {
         let last_mirror_epoch = stored.record.last_mirror_epoch;
         let point = consistent::point(&image, key).cloned().unwrap_or_default();
         let member = image.membership(&partition.topic);
+        let was_fetching = stored.record.previous == MirrorState::Mirroring;
+        let source_end = progress.as_ref().and_then(|it| it.source_high_watermark);
         let request = StopRequest {
             mirror: partition.mirror.clone(),
             change_offset,
@@ -252,6 +255,8 @@ impl LifeCycle {
             commits: point.commits,
             prepared: point.prepared,
             offset_gap: member.map_or(0, |it| it.offset_gap),
+            is_gap_immediate: config.is_gap_immediate(&partition.topic),
+            source_end: source_end.filter(|_| was_fetching),
             writes: self.broker.writes.clone(),
         };
 

@@ -37,6 +37,12 @@ impl MirrorConfig {
         self.list("mirror.connect.offsets.topics")
     }
 
+    /// Whether a topic matches `mirror.failover.offset.gap.immediate.topics`.
+    pub fn is_gap_immediate(&self, topic: &str) -> bool {
+        let topics = self.list("mirror.failover.offset.gap.immediate.topics");
+        !topics.is_empty() && Patterns::shared(&topics).unwrap_or_default().matches(topic)
+    }
+
     /// `mirror.failover.offset.gap`; `None` until the upgrade is finalized.
     pub fn offset_gap(&self, image: &Image) -> Option<i32> {
         let gap = self.number("mirror.failover.offset.gap");

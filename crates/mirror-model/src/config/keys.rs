@@ -254,6 +254,9 @@ pub static KEYS: &[ConfigDef] = &[
     key("mirror.failover.offset.gap", Int, Some("0"), Between(0, OFFSET_GAP_MAX as i64),
         "Offsets that each partition skips at a failover, so that new records do not get offsets \
          that applications have stored. A switchover skips none."),
+    key("mirror.failover.offset.gap.immediate.topics", List, Some(""), REGEXES,
+        "Topics whose end offsets include the offset gap from the failover on, even if they are \
+         idle. List the inputs of Spark queries, which fail if they have stored a higher offset."),
     key("mirror.acl.include", List, Some("*"), ACL_RULES,
         "ACLs to sync, as rules of the form resourceType;name;operation;permissionType;principal."),
     key("mirror.acl.sync.enable", Boolean, Some("false"), Any,

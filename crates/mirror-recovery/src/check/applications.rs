@@ -52,6 +52,16 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
             let text = format_args!("Group {group} is of a Spark query");
             report.add(NO_GAP, &[Resource::group(group)], text);
         }
+        let mut inputs = topics
+            .iter()
+            .filter(|topic| facts.mirrored.contains(*topic));
+        if has_gap && inputs.any(|topic| !facts.config.is_gap_immediate(topic)) {
+            let text = format_args!(
+                "Group {group} is of a Spark query. Add its topics to \
+                 mirror.failover.offset.gap.immediate.topics"
+            );
+            report.add(Applications.note(), &[Resource::group(group)], text);
+        }
     }
     topics(facts, report);
 }

@@ -211,6 +211,10 @@ async fn first_verdict(probe: &Probe, ours: Bytes, probed: Probed, kept: LocalRe
         Probed::Refused(ErrorCode::OFFSET_OUT_OF_RANGE) => First::Found(Finding::OutOfRange),
         Probed::Refused(code) => First::Found(Finding::Refused(code)),
         Probed::LeftOut(text) => First::Found(Finding::NotYet(text)),
+        // Tarn returns an empty batch for an offset gap that has expired.
+        Probed::Batches { log_start, .. } if log_start > probe.offset => {
+            First::Found(Finding::OutOfRange)
+        }
         Probed::Batches {
             bytes,
             high_watermark,

@@ -7,6 +7,7 @@ mod durable;
 mod fetch;
 mod lifecycle;
 mod mirror;
+mod offset_gap;
 mod offsets;
 mod transactional;
 mod world;

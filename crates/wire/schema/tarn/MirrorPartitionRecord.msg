@@ -23,3 +23,6 @@ fields
   IsExact bool 0+ tag=4
 # Identifies the transactions that the mirror's coordinator adopts for this point.
   HandoverId int64 0+ tag=5 default=-1
+# The offsets around FailoverOffset that never have a record; -1 if they are not recorded.
+  GapStartOffset int64 0+ tag=20 default=-1
+  GapEndOffset int64 0+ tag=21 default=-1

@@ -8,6 +8,7 @@ use tarn_tests::wait;
 use super::NAMINGS;
 use super::job::Job;
 use super::site::Site;
+use crate::applications::standby::GAP;
 use crate::applications::standby::Standby;
 use crate::applications::{LIMIT, numbers};
 
@@ -188,7 +189,8 @@ impl Round<'_> {
         self.job.kill();
         self.job.stop_input();
         self.kill_before_failover();
-        self.standby.run_ok("failover m --all --consistent --yes")["consistency"].take()
+        let failover = format!("failover m --all --consistent --yes --offset-gap {GAP}");
+        self.standby.run_ok(&failover)["consistency"].take()
     }
 
     fn choose_checkpoint(&self, consistency: &Value) -> (PathBuf, String) {
