@@ -10,7 +10,8 @@ use tarn_tests::{http, wait};
 
 use super::{ANY_DISK, Tool};
 use crate::combined::upgrade::features;
-use crate::combined::upgrade::fixtures::{SECOND, open};
+use crate::combined::upgrade::fixtures::{FOURTH, SECOND, open};
+use crate::fixture::three_transactions;
 use crate::security::acls::{call_until, create_topic};
 
 const SMALL: [(&str, &str); 3] = [
@@ -161,4 +162,46 @@ fn features_that_the_source_uses_must_be_enabled_after_an_upgrade() {
             .ok_or(report.0.to_string())
     });
     tarn.check_healthy();
+}
+
+#[test]
+fn a_strict_check_passes_at_format_level_4() {
+    let source = Tarn::start_with(&SMALL);
+    let tarn = open(FOURTH, "source", &[]);
+    let tool = mirror_one_topic(&source, &tarn);
+    tool.expect_details("", &[("features", "tarn.format.version is 4")]);
+    tool.ok("check m --strict");
+}
+
+fn mirror_one_topic(source: &Tarn, tarn: &Tarn) -> Tool {
+    source.cluster().create_topic("t", 1, json!({}));
+    tarn.create_mirror("m", &source.bootstrap(), &[ANY_DISK]);
+    tarn.add_topics("m", "t");
+    let tool = Tool(tarn.bootstrap());
+    tool.ok("verify m");
+    tool
+}
+
+#[test]
+fn internal_topics_that_clients_create_later_need_enough_brokers() {
+    let source = Tarn::start_with(&SMALL);
+    let tarn = Tarn::start_with(&[
+        ("transaction.state.log.replication.factor", "3"),
+        ("share.coordinator.state.topic.replication.factor", "2"),
+    ]);
+    let tool = mirror_one_topic(&source, &tarn);
+    let details = [
+        ("replication", "__transaction_state needs 3 brokers"),
+        ("replication", "__share_group_state needs 2 brokers"),
+    ];
+    tool.expect_details("replication=warn", &details);
+    three_transactions(&source.cluster(), "t", "internal-topics");
+    tool.expect_details("replication=fail", &details);
+
+    let tarn = Tarn::start_with(&[("offsets.topic.replication.factor", "3")]);
+    tarn.create_mirror("m", &source.bootstrap(), &[ANY_DISK]);
+    tarn.add_topics("m", "t");
+    let report = Tool(tarn.bootstrap()).check("");
+    assert_eq!(report.item("replication")["status"], "fail");
+    assert!(report.has("replication", "__consumer_offsets needs 3 brokers"));
 }

@@ -1,5 +1,6 @@
 //! Data, settings and scripts of earlier releases keep working.
 
+mod bucket;
 mod compaction;
 mod configs;
 mod failback;
@@ -29,6 +30,7 @@ use tarn_tests::tarn::{Tarn, program, run_under};
 use tarn_tests::wait;
 
 const FORMAT: &str = "tarn.format.version";
+const LATEST_FORMAT: i16 = 5;
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())

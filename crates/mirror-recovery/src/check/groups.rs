@@ -1,6 +1,6 @@
 //! The items about consumers and transactions: `groups`, `consistent-point` and `features`.
 
-use tarn_metadata::{FORMAT_LATEST, FORMAT_VERSION, TRANSACTION_VERSION};
+use tarn_metadata::{APPLICATION_FORMAT, FORMAT_LATEST, FORMAT_VERSION, TRANSACTION_VERSION};
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::words::subject;
 use tarn_security::acl::Resource;
@@ -48,7 +48,8 @@ const OLD_POINT: Problem = ConsistentPoint.warn(
     "Let lagging or paused topics catch up, and end long transactions at the source.",
 );
 const HANGING: Problem = ConsistentPoint.warn(
-    "Transactions that are open for longer than mirror.transactions.max.wait.ms:",
+    "Transactions that are open for longer than mirror.transactions.max.wait.ms or than the \
+     source allows:",
     "A failover aborts them. To end them at the source, use kafka-transactions.sh find-hanging \
      and abort.",
 );
@@ -160,7 +161,12 @@ pub(super) fn features(facts: &Facts, report: &mut Report) {
     if !image.allows_format(FORMAT_LATEST) {
         let level = image.feature(FORMAT_VERSION);
         let text = format!("{FORMAT_VERSION} is {level}; this release supports {FORMAT_LATEST}");
-        report.add(NOT_FINALIZED, &[], text);
+        // A strict check that passes at level 4 must still pass during an upgrade.
+        let problem = match image.allows_format(APPLICATION_FORMAT) {
+            true => Features.note(),
+            false => NOT_FINALIZED,
+        };
+        report.add(problem, &[], text);
     }
     if image.feature(TRANSACTION_VERSION) > 0 {
         return;

@@ -17,9 +17,9 @@ use tarn_tests::raw::{self, Topic};
 use tarn_tests::tarn::{Tarn, program};
 use tarn_tests::wait;
 
-use super::fixtures::{self, THIRD, keep_history, open, start_former};
+use super::fixtures::{self, FOURTH, THIRD, keep_history, open, start_former};
 use super::subcommands::Tool;
-use super::{features, format_level, former_program, succeeds};
+use super::{LATEST_FORMAT, features, format_level, former_program, succeeds};
 use crate::fixture::{leave_open, three_transactions};
 use crate::quotas::connect;
 use crate::security::acls::call_until;
@@ -104,12 +104,21 @@ fn finish_and_resume(node: &Tarn, kafka: &Kafka, mirror: &str, recorded: &Value)
 
 #[test]
 fn failbacks_that_the_third_release_began_copy_every_record_once() {
-    let recorded = fixtures::read_json(THIRD, "failback");
-    let kafka = Kafka::start_on(fixtures::unpack(THIRD, "failback-kafka"), &KAFKA_SETTINGS);
+    finish_failbacks(THIRD, 3);
+}
+
+#[test]
+fn failbacks_that_the_fourth_release_began_copy_every_record_once() {
+    finish_failbacks(FOURTH, 4);
+}
+
+fn finish_failbacks(release: &str, level: i16) {
+    let recorded = fixtures::read_json(release, "failback");
+    let kafka = Kafka::start_on(fixtures::unpack(release, "failback-kafka"), &KAFKA_SETTINGS);
     let address = kafka.bootstrap();
     // The stored address may belong to another process by now.
     let allowed = ("mirror.source.allowed.addresses", address.as_str());
-    let mut node = open(THIRD, "failback-tarn", &[TARN_SETTINGS, allowed]);
+    let mut node = open(release, "failback-tarn", &[TARN_SETTINGS, allowed]);
     for mirror in MIRRORS {
         let tool = tool(&node, &kafka);
         tool.json(&format!(
@@ -121,12 +130,12 @@ fn failbacks_that_the_third_release_began_copy_every_record_once() {
     let report = tool(&node, &kafka).json(&failback("across"));
     assert_eq!([&report["verified"], &report["resumed"]], [true, false]);
     assert_copied(&kafka, "across", &recorded);
-    assert_eq!(format_level(&node), 3);
+    assert_eq!(format_level(&node), level);
 
     succeeds(features(&node, "upgrade"));
     node.kill();
     node.restart();
-    assert_eq!(format_level(&node), 4);
+    assert_eq!(format_level(&node), LATEST_FORMAT);
     tool(&node, &kafka).await_queries(&recorded["after"]["queries"]);
     for mirror in ["across", "after"] {
         finish_and_resume(&node, &kafka, mirror, &recorded);

@@ -13,7 +13,9 @@ use tarn_tests::tarn::Tarn;
 use tarn_tests::{tools, wait};
 
 use super::fixtures::{FIRST, SECOND, open};
-use super::{FORMAT, add_scram_user, call, fails, features, format_level, succeeds, text};
+use super::{
+    FORMAT, LATEST_FORMAT, add_scram_user, call, fails, features, format_level, succeeds, text,
+};
 
 /// Registers broker 7 with these features, and returns the error code.
 fn register(node: &Tarn, supported: &[(&str, i16, i16)]) -> i16 {
@@ -71,10 +73,10 @@ fn an_old_broker_prevents_finalizing_and_cannot_register_afterwards() {
     fails(&features(&node, "upgrade"), "broker 7 does not support");
     assert_eq!(call(&node, 0, &unregister).error_code, 0);
     succeeds(features(&node, "upgrade"));
-    assert_eq!(format_level(&node), 4);
+    assert_eq!(format_level(&node), LATEST_FORMAT);
     succeeds(features(&node, "upgrade"));
-    assert_eq!(register(&node, &[old, (FORMAT, 0, 3)]), 35);
-    assert_eq!(register(&node, &[old, (FORMAT, 0, 4)]), 0);
+    assert_eq!(register(&node, &[old, (FORMAT, 0, LATEST_FORMAT - 1)]), 35);
+    assert_eq!(register(&node, &[old, (FORMAT, 0, LATEST_FORMAT)]), 0);
     node.check_healthy();
 }
 
@@ -115,7 +117,7 @@ fn segment_checkpoints_wait_for_finalizing() {
 #[test]
 fn a_new_cluster_has_the_newest_format_and_keeps_it() {
     let node = Tarn::start();
-    for level in [0, 1, 2, 3, 5] {
+    for level in (0..LATEST_FORMAT).chain([LATEST_FORMAT + 1]) {
         for upgrade_type in 1..=3 {
             let update = FeatureUpdateKey::default()
                 .with_feature(text(FORMAT))
@@ -125,7 +127,7 @@ fn a_new_cluster_has_the_newest_format_and_keeps_it() {
             assert_eq!(call(&node, 1, &request).error_code, 95, "level {level}");
         }
     }
-    assert_eq!(format_level(&node), 4);
+    assert_eq!(format_level(&node), LATEST_FORMAT);
 }
 
 #[test]

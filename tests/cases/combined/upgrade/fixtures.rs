@@ -2,7 +2,7 @@
 //!
 //! Each release has a source, a destination that mirrors it, and `recorded.json` with what that
 //! release returned. [`record`] writes all three. From the third release on, the modules
-//! `standby` and `failback` add their own.
+//! `standby` and `failback` add their own, and from the fourth on, `bucket` does.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,13 +20,14 @@ use tarn_tests::wait;
 
 use super::subcommands::Tool;
 use super::{
-    add_scram_user, alter_brokers, call, features, format_level, former_has_format_3,
-    former_program, install, run, succeeds, text,
+    LATEST_FORMAT, add_scram_user, alter_brokers, call, features, format_level,
+    former_has_format_3, former_program, install, run, succeeds, text,
 };
 
 pub(super) const FIRST: &str = "59f14b2";
 pub(crate) const SECOND: &str = "4652932";
 pub(super) const THIRD: &str = "c2014736";
+pub(crate) const FOURTH: &str = "2c6efc13";
 
 const MIRRORED: [&str; 3] = ["a-live", "b-paused", "stopped"];
 /// Commands that change nothing.
@@ -289,7 +290,7 @@ fn upgrade(release: &str, level: i16) -> Tarn {
     succeeds(features(&pair.destination, "upgrade"));
     pair.destination.kill();
     pair.destination.restart();
-    assert_eq!(format_level(&pair.destination), 4);
+    assert_eq!(format_level(&pair.destination), LATEST_FORMAT);
     pair.await_recorded(&recorded);
     for change in recorded["changes"].as_array().unwrap() {
         covers(&pair.output(change["command"].as_str().unwrap()), change).unwrap();
@@ -340,6 +341,11 @@ fn data_users_and_commands_of_the_second_release_keep_working() {
 #[test]
 fn data_and_subcommands_of_the_third_release_keep_working() {
     upgrade(THIRD, 3);
+}
+
+#[test]
+fn data_and_subcommands_of_the_fourth_release_keep_working() {
+    upgrade(FOURTH, 4);
 }
 
 /// The broker configs that can be set at run time, each with a value that was accepted.

@@ -10,9 +10,9 @@ use tarn_tests::raw::{self, Topic};
 use tarn_tests::tarn::{Tarn, program};
 use tarn_tests::wait;
 
-use super::fixtures::{self, THIRD, fill, keep_history, open, start_former};
+use super::fixtures::{self, FOURTH, THIRD, fill, keep_history, open, start_former};
 use super::subcommands::Tool;
-use super::{features, format_level, former_program, succeeds};
+use super::{LATEST_FORMAT, features, format_level, former_program, succeeds};
 use crate::fixture::{leave_open, open_transactional, three_transactions};
 use crate::quotas::{self, connect};
 use crate::security::acls::call_until;
@@ -91,7 +91,16 @@ fn a_killed_standby_of_the_third_release_keeps_its_state_and_fails_over_consiste
     ] {
         *preview.pointer_mut(figure).unwrap() = result.pointer(figure).unwrap().clone();
     }
-    let mut node = open(THIRD, "standby", &without_source());
+    fail_over(THIRD, 3, &recorded);
+}
+
+#[test]
+fn a_killed_standby_of_the_fourth_release_keeps_its_state_and_fails_over_consistently() {
+    fail_over(FOURTH, 4, &fixtures::read_json(FOURTH, "standby"));
+}
+
+fn fail_over(release: &str, level: i16, recorded: &Value) {
+    let mut node = open(release, "standby", &without_source());
     fn tool<'a>(node: &'a Tarn, recorded: &Value) -> Tool<'a> {
         Tool {
             program: program(),
@@ -100,16 +109,16 @@ fn a_killed_standby_of_the_third_release_keeps_its_state_and_fails_over_consiste
         }
     }
     let check = |node: &Tarn, level| {
-        let tool = tool(node, &recorded);
+        let tool = tool(node, recorded);
         tool.await_queries(&recorded["queries"]);
         assert_eq!(content(node), recorded["content"]);
         assert_eq!(format_level(node), level);
     };
-    check(&node, 3);
+    check(&node, level);
     succeeds(features(&node, "upgrade"));
     node.kill();
     node.restart();
-    check(&node, 4);
+    check(&node, LATEST_FORMAT);
 
     // Only a coordinator that knows the open transaction aborts it for the next producer.
     let cluster = node.cluster();
@@ -120,7 +129,7 @@ fn a_killed_standby_of_the_third_release_keeps_its_state_and_fails_over_consiste
         let is_stable = stable["offset"] == cluster.end_offset("ledger", 0);
         is_stable.then_some(()).ok_or(stable.to_string())
     });
-    let tool = tool(&node, &recorded);
+    let tool = tool(&node, recorded);
     tool.check_changes(&recorded["changes"]);
     assert_eq!(content(&node), recorded["contentAfterChanges"]);
     node.check_healthy();
