@@ -151,6 +151,11 @@ pub async fn run_mirrors(arguments: Vec<String>) -> ExitCode {
     mirrors::finish(mirrors::run_line(ToolStyle::Mirrors, &arguments).await)
 }
 
+/// Runs `tarn mirror` on the caller's runtime, as the simulator does.
+pub async fn run_mirror(arguments: Vec<String>) -> ExitCode {
+    mirror::run_to_exit(arguments).await
+}
+
 /// Which mirror tool a program name stands for.
 fn tool_style_of(name: &Path) -> Option<ToolStyle> {
     match name.file_stem()?.to_str()? {

@@ -52,6 +52,18 @@ pub(crate) async fn run_line(words: &[&str]) -> Result<(), CliError> {
     run(&arguments, &Console::of(&arguments.common)).await
 }
 
+/// As [`main`] for the `words` after `tarn mirror`, on the current runtime.
+pub(crate) async fn run_to_exit(words: Vec<String>) -> ExitCode {
+    let json = words.iter().any(|word| word == "--json");
+    match MirrorArguments::try_parse_from(["mirror".to_owned()].into_iter().chain(words)) {
+        Ok(arguments) => {
+            let console = Console::of(&arguments.common);
+            console.finish(run(&arguments, &console).await)
+        }
+        Err(error) => reject(&error, json),
+    }
+}
+
 async fn run(arguments: &MirrorArguments, console: &Console) -> Result<(), CliError> {
     let connect = || Session::connect(&arguments.common, console);
     match &arguments.command {

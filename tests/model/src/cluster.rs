@@ -9,7 +9,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write;
-use std::path::Path;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
@@ -44,6 +45,14 @@ fn aborted_ids(logs: &[Log]) -> BTreeSet<u32> {
     let records = logs.iter().flat_map(|it| &it.records).map(|it| it.1);
     let aborted = records.filter(|it| it.key == Record::ABORTED);
     aborted.map(|it| it.id).collect()
+}
+
+fn read_log(node: &Node<'_>, partition: usize) -> anyhow::Result<Log> {
+    let mut log = Log::default();
+    for segment in node.segments(partition) {
+        decode(fs::read(segment)?.into(), Vec::new(), &mut log)?;
+    }
+    Ok(log)
 }
 
 pub(crate) struct Cluster<'a> {
@@ -111,6 +120,28 @@ impl<'a> Cluster<'a> {
         }
     }
 
+    pub(crate) fn address(&self, broker: i32) -> SocketAddr {
+        self.layout.broker(broker)
+    }
+
+    pub(crate) fn data_dir(&self, node: i32) -> PathBuf {
+        self.nodes.borrow()[node as usize - 1].data()
+    }
+
+    /// Makes the next request begin at this broker, if all brokers are up.
+    pub(crate) fn via(&self, broker: i32) -> &Self {
+        let first = *self.layout.topology.broker_ids().start();
+        self.clients.set((broker - first) as usize);
+        self
+    }
+
+    /// The leader of partition 0.
+    pub(crate) fn leader(&self, topic: &str) -> Result<i32> {
+        let partitions = self.client().partitions(topic).map_err(text)?;
+        let leader = partitions.first().map(|partition| partition.leader_id.0);
+        leader.filter(|id| *id > 0).ok_or("no leader".into())
+    }
+
     /// Runs the mirror tool, whatever its exit code.
     pub(crate) fn run_tool(&self, mirror: &str, arguments: &str) -> Result<Output> {
         let bootstrap = self.layout.bootstrap(self.client().brokers.into_iter());
@@ -119,9 +150,14 @@ impl<'a> Cluster<'a> {
         if arguments == "--create" {
             words.extend(["--mirror-config", &self.mirror_config]);
         }
-        let output = self.layout.host.tarn(&words).map_err(text)?;
+        self.tarn(&words)
+    }
+
+    /// Runs `tarn`, and adds its output to the transcript.
+    pub(crate) fn tarn(&self, words: &[&str]) -> Result<Output> {
+        let output = self.layout.host.tarn(words).map_err(text)?;
         let (now, Output { stdout, stderr, .. }) = (self.layout.host.now(), &output);
-        let entry = format!("--- {now:.3?} {mirror} {arguments}\n{stdout}{stderr}");
+        let entry = format!("--- {now:.3?} {}\n{stdout}{stderr}", words.join(" "));
         (&self.transcript)
             .write_all(entry.as_bytes())
             .map_err(text)?;
@@ -195,6 +231,7 @@ impl<'a> Cluster<'a> {
             Admin::CreateTopic(name, count, configs) => {
                 client.create_topic(name, *count, configs).map_err(text)
             }
+            Admin::DeleteTopic(name) => client.delete_topic(name).map_err(text),
             Admin::Grow(count) => client.grow(*count).map_err(text),
             Admin::Reassign(brokers) => client.reassign(brokers).map_err(text),
             Admin::Elect => client.elect().map_err(text),
@@ -272,13 +309,7 @@ impl<'a> Cluster<'a> {
             .get(partition)
             .ok_or("no such partition")?
             .isr_nodes;
-        let read = |node: &Node<'_>| {
-            let mut log = Log::default();
-            for segment in node.segments(partition) {
-                decode(fs::read(segment)?.into(), Vec::new(), &mut log)?;
-            }
-            anyhow::Ok((node.id, log))
-        };
+        let read = |node: &Node<'_>| anyhow::Ok((node.id, read_log(node, partition)?));
         let nodes = self.nodes.borrow();
         let in_sync = nodes
             .iter()
@@ -286,6 +317,15 @@ impl<'a> Cluster<'a> {
         in_sync
             .map(|it| read(it).map_err(|error| format!("node {}: {error:#}", it.id)))
             .collect()
+    }
+
+    /// The highest end offset of a partition on any disk. A torn log does not count.
+    pub(crate) fn longest_replica(&self, partition: usize) -> i64 {
+        let nodes = self.nodes.borrow();
+        let logs = nodes
+            .iter()
+            .filter_map(|node| read_log(node, partition).ok());
+        logs.map(|log| log.end).max().unwrap_or(0)
     }
 
     /// The mirror state of each partition and the reason shown with it. `topics` is a name, or

@@ -2,11 +2,13 @@
 //!
 //! A seed determines a [`Scenario`] and a sequence of commands, writes and faults. [`run`] applies
 //! the sequence to two clusters on a [`Host`], using only the Kafka protocol, the command line and
-//! the data directories, and compares the results with a model. See `docs/testing.md`.
+//! the data directories, and compares the results with a model. An [`incident`] runs the commands
+//! during partial failures, which need a simulator. See `docs/testing.md`.
 
 mod cluster;
 mod generator;
 mod host;
+pub mod incident;
 mod ledger;
 mod operations;
 mod random;
@@ -23,3 +25,4 @@ pub use random::Random;
 pub use run::run;
 pub use scenario::Scenario;
 pub use seeds::{numbers, run_seeds};
+pub use state::Side;

@@ -35,6 +35,8 @@ pub(crate) enum Command {
 pub(crate) enum Admin {
     /// Creates a topic with this many partitions and these configs.
     CreateTopic(String, usize, &'static [(&'static str, &'static str)]),
+    /// Deletes a topic.
+    DeleteTopic(&'static str),
     /// Creates a mirror of the other cluster.
     CreateMirror(&'static str),
     /// Sets `mirror.allow.full.truncation`.

@@ -24,6 +24,7 @@ use crate::scenario::Scenario;
 use crate::state::{Role, Side, State};
 use crate::transfers::TransferStep;
 use producers::Producers;
+pub(crate) use transactions::whole_transactions;
 
 /// Random steps per sequence.
 const STEPS: usize = 30;

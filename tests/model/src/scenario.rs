@@ -72,6 +72,8 @@ impl Topology {
 pub struct Scenario {
     /// Cluster A, where the topic is created, and cluster B.
     pub(crate) topologies: [Topology; 2],
+    /// More lines for the broker configs of each cluster.
+    pub(crate) configs: [String; 2],
     pub(crate) partitions: usize,
     pub(crate) producers: usize,
     pub(crate) compacted: bool,
@@ -107,6 +109,7 @@ impl Scenario {
         });
         let mut scenario = Self {
             topologies,
+            configs: Default::default(),
             weights: weights.collect(),
             partitions: random.pick([1, 1, 2, 3]),
             producers: random.pick([1, PRODUCERS]),
@@ -120,6 +123,16 @@ impl Scenario {
         };
         scenario.compacted = scenario.uses(Operation::Clean);
         scenario
+    }
+
+    /// Only two clusters, without steps.
+    pub(crate) fn of_clusters(topologies: [Topology; 2], configs: [String; 2]) -> Self {
+        Self {
+            topologies,
+            configs,
+            weights: Vec::new(),
+            ..Self::new(0, false)
+        }
     }
 
     /// The same steps, with an archive and tiering on both clusters.

@@ -8,9 +8,12 @@ use crate::requests::{Command, Outage, Record};
 use crate::scenario::{Scenario, Topology};
 use crate::transfers::Transfers;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
+/// One of the two clusters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Side {
+    /// The topic is created here.
     A,
+    /// It mirrors the topic first.
     B,
 }
 

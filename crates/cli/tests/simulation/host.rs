@@ -12,21 +12,27 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use parking_lot::{MappedMutexGuard, MutexGuard};
+use tarn_model::incident::{Faults, Interruption, KILLED, Link, Unsynced};
 use tarn_model::{Host, Output, Random};
 use tarn_server::{Config, Server};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::fmt::format::Writer;
 
+use crate::disk::DISKS;
+use crate::network::{NETWORK, Network, Requests, TOOL};
 use crate::process::{CURRENT, Process};
 use crate::system::{self, now_ms};
 
 /// The files that receive the output of this process, and so of the tools.
 pub(crate) const STDOUT: &str = "stdout";
 pub(crate) const STDERR: &str = "stderr";
-const EXIT_TIMEOUT: Duration = Duration::from_secs(150);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(300);
 
 struct Scheduler {
     processes: BTreeMap<String, Process>,
+    /// The clock offset of each machine, which outlasts its process.
+    clocks_ms: BTreeMap<String, i64>,
     random: Random,
     /// A process with work waits up to this long for its turn, which reorders messages.
     latency_ms: usize,
@@ -37,8 +43,12 @@ struct Scheduler {
 impl Scheduler {
     /// Gives a turn to each process that is due, or else advances time, at most to `limit_ms`.
     fn step(&mut self, limit_ms: u64) {
-        let has_input = system::readable(self.processes.values().map(|it| it.epoll));
-        let (now, mut next) = (now_ms(), limit_ms);
+        let delivery_ms = NETWORK.lock().as_mut().map_or(u64::MAX, Network::step);
+        // A process that already waits for its turn need not be polled.
+        let epoll = |process: &Process| process.turn_ms.map_or(process.epoll, |_| -1);
+        let has_input = system::readable(self.processes.values().map(epoll));
+        let now = now_ms();
+        let mut next = limit_ms.min(delivery_ms);
         for (process, has_input) in self.processes.values_mut().zip(has_input) {
             if process.turn_ms.is_none() && (has_input || process.wake_ms <= now) {
                 let stalls = self.random.below(1000) == 0;
@@ -82,6 +92,7 @@ impl Simulator {
         let mut random = Random(seed.rotate_left(17));
         let scheduler = Scheduler {
             processes: BTreeMap::new(),
+            clocks_ms: BTreeMap::new(),
             latency_ms: random.pick([1, 2, 5]),
             stall_ms: random.pick([0, 50, 400]),
             random,
@@ -106,19 +117,30 @@ impl Simulator {
     fn spawn<T: 'static>(&self, name: String, main: impl Future<Output = T> + 'static) -> Child<T> {
         let exit = Rc::new(RefCell::new(None));
         let slot = exit.clone();
-        let process = Process::new(
-            name.clone(),
-            async move { drop(slot.replace(Some(main.await))) },
-        );
-        self.scheduler
-            .borrow_mut()
-            .processes
-            .insert(name.clone(), process);
+        let mut process =
+            Process::new(
+                name.clone(),
+                async move { drop(slot.replace(Some(main.await))) },
+            );
+        let mut scheduler = self.scheduler.borrow_mut();
+        process.clock_offset_ms = scheduler.clocks_ms.get(&name).copied().unwrap_or(0);
+        scheduler.processes.insert(name.clone(), process);
         Child {
             simulator: self.clone(),
             name,
             exit,
         }
+    }
+
+    /// Runs a command until it exits, or the network has it killed.
+    fn run_tool(&self, main: impl Future<Output = ExitCode> + 'static) -> Result<ExitCode> {
+        let child = self.spawn(TOOL.into(), main);
+        let exit = || match &*NETWORK.lock() {
+            Some(network) if network.tool.is_killed => Some(ExitCode::from(KILLED)),
+            _ => child.exit.take(),
+        };
+        self.run_until(EXIT_TIMEOUT, exit)
+            .context("the command does not exit")
     }
 
     /// Standard output and error since the last call.
@@ -153,7 +175,10 @@ impl<T> Drop for Child<T> {
             .borrow_mut()
             .processes
             .remove(&self.name);
-        process.expect("names are unique").kill();
+        // A power loss has removed it already.
+        if let Some(process) = process {
+            process.kill();
+        }
     }
 }
 
@@ -178,6 +203,9 @@ impl Host for Simulator {
     fn start(&self, dir: &Path) -> Result<Box<dyn tarn_model::Server>> {
         let stop = CancellationToken::new();
         let name = dir.file_name().context("no name")?.display().to_string();
+        if let Some(network) = &mut *NETWORK.lock() {
+            network.power_on(&name);
+        }
         let child = self.spawn(name, serve(dir.join("server.properties"), stop.clone()));
         Ok(Box::new(Node { child, stop }))
     }
@@ -187,8 +215,11 @@ impl Host for Simulator {
         let code = match arguments {
             ["mirrors", options @ ..] => {
                 let options = options.iter().map(ToString::to_string).collect();
-                self.spawn("tool".into(), tarn_cli::run_mirrors(options))
-                    .wait()
+                self.run_tool(tarn_cli::run_mirrors(options))?
+            }
+            ["mirror", words @ ..] => {
+                let words = words.iter().map(ToString::to_string).collect();
+                self.run_tool(tarn_cli::run_mirror(words))?
             }
             _ => tarn_cli::main(["tarn"].iter().chain(arguments).map(Into::into).collect()),
         };
@@ -199,6 +230,67 @@ impl Host for Simulator {
             stdout,
             stderr,
         })
+    }
+}
+
+fn network() -> MappedMutexGuard<'static, Network> {
+    MutexGuard::map(NETWORK.lock(), |network| {
+        network.as_mut().expect("an incident")
+    })
+}
+
+impl Faults for Simulator {
+    fn set_link(&self, from: &str, to: &str, link: Link) {
+        network().set_link(from, to, link);
+    }
+
+    fn restore_links(&self, after: Duration) {
+        let mut network = network();
+        network.restore_ms = Some(now_ms() + after.as_millis() as u64);
+        network.step();
+    }
+
+    fn stall_disk(&self, node: &str) {
+        let mut scheduler = self.scheduler.borrow_mut();
+        let process = scheduler.processes.get_mut(node).expect("a running node");
+        process.is_disk_stalled = true;
+    }
+
+    fn cut_power(&self, node: &str, data: &Path, unsynced: Unsynced) -> Result<()> {
+        let mut scheduler = self.scheduler.borrow_mut();
+        let process = scheduler.processes.remove(node).context("not running")?;
+        // Nothing that the destructors of the process write or sync may count.
+        let mut disks = DISKS.lock().take().context("syncs are not recorded")?;
+        let image = match unsynced {
+            Unsynced::Lost => disks.synced(data)?,
+            Unsynced::Torn => disks.torn(data, &mut scheduler.random)?,
+        };
+        network().power_off(node);
+        process.kill();
+        fs::remove_dir_all(data)?;
+        disks.restore(data, &image)?;
+        *DISKS.lock() = Some(disks);
+        Ok(())
+    }
+
+    fn set_clock(&self, node: &str, offset_ms: i64) {
+        let mut scheduler = self.scheduler.borrow_mut();
+        scheduler.clocks_ms.insert(node.into(), offset_ms);
+        if let Some(process) = scheduler.processes.get_mut(node) {
+            process.clock_offset_ms = offset_ms;
+        }
+    }
+
+    fn skip(&self, time: Duration) {
+        system::skip_time_of_day(time.as_millis() as i64);
+    }
+
+    fn interrupt(&self, interruption: Option<(Interruption, usize)>) -> usize {
+        let next = Requests {
+            interruption,
+            ..Requests::default()
+        };
+        std::mem::replace(&mut network().tool, next).count
     }
 }
 

@@ -11,9 +11,9 @@ use parking_lot::{Condvar, Mutex};
 use tarn_types::driven::{self, Progress, Worker};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::system::{self, IDLE, ON_IDLE};
+use crate::system::{self, CLOCK_OFFSET_MS, IDLE, ON_IDLE};
 
-/// The name of the process whose turn it is, for the log.
+/// The name of the process whose turn it is. It is empty between turns.
 pub(crate) static CURRENT: Mutex<String> = Mutex::new(String::new());
 
 /// The thread for `spawn_blocking`. It runs only while the simulator waits for it.
@@ -60,6 +60,9 @@ pub(crate) struct Process {
     pub(crate) wake_ms: u64,
     /// When its next turn is, once it has work.
     pub(crate) turn_ms: Option<u64>,
+    pub(crate) clock_offset_ms: i64,
+    /// Its workers, which do the syncs, get no turn.
+    pub(crate) is_disk_stalled: bool,
 }
 
 impl Process {
@@ -88,12 +91,15 @@ impl Process {
             epoll: -1,
             wake_ms: 0,
             turn_ms: None,
+            clock_offset_ms: 0,
+            is_disk_stalled: false,
         }
     }
 
     /// Runs the tasks until all of them wait, then each worker once, then the blocking work.
     pub(crate) fn turn(&mut self) {
         CURRENT.lock().clone_from(&self.name);
+        CLOCK_OFFSET_MS.store(self.clock_offset_ms, Ordering::Relaxed);
         let (epoll, timeout) = self.runtime.block_on(poll_fn(|context| {
             if let Some(idle) = IDLE.take() {
                 return Poll::Ready(idle);
@@ -106,6 +112,9 @@ impl Process {
         let mut wait_ms = timeout.unwrap_or(u64::MAX);
         let _context = self.runtime.enter();
         self.workers.retain_mut(|worker| {
+            if self.is_disk_stalled {
+                return true;
+            }
             let turn = worker();
             wait_ms = wait_ms.min(match turn {
                 Progress::Idle(None) => u64::MAX,
@@ -123,6 +132,8 @@ impl Process {
         self.workers.extend(spawned);
         (self.epoll, self.turn_ms) = (epoll, None);
         self.wake_ms = system::now_ms().saturating_add(wait_ms);
+        CLOCK_OFFSET_MS.store(0, Ordering::Relaxed);
+        CURRENT.lock().clear();
     }
 
     /// Drops every task where it waits, which closes its sockets.
@@ -133,5 +144,6 @@ impl Process {
         drop(context);
         self.runtime.shutdown_background();
         Blocking::drain();
+        CURRENT.lock().clear();
     }
 }

@@ -3,18 +3,25 @@
 //! The linker prefers these definitions to the library's. Clocks show simulated time, random bytes
 //! follow from the seed, and a runtime that would block returns to the simulator. TCP sockets
 //! become Unix sockets private to this process, which deliver at once and have no kernel timers.
+//! Connections go through the simulated network, and syncs to the simulated disks.
 //!
 //! Safety: every function has the contract of its original, and uses pointers only as that does.
 #![allow(unsafe_code)]
 
 use std::cell::{Cell, RefCell};
-use std::os::fd::RawFd;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::io;
+use std::os::fd::{AsRawFd, FromRawFd, RawFd};
+use std::os::unix::net::UnixStream;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::task::Waker;
 
 use libc::{c_int, c_void, sockaddr, sockaddr_in, sockaddr_un, socklen_t, syscall};
 use tarn_model::Random;
 use tarn_types::driven;
+
+use crate::disk::DISKS;
+use crate::network::NETWORK;
+use crate::process::CURRENT;
 
 /// The time of day at which every run begins, in seconds. No file looks old from there.
 const EPOCH: i64 = 1_699_920_000;
@@ -27,6 +34,9 @@ const CPU_LIMIT: libc::rlimit = libc::rlimit {
 };
 
 static NOW_MS: AtomicU64 = AtomicU64::new(0);
+static SKIPPED_MS: AtomicI64 = AtomicI64::new(0);
+/// How far the time of day of the running process is ahead.
+pub(crate) static CLOCK_OFFSET_MS: AtomicI64 = AtomicI64::new(0);
 
 thread_local! {
     static RANDOM: RefCell<Random> = const { RefCell::new(Random(0)) };
@@ -55,6 +65,12 @@ pub(crate) fn advance_to(ms: u64) {
     NOW_MS.fetch_max(ms, Ordering::Relaxed);
 }
 
+/// The monotonic clock must not jump: the kernel compares the deadlines of waiting threads with the
+/// real one.
+pub(crate) fn skip_time_of_day(ms: i64) {
+    SKIPPED_MS.fetch_add(ms, Ordering::Relaxed);
+}
+
 /// Whether each descriptor is readable. A negative one never is.
 pub(crate) fn readable(descriptors: impl IntoIterator<Item = RawFd>) -> Vec<bool> {
     let entry = |fd| libc::pollfd {
@@ -67,22 +83,83 @@ pub(crate) fn readable(descriptors: impl IntoIterator<Item = RawFd>) -> Vec<bool
     entries.iter().map(|entry| entry.revents != 0).collect()
 }
 
+/// A set of sockets, each with a token. It lasts as long as the process.
+pub(crate) struct Epoll(RawFd);
+
+impl Default for Epoll {
+    fn default() -> Self {
+        Self(unsafe { libc::epoll_create1(0) })
+    }
+}
+
+impl Epoll {
+    pub(crate) fn add(&self, socket: &UnixStream, token: usize) {
+        self.control(libc::EPOLL_CTL_ADD, socket, token);
+    }
+
+    pub(crate) fn remove(&self, socket: &UnixStream) {
+        self.control(libc::EPOLL_CTL_DEL, socket, 0);
+    }
+
+    fn control(&self, operation: c_int, socket: &UnixStream, token: usize) {
+        let mut event = libc::epoll_event {
+            events: libc::EPOLLIN as u32,
+            u64: token as u64,
+        };
+        let result = unsafe { libc::epoll_ctl(self.0, operation, socket.as_raw_fd(), &mut event) };
+        assert_eq!(result, 0);
+    }
+
+    /// The tokens of readable sockets.
+    pub(crate) fn readable(&self) -> impl Iterator<Item = usize> + use<> {
+        const MAX: c_int = 512;
+        let mut events = Vec::with_capacity(MAX as usize);
+        unsafe {
+            let count = libc::epoll_pwait(self.0, events.as_mut_ptr(), MAX, 0, std::ptr::null());
+            events.set_len(count.try_into().expect("a valid descriptor"));
+        }
+        events.into_iter().map(|event| event.u64 as usize)
+    }
+}
+
+/// Connects a non-blocking socket to a listener, without the relay.
+pub(crate) fn connect_directly(port: u16) -> io::Result<UnixStream> {
+    let fd = unsafe { socket(libc::AF_UNIX, libc::SOCK_STREAM | libc::SOCK_NONBLOCK, 0) };
+    assert!(fd >= 0, "{}", io::Error::last_os_error());
+    let stream = unsafe { UnixStream::from_raw_fd(fd) };
+    match unsafe { with_name(libc::SYS_connect, fd, port) } {
+        0 => Ok(stream),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn fsync(fd: c_int) -> c_int {
+    if let Some(disks) = &mut *DISKS.lock() {
+        let path = format!("/proc/self/fd/{fd}");
+        disks.sync(path.as_ref()).expect("a readable file");
+    }
+    0
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn fdatasync(fd: c_int) -> c_int {
+    fsync(fd)
+}
+
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> c_int {
     if !driven::is_enabled() {
         return unsafe { syscall(libc::SYS_clock_gettime, clock, time) as c_int };
     }
-    let (ms, base) = (
-        now_ms() as i64,
-        if clock == libc::CLOCK_REALTIME {
-            EPOCH
-        } else {
-            0
-        },
-    );
+    let mut ms = now_ms() as i64;
+    if clock == libc::CLOCK_REALTIME {
+        ms += EPOCH * 1000 + SKIPPED_MS.load(Ordering::Relaxed);
+        ms += CLOCK_OFFSET_MS.load(Ordering::Relaxed);
+    }
     unsafe {
         time.write(libc::timespec {
-            tv_sec: base + ms / 1000,
+            tv_sec: ms / 1000,
             tv_nsec: ms % 1000 * 1_000_000,
         })
     };
@@ -130,9 +207,12 @@ unsafe extern "C" fn socket(_domain: c_int, kind: c_int, _protocol: c_int) -> c_
     unsafe { syscall(libc::SYS_socket, libc::AF_UNIX, kind, 0) as c_int }
 }
 
+unsafe fn port_of(address: *const sockaddr) -> u16 {
+    u16::from_be(unsafe { (*address.cast::<sockaddr_in>()).sin_port })
+}
+
 /// Calls `bind` or `connect` with the abstract socket name that stands for a TCP port.
-unsafe fn with_name(call: libc::c_long, fd: c_int, address: *const sockaddr) -> c_int {
-    let port = unsafe { (*address.cast::<sockaddr_in>()).sin_port };
+unsafe fn with_name(call: libc::c_long, fd: c_int, port: u16) -> c_int {
     let mut unix = sockaddr_un {
         sun_family: libc::AF_UNIX as _,
         sun_path: [0; 108],
@@ -147,12 +227,28 @@ unsafe fn with_name(call: libc::c_long, fd: c_int, address: *const sockaddr) -> 
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn bind(fd: c_int, address: *const sockaddr, _len: socklen_t) -> c_int {
-    unsafe { with_name(libc::SYS_bind, fd, address) }
+    let port = unsafe { port_of(address) };
+    if let Some(network) = &mut *NETWORK.lock() {
+        network.listeners.insert(port, CURRENT.lock().clone());
+    }
+    unsafe { with_name(libc::SYS_bind, fd, port) }
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn connect(fd: c_int, address: *const sockaddr, _len: socklen_t) -> c_int {
-    unsafe { with_name(libc::SYS_connect, fd, address) }
+    let port = unsafe { port_of(address) };
+    let process = CURRENT.lock().clone();
+    let relayed = match &mut *NETWORK.lock() {
+        Some(network) if !process.is_empty() => network.connect(process, port),
+        _ => return unsafe { with_name(libc::SYS_connect, fd, port) },
+    };
+    match relayed {
+        Ok(socket) => unsafe { libc::dup2(socket.as_raw_fd(), fd).min(0) },
+        Err(error) => {
+            unsafe { *libc::__errno_location() = error.raw_os_error().unwrap_or(libc::EIO) };
+            -1
+        }
+    }
 }
 
 /// Reports the port that a socket is bound to, or port 0.
@@ -171,7 +267,7 @@ unsafe extern "C" fn getsockname(fd: c_int, address: *mut sockaddr, len: *mut so
         .and_then(|it| it.parse().ok());
     let loopback = sockaddr_in {
         sin_family: libc::AF_INET as _,
-        sin_port: port.unwrap_or(0),
+        sin_port: port.map_or(0, u16::to_be),
         sin_addr: libc::in_addr {
             s_addr: libc::INADDR_LOOPBACK.to_be(),
         },

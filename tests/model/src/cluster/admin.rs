@@ -71,6 +71,14 @@ impl Client<'_> {
         )
     }
 
+    pub(super) fn delete_topic(&self, topic: &str) -> Result<()> {
+        let request = m::DeleteTopicsRequest::default()
+            .with_topic_names(vec![name(topic)])
+            .with_timeout_ms(5000);
+        let code = self.call(5, &request)?.responses[0].error_code;
+        check_or(code, ResponseError::UnknownTopicOrPartition)
+    }
+
     pub(super) fn grow(&self, count: usize) -> Result<()> {
         let topic = m::create_partitions_request::CreatePartitionsTopic::default()
             .with_name(topic())

@@ -196,7 +196,7 @@ impl<'a> Node<'a> {
         if scenario.uses(Operation::Damage(Damage::Corrupt)) {
             set("log.scrub.interval.ms", &1000);
         }
-        text
+        text + &scenario.configs[layout.side as usize]
     }
 
     fn format(&self, is_initial_voter: bool) -> Result<()> {
@@ -222,7 +222,7 @@ impl<'a> Node<'a> {
         layout.host.tarn(&arguments)?.success().map(drop)
     }
 
-    fn data(&self) -> PathBuf {
+    pub(super) fn data(&self) -> PathBuf {
         self.dir.join("disk/data")
     }
 

@@ -90,7 +90,7 @@ impl Run<'_> {
 }
 
 /// The records of the `committed` transactions that are visible. None may be visible in part.
-pub(super) fn whole_transactions(
+pub(crate) fn whole_transactions(
     logs: &[Log],
     committed: &[(usize, Record)],
 ) -> Result<Vec<(usize, Record)>> {

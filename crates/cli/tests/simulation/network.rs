@@ -1,0 +1,293 @@
+//! A relay between the simulated processes, which delays or holds their bytes in each direction.
+//!
+//! As with TCP, a blocked link loses nothing: its bytes arrive when it opens again, and a new
+//! connection needs both directions. The model's own clients bypass the relay.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::Shutdown;
+use std::os::unix::net::UnixStream;
+
+use parking_lot::Mutex;
+use tarn_model::incident::{Interruption, Link};
+
+use crate::system::{self, Epoll, now_ms};
+
+/// The process name of every command.
+pub(crate) const TOOL: &str = "tool";
+const CLIENT: usize = 0;
+const SERVER: usize = 1;
+
+/// `None` in a run whose processes connect directly.
+pub(crate) static NETWORK: Mutex<Option<Network>> = Mutex::new(None);
+
+enum Packet {
+    Data(Vec<u8>),
+    End,
+}
+
+/// One end of a connection, and what it has sent.
+#[derive(Default)]
+struct End {
+    process: String,
+    /// The server has none until the connection is established.
+    socket: Option<UnixStream>,
+    /// Undelivered packets, with the time at which each was sent.
+    sent: VecDeque<(u64, Packet)>,
+    /// `None` while its link to the other end is blocked.
+    delay_ms: Option<u64>,
+    has_ended: bool,
+}
+
+struct Connection {
+    ends: [End; 2],
+    port: u16,
+    began_ms: u64,
+    loses_response: bool,
+}
+
+impl Connection {
+    fn socket(&self, end: usize) -> &UnixStream {
+        self.ends[end].socket.as_ref().expect("it is established")
+    }
+
+    fn round_trip_ms(&self) -> Option<u64> {
+        Some(self.ends[CLIENT].delay_ms? + self.ends[SERVER].delay_ms?)
+    }
+
+    fn establish(&mut self, id: usize, epoll: &Epoll) -> io::Result<()> {
+        let filler = io::copy(&mut self.socket(CLIENT), &mut io::sink());
+        if filler.is_ok() {
+            // The client has closed its socket.
+            return Err(ErrorKind::TimedOut.into());
+        }
+        self.ends[SERVER].socket = Some(system::connect_directly(self.port)?);
+        for end in [CLIENT, SERVER] {
+            epoll.add(self.socket(end), 2 * id + end);
+        }
+        Ok(())
+    }
+
+    /// Delivers the packets of one end that are due, and returns when the next one is.
+    fn deliver(&mut self, from: usize) -> Option<u64> {
+        let [sender, receiver] = self.ends.get_disjoint_mut([from, 1 - from]).ok()?;
+        let mut socket = receiver.socket.as_ref()?;
+        loop {
+            let (sent_ms, packet) = sender.sent.front_mut()?;
+            let due_ms = *sent_ms + sender.delay_ms?;
+            if due_ms > now_ms() {
+                return Some(due_ms);
+            }
+            match packet {
+                Packet::Data(bytes) => match socket.write(bytes) {
+                    Ok(count) if count < bytes.len() => {
+                        bytes.drain(..count);
+                        continue;
+                    }
+                    Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                        return Some(now_ms() + 1);
+                    }
+                    // A receiver that has closed its socket discards the bytes.
+                    Ok(_) | Err(_) => {}
+                },
+                Packet::End => {
+                    socket.shutdown(Shutdown::Write).ok();
+                    sender.has_ended = true;
+                }
+            }
+            sender.sent.pop_front();
+        }
+    }
+}
+
+#[derive(Default)]
+struct Links {
+    faulty: BTreeMap<(String, String), Link>,
+    /// These machines neither close nor refuse a connection.
+    without_power: BTreeSet<String>,
+}
+
+impl Links {
+    fn apply_to(&self, connection: &mut Connection) {
+        for end in [CLIENT, SERVER] {
+            let from = connection.ends[end].process.clone();
+            let to = connection.ends[1 - end].process.clone();
+            let is_off = self.without_power.contains(&from) || self.without_power.contains(&to);
+            connection.ends[end].delay_ms = match self.faulty.get(&(from, to)) {
+                _ if is_off => None,
+                Some(Link::Blocked) => None,
+                Some(Link::BlockedPort(port)) if *port == connection.port => None,
+                Some(Link::Slow(delay)) => Some(delay.as_millis() as u64),
+                Some(Link::BlockedPort(_)) | None => Some(0),
+            };
+        }
+    }
+}
+
+/// The requests of the running command. Pipelined ones that leave together count once.
+#[derive(Default)]
+pub(crate) struct Requests {
+    pub(crate) count: usize,
+    pub(crate) interruption: Option<(Interruption, usize)>,
+    pub(crate) is_killed: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Network {
+    epoll: Epoll,
+    /// The process that last bound each port.
+    pub(crate) listeners: BTreeMap<u16, String>,
+    links: Links,
+    /// Indexed by id. A closed connection leaves `None`.
+    connections: Vec<Option<Connection>>,
+    /// The connections that may have something to deliver.
+    busy: Vec<usize>,
+    buffer: Vec<u8>,
+    pub(crate) restore_ms: Option<u64>,
+    pub(crate) tool: Requests,
+}
+
+impl Network {
+    /// Returns the client's socket, which is writable once the connection is established.
+    pub(crate) fn connect(&mut self, process: String, port: u16) -> io::Result<UnixStream> {
+        let (mut socket, relay) = UnixStream::pair()?;
+        socket.set_nonblocking(true)?;
+        relay.set_nonblocking(true)?;
+        let client = End {
+            process,
+            socket: Some(relay),
+            ..End::default()
+        };
+        let server = End {
+            process: self.listeners.get(&port).cloned().unwrap_or_default(),
+            ..End::default()
+        };
+        let mut connection = Connection {
+            ends: [client, server],
+            port,
+            began_ms: now_ms(),
+            loses_response: false,
+        };
+        self.links.apply_to(&mut connection);
+        let id = self.connections.len();
+        if connection.round_trip_ms() == Some(0) {
+            connection.establish(id, &self.epoll)?;
+        } else {
+            // A socket with a full buffer looks like one that is still connecting.
+            while socket.write(&[0; 1 << 16]).is_ok() {}
+            self.busy.push(id);
+        }
+        self.connections.push(Some(connection));
+        Ok(socket)
+    }
+
+    pub(crate) fn set_link(&mut self, from: &str, to: &str, link: Link) {
+        self.links.faulty.insert((from.into(), to.into()), link);
+        self.apply_links();
+    }
+
+    /// Discards what the process has sent, and keeps its peers from noticing its end.
+    pub(crate) fn power_off(&mut self, process: &str) {
+        self.receive();
+        for connection in self.connections.iter_mut().flatten() {
+            for end in &mut connection.ends {
+                if end.process == process {
+                    end.sent.retain(|(_, packet)| matches!(packet, Packet::End));
+                }
+            }
+        }
+        self.links.without_power.insert(process.into());
+        self.apply_links();
+    }
+
+    pub(crate) fn power_on(&mut self, process: &str) {
+        if self.links.without_power.remove(process) {
+            self.apply_links();
+        }
+    }
+
+    fn apply_links(&mut self) {
+        self.busy.clear();
+        for (id, slot) in self.connections.iter_mut().enumerate() {
+            if let Some(connection) = slot {
+                self.links.apply_to(connection);
+                self.busy.push(id);
+            }
+        }
+    }
+
+    /// Moves everything that is due, and returns when there is more to do.
+    pub(crate) fn step(&mut self) -> u64 {
+        if self.restore_ms.take_if(|time| *time <= now_ms()).is_some() {
+            self.links.faulty.clear();
+            self.apply_links();
+        }
+        self.receive();
+        let mut next_ms = self.restore_ms.unwrap_or(u64::MAX);
+        for id in std::mem::take(&mut self.busy) {
+            if let Some(due_ms) = self.advance(id) {
+                next_ms = next_ms.min(due_ms);
+                self.busy.push(id);
+            }
+        }
+        next_ms
+    }
+
+    fn advance(&mut self, id: usize) -> Option<u64> {
+        let connection = self.connections[id].as_mut()?;
+        if connection.ends[SERVER].socket.is_none() {
+            let due_ms = connection.began_ms + connection.round_trip_ms()?;
+            if due_ms > now_ms() {
+                return Some(due_ms);
+            }
+            if connection.establish(id, &self.epoll).is_err() {
+                self.connections[id] = None;
+            }
+            return None;
+        }
+        let request_ms = connection.deliver(CLIENT);
+        let response_ms = connection.deliver(SERVER);
+        if connection.ends[CLIENT].has_ended && connection.ends[SERVER].has_ended {
+            self.connections[id] = None;
+        }
+        match (request_ms, response_ms) {
+            (Some(request_ms), Some(response_ms)) => Some(request_ms.min(response_ms)),
+            _ => request_ms.or(response_ms),
+        }
+    }
+
+    fn receive(&mut self) {
+        self.buffer.resize(1 << 20, 0);
+        for token in self.epoll.readable() {
+            let id = token / 2;
+            let end = token % 2;
+            let Some(connection) = &mut self.connections[id] else {
+                continue;
+            };
+            if end == SERVER && connection.loses_response {
+                self.connections[id] = None;
+                continue;
+            }
+            let packet = match connection.socket(end).read(&mut self.buffer) {
+                Ok(count @ 1..) => Packet::Data(self.buffer[..count].to_vec()),
+                Ok(0) | Err(_) => {
+                    self.epoll.remove(connection.socket(end));
+                    Packet::End
+                }
+            };
+            if matches!(packet, Packet::Data(_)) && connection.ends[end].process == TOOL {
+                let tool = &mut self.tool;
+                match tool.interruption.take_if(|(_, at)| *at == tool.count) {
+                    Some((Interruption::Kill, _)) => tool.is_killed = true,
+                    Some((Interruption::LoseResponse, _)) => connection.loses_response = true,
+                    None => {}
+                }
+                tool.count += 1;
+            }
+            connection.ends[end].sent.push_back((now_ms(), packet));
+            if !self.busy.contains(&id) {
+                self.busy.push(id);
+            }
+        }
+    }
+}

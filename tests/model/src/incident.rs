@@ -1,0 +1,65 @@
+//! Runs `tarn mirror` while a cluster is partly broken, and checks what each command claims.
+//!
+//! Cluster A has mirroring disabled and stands in for Apache Kafka. Cluster B mirrors it. A
+//! [`Plan`] is generated from a seed or written as a script; both get the same checks.
+
+mod claims;
+mod commands;
+mod failures;
+mod faults;
+mod generator;
+mod plan;
+mod records;
+mod takeover;
+mod world;
+
+use std::path::Path;
+use std::time::Duration;
+
+pub use claims::Claim;
+pub use faults::{Faults, Interruption, KILLED, Link, Unsynced};
+pub use plan::{Command, Direction, Nodes, Partial, Plan, Shape, Step};
+
+use crate::requests::Result;
+use world::World;
+
+/// Runs a plan, with all files below `dir`, and then repairs and compares both clusters.
+///
+/// # Errors
+/// The first claim that does not hold. The text begins with the name of its [`Claim`].
+pub fn run(plan: &Plan, host: &dyn Faults, dir: &Path) -> Result {
+    let mut world = World::start(plan, host, dir)?;
+    for step in plan.steps.iter().chain(&[Step::Heal]) {
+        world.note(&format!("{step:?}"));
+        apply(&mut world, *step)?;
+        world.check_nothing_is_truncated()?;
+    }
+    Ok(())
+}
+
+fn apply(world: &mut World<'_>, step: Step) -> Result {
+    match step {
+        Step::Write => world.write()?,
+        Step::WriteToLeader => world.write_to_leader(),
+        Step::Transact => world.transact(),
+        Step::Commit => world.commit()?,
+        Step::RecreateTopic => world.recreate_probe_topic()?,
+        Step::CatchUp => world.catch_up()?,
+        Step::WaitMs(ms) => world.wait(Duration::from_millis(ms))?,
+        Step::SkipDays(days) => world.host.skip(Duration::from_hours(24 * days)),
+        Step::SetClock(side, nodes, offset_ms) => world.set_clock(side, nodes, offset_ms),
+        Step::Break(side, state) => world.enter(side, state)?,
+        Step::Disconnect(source, destination, direction) => {
+            world.disconnect(source, destination, direction);
+        }
+        Step::DistanceMs(ms) => world.set_distance(Duration::from_millis(ms)),
+        Step::Crash(side, nodes, ms) => world.crash(side, nodes, Duration::from_millis(ms))?,
+        Step::PowerLoss(side, nodes, unsynced) => world.cut_power(side, nodes, unsynced)?,
+        Step::RestoreLinksInMs(ms) => world.host.restore_links(Duration::from_millis(ms)),
+        Step::Heal => world.heal()?,
+        Step::Interrupt(how, request) => world.interruption = Some((how, request)),
+        Step::Run(command) => world.run(command)?,
+        Step::ExpectStaleLeader(side) => world.expect_stale_leader(side)?,
+    }
+    Ok(())
+}

@@ -1,0 +1,59 @@
+//! The faults that only a simulator can inject.
+
+use std::path::Path;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::host::Host;
+
+/// The exit code of a command that was killed.
+pub const KILLED: u8 = 137;
+
+/// A fault of one direction between two nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Link {
+    /// Everything arrives this much later.
+    Slow(Duration),
+    /// Nothing arrives until the link is restored.
+    Blocked,
+    /// The same, only for connections to this listener.
+    BlockedPort(u16),
+}
+
+/// What a power loss does to writes that were not synced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Unsynced {
+    /// All are lost, including changes of directories.
+    Lost,
+    /// Some sectors of each file are lost.
+    Torn,
+}
+
+/// What happens to a command once it has sent a request. The broker still serves the request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Interruption {
+    /// The command is killed.
+    Kill,
+    /// The connection closes instead of delivering the response.
+    LoseResponse,
+}
+
+/// A host that controls networks, disks and clocks. A node is named after its directory.
+pub trait Faults: Host {
+    /// Affects what `from` sends to `to`.
+    fn set_link(&self, from: &str, to: &str, link: Link);
+    /// Restores all links after this time, and returns at once. It replaces an earlier call.
+    fn restore_links(&self, after: Duration);
+    /// Suspends the threads that sync, until the node ends.
+    fn stall_disk(&self, node: &str);
+    /// Ends a node without closing its connections, and rolls back its `data` directory.
+    fn cut_power(&self, node: &str, data: &Path, unsynced: Unsynced) -> anyhow::Result<()>;
+    /// Sets how far a node's time of day is ahead. Its timers are not affected.
+    fn set_clock(&self, node: &str, offset_ms: i64);
+    /// Advances the time of day of all nodes and clients.
+    fn skip(&self, time: Duration);
+    /// Interrupts the next command at the request with this index. Returns how many requests
+    /// commands have sent since the last call.
+    fn interrupt(&self, interruption: Option<(Interruption, usize)>) -> usize;
+}

@@ -1,0 +1,186 @@
+//! An incident as plain data.
+
+use serde::{Deserialize, Serialize};
+
+use super::faults::{Interruption, Unsynced};
+use crate::scenario::Topology;
+use crate::state::Side;
+
+/// Two clusters, and what happens to them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Plan {
+    /// Seeds the scheduler and the random bytes of the nodes.
+    pub seed: u64,
+    /// The source and the destination.
+    pub shapes: [Shape; 2],
+    /// The partition count of the mirrored topic.
+    pub partitions: usize,
+    /// Requests and lagging followers time out after their default of 30 s, instead of 4 s.
+    pub default_timeouts: bool,
+    /// More configs of all brokers, each as `key=value`.
+    pub configs: Vec<String>,
+    /// The topic exists at the source before the first step, but the mirror does not.
+    pub steps: Vec<Step>,
+}
+
+impl Plan {
+    /// These steps on two clusters of three nodes, once the mirror has caught up.
+    pub fn script(steps: impl IntoIterator<Item = Step>) -> Self {
+        let setup = [
+            Step::Write,
+            Step::Run(Command::Create),
+            Step::Run(Command::Add),
+        ];
+        Self {
+            seed: 0,
+            shapes: [Shape::Combined; 2],
+            partitions: 3,
+            default_timeouts: false,
+            configs: Vec::new(),
+            steps: setup.into_iter().chain(steps).collect(),
+        }
+    }
+
+    /// Whether the simulator must record syncs.
+    pub fn loses_power(&self) -> bool {
+        self.steps
+            .iter()
+            .any(|step| matches!(step, Step::PowerLoss(..)))
+    }
+}
+
+/// The nodes of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Shape {
+    /// One node. It has no partial states.
+    Single,
+    /// Three nodes with both roles.
+    Combined,
+    /// Three brokers and one controller.
+    SeparateController,
+}
+
+impl Shape {
+    pub(super) fn topology(self) -> Topology {
+        Topology {
+            brokers: if self == Self::Single { 1 } else { 3 },
+            controllers: if self == Self::Combined { 3 } else { 1 },
+            separate_roles: self == Self::SeparateController,
+            dynamic_quorum: false,
+        }
+    }
+}
+
+/// One event. Clients use the cluster on which the topic is writable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Step {
+    /// Writes to every partition with `acks=all`, which must succeed if the cluster is available.
+    Write,
+    /// Writes with `acks=1` to the leaders that the affected broker knows.
+    WriteToLeader,
+    /// Tries once to commit a transaction over all partitions.
+    Transact,
+    /// Commits the end of partition 0 for a group, if the cluster is available.
+    Commit,
+    /// Deletes and creates a local topic of the destination, if that is available.
+    RecreateTopic,
+    /// Waits for the mirror, if both clusters are available and connected.
+    CatchUp,
+    /// Lets time pass, and then consumes from the destination.
+    WaitMs(u64),
+    /// Advances the time of day everywhere.
+    SkipDays(u64),
+    /// Sets the time of day of these nodes ahead by so many milliseconds.
+    SetClock(Side, Nodes, i64),
+    /// Puts a healthy cluster into a partial state.
+    Break(Side, Partial),
+    /// Blocks the links between these nodes of the source and those of the destination.
+    Disconnect(Nodes, Nodes, Direction),
+    /// Delays each direction between the clusters.
+    DistanceMs(u64),
+    /// Kills nodes, and starts them after so many milliseconds.
+    Crash(Side, Nodes, u64),
+    /// Cuts the power of nodes during a write, and starts them again.
+    PowerLoss(Side, Nodes, Unsynced),
+    /// Restores all links during the next steps.
+    RestoreLinksInMs(u64),
+    /// Restores all links, waits until all replicas are in sync, and checks both clusters.
+    Heal,
+    /// Interrupts the next command at the request with this index.
+    Interrupt(Interruption, usize),
+    /// Runs a command. A change that fails is repeated, if necessary after a [`Step::Heal`]. One
+    /// that moves the topic into or out of the mirror always ends with that step.
+    Run(Command),
+    /// Fails unless a deposed leader still claims its partition and serves an outdated log.
+    ExpectStaleLeader(Side),
+}
+
+/// A state in which every node still responds to clients. "The leader" is that of partition 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Partial {
+    /// The leader is cut off from all other nodes.
+    DeposedLeader,
+    /// One follower cannot fetch from the leader, but stays registered.
+    StalledFollower,
+    /// No follower can.
+    TooFewInSync,
+    /// The link from the broker with this index to the next one is blocked.
+    BrokenLink(usize, Direction),
+    /// That link has a delay of 300 ms.
+    SlowLink(usize, Direction),
+    /// Every controller is cut off from all other nodes.
+    NoQuorum,
+}
+
+/// The directions between a first node and a second one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Direction {
+    /// From the first to the second.
+    Forward,
+    /// From the second to the first.
+    Backward,
+    /// Both.
+    Both,
+}
+
+/// Some nodes of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Nodes {
+    /// The leader, follower or first end of the link in the latest [`Partial`] state, or else the
+    /// first broker.
+    Affected,
+    /// The other brokers.
+    Others,
+    /// All nodes.
+    All,
+}
+
+/// A command line of `tarn mirror`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub enum Command {
+    Create,
+    Add,
+    Apply,
+    Config,
+    List,
+    Status,
+    Groups,
+    Check,
+    Verify,
+    History,
+    Truncated,
+    Drill,
+    Restore,
+    Purge,
+    Pause,
+    Resume,
+    PreviewFailover,
+    Failover,
+    ConsistentFailover,
+    Promote,
+    Unfence,
+    Failback,
+    FailbackAndResume,
+    Delete,
+}

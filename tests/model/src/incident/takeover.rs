@@ -1,0 +1,153 @@
+//! Checks the commands that move the applications to the other cluster.
+
+use super::claims::Claim;
+use super::commands::rows;
+use super::plan::Command;
+use super::world::{Phase, World};
+use crate::cluster::Cluster;
+use crate::ledger::Ledger;
+use crate::requests::{Log, Record, Result};
+use crate::run::whole_transactions;
+use crate::state::Side;
+
+fn records_with(log: &Log, ids: impl std::ops::RangeBounds<u32>) -> Vec<Record> {
+    let records = log.records.iter().map(|(_, record)| *record);
+    records.filter(|record| ids.contains(&record.id)).collect()
+}
+
+impl World<'_> {
+    fn position(&self, side: Side) -> Result<Option<i64>> {
+        Ok(self
+            .available(side, "serve an offset", Cluster::settings)?
+            .offset)
+    }
+
+    /// Moves the applications to the destination, which must accept writes in its current state.
+    fn take_over(&mut self) -> Result {
+        self.phase = Phase::FailedOver;
+        self.takeover_id = self.last_id;
+        self.write()?;
+        self.repair()
+    }
+
+    pub(super) fn fail_over(&mut self, command: Command) -> Result {
+        let report = self.complete(command)?;
+        let is_consistent = command == Command::ConsistentFailover;
+        let mut seen = Vec::new();
+        if is_consistent && !self.transactions.is_empty() {
+            // It may truncate records that follow a transaction which is not whole.
+            self.has_truncated = true;
+            seen.extend(self[Side::B].known.iter_mut().map(std::mem::take));
+        }
+        self.take_over()?;
+        let source = self.final_logs(Side::A)?;
+        let copy = self.final_logs(Side::B)?;
+        let ends: Vec<i64> =
+            self.eventually(Claim::Loss, Side::B, "report its loss", |cluster| {
+                let ends: Option<_> = cluster.reported_loss()?.into_iter().collect();
+                ends.ok_or("an end offset is unknown".into())
+            })?;
+        for (partition, log) in copy.iter().enumerate() {
+            // The result of a repeated command may lack the report.
+            let row = &report["loss"]["partitions"][partition];
+            let end = row["localEnd"].as_i64().unwrap_or(ends[partition]);
+            let expected = Ledger::of(&source[partition]).below(end);
+            let mut kept = Ledger::of(log);
+            kept.0.retain(|_, record| record.id <= self.takeover_id);
+            let detail = format_args!("{row} keeps {kept:?}, not {expected:?}");
+            Claim::Loss.require(kept == expected, detail)?;
+            let copied = seen.get(partition).map_or(end, Ledger::end);
+            let possible = copied - end..=(source[partition].end - end).max(0);
+            let is_possible = row["lost"]
+                .as_i64()
+                .is_none_or(|lost| possible.contains(&lost));
+            Claim::Loss.require(is_possible, format_args!("{row} is not in {possible:?}"))?;
+        }
+        if is_consistent {
+            let whole = whole_transactions(&copy, &self.transactions);
+            whole.map_err(|error| Claim::Transactions.violated(error))?;
+        }
+        let position = self.position(Side::B)?;
+        let limit = self[Side::A].position.min(Some(ends[0]));
+        Claim::Positions.require(
+            position <= limit,
+            format_args!("{position:?} is above {limit:?}"),
+        )
+    }
+
+    pub(super) fn promote(&mut self) -> Result {
+        self.complete(Command::Promote)?;
+        self.take_over()?;
+        let source = self.final_logs(Side::A)?;
+        let copy = self.final_logs(Side::B)?;
+        for (partition, log) in copy.iter().enumerate() {
+            let expected = &source[partition].records;
+            let kept = &log.records[..records_with(log, ..=self.takeover_id).len()];
+            let detail = format_args!("partition {partition} has {kept:?} of {expected:?}");
+            Claim::Switchover.require(kept == expected, detail)?;
+        }
+        let position = self.position(Side::B)?;
+        let expected = self[Side::A].position;
+        Claim::Positions.require(
+            position == expected,
+            format_args!("{position:?}, not {expected:?}"),
+        )
+    }
+
+    pub(super) fn fail_back(&mut self, command: Command) -> Result {
+        let resumes = command == Command::FailbackAndResume;
+        let report = self.complete(command)?;
+        self.has_truncated |= resumes;
+        self.repair()?;
+        let kafka = self.final_logs(Side::A)?;
+        if self.phase == Phase::FailedOver {
+            self.check_failback_position(&kafka[0])?;
+        }
+        for (partition, log) in kafka.iter().enumerate() {
+            let copied = records_with(log, self.takeover_id + 1..);
+            let mut known = Vec::from_iter(self[Side::B].known[partition].0.values());
+            known.retain(|record| record.id > self.takeover_id);
+            let is_ordered = copied.is_sorted_by(|first, next| first.id < next.id);
+            let is_complete = known.iter().all(|record| copied.contains(record));
+            let detail = format_args!("partition {partition} has {copied:?} of {known:?}");
+            Claim::Failback.require(is_ordered && is_complete, detail)?;
+        }
+        if resumes {
+            self.phase = Phase::Mirroring;
+            self[Side::B].known.fill(Ledger::default());
+            self.acknowledged.clear();
+            self.write()?;
+            self.catch_up()?;
+            return self.heal();
+        }
+        // Tarn still has its log, including what it committed only after the command.
+        let reported = rows(&report["partitions"]);
+        for (partition, log) in self.final_logs(Side::B)?.iter().enumerate() {
+            let written = records_with(log, self.takeover_id + 1..);
+            let copied = records_with(&kafka[partition], self.takeover_id + 1..);
+            let row = &reported[partition];
+            let is_exact = copied == written && row["copiedRecords"] == copied.len();
+            Claim::Failback.require(is_exact, format_args!("{row}: {copied:?} of {written:?}"))?;
+        }
+        self.phase = Phase::FailedBack;
+        Ok(())
+    }
+
+    /// The group has an offset on Kafka, and it is not after the copy of any unread record.
+    fn check_failback_position(&self, kafka: &Log) -> Result {
+        let Some(committed) = self[Side::B].position else {
+            return Ok(());
+        };
+        let position = self.position(Side::A)?;
+        let position = position.ok_or(Claim::Positions.violated("Kafka has no offset"))?;
+        for (_, unread) in self[Side::B].known[0].0.range(committed..) {
+            let mut passed = kafka
+                .records
+                .iter()
+                .filter(|(offset, _)| *offset < position);
+            let is_skipped = passed.any(|(_, record)| record == unread);
+            Claim::Positions.require(!is_skipped, format_args!("{position} skips {unread:?}"))?;
+        }
+        Ok(())
+    }
+}
