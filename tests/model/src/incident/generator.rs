@@ -34,7 +34,7 @@ impl Plan {
     pub fn generate(seed: u64) -> Self {
         let mut random = Random(seed);
         let mut generator = Generator {
-            loses_power: random.percent(30),
+            loses_power: random.percent(40),
             shifts_clocks: random.percent(25),
             has_transactions: random.percent(30),
             steps: vec![Step::Write],
@@ -122,11 +122,20 @@ impl Generator {
             let other = self.state(index);
             self.steps.push(Step::Break(side.other(), other));
         }
-        for _ in 0..self.random.pick([0, 1, 2]) {
+        for _ in 0..self.random.pick([0, 0, 1, 1, 1, 2]) {
             self.steps.extend([Step::Write, Step::CatchUp]);
-            let fault = self.fault();
-            let wait_ms = self.random.pick([0, 1_000, 5_000, 15_000]);
-            self.steps.extend([fault, Step::WaitMs(wait_ms)]);
+            let fault = match self.random.percent(40) {
+                true => self.loss_of_the_others(side),
+                false => self.fault(),
+            };
+            self.steps.push(fault);
+            let mut wait_ms = self.random.pick([0, 1_000, 5_000]);
+            if matches!(fault, Step::Disconnect(..)) {
+                // The mirror lags, and notices that only by its timeouts.
+                self.steps.push(Step::Write);
+                wait_ms = self.random.pick([1_000, 15_000]);
+            }
+            self.steps.push(Step::WaitMs(wait_ms));
         }
         self.traffic();
         if self.random.percent(15) {
@@ -189,12 +198,22 @@ impl Generator {
             .pick([Direction::Forward, Direction::Backward, Direction::Both])
     }
 
+    /// Leaves only the broker that the partial state affects, which knows the least.
+    fn loss_of_the_others(&mut self, side: Side) -> Step {
+        let crash = Step::Crash(side, Nodes::Others, 5_000);
+        let disconnect = match side {
+            Side::A => Step::Disconnect(Nodes::Others, Nodes::All, self.direction()),
+            Side::B => Step::Disconnect(Nodes::All, Nodes::Others, self.direction()),
+        };
+        self.random.pick([crash, crash, disconnect])
+    }
+
     fn fault(&mut self) -> Step {
         let side = self.random.pick(Side::BOTH);
         let nodes = self
             .random
             .pick([Nodes::Affected, Nodes::Others, Nodes::All]);
-        if self.loses_power && self.random.percent(60) {
+        if self.loses_power {
             Step::PowerLoss(
                 side,
                 nodes,

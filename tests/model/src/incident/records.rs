@@ -125,14 +125,18 @@ impl World<'_> {
         }
     }
 
-    pub(super) fn transact(&mut self) {
-        // It has a short timeout, because a failure leaves it open.
-        let transaction = Transaction {
+    /// It has a short timeout, because a failure leaves it open.
+    pub(super) fn next_transaction(&self) -> Transaction {
+        Transaction {
             id: self.last_id as usize,
             protocol: Protocol::V2,
             end: End::Abandon,
             crash: None,
-        };
+        }
+    }
+
+    pub(super) fn transact(&mut self) {
+        let transaction = self.next_transaction();
         let mut batches = Vec::new();
         for partition in 0..self.plan.partitions {
             let mut batch = self.next_batch(partition, None);

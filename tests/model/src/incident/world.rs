@@ -175,6 +175,11 @@ impl<'a> World<'a> {
         world.create_probe_topic()?;
         for side in Side::BOTH {
             world.available(side, "create its offsets topic", Cluster::settings)?;
+            if plan.steps.contains(&Step::Transact) {
+                let init =
+                    |cluster: &Cluster<'_>| cluster.init_transactions(&world.next_transaction());
+                world.available(side, "create its transaction log", init)?;
+            }
         }
         Ok(world)
     }
