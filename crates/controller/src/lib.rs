@@ -21,7 +21,6 @@ mod atomic_file;
 mod ballast;
 mod commands;
 mod controller;
-mod driven;
 mod error;
 mod event_loop;
 mod formatting;
@@ -39,7 +38,6 @@ mod tail_check;
 
 pub use alter_configs::{ConfigUpdate, ConfigUpdateResult, ConfigUpdates, UpdateMode};
 pub use controller::Controller;
-pub use driven::{Driver, QueuedDecision};
 pub use error::{ApiError, ControllerError};
 pub use formatting::{InitialVoter, write_initial_users, write_initial_voters};
 pub use plan::{AlterHook, ConfigChange, ConfigOp, Ctx, Rules};

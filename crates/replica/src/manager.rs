@@ -51,7 +51,7 @@ pub struct ReplicaConfig {
     pub durability: Durability,
     /// Threads that open and recover logs; at least 1.
     pub recovery_threads: usize,
-    /// Threads that sync; 0 = [`ReplicaManager::sync_next`] does their work.
+    /// Threads that sync; at least 1.
     pub sync_threads: usize,
     /// Bounds within which appends nobody waits for reach the disk.
     pub sync_policy: SyncPolicy,
@@ -177,10 +177,7 @@ impl ReplicaManager {
             // else's syncs.
             syncers: dirs
                 .iter()
-                .map(|_| match config.sync_threads {
-                    0 => Syncer::without_threads(config.sync_policy),
-                    threads => Syncer::start(threads, config.sync_policy),
-                })
+                .map(|_| Syncer::start(config.sync_threads, config.sync_policy))
                 .collect(),
             unopened: parking_lot::Mutex::default(),
             config,
@@ -504,12 +501,6 @@ impl ReplicaManager {
                 }
             }
         }
-    }
-
-    /// Syncs the next log of each directory, where no threads do that. False: there was none.
-    pub fn sync_next(&self) -> bool {
-        let synced = self.syncers.iter().map(|syncer| syncer.sync_next());
-        synced.fold(false, |any, one| any | one)
     }
 
     pub(crate) fn syncer_of(&self, log: &PartitionLog) -> Arc<Syncer> {

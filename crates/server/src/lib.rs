@@ -40,5 +40,3 @@ pub use log_levels::install as install_log_levels;
 pub use net::http::HttpListener;
 pub use server::{BoundListener, Server, ShutdownReport};
 pub use tarn_replica::SpareWorkers;
-// For the simulation of a cluster, which wires brokers without a network.
-pub use wiring::{isr_writer, topic_creator};

@@ -37,7 +37,6 @@ mod shares;
 mod transactions;
 
 pub(crate) use mirror::{Mirroring, mirror, remote, rules};
-pub use replication::isr_writer;
 pub(crate) use replication::start_replication;
 pub(crate) use share_state::share_state;
 pub(crate) use shares::shares;
@@ -109,7 +108,7 @@ fn clean_shutdown_epoch(dirs: &[Arc<LogDir>]) -> Option<i64> {
 
 /// The one creator of internal topics, with the broker's own identity. A replication factor below 1
 /// asks for at least 3, or for as many as there are brokers.
-pub fn topic_creator(controller: &Controller, replicas: &Arc<ReplicaManager>) -> TopicCreator {
+fn topic_creator(controller: &Controller, replicas: &Arc<ReplicaManager>) -> TopicCreator {
     let (controller, replicas) = (controller.clone(), replicas.clone());
     Arc::new(move |topic: InternalTopic| {
         let (controller, replicas) = (controller.clone(), replicas.clone());

@@ -48,7 +48,7 @@ fn settings(config: &Config) -> ReplicationConfig {
 }
 
 /// Has changes decided that this broker proposes for the partitions it leads.
-pub fn isr_writer(controller: &Controller, leader: NodeId) -> Arc<dyn IsrWriter> {
+fn isr_writer(controller: &Controller, leader: NodeId) -> Arc<dyn IsrWriter> {
     Arc::new(ControllerIsr {
         controller: controller.clone(),
         leader,
