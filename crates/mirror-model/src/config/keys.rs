@@ -276,7 +276,8 @@ pub static KEYS: &[ConfigDef] = &[
          a topic of that name with other data."),
     key("mirror.allow.full.truncation", Boolean, Some("false"), Any,
         "Whether adding a topic may truncate records that were written on the destination, up to \
-         the whole log."),
+         the whole log. It also lets the mirror truncate copied records that a restored source \
+         lacks."),
     key("mirror.cut.max.bytes", Long, Some("10737418240"), AtLeast(0),
         "Maximum total size of the truncated records that a broker saves. A truncation that would \
          exceed it is not performed; 0 truncates without saving."),
