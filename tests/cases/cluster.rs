@@ -2,11 +2,13 @@
 //!
 //! Each case starts a cluster of its own and runs as long as its elections take.
 
+mod deposed;
 mod disks;
 mod drain;
 mod failover;
 mod growth;
 pub(crate) mod kills;
+mod links;
 mod log_dirs;
 pub(crate) mod mirror;
 mod network;

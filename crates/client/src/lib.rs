@@ -21,6 +21,7 @@ mod drained;
 mod error;
 mod handle;
 mod inbound;
+mod leaders;
 mod lookup;
 mod operations;
 mod race;
@@ -29,12 +30,14 @@ mod versions;
 
 pub use address::{HostPort, Peer};
 pub use backoff::Backoff;
+pub use cluster::contact::{ContactCheck, ControllerContact};
 pub use cluster::{BrokerNode, Cluster, ClusterOptions, ClusterView, MetadataTopics};
 pub use connect::refuses;
 pub use connection::{Connection, ConnectionOptions};
 pub use drained::{EndError, PartitionEnd, PartitionEnds, Undrained};
 pub use error::{ClientError, ConnectFault, FOREIGN_TEXT_BYTES_MAX, text_cut};
 pub use handle::Handle;
+pub use leaders::LeaderView;
 pub use lookup::CoordinatorKind;
 pub use operations::{
     Bound, Commit, FETCH_VERSIONS, FetchOptions, FetchResult, Fetched, PartitionError,

@@ -254,6 +254,9 @@ pub static KEYS: &[ConfigDef] = &[
     key("mirror.failover.offset.gap", Int, Some("0"), Between(0, OFFSET_GAP_MAX as i64),
         "Offsets that each partition skips at a failover, so that new records do not get offsets \
          that applications have stored. A switchover skips none."),
+    key("mirror.failover.offset.gap.immediate.topics", List, Some(""), REGEXES,
+        "Topics whose end offsets include the offset gap from the failover on, even if they are \
+         idle. List the inputs of Spark queries, which fail if they have stored a higher offset."),
     key("mirror.acl.include", List, Some("*"), ACL_RULES,
         "ACLs to sync, as rules of the form resourceType;name;operation;permissionType;principal."),
     key("mirror.acl.sync.enable", Boolean, Some("false"), Any,
@@ -273,7 +276,8 @@ pub static KEYS: &[ConfigDef] = &[
          a topic of that name with other data."),
     key("mirror.allow.full.truncation", Boolean, Some("false"), Any,
         "Whether adding a topic may truncate records that were written on the destination, up to \
-         the whole log."),
+         the whole log. It also lets the mirror truncate copied records that a restored source \
+         lacks."),
     key("mirror.cut.max.bytes", Long, Some("10737418240"), AtLeast(0),
         "Maximum total size of the truncated records that a broker saves. A truncation that would \
          exceed it is not performed; 0 truncates without saving."),
