@@ -47,7 +47,7 @@ impl Brokers {
         let mut described = BTreeMap::new();
         for topic in self
             .cluster
-            .metadata(&MetadataTopics::Names(names))
+            .confirmed_metadata(&MetadataTopics::Names(names))
             .await?
             .topics
         {

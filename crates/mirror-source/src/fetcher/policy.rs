@@ -102,6 +102,13 @@ impl MirrorPolicy {
         self.mirror.wake();
     }
 
+    fn has_newer_leader(&self, partition: &PartitionFetchState) -> bool {
+        let name = partition.name();
+        let highest = self.source.leaders().epoch(&name.topic, name.partition);
+        let epoch = partition.with(|s| s.leader?.epoch.known());
+        epoch.is_some_and(|epoch| epoch < highest)
+    }
+
     fn refresh_topic(&self, partition: &Arc<PartitionFetchState>, text: &str) {
         partition.with(|s| s.set_leader(None));
         partition.back_off(text, now_ms());
@@ -474,6 +481,12 @@ impl FetchPolicy for MirrorPolicy {
     ) {
         let at = Exchange::since(sent);
         for partition in partitions {
+            // A deposed leader has no news, and returns no error.
+            if self.has_newer_leader(partition) {
+                partition.with(|s| s.set_leader(None));
+                self.mirror.wake();
+                continue;
+            }
             partition.tracker.lock().nothing_new(at);
             if let Some(offset) = partition.with(|s| s.log_start_due.take())
                 && partition.is_live()

@@ -10,7 +10,7 @@ use tarn_wire::{ErrorCode, Str, Uuid};
 use tokio::time::{Instant, timeout_at};
 
 use super::topics::{NAMES_CHUNK, named};
-use super::{SourceClient, SourceError, believed_bound, source_topic};
+use super::{MINORITY, SourceClient, SourceError, believed_bound, source_topic};
 use crate::seam::TopicAnswer;
 
 /// How long the leaders may take to respond to [`stable`].
@@ -48,6 +48,9 @@ pub(super) async fn stable(
     let names = topics.iter().map(|(name, _)| name.clone()).collect();
     // This also finds the current leaders. A deposed one looks drained.
     let answers = named(client, names).await?;
+    if client.leaders().is_minority() {
+        return Err(SourceError::Other(MINORITY.to_owned()));
+    }
     let mut listed = of_topics(client, topics.clone(), STABLE_WAIT_MAX).await?;
     let mut ends = Vec::new();
     for ((name, id), answer) in topics.into_iter().zip(answers) {
