@@ -1,5 +1,6 @@
 //! One cluster: its leaders and offsets, and the retry of requests across leader changes.
 
+mod ends;
 mod groups;
 
 use std::collections::BTreeMap;
@@ -174,7 +175,7 @@ impl Brokers {
 
     pub(crate) async fn metadata(&self) -> Result<BTreeMap<Str, TopicInfo>> {
         let names = MetadataTopics::Names(self.topics.clone());
-        let response = self.cluster.metadata(&names).await?;
+        let response = self.cluster.confirmed_metadata(&names).await?;
         if response.brokers.is_empty() {
             return Err(AdminError::Retriable(format!("{} is starting", self.name)));
         }

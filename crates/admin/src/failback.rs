@@ -43,6 +43,7 @@ use self::plan::Transfer;
 pub use self::report::{
     FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback, StateItem, StateKind,
 };
+pub use self::resume::INCOMPLETE_STANDBY;
 use self::resume::Resume;
 pub use self::spanning::{SpanningTransaction, TransactionOutcome};
 use crate::brokers::{Key, Result};

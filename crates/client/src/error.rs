@@ -136,6 +136,9 @@ pub enum ClientError {
         /// Text of the broker, or the meaning of the code.
         detail: String,
     },
+    /// The broker responds, but its metadata may be out of date.
+    #[error("{0} has no contact with an active controller")]
+    NoController(Peer),
     /// The cluster has no such broker (any more).
     #[error("node {0} is not in the cluster metadata")]
     UnknownNode(NodeId),
@@ -148,6 +151,15 @@ pub enum ClientError {
         found: Str,
         /// The id that was to answer.
         expected: Str,
+    },
+    /// The brokers that respond have older metadata than the cluster is known to have.
+    #[error(
+        "only brokers with outdated metadata respond: they are cut off from their cluster, or it \
+         was restored (no response from brokers {silent:?})"
+    )]
+    Outdated {
+        /// The IDs of the other brokers.
+        silent: Vec<i32>,
     },
     /// Every address was tried in vain.
     #[error("no broker in the cluster is reachable: {}", reasons(.0))]
@@ -213,7 +225,9 @@ impl ClientError {
                 | ClientError::Tls { .. }
                 | ClientError::NotKafka { .. }
                 | ClientError::NoBroker(_)
+                | ClientError::Outdated { .. }
                 | ClientError::UnknownNode(_)
+                | ClientError::NoController(_)
                 | ClientError::BackingOff(_)
                 | ClientError::Login { .. }
         )

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tarn_transport::Transport;
+use tarn_types::LeaderEpoch;
 use tarn_wire::{ApiKey, Frame, Request, Str, VersionRange, decode_response_header};
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -21,7 +22,7 @@ use tokio::task::AbortHandle;
 use crate::connection::{Connection, LoginSession, decode, encode, encode_raw, write_frame};
 use crate::inbound::Inbound;
 use crate::versions::Versions;
-use crate::{ClientError, Peer, Result};
+use crate::{ClientError, LeaderView, Peer, Result};
 
 /// Requests that may wait to be written.
 const QUEUE_MAX: usize = 64;
@@ -34,6 +35,7 @@ const CORRELATION_ID_FIRST: i32 = 8;
 #[derive(Clone, Debug)]
 pub struct Handle {
     shared: Arc<Shared>,
+    leaders: Option<LeaderView>,
 }
 
 #[derive(Debug)]
@@ -91,7 +93,19 @@ impl Handle {
         };
         Handle {
             shared: Arc::new(shared),
+            leaders: None,
         }
+    }
+
+    pub(crate) fn with_leaders(self, leaders: Option<LeaderView>) -> Handle {
+        Handle { leaders, ..self }
+    }
+
+    /// The current leader epoch for a request about this partition, so that a deposed leader
+    /// rejects it. There is none without a [`LeaderView`], or before Kafka 2.4.
+    pub fn leader_epoch(&self, topic: &str, partition: i32) -> LeaderEpoch {
+        let leaders = self.leaders.as_ref();
+        leaders.map_or(LeaderEpoch::NONE, |view| view.epoch(topic, partition))
     }
 
     /// Whom this connection goes to.
@@ -161,8 +175,25 @@ impl Handle {
         flexible: bool,
         body: Bytes,
     ) -> Result<Bytes> {
+        let tags = flexible.then_some([].as_slice());
+        self.call_tagged(key, version, tags, body).await
+    }
+
+    /// As [`Handle::call_raw`], with these tagged fields in the header. `None` is for a version
+    /// that has no tagged fields.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn call_tagged(
+        &self,
+        key: ApiKey,
+        version: i16,
+        tags: Option<&[(u32, Bytes)]>,
+        body: Bytes,
+    ) -> Result<Bytes> {
         let shared = &*self.shared;
-        let encoder = |id| encode_raw(id, &shared.client_id, key, version, flexible, body);
+        let flexible = tags.is_some();
+        let encoder = |id| encode_raw(id, &shared.client_id, key, version, tags, body);
         let frame = self.exchange(encoder, shared.request_timeout).await?;
         let (_, body) = decode_response_header(frame, i16::from(flexible)).map_err(|e| {
             shared.task.abort();

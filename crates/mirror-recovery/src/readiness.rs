@@ -77,9 +77,11 @@ impl Readiness {
     pub fn notices(&self, mirror: &Str) -> Vec<Notice> {
         let mut notices = self.losses.split_brain_notices(mirror);
         notices.extend(self.describer.notices(mirror));
+        notices.extend(self.losses.source_health.notices(mirror));
         notices.extend(self.groups.notices(mirror));
         notices.extend(self.points.notices(mirror));
         notices.extend(self.repairs.notices(mirror));
+        notices.extend(self.losses.incomplete_notices(mirror));
         notices.extend(self.verifier.notices(mirror));
         notices.extend(self.archive.notices(mirror));
         let fences = self.refresher.fences(mirror).into_iter();

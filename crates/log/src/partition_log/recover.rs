@@ -89,6 +89,7 @@ impl PartitionLog {
             flush_state: FlushState::default(),
             cleaner: CleanerState::default(),
             transactional_end: AtomicI64::new(0),
+            gap_end: AtomicI64::new(0),
             recent: Default::default(),
             tracking: Mutex::default(),
             removing: RwLock::new(()),
@@ -354,6 +355,7 @@ impl PartitionLog {
         reason: &str,
     ) -> Result<(), LogError> {
         let s = &segments[at];
+        self.state.dropped_data.set();
         s.log.unshare()?;
         let later = &segments[at + 1..];
         let lost: u64 = s.size() - position + later.iter().map(|s| s.size()).sum::<u64>();

@@ -86,7 +86,12 @@ impl MirrorPolicy {
         });
         let hint = hint.filter(|h| h.node.is_known());
         let known = partition.with(|s| s.leader);
-        let moved = hint.filter(|h| known.is_none_or(|k| h.epoch >= k.epoch && *h != k));
+        let name = partition.name();
+        let highest = self.source.leaders().epoch(&name.topic, name.partition);
+        let moved = hint.filter(|hint| hint.epoch >= highest && known != Some(*hint));
+        if let Some(leader) = moved {
+            self.source.remember(&partition.assignment, leader.epoch);
+        }
         partition.with(|s| s.set_leader(moved));
         if moved.is_none() {
             partition.back_off(text, now_ms());
@@ -95,6 +100,13 @@ impl MirrorPolicy {
             self.mirror.stalled(partition, text);
         }
         self.mirror.wake();
+    }
+
+    fn has_newer_leader(&self, partition: &PartitionFetchState) -> bool {
+        let name = partition.name();
+        let highest = self.source.leaders().epoch(&name.topic, name.partition);
+        let epoch = partition.with(|s| s.leader?.epoch.known());
+        epoch.is_some_and(|epoch| epoch < highest)
     }
 
     fn refresh_topic(&self, partition: &Arc<PartitionFetchState>, text: &str) {
@@ -469,6 +481,12 @@ impl FetchPolicy for MirrorPolicy {
     ) {
         let at = Exchange::since(sent);
         for partition in partitions {
+            // A deposed leader has no news, and returns no error.
+            if self.has_newer_leader(partition) {
+                partition.with(|s| s.set_leader(None));
+                self.mirror.wake();
+                continue;
+            }
             partition.tracker.lock().nothing_new(at);
             if let Some(offset) = partition.with(|s| s.log_start_due.take())
                 && partition.is_live()
