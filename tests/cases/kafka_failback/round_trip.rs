@@ -107,10 +107,11 @@ fn round_trip(kafka: &Kafka) {
         let actual = content(&there, committed(&target, group, first));
         assert_same_content(&actual, &unread, group);
     }
-    // Groups that read nothing new on Tarn receive the records that only Kafka has.
+    // Groups that read nothing new on Tarn receive the records that only Kafka has, including those
+    // of the torn transaction.
     assert_eq!(
         [&idle, &further].map(|it| committed(&target, it, first)),
-        [13, 16]
+        [10, 16]
     );
     for row in report["groups"].as_array().unwrap() {
         let has_moved = row["group"] != idle && row["group"] != further;

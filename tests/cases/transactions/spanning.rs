@@ -20,6 +20,20 @@ use crate::subcommands::{json, shell, text};
 
 const FAILBACK: &str = "failback m --all --quiet-period 0s --yes";
 const TWO_HOURS_MS: i64 = 7_200_000;
+const TOPICS: [&str; 8] = [
+    "adopted", "expired", "both", "late", "neither", "torn", "deleted", "mixed",
+];
+/// The [`results`] of these topics.
+const EXPECTED: [&str; 8] = [
+    "committed/aborted: has 1, 0 only there, group at 3",
+    "committed/removed: has 1, 0 only there, group at 3",
+    "committed/committed: has 1, 0 only there, group at 1",
+    "aborted/committed: has 1, 1 only there, group at 0",
+    "aborted/aborted: has 0, 0 only there, group at 1",
+    "aborted/committed: has 1, 1 only there, group at 0",
+    "aborted/committed: has 1, 1 only there, group at 0",
+    "aborted/committed: has 2, 1 only there, group at 2",
+];
 
 fn commit_offset(port: u16, (group, topic): (&str, &str), offset: i64, metadata: &str) {
     let mut client = RawClient::connect(port).unwrap();
@@ -99,10 +113,7 @@ fn fail_over_with_open_transactions(topics: &[String], job: &str) -> (Tarn, Vec<
 fn a_failback_follows_both_outcomes_of_each_transaction() {
     let kafka = Kafka::shared();
     let job = unique("job");
-    let stems = [
-        "adopted", "expired", "both", "late", "neither", "torn", "deleted", "mixed",
-    ];
-    let topics = stems.map(|stem| sample_topic(kafka, stem, 1, 0));
+    let topics = TOPICS.map(|stem| sample_topic(kafka, stem, 1, 0));
     let [adopted, expired, _, late, _, _, deleted, mixed] = &topics;
     let (mut tarn, mut producers) = fail_over_with_open_transactions(&topics, &job);
     let [source, standby] = [kafka.cluster(), tarn.cluster()];
@@ -146,21 +157,16 @@ fn a_failback_follows_both_outcomes_of_each_transaction() {
         });
         json(&tarn, FAILBACK)
     });
-    let expected = [
-        "committed/aborted: has 1, 0 only there, group at 3",
-        "committed/removed: has 1, 0 only there, group at 3",
-        "committed/committed: has 1, 0 only there, group at 1",
-        "aborted/committed: has 1, 1 only there, group at 0",
-        "aborted/aborted: has 0, 0 only there, group at 1",
-        "aborted/committed: has 1, 1 only there, group at 0",
-        "aborted/committed: has 1, 1 only there, group at 0",
-        "aborted/committed: has 2, 1 only there, group at 2",
-    ];
-    assert_eq!(results(&report, &topics, &job), expected);
+    assert_eq!(results(&report, &topics, &job), EXPECTED);
     for row in report["groups"].as_array().unwrap() {
         assert_eq!(row["passesKafkaOnly"], row["topic"] == *mixed, "{row}");
     }
+    fail_back_again(&tarn, &topics, &job);
+}
 
+fn fail_back_again(tarn: &Tarn, topics: &[String; 8], job: &str) {
+    let kafka = Kafka::shared();
+    let [adopted, expired, both, late, .., mixed] = topics;
     // One checkpoint is as earlier releases store it, and one is lost.
     let key = ("tarn-failback-m", adopted.as_str());
     let (offset, checkpoint) = fetch_offset(tarn.port(), key);
@@ -169,12 +175,18 @@ fn a_failback_follows_both_outcomes_of_each_transaction() {
         checkpoint.as_object_mut().unwrap().remove(field).unwrap();
     }
     commit_offset(tarn.port(), key, offset, &checkpoint.to_string());
-    commit_offset(kafka.port(), (&job, adopted), 0, "");
+    commit_offset(kafka.port(), (job, adopted), 0, "");
     commit_offset(tarn.port(), (key.0, expired), 0, "");
-    let report = json(&tarn, &format!("{FAILBACK} --resume-mirroring"));
-    assert_eq!(results(&report, &topics, &job), expected);
+    expire(&tarn.cluster(), both);
+    let result = text(tarn, FAILBACK);
+    let warning = format!("groups can miss or repeat their records in: {both}-0\n");
+    assert!(result.contains(&warning), "{result}");
+    let mut expected = EXPECTED;
+    expected[2] = "removed/committed: has 1, 0 only there, group at 1";
+    let report = json(tarn, &format!("{FAILBACK} --resume-mirroring"));
+    assert_eq!(results(&report, topics, job), expected);
     for topic in [adopted, late, mixed] {
-        tarn.await_caught_up(&source, topic, 1, SOON);
+        tarn.await_caught_up(&kafka.cluster(), topic, 1, SOON);
         let on_kafka = committed(&kafka.bootstrap(), topic, 0);
         assert_eq!(committed(&tarn.bootstrap(), topic, 0), on_kafka);
     }
