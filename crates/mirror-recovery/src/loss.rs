@@ -251,12 +251,13 @@ fn take_progress(losses: &Losses, partition: &MirrorPartition) -> bool {
     if is_deposed && end < losses.known(partition).source_end {
         return false;
     }
-    if let Some(log_end) = losses.source_health.stalled_end(partition, end) {
-        losses.learn(partition, &observed(log_end, TimeMs(at_ms)));
+    let stalled_end = losses.source_health.stalled_end(partition, end);
+    let mut news = observed(stalled_end.unwrap_or(end), TimeMs(at_ms));
+    news.source_leader_epoch = epoch.0;
+    if stalled_end.is_some() {
+        losses.learn(partition, &news);
         return false;
     }
-    let mut news = observed(end, TimeMs(at_ms));
-    news.source_leader_epoch = epoch.0;
     if let Some((log, until_ms)) = log_of(losses, partition).zip(progress.complete_until_ms) {
         (news.copied_offset, news.copied_at_ms) = (log.log_end_offset().min(end), until_ms);
     }

@@ -131,7 +131,9 @@ impl SourceHealth {
         if let Some((ends, stalled)) = found {
             let is_unknown =
                 |key: &PartitionKey| ends.partitions.get(key).is_some_and(Result::is_err);
+            let unchanged = still_stalled(&probed.stalled, &ends);
             probed.stalled.retain(|key, _| is_unknown(key));
+            probed.stalled.extend(unchanged);
             probed.stalled.extend(stalled);
             probed.outage = outage(&ends);
             probed.partitions = ends.partitions.len();
@@ -236,10 +238,8 @@ async fn find_stalled(
             |(topic, _): &PartitionKey| (topic.clone(), topics.get(topic).copied().flatten());
         let mut names = Vec::from_iter(suspects.keys().map(with_id));
         names.dedup();
-        match source.partition_ends(names, window).await {
-            Ok(later) => suspects = still_stalled(&suspects, &later),
-            Err(_) => break,
-        }
+        let later = source.partition_ends(names, window).await;
+        suspects = still_stalled(&suspects, &later.unwrap_or_default());
     }
     suspects
 }

@@ -14,6 +14,7 @@ use tarn_tests::{process, wait};
 const LIMIT: Duration = Duration::from_secs(120);
 /// A stalled follower stays in the ISR for the whole case.
 const STAYS_IN_SYNC: (&str, &str) = ("replica.lag.time.max.ms", "600000");
+const STAYS_REGISTERED: (&str, &str) = ("broker.session.timeout.ms", "600000");
 
 /// The exit code and the report of `tarn mirror LINE`.
 fn run(tarn: &Tarn, line: &str) -> (i32, Value) {
@@ -60,7 +61,7 @@ fn promote(topic: &str) -> String {
 
 #[test]
 fn commands_see_what_a_half_alive_kafka_holds_back() {
-    let Some(mut hosts) = KafkaHosts::start(&[STAYS_IN_SYNC]) else {
+    let Some(mut hosts) = KafkaHosts::start(&[STAYS_IN_SYNC, STAYS_REGISTERED]) else {
         return;
     };
     hosts.create_topic("stalled", &[&[1, 2, 3]], json!({}));
@@ -112,7 +113,7 @@ fn write_unreplicated(client: &mut RawClient) {
 
 #[test]
 fn a_tarn_source_reveals_its_log_end() {
-    let mut source = TarnCluster::start(&[STAYS_IN_SYNC, ("broker.session.timeout.ms", "600000")]);
+    let mut source = TarnCluster::start(&[STAYS_IN_SYNC, STAYS_REGISTERED]);
     let leader = source.controller();
     let follower = leader % 3 + 1;
     let topic = json!({"topic": "held", "assignment": [[leader, follower]]});
