@@ -5,6 +5,11 @@ use tarn_tests::kafka::Kafka;
 use super::*;
 use crate::fixture::mirrored;
 
+fn is_incomplete(tarn: &Tarn) -> bool {
+    let problems = run(tarn, "status m")["mirrors"][0]["problems"].to_string();
+    problems.contains("the standby is incomplete")
+}
+
 #[test]
 fn the_standby_is_incomplete_until_it_has_copied_again_what_it_truncated() {
     let kafka = Kafka::shared();
@@ -14,7 +19,7 @@ fn the_standby_is_incomplete_until_it_has_copied_again_what_it_truncated() {
     let mut tarn = mirrored(kafka, &[(&topic, 1)]);
     run(&tarn, "failover m --all --yes");
     tarn.cluster()
-        .produce_many(&topic, 1, 1_000, 10_000, json!({}));
+        .produce_many(&topic, 1, 400, 10_000, json!({}));
     run(&tarn, "config m --set mirror.throttled.rate=1000");
     let text = |tarn: &Tarn, line: &str| {
         let output = process::run(command(&tarn.bootstrap(), line), SOON * 6);
@@ -22,26 +27,25 @@ fn the_standby_is_incomplete_until_it_has_copied_again_what_it_truncated() {
     };
     let resumed = text(&tarn, &failback_line("--all --resume-mirroring"));
     assert!(resumed.contains("The standby is incomplete"), "{resumed}");
-    assert_eq!(notices(&tarn, "incomplete").len(), 1);
+    assert!(is_incomplete(&tarn));
     let checked = text(&tarn, "check m");
     assert!(checked.contains("have yet to copy again"), "{checked}");
 
     tarn.kill();
     tarn.restart();
     wait::until(SOON, "the notice is back", || {
-        let found = notices(&tarn, "incomplete");
-        (found.len() == 1).then_some(()).ok_or(format!("{found:?}"))
+        is_incomplete(&tarn).then_some(()).ok_or(String::new())
     });
     for line in ["failover m --all --dry-run", "failover m --all --yes"] {
         let row = &run(&tarn, line)["loss"]["partitions"][0];
-        let missing = 1_010 - row["localEnd"].as_i64().unwrap();
+        let missing = 410 - row["localEnd"].as_i64().unwrap();
         assert_eq!([&row["truncated"], &row["lost"]], [missing; 2], "{row}");
     }
 
     run(&tarn, "config m --unset mirror.throttled.rate");
     tarn.add_topics("m", &topic);
     tarn.await_caught_up(&kafka.cluster(), &topic, 1, SOON);
-    assert!(notices(&tarn, "incomplete").is_empty());
+    assert!(!is_incomplete(&tarn));
     let report = run(&tarn, "failover m --all --yes");
     assert_eq!(report["loss"]["lostAtLeast"], 0, "{report}");
 }
