@@ -103,7 +103,7 @@ fn metadata_appears_only_with_its_own_offset() {
     );
     here.await_offset(group, 100);
     assert_eq!(here.committed(group, 0)["Metadata"], "");
-    crate::subcommands::text(&tarn, "drill create m --all");
+    crate::subcommands::text(&tarn, "drill create m");
     let mut drill = Groups::at(tarn.port(), &format!("drill.{topic}"));
     let copy = drill.committed("drill.with-metadata", 0);
     assert_eq!(copy["CommittedOffset"], 100);

@@ -145,7 +145,7 @@ fn populate_archive(source: &Cluster, tool: &Tool<'_>) -> (i64, Value) {
     }
     source.call("delete_records", json!({"topic": "deleted", "before": end}));
     await_copy();
-    await_uploaded(&cluster.bootstrap, next_point(&cluster.bootstrap));
+    await_uploaded(&cluster.bootstrap, point_ms + 1);
     let first = tool
         .node
         .partition_dir("tiered", 0)

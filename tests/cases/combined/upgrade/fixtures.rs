@@ -99,8 +99,12 @@ pub(super) fn release_to_record() -> String {
     std::env::var("TARN_TEST_RELEASE").expect("TARN_TEST_RELEASE")
 }
 
-/// Stores the directory `data` of the stopped node in `dir`.
+/// Stores the directory `data` of the stopped node in `dir`, without the path of `dir`.
 pub(super) fn archive(release: &str, side: &str, dir: &Path) {
+    let paths = dir.join("data/log-directories");
+    if let Ok(text) = fs::read_to_string(&paths) {
+        fs::write(paths, text.replace(dir.to_str().unwrap(), "/var/lib/tarn")).unwrap();
+    }
     let archive = format!("{side}.tar.gz");
     let pack = format!("--sparse --numeric-owner --owner=0 --group=0 -czf {archive} data");
     succeeds(run("tar", dir, &pack));

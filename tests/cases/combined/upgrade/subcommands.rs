@@ -26,7 +26,9 @@ const VARYING: [&str; 9] = [
     "lagRecordsAtLeast",
 ];
 /// Lists of such texts.
-const TEXT_LISTS: [&str; 4] = ["details", "problems", "notes", "warnings"];
+const TEXT_LISTS: [&str; 5] = ["details", "problems", "notes", "warnings", "nextSteps"];
+/// Such texts in a verdict. Elsewhere, fields of these names are stable.
+const VERDICT_TEXTS: [&str; 3] = ["state", "loss", "advice"];
 
 /// `tarn mirror` of one release, for one cluster.
 pub(super) struct Tool<'a> {
@@ -92,8 +94,12 @@ fn mask_varying(value: &mut Value) {
             if fields.get("id").is_some_and(|id| id == "disk") {
                 fields.insert("status".into(), ANY.into());
             }
+            if fields.contains_key("situation") {
+                fields.extend(VERDICT_TEXTS.map(|name| (name.to_owned(), ANY.into())));
+            }
             for (name, value) in fields {
-                let is_error_text = name == "error" && value.is_string();
+                let is_error = name == "error" || name == "unknownBecause";
+                let is_error_text = is_error && value.is_string();
                 if name.ends_with("Ms") || is_error_text || VARYING.contains(&name.as_str()) {
                     *value = ANY.into();
                 } else if TEXT_LISTS.contains(&name.as_str()) && value.is_array() {
