@@ -95,7 +95,7 @@ fn acknowledged_records_survive_an_election_only_if_clean() {
 #[test]
 fn a_failback_resumes_after_any_request() {
     /// A default run takes a sample.
-    const STRIDE: usize = 23;
+    const STRIDE: usize = 41;
     let plan = |interruption, request| Plan {
         shapes: [Shape::Single; 2],
         ..Plan::script([

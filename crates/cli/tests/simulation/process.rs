@@ -67,7 +67,8 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) fn new(name: String, main: impl Future<Output = ()> + 'static) -> Self {
-        let runtime = Builder::new_current_thread()
+        let mut builder = Builder::new_current_thread();
+        builder
             .enable_all()
             .max_blocking_threads(1)
             .thread_keep_alive(Duration::ZERO)
@@ -80,9 +81,8 @@ impl Process {
                 Blocking::Running.wait();
                 system::seed_thread(THREADS.fetch_add(1, Ordering::Relaxed) << 32);
             })
-            .on_thread_stop(|| Blocking::Absent.set())
-            .build()
-            .expect("a runtime");
+            .on_thread_stop(|| Blocking::Absent.set());
+        let runtime = system::before_tick(|| builder.build()).expect("a runtime");
         Self {
             name,
             main: Some(Box::pin(main)),

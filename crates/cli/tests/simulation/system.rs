@@ -34,6 +34,8 @@ const CPU_LIMIT: libc::rlimit = libc::rlimit {
 };
 
 static NOW_MS: AtomicU64 = AtomicU64::new(0);
+/// What the clocks show beyond a whole millisecond.
+static NANOS: AtomicI64 = AtomicI64::new(1);
 static SKIPPED_MS: AtomicI64 = AtomicI64::new(0);
 /// How far the time of day of the running process is ahead.
 pub(crate) static CLOCK_OFFSET_MS: AtomicI64 = AtomicI64::new(0);
@@ -63,6 +65,15 @@ pub(crate) fn now_ms() -> u64 {
 
 pub(crate) fn advance_to(ms: u64) {
     NOW_MS.fetch_max(ms, Ordering::Relaxed);
+}
+
+/// Builds a runtime whose timer ticks just before each millisecond. A real clock is never exactly
+/// on a tick either, where a loop around a timeout of zero would not let time pass.
+pub(crate) fn before_tick<T>(build: impl FnOnce() -> T) -> T {
+    NANOS.store(0, Ordering::Relaxed);
+    let runtime = build();
+    NANOS.store(1, Ordering::Relaxed);
+    runtime
 }
 
 /// The monotonic clock must not jump: the kernel compares the deadlines of waiting threads with the
@@ -160,7 +171,7 @@ unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::time
     unsafe {
         time.write(libc::timespec {
             tv_sec: ms / 1000,
-            tv_nsec: ms % 1000 * 1_000_000,
+            tv_nsec: ms % 1000 * 1_000_000 + NANOS.load(Ordering::Relaxed),
         })
     };
     0
