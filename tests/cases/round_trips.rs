@@ -67,7 +67,7 @@ fn run_plan(primary: &Primary, plan: &Plan) {
     scene.claims.assert_kept();
 }
 
-#[test]
+#[test(Sensitive)]
 fn every_claim_holds_from_kafka_to_tarn_and_back() {
     let plans = plans();
     let Some(primary) = Primary::start() else {

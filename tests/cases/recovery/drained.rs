@@ -59,7 +59,7 @@ fn promote(topic: &str) -> String {
     format!("promote m {topic} --quiet-period 200ms --force --yes")
 }
 
-#[test]
+#[test(Long)]
 fn commands_see_what_a_half_alive_kafka_holds_back() {
     let Some(mut hosts) = KafkaHosts::start(&[STAYS_IN_SYNC, STAYS_REGISTERED]) else {
         return;

@@ -47,6 +47,9 @@ pub(super) fn prepare(scene: &mut Scene<'_>, trip: &Trip) -> bool {
             if code == 0 || (may_fail && names_ties) {
                 return Ok(code == 0);
             }
+            for item in &problems {
+                println!("    {}", item["details"]);
+            }
             sleep(2 * PROBE_PAUSE);
             Err(Value::from(problems).to_string())
         });
