@@ -46,6 +46,8 @@ fn run(tarn: &Tarn, line: &str) -> (i32, String) {
 /// Changes what broker 1 cannot learn. The Java client could send these requests to that broker.
 fn change_behind_its_back(hosts: &KafkaHosts) {
     let mut clients = [2, 3].map(|id| RawClient::connect_to(hosts.address(id)).unwrap());
+    // If broker 1 was the controller, the first forwarded request goes there and must time out.
+    clients[0].set_read_limit(SETTLE_LIMIT * 2).unwrap();
     let topic = CreatableTopic::default()
         .with_name(TopicName("late".into()))
         .with_num_partitions(1)
