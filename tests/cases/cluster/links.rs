@@ -56,6 +56,33 @@ fn on_hosts(network: &Network, brokers: usize) -> impl Fn(&Placement, &Path) -> 
     }
 }
 
+/// Adds an authorizer, and a SASL listener for the brokers. The port is free in a new namespace.
+fn with_broker_login(settings: Settings, placement: &Placement) -> Settings {
+    let host = &placement.host;
+    let advertised = format!(
+        "PLAINTEXT://{host}:{},SASL_PLAINTEXT://{host}:9094",
+        placement.port
+    );
+    let listeners = format!(
+        "{advertised},CONTROLLER://{host}:{}",
+        placement.controller_port
+    );
+    let protocols = "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT";
+    let login = "org.apache.kafka.common.security.plain.PlainLoginModule required \
+        username=\"node\" password=\"secret\" user_node=\"secret\";";
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    settings
+        .set("listeners", listeners)
+        .set("advertised.listeners", advertised)
+        .set("listener.security.protocol.map", protocols)
+        .set("inter.broker.listener.name", "SASL_PLAINTEXT")
+        .set("sasl.enabled.mechanisms", "PLAIN")
+        .set("sasl.mechanism.inter.broker.protocol", "PLAIN")
+        .set("listener.name.sasl_plaintext.plain.sasl.jaas.config", login)
+        .set("authorizer.class.name", authorizer)
+        .set("super.users", "User:node;User:ANONYMOUS")
+}
+
 fn tarn(bootstrap: &str, line: &str) -> Output {
     let mut command = Command::new(program());
     command.args(line.split(' ')).args(["-b", bootstrap]);
@@ -155,11 +182,13 @@ fn is_served(address: SocketAddr, epoch: u8) -> bool {
     client.read_frame().is_ok()
 }
 
-#[test]
+#[test(Long)]
 fn neither_a_broken_link_nor_a_node_without_a_quorum_blocks_a_failover() {
     let Some(network) = network() else { return };
     let places = placements_at(&network.addresses());
-    let mut cluster = TarnCluster::start_each(places, on_hosts(&network, 3));
+    let mut cluster = TarnCluster::start_each(places, |placement, dir| {
+        with_broker_login(on_hosts(&network, 3)(placement, dir), placement)
+    });
     mirror_and_lose_source(&network, &mut cluster);
     let first = cluster.controller() % 3 + 1;
     let second = first % 3 + 1;
@@ -197,7 +226,7 @@ fn neither_a_broken_link_nor_a_node_without_a_quorum_blocks_a_failover() {
     cluster.check_healthy();
 }
 
-#[test]
+#[test(Long)]
 fn a_separate_controller_relays_around_a_one_way_loss_and_its_restart_is_ridden_out() {
     let Some(network) = network() else { return };
     let places = placements_at(&network.addresses());
@@ -223,7 +252,7 @@ fn a_separate_controller_relays_around_a_one_way_loss_and_its_restart_is_ridden_
 }
 
 #[test]
-#[ignore = "needs TARN_TEST_FORMER_BIN"]
+#[ignore = "needs TARN_TEST_FORMER_BIN, a release of format level 4"]
 fn before_the_upgrade_is_finalized_a_failover_names_the_link_and_the_remedy() {
     let former = std::env::var("TARN_TEST_FORMER_BIN").unwrap();
     let Some(network) = network() else { return };
