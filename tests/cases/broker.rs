@@ -55,7 +55,7 @@ fn a_librdkafka_group_subscribes_commits_and_goes_on_after_a_restart() {
     );
 }
 
-#[test]
+#[test(Sensitive)]
 fn a_waiting_consumer_sees_a_record_at_once() {
     let tarn = Tarn::start_with(&[("auto.create.topics.enable", "true")]);
     produce(&tarn, "live", &[]);

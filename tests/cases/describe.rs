@@ -77,7 +77,7 @@ fn describe_prints_the_exact_table_and_list_the_source() {
     );
 }
 
-#[test]
+#[test(Sensitive)]
 fn with_the_source_dead_the_last_known_offsets_stay_and_stderr_says_why() {
     let mut source = Kafka::start();
     let topic = sample_topic(&source, "dead", 1, 7);

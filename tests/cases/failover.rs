@@ -26,7 +26,7 @@ fn control_types(batches: &[Batch]) -> Vec<Option<i16>> {
     batches.iter().map(Batch::control_type).collect()
 }
 
-#[test]
+#[test(Sensitive)]
 fn failover_works_with_the_source_dead_and_a_transaction_open() {
     let mut source = Kafka::start();
     let cluster = source.cluster();

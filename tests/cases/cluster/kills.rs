@@ -156,7 +156,7 @@ fn summary(way: &str, mut silences: Vec<Duration>) -> Duration {
     at(1.0)
 }
 
-#[test]
+#[test(Sensitive)]
 fn a_producer_waits_shortly_for_the_next_leader() {
     let mut cluster = TarnCluster::start(&[]);
     let load = load(&cluster, "waits", 1);

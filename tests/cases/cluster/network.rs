@@ -129,7 +129,7 @@ fn load_without(cluster: &TarnCluster, node: i32) -> Load {
     load
 }
 
-#[test]
+#[test(Sensitive)]
 fn faults_of_the_network_lose_nothing_and_leave_other_partitions_alone() {
     let network = match Network::make(3) {
         Ok(network) => network,

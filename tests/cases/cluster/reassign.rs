@@ -22,7 +22,7 @@ const MOVED_MIN: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(6);
 const MOVED_MAX: Duration = Duration::from_secs(60);
 
-#[test]
+#[test(Sensitive)]
 fn a_partition_is_moved_at_the_rate_that_the_tool_asks_for() {
     let mut cluster = TarnCluster::start(&[]);
     let bootstrap = cluster.bootstrap();

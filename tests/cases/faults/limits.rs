@@ -122,7 +122,7 @@ fn the_cost_of_an_answer_is_bounded() {
 }
 
 /// Connections that announce large requests and send nothing do not use up what others need.
-#[test]
+#[test(Sensitive)]
 fn announced_requests_do_not_keep_others_waiting() {
     let mut tarn = Tarn::start_with(&[("queued.max.request.bytes", "67108864")]);
     create_topic(&tarn, "t", 1);
@@ -193,7 +193,7 @@ fn a_wait_ends_with_its_client_and_has_a_cap() {
 
 /// One request with very many elements takes its own time, not that of others; beyond
 /// `request.max.elements` it is refused.
-#[test]
+#[test(Sensitive)]
 fn one_long_request_does_not_stop_the_others() {
     let mut tarn = Tarn::start();
     create_topic(&tarn, "t", 1);

@@ -77,7 +77,7 @@ fn scaled(minute_ms: u64) -> String {
     minutes.replace_all(RULES, scale).into_owned()
 }
 
-#[test]
+#[test(Sensitive)]
 fn planned_faults_fire_their_alerts_and_no_others() {
     if !prometheus::is_installed() {
         return;

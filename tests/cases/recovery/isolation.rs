@@ -165,7 +165,7 @@ fn silence_is_not_idleness(source: &Kafka, tarn: &Tarn) {
     await_lag(tarn, "one", "no lag", is_zero);
 }
 
-#[test]
+#[test(Sensitive)]
 fn dead_throttled_and_flapping_sources_leave_other_mirrors_alone() {
     let long = std::env::var("TARN_TEST_ISOLATION").ok();
     let each = long.as_ref().map_or(100, |n| n.parse::<i32>().unwrap()) / 5;

@@ -157,7 +157,7 @@ fn next_victim(cluster: &TarnCluster, tellers: &[Teller], fault: usize) -> i32 {
     cluster.leader(topic, partition)
 }
 
-#[test]
+#[test(Long)]
 fn bank_transfers_are_exact_while_leaders_and_coordinators_are_killed() {
     let mut cluster = TarnCluster::start(&SETTINGS);
     transfer_during(&mut cluster, |cluster, tellers| {
@@ -178,7 +178,7 @@ fn bank_transfers_are_exact_while_leaders_and_coordinators_are_killed() {
 }
 
 /// In turn all nodes, a majority and one node lose what they had not synced.
-#[test]
+#[test(Long)]
 fn power_cuts_tear_no_bank_transfer() {
     let scratch = Scratch::new("bank");
     let disks = (1..=3).map(|id| Ext4::mount(&scratch.path().join(id.to_string()), 1024));

@@ -366,7 +366,7 @@ fn resources(api: Api) -> Vec<(&'static str, &'static [&'static str], &'static s
     all
 }
 
-#[test]
+#[test(Long)]
 fn every_api_is_authorised_as_kafka_does_it() {
     let (ours, theirs) = (settings(), settings());
     let mut tarn = Tarn::start_with(&ours.0.pairs());
