@@ -83,10 +83,14 @@ impl Cycle<'_> {
         };
         let at = |partition| TopicIdPartition::new(member.topic_id, partition);
         let mut logs = self.bounds.range(at(0)..=at(i32::MAX)).map(|it| it.1);
+        // The last scan can have seen a failover that the view does not have yet.
+        let latest = self.round.broker.image();
+        let desired = latest.membership(topic).map(|member| member.desired);
+        let is_stopping = desired == Some(DesiredState::Stopped);
         match member.desired {
             DesiredState::Paused => "is paused",
             DesiredState::Stopped => "has failed over",
-            _ if logs.clone().any(|it| !it.mirroring) => "is not MIRRORING",
+            _ if !is_stopping && logs.clone().any(|it| !it.mirroring) => "is not MIRRORING",
             _ if logs.any(|it| (0..it.high_watermark).contains(&it.stable_offset)) => {
                 "has an open transaction"
             }
