@@ -23,6 +23,7 @@ use tracing::warn;
 
 use crate::durable::{self, DurableWrites, Moment};
 use crate::epochs::{EpochBumper, EpochsBeforeFailover};
+use crate::idleness::LastContact;
 use crate::replicas;
 
 /// What the sequence has to know beside the partition.
@@ -47,8 +48,8 @@ pub(crate) struct StopRequest {
     pub offset_gap: i32,
     /// The topic matches `mirror.failover.offset.gap.immediate.topics`.
     pub is_gap_immediate: bool,
-    /// The source's last known end offset, if this broker was fetching until the failover.
-    pub source_end: Option<i64>,
+    /// The source's last response, if this broker was fetching until the failover.
+    pub last_contact: Option<LastContact>,
     /// Who watches what is written.
     pub writes: DurableWrites,
 }
@@ -166,11 +167,11 @@ pub(crate) async fn cut_unusable_tail(partition: &Arc<Partition>) -> Result<(), 
 /// Whether the gap waits for the first new batch, so that an idle partition keeps its end offset.
 /// After a loss it cannot wait: Spark fails if the end offset is below one that it has stored.
 fn defers_gap(partition: &Partition, request: &StopRequest, failover: Failover) -> bool {
-    let was_caught_up = request.source_end.is_some_and(|end| end <= failover.offset);
+    let shows_idle = |contact: LastContact| contact.shows_idle(partition.log());
     failover.gap.is_some()
         && !request.is_gap_immediate
         && partition.log().open_transactions().is_empty()
-        && (was_caught_up || partition.is_state_log())
+        && (partition.is_state_log() || request.last_contact.is_some_and(shows_idle))
 }
 
 /// The gap comes first, so that it is known from the offset of the failover.

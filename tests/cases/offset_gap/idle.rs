@@ -61,6 +61,7 @@ fn an_idle_partition_keeps_its_end_and_no_stored_position_expires() {
     // The retention of each topic, and its end offset after the failover.
     let topics = [
         ("idle", "604800000", 10),
+        ("busy", "604800000", 10 + GAP),
         ("listed", "604800000", 10 + GAP),
         ("lagging", "604800000", 10 + GAP),
         ("lagging-schemas", "-1", 10),
@@ -70,7 +71,10 @@ fn an_idle_partition_keeps_its_end_and_no_stored_position_expires() {
     let (there, here) = (source.cluster(), tarn.cluster());
     for (topic, retention, _) in topics {
         there.create_topic(topic, 1, json!({"retention.ms": retention}));
-        there.produce_many(topic, 1, 10, 10, json!({}));
+        let age_ms = if topic == "busy" { 0 } else { 3_600_000 };
+        let timestamp = jiff::Timestamp::now().as_millisecond() - age_ms;
+        let records = vec![json!({"value": "v", "timestamp": timestamp}); 10];
+        there.produce(topic, records.into(), json!({}));
     }
     let listed = ("mirror.failover.offset.gap.immediate.topics", "list.*");
     tarn.create_mirror("m", &there.bootstrap, &[DEFAULT_GAP, listed]);
@@ -83,6 +87,11 @@ fn an_idle_partition_keeps_its_end_and_no_stored_position_expires() {
         there.produce_many(topic, 1, 5, 10, json!({}));
     }
     source.kill();
+    wait::until(SOON, "the mirror has lost contact", || {
+        let status = crate::subcommands::json(&tarn, "status m busy");
+        let is_unknown = status["mirrors"][0]["topics"][0]["lagUnknownSinceMs"].is_i64();
+        is_unknown.then_some(()).ok_or(status.to_string())
+    });
     text(&tarn, "failover m --all --yes");
     for (topic, _, end) in topics {
         assert_eq!(here.end_offset(topic, 0), end, "{topic}");

@@ -8,7 +8,6 @@ use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::exclusions::Exclusions;
 use tarn_mirror_model::config::start::start_time_ms;
 use tarn_mirror_model::partition::{MirrorPartition, PrepareReason};
-use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::transition::{Event, PartitionRecord};
 use tarn_mirror_source::seam::{PersistIntent, PrepareOutcome, PrepareRequest};
 use tarn_types::{LeaderEpoch, TopicIdPartition};
@@ -21,6 +20,7 @@ use super::partition_state::JobKind;
 use super::{LifeCycle, LifeCycleHooks, PREPARATIONS_MAX};
 use crate::commands::{consistent, retention};
 use crate::epochs::EpochsBeforeFailover;
+use crate::idleness::LastContact;
 use crate::replicas;
 use crate::stop::{self, StopRequest};
 
@@ -239,8 +239,9 @@ impl LifeCycle {
         let last_mirror_epoch = stored.record.last_mirror_epoch;
         let point = consistent::point(&image, key).cloned().unwrap_or_default();
         let member = image.membership(&partition.topic);
-        let was_fetching = stored.record.previous == MirrorState::Mirroring;
-        let source_end = progress.as_ref().and_then(|it| it.source_high_watermark);
+        let last_contact = progress
+            .as_ref()
+            .and_then(|progress| LastContact::of(progress, &stored.record));
         let request = StopRequest {
             mirror: partition.mirror.clone(),
             change_offset,
@@ -256,7 +257,7 @@ impl LifeCycle {
             prepared: point.prepared,
             offset_gap: member.map_or(0, |it| it.offset_gap),
             is_gap_immediate: config.is_gap_immediate(&partition.topic),
-            source_end: source_end.filter(|_| was_fetching),
+            last_contact,
             writes: self.broker.writes.clone(),
         };
 

@@ -1,0 +1,54 @@
+//! Whether a partition is known to be idle at its failover, so that its offset gap can be deferred.
+
+use tarn_log::PartitionLog;
+use tarn_mirror_model::state::MirrorState;
+use tarn_mirror_model::transition::PartitionRecord;
+use tarn_mirror_source::seam::FetchProgress;
+use tarn_records::{BatchHeader, HEADER_BYTES};
+
+/// A source that has been silent for longer may have accepted records that the mirror never saw.
+const SILENCE_MS_MAX: i64 = 5_000;
+/// A partition without a record for this long probably got none after the last contact either.
+const IDLE_MS_MIN: i64 = 300_000;
+
+/// The source's last response for a partition.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LastContact {
+    source_end: i64,
+    at_ms: i64,
+    /// The source was still responding at the failover.
+    is_current: bool,
+}
+
+impl LastContact {
+    /// `None` unless this broker was fetching the partition until it stored `stopping`.
+    pub(crate) fn of(progress: &FetchProgress, stopping: &PartitionRecord) -> Option<LastContact> {
+        let at_ms = progress.source_end_ms?;
+        let silence_ms = stopping.changed_at_ms - at_ms;
+        (stopping.previous == MirrorState::Mirroring).then_some(LastContact {
+            source_end: progress.source_high_watermark?,
+            at_ms,
+            is_current: progress.error.is_none() && silence_ms <= SILENCE_MS_MAX,
+        })
+    }
+
+    /// Whether `log` had all of the source's records, and no others are likely to have followed.
+    pub(crate) fn shows_idle(self, log: &PartitionLog) -> bool {
+        let end = log.log_end_offset();
+        if self.source_end > end {
+            return false;
+        }
+        self.is_current
+            || end <= log.local_start_offset()
+            || last_timestamp(log).is_some_and(|ms| ms <= self.at_ms - IDLE_MS_MIN)
+    }
+}
+
+/// The timestamp of the last batch; `None` if it has none or cannot be read.
+fn last_timestamp(log: &PartitionLog) -> Option<i64> {
+    let end = log.log_end_offset();
+    let mut slice = log.read(end - 1, 1, end, true).ok()??;
+    slice.len = HEADER_BYTES as u64;
+    let header = BatchHeader::parse(&slice.read().ok()?).ok()?;
+    Some(header.max_timestamp).filter(|ms| *ms >= 0)
+}
