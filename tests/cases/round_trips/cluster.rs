@@ -191,6 +191,18 @@ impl Cluster<'_> {
         self.until("has a leader", |clients| clients.leader(topic)) as i32
     }
 
+    /// Kafka can reject a write that overtakes a marker of the producer's previous transaction.
+    pub(super) fn await_markers(&self, id: &str) {
+        self.until("completes a transaction", |clients| {
+            let coordinator = clients.coordinator((TRANSACTION, id))?;
+            let fields = json!({"TransactionalIds": [id]});
+            let response = request(clients.of(coordinator)?, "DescribeTransactions", 0, &fields)?;
+            let state = text(&response["TransactionStates"][0]["TransactionState"]);
+            ensure!(state.starts_with("Complete"), "{id} is {state}");
+            Ok(())
+        });
+    }
+
     /// Waits for a quorum, and until all replicas are in sync and have the applications' records.
     pub(super) fn await_in_sync(&self) {
         self.until("is in sync", |clients| {

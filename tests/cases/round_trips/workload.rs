@@ -253,6 +253,7 @@ impl Workload {
                         "partition": index, "offset": order.offset + 1});
                     cluster.call("txn_offset", fields);
                     cluster.call(end, json!({"name": teller}));
+                    cluster.await_markers(&teller);
                 }
             }
         }
