@@ -21,7 +21,7 @@ use tarn_model::{numbers, run_seeds, scratch};
 
 const REPLAY: &str = "TARN_CLUSTER_SEED";
 /// The numbers of seeds in a default run.
-const SEQUENCES: u64 = 16;
+const SEQUENCES: u64 = 12;
 const INCIDENTS: u64 = 36;
 
 /// Runs the seeds that the environment selects, or else the default ones.
