@@ -197,6 +197,8 @@ rolling_upgrades() {
     phase "build $release" build_former "$release" "$tree" &&
       phase "rolling upgrade from $release" rolling_upgrade_from "$tree/target/debug/tarn"
   done
+  TARN_TEST_FORMER_BIN=$target/released/2c6efc13/target/debug/tarn \
+    phase "a broken link at level 4" cases --include-ignored cluster::links::before_the_upgrade
 }
 
 long_form() ( # a row of tests/soak.txt

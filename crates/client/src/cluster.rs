@@ -55,7 +55,7 @@ const NEXT_PEER_AFTER: Duration = Duration::from_secs(1);
 pub struct ClusterOptions {
     /// Addresses somebody wrote down; never empty.
     pub bootstrap: Vec<HostPort>,
-    /// Keeps requests away from brokers with old metadata. Without it, any broker is believed.
+    /// Keeps requests away from brokers with old metadata. Without it, any broker is trusted.
     pub leaders: Option<LeaderView>,
     /// For every connection.
     pub connection: ConnectionOptions,

@@ -50,7 +50,7 @@ impl PartitionEnd {
         self.high_watermark.max(self.log_end.unwrap_or(-1))
     }
 
-    /// `None` if the log end, the high watermark and the last stable offset are equal.
+    /// `None` if the log end, the high watermark and the last stable offset are equal (M-17).
     pub fn undrained(&self) -> Option<Undrained> {
         if self.high_watermark < self.end() {
             Some(Undrained::Unreplicated)

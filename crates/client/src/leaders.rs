@@ -3,7 +3,7 @@
 //!
 //! A broker that is cut off from its controller keeps responding with its last metadata, also as
 //! the leader of an old epoch. So the view goes back to a lower epoch, or forgets a topic, only if
-//! every broker agrees. That is a restored cluster or a recreated topic.
+//! every broker agrees (M-20). That is a restored cluster or a recreated topic.
 
 mod epochs;
 #[cfg(test)]

@@ -28,7 +28,12 @@ pub(crate) async fn first_success<T, E, F: Future<Output = Result<T, E>>>(
             }
             Poll::Pending
         });
-        match tokio::time::timeout(delay, finished).await {
+        let outcome = if waiting.len() == 0 {
+            Ok(finished.await)
+        } else {
+            tokio::time::timeout(delay, finished).await
+        };
+        match outcome {
             Ok((_, Ok(value))) => return Ok(value),
             Ok((index, Err(error))) => {
                 drop(running.remove(index));

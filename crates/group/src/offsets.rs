@@ -27,7 +27,8 @@ pub(crate) struct CommittedOffset {
 impl CommittedOffset {
     /// The metadata that clients get; see [`owns_metadata`].
     pub(crate) fn into_own_metadata(self) -> Str {
-        match owns_metadata(self.offset, self.origin.source_offset, self.origin.mirrored) {
+        let synced_from = self.origin.mirrored.then_some(self.origin.source_offset);
+        match owns_metadata(self.offset, synced_from) {
             true => self.metadata,
             false => Str::EMPTY,
         }

@@ -24,7 +24,7 @@ const REPORTS_MAX: usize = 10_000;
 /// Maximum wait for a decision.
 const DECISION_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// How many times longer a replica waits for the other candidates if recovery has dropped data.
+/// How many times longer a replica waits for the other candidates if recovery dropped data (C-8).
 const DROPPED_DATA_WAIT_FACTOR: u32 = 10;
 
 /// Since when each partition has had no leader in a leader epoch.

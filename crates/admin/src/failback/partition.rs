@@ -312,7 +312,8 @@ impl Partition {
             false => state.start,
         };
         let translate = |(offset, unread): (&i64, i64)| {
-            let placement = self.spanning.place(end.min(*offset), first_new);
+            let read_to = end.min(*offset);
+            let placement = self.spanning.place(read_to, read_to > first_new);
             if let Placement::Shared { offset, is_exact } = placement {
                 return (offset, is_exact);
             }

@@ -206,12 +206,12 @@ impl Spanning {
         self.unlisted + self.treated(Treatment::Unresolved).count()
     }
 
-    /// Places a group that is at `offset` on Tarn. Beyond `first_new`, it has read a record that
+    /// Places a group that is at `offset` on Tarn. `has_read_new`: it has read a record that
     /// was written since the failover.
-    pub(super) fn place(&self, offset: i64, first_new: i64) -> Placement {
+    pub(super) fn place(&self, offset: i64, has_read_new: bool) -> Placement {
         let has_read_copied = self.first_copied().is_some_and(|first| first < offset);
         let has_read_shared = offset >= self.shared_end;
-        if offset > first_new || (has_read_copied && has_read_shared) {
+        if has_read_new || (has_read_copied && has_read_shared) {
             return Placement::InCopy;
         }
         let mut position = KafkaOffset::shared(offset.min(self.start));

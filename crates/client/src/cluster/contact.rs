@@ -1,5 +1,5 @@
 //! Keeps commands away from a Tarn broker that has no contact with the active controller. Such a
-//! broker still responds, but it cannot commit a change, and its metadata may be out of date.
+//! broker still responds, but it cannot commit a change, and its metadata may be stale (C-7).
 
 use std::collections::HashMap;
 use std::fmt;

@@ -78,7 +78,7 @@ impl Drop for Attempt {
 pub struct LateRequestFence(Mutex<BTreeMap<u128, u64>>);
 
 impl LateRequestFence {
-    /// Whether a broker's request with these tagged header fields may be processed.
+    /// Whether a broker's request with these tagged header fields may be processed (S-3).
     pub fn admits(&self, header_tags: &[(u32, Bytes)]) -> bool {
         let is_stamp =
             |(tag, value): &&(u32, Bytes)| *tag == STAMP_TAG && value.len() == STAMP_BYTES;

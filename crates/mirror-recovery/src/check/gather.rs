@@ -63,9 +63,8 @@ impl Checks {
                 if !is_reachable {
                     return ReadErrors::default();
                 }
-                configs
-                    .read_source(mirror, &*source, &mirrored, source_wait)
-                    .await
+                let read = configs.read_source(mirror, &*source, &mirrored, source_wait);
+                read.await
             };
             let findings = async {
                 error.map_or(Ok(()), Err)?;
@@ -77,17 +76,18 @@ impl Checks {
                 tokio::join!(updated, probed, findings, read_configs);
             (findings, config_errors)
         };
-        let ((group_findings, config_errors), (described, mut notices), brokers, quorum) = tokio::join!(
+        let (of_source, (described, mut notices), brokers, quorum) = tokio::join!(
             at_source,
             self.describe(mirror),
             self.ask_brokers(mirror, &settings),
             within(PEER_WAIT_MAX, broker.latest_image()),
         );
+        let (group_findings, config_errors) = of_source;
         notices.retain(|notice| !SourceHealth::reports(notice));
         notices.extend(health.notices(mirror));
         let ignored = Patterns::prepared(settings.ignored_names.clone()).await;
-        let comparison = configs.compare(mirror, &mirrored).await;
         Ok(Facts {
+            comparison: configs.compare(mirror, &mirrored).await,
             broker: broker.clone(),
             node: self.node.get().cloned(),
             mirror: mirror.clone(),
@@ -99,7 +99,6 @@ impl Checks {
             mirrored,
             survey,
             reachability: source.reachability(),
-            comparison,
             config_errors,
             described,
             notices,

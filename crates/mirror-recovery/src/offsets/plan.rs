@@ -16,7 +16,8 @@ pub(crate) fn key(stored: &StoredOffset) -> TopicIdPartition {
 
 /// The metadata that may be copied with a stored offset; see [`owns_metadata`].
 pub(crate) fn own_metadata(stored: &StoredOffset) -> Str {
-    match owns_metadata(stored.offset, stored.source_offset, stored.mirrored) {
+    let synced_from = stored.mirrored.then_some(stored.source_offset);
+    match owns_metadata(stored.offset, synced_from) {
         true => stored.metadata.clone(),
         false => Str::EMPTY,
     }

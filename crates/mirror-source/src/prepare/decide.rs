@@ -42,7 +42,7 @@ impl LocalLog {
 }
 
 /// The source's leader compared with the epoch of the last copied batch. Every election raises the
-/// epoch, so only a later leader is evidence that the source has given up copied records.
+/// epoch, so only a later leader is evidence that the source has given up copied records (M-21).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
     /// It was elected later, or no copied record is in question.

@@ -116,7 +116,7 @@ fn a_group_neither_repeats_nor_passes_a_record_unless_it_is_named() {
         let spanning = surveyed(log);
         let first_new = spanning.start + 1;
         let describe = |offset| {
-            let (text, position) = match spanning.place(offset, first_new) {
+            let (text, position) = match spanning.place(offset, offset > first_new) {
                 Placement::InCopy => ("C".to_owned(), KafkaOffset::reported(100)),
                 Placement::Shared { offset, is_exact } => {
                     let mark = if is_exact { "" } else { "~" };

@@ -180,7 +180,10 @@ impl Reader<'_> {
                 offset: GroupOffset {
                     offset: it.offset,
                     leader_epoch: it.leader_epoch.max(-1),
-                    metadata: match owns_metadata(it.offset, it.source_offset, it.mirrored) {
+                    metadata: match owns_metadata(
+                        it.offset,
+                        it.mirrored.then_some(it.source_offset),
+                    ) {
                         true => it.metadata,
                         false => Default::default(),
                     },
