@@ -273,8 +273,8 @@ fn dropped_data_is_remembered_across_restarts_until_it_is_cleared() {
         broker.log(0);
         broker.dir.state().dropped_data.is_set()
     };
-    // The checksum, length, generation, sequence number and entries of the last frame.
-    for position in [0, 4, 8, 20, 100] {
+    // The checksum, length, generation and entries of the last frame.
+    for position in [0, 4, 8, 100] {
         let (home, _) = crashed();
         corrupt(&data_files(&home)[0], 3 * BLOCK + position);
         assert!(has_dropped(&home), "byte {position}");
@@ -282,6 +282,12 @@ fn dropped_data_is_remembered_across_restarts_until_it_is_cleared() {
         Broker::start(&home).dir.state().dropped_data.clear();
         assert!(!has_dropped(&home));
     }
+    // A higher sequence number looks like a later frame, so the directory fails instead.
+    let (home, _) = crashed();
+    corrupt(&data_files(&home)[0], 3 * BLOCK + 20);
+    let opened = LogDir::open(home.root());
+    assert!(matches!(opened, Err(LogError::InvalidJournal { .. })));
+
     let (home, contents) = crashed();
     assert!(!has_dropped(&home), "a crash alone");
     corrupt(&home.segment(0, "log"), contents[2].len() as u64 - 10);
