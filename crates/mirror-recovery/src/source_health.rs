@@ -314,14 +314,14 @@ mod tests {
 
     #[test]
     fn a_source_is_judged_by_the_partitions_that_it_serves() {
-        let late = || Err(EndError::Late(NodeId(2)));
+        let late = || EndError::Late(NodeId(2));
         assert_eq!(outage(&ends(Ok(end(5, 5)), &[3])), None);
-        assert_eq!(outage(&ends(late(), &[1, 2, 3])), None);
+        assert_eq!(outage(&ends(Err(late()), &[1, 2, 3])), None);
         assert_eq!(
             outage(&ends(Err(EndError::NoLeader), &[])).unwrap(),
             "the source cannot serve 1 of 1 partition"
         );
-        let text = outage(&ends(late(), &[2, 3])).unwrap();
+        let text = outage(&ends(Err(late()), &[2, 3])).unwrap();
         assert!(text.starts_with("2 of 3 source brokers do not respond (2, 3)"));
     }
 }

@@ -192,7 +192,14 @@ impl Application {
         let partitions = self.partitions();
         let committed = Vec::from_iter((0..partitions).map(|it| self.offset(offsets, it)));
         let commits = !matches!(self.kind, Kind::Source(..) | Kind::ShareConsumer);
-        if commits && committed != vec![Some(count / partitions); partitions] {
+        let has_passed_gap = count > super::BACKLOG.end;
+        let skipped = if has_passed_gap {
+            super::standby::GAP
+        } else {
+            0
+        };
+        let end_offset = count / partitions + skipped as usize;
+        if commits && committed != vec![Some(end_offset); partitions] {
             return Err(format!("the committed offsets are {committed:?}"));
         }
         let mut inputs = Vec::from_iter((0..count).chain(self.repeated.iter().copied()));
