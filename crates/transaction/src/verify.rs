@@ -169,9 +169,27 @@ impl TransactionCoordinator {
         let verify = |index: i32| async move {
             let partitions = [TopicPartition::new(topics::CONSUMER_OFFSETS, index)];
             let how = Verification::of_offset_commit(version);
-            self.verify(&request.transactional_id, producer, &partitions, how)
-                .await
+            let id = &request.transactional_id;
+            match self.verify(id, producer, &partitions, how).await {
+                // With KIP-890, this can be the first request of a source's producer, as when its
+                // consumer has passed an offset gap. Kafka Streams recovers only from being fenced.
+                Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING)
+                    if how.adds && self.has_failed_over(request) =>
+                {
+                    Err(ErrorCode::INVALID_PRODUCER_EPOCH)
+                }
+                verified => verified,
+            }
         };
         self.parts.groups.txn_offset_commit(request, verify).await
+    }
+
+    /// Whether any topic of the commit has been failed over.
+    fn has_failed_over(&self, request: &TxnOffsetCommitRequest) -> bool {
+        let image = self.image();
+        request.topics.iter().any(|topic| {
+            let first = image.partition(&topic.name, 0);
+            first.is_some_and(|partition| partition.mirror.failover.is_some())
+        })
     }
 }

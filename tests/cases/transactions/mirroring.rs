@@ -79,6 +79,8 @@ fn an_application_of_kafka_continues_exactly_once_after_a_failover() {
         (survivor.produce(12, 1, "late"), survivor.end(5, true)),
         (49, 49)
     );
+    // INVALID_PRODUCER_EPOCH, from which Kafka Streams recovers.
+    assert_eq!(survivor.commit_offset(5, 1), 47);
     copy(&tarn.bootstrap(), 200);
     survivor.bump_epoch();
     assert_eq!(
