@@ -264,12 +264,19 @@ fn followers_and_voters_keep_their_connections_beyond_their_sessions() {
     let frames: Vec<_> = nodes
         .iter()
         .flat_map(|(_, _, relay)| relay.take())
+        .filter(|frame| !is_of_link_probe(frame))
         .collect();
     assert!(renewals(&frames) > 0);
     for tarn in &mut tarns {
         let log = tarn.process().output();
         assert!(!log.contains(SESSION_ENDED), "{log}");
     }
+}
+
+/// The probes between brokers look like new connections, and their logins are not a follower's.
+fn is_of_link_probe(frame: &[u8]) -> bool {
+    const CLIENT_ID_POSITION: usize = 8;
+    frame[CLIENT_ID_POSITION..].starts_with(b"\0\x0btarn-broker")
 }
 
 /// A fetcher does so with the first Fetch of each connection.
