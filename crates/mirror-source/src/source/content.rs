@@ -212,7 +212,9 @@ async fn first_verdict(probe: &Probe, ours: Bytes, probed: Probed, kept: LocalRe
         Probed::Refused(code) => First::Found(Finding::Refused(code)),
         Probed::LeftOut(text) => First::Found(Finding::NotYet(text)),
         // Tarn returns an empty batch for an offset gap that has expired.
-        Probed::Batches { log_start, .. } if log_start > probe.offset => {
+        Probed::Batches {
+            bytes, log_start, ..
+        } if log_start > probe.offset && bytes.len() == tarn_records::HEADER_BYTES => {
             First::Found(Finding::OutOfRange)
         }
         Probed::Batches {

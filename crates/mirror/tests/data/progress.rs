@@ -95,6 +95,9 @@ async fn a_log_start_beyond_the_log_end_is_not_followed() {
     let world = mirrored(&source).await;
     source.lie(|_, _, data| data.log_start_offset = data.high_watermark + 1);
     world.until_told("t", &["log start offset 11"]).await;
+    // The content check after a pause does not follow it either.
+    world.pause("t").await;
+    world.resume("t").await;
     source.with("t", |p| p.batches.push(batch(10, 4, 10, "first")));
     world.until_caught_up("t").await;
     assert_eq!(world.partition("t").log().log_start_offset(), 0);
