@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tarn_client::Backoff;
-use tarn_log::Integrity;
+use tarn_log::{Generation, Integrity};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::history::History;
 use tarn_mirror_control::replicas::led_by;
@@ -62,6 +62,14 @@ pub struct Repairs {
 
 fn key(partition: &Partition) -> TopicIdPartition {
     TopicIdPartition::new(partition.topic_id(), partition.index())
+}
+
+/// The log end when this generation was first seen. A truncation starts the generation before it
+/// lowers the log end, so the offset that was `noticed` can be one that the log never reaches.
+fn holes_end(noticed: &mut Option<(Generation, i64)>, generation: Generation, log_end: i64) -> i64 {
+    noticed.take_if(|(seen, end)| *seen != generation || *end > log_end);
+    let (_, end) = *noticed.get_or_insert((generation, log_end));
+    end
 }
 
 impl Repairs {
@@ -154,8 +162,7 @@ impl Repairs {
         let mut noticed = None;
         while let Ok(partition) = replicas.partition_by_id(&key.topic_id, key.partition) {
             let log = partition.log();
-            noticed.take_if(|(generation, _)| *generation != log.generation());
-            let (_, end) = *noticed.get_or_insert((log.generation(), log.log_end_offset()));
+            let end = holes_end(&mut noticed, log.generation(), log.log_end_offset());
             let show = |text: &str| self.show(key, &text);
             let mut attempt = Attempt::new(&self, &partition, &show);
             let outcome = if replicas.needs_repair(&partition) {
@@ -252,5 +259,19 @@ impl Repairs {
             status.map_or("starting", |it| &it.text)
         );
         Notice::new(Cause::Repair, subject, text).since(status.map_or(-1, |it| it.since_ms))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repair_does_not_wait_for_an_offset_that_was_truncated() {
+        let mut noticed = None;
+        assert_eq!(holes_end(&mut noticed, Generation(1), 1_000), 1_000);
+        assert_eq!(holes_end(&mut noticed, Generation(1), 3), 3);
+        assert_eq!(holes_end(&mut noticed, Generation(1), 5), 3);
+        assert_eq!(holes_end(&mut noticed, Generation(2), 5), 5);
     }
 }
