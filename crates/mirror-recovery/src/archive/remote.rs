@@ -23,6 +23,8 @@ pub struct Remote {
     pub downloads: Arc<Downloads>,
     /// This cluster.
     pub cluster_id: Str,
+    /// The ID of the archive if this broker creates it. Concurrent attempts share one marker.
+    pub proposed_id: Uuid,
 }
 
 pub(super) fn key_of(record: &ArchiveRecord) -> TopicIdPartition {
@@ -80,7 +82,7 @@ impl Remote {
         if broker.image().archive_id().is_none() {
             let record = ArchiveRecord {
                 partition_id: NO_PARTITION,
-                manifest_id: Uuid::random(),
+                manifest_id: self.proposed_id,
                 ..Default::default()
             };
             let created = self.folder_with(record.manifest_id).create().await;

@@ -17,7 +17,7 @@ use tarn_mirror::{Remote, RetryPolicy};
 use tarn_replica::ReplicaManager;
 use tarn_security::ClientSecurity;
 use tarn_transaction::TransactionCoordinator;
-use tarn_wire::Str;
+use tarn_wire::{Str, Uuid};
 use tokio::runtime::Handle;
 
 use super::adoption::Adoption;
@@ -67,6 +67,7 @@ pub(crate) fn remote(
         bucket,
         downloads: Downloads::new(&Handle::current(), directory, cache_bytes),
         cluster_id: cluster_id.into(),
+        proposed_id: Uuid::random(),
     })
 }
 
