@@ -211,7 +211,8 @@ pub(crate) fn compacted(source: &Kafka, topic: &str) {
         Duration::from_secs(60),
         "the source compacts its log",
         || {
-            let all = batches(source, topic, 0);
+            let all =
+                segments::batches(&source.partition_dir(topic, 0)).map_err(|e| format!("{e:#}"))?;
             if all.iter().any(cleaned) {
                 Ok(())
             } else {
