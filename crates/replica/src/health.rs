@@ -108,7 +108,7 @@ impl Reporter {
     fn recovery_wait(&self, partition: &PartitionImage, hosted: &Hosted) -> Duration {
         let node = self.manager.node_id();
         let has_dropped = match hosted {
-            Hosted::Online(open) => open.log().dir_state().dropped_data.is_set(),
+            Hosted::Online(open) => has_dropped_data(open),
             Hosted::Offline(_) => false,
         };
         let has_others = partition.candidates().any(|id| id != node);
@@ -182,8 +182,18 @@ impl Reporter {
                 epoch: open.log().latest_epoch().unwrap_or(LeaderEpoch::NONE),
                 offset: open.log().log_end_offset(),
             };
-            let is_due = timed_out || reported != Some(end);
-            return is_due.then_some(ReplicaCondition::Leaderless { end, timed_out });
+            let has_dropped_data = has_dropped_data(open);
+            // The metadata does not say which logs are intact, so an intact candidate repeats its
+            // report once the others may complete a majority.
+            let confirms_majority = !has_dropped_data
+                && partition.is_candidate(node)
+                && partition.log_ends.len() > partition.replicas.len() / 2;
+            let is_due = timed_out || confirms_majority || reported != Some(end);
+            return is_due.then_some(ReplicaCondition::Leaderless {
+                end,
+                timed_out,
+                has_dropped_data,
+            });
         }
         let has_successor = partition.isr.iter().any(|id| *id != node);
         match open.fault().filter(|_| has_successor)? {
@@ -206,6 +216,10 @@ impl Reporter {
             _ => {}
         }
     }
+}
+
+fn has_dropped_data(partition: &Partition) -> bool {
+    partition.log().dir_state().dropped_data.is_set()
 }
 
 fn is_offline(partition: &Partition) -> bool {

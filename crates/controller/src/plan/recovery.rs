@@ -20,8 +20,18 @@ pub(super) struct Policy {
     pub(super) allows_unclean: bool,
     /// Acknowledged records are on disk, so a crash alone loses none of them.
     pub(super) is_durable: bool,
-    /// This replica has waited long enough for the others.
-    pub(super) timed_out: Option<NodeId>,
+    /// `None` unless a report of a readable log causes the election.
+    pub(super) reporter: Option<Reporter>,
+}
+
+/// What a replica reports besides its log end. The metadata does not keep it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reporter {
+    pub(super) id: NodeId,
+    /// It has waited long enough for the others.
+    pub(super) timed_out: bool,
+    /// Its recovery has dropped data.
+    pub(super) has_dropped_data: bool,
 }
 
 /// The log ends of the live replicas of a partition without a leader.
@@ -92,11 +102,22 @@ impl<'a> Logs<'a> {
         shorter.map(|(id, _)| id).collect()
     }
 
+    /// Whether a majority of candidates suffices. If all of them have dropped data, they can lack
+    /// the same records, so one must be intact or have waited for the rest (C-8).
+    fn confirms_majority(&self, reporter: Reporter) -> bool {
+        let is_compared = self.readable().any(|(id, _)| id == reporter.id);
+        is_compared
+            && self.partition.is_candidate(reporter.id)
+            && (!reporter.has_dropped_data || reporter.timed_out)
+    }
+
     /// The leader to elect now; `None` to wait for more reports.
     pub(super) fn choose(&self, policy: Policy) -> Option<NodeId> {
         let (partition, best) = (self.partition, self.most_complete()?);
         let replicas = partition.replicas.len();
-        let timed_out = policy.timed_out == Some(best);
+        let timed_out = policy
+            .reporter
+            .is_some_and(|reporter| reporter.id == best && reporter.timed_out);
         if partition.candidates().eq([best]) {
             // No other candidate can expose a short log, so all live replicas are compared.
             let is_due = self.all_reported() || timed_out;
@@ -107,8 +128,11 @@ impl<'a> Logs<'a> {
                 .readable()
                 .filter(|(id, _)| partition.is_candidate(*id))
                 .count();
+            let is_confirmed = policy
+                .reporter
+                .is_some_and(|reporter| self.confirms_majority(reporter));
             compared == partition.candidates().count()
-                || compared > replicas / 2
+                || compared > replicas / 2 && is_confirmed
                 || timed_out && (policy.is_durable || policy.allows_unclean)
         } else {
             let missing = replicas - self.readable().count();

@@ -5,6 +5,7 @@ use tarn_types::NodeId;
 
 use super::brokers::check_broker_epoch;
 use super::leaders::change;
+use super::recovery::Reporter;
 use super::succession::{Kept, Succession, live_replicas};
 use super::{Rules, recovery};
 use crate::ApiError;
@@ -42,14 +43,25 @@ pub fn plan_reports(
                 if can_recover || before.candidates().any(|id| id != broker) {
                     succession.leave(&mut now, broker, Kept::Unreadable);
                 }
-                log = Some((LogEnd::UNREADABLE, false));
+                log = Some((LogEnd::UNREADABLE, None));
             }
-            ReplicaCondition::Leaderless { end, timed_out } => log = Some((end, timed_out)),
+            ReplicaCondition::Leaderless {
+                end,
+                timed_out,
+                has_dropped_data,
+            } => {
+                let reporter = Reporter {
+                    id: broker,
+                    timed_out,
+                    has_dropped_data,
+                };
+                log = Some((end, Some(reporter)));
+            }
         }
-        if let Some((end, timed_out)) = log.filter(|_| can_recover && !now.leader.is_known()) {
+        if let Some((end, reporter)) = log.filter(|_| can_recover && !now.leader.is_known()) {
             now.set_log_end(broker, broker_epoch, end);
             let live = live_replicas(image, &now);
-            succession.elect(&mut now, &live, timed_out.then_some(broker));
+            succession.elect(&mut now, &live, reporter);
         }
         change(image, topic, report.partition, before, &now)
     };

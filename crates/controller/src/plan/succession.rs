@@ -9,7 +9,7 @@ use tarn_metadata::{ConfigResource, Image, PartitionImage, ResourceType, TopicIm
 use tarn_types::NodeId;
 use tarn_wire::Uuid;
 
-use super::recovery::{self, Logs, Policy};
+use super::recovery::{self, Logs, Policy, Reporter};
 use super::{Rules, is_directory};
 
 /// What a replica that leaves still has of the committed records.
@@ -145,7 +145,7 @@ impl Succession<'_> {
         self,
         partition: &mut PartitionImage,
         live: &[NodeId],
-        timed_out: Option<NodeId>,
+        reporter: Option<Reporter>,
     ) {
         if let Some(leader) = first_in(live, &partition.isr) {
             partition.leader = leader;
@@ -162,7 +162,7 @@ impl Succession<'_> {
             let policy = Policy {
                 allows_unclean,
                 is_durable: self.is_durable(),
-                timed_out,
+                reporter,
             };
             Logs::new(self.image, partition, live).choose(policy)
         } else {

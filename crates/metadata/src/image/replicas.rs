@@ -48,6 +48,8 @@ pub enum ReplicaCondition {
         end: LogEnd,
         /// This replica has waited long enough for the others to return.
         timed_out: bool,
+        /// Recovery has dropped data, so the log may lack acknowledged records.
+        has_dropped_data: bool,
     },
 }
 

@@ -20,6 +20,10 @@ use super::{
 
 /// Checks that these live brokers elect no leader among themselves.
 fn assert_no_leader(cluster: &mut TarnCluster, live: &[i32]) {
+    assert_no_leader_for(cluster, live, Duration::from_secs(1));
+}
+
+fn assert_no_leader_for(cluster: &mut TarnCluster, live: &[i32], span: Duration) {
     for id in live {
         let address = cluster.node(*id).address();
         wait::until(
@@ -36,7 +40,17 @@ fn assert_no_leader(cluster: &mut TarnCluster, live: &[i32]) {
         leader => Err(format!("broker {leader} leads")),
     };
     wait::until(SETTLE_LIMIT, "no leader", is_leaderless);
-    wait::stays(Duration::from_secs(1), "no leader", is_leaderless);
+    wait::stays(span, "no leader", is_leaderless);
+}
+
+/// Kills the brokers so that none of them can shrink the ISR after another has died.
+fn kill_together(cluster: &mut TarnCluster, ids: &[i32]) {
+    for id in ids {
+        cluster.node(*id).process().freeze(true);
+    }
+    for id in ids {
+        cluster.node(*id).kill();
+    }
 }
 
 #[test]
@@ -128,30 +142,52 @@ fn corrupt_last_write(data: &Path, sequence: i32) {
     }
 }
 
+/// Replicas derive their wait from their own session timeout. The controller keeps the default, so
+/// a short wait does not get a slow broker fenced.
+fn with_recovery_wait(wait: Duration) -> TarnCluster {
+    with_topic(TarnCluster::start_separate(3, 1, |id| {
+        let settings = Settings::default().set("broker.heartbeat.interval.ms", 200);
+        match id {
+            1..=3 => settings.set("broker.session.timeout.ms", wait.as_millis()),
+            _ => settings,
+        }
+    }))
+}
+
+#[test]
+fn a_majority_that_dropped_journal_frames_waits_for_an_intact_candidate() {
+    let mut cluster = with_recovery_wait(SETTLE_LIMIT * 2);
+    kill_together(&mut cluster, &[1, 2, 3]);
+    for id in [1, 2] {
+        corrupt_last_write(&cluster.node(id).dir().join("data"), 4);
+    }
+    start(&mut cluster, &[1, 2]);
+    assert_no_leader_for(&mut cluster, &[1, 2], Duration::from_secs(2));
+
+    // One intact log in a majority ends the wait, even if it was reported first.
+    kill_together(&mut cluster, &[1, 2]);
+    start(&mut cluster, &[3]);
+    start(&mut cluster, &[1]);
+    await_records(&cluster, 5);
+}
+
 #[test]
 fn a_replica_that_dropped_a_journal_frame_waits_longer_for_the_other_candidate() {
     const SESSION: Duration = Duration::from_secs(2);
-    let mut cluster = with_topic(TarnCluster::start_separate(3, 1, |_| {
-        Settings::default()
-            .set("broker.session.timeout.ms", SESSION.as_millis())
-            .set("broker.heartbeat.interval.ms", 200)
-    }));
+    let mut cluster = with_recovery_wait(SESSION);
     let data = cluster.node(1).dir().join("data");
     cluster.node(3).stop();
     write(&cluster, 5..15);
-    cluster.node(1).kill();
-    cluster.node(2).kill();
+    kill_together(&mut cluster, &[1, 2]);
     corrupt_last_write(&data, 14);
-    start(&mut cluster, &[1, 3]);
+    // A dead broker can lead until the controller has fenced it.
+    start(&mut cluster, &[3]);
+    assert_no_leader(&mut cluster, &[3]);
+    start(&mut cluster, &[1]);
     // The second start finds no journal.
     cluster.node(1).kill();
     start(&mut cluster, &[1]);
-    wait::stays(SESSION * 5 / 2, "no leader", || {
-        match cluster.partitions(TOPIC)?[0].leader_id.0 {
-            -1 => Ok(()),
-            leader => Err(format!("broker {leader} leads")),
-        }
-    });
+    assert_no_leader_for(&mut cluster, &[1, 3], SESSION * 5 / 2);
     start(&mut cluster, &[2]);
     assert_complete(&mut cluster, 15);
     wait::until(SETTLE_LIMIT, "the marker is removed", || {
@@ -162,9 +198,7 @@ fn a_replica_that_dropped_a_journal_frame_waits_longer_for_the_other_candidate()
 
     // The wait has a bound.
     write(&cluster, 15..20);
-    for id in 1..=3 {
-        cluster.node(id).kill();
-    }
+    kill_together(&mut cluster, &[1, 2, 3]);
     corrupt_last_write(&data, 19);
     start(&mut cluster, &[1]);
     assert_no_leader(&mut cluster, &[1]);
@@ -201,12 +235,7 @@ fn a_disk_restored_from_a_snapshot_of_the_last_run_loses_to_a_longer_log() {
 #[test]
 fn three_of_five_nodes_recover_without_the_leader_after_all_were_killed() {
     let mut cluster = with_topic(TarnCluster::start_of(5, &[("min.insync.replicas", "1")]));
-    for id in cluster.ids() {
-        cluster.node(id).process().freeze(true);
-    }
-    for id in cluster.ids() {
-        cluster.node(id).kill();
-    }
+    kill_together(&mut cluster, &[1, 2, 3, 4, 5]);
     start(&mut cluster, &[3, 4, 5]);
     write(&cluster, 5..10);
     start(&mut cluster, &[1, 2]);

@@ -59,11 +59,23 @@ fn reported(image: &Image, id: i32, condition: ReplicaCondition) -> Image {
 }
 
 fn ends_at(offset: i64, timed_out: bool) -> ReplicaCondition {
+    leaderless(offset, timed_out, false)
+}
+
+fn dropped_to(offset: i64, timed_out: bool) -> ReplicaCondition {
+    leaderless(offset, timed_out, true)
+}
+
+fn leaderless(offset: i64, timed_out: bool, has_dropped_data: bool) -> ReplicaCondition {
     let end = LogEnd {
         epoch: LeaderEpoch(0),
         offset,
     };
-    ReplicaCondition::Leaderless { end, timed_out }
+    ReplicaCondition::Leaderless {
+        end,
+        timed_out,
+        has_dropped_data,
+    }
 }
 
 /// The leader proposes all live replicas as the ISR.
@@ -100,6 +112,34 @@ fn any_replica_leads_after_all_were_killed_once_it_has_waited_for_the_others() {
             [(vec![id], id)]
         );
     }
+}
+
+#[test]
+fn a_majority_elects_at_once_only_with_an_intact_candidate() {
+    let dead = (1..=3).fold(cluster(3), |image, id| fenced(&image, id));
+    let back = restarted(&restarted(&dead, 1, -1), 2, -1);
+    let first = reported(&back, 1, dropped_to(8, false));
+    for (second, leader) in [
+        (dropped_to(7, false), NOBODY),
+        (dropped_to(9, false), NOBODY),
+        (dropped_to(7, true), 1),
+        (ends_at(7, false), 1),
+        (ends_at(9, false), 2),
+    ] {
+        assert_eq!(led(&reported(&first, 2, second))[0].1, leader, "{second:?}");
+    }
+    let all_back = restarted(&reported(&first, 2, dropped_to(8, false)), 3, -1);
+    assert_eq!(led(&all_back)[0].1, NOBODY);
+    assert_eq!(led(&reported(&all_back, 3, dropped_to(9, false)))[0].1, 3);
+
+    // A replica with the disk of an earlier run is no candidate, and proves nothing.
+    let dead = (1..=5).fold(cluster(5), |image, id| fenced(&image, id));
+    let restored = restarted(&restarted(&dead, 4, -1), 4, 0);
+    let majority = (1..=3).fold(restored, |image, id| {
+        reported(&restarted(&image, id, -1), id, dropped_to(8, false))
+    });
+    assert!(!partition(&majority).is_candidate(NodeId(4)));
+    assert_eq!(led(&reported(&majority, 4, ends_at(0, true)))[0].1, NOBODY);
 }
 
 #[test]
