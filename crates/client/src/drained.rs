@@ -11,7 +11,7 @@ use tarn_wire::{ApiKey, ErrorCode};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::{Bound, ClientError, Cluster, PartitionError, PartitionKey};
+use crate::{Bound, ClientError, Cluster, Handle, PartitionError, PartitionKey, PerPartition};
 
 /// The most replicas of a partition that are kept from a response.
 const REPLICAS_MAX: usize = 32;
@@ -159,6 +159,44 @@ impl Cluster {
     }
 }
 
+impl Handle {
+    /// The log ends of partitions, given with their current leader epochs. A follower responds too,
+    /// so only a high watermark that is listed afterwards proves that they are the leader's.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn log_ends(
+        &self,
+        epochs: &[(PartitionKey, i32)],
+    ) -> crate::Result<PerPartition<i64>> {
+        if epochs.is_empty() {
+            return Ok(PerPartition::new());
+        }
+        // Earlier releases of Tarn list the high watermark in place of the log end. All of them end
+        // the current leader epoch at the log end.
+        let epoch_ends = async {
+            if !self.versions().has_tarn_api(ApiKey::DESCRIBE_MIRROR_GROUPS) {
+                return Ok(PerPartition::new());
+            }
+            self.epoch_ends(epochs).await
+        };
+        let keys = Vec::from_iter(epochs.iter().map(|(key, _)| key.clone()));
+        let listed = self.list_offsets(&keys, Bound::LogEnd);
+        let (epoch_ends, mut log_ends) = tokio::try_join!(biased; epoch_ends, listed)?;
+        for (key, listed) in &mut log_ends {
+            let Some(&Ok(Some((_, epoch_end)))) = epoch_ends.get(key) else {
+                continue;
+            };
+            match listed {
+                Ok(end) => *end = epoch_end.max(*end),
+                Err(error) if error.code.is_retriable() => {}
+                Err(_) => *listed = Ok(epoch_end),
+            }
+        }
+        Ok(log_ends)
+    }
+}
+
 async fn at_leader(
     cluster: &Cluster,
     leader: NodeId,
@@ -166,38 +204,23 @@ async fn at_leader(
 ) -> crate::Result<Results> {
     let broker = cluster.broker(leader).await?;
     let keys = Vec::from_iter(partitions.keys().cloned());
-    // Earlier releases of Tarn list the high watermark in place of the log end. All of them end
-    // the current leader epoch at the log end.
-    let epoch_ends = async {
-        if !broker
-            .versions()
-            .has_tarn_api(ApiKey::DESCRIBE_MIRROR_GROUPS)
-        {
-            return Ok(BTreeMap::new());
-        }
-        let epochs = partitions
-            .iter()
-            .map(|(key, partition)| (key.clone(), partition.leader_epoch));
-        broker.epoch_ends(&Vec::from_iter(epochs)).await
-    };
+    let epochs = partitions
+        .iter()
+        .map(|(key, partition)| (key.clone(), partition.leader_epoch));
+    let epochs = Vec::from_iter(epochs);
     // The broker serves them in this order. A follower reports a log end too, so the later
     // responses prove that it was the leader's. And if the last two offsets are equal, no
     // transaction was open at that end.
-    let (epoch_ends, mut log_ends, mut stable, mut watermarks) = tokio::try_join!(
+    let (mut log_ends, mut stable, mut watermarks) = tokio::try_join!(
         biased;
-        epoch_ends,
-        broker.list_offsets(&keys, Bound::LogEnd),
+        broker.log_ends(&epochs),
         broker.list_offsets(&keys, Bound::LastStable),
         broker.list_offsets(&keys, Bound::HighWatermark),
     )?;
     let mut results = Results::new();
     for (key, partition) in partitions {
         let listed = [&mut log_ends, &mut stable, &mut watermarks].map(|all| all.remove(key));
-        let mut result = combine(partition, listed);
-        if let (Ok(end), Some(Ok(Some((_, epoch_end))))) = (&mut result, epoch_ends.get(key)) {
-            end.log_end = end.log_end.max(Some(*epoch_end));
-        }
-        results.insert(key.clone(), result);
+        results.insert(key.clone(), combine(partition, listed));
     }
     Ok(results)
 }

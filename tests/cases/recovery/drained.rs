@@ -1,6 +1,7 @@
 //! Commands at a source that has acknowledged more than it serves, or has lost most of its brokers.
 
 use std::process::Command;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -59,29 +60,95 @@ fn promote(topic: &str) -> String {
     format!("promote m {topic} --quiet-period 200ms --force --yes")
 }
 
+/// Sends 100 records to `stalled` as an idempotent producer with `acks=all`, and waits until the
+/// leader has them. The thread returns the error code.
+fn write_unacknowledged(hosts: &KafkaHosts, tarn: &Tarn) -> JoinHandle<Value> {
+    let writer = raw::Writer {
+        producer_id: 1 << 40,
+        epoch: 0,
+        sequence: 0,
+        transactional: false,
+    };
+    let batch = raw::batch(writer, &["record"; 100]).to_vec();
+    let request = json!({"TransactionalId": null, "Acks": -1, "TimeoutMs": LIMIT.as_millis(),
+        "TopicData": [{"Name": "stalled", "PartitionData": [{"Records": batch}]}]});
+    let mut client = RawClient::connect_to(hosts.address(1)).unwrap();
+    client.set_read_limit(LIMIT).unwrap();
+    let producer = thread::spawn(move || {
+        let mut response = client.call_json("Produce", 9, &request).unwrap();
+        response["Responses"][0]["PartitionResponses"][0]["ErrorCode"].take()
+    });
+    await_preview(tarn, "stalled", |loss| loss["lostAtLeast"] == 100);
+    producer
+}
+
+fn await_preview(tarn: &Tarn, topic: &str, is_done: impl Fn(&Value) -> bool) {
+    wait::until(LIMIT, &format!("the preview of {topic}"), || {
+        let (_, preview) = run(tarn, &format!("failover m {topic} --dry-run"));
+        is_done(&preview["loss"])
+            .then_some(())
+            .ok_or(preview.to_string())
+    });
+}
+
+/// The group `g` reads `wide` and writes to `written`.
+fn commit(hosts: &KafkaHosts, offset: i64) {
+    let fields = json!({"group": "g", "topic": "wide", "partition": 0, "offset": offset});
+    hosts.kafka.cluster().call("commit_offset", fields);
+}
+
+fn is_synced(tarn: &Tarn, offset: i64) -> Result<(), String> {
+    let fields = json!({"group": "g", "topic": "wide", "partition": 0});
+    match tarn.cluster().try_call("group_offset", fields) {
+        Ok(found) if found["offset"] == offset => Ok(()),
+        other => Err(format!("{other:?}")),
+    }
+}
+
 #[test(Long)]
 fn commands_see_what_a_half_alive_kafka_holds_back() {
-    let Some(mut hosts) = KafkaHosts::start(&[STAYS_IN_SYNC, STAYS_REGISTERED]) else {
+    let one_coordinator = ("offsets.topic.num.partitions", "1");
+    let Some(mut hosts) = KafkaHosts::start(&[STAYS_IN_SYNC, STAYS_REGISTERED, one_coordinator])
+    else {
         return;
     };
     hosts.create_topic("stalled", &[&[1, 2, 3]], json!({}));
     hosts.create_topic("short", &[&[1, 3]], json!({}));
     hosts.create_topic("wide", &[&[1, 2, 3], &[2, 3, 1]], json!({}));
-    let tarn = mirror_of(&hosts.kafka.bootstrap(), &[("request.timeout.ms", "5000")]);
+    hosts.create_topic("written", &[&[1, 2, 3]], json!({}));
+    // Commits do not need the follower that stalls.
+    hosts.create_topic("__consumer_offsets", &[&[1, 3]], json!({}));
+    hosts.produce(1, "wide", 0, 10, -1);
+    commit(&hosts, 5);
+    let settings = [
+        ("request.timeout.ms", "5000"),
+        ("mirror.groups.outputs", "g;written"),
+    ];
+    let tarn = mirror_of(&hosts.kafka.bootstrap(), &settings);
+    wait::until(LIMIT, "the first offset", || is_synced(&tarn, 5));
 
     hosts.stall_follower(2, 1);
-    hosts.produce(1, "stalled", 0, 100, 1);
+    let producer = write_unacknowledged(&hosts, &tarn);
     assert_undrained(&tarn, "stalled", "ISR [1, 2, 3]");
+    hosts.produce(1, "written", 0, 100, 1);
+    commit(&hosts, 10);
     let (code, report) = run(&tarn, &(promote("stalled") + " --timeout 8s"));
     let reason = report["error"]["message"].to_string();
     assert!(
         code == 2 && reason.contains("stalled-0") && reason.contains("ISR [1, 2, 3]"),
         "{report}"
     );
+    assert_eq!(is_synced(&tarn, 5), Ok(()), "the offset passed its output");
+    await_preview(&tarn, "wide", |loss| loss["heldGroups"][0]["group"] == "g");
+    assert!(!producer.is_finished());
     hosts.heal();
-    let (code, report) = run(&tarn, &promote("stalled"));
-    assert_eq!(code, 0, "{report}");
-    assert_eq!(tarn.cluster().consume("stalled", 0, true).len(), 100);
+    for topic in ["stalled", "written"] {
+        let (code, report) = run(&tarn, &promote(topic));
+        assert_eq!(code, 0, "{report}");
+        assert_eq!(tarn.cluster().consume(topic, 0, true).len(), 100);
+    }
+    assert_eq!(producer.join().unwrap(), 0);
+    wait::until(LIMIT, "the held offset", || is_synced(&tarn, 10));
 
     hosts.kafka.node(3).stop();
     hosts.await_partition(1, "short", 0, |row| row.isr_nodes.len() == 1);
@@ -90,7 +157,7 @@ fn commands_see_what_a_half_alive_kafka_holds_back() {
 
     hosts.kafka.node(2).process().freeze(true);
     wait::until(LIMIT, "the verdict offers a failover", || {
-        std::thread::sleep(Duration::from_millis(500));
+        thread::sleep(Duration::from_millis(500));
         let status = run(&tarn, "status m").1.to_string();
         let is_offered = status.contains("partitions: 2 of 3 source brokers do not respond (2, 3)")
             && status.contains(r#""command":"tarn mirror failover m --all""#);

@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tarn_client::{Bound, FetchOptions, Handle, LeaderView, MetadataTopics, PartitionKey, Read};
+use tarn_client::{
+    Bound, FetchOptions, Handle, LeaderView, MetadataTopics, PartitionKey, PerPartition, Read,
+};
 use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_model::task::join_all;
 use tarn_mirror_source::source::{SourceClient, is_denial};
@@ -42,7 +44,7 @@ pub(super) enum Listed {
 }
 
 /// Offsets by topic and partition; `None` where no leader has responded.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Ends(HashMap<Str, Vec<Option<i64>>>);
 
 impl Ends {
@@ -52,6 +54,37 @@ impl Ends {
 
     pub(super) fn of(&self, topic: &str, partition: i32) -> Option<i64> {
         *self.0.get(topic)?.get(usize::try_from(partition).ok()?)?
+    }
+
+    fn set(&mut self, (topic, partition): &PartitionKey, offset: i64) {
+        let offsets = self.0.get_mut(topic);
+        if let Some(end) = offsets.and_then(|offsets| offsets.get_mut(*partition as usize)) {
+            *end = Some(offset);
+        }
+    }
+}
+
+/// How far the source's logs are replicated, and how far they are written.
+pub(super) struct SourceEnds {
+    pub high_watermarks: Ends,
+    /// These cover `acks=1` writes too. The high watermark stands in for one that is not revealed.
+    pub log_ends: Ends,
+}
+
+impl SourceEnds {
+    /// Adds the responses of one broker. It leads only where it has listed a high watermark.
+    fn add(&mut self, log_ends: &PerPartition<i64>, high_watermarks: PerPartition<i64>) {
+        for (key, listed) in high_watermarks {
+            let Ok(high_watermark) = listed else {
+                continue;
+            };
+            let log_end = match log_ends.get(&key) {
+                Some(Ok(log_end)) => high_watermark.max(*log_end),
+                _ => high_watermark,
+            };
+            self.high_watermarks.set(&key, high_watermark);
+            self.log_ends.set(&key, log_end);
+        }
     }
 }
 
@@ -247,8 +280,8 @@ impl SourceLogs {
         timeout(REQUEST_LIMIT, call).await.ok()?
     }
 
-    /// One bound of every partition of these topics.
-    pub(super) async fn bounds(&self, names: &[Str], bound: Bound) -> Ends {
+    /// The partitions of these topics: without offsets, and by leader.
+    fn partitions(&self, names: &[Str]) -> (Ends, BTreeMap<NodeId, Vec<PartitionKey>>) {
         let mut ends = Ends::default();
         let mut led: BTreeMap<NodeId, Vec<PartitionKey>> = BTreeMap::new();
         for name in names {
@@ -264,16 +297,44 @@ impl SourceLogs {
                 }
             }
         }
+        (ends, led)
+    }
+
+    /// One bound of every partition of these topics.
+    pub(super) async fn bounds(&self, names: &[Str], bound: Bound) -> Ends {
+        let (mut ends, led) = self.partitions(names);
         let calls = Vec::from_iter(led.into_iter().map(|(node, keys)| {
             self.at(node, move |broker| async move {
                 broker.list_offsets(&keys, bound).await
             })
         }));
-        for ((topic, partition), offset) in join_all(calls).await.into_iter().flatten().flatten() {
-            let offsets = ends.0.get_mut(&topic);
-            if let Some(end) = offsets.and_then(|offsets| offsets.get_mut(partition as usize)) {
-                *end = offset.ok();
+        for (key, listed) in join_all(calls).await.into_iter().flatten().flatten() {
+            if let Ok(offset) = listed {
+                ends.set(&key, offset);
             }
+        }
+        ends
+    }
+
+    /// Both ends of every partition of these topics, in one round trip.
+    pub(super) async fn ends(&self, names: &[Str]) -> SourceEnds {
+        let (unknown, led) = self.partitions(names);
+        let calls = Vec::from_iter(led.into_iter().map(|(node, keys)| {
+            self.at(node, move |broker| async move {
+                // Coordinators acknowledge only what is replicated.
+                let outputs = keys.iter().filter(|(topic, _)| !is_internal(topic));
+                let epochs = outputs.map(|key| (key.clone(), broker.leader_epoch(&key.0, key.1).0));
+                let epochs = Vec::from_iter(epochs);
+                let high_watermarks = broker.list_offsets(&keys, Bound::HighWatermark);
+                tokio::try_join!(biased; broker.log_ends(&epochs), high_watermarks)
+            })
+        }));
+        let mut ends = SourceEnds {
+            high_watermarks: unknown.clone(),
+            log_ends: unknown,
+        };
+        for (log_ends, high_watermarks) in join_all(calls).await.into_iter().flatten() {
+            ends.add(&log_ends, high_watermarks);
         }
         ends
     }
@@ -348,4 +409,37 @@ fn listed(topic: &MetadataResponseTopic, before: Option<Listed>) -> Option<Liste
         *leaders.get_mut(it.partition_index as usize)? = NodeId(it.leader_id);
     }
     Some(Listed::Present(topic.topic_id, leaders))
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_client::PartitionError;
+
+    use super::*;
+
+    #[test]
+    fn a_log_end_counts_only_from_a_leader_and_defaults_to_the_high_watermark() {
+        let response = |listed: Result<i64, ErrorCode>| {
+            let listed = listed.map_err(|code| PartitionError {
+                code,
+                message: None,
+            });
+            PerPartition::from([(("t".into(), 0), listed)])
+        };
+        for (log_end, high_watermark, expected) in [
+            (Ok(9), Ok(5), Some(9)),
+            (Ok(4), Ok(5), Some(5)),
+            (Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED), Ok(5), Some(5)),
+            (Ok(9), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER), None),
+        ] {
+            let unknown = Ends([("t".into(), vec![None])].into());
+            let mut ends = SourceEnds {
+                high_watermarks: unknown.clone(),
+                log_ends: unknown,
+            };
+            ends.add(&response(log_end), response(high_watermark));
+            assert_eq!(ends.log_ends.of("t", 0), expected);
+            assert_eq!(ends.high_watermarks.of("t", 0), high_watermark.ok());
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! Keeps group offsets from running ahead of their output (docs/consumer-groups.md). Pure.
 //!
-//! An application writes its output before it commits, so that output is below the high watermarks
+//! An application writes its output before it commits, so that output is below the log ends
 //! that the source reports after the commit. An offset waits until the copy has reached those.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -24,7 +24,7 @@ const WAITING_MAX: usize = 1_000_000;
 /// Offsets by group and partition.
 pub(crate) type Offsets = BTreeMap<Str, BTreeMap<TopicIdPartition, GroupOffset>>;
 
-/// Counts the requests for high watermarks.
+/// Counts the requests for log ends.
 type Round = u64;
 
 fn push_bounded<T>(queue: &mut VecDeque<T>, entry: T, len_max: usize) {
@@ -38,9 +38,9 @@ fn push_bounded<T>(queue: &mut VecDeque<T>, entry: T, len_max: usize) {
     queue.push_back(entry);
 }
 
-/// The high watermarks of one partition that the copy has not reached.
+/// The log ends of one partition that the copy has not reached.
 #[derive(Clone, Debug, Default)]
-struct Watermarks {
+struct LogEnds {
     reached: Round,
     ahead: VecDeque<(Round, i64)>,
 }
@@ -49,7 +49,7 @@ struct Watermarks {
 struct Topic {
     name: Str,
     /// Empty until the source has listed the topic.
-    partitions: Vec<Watermarks>,
+    partitions: Vec<LogEnds>,
     /// The last round in which the source did not have it.
     absent: Round,
 }
@@ -64,7 +64,7 @@ impl Topic {
 #[derive(Clone, Debug)]
 struct Waiting {
     offset: GroupOffset,
-    /// It waits for the high watermarks of this round; for none if it is 0.
+    /// It waits for the log ends of this round; for none if it is 0.
     round: Round,
     since: Instant,
     /// The source has reported it since the last release, so it may move a group backward.
@@ -174,10 +174,9 @@ impl Barrier {
         (self.waiting, self.held, self.len) = Default::default();
     }
 
-    /// Whether an offset waits for high watermarks that have not been read.
+    /// Whether an offset waits for log ends that have not been read.
     pub(crate) fn needs_source(&self) -> bool {
-        let is_read =
-            |it: &Watermarks| it.ahead.back().map_or(it.reached, |it| it.0) >= self.needed;
+        let is_read = |it: &LogEnds| it.ahead.back().map_or(it.reached, |it| it.0) >= self.needed;
         let is_read = |it: &Topic| {
             it.absent >= self.needed
                 || !it.partitions.is_empty() && it.partitions.iter().all(is_read)
@@ -185,7 +184,7 @@ impl Barrier {
         !self.is_empty() && !self.topics.values().all(is_read)
     }
 
-    /// Takes high watermarks that were requested after all offsets so far were read. A topic has an
+    /// Takes log ends that were requested after all offsets so far were read. A topic has an
     /// empty list if the source has deleted it, and `None` if it is unknown.
     pub(crate) fn observe<'a>(&mut self, ends: impl Fn(&str) -> Option<&'a [Option<i64>]>) {
         self.round += 1;
@@ -197,9 +196,9 @@ impl Barrier {
                 topic.absent = self.round;
             }
             // A partition that did not exist in earlier rounds had no output then.
-            let new = Watermarks {
+            let new = LogEnds {
                 reached: topic.reached(),
-                ..Watermarks::default()
+                ..LogEnds::default()
             };
             let count = ends.len().max(topic.partitions.len());
             topic.partitions.resize(count, new);
@@ -209,7 +208,7 @@ impl Barrier {
                     (Some(0), _) => (partition.reached, partition.ahead) = (self.round, [].into()),
                     (Some(end), Some(last)) if last.1 == end => last.0 = self.round,
                     (Some(end), _) => {
-                        // The source may have lost records in an unclean election.
+                        // The source may have lost records in an election.
                         partition.ahead.retain(|it| it.1 < end);
                         push_bounded(&mut partition.ahead, (self.round, end), QUEUE_MAX);
                     }

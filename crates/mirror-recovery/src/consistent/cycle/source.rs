@@ -58,7 +58,9 @@ impl Cycle<'_> {
         let has_news = self.follow(false).await;
         self.pace.is_source_busy = has_news;
         self.prepare_snapshot().await;
-        let needs_ends = self.offsets.barrier.needs_source()
+        // An election can remove the unreplicated records that something waits for.
+        let needs_ends = is_poll && is_waiting
+            || self.offsets.barrier.needs_source()
             || self
                 .tracker()
                 .is_some_and(|it| it.is_started() && (has_news || it.needs_source()));
@@ -87,7 +89,7 @@ impl Cycle<'_> {
         self.timeout_max_due = Instant::now() + TIMEOUT_MAX_INTERVAL;
     }
 
-    /// Reads what must be known before the high watermarks that cover it.
+    /// Reads what must be known before the log ends that cover it.
     async fn prepare_snapshot(&mut self) {
         self.select_applications();
         if self.tracker().is_some_and(Tracker::needs_second_read) {
@@ -100,6 +102,7 @@ impl Cycle<'_> {
         let topics = self.view.applications.offsets_topics.iter();
         let topics = topics.filter(|it| self.view.active.contains_key(*it));
         let topics = Vec::from_iter(topics.cloned());
+        // These offsets must not be ahead of their output, so the lower end is the safe one.
         let ends = self.logs.bounds(&topics, Bound::HighWatermark).await;
         let new = (self.tracker()).map(|it| it.new_offsets(|topic, index| ends.of(topic, index)));
         let Some(new) = new.filter(|it| !it.is_empty()) else {
@@ -254,7 +257,7 @@ impl Cycle<'_> {
         self.block(topic, Blocked::Until(Instant::now() + SUSPENSION, why));
     }
 
-    /// Reads the high watermarks, and then the rest of the transaction log.
+    /// Reads the log ends and high watermarks, and then the rest of the transaction log.
     async fn observe(&mut self) {
         let unstarted = self.tracker().filter(|it| it.is_started());
         let unstarted = unstarted.map(Tracker::unstarted_topics).into_iter();
@@ -269,21 +272,21 @@ impl Cycle<'_> {
         let is_deleted = |name: &str| is_deleted(&self.logs, &self.view.image, name);
         names
             .retain(|it| !is_deleted(it) && (is_tracking || self.offsets.outputs.contains_key(it)));
-        let ends = self.logs.bounds(&names, Bound::HighWatermark).await;
+        let ends = self.logs.ends(&names).await;
         self.offsets
             .barrier
             .observe(|topic| match is_deleted(topic) {
                 true => Some(&[]),
-                false => ends.of_topic(topic),
+                false => ends.log_ends.of_topic(topic),
             });
         let Some(follower) = self.follower.as_mut().filter(|_| is_tracking) else {
             return;
         };
-        follower
-            .tracker
-            .observe(|topic, partition| ends.of(topic, partition));
+        let tracker = &mut follower.tracker;
+        tracker.list_snapshot(|topic, partition| ends.log_ends.of(topic, partition));
+        tracker.observe(|topic, partition| ends.high_watermarks.of(topic, partition));
         let is_complete = if follower.has(Internal::State) {
-            let has_settled_leaders = follower.has_settled_leaders(&ends);
+            let has_settled_leaders = follower.has_settled_leaders(&ends.high_watermarks);
             self.pace.is_source_busy |= self.follow(true).await;
             let follower = self.follower.as_ref();
             has_settled_leaders && follower.is_some_and(|it| it.is_at_end(Internal::State))

@@ -1,9 +1,9 @@
 //! Finds a moment up to which everything that the source had survives a consistent failover.
 //!
 //! The checkpoint of a two-phase sink, and the offset of a source connector, depend on records that
-//! no transaction ties to them. Those were written earlier, so they are below the high watermarks
-//! that the source reports afterwards. A *snapshot* is one listing of all high watermarks, and it
-//! is *reached* when no cut is below it.
+//! no transaction ties to them. Those were written earlier, so they are below the log ends that
+//! the source reports afterwards. A *snapshot* is one listing of all log ends, and it is *reached*
+//! when no cut is below it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -33,7 +33,7 @@ pub(super) struct Known {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Snapshot {
     pub known: Known,
-    /// The high watermarks that the cuts had not reached.
+    /// The log ends that the cuts had not reached.
     pub ends: Vec<(LogId, i64)>,
     /// The high watermarks of Connect's offsets topics, from an earlier listing.
     offsets: BTreeMap<LogId, i64>,
@@ -149,7 +149,7 @@ impl Tracker {
             .collect()
     }
 
-    /// Takes [`Tracker::new_offsets`], before [`Tracker::observe`].
+    /// Takes [`Tracker::new_offsets`], before [`Tracker::list_snapshot`].
     pub(crate) fn observe_offsets(&mut self, ends: Vec<(LogId, i64)>) {
         self.applications.coverage.listed_offsets.extend(ends);
     }
@@ -214,12 +214,19 @@ impl Tracker {
         !id.is_offsets() && !self.is_stopped(id) && !self.is_deleted(id)
     }
 
-    pub(super) fn list_snapshot(&mut self, high_watermark: impl Fn(&str, i32) -> Option<i64>) {
-        self.applications.coverage.listed = self.snapshot(high_watermark);
+    /// Takes log ends that were requested after everything that has been read so far.
+    pub(crate) fn list_snapshot(&mut self, log_end: impl Fn(&str, i32) -> Option<i64>) {
+        // A snapshot with records that the source has lost would block all later ones.
+        let is_lost = |&(id, end): &(LogId, i64)| {
+            log_end(&self.names[id.topic as usize], id.partition).is_some_and(|now| now < end)
+        };
+        let pending = &mut self.applications.coverage.pending;
+        pending.retain(|snapshot| !snapshot.ends.iter().any(is_lost));
+        self.applications.coverage.listed = self.snapshot(log_end);
     }
 
     /// `None` unless it has every partition.
-    fn snapshot(&self, high_watermark: impl Fn(&str, i32) -> Option<i64>) -> Option<Snapshot> {
+    fn snapshot(&self, log_end: impl Fn(&str, i32) -> Option<i64>) -> Option<Snapshot> {
         let (coverage, ids) = (&self.applications.coverage, &self.applications.ids);
         let last_read = coverage.last_read.filter(|_| coverage.is_needed())?;
         let unfinished = ids.unfinished();
@@ -236,11 +243,11 @@ impl Tracker {
                     ..*id
                 };
                 if self.is_undiscovered(next)
-                    && high_watermark(self.topic_of(next), next.partition) > Some(0)
+                    && log_end(self.topic_of(next), next.partition) > Some(0)
                 {
                     return None;
                 }
-                let end = high_watermark(self.topic_of(*id), id.partition)?;
+                let end = log_end(self.topic_of(*id), id.partition)?;
                 ends.extend((end > log.cut() || log.before_gap.is_some()).then_some((*id, end)));
             }
         }

@@ -30,7 +30,6 @@ impl Tracker {
 
     /// Takes high watermarks that were requested after everything that has been read so far.
     pub(crate) fn observe(&mut self, high_watermark: impl Fn(&str, i32) -> Option<i64>) {
-        self.list_snapshot(&high_watermark);
         let names = &self.names;
         let end = |id: LogId| high_watermark(names.get(id.topic as usize)?, id.partition);
         let oldest_incomplete = self.incomplete.values().min().copied();

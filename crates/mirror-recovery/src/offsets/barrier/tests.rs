@@ -69,6 +69,17 @@ fn offsets_follow_the_copy_of_their_output() {
 }
 
 #[test]
+fn an_offset_stops_waiting_for_output_that_the_source_has_lost() {
+    let mut barrier = barrier();
+    commit(&mut barrier, 10, 100);
+    barrier.copied(OUT, 60);
+    assert_eq!(release(&mut barrier, &[], Some(0)), None);
+    barrier.observe(|_| Some(&[Some(60)]));
+    barrier.copied(OUT, 60);
+    assert_eq!(release(&mut barrier, &[], Some(0)), Some(10));
+}
+
+#[test]
 fn rules_name_the_outputs() {
     for (rule, released) in [
         ("g;", Some(10)),

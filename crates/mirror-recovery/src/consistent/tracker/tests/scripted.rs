@@ -471,3 +471,25 @@ fn offsets_that_a_preview_has_kept_remain_to_be_synced() {
     script.settle(&NAMES);
     assert!(!script.tracker.needs_scan() && script.tracker.has_changed_offsets());
 }
+
+#[test]
+fn a_snapshot_waits_for_unreplicated_records_until_they_are_copied_or_lost() {
+    let reached_ms = |script: &mut Script, now_ms, log_end| {
+        let tracker = &mut script.tracker;
+        tracker.state_was_read(tracker.state_read_begins(now_ms));
+        tracker.list_snapshot(|topic, partition| {
+            (partition == 0).then_some(if topic == "in" { log_end } else { 0 })
+        });
+        script.settle(&NAMES);
+        let reached = script.tracker.applications.coverage.reached;
+        reached.map(|known| known.time_ms)
+    };
+    let mut script = Script::new();
+    let patterns = ["sink-.*".to_owned()];
+    let tracker = &mut script.tracker;
+    tracker.select_applications((&patterns, |_: &str| false), &BTreeSet::<&str>::new());
+    assert_eq!(reached_ms(&mut script, 1, 110), None);
+    script.ends.insert("in", 110);
+    assert_eq!(reached_ms(&mut script, 2, 120), Some(1));
+    assert_eq!(reached_ms(&mut script, 3, 110), Some(3));
+}

@@ -179,6 +179,7 @@ impl Mirror {
             has_leader.then_some(self.source.logs[log].len() as i64)
         });
         let end = |topic: &str, partition| ends[log_of(topic)].filter(|_| partition == 0);
+        self.tracker.list_snapshot(end);
         self.tracker.observe(end);
         self.read_state();
         self.tracker.state_caught_up();
