@@ -95,6 +95,7 @@ impl ChangeReport {
         applications::explain(&mut loss, change, effects);
         let point = self.consistency.as_ref();
         loss.held_groups = point.map(|point| point.held_groups.clone());
+        loss.held_groups_complete = Some(point.is_some_and(|point| point.held_groups_complete));
         self.loss = Some(loss);
     }
 

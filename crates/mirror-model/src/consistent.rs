@@ -1,4 +1,7 @@
-//! The actions of ConsistentMirrorFailover, which brokers and tools share.
+//! The values of ConsistentMirrorFailover that brokers and tools share.
+
+/// An empty tagged field of the response. Without it, `HeldGroups` may lack groups.
+pub const HELD_GROUPS_COMPLETE_TAG: u32 = 100;
 
 /// What a ConsistentMirrorFailover request asks for. The values are those on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -277,3 +277,44 @@ fn a_hanging_transaction_holds_no_group_and_a_failover_names_those_that_a_runnin
     source.call("txn_abort", json!({"name": running}));
     source.call("producer_close", json!({"name": running}));
 }
+
+#[test]
+fn a_coordinator_that_restarts_without_the_source_says_that_held_groups_are_unknown() {
+    let mut source = Tarn::start();
+    for topic in ["input", "output"] {
+        source.cluster().create_topic(topic, 1, json!({}));
+    }
+    let write = |topic| {
+        source
+            .cluster()
+            .produce(topic, json!([{"value": "v"}]), json!({}))
+    };
+    write("input");
+    let mut tarn = mirror(&source.bootstrap(), &["input", "output"], "none");
+    tarn.await_caught_up(&source.cluster(), "input", 1, SOON);
+    text(&tarn, "pause m output");
+    write("output");
+    commit_offset(source.port(), ("held", "input"), 1, "");
+    let await_held = |tarn: &Tarn, groups: Value, is_complete: bool| {
+        wait::until(SOON, "the coordinator's held groups", || {
+            let loss = json(tarn, "failover m input --dry-run")["loss"].take();
+            (loss["heldGroups"] == groups && loss["heldGroupsComplete"] == is_complete)
+                .then_some(())
+                .ok_or(loss.to_string())
+        });
+    };
+    tarn.stop();
+    tarn.restart();
+    let held = json!([{"group": "held", "reason": "topic output is paused"}]);
+    await_held(&tarn, held, true);
+
+    source.kill();
+    tarn.stop();
+    tarn.restart();
+    await_held(&tarn, json!([]), false);
+    let result = text(&tarn, &format!("{PLAIN} --yes"));
+    assert!(
+        result.contains("could not confirm which offsets were held back"),
+        "{result}"
+    );
+}

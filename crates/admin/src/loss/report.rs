@@ -149,6 +149,8 @@ pub struct Loss {
     pub is_partial: bool,
     /// `None` unless the mirror's coordinator has responded.
     pub(crate) held_groups: Option<Vec<HeldGroup>>,
+    /// Whether no other group was held back; `None` in reports that do not cover groups.
+    pub(crate) held_groups_complete: Option<bool>,
     /// `mirror.failover.offset.gap`, if the cluster can skip offsets.
     pub(crate) default_offset_gap: Option<i32>,
 }
@@ -267,6 +269,7 @@ impl Loss {
             aborting_partitions: aborting.count(),
             prepared_partitions: prepared.count(),
             held_groups: self.held_groups.as_deref().unwrap_or_default(),
+            may_lack_groups: self.held_groups_complete == Some(false) && !self.is_empty(),
         }
     }
 
@@ -360,13 +363,14 @@ impl Serialize for Loss {
             topic: it.topic.as_deref(),
             text: &it.text,
         });
-        let mut report = serializer.serialize_struct("Loss", 6)?;
+        let mut report = serializer.serialize_struct("Loss", 7)?;
         report.serialize_field("lostAtLeast", &self.lost())?;
         report.serialize_field("unknownPartitions", &self.unknown())?;
         report.serialize_field("partitions", &Vec::from_iter(self.partitions()))?;
         report.serialize_field("notes", &self.notes)?;
         report.serialize_field("warnings", &Vec::from_iter(warnings))?;
         report.serialize_field("heldGroups", &self.held_groups)?;
+        report.serialize_field("heldGroupsComplete", &self.held_groups_complete)?;
         report.end()
     }
 }

@@ -16,6 +16,8 @@ pub(super) struct Unfinished<'a> {
     /// The partitions with transactions that it has left open.
     pub(super) prepared_partitions: usize,
     pub(super) held_groups: &'a [HeldGroup],
+    /// Other groups may have been held back too.
+    pub(super) may_lack_groups: bool,
 }
 
 impl Unfinished<'_> {
@@ -62,6 +64,13 @@ impl Unfinished<'_> {
                 groups.join(", ")
             ));
         }
+        if self.may_lack_groups {
+            lines.push(
+                "Groups that are not named here may resume before their offsets at the source: the \
+                 mirror's coordinator could not confirm which offsets were held back."
+                    .into(),
+            );
+        }
         lines
     }
 }
@@ -90,6 +99,7 @@ mod tests {
                 aborting_partitions,
                 prepared_partitions,
                 held_groups: &groups[..held],
+                may_lack_groups: false,
             };
             assert_eq!(unfinished.qualify("None.".into()), sentence);
             let lines = unfinished.lines();

@@ -159,6 +159,8 @@ struct PendingOffsets {
     count_here: usize,
     /// The offsets that were waiting when their topic failed over.
     held_at_failover: Vec<HeldOffset>,
+    /// The topics in which an earlier coordinator may have held offsets that this one has not read.
+    unpolled: BTreeSet<Uuid>,
 }
 
 /// Runs the loop whenever this broker is the coordinator. Never ends.
@@ -221,6 +223,11 @@ impl<'a> Cycle<'a> {
         let settings = view
             .config
             .source_settings(round.mirror, &round.broker.settings);
+        let members = view.image.members_of(round.mirror);
+        let offsets = PendingOffsets {
+            unpolled: members.map(|(_, member)| member.topic_id).collect(),
+            ..PendingOffsets::default()
+        };
         let mut cycle = Cycle {
             round,
             checkpoints: context.checkpoints,
@@ -245,7 +252,7 @@ impl<'a> Cycle<'a> {
             is_undecided: false,
             adopting: Adopting::default(),
             flink_jobs: Arc::default(),
-            offsets: PendingOffsets::default(),
+            offsets,
             view,
         };
         cycle.apply_view();
@@ -315,6 +322,9 @@ impl<'a> Cycle<'a> {
         }
         if let Some(poll) = poll {
             let summary = self.step_locally(Some(poll.source)).await;
+            if summary.problems.is_empty() {
+                self.note_polled(&poll.topics);
+            }
             self.find_flink_jobs(true);
             let _ = poll.done.send(summary);
         } else if has_news || self.has_local_work() {

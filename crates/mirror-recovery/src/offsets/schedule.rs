@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
 
 use super::MirrorGroups;
-use super::round::{Round, SOURCE_LIMIT, Summary};
+use super::round::{Round, SOURCE_LIMIT, Summary, Topics};
 
 /// Shortest pause between two rounds. After an incomplete round the next one follows sooner than
 /// the interval says: after this, doubled each time.
@@ -30,6 +30,8 @@ const SKIPPED_LOGGED_MAX: usize = 20;
 /// The result of asking the source for all its groups.
 pub(crate) struct Poll {
     pub began: Instant,
+    /// The topics whose offsets were requested.
+    pub topics: Topics,
     pub source: SourceGroups,
     pub done: oneshot::Sender<Summary>,
 }
@@ -126,11 +128,12 @@ async fn poll(round: &Round<'_>, limit: Duration, polls: &mpsc::Sender<Poll>) ->
         it.desired == DesiredState::Mirroring
     });
     let (began, (done, summary)) = (Instant::now(), oneshot::channel());
-    let source = round.ask_source(&selection, topics, Vec::new(), began + limit);
+    let source = round.ask_source(&selection, topics.clone(), Vec::new(), began + limit);
     let source = source.await;
     let _ = polls
         .send(Poll {
             began,
+            topics,
             source,
             done,
         })

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tarn_metadata::{ConsistentPoint, DesiredState, Image};
 use tarn_mirror_control::commands::consistent::{self, ConsistentFailover};
 use tarn_mirror_control::durable;
 use tarn_mirror_control::error::{MirrorError, unavailable};
+use tarn_mirror_model::consistent::HELD_GROUPS_COMPLETE_TAG;
 use tarn_mirror_source::seam::groups::{SourceGroup, SourceGroups};
 use tarn_types::TopicIdPartition;
 use tarn_wire::Str;
@@ -117,6 +119,9 @@ impl Cycle<'_> {
             self.publish_adoption();
             if let Ok(response) = &mut response {
                 response.held_groups = self.groups_left_behind(&request.topics).await;
+                if self.knows_held_groups(&request.topics) {
+                    response.unknown_tagged = vec![(HELD_GROUPS_COMPLETE_TAG, Bytes::new())];
+                }
             }
             let _ = request.done.send(response);
         }

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::{Cycle, View};
 use crate::offsets::plan;
+use crate::offsets::round::Topics;
 
 /// How long a report waits for the group coordinators. Without them, it names every group that
 /// was waiting.
@@ -68,6 +69,25 @@ impl Cycle<'_> {
             let held = self.held_offsets(&stopping);
             self.offsets.held_at_failover.extend(held);
         }
+    }
+
+    /// Every offset that the source has in these topics is now synced or waits.
+    pub(super) fn note_polled(&mut self, topics: &Topics) {
+        for (name, id) in topics {
+            // The offsets of a topic that has failed over during the poll were dropped.
+            if self.view.mirroring.contains_key(name) {
+                self.offsets.unpolled.remove(id);
+            }
+        }
+    }
+
+    /// Whether [`Cycle::groups_left_behind`] is complete.
+    pub(super) fn knows_held_groups(&self, topics: &BTreeSet<Str>) -> bool {
+        let mut members = topics
+            .iter()
+            .filter_map(|name| self.view.image.membership(name));
+        !self.view.selection.selects_any()
+            || members.all(|member| !self.offsets.unpolled.contains(&member.topic_id))
     }
 
     /// The groups that a failover of `topics` leaves behind, or has left behind.
