@@ -79,6 +79,14 @@ impl Partition {
         Ok(end)
     }
 
+    /// As [`Self::mirror_truncate_to`], for a consistent failover. The hold has kept the cleaner
+    /// away from every transaction whose outcome that changes.
+    pub fn mirror_truncate_to_point(&self, offset: i64) -> Result<i64, ReplicaError> {
+        let end = self.as_mirror(|| self.log().truncate_keeping_outcomes(offset))?;
+        self.log_was_cut();
+        Ok(end)
+    }
+
     /// Discards the whole log; it starts again at `offset`. Blocks on disk.
     pub fn mirror_truncate_fully_and_start_at(&self, offset: i64) -> Result<(), ReplicaError> {
         self.as_mirror(|| self.log().truncate_fully_and_start_at(offset))?;

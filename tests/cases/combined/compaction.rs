@@ -406,6 +406,32 @@ fn failback_restores_a_value_that_a_truncated_record_had_replaced() {
 }
 
 #[test]
+fn a_transaction_that_a_failover_aborted_and_the_source_committed_is_copied_again() {
+    let source = Kafka::shared().cluster();
+    let topic = &unique("reopened");
+    source.create_topic(topic, 1, json!({"cleanup.policy": "compact"}));
+    open_transactional(&source, topic);
+    source.call("txn_begin", json!({"name": topic}));
+    // It is so old that the ABORT marker begins a segment, which the cleaner does not reach.
+    let records = json!([{"key": "a", "value": "inside", "timestamp": 1}]);
+    source.call(
+        "produce",
+        json!({"topic": topic, "name": topic, "records": records}),
+    );
+    let mut tarn = mirror(&source, topic, &[]);
+    change(&tarn, "--remove");
+    wait::until(SETTLE_LIMIT, "the cleaner drops the record", || {
+        let is_there = has_batch(&tarn.partition_dir(topic, 0), 0)?;
+        (!is_there).then_some(()).ok_or("it is there".to_owned())
+    });
+    source.call("txn_commit", json!({"name": topic}));
+    source.call("producer_close", json!({"name": topic}));
+    tarn.add_topics("m", topic);
+    await_table(&tarn, topic, &expect(&[("a", "inside")]));
+    tarn.check_healthy();
+}
+
+#[test]
 fn a_tombstone_outlives_the_outage_of_a_replica() {
     let mut cluster = TarnCluster::start(EAGER);
     let client = cluster.cluster();

@@ -3,13 +3,16 @@
 //!
 //! * A copied range has a hole, an offset without a record. It may have held a tombstone or a
 //!   transaction marker for a record that was copied earlier.
-//! * A truncation removes records on whose account a cleaner dropped older ones.
+//! * A truncation removes records or markers on whose account a cleaner dropped older records.
 //!
 //! Both are stored in `partition.metadata` before the log changes. `replace.rs` has the repair.
 
+use std::collections::HashSet;
+
 use tarn_types::TimeMs;
 
-use super::PartitionLog;
+use super::read::floor;
+use super::{PartitionLog, Writer};
 use crate::error::LogError;
 use crate::partition_metadata::{CompactionState, Integrity, PartitionMetadata};
 
@@ -134,6 +137,52 @@ impl PartitionLog {
             Err(e) if e.is_shortage() && offset == 0 => Ok(()),
             stored => stored,
         }
+    }
+
+    /// The markers from `offset` on are about to be truncated. A cleaner acts on the outcome of a
+    /// transaction even if its marker is beyond [`Self::compacted_to`]: it drops aborted records,
+    /// and the values that committed ones replace. The next marker may have the other outcome.
+    pub(super) fn note_reopened_transactions(
+        &self,
+        w: &Writer,
+        offset: i64,
+    ) -> Result<(), LogError> {
+        let compacted_to = self.compacted_to();
+        // `note_truncation` covers a truncation of the compacted range itself.
+        if !(1..=offset).contains(&compacted_to) || self.transactional_end() <= offset {
+            return Ok(());
+        }
+        match self.first_reopened(w, offset) {
+            Ok(first) if first >= compacted_to => return Ok(()),
+            Err(error) if error.is_shortage() => return Err(error),
+            // Damage must not prevent the truncation, which may remove it.
+            _ => {}
+        }
+        self.tracking.lock().first_copy = None;
+        self.store_compaction(|state| state.integrity = Integrity::Suspect)
+    }
+
+    /// The lowest first offset of a transaction with a marker from `offset` on, at most `offset`.
+    fn first_reopened(&self, w: &Writer, offset: i64) -> Result<i64, LogError> {
+        let segments = self.segments.load_full();
+        let (producers, _) = self.replay_from_snapshots(&w.snapshots, &segments, offset)?;
+        let still_open = self.open_transactions();
+        let still_open = HashSet::<i64>::from_iter(still_open.iter().map(|open| open.first_offset));
+        let mut first = offset;
+        for open in producers.open_transactions() {
+            if !still_open.contains(&open.first_offset) {
+                first = first.min(open.first_offset);
+            }
+        }
+        // Without a snapshot, only the index shows a transaction whose batches were all dropped.
+        for segment in &segments[floor(&segments, offset)..] {
+            let aborted = segment.aborted()?;
+            let truncated = aborted.iter().filter(|entry| entry.last_offset >= offset);
+            first = truncated
+                .map(|entry| entry.first_offset)
+                .fold(first, i64::min);
+        }
+        Ok(first)
     }
 
     /// As [`Self::write_compaction`], for a change that the archive does not know yet.

@@ -17,12 +17,29 @@ use crate::removals::RemovalKind;
 use crate::segment::Segment;
 use crate::types::{RetentionOutcome, RetentionRule};
 
+/// How the transactions whose markers a truncation removes will end.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcomes {
+    MayChange,
+    Kept,
+}
+
 impl PartitionLog {
     /// Drops every batch that has an offset ≥ `offset` (a batch that contains it is dropped whole).
     /// The new log end (the answer) is the end of the last batch kept, so it can be below `offset`.
     /// Below the log start: as [`Self::truncate_fully_and_start_at`]. Epochs, producers and
     /// transactions are rolled back too.
     pub fn truncate_to(&self, offset: i64) -> Result<i64, LogError> {
+        self.truncate(offset, Outcomes::MayChange)
+    }
+
+    /// As [`Self::truncate_to`], for a caller that ends every transaction which the cleaner has
+    /// processed as it had ended before. Removing their markers then causes no repair.
+    pub fn truncate_keeping_outcomes(&self, offset: i64) -> Result<i64, LogError> {
+        self.truncate(offset, Outcomes::Kept)
+    }
+
+    fn truncate(&self, offset: i64, outcomes: Outcomes) -> Result<i64, LogError> {
         let offset = offset.max(0);
         let no_swap = self.wait_for(&self.cleaner.swapping);
         let mut w = self.lock_writer();
@@ -49,7 +66,7 @@ impl PartitionLog {
             // It will be appended to, so it must be right; the rebuilding takes the lock itself.
             drop((w, no_swap));
             self.repair_indexes()?;
-            return self.truncate_to(offset);
+            return self.truncate(offset, outcomes);
         }
         let end = segment.end_before(cut_from, position)?;
         if end < self.local_start_offset() {
@@ -61,6 +78,9 @@ impl PartitionLog {
         self.retain_truncated(&segments[at..], position, end);
         segment.log.unshare()?;
         let _open = segment.open_all()?;
+        if outcomes == Outcomes::MayChange {
+            self.note_reopened_transactions(&w, end)?;
+        }
         self.forget_synced_above(&mut w, end)?;
         w.new_files = true;
         self.set_segments(segments[..=at].to_vec());

@@ -230,6 +230,60 @@ fn a_truncation_during_a_cleaner_run_cancels_it() {
     );
 }
 
+/// A transaction that replaces a value, and whose marker will be in a later segment.
+fn with_open_transaction() -> (Home, Arc<PartitionLog>) {
+    let (home, log) = open();
+    write(&log, None, "a", Some("old"));
+    write(&log, Some(1), "a", Some("new"));
+    close_segment(&log);
+    (home, log)
+}
+
+#[test]
+fn truncating_the_marker_of_a_cleaned_transaction_needs_a_repair() {
+    for (commits, has_crashed) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (_source_home, source) = with_open_transaction();
+        let (home, mut copy) = with_open_transaction();
+        let marker = copy.log_end_offset();
+        end(&source, 1, !commits);
+        end(&copy, 1, commits);
+        clean(&copy, at(NOW));
+        assert!(copy.compacted_to() <= marker);
+        if has_crashed {
+            copy = recover(&home);
+        }
+        copy.truncate_to(marker).unwrap();
+        mirror(&source, &copy, NOW);
+        assert_ne!(table(&copy), table(&source));
+        assert_eq!(copy.integrity(), Integrity::Suspect);
+        download(&source, &copy)
+            .commit(Integrity::Repaired, false)
+            .unwrap();
+        assert_eq!(table(&copy), table(&source));
+    }
+}
+
+#[test]
+fn a_truncation_that_changes_no_cleaned_outcome_needs_no_repair() {
+    for commits in [false, true] {
+        let (_home, log) = with_open_transaction();
+        let marker = log.log_end_offset();
+        end(&log, 1, commits);
+        clean(&log, at(NOW));
+        write(&log, Some(1), "a", Some("not cleaned"));
+        end(&log, 1, commits);
+        log.truncate_to(marker + 2).unwrap();
+        log.truncate_to(marker + 1).unwrap();
+        log.truncate_keeping_outcomes(marker).unwrap();
+        write(&log, Some(1), "a", Some("still open"));
+        log.truncate_to(marker).unwrap();
+        assert_eq!(log.integrity(), Integrity::Intact);
+        end(&log, 1, commits);
+        log.truncate_to(marker).unwrap();
+        assert_eq!(log.integrity(), Integrity::Suspect);
+    }
+}
+
 #[test]
 fn an_initial_copy_is_intact_until_its_compacted_range_is_truncated() {
     let ((_a, source), (home, copy)) = (open(), open());

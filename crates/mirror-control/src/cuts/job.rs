@@ -205,7 +205,10 @@ impl CutJob {
         let start = log.log_start_offset();
         let made = if is_wanted && !self.given_up.is_cancelled() && log.log_end_offset() == self.end
         {
-            let made = self.local.mirror_truncate_to(offset);
+            let made = match self.desired {
+                DesiredState::Stopped => self.local.mirror_truncate_to_point(offset),
+                _ => self.local.mirror_truncate_to(offset),
+            };
             made.map_err(|e| CutError::Failed(e.to_string()))
         } else {
             Err(self.not_now("the partition changed in the meantime"))
