@@ -10,6 +10,7 @@ mod journal;
 mod quorum_recovery;
 mod quotas;
 mod rolling;
+mod source_ends;
 mod standby;
 mod start;
 mod subcommands;

@@ -91,8 +91,8 @@ pub(super) struct Checkpoint {
     /// Both logs have the same bytes below this offset.
     pub(super) start: i64,
     /// The offset on Tarn at which the copy has begun. It is below `start` if it includes
-    /// transactions that span the failover.
-    #[serde(default)]
+    /// transactions that span the failover. Stored from format level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) origin: Option<i64>,
     /// Every committed record before it has been read back from Kafka, or has `expired`.
     pub(super) next: Position,

@@ -68,6 +68,15 @@ impl Recorded {
         usize::try_from(self.markers() + self.prepared).unwrap_or(0)
     }
 
+    /// Whether an open transaction on Kafka hides outcomes from a fetch at `start`. One that begins
+    /// there withholds the aborted transactions, and only those show an unrecorded prepared one.
+    fn must_wait_for(&self, kafka: &Fetched, start: i64) -> bool {
+        let may_lack_prepared = self.prepared > 0 && self.transactions.len() < self.count();
+        let is_withheld = kafka.last_stable == start && kafka.high_watermark > start;
+        kafka.deleted_to.is_none()
+            && (kafka.last_stable < start || (may_lack_prepared && is_withheld))
+    }
+
     /// Combines the record with the aborted transactions that a fetch at `start` has returned.
     fn list(&self, start: i64, tarn: &Fetched, kafka: &Fetched) -> Vec<SpanningTransaction> {
         let mut listed = BTreeMap::new();
@@ -109,9 +118,15 @@ pub(super) async fn survey(
         true => Spanning::new(Vec::new(), start),
         false => read(partition, tarn, kafka).await?,
     };
-    spanning.choose_origin(origin);
+    spanning.choose_origin(match origin {
+        // Every later run must find the same origin, also one of an earlier release.
+        Origin::Unchosen if !partition.stores_origin => partition.recorded.origin(None),
+        origin => origin,
+    });
     spanning.count_into(&mut partition.state.kafka_only);
-    partition.state.origin = Some(spanning.origin);
+    if partition.stores_origin {
+        partition.state.origin = Some(spanning.origin);
+    }
     partition.spanning = spanning;
     Ok(())
 }
@@ -122,7 +137,7 @@ async fn read(partition: &mut Partition, tarn: &Brokers, kafka: &Brokers) -> Res
         tarn.read(&partition.key, start, 1),
         kafka.read(&partition.key, start, 1)
     )?;
-    if on_kafka.deleted_to.is_none() && on_kafka.last_stable < start {
+    if partition.recorded.must_wait_for(&on_kafka, start) {
         partition.other_writer = Some(OtherWriter::OpenTransaction(on_kafka.last_stable));
         partition.check_only_writer()?;
     }
@@ -178,6 +193,28 @@ async fn read_on_tarn(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unrecorded_prepared_transaction_needs_the_aborted_ones_of_kafka() {
+        for (prepared, last_stable, high_watermark, waits) in [
+            (0, 9, 12, true),
+            (0, 10, 12, false),
+            (1, 10, 12, true),
+            (1, 10, 10, false),
+            (1, 11, 12, false),
+        ] {
+            let recorded = Recorded {
+                prepared,
+                ..Recorded::default()
+            };
+            let kafka = Fetched {
+                last_stable,
+                high_watermark,
+                ..Fetched::default()
+            };
+            assert_eq!(recorded.must_wait_for(&kafka, 10), waits);
+        }
+    }
 
     #[test]
     fn the_aborted_transactions_of_both_clusters_complete_the_record() {

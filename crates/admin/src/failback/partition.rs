@@ -34,6 +34,8 @@ pub(super) struct Partition {
     /// The offsets that the failover skipped.
     pub(super) gap: Range<i64>,
     pub(super) spanning: Spanning,
+    /// Tarn's format level allows [`Checkpoint::origin`].
+    pub(super) stores_origin: bool,
     /// Until then, Tarn removes no tombstone that has to be copied.
     pub(super) tombstones_held_until_ms: i64,
     /// How far the copy was when this run last compared the tables.

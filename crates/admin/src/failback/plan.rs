@@ -269,10 +269,12 @@ impl Failback<'_> {
                 .map(|(key, failover)| (key, failover.epoch)),
         );
         target::confirm_leaders(kafka, &topics, epochs).await?;
+        let format_level = || survey::format_level(self.admin);
         Ok(Arc::new(Known {
             topics,
             failovers,
             checkpoints: checkpoints(&self.tarn, mirror).await?,
+            format_level: self.tarn.retrying(format_level).await?,
         }))
     }
 

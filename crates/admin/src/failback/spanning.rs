@@ -87,8 +87,8 @@ impl SpanningTransaction {
 pub(super) enum Origin {
     Unchosen,
     Stored(i64),
-    /// A release that did not store it. It copied what Kafka had aborted, and only if the failover
-    /// had left a transaction open.
+    /// A release or a format level that does not store it. It copies what Kafka has aborted, and
+    /// only if the failover has left a transaction open.
     EarlierRelease {
         has_prepared: bool,
     },

@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_client::Bound;
 use tarn_metadata::failback::FailbackPhase;
+use tarn_metadata::{FORMAT_VERSION, PARTIAL_FAILURE_FORMAT};
 use tarn_mirror_model::state::MirrorState;
 use tarn_records::BatchHeader;
 use tarn_wire::Str;
+use tarn_wire::messages::ApiVersionsRequest;
 
 use super::checkpoint::{self, Checkpoint, KafkaOnly, Position};
 use super::fence::Fence;
@@ -119,6 +121,7 @@ pub(super) async fn partitions(
             recorded,
             gap: (failover.offset).map_or(0..0, |from| from..from + i64::from(failover.offset_gap)),
             spanning: Spanning::default(),
+            stores_origin: known.format_level >= PARTIAL_FAILURE_FORMAT,
             tombstones_held_until_ms: failover.at_ms.saturating_add(hold_ms),
             compared_to: None,
         });
@@ -172,6 +175,21 @@ pub(super) struct Known {
     pub(super) topics: TargetTopics,
     pub(super) failovers: Failovers,
     pub(super) checkpoints: BTreeMap<Key, Checkpoint>,
+    pub(super) format_level: i16,
+}
+
+/// Tarn's finalized `tarn.format.version`.
+pub(super) async fn format_level(admin: &Admin) -> Result<i16> {
+    let request = ApiVersionsRequest {
+        client_software_name: Str::from_static("tarn"),
+        client_software_version: Str::from_static(env!("CARGO_PKG_VERSION")),
+        ..Default::default()
+    };
+    let features = admin.call(&request).await?.finalized_features;
+    let format = features
+        .iter()
+        .find(|feature| feature.name == FORMAT_VERSION);
+    Ok(format.map_or(0, |feature| feature.max_version_level))
 }
 
 /// Gives each partition its stored checkpoint, or else the offset at which the logs diverge.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use tarn_coordinator::{CoordinatorRecord, LoadedRecord, ReplayError, Shard};
+use tarn_metadata::PARTIAL_FAILURE_FORMAT;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_model::partition::MirrorPartition;
@@ -17,7 +18,7 @@ use tarn_wire::messages::{
 };
 
 use super::Losses;
-use super::known::{Known, merge};
+use super::known::{Known, in_format_4, merge};
 use crate::topics::{self, PARTITION, decode, encode};
 
 /// Most partitions of one read or write.
@@ -121,6 +122,7 @@ impl Losses {
         &self,
         written: Vec<WrittenMirrorRecord>,
     ) -> Result<(), MirrorError> {
+        let stores_all = self.broker.image().allows_format(PARTIAL_FAILURE_FORMAT);
         let decide = move |ends: &mut SourceEnds, now_ms| {
             let mut records = Vec::new();
             for WrittenMirrorRecord { key, value, .. } in written {
@@ -132,6 +134,9 @@ impl Losses {
                 };
                 let mut known: Known = ends.0.get(&key).and_then(decode).unwrap_or_default();
                 merge(&mut known, &new, now_ms);
+                if !stores_all {
+                    known = in_format_4(known);
+                }
                 records.push(CoordinatorRecord {
                     key,
                     value: Some(encode(&known)?),

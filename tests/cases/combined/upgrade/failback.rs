@@ -131,12 +131,17 @@ fn finish_failbacks(release: &str, level: i16) {
     assert_eq!([&report["verified"], &report["resumed"]], [true, false]);
     assert_copied(&kafka, "across", &recorded);
     assert_eq!(format_level(&node), level);
+    let stored = checkpoints(&node, "across");
+    assert_eq!(stored[2]["start"], MIRRORED_RECORDS);
+    assert_eq!(stored[2].get("origin"), None);
 
     succeeds(features(&node, "upgrade"));
     node.kill();
     node.restart();
     assert_eq!(format_level(&node), LATEST_FORMAT);
     tool(&node, &kafka).await_queries(&recorded["after"]["queries"]);
+    tool(&node, &kafka).json(&failback("across"));
+    assert_eq!(checkpoints(&node, "across")[2]["origin"], MIRRORED_RECORDS);
     for mirror in ["across", "after"] {
         finish_and_resume(&node, &kafka, mirror, &recorded);
     }
