@@ -34,7 +34,7 @@ use self::partition_state::{Job, JobKind, Now, PartitionState};
 use crate::broker::Broker;
 use crate::cuts::Truncations;
 use crate::epochs::EpochBumper;
-use crate::error::wrong_cluster_text;
+use crate::error::{MirrorError, wrong_cluster_text};
 use crate::history::{self, EventKind, History};
 use crate::store::StateStore;
 
@@ -61,12 +61,12 @@ pub struct PartitionStatus {
 
 /// The steps that the recovery layer adds to a preparation and to a failover.
 pub trait LifeCycleHooks: Send + Sync + 'static {
-    /// Records are about to be truncated. That waits for the future.
+    /// Records are about to be truncated. That waits for the future, and is retried if it fails.
     fn truncating<'a>(
         &'a self,
         partition: &'a MirrorPartition,
         shortfall: &'a Shortfall,
-    ) -> BoxFuture<'a, ()>;
+    ) -> BoxFuture<'a, Result<(), MirrorError>>;
 
     /// The log is a prefix of the source's. Fetching begins when the future resolves; `delayed`
     /// receives the reason for a long wait.
@@ -499,7 +499,8 @@ fn with_note(
         let shared = shared.clone();
         Box::pin(async move {
             let (intent, hooks, partition, shortfall) = &*shared;
-            hooks.truncating(partition, shortfall).await;
+            let noted = hooks.truncating(partition, shortfall).await;
+            noted.map_err(|error| error.to_string())?;
             intent(offset).await
         })
     })

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_control::lifecycle::LifeCycleHooks;
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::transition::PartitionRecord;
@@ -24,7 +25,7 @@ impl LifeCycleHooks for RecoveryHooks {
         &'a self,
         partition: &'a MirrorPartition,
         shortfall: &'a Shortfall,
-    ) -> BoxFuture<'a, ()> {
+    ) -> BoxFuture<'a, Result<(), MirrorError>> {
         Box::pin(self.losses.note_truncation(partition, shortfall))
     }
 

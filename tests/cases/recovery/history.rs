@@ -141,14 +141,15 @@ fn assert_filters(tarn: &Tarn, topic: &str) {
     );
 }
 
-#[test]
-fn a_failover_needs_no_history_and_its_events_come_when_there_is_one_again() {
+/// Fails a topic of five records over while broker `away`, which alone has the history and the
+/// source ends, is stopped.
+fn fail_over_without_history(away: i32) -> (TarnCluster, String) {
     // Where the replication factor is set, internal topics get no more replicas by themselves.
     let settings = [
         ("mirror.state.topic.replication.factor", "3"),
         ("min.insync.replicas", "1"),
     ];
-    let (mut cluster, away) = (TarnCluster::start(&settings), 3);
+    let mut cluster = TarnCluster::start(&settings);
     let only_there = |name: &'static str| {
         let replicas = CreatableReplicaAssignment::default().with_broker_ids(vec![away.into()]);
         CreatableTopic::default()
@@ -169,6 +170,36 @@ fn a_failover_needs_no_history_and_its_events_come_when_there_is_one_again() {
     for verb in ["--add --replication-factor 2", "--remove"] {
         cluster.mirrors_ok(&words(&format!("{verb} --mirror m --topic {topic} --wait")));
     }
+    (cluster, topic)
+}
+
+#[test]
+fn a_truncation_waits_until_it_is_stored_for_the_loss_report() {
+    let away = 3;
+    let (mut cluster, topic) = fail_over_without_history(away);
+    let standby = cluster.node(1).cluster();
+    standby.produce_many(&topic, 1, 2, 8, json!({}));
+    let consent = "--alter --mirror m --add-config mirror.allow.full.truncation=true";
+    cluster.mirrors_ok(&words(consent));
+    cluster.mirrors_ok(&["--add", "--mirror", "m", "--topic", &topic]);
+    let describe = words("--describe --mirror m --json");
+    await_json(
+        || cluster.mirrors(&describe),
+        |rows| rows[0].to_string().contains("__mirror_source_ends"),
+    );
+    assert_eq!(standby.end_offset(&topic, 0), 7);
+    cluster.restart(away);
+    await_json(
+        || cluster.mirrors(&describe),
+        |rows| rows[0]["state"] == "MIRRORING",
+    );
+    assert_eq!(standby.end_offset(&topic, 0), 5);
+}
+
+#[test]
+fn a_failover_needs_no_history_and_its_events_come_when_there_is_one_again() {
+    let away = 3;
+    let (mut cluster, _) = fail_over_without_history(away);
     let history = words("--history --mirror m --json");
     assert_eq!(cluster.mirrors(&history).code, 1);
     cluster.restart(away);

@@ -1,21 +1,19 @@
-//! What a mirror has truncated and not copied again. It is stored with the source's end offset, so
-//! it survives restarts and leader changes.
+//! What a mirror has truncated and not copied again. From format level 5, it is stored with the
+//! source's end offset, so it survives restarts and leader changes.
 
-use std::time::Duration;
-
-use tarn_metadata::DesiredState;
+use tarn_metadata::{DesiredState, PARTIAL_FAILURE_FORMAT};
+use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::notice::{Cause, Notice};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::words::count;
 use tarn_mirror_source::seam::Shortfall;
 use tarn_types::TimeMs;
+use tarn_types::topics::MIRROR_SOURCE_ENDS;
 use tarn_wire::Str;
 
 use super::known::{Known, observed};
 use super::{Losses, log_of, store};
-
-/// How long a truncation waits for its note to be stored. After that, the next round stores it.
-const STORE_WAIT: Duration = Duration::from_secs(2);
+use crate::topics::in_time;
 
 /// The truncated offsets that a copy with this end still lacks.
 pub(super) fn missing(known: &Known, local_end: i64) -> i64 {
@@ -44,12 +42,34 @@ fn note(known: &Known, shortfall: &Shortfall, now_ms: i64) -> Known {
 }
 
 impl Losses {
-    /// Notes a truncation before it is made.
-    pub(crate) async fn note_truncation(&self, partition: &MirrorPartition, shortfall: &Shortfall) {
-        let news = note(&self.known(partition), shortfall, self.broker.now_ms());
+    /// Notes a truncation, which must not be made unless this succeeds.
+    pub(crate) async fn note_truncation(
+        &self,
+        partition: &MirrorPartition,
+        shortfall: &Shortfall,
+    ) -> Result<(), MirrorError> {
+        let news = if self.broker.image().allows_format(PARTIAL_FAILURE_FORMAT) {
+            let stored = in_time(MIRROR_SOURCE_ENDS, self.store_note(partition, shortfall)).await;
+            stored.map_err(|error| unavailable(format!("{MIRROR_SOURCE_ENDS}: {error}")))?
+        } else {
+            note(&self.known(partition), shortfall, self.broker.now_ms())
+        };
         self.learn(partition, &news);
-        let records = [(partition.clone(), news)];
-        let _ = tokio::time::timeout(STORE_WAIT, store::write(self, &records)).await;
+        Ok(())
+    }
+
+    async fn store_note(
+        &self,
+        partition: &MirrorPartition,
+        shortfall: &Shortfall,
+    ) -> Result<Known, MirrorError> {
+        // The note replaces that of an earlier leader, which no round may have read yet.
+        for stored in store::read(self, std::slice::from_ref(partition)).await? {
+            self.learn_stored(partition, stored);
+        }
+        let news = note(&self.known(partition), shortfall, self.broker.now_ms());
+        store::write(self, &[(partition.clone(), news.clone())]).await?;
+        Ok(news)
     }
 
     /// One notice for each topic that has yet to copy again what it truncated. What the source has
