@@ -27,6 +27,8 @@ const PREVIEW_WAIT: Duration = Duration::from_secs(10);
 const AFTER_FAILOVER_WAIT: Duration = Duration::from_millis(500);
 /// The same for a command that has waited for the failover anyway.
 const AFTER_WAITING_WAIT: Duration = Duration::from_secs(2);
+/// How long a source that is up may take to contradict a report of no loss.
+const RECHECK_WAIT_MS: i32 = 1_000;
 /// How long a failover waits for the findings that it would erase.
 const QUICK_WAIT: Duration = Duration::from_millis(300);
 /// Pauses between questions while partitions are still fetched. Few: they cost the brokers time.
@@ -143,6 +145,24 @@ impl Admin {
         }
         loss.findings = findings::selected(loss.findings, &change.topics);
         loss
+    }
+
+    /// Replaces a report of no loss if the source contradicts it. Fetches, on which the report is
+    /// based, do not show records behind the high watermark.
+    pub(crate) async fn recheck_loss(&self, mirror: &str, topics: &[String], loss: &mut Loss) {
+        if loss.lost() != Some(0) {
+            return;
+        }
+        let request = request(mirror, topics, RECHECK_WAIT_MS);
+        let until = Instant::now() + AFTER_WAITING_WAIT;
+        let mut current = Loss::default();
+        let problems = gather(self, &request, until, &mut current).await;
+        if current.lost() > Some(0) {
+            current.is_partial = !current.has_failed_over();
+            current.notes.extend(problems);
+            current.findings = std::mem::take(&mut loss.findings);
+            *loss = current;
+        }
     }
 
     /// What the failover of `topics` has lost. Never asks the source, and never fails. `known` are

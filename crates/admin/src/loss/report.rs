@@ -215,7 +215,7 @@ impl Loss {
         self.partitions().filter(|row| row.lost.is_some())
     }
 
-    fn lost(&self) -> Option<i64> {
+    pub(crate) fn lost(&self) -> Option<i64> {
         self.partitions()
             .filter_map(|row| row.lost)
             .reduce(i64::saturating_add)

@@ -9,7 +9,8 @@ use super::{ChangePlan, ChangeReport, FAILOVER_DESCRIBE_LIMIT};
 use crate::action::{Action, TopicChange};
 use crate::client::Admin;
 use crate::error::AdminError;
-use crate::loss::report_wait;
+use crate::loss::{Loss, report_wait};
+use crate::verdict::Situation;
 
 impl ChangePlan {
     /// Whether the previewed change cannot be undone, or ends the writes to a topic.
@@ -61,6 +62,20 @@ impl Admin {
         let (loss, torn) = tokio::join!(self.preview_loss(change, &report.topics), torn);
         report.consistency = torn;
         report.set_loss(loss, change);
+        self.revise_verdict(&change.mirror, report).await;
+    }
+
+    /// The preview has probed the source, so it may have found what the verdict did not know.
+    async fn revise_verdict(&self, mirror: &str, report: &mut ChangeReport) {
+        let situation = report.verdict.as_ref().map(|verdict| verdict.situation);
+        let lost = report.loss.as_ref().and_then(Loss::lost);
+        if situation == Some(Situation::Healthy)
+            && lost > Some(0)
+            && let Ok(Ok(verdict)) =
+                tokio::time::timeout(FAILOVER_DESCRIBE_LIMIT, self.verdict(mirror)).await
+        {
+            report.verdict = Some(verdict);
+        }
     }
 
     async fn preview_point(
@@ -76,6 +91,8 @@ impl Admin {
         point.outcome()?;
         loss.truncate_to(point);
         plan.expected.set_loss(loss, &plan.change);
+        self.revise_verdict(&plan.change.mirror, &mut plan.expected)
+            .await;
         Ok(())
     }
 

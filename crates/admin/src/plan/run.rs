@@ -14,7 +14,7 @@ use crate::error::AdminError;
 use crate::loss::report_wait;
 use crate::topic_results::TopicResult;
 use crate::topics::Topics;
-use crate::verdict::steps_after_failover;
+use crate::verdict::{MirrorVerdict, steps_after_failover};
 use crate::wait::EarlierFailures;
 
 /// How long a change may take.
@@ -32,6 +32,7 @@ pub struct BeforeChange {
     /// `None` unless the loss of a failover is reported.
     findings: Option<BTreeSet<Finding>>,
     failures: Option<EarlierFailures>,
+    may_reach_source: bool,
 }
 
 impl Admin {
@@ -54,6 +55,7 @@ impl Admin {
             wait,
             findings: None,
             failures: None,
+            may_reach_source: false,
         };
         if reports_loss && change.action == Action::Failover {
             before.findings = Some(self.quick_findings(&change.mirror, &change.topics).await);
@@ -142,10 +144,13 @@ impl Admin {
 
     async fn finish(
         &self,
-        ChangePlan { change, absent, .. }: &ChangePlan,
-        before: BeforeChange,
+        plan: &ChangePlan,
+        mut before: BeforeChange,
         mut report: ChangeReport,
     ) -> ChangeReport {
+        let ChangePlan { change, absent, .. } = plan;
+        let verdict = plan.expected.verdict.as_ref();
+        before.may_reach_source = verdict.and_then(MirrorVerdict::failover_warning).is_some();
         if change.action == Action::Failover && !report.topics.is_empty() {
             let (mirror, topics) = (&change.mirror, &change.topics);
             self.remove_stored_patterns(mirror, topics, false).await;
@@ -185,7 +190,10 @@ impl Admin {
         let loss = self.loss_after_failover(change, &topics, findings, has_waited);
         let plain = if change.consistent { &[] } else { &topics[..] };
         let torn = self.torn_transactions(mirror, plain, report_wait(has_waited));
-        let (loss, torn) = tokio::join!(loss, torn);
+        let (mut loss, torn) = tokio::join!(loss, torn);
+        if has_waited && before.may_reach_source {
+            self.recheck_loss(mirror, &topics, &mut loss).await;
+        }
         report.consistency = report.consistency.take().or(torn);
         report.set_loss(loss, change);
         let effects = report.consistency.as_ref();

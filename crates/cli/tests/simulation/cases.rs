@@ -57,6 +57,22 @@ fn a_switchover_waits_for_a_stalled_high_watermark() {
     }
 }
 
+/// Each command runs before a background probe can find the records.
+#[test]
+fn a_failover_and_its_preview_count_records_behind_a_stalled_high_watermark() {
+    for command in [PreviewFailover, Failover, ConsistentFailover] {
+        let steps = check(&Plan::script([
+            CatchUp,
+            Break(A, TooFewInSync),
+            WriteToLeader,
+            Run(command),
+        ]));
+        let (_, result) = steps.split_once(&format!("{command:?} exits")).unwrap();
+        assert!(result.contains("it reports a loss of"), "{steps}");
+        assert!(!result.contains("its verdict is healthy"), "{steps}");
+    }
+}
+
 #[test]
 fn a_failover_survives_any_one_broken_link() {
     for (link, command) in [Failover, ConsistentFailover, Failover]

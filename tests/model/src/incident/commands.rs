@@ -103,6 +103,12 @@ impl World<'_> {
         self.note(&format!(
             "  {command:?} exits with {code} after {requests} requests"
         ));
+        if let Some(lost @ 1..) = outcome.json["loss"]["lostAtLeast"].as_i64() {
+            self.note(&format!("  it reports a loss of {lost}"));
+        }
+        if let Some(situation) = outcome.json["verdict"]["situation"].as_str() {
+            self.note(&format!("  its verdict is {situation}"));
+        }
         let error = &outcome.json["error"]["message"];
         if !error.is_null() {
             self.note(&format!("  {error}"));
