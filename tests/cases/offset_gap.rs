@@ -1,5 +1,6 @@
 //! A failover that skips offsets, and the features that must not take them for records.
 
+mod expired;
 pub(crate) mod idle;
 
 use serde_json::{Value, json};
@@ -43,7 +44,10 @@ fn the_option_overrides_the_config_and_a_switchover_skips_nothing() {
     let tarn = mirror(&kafka.cluster(), &topics.each_ref(), &[DEFAULT_GAP]);
     let [default, none, small, promoted] = &topics;
     text(&tarn, &format!("drill create m {default}"));
-    assert!(append(&tarn.cluster(), &format!("drill.{default}")) > 10 + GAP);
+    assert_eq!(
+        append(&tarn.cluster(), &format!("drill.{default}")),
+        10 + GAP
+    );
     text(&tarn, &format!("pause m {small}"));
     kafka.cluster().produce_many(small, 1, 20, 10, json!({}));
 

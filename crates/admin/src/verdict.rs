@@ -91,7 +91,8 @@ pub fn steps_after_failover(mirror: &str, address: &str) -> Vec<String> {
     vec![
         "Keep clients away from the old source. A failover does not fence it.".into(),
         "If anything was lost, delete the state directories of Kafka Streams applications, and \
-         rewind offsets that are stored outside Kafka to the end of the copy."
+         rewind offsets that are stored outside Kafka to the end of the copy, unless an offset \
+         gap covers the loss."
             .into(),
         format!(
             "Restart the applications with bootstrap.servers={address}, or point their DNS name \

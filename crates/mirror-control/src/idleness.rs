@@ -5,6 +5,7 @@ use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::transition::PartitionRecord;
 use tarn_mirror_source::seam::FetchProgress;
 use tarn_records::{BatchHeader, HEADER_BYTES};
+use tarn_replica::Partition;
 
 /// A source that has been silent for longer may have accepted records that the mirror never saw.
 const SILENCE_MS_MAX: i64 = 5_000;
@@ -13,7 +14,7 @@ const IDLE_MS_MIN: i64 = 300_000;
 
 /// The source's last response for a partition.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LastContact {
+pub struct LastContact {
     source_end: i64,
     at_ms: i64,
     /// The source was still responding at the failover.
@@ -23,9 +24,15 @@ pub(crate) struct LastContact {
 impl LastContact {
     /// `None` unless this broker was fetching the partition until it stored `stopping`.
     pub(crate) fn of(progress: &FetchProgress, stopping: &PartitionRecord) -> Option<LastContact> {
+        LastContact::before(progress, stopping.changed_at_ms)
+            .filter(|_| stopping.previous == MirrorState::Mirroring)
+    }
+
+    /// For a partition that this broker was fetching until `time_ms`.
+    pub fn before(progress: &FetchProgress, time_ms: i64) -> Option<LastContact> {
         let at_ms = progress.source_end_ms?;
-        let silence_ms = stopping.changed_at_ms - at_ms;
-        (stopping.previous == MirrorState::Mirroring).then_some(LastContact {
+        let silence_ms = time_ms - at_ms;
+        Some(LastContact {
             source_end: progress.source_high_watermark?,
             at_ms,
             is_current: progress.error.is_none() && silence_ms <= SILENCE_MS_MAX,
@@ -33,7 +40,7 @@ impl LastContact {
     }
 
     /// Whether `log` had all of the source's records, and no others are likely to have followed.
-    pub(crate) fn shows_idle(self, log: &PartitionLog) -> bool {
+    fn shows_idle(self, log: &PartitionLog) -> bool {
         let end = log.log_end_offset();
         if self.source_end > end {
             return false;
@@ -42,6 +49,13 @@ impl LastContact {
             || end <= log.local_start_offset()
             || last_timestamp(log).is_some_and(|ms| ms <= self.at_ms - IDLE_MS_MIN)
     }
+}
+
+/// Whether the partition's state allows its gap to wait for the first new batch.
+pub fn can_defer_gap(partition: &Partition, last_contact: Option<LastContact>) -> bool {
+    let shows_idle = |contact: LastContact| contact.shows_idle(partition.log());
+    partition.log().open_transactions().is_empty()
+        && (partition.is_state_log() || last_contact.is_some_and(shows_idle))
 }
 
 /// The timestamp of the last batch; `None` if it has none or cannot be read.

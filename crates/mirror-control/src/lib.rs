@@ -22,7 +22,7 @@ pub mod durable;
 pub mod epochs;
 pub mod error;
 pub mod history;
-mod idleness;
+pub mod idleness;
 pub mod lifecycle;
 pub mod placement;
 pub mod refresh;

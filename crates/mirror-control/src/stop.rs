@@ -23,7 +23,7 @@ use tracing::warn;
 
 use crate::durable::{self, DurableWrites, Moment};
 use crate::epochs::{EpochBumper, EpochsBeforeFailover};
-use crate::idleness::LastContact;
+use crate::idleness::{LastContact, can_defer_gap};
 use crate::replicas;
 
 /// What the sequence has to know beside the partition.
@@ -167,11 +167,9 @@ pub(crate) async fn cut_unusable_tail(partition: &Arc<Partition>) -> Result<(), 
 /// Whether the gap waits for the first new batch, so that an idle partition keeps its end offset.
 /// After a loss it cannot wait: Spark fails if the end offset is below one that it has stored.
 fn defers_gap(partition: &Partition, request: &StopRequest, failover: Failover) -> bool {
-    let shows_idle = |contact: LastContact| contact.shows_idle(partition.log());
     failover.gap.is_some()
         && !request.is_gap_immediate
-        && partition.log().open_transactions().is_empty()
-        && (partition.is_state_log() || request.last_contact.is_some_and(shows_idle))
+        && can_defer_gap(partition, request.last_contact)
 }
 
 /// The gap comes first, so that it is known from the offset of the failover.

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::commands::carried_configs;
+use tarn_mirror_control::commands::retention::has_local_retention;
 use tarn_mirror_control::refresh::ask::within;
-use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::comparison::{
     Difference, Effect, EffectiveConfigs, compare_broker, compare_topic,
 };
@@ -249,13 +249,4 @@ impl Comparison {
 pub(crate) fn is_active(image: &Image, topic: &str) -> bool {
     let member = image.membership(topic);
     member.is_some_and(|member| member.desired != DesiredState::Stopped && !member.is_wanted())
-}
-
-/// Whether retention already applies to the topic, so that a failover does not change it.
-pub(crate) fn has_local_retention(image: &Image, config: &MirrorConfig, topic: &str) -> bool {
-    let configs = image.topic_configs(topic);
-    match configs.and_then(|configs| configs.get("mirror.local.retention")) {
-        Some(value) => value.eq_ignore_ascii_case("true"),
-        None => config.has_local_retention(),
-    }
 }

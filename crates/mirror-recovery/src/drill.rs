@@ -12,20 +12,23 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use tarn_log::{LogError, PartitionLog, SnapshotOptions};
-use tarn_metadata::Image;
+use tarn_metadata::{DesiredState, Image, PARTIAL_FAILURE_FORMAT};
 use tarn_mirror_control::access::need;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::commands::drill::{self, DrillTarget, Drilled};
 use tarn_mirror_control::commands::{Decision, Planner};
 use tarn_mirror_control::error::{MirrorError, unknown_action};
 use tarn_mirror_control::history::{Event, EventKind, History};
+use tarn_mirror_control::idleness::{LastContact, can_defer_gap};
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_control::{durable, stop};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::applications::OFFSET_GAP_MAX;
 use tarn_mirror_model::drill::{DrillAction, PARTITIONS_PER_DECISION};
+use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::task::{Task, blocking};
 use tarn_mirror_model::words;
+use tarn_mirror_source::seam::DataPlane;
 use tarn_records::mirror_pid_reset;
 use tarn_replica::{AppendOrigin, Partition};
 use tarn_security::acl::Operation::{Alter, Create, Delete, Describe, Read};
@@ -99,7 +102,8 @@ impl Drills {
         let mut answer = DrillMirrorTopicsResponse::default();
         match action {
             DrillAction::CloseSegments | DrillAction::ChooseEnds | DrillAction::Snapshot => {
-                answer.partitions = on_partitions(broker, action, request).await?
+                answer.partitions =
+                    on_partitions(broker, &self.groups.data, action, request).await?
             }
             DrillAction::Create => {
                 let count = words::count(request.partitions.len(), "partition");
@@ -108,8 +112,11 @@ impl Drills {
                     request.prefix, caller.principal, caller.address
                 );
                 let creator = caller.principal.clone();
+                let config = broker.config(&mirror);
                 let decide = move |image: &Image, planner: &mut dyn Planner| {
-                    drill::create(image, planner, &request, &creator).map(Decision::without_topics)
+                    let offset_gap = config.offset_gap(image).unwrap_or(0);
+                    drill::create(image, planner, &request, offset_gap, &creator)
+                        .map(Decision::without_topics)
                 };
                 broker.decide(durable::CREATE_DRILL, decide).await?;
                 self.history
@@ -226,6 +233,7 @@ async fn list_or_delete(
 /// discard finds all snapshots.
 async fn on_partitions(
     broker: &Arc<Broker>,
+    data: &Arc<dyn DataPlane>,
     action: DrillAction,
     request: DrillMirrorTopicsRequest,
 ) -> Result<Vec<DrillPartitionResult>, MirrorError> {
@@ -234,7 +242,10 @@ async fn on_partitions(
         let mut jobs = JoinSet::new();
         for asked in part {
             let (broker, request, asked) = (broker.clone(), request.clone(), asked.clone());
-            jobs.spawn(async move { on_partition(&broker, action, &request, &asked).await });
+            let data = data.clone();
+            jobs.spawn(
+                async move { on_partition(&broker, &*data, action, &request, &asked).await },
+            );
         }
         for result in jobs.join_all().await {
             results.push(result?);
@@ -248,6 +259,7 @@ async fn on_partitions(
 
 async fn on_partition(
     broker: &Broker,
+    data: &dyn DataPlane,
     action: DrillAction,
     request: &DrillMirrorTopicsRequest,
     asked: &DrillPartition,
@@ -266,7 +278,18 @@ async fn on_partition(
             let closed = close_segment(partition.log(), TimeMs(tarn_types::now_ms())).await;
             closed.map(|()| DrillPartitionResult::default())
         }
-        DrillAction::ChooseEnds => choose_end(&partition, config.offset_gap(&image)),
+        DrillAction::ChooseEnds => {
+            let is_written = || {
+                !image.allows_format(PARTIAL_FAILURE_FORMAT)
+                    || config.is_gap_immediate(topic)
+                    || !can_defer_gap(&partition, last_contact(data, &partition, broker.now_ms()))
+            };
+            let offset_gap = config.offset_gap(&image);
+            choose_end(
+                &partition,
+                offset_gap.filter(|gap| *gap > 0 && is_written()),
+            )
+        }
         _ => {
             let options = SnapshotOptions {
                 topic: target.name.to_string(),
@@ -282,7 +305,7 @@ async fn on_partition(
                 source_cluster_id: config.source_cluster_id().unwrap_or_default(),
                 now_ms: request.time_ms,
             };
-            snapshot(partition.log().clone(), options, ending).await
+            snapshot(partition.log().clone(), options, ending, image.clone()).await
         }
     };
     Ok(DrillPartitionResult {
@@ -302,6 +325,18 @@ async fn close_segment(log: &Arc<PartitionLog>, now: TimeMs) -> Result<(), Strin
         }
         tokio::time::sleep(POLL).await;
     }
+}
+
+/// `None` unless this broker is fetching the partition.
+fn last_contact(data: &dyn DataPlane, partition: &Partition, now_ms: i64) -> Option<LastContact> {
+    let member = partition.membership()?;
+    let progress = data.progress(&MirrorPartition {
+        mirror: member.mirror.clone(),
+        topic: member.topic.clone(),
+        topic_id: member.topic_id,
+        partition: partition.index(),
+    })?;
+    LastContact::before(&progress, now_ms).filter(|_| member.desired == DesiredState::Mirroring)
 }
 
 /// The log end, as for a failover. No replica has closed its segment above it.
@@ -338,7 +373,7 @@ pub(crate) struct Ending {
 
 impl Ending {
     /// Returns the number of aborted transactions.
-    pub(crate) fn append_to(&self, copy: &PartitionLog) -> Result<i32, LogError> {
+    pub(crate) fn append_to(&self, copy: &PartitionLog, image: &Image) -> Result<i32, LogError> {
         let (now_ms, mut aborted) = (self.now_ms, 0);
         let append = |mut batch: Vec<u8>| {
             copy.append_as_leader(&mut batch, self.epoch, AppendOrigin::MirrorStop, now_ms)
@@ -351,7 +386,9 @@ impl Ending {
             append(stop::marker(&open, is_committed, now_ms)?)?;
             aborted += i32::from(!is_committed);
         }
-        append(mirror_pid_reset(&self.source_cluster_id, now_ms)?)?;
+        if drill::needs_reset(image, copy) {
+            append(mirror_pid_reset(&self.source_cluster_id, now_ms)?)?;
+        }
         Ok(aborted)
     }
 }
@@ -360,19 +397,25 @@ async fn snapshot(
     log: Arc<PartitionLog>,
     options: SnapshotOptions,
     ending: Ending,
+    image: Arc<Image>,
 ) -> Result<DrillPartitionResult, String> {
-    let (began, end, offset_gap) = (Instant::now(), options.end_offset, ending.offset_gap);
+    let began = Instant::now();
+    let end = options.end_offset;
     while log.log_end_offset() < end && began.elapsed() < END_WAIT_MAX {
         tokio::time::sleep(POLL).await;
     }
-    let finish = move |copy: &PartitionLog| ending.append_to(copy).map(drop);
+    let attempt = move || {
+        let mut aborted = 0;
+        let finish = |copy: &_| ending.append_to(copy, &image).map(|count| aborted = count);
+        log.snapshot(&options, finish).map(|info| (info, aborted))
+    };
     let taken = blocking(move || {
-        let mut attempts = (0..SNAPSHOT_ATTEMPTS_MAX).map(|_| log.snapshot(&options, &finish));
+        let mut attempts = (0..SNAPSHOT_ATTEMPTS_MAX).map(|_| attempt());
         attempts.find(|taken| !matches!(taken, Err(LogError::Superseded)))
     });
     let changed =
         || format!("the log does not reach offset {end}, or was truncated in the meantime; retry");
-    let info = taken
+    let (info, aborted_transactions) = taken
         .await
         .ok_or_else(changed)?
         .map_err(|e| e.to_string())?;
@@ -380,7 +423,7 @@ async fn snapshot(
         end_offset: info.end_offset,
         linked_bytes: info.linked_bytes.cast_signed(),
         copied_bytes: info.copied_bytes.cast_signed(),
-        aborted_transactions: (info.end_offset - end - i64::from(offset_gap) - 1) as i32,
+        aborted_transactions,
         ..Default::default()
     })
 }

@@ -15,6 +15,7 @@ mod table;
 mod truncated;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -50,6 +51,8 @@ struct Tracked {
     stored: Option<Known>,
     /// When a round first found that this broker does not lead it any more, epoch ms.
     left_ms: Option<i64>,
+    /// What the source had before the start of the copy at the latest failover.
+    left_out: Option<Range<i64>>,
     split_brain: Option<split_brain::SplitBrain>,
 }
 
@@ -296,6 +299,10 @@ impl Losses {
             ..Known::default()
         };
         self.learn(partition, &news);
+        let left_out = table::left_out(self, partition);
+        if let Some(tracked) = self.partitions.lock().get_mut(partition) {
+            tracked.left_out = left_out;
+        }
     }
 }
 

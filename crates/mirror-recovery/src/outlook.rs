@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tarn_log::PartitionLog;
 use tarn_metadata::TopicImage;
 use tarn_mirror_control::broker::Broker;
+use tarn_mirror_control::commands::retention::has_local_retention;
 use tarn_mirror_control::cuts::Truncations;
 use tarn_mirror_control::replicas::led_by;
 use tarn_mirror_model::findings::{Finding, FindingKind};
@@ -13,7 +14,6 @@ use tarn_types::TopicIdPartition;
 use tarn_wire::Str;
 
 use crate::archive::has_expired_objects;
-use crate::configs::has_local_retention;
 
 /// The size of one record batch at Kafka's default limit. With less room than this, even the
 /// smallest truncation may be impossible.

@@ -128,7 +128,11 @@ impl Readiness {
         let table = async {
             match request.findings_only {
                 true => DescribeMirrorLossResponse::default(),
-                false => self.losses.table(mirror, &is_chosen, wait).await,
+                false => {
+                    self.losses
+                        .table(mirror, &is_chosen, &caller.rights, wait)
+                        .await
+                }
             }
         };
         let image = self.broker.image();

@@ -8,8 +8,10 @@
 mod common_prefix;
 pub(crate) mod decide;
 mod failover_order;
+mod gaps;
 
 use crate::source::lookup::Lookup;
+use std::ops::Range;
 use std::sync::Arc;
 
 use tarn_mirror_model::partition::{FailureKind, PrepareReason};
@@ -161,6 +163,7 @@ impl Preparation<'_> {
         if planned.offset >= before {
             return Ok(None);
         }
+        let gap_offsets = self.gap_offsets(planned.offset..before).await?;
         let after = events
             .cut(name, planned, intent)
             .await
@@ -168,7 +171,7 @@ impl Preparation<'_> {
                 CutError::NotNow(text) => Stop::Retry(text),
                 CutError::Failed(text) => Stop::Fail(FailureKind::Limited, text),
             })?;
-        count_cut(before - after.max(start));
+        count_cut(before - after.max(start) - gap_offsets);
         Ok(Some(after))
     }
 
@@ -223,9 +226,34 @@ impl Preparation<'_> {
                               written to this cluster";
                 return cut(0, reason.to_owned());
             }
+            if let Some(offset) = self.start_of_recopy(end).await? {
+                let reason = "the source still has records that were deleted on the destination";
+                return cut(offset, reason.to_owned());
+            }
             return Ok(None);
         }
         self.compare().await
+    }
+
+    /// Where a new copy would start, if that is below the `end` of an empty log that is mirrored
+    /// again. Local retention would only delete those records once more.
+    async fn start_of_recopy(&self, end: i64) -> Result<Option<i64>, Stop> {
+        let request = self.request;
+        if request.reason != PrepareReason::Start || request.has_local_retention || end == 0 {
+            return Ok(None);
+        }
+        let leader = self.leader().await?;
+        let is_compacted = self.local.log().config().compact;
+        let start = match request.start_time_ms.filter(|_| !is_compacted) {
+            Some(time_ms) => leader.stable_offset_at(time_ms).await?,
+            None => leader.bounds().await?.start,
+        };
+        Ok((0..end).contains(&start).then_some(start))
+    }
+
+    async fn gap_offsets(&self, offsets: Range<i64>) -> Result<i64, Stop> {
+        let local = self.local.clone();
+        on_disk(move || Ok(gaps::count(local.log(), offsets))).await
     }
 
     /// The plan for a log that has records.
@@ -250,11 +278,15 @@ impl Preparation<'_> {
             Decision::Refuse(text) => return Err(Stop::Fail(FailureKind::Permanent, text)),
             Decision::RetryLater(reason) => return Err(Stop::Retry(reason)),
         };
+        let mut shortfall = shortfall(&local, &lookup, &evidence, offset);
+        if let Some(shortfall) = &mut shortfall {
+            shortfall.gap_offsets = self.gap_offsets(shortfall.offsets.clone()).await?;
+        }
         Ok(Some(PlannedCut {
             offset,
             reason,
             refusal: None,
-            shortfall: shortfall(&local, &lookup, &evidence, offset),
+            shortfall,
         }))
     }
 

@@ -323,6 +323,8 @@ pub struct PrepareRequest {
     pub allow_full_truncation: bool,
     /// `mirror.start.position`: a new log begins with the first record at or after this time.
     pub start_time_ms: Option<i64>,
+    /// `mirror.local.retention` applies to the topic.
+    pub has_local_retention: bool,
 }
 
 /// Persists "about to cut the log to this offset" (`TruncateTo`) in the state store; resolves when
@@ -347,6 +349,8 @@ pub struct PlannedCut {
 pub struct Shortfall {
     /// Their offsets in the local log.
     pub offsets: std::ops::Range<i64>,
+    /// How many of them are in offset gaps.
+    pub gap_offsets: i64,
     /// Some were written to this cluster, not copied from the source.
     pub has_local_writes: bool,
     /// The source's high watermark.

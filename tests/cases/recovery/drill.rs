@@ -18,7 +18,6 @@ use crate::fixture::{SOON, batches, leave_open, sample_topic, three_transactions
 
 const GROUP: i8 = 3;
 const ABORT: i16 = 0;
-const PID_RESET: i16 = 7;
 
 /// Commits an offset at the source for the group named like the topic, and waits until it is here.
 fn sync_group(cluster: &TarnCluster, topic: &str, offset: i64) {
@@ -85,9 +84,9 @@ fn a_drill_is_a_failover_of_linked_snapshots_while_mirroring_goes_on() {
     assert_ne!(here.topic_id(&copy), here.topic_id(&topic));
     cluster.assert_same_bytes(&copy, 2);
     let mut taken = segments::batches(&cluster.partition_dir(1, &copy, 0)).unwrap();
-    let markers = taken.split_off(taken.len() - 2);
+    let markers = taken.split_off(taken.len() - 1);
     let kinds: Vec<_> = markers.iter().map(Batch::control_type).collect();
-    assert_eq!(kinds, [Some(ABORT), Some(PID_RESET)]);
+    assert_eq!(kinds, [Some(ABORT)]);
     segments::prefix_of(&taken, &batches(source, &topic, 0)).unwrap();
     assert_first_segments_are_one_file(&cluster, [&topic, &copy]);
     let read = here.consume(&copy, 0, true);

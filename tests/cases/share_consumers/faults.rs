@@ -218,12 +218,11 @@ fn a_compacted_mirror_topic_is_consumed_through_a_failover() {
     assert_eq!(member.accept(&ranges[..1]), 0);
     share.await_start(20);
 
-    // A drill's copy ends with the control record that resets the producer IDs.
     tarn.mirrors_ok(&["--drill", "--mirror", "m"]);
     let copy = format!("drill.{topic}");
     let drill = Share::new(&[tarn.port()], &copy, &tarn.cluster().topic_id(&copy), 20);
     drill.member().consume(&[(20, 35, 1)]);
-    drill.await_start(37);
+    drill.await_start(36);
 
     // The locks survive the new leader epoch.
     fail_over(&tarn, "m");

@@ -9,10 +9,13 @@ pub(super) mod acls;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ring::digest::{SHA256, digest};
-use tarn_controller::plan::plan_deletion;
+use tarn_controller::plan::{low_producer_ids_end, plan_deletion};
+use tarn_log::PartitionLog;
 use tarn_metadata::{
-    DesiredState, Image, PartitionImage, Record, TopicImage, check_topic_name, tier_offsets,
+    DesiredState, Failover, Image, MirrorPartitionImage, OffsetGap, PARTIAL_FAILURE_FORMAT,
+    PartitionImage, Record, TopicImage, check_topic_name, tier_offsets,
 };
+use tarn_mirror_model::config::applications::OFFSET_GAP_MAX;
 use tarn_types::{LeaderEpoch, NodeId, TopicIdPartition, topics};
 use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
 use tarn_wire::messages::{ArchiveRecord, DrillMirrorTopicsRequest};
@@ -23,6 +26,8 @@ use super::{LEADER_EPOCH_MAX, NewTopic, Planner};
 use crate::error::MirrorError;
 
 const DRILL_PREFIX: &str = ".drill.";
+/// More producer IDs than a cluster ever issues. Its first ID is random, and is not recorded.
+const ISSUED_IDS_MAX: i64 = 1 << 40;
 
 /// A mirror topic, and the topic that a drill is about to make of it.
 pub struct DrillTarget<'a> {
@@ -93,6 +98,43 @@ pub fn marker_epoch(last_epoch: i32) -> Result<LeaderEpoch, MirrorError> {
     }
 }
 
+/// Whether a copy must end with a producer reset. A producer of this cluster starts at sequence 0
+/// in the new topic, so state from the original could make its first batch a duplicate. Below
+/// format level 5, a replica of an earlier release always appends the reset.
+pub fn needs_reset(image: &Image, copy: &PartitionLog) -> bool {
+    let next = image.producer_ids().next;
+    let low = 0..low_producer_ids_end(image);
+    let issued = next.saturating_sub(ISSUED_IDS_MAX)..next;
+    let may_be_local = |id| low.contains(&id) || issued.contains(&id);
+    let producers = copy.active_producers();
+    !image.allows_format(PARTIAL_FAILURE_FORMAT)
+        || producers
+            .iter()
+            .any(|producer| may_be_local(producer.producer_id))
+}
+
+/// Records the offset gap of a drill partition as a failover does. If the snapshot has skipped
+/// nothing, the `configured` gap is deferred.
+fn gap_record(id: Uuid, snapshot: &DrillPartition, configured: i32) -> Option<Record> {
+    let written = snapshot.offset_gap.min(OFFSET_GAP_MAX);
+    let count = if written > 0 { written } else { configured };
+    let offset = snapshot.end_offset;
+    let failover = Failover {
+        epoch: marker_epoch(snapshot.last_epoch).ok()?,
+        offset,
+        source_epoch: LeaderEpoch::NONE,
+        gap: Some(OffsetGap {
+            start: offset,
+            end: offset.saturating_add(count.into()),
+        }),
+    };
+    let mirror = MirrorPartitionImage {
+        failover: Some(failover),
+        ..Default::default()
+    };
+    (count > 0 && offset >= 0).then(|| mirror.to_record(id, snapshot.partition_index).into())
+}
+
 /// The configs that a copy takes from its original.
 pub(super) fn copied_configs<'a>(
     set: impl IntoIterator<Item = (&'a Str, &'a Str)>,
@@ -153,6 +195,7 @@ pub fn create(
     image: &Image,
     planner: &mut dyn Planner,
     request: &DrillMirrorTopicsRequest,
+    offset_gap: i32,
     creator: &Str,
 ) -> Result<Vec<Record>, MirrorError> {
     let mut topics: BTreeMap<&Str, BTreeMap<i32, &DrillPartition>> = BTreeMap::new();
@@ -189,6 +232,10 @@ pub fn create(
         // Before the topic, so that its logs are never seen without their remote parts.
         records.extend(tiers.into_iter().map(Record::from));
         records.extend(copy.create(image, planner, creator)?);
+        if image.allows_format(PARTIAL_FAILURE_FORMAT) {
+            let created = snapshots.range(0..original.partition_count());
+            records.extend(created.filter_map(|(_, it)| gap_record(id, it, offset_gap)));
+        }
         let value = format!(
             "{id};{};{};{}",
             request.drill_id, request.time_ms, request.prefix

@@ -5,6 +5,7 @@
 //! topic, so both outlast a restart and a dead source.
 
 use tarn_metadata::{Image, Record};
+use tarn_mirror_model::config::MirrorConfig;
 use tarn_wire::Str;
 
 use super::carried::{Values, carried_configs};
@@ -64,4 +65,13 @@ pub(super) fn over_last_known(
         }
     }
     [synced, carried].map(Vec::from_iter)
+}
+
+/// Whether retention already applies to the topic, so that a failover does not change it.
+pub fn has_local_retention(image: &Image, config: &MirrorConfig, topic: &str) -> bool {
+    let configs = image.topic_configs(topic);
+    match configs.and_then(|configs| configs.get("mirror.local.retention")) {
+        Some(value) => value.eq_ignore_ascii_case("true"),
+        None => config.has_local_retention(),
+    }
 }

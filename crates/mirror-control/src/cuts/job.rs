@@ -232,7 +232,11 @@ impl CutJob {
             None => "markers only".to_owned(),
         };
         let (first, last, reason) = (new_end.max(start), self.end - 1, &self.planned.reason);
-        let text = format!("truncated offsets {first} to {last} ({kept}): {reason}");
+        let text = if first > last {
+            format!("restarted the empty log at offset {new_end}: {reason}")
+        } else {
+            format!("truncated offsets {first} to {last} ({kept}): {reason}")
+        };
         let event = Event::of_partition(&self.name, EventKind::Cut, text);
         self.owner.history.record(event);
         Ok(new_end)

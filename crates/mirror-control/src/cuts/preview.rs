@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::tail::Tail;
 use super::{CutBytesMax, Truncations};
 use crate::access::{need, need_topic};
+use crate::commands::retention::has_local_retention;
 use crate::error::MirrorError;
 use crate::revision::Caller;
 use crate::store::table::StateKey;
@@ -239,5 +240,6 @@ async fn request(
         },
         allow_full_truncation: config.may_truncate_fully(),
         start_time_ms: None,
+        has_local_retention: has_local_retention(&truncations.broker.image(), config, &name.topic),
     })
 }

@@ -291,6 +291,8 @@ impl LifeCycle {
         };
         let config = self.broker.config(&partition.mirror);
         let start_time_ms = start_time_of(&self.broker.image(), &config, partition);
+        let has_local_retention =
+            retention::has_local_retention(&self.broker.image(), &config, &partition.topic);
         let request = match self.partitions.lock().get(&key) {
             Some(state) => PrepareRequest {
                 assignment: state.assignment(),
@@ -300,6 +302,7 @@ impl LifeCycle {
                 origin: state.origin(reason),
                 allow_full_truncation: config.may_truncate_fully(),
                 start_time_ms,
+                has_local_retention,
             },
             None => return,
         };

@@ -261,9 +261,10 @@ impl Archive {
             }
         }
         let (offsets, ending) = (point.start_offset..point.end_offset, job.ending.clone());
+        let image = self.broker.image();
         let finish = move || {
             let mut aborted = 0;
-            let end = |log: &_| ending.append_to(log).map(|count| aborted = count);
+            let end = |log: &_| ending.append_to(log, &image).map(|count| aborted = count);
             log.finish(offsets, ending.now_ms, end)
                 .map(|info| (info, aborted))
         };

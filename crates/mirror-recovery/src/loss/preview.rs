@@ -13,6 +13,7 @@ use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::stop_point;
 use tarn_mirror_model::transition::PartitionRecord;
 use tarn_mirror_source::seam::Reachability;
+use tarn_security::acl::Rights;
 use tarn_wire::Str;
 use tarn_wire::messages::DescribeMirrorLossResponse;
 
@@ -34,6 +35,7 @@ impl Losses {
         &self,
         mirror: &Str,
         is_chosen: &(dyn Fn(&Membership) -> bool + Sync),
+        rights: &Rights,
         wait: Duration,
     ) -> DescribeMirrorLossResponse {
         let (losses, image) = (self, self.broker.image());
@@ -63,7 +65,8 @@ impl Losses {
                 row.state == MirrorState::Stopped.name() || row.state == MISSING_STATE
             })
         {
-            skipped = table::add_groups(losses, &mut rows, wait.max(PEERS_WAIT_MIN)).await;
+            let found = table::add_groups(losses, &mut rows, wait.max(PEERS_WAIT_MIN)).await;
+            skipped = found.and_then(|found| table::skipped_note(losses, &rows, &found, rights));
         }
         let members = image
             .members_of(mirror)

@@ -1,13 +1,14 @@
 //! The rows of the table of a loss, with the groups that point into it. Not here: how it is
 //! printed; that is the tool's.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words;
+use tarn_security::acl::{Operation, Resource, Rights};
 use tarn_wire::Str;
 use tarn_wire::messages::DescribeMirrorLossResponse as Table;
 use tarn_wire::messages::describe_mirror_loss_response::MirrorLossTopic;
@@ -55,37 +56,67 @@ pub(super) fn failover_row(known: &Known, state: MirrorState) -> Row {
 }
 
 /// The offsets that the source has before the start of the copy.
-fn left_out(losses: &Losses, of: &MirrorPartition) -> Option<Range<i64>> {
+pub(super) fn left_out(losses: &Losses, of: &MirrorPartition) -> Option<Range<i64>> {
+    let assumed = || {
+        let image = losses.broker.image();
+        let member = image.membership(&of.topic)?;
+        let partition = image.partition_by_id(&of.topic_id, of.partition)?;
+        // Retention has applied since an earlier failover.
+        let was_writable = !member.stopped && partition.mirror.failover.is_some();
+        assumed_source_start(&image, &of.mirror).or(was_writable.then_some(0))
+    };
     let progress = losses.data.progress(of);
-    let assumed = || assumed_source_start(&losses.broker.image(), &of.mirror);
     let start = progress
         .and_then(|it| it.source_log_start)
         .or_else(assumed)?;
-    Some(start..log_of(losses, of)?.log_start_offset()).filter(|it| !it.is_empty())
+    Some(start..log_of(losses, of)?.log_start_offset())
 }
 
 /// A note if groups have not read records that the source has before the start of the copy.
-fn skipped_note(losses: &Losses, rows: &Rows, found: &LastKnown) -> Option<Str> {
-    let ranges = rows
-        .iter()
-        .filter_map(|(of, _)| Some((of.key(), left_out(losses, of)?)));
-    let ranges = BTreeMap::from_iter(ranges);
-    let skipped = found.offsets.iter().filter_map(|(_, key, offset)| {
-        let range = ranges.get(key).filter(|it| *offset < it.end)?;
-        Some(range.end - range.start.max(*offset))
+pub(super) fn skipped_note(
+    losses: &Losses,
+    rows: &Rows,
+    found: &LastKnown,
+    rights: &Rights,
+) -> Option<Str> {
+    let at_failover = |of| losses.partitions.lock().get(of)?.left_out.clone();
+    let ranges = rows.iter().filter_map(|(of, row)| {
+        let noted = at_failover(of).filter(|_| row.state == MirrorState::Stopped.name());
+        let range = noted.or_else(|| left_out(losses, of))?;
+        (!range.is_empty()).then_some((of.key(), range))
     });
-    let (most, broker) = (skipped.max()?, losses.broker.id());
-    let most = words::count(most, "offset");
+    let ranges = BTreeMap::from_iter(ranges);
+    let mut groups = BTreeSet::new();
+    let mut most = None;
+    for (group, key, offset) in &found.offsets {
+        if let Some(range) = ranges.get(key).filter(|range| *offset < range.end) {
+            groups.insert(group.as_str());
+            most = most.max(Some(range.end - range.start.max(*offset)));
+        }
+    }
+    let most = words::count(most?, "offset");
+    let shown = groups.iter().filter(|name| {
+        name.len() <= GROUP_NAME_BYTES_MAX && rights.may(Operation::Describe, Resource::group(name))
+    });
+    let mut names = Vec::from_iter(shown.copied().take(GROUP_NAMES_MAX));
+    if names.len() < groups.len() {
+        names.push("the full list");
+    }
     let note = format!(
-        "In partitions led by broker {broker}, groups skip up to {most} before the first copied \
-         record. That is not counted as lost; see tarn mirror status --groups"
+        "In partitions led by broker {}, groups skip up to {most} before the first copied \
+         record. That is not counted as lost; see tarn mirror status --groups for {}",
+        losses.broker.id(),
+        names.join(", ")
     );
     Some(note.into())
 }
 
-/// Fills in the groups, unless their coordinators take longer than `wait`. Returns a note about
-/// those that skip records.
-pub(super) async fn add_groups(losses: &Losses, rows: &mut Rows, wait: Duration) -> Option<Str> {
+/// Fills in the groups, unless their coordinators take longer than `wait`. Returns their offsets.
+pub(super) async fn add_groups(
+    losses: &Losses,
+    rows: &mut Rows,
+    wait: Duration,
+) -> Option<LastKnown> {
     let mut topics: Vec<_> = rows.iter().map(|(of, _)| of.topic_id).collect();
     topics.dedup();
     if topics.is_empty() {
@@ -93,20 +124,18 @@ pub(super) async fn add_groups(losses: &Losses, rows: &mut Rows, wait: Duration)
     }
     let found = tokio::time::timeout(wait, losses.groups.last_known(&topics)).await;
     let mut found = found.ok()?;
-    let note = skipped_note(losses, rows, &found);
     let with_end = rows.iter_mut().filter(|(_, row)| row.local_end >= 0);
     let mut rows: BTreeMap<_, _> = with_end.map(|(of, row)| (of.key(), row)).collect();
     if found.problems.is_empty() {
         rows.values_mut().for_each(|row| row.group_count = 0);
     }
-    found
-        .offsets
-        .retain(|(_, key, offset)| rows.get(key).is_some_and(|it| *offset > it.local_end));
     found.offsets.sort();
-    for (group, key, _) in found.offsets {
-        rows.entry(key).and_modify(|row| add_group(row, group));
+    for (group, key, offset) in &found.offsets {
+        if let Some(row) = rows.get_mut(key).filter(|row| *offset > row.local_end) {
+            add_group(row, group.clone());
+        }
     }
-    note
+    Some(found)
 }
 
 fn add_group(row: &mut Row, group: Str) {

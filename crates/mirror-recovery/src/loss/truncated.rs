@@ -35,7 +35,7 @@ fn note(known: &Known, shortfall: &Shortfall, now_ms: i64) -> Known {
     };
     Known {
         truncated_end: end,
-        truncated_offsets: offsets,
+        truncated_offsets: offsets - shortfall.gap_offsets,
         truncated_at_ms: now_ms.max(known.truncated_at_ms.saturating_add(1)),
         ..observed(shortfall.source_end, TimeMs(now_ms))
     }
@@ -113,6 +113,7 @@ mod tests {
     fn truncated_offsets_are_missing_until_the_copy_has_passed_them() {
         let copied = |offsets, source_end| Shortfall {
             offsets,
+            gap_offsets: 0,
             source_end,
             has_local_writes: false,
         };
@@ -120,9 +121,14 @@ mod tests {
             has_local_writes: true,
             ..copied(offsets, source_end)
         };
+        let after_gap = Shortfall {
+            gap_offsets: 1_000,
+            ..local(10..1_013, 100)
+        };
         // What is missing while the copy ends at offset 10, 50 and 100.
         for (truncations, expected) in [
             (vec![], [0, 0, 0]),
+            (vec![after_gap], [3, 3, 0]),
             (vec![copied(10..100, 10)], [90, 50, 0]),
             (vec![copied(10..100, 10); 2], [90, 50, 0]),
             (vec![copied(50..100, 50), copied(10..60, 10)], [90, 50, 0]),

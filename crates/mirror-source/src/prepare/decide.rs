@@ -231,6 +231,7 @@ pub(crate) fn shortfall(
     let offsets = offset.max(local.log_start)..end;
     (!offsets.is_empty()).then_some(Shortfall {
         offsets,
+        gap_offsets: 0,
         has_local_writes,
         source_end: evidence.source_end?,
     })

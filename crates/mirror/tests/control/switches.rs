@@ -98,9 +98,9 @@ pub(crate) async fn holds(world: &World, write: &str) -> bool {
         "store a promotion" => promote(world, PromoteAction::Renew).await.error_code == 0,
         "commit a promotion" => world.state("t").await == "STOPPED",
         "create drill topics" => {
-            // Three records, the ABORT marker and the reset.
+            // Three records and the ABORT marker.
             let copy = world.replicas.partition("d-t", 0);
-            copy.is_ok_and(|it| it.log().last_stable_offset() == 5)
+            copy.is_ok_and(|it| it.log().last_stable_offset() == 4)
         }
         _ => world.image().topic("d-t").is_none(),
     }
