@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use serde::Serialize;
-use tarn_mirror_model::consistent::{ConsistentAction, HELD_GROUPS_COMPLETE_TAG};
+use tarn_mirror_model::consistent::ConsistentAction;
 use tarn_wire::Str;
 use tarn_wire::messages::consistent_mirror_failover_response as response;
 use tarn_wire::messages::{ConsistentMirrorFailoverRequest, ConsistentMirrorFailoverResponse};
@@ -167,7 +167,6 @@ impl Consistency {
             group: held.group_id.into(),
             reason: held.reason.into(),
         });
-        let mut tags = response.unknown_tagged.iter();
         let rows = response.partitions.iter();
         let first = rows.clone().filter_map(|it| known(it.timestamp_ms)).min();
         let last = rows.clone().map(|it| it.end_timestamp_ms).max();
@@ -197,7 +196,7 @@ impl Consistency {
             awaited_topics: names(response.awaited_topics),
             applications: effects.map(ApplicationEffects::from),
             held_groups: held_groups.collect(),
-            held_groups_complete: tags.any(|(tag, _)| *tag == HELD_GROUPS_COMPLETE_TAG),
+            held_groups_complete: response.held_groups_complete,
         }
     }
 

@@ -1,7 +1,4 @@
-//! The values of ConsistentMirrorFailover that brokers and tools share.
-
-/// An empty tagged field of the response. Without it, `HeldGroups` may lack groups.
-pub const HELD_GROUPS_COMPLETE_TAG: u32 = 100;
+//! The actions of ConsistentMirrorFailover, which brokers and tools share.
 
 /// What a ConsistentMirrorFailover request asks for. The values are those on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

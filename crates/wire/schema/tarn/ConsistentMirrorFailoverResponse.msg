@@ -56,3 +56,5 @@ fields
     OffsetsAhead []string 0+
 # Transaction coordinators have not stored all adopted transactions yet.
   IsAdopting bool 0+ tag=3
+# No other group was held back. Only a preview or a failover sets it.
+  HeldGroupsComplete bool 0+ tag=4

@@ -4,12 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tarn_metadata::{ConsistentPoint, DesiredState, Image};
 use tarn_mirror_control::commands::consistent::{self, ConsistentFailover};
 use tarn_mirror_control::durable;
 use tarn_mirror_control::error::{MirrorError, unavailable};
-use tarn_mirror_model::consistent::HELD_GROUPS_COMPLETE_TAG;
 use tarn_mirror_source::seam::groups::{SourceGroup, SourceGroups};
 use tarn_types::TopicIdPartition;
 use tarn_wire::Str;
@@ -119,9 +117,7 @@ impl Cycle<'_> {
             self.publish_adoption();
             if let Ok(response) = &mut response {
                 response.held_groups = self.groups_left_behind(&request.topics).await;
-                if self.knows_held_groups(&request.topics) {
-                    response.unknown_tagged = vec![(HELD_GROUPS_COMPLETE_TAG, Bytes::new())];
-                }
+                response.held_groups_complete = self.knows_held_groups(&request.topics);
             }
             let _ = request.done.send(response);
         }
