@@ -110,17 +110,30 @@ selected_cases() { # arguments of grep
   [ ${#names[@]} -gt 0 ] && cases --exact "${names[@]}"
 }
 
-# In CI, lint follows and reports what this has found. The delay lets the caller's cargo go first.
+# In CI, lint follows and reports what this has found.
 lint_in_idle_time() {
   [ "${CI:-}" = true ] || return 0
-  (sleep 5 && exec nice -n 19 "${clippy[@]}" 2>/dev/null) &
+  nice -n 19 "${clippy[@]}" 2>/dev/null &
+}
+
+# Cargo runs one executable at a time, and most tests wait for timers. The simulator has no real
+# timers, so it runs beside them on the CPU time that they leave.
+beside_the_simulator() { # filter…
+  local test=(cargo test -q --no-fail-fast "${crates[@]}") others simulator code=0
+  mapfile -t others < <("${test[@]}" --tests --no-run --message-format json |
+    sed -n 's/.*"kind":\["test"\][^}]*"name":"\([^"]*\)".*/--test=\1/p' | grep -vx -e --test=simulation)
+  [ ${#others[@]} -gt 0 ] || { echo "Cargo lists no integration tests." >&2; return 1; }
+  nice -n 19 "${test[@]}" --test simulation -- "$@" > "$work/simulation" &
+  simulator=$!
+  "${test[@]}" --lib --bins "${others[@]}" -- --test-threads=$(($(nproc) * 2)) "$@" || code=1
+  wait "$simulator" || code=1
+  cat "$work/simulation"
+  return "$code"
 }
 
 crate_tests() { # filter…
   required "build the crate tests" cargo test -q "${crates[@]}" --tests --no-run
-  lint_in_idle_time
-  # Many of them wait for timers, so two threads would leave the CPUs idle.
-  phase "crate tests" cargo_test -q "${crates[@]}" --tests -- --test-threads=$(($(nproc) * 2)) "$@"
+  phase "crate tests" run_tests beside_the_simulator "$@"
 }
 
 lint() {
