@@ -59,6 +59,34 @@ fn a_gap_does_not_count_as_truncated() {
 }
 
 #[test]
+fn an_empty_follower_that_missed_the_new_copy_gets_it_too() {
+    let kafka = Kafka::shared();
+    let source = kafka.cluster();
+    let topic = sample_topic(kafka, "missed", 1, 10);
+    let mut nodes = TarnCluster::start(&[]);
+    nodes.node(1).create_mirror("m", &source.bootstrap, &[]);
+    let add = format!("add m {topic} --yes");
+    text(nodes.node(1), &format!("{add} --replication-factor 3"));
+    nodes.node(1).await_caught_up(&source, &topic, 1, SOON);
+    text(nodes.node(1), "failover m --all --yes");
+    nodes.await_in_sync(&topic);
+    let all = json!({"topic": topic, "partition": 0, "before": 10});
+    nodes.cluster().call("delete_records", all);
+    let leader = nodes.leader(&topic, 0);
+    let controller = nodes.controller();
+    let follower = (1..=3).find(|id| ![leader, controller].contains(id));
+    let follower = follower.unwrap();
+    nodes.node(follower).stop();
+    text(nodes.node(leader), &add);
+    nodes.node(leader).await_caught_up(&source, &topic, 1, SOON);
+    nodes.restart(follower);
+    nodes.await_in_sync(&topic);
+    let batches = segments::batches(&kafka.partition_dir(&topic, 0)).unwrap();
+    assert_replicas(&nodes, &batches, (&topic, 0), |rest| rest.is_empty());
+    nodes.check_healthy();
+}
+
+#[test]
 fn an_empty_log_is_copied_again_and_a_group_before_a_shortened_one_is_named() {
     let kafka = Kafka::shared();
     let source = kafka.cluster();

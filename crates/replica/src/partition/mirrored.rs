@@ -49,7 +49,9 @@ impl Partition {
             Role::Leader(leading) => leading.leadership.has_verified(replica),
             Role::Alone | Role::Follower(_) => true,
         };
-        if is_verified || read.log_start_offset >= read.fetch_offset {
+        // An empty log above this one's start would never get the records below it.
+        let is_empty = read.log_start_offset >= read.fetch_offset;
+        if is_verified || is_empty && read.fetch_offset <= self.log.local_start_offset() {
             return None;
         }
         let image = self.shared.image.load();
