@@ -12,6 +12,7 @@ use tarn_records::crc32c;
 pub(crate) const FILE: &str = "partition.metadata";
 
 const TOPIC_ID: &str = "topic_id";
+const TOPIC_ID_CHARS: usize = 22;
 const LOG_START: &str = "log_start_offset";
 const CONTIGUOUS: &str = "contiguous";
 const INTEGRITY: &str = "integrity";
@@ -100,7 +101,7 @@ impl PartitionMetadata {
             let of_line = |l: &str| Some(l.strip_prefix(key)?.strip_prefix(':')?.trim().to_owned());
             of.lines().find_map(of_line).filter(|v| !v.is_empty())
         };
-        let topic_id = value(text, TOPIC_ID);
+        let topic_id = value(text, TOPIC_ID).filter(|id| !is_torn(id, text));
         let ours = text.rsplit_once(CHECKSUM).and_then(|(front, sum)| {
             let sum = u32::from_str_radix(sum.strip_prefix(':')?.trim(), 16).ok()?;
             Some((front, sum == crc32c(front.as_bytes())))
@@ -146,9 +147,33 @@ impl PartitionMetadata {
     }
 }
 
+/// Whether a power loss has left only a part of the ID, which would pass for that of another topic.
+/// The file of a new log is not synced, because the journal can write it again.
+fn is_torn(id: &str, text: &str) -> bool {
+    id.contains('\0') || id.len() < TOPIC_ID_CHARS && text.ends_with(id)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_torn_file_has_the_whole_topic_id_or_none() {
+        let id = "MkU3OEVBNTcwNTJENDM2Qg";
+        let whole = PartitionMetadata {
+            topic_id: Some(id.to_owned()),
+            ..PartitionMetadata::default()
+        };
+        let text = String::from_utf8(whole.format().unwrap()).unwrap();
+        let id_end = text.find(id).unwrap() + id.len();
+        for kept in 0..text.len() {
+            let short = PartitionMetadata::parse(&text[..kept]);
+            assert_eq!(short.topic_id.as_deref(), (kept >= id_end).then_some(id));
+            let zeroed = text[..kept].to_owned() + &"\0".repeat(text.len() - kept);
+            let zeroed = PartitionMetadata::parse(&zeroed);
+            assert_eq!(zeroed.topic_id.as_deref(), (kept > id_end).then_some(id));
+        }
+    }
 
     #[test]
     fn what_was_written_is_read_and_an_edited_line_says_nothing() {
