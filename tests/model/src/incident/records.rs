@@ -186,10 +186,10 @@ impl World<'_> {
         self.await_writable()?;
         let request = Admin::DeleteTopic(PROBE_TOPIC);
         self.available(Side::B, "delete a topic", |cluster| cluster.admin(&request))?;
-        self.eventually(Claim::Records, Side::B, "recreate a topic", |cluster| {
+        self.eventually(Claim::Records, Side::B, "recreate a topic", |_| {
             // A broker that has not seen the deletion yet reports that the topic exists.
             self.create_probe_topic()?;
-            let logs = cluster.consume(PROBE_TOPIC)?;
+            let logs = self[Side::B].client().consume(PROBE_TOPIC)?;
             let is_empty = logs.iter().all(|log| log.end == 0);
             is_empty.then_some(()).ok_or(format!("{logs:?}"))
         })

@@ -31,6 +31,9 @@ impl World<'_> {
     }
 
     pub(super) fn fail_over(&mut self, command: Command) -> Result {
+        // The report counts unreplicated records, which an election at the source can then remove.
+        let longest = |partition| self[Side::A].cluster.longest_replica(partition);
+        let written = Vec::from_iter((0..self.plan.partitions).map(longest));
         let report = self.complete(command)?;
         let is_consistent = command == Command::ConsistentFailover;
         let mut seen = Vec::new();
@@ -57,7 +60,8 @@ impl World<'_> {
             let detail = format_args!("{row} keeps {kept:?}, not {expected:?}");
             Claim::Loss.require(kept == expected, detail)?;
             let copied = seen.get(partition).map_or(end, Ledger::end);
-            let possible = copied - end..=(source[partition].end - end).max(0);
+            let source_end = source[partition].end.max(written[partition]);
+            let possible = copied - end..=(source_end - end).max(0);
             let is_possible = row["lost"]
                 .as_i64()
                 .is_none_or(|lost| possible.contains(&lost));
