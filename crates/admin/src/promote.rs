@@ -37,6 +37,8 @@ use crate::verify;
 
 /// How long the abort, and each phase after the commit point, is retried.
 const STEP_LIMIT: Duration = Duration::from_secs(120);
+/// How long the source gets to replicate what it has appended after the commit.
+const MARKER_WAIT: Duration = Duration::from_millis(500);
 const NO_RESPONSE: &str = "the cluster has not responded yet";
 
 /// How to promote.
@@ -284,14 +286,17 @@ impl<'a> Promotion<'a> {
         }
     }
 
-    async fn source_ends(&self) -> Result<Ends, AdminError> {
+    async fn list_source_ends(&self) -> Result<m::ListSourceEndsResponse, AdminError> {
         let request = m::ListSourceEndsRequest {
             mirror_name: self.plan.mirror.as_str().into(),
             topics: self.topic_names(),
             ..Default::default()
         };
-        let response = accepted(self.admin.cluster.call_any(&request).await?)?;
-        let ends = Ends::new(&response.partitions);
+        accepted(self.admin.cluster.call_any(&request).await?)
+    }
+
+    async fn source_ends(&self) -> Result<Ends, AdminError> {
+        let ends = Ends::new(&self.list_source_ends().await?.partitions);
         if let Some(text) = ends.unknown_log_end() {
             self.warn([Finding::warning(FindingKind::Other, text)].into());
         }
@@ -411,6 +416,33 @@ impl<'a> Promotion<'a> {
         retry_for(STEP_LIMIT, || self.check_tails()).await
     }
 
+    /// Markers alone change nothing, unless a transaction was open at the failover.
+    async fn remove_repeated_markers(&self, late: &mut Vec<LateRange>) -> Result<(), AdminError> {
+        // A marker cannot be read before the source has replicated it.
+        tokio::time::sleep(MARKER_WAIT).await;
+        let mut markers_from = BTreeMap::new();
+        for end in self.list_source_ends().await?.partitions {
+            if end.only_markers_from >= 0 {
+                let key = (end.topic_name.to_string(), end.partition_index);
+                markers_from.insert(key, end.only_markers_from);
+            }
+        }
+        if markers_from.is_empty() {
+            return Ok(());
+        }
+        let topics = Vec::from_iter(self.plan.topics.iter().cloned());
+        let loss = self.admin.current_loss(&self.plan.mirror, &topics).await;
+        let settled = loss
+            .partitions()
+            .filter(|row| row.open_transactions == Some(0) && row.prepared_transactions == 0);
+        let settled = BTreeSet::from_iter(settled.map(|row| (row.topic.clone(), row.partition)));
+        late.retain(|range| {
+            let key = (range.topic.clone(), range.partition);
+            !settled.contains(&key) || markers_from.get(&key) != Some(&range.first)
+        });
+        Ok(())
+    }
+
     async fn check_tails(&self) -> Result<(), AdminError> {
         let topics = Vec::from_iter(self.plan.topics.iter().cloned());
         let tails = verify::tails(self.admin, &self.plan.mirror, &topics).await?;
@@ -433,6 +465,9 @@ impl<'a> Promotion<'a> {
                     last: end - 1,
                 });
             }
+        }
+        if !late.is_empty() {
+            self.remove_repeated_markers(&mut late).await?;
         }
         let is_equal = late.is_empty();
         self.report(Phase::Verify { tails, late });

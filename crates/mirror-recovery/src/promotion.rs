@@ -5,6 +5,7 @@
 
 mod check;
 mod leases;
+mod markers;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -113,19 +114,19 @@ impl Promotions {
         }
         let source = self.running_source(mirror).map_err(unanswered)?;
         let ends = within(PREFLIGHT_MS_MAX, source.stable_ends(topics)).await;
-        let partitions = ends
-            .map_err(unanswered)?
-            .into_iter()
-            .map(|((topic, partition), end)| SourcePartitionEnd {
-                topic_name: topic,
-                partition_index: partition,
-                high_watermark: end.high_watermark,
-                last_stable_offset: end.last_stable,
-                log_end_offset: end.log_end.unwrap_or(-1),
-                leader_id: end.leader.0,
-                isr_nodes: end.isr,
-                ..Default::default()
-            });
+        let ends = ends.map_err(unanswered)?;
+        let markers = markers::only_markers_from(&*source, &image, &ends).await;
+        let partitions = ends.into_iter().map(|(key, end)| SourcePartitionEnd {
+            only_markers_from: markers.get(&key).copied().unwrap_or(-1),
+            topic_name: key.0,
+            partition_index: key.1,
+            high_watermark: end.high_watermark,
+            last_stable_offset: end.last_stable,
+            log_end_offset: end.log_end.unwrap_or(-1),
+            leader_id: end.leader.0,
+            isr_nodes: end.isr,
+            ..Default::default()
+        });
         Ok(ListSourceEndsResponse {
             partitions: partitions.collect(),
             ..Default::default()

@@ -244,6 +244,14 @@ pub trait Source: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Vec<(PartitionKey, PartitionEnd)>, SourceError>> {
         Box::pin(async { Err(SourceError::Unsupported("ListOffsets".into())) })
     }
+    /// Of these offset ranges at one leader, the partitions whose range has only control batches.
+    fn with_only_markers(
+        &self,
+        _leader: NodeId,
+        _ranges: BTreeMap<PartitionKey, std::ops::Range<i64>>,
+    ) -> BoxFuture<'_, Result<Vec<PartitionKey>, SourceError>> {
+        Box::pin(async { Err(SourceError::Unsupported("Fetch".into())) })
+    }
     /// Its ACLs. A source without an authorizer gives an error, not an empty list.
     fn acls(&self) -> BoxFuture<'_, Result<SourceAcls, SourceError>>;
     /// The ids of its live brokers.

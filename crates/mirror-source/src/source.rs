@@ -502,6 +502,14 @@ impl Source for SourceClient {
         Box::pin(ends::of_topics(self, topics, wait))
     }
 
+    fn with_only_markers(
+        &self,
+        leader: tarn_types::NodeId,
+        ranges: ends::Ranges,
+    ) -> BoxFuture<'_, Result<Vec<tarn_client::PartitionKey>, SourceError>> {
+        Box::pin(ends::with_only_markers(self, leader, ranges))
+    }
+
     fn reachability(&self) -> Reachability {
         self.reach.get()
     }

@@ -12,6 +12,8 @@ use tarn_tests::raw::{self, RawClient};
 use tarn_tests::tarn::{Tarn, program};
 use tarn_tests::{process, wait};
 
+use crate::fixture::sample_topic;
+
 const LIMIT: Duration = Duration::from_secs(120);
 /// A stalled follower stays in the ISR for the whole case.
 const STAYS_IN_SYNC: (&str, &str) = ("replica.lag.time.max.ms", "600000");
@@ -169,6 +171,51 @@ fn commands_see_what_a_half_alive_kafka_holds_back() {
         (0, &json!(100)),
         "{report}"
     );
+}
+
+#[test]
+fn a_late_marker_is_a_difference_only_if_it_ends_a_transaction() {
+    let kafka = Kafka::shared();
+    let source = kafka.cluster();
+    let tarn = Tarn::start();
+    tarn.create_mirror("m", &source.bootstrap, &[]);
+    let [ended, open] = ["ended", "open"].map(|name| sample_topic(kafka, name, 1, 3));
+    source.call(
+        "producer_open",
+        json!({"name": open, "props": {"transactional.id": open}}),
+    );
+    source.call("txn_begin", json!({"name": open}));
+    source.call(
+        "produce",
+        json!({"name": open, "topic": open, "records": [{"value": "v"}]}),
+    );
+    for topic in [&ended, &open] {
+        tarn.add_topics("m", topic);
+        tarn.await_caught_up(&source, topic, 1, LIMIT);
+    }
+    let assert_exit = |line: &str, expected| {
+        let (code, report) = run(&tarn, line);
+        assert_eq!(code, expected, "{line}: {report}");
+    };
+
+    assert_exit(&format!("failover m {open} --yes"), 0);
+    source.call("txn_commit", json!({"name": open}));
+    source.call("producer_close", json!({"name": open}));
+    wait::until(LIMIT, "the commit marker", || {
+        let end = source.end_offset(&open, 0);
+        (end == 5).then_some(()).ok_or(end.to_string())
+    });
+    assert_exit(&promote(&open), 3);
+
+    assert_exit(&promote(&ended), 0);
+    let marker = json!({"Markers": [{"ProducerId": 1_i64 << 40, "TransactionResult": true,
+        "Topics": [{"Name": ended, "PartitionIndexes": [0]}]}]});
+    let mut client = RawClient::connect(kafka.port()).unwrap();
+    client.call_json("WriteTxnMarkers", 1, &marker).unwrap();
+    assert_eq!(source.end_offset(&ended, 0), 4);
+    assert_exit(&promote(&ended), 0);
+    source.produce_many(&ended, 1, 1, 10, json!({}));
+    assert_exit(&promote(&ended), 3);
 }
 
 /// Writes 100 records to the topic `held` with `acks=1`.

@@ -2,9 +2,13 @@
 //! need are in `offsets`.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
-use tarn_client::{EndError, MetadataTopics, PartitionEnd, PartitionEnds, PartitionKey};
+use tarn_client::{
+    EndError, FetchOptions, MetadataTopics, PartitionEnd, PartitionEnds, PartitionKey, Read,
+};
+use tarn_types::NodeId;
 use tarn_wire::messages::metadata_response::MetadataResponsePartition;
 use tarn_wire::{ErrorCode, Str, Uuid};
 use tokio::time::{Instant, timeout_at};
@@ -15,6 +19,38 @@ use crate::seam::TopicAnswer;
 
 /// How long the leaders may take to respond to [`stable`].
 const STABLE_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The fetch sizes of [`with_only_markers`]. What does not fit counts as records.
+const MARKER_BYTES_MAX: i32 = 4 << 10;
+const MARKER_RESPONSE_BYTES_MAX: i32 = 4 << 20;
+
+pub(super) type Ranges = BTreeMap<PartitionKey, Range<i64>>;
+
+/// See [`crate::seam::Source::with_only_markers`].
+pub(super) async fn with_only_markers(
+    client: &SourceClient,
+    leader: NodeId,
+    mut ranges: Ranges,
+) -> Result<Vec<PartitionKey>, SourceError> {
+    let reads = Vec::from_iter(ranges.iter().map(|(key, range)| Read {
+        key: key.clone(),
+        offset: range.start,
+        max_bytes: MARKER_BYTES_MAX,
+    }));
+    let broker = client.note_broker(client.cluster()?.broker(leader).await)?;
+    let options = FetchOptions::new(MARKER_RESPONSE_BYTES_MAX);
+    let response = client.note_broker(broker.fetch(&reads, options).await)?;
+    ranges.retain(|key, range| {
+        let Some(Ok(fetched)) = response.partitions.get(key) else {
+            return false;
+        };
+        let batches = tarn_records::batches(&fetched.records).map_while(Result::ok);
+        let markers = batches.filter(|batch| batch.header.is_control());
+        markers
+            .map(|batch| batch.header.base_offset)
+            .eq(range.clone())
+    });
+    Ok(ranges.into_keys().collect())
+}
 
 /// See [`crate::seam::Source::partition_ends`].
 pub(super) async fn of_topics(

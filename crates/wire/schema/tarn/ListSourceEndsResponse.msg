@@ -14,3 +14,5 @@ fields
     LogEndOffset int64 0+ tag=0 default=-1
     LeaderId int32 0+ tag=1 default=-1
     IsrNodes []int32 0+ tag=2
+# The offset of the failover, if the source has since appended only transaction markers.
+    OnlyMarkersFrom int64 0+ tag=3 default=-1
