@@ -4,7 +4,7 @@
 #   bin/test.sh FILTER           black-box cases whose name contains FILTER; if there are none, crate tests
 #   bin/test.sh crates [FILTER]  crate tests only
 #   bin/test.sh unit [FILTER]    unit tests and simulations, without Java, Kafka or librdkafka
-#   bin/test.sh remaining        the black-box cases that are not core cases, and the simulator's random seeds
+#   bin/test.sh remaining        the black-box cases that are not core cases
 #   bin/test.sh lint             rustfmt, clippy, shellcheck, eslint, tsc and tidy
 #   bin/test.sh full             all of the above, then those of the next line
 #   bin/test.sh portable | memcheck | gates | storm [--long] | rolling-upgrade
@@ -14,8 +14,6 @@ set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 
 core='^(broker|crash|failover|fidelity|readd|cluster::(failover|mirror)|combined::(failover|requests))::'
-# The simulator's random seeds, which run with the remaining cases.
-seeded=(generated_incidents simulated_sequences)
 # The releases that a cluster can be upgraded from node by node.
 rolling_releases=(2c6efc13 c2014736 4652932)
 
@@ -85,15 +83,12 @@ build() {
 build_release() { required "release build" cargo build --release -q -p tarn-cli -p tarn-gates; }
 
 # The logs of a failed case are long, so `finish` repeats the start of each panic message.
-note_panics() { grep -A8 "^thread '.*panicked at" "$1" | head -90 | cut -c-400 >> "$work/panics"; }
+note_panics() { grep -A8 "^thread '.*panicked at" "$work/output" | head -90 | cut -c-400 >> "$work/panics"; }
 
-run_tests_into() { # file, command…; fails if no test ran
-  local output=$1; shift
-  "$@" | tee "$output" || { note_panics "$output"; return 1; }
-  grep -qE '^test result: .* [1-9][0-9]* passed' "$output" || { echo "No test matches the filter." >&2; return 1; }
+run_tests() { # command…; fails if no test ran
+  "$@" | tee "$work/output" || { note_panics; return 1; }
+  grep -qE '^test result: .* [1-9][0-9]* passed' "$work/output" || { echo "No test matches the filter." >&2; return 1; }
 }
-
-run_tests() { run_tests_into "$work/output" "$@"; }
 
 cargo_test() { run_tests cargo test --no-fail-fast "$@"; }
 
@@ -115,45 +110,30 @@ selected_cases() { # arguments of grep
   [ ${#names[@]} -gt 0 ] && cases --exact "${names[@]}"
 }
 
-# The simulator has no real timers, so it can run on the CPU time that other tests leave.
-simulate() { nice -n 19 cargo test -q --no-fail-fast "${crates[@]}" --test simulation -- "$@"; }
-
-output_of() { # process ID, file
-  local code=0
-  wait "$1" || code=1
-  cat "$2"
-  return "$code"
+# In CI, lint follows and reports what this has found.
+lint_in_idle_time() {
+  [ "${CI:-}" = true ] || return 0
+  nice -n 19 "${clippy[@]}" 2>/dev/null &
 }
 
-remaining_tests() {
-  local simulator
-  run_tests_into "$work/seeds" simulate "${seeded[@]}" >/dev/null &
-  simulator=$!
-  # In CI, lint follows and reports what this has found. The delay lets the other cargo go first.
-  [ "${CI:-}" != true ] || (sleep 20 && exec nice -n 19 "${clippy[@]}" 2>/dev/null) &
-  phase "remaining cases" selected_cases -v "$core"
-  phase "simulated seeds" output_of "$simulator" "$work/seeds"
-}
-
-# Cargo runs one executable at a time, and most tests wait for timers.
-side_by_side() { # filter…
-  local test=(cargo test -q --no-fail-fast "${crates[@]}") others simulator unit code=0
+# Cargo runs one executable at a time, and most tests wait for timers. The simulator has no real
+# timers, so it runs beside them on the CPU time that they leave.
+beside_the_simulator() { # filter…
+  local test=(cargo test -q --no-fail-fast "${crates[@]}") others simulator code=0
   mapfile -t others < <("${test[@]}" --tests --no-run --message-format json |
     sed -n 's/.*"kind":\["test"\][^}]*"name":"\([^"]*\)".*/--test=\1/p' | grep -vx -e --test=simulation)
   [ ${#others[@]} -gt 0 ] || { echo "Cargo lists no integration tests." >&2; return 1; }
-  simulate "$@" > "$work/simulation" &
+  nice -n 19 "${test[@]}" --test simulation -- "$@" > "$work/simulation" &
   simulator=$!
-  "${test[@]}" --lib --bins -- "$@" > "$work/unit" &
-  unit=$!
-  "${test[@]}" "${others[@]}" -- --test-threads=$(($(nproc) * 2)) "$@" || code=1
-  output_of "$unit" "$work/unit" || code=1
-  output_of "$simulator" "$work/simulation" || code=1
+  "${test[@]}" --lib --bins "${others[@]}" -- --test-threads=$(($(nproc) * 2)) "$@" || code=1
+  wait "$simulator" || code=1
+  cat "$work/simulation"
   return "$code"
 }
 
 crate_tests() { # filter…
   required "build the crate tests" cargo test -q "${crates[@]}" --tests --no-run
-  phase "crate tests" run_tests side_by_side "$@"
+  phase "crate tests" run_tests beside_the_simulator "$@"
 }
 
 lint() {
@@ -259,10 +239,11 @@ case $#:${1:-} in
     # Uses the CPU time that the cases leave. crate_tests finishes the build and reports its errors.
     nice -n 19 cargo test -q "${crates[@]}" --tests --no-run 2>/dev/null &
     phase "core cases" selected_cases "$core"
-    crate_tests "${seeded[@]/#/--skip=}" ;;
+    crate_tests ;;
   1:remaining)
     prepare; install_clients; build
-    remaining_tests ;;
+    lint_in_idle_time
+    phase "remaining cases" selected_cases -v "$core" ;;
   [12]:unit)
     # The benchmarks link librdkafka. The test that needs Kafka's jars reports that it did not run.
     crates+=(--exclude tarn-bench)

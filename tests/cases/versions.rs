@@ -38,22 +38,22 @@ fn mirrors_from(version: &str) {
     assert_eq!(tarn.cluster().call("group_offset", group)["offset"], 2);
 }
 
-#[test(Long)]
+#[test]
 fn kafka_2_1_1_is_a_source() {
     mirrors_from("2.1.1");
 }
 
-#[test(Long)]
+#[test]
 fn kafka_2_8_2_is_a_source() {
     mirrors_from("2.8.2");
 }
 
-#[test(Long)]
+#[test]
 fn kafka_3_9_1_is_a_source() {
     mirrors_from("3.9.1");
 }
 
-#[test(Long)]
+#[test]
 fn kafka_4_4_0_is_a_source() {
     mirrors_from("4.4.0");
 }

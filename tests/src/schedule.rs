@@ -16,8 +16,6 @@ use std::{env, thread};
 const CASES_PER_CPU_MAX: usize = 3;
 /// The time over which the CPU usage is measured.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(400);
-/// No case starts until none has arrived for this long.
-const ARRIVAL_WAIT: Duration = Duration::from_millis(200);
 /// The share of the CPU time that must have been idle for another case to start.
 const IDLE_PERCENT_MIN: u64 = 25;
 
@@ -93,10 +91,6 @@ fn schedule(events: &Receiver<Event>) {
     let mut queue = BTreeMap::new();
     let mut running: Vec<Case> = Vec::new();
     let mut sample = CpuSample::take();
-    // Otherwise the first threads of the harness would start ahead of their order.
-    while let Ok(Event::Queued(case, start)) = events.recv_timeout(ARRIVAL_WAIT) {
-        queue.insert(case, start);
-    }
     loop {
         let timeout = SAMPLE_INTERVAL.saturating_sub(sample.time.elapsed());
         match events.recv_timeout(timeout) {
