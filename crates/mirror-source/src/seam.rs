@@ -24,7 +24,9 @@ use tarn_metadata::acl::{Acl, InvalidAcl};
 use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_model::config::comparison::EffectiveConfigs;
 use tarn_mirror_model::counters::FetchCounters;
+use tarn_mirror_model::limit::CopyLimit;
 use tarn_mirror_model::partition::{FailureKind, MirrorPartition, PrepareReason};
+use tarn_mirror_model::rate::RecentCopy;
 use tarn_types::{BoxFuture, LeaderEpoch, NodeId, TopicIdPartition};
 use tarn_wire::messages::TraceMirrorTopicsRequest;
 use tarn_wire::messages::trace_mirror_topics_response::MirrorPath;
@@ -469,6 +471,10 @@ pub struct FetchProgress {
     pub lag_unknown_since_ms: Option<i64>,
     /// The rate that holds the partition back, else the lowest that applies to it.
     pub throttle: Option<AppliedThrottle>,
+    /// What limits the copy while the partition is behind, if that is known.
+    pub limit: Option<CopyLimit>,
+    /// What was copied recently; `None` until that has been measured.
+    pub recent: Option<RecentCopy>,
     /// Batches were appended since the assignment was added (clears the failure record).
     pub appended: bool,
     /// Bytes appended since the broker started.

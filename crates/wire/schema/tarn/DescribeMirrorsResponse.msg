@@ -40,6 +40,15 @@ fields
 # Why the leader cannot use the source: 0 it can, 1 no response, 2 its credentials cannot be loaded,
 # 3 authentication or the TLS handshake fails.
         SourceFault int8 0+ tag=125 default=0
+# The length of the recent period that the next three fields cover; 0 = not measured.
+        RecentMs int32 0+ tag=126 default=0
+# The bytes and offsets that were copied in that period.
+        RecentBytes int64 0+ tag=127 default=0
+        RecentOffsets int64 0+ tag=128 default=0
+# How far the source's high watermark advanced in that period.
+        RecentSourceOffsets int64 0+ tag=129 default=0
+# What limits the copy of a partition that is behind; empty = unknown.
+        CopyLimit string 0+ tag=130
     Notices []MirrorNotice 0+ tag=100
       Kind string 0+
       Item string 0+
