@@ -86,6 +86,8 @@ build_release() { required "release build" cargo build --release -q -p tarn-cli 
 note_panics() { grep -A8 "^thread '.*panicked at" "$work/output" | head -90 | cut -c-400 >> "$work/panics"; }
 
 run_tests() { # command…; fails if no test ran
+  # The writeback of a build would stall the syncs of the tests for seconds.
+  sync
   "$@" | tee "$work/output" || { note_panics; return 1; }
   grep -qE '^test result: .* [1-9][0-9]* passed' "$work/output" || { echo "No test matches the filter." >&2; return 1; }
 }
@@ -236,8 +238,6 @@ command -v cargo >/dev/null || { echo "The tests need Rust. Install it with rust
 case $#:${1:-} in
   0: | 1:)
     prepare; build
-    # Uses the CPU time that the cases leave. crate_tests finishes the build and reports its errors.
-    nice -n 19 cargo test -q "${crates[@]}" --tests --no-run 2>/dev/null &
     phase "core cases" selected_cases "$core"
     crate_tests ;;
   1:remaining)

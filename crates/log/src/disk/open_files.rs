@@ -54,6 +54,7 @@ pub(crate) struct OpenFiles {
     clock: Mutex<VecDeque<Weak<FileHandle>>>,
     /// One at a time closes files; the others profit.
     making_room: Mutex<()>,
+    closing_wait: Duration,
     closer: Mutex<Closer>,
     wake: Condvar,
     #[cfg(test)]
@@ -89,11 +90,15 @@ impl OpenFiles {
         OF_PROCESS.get_or_init(|| OpenFiles::new(DescriptorShares::of_process(None).log_files))
     }
     pub(crate) fn new(max: usize) -> Arc<OpenFiles> {
+        OpenFiles::with_closing_wait(max, CLOSING_WAIT)
+    }
+    pub(crate) fn with_closing_wait(max: usize, closing_wait: Duration) -> Arc<OpenFiles> {
         Arc::new(OpenFiles {
             max: AtomicUsize::new(max),
             count: AtomicUsize::new(0),
             clock: Mutex::default(),
             making_room: Mutex::default(),
+            closing_wait,
             closer: Mutex::default(),
             wake: Condvar::new(),
             #[cfg(test)]
@@ -174,7 +179,7 @@ impl OpenFiles {
     /// Closes files until at most `limit` are open, as far as that goes.
     fn make_room(&self, limit: usize) {
         // Who is at it may wait for a disk that does not answer; then nothing can be closed.
-        let Some(_one_at_a_time) = self.making_room.try_lock_for(CLOSING_WAIT) else {
+        let Some(_one_at_a_time) = self.making_room.try_lock_for(self.closing_wait) else {
             return;
         };
         for _ in 0..ROUNDS {

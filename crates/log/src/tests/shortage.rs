@@ -133,7 +133,7 @@ fn files_are_closed_at_the_budget_and_finding_them_stays_cheap() {
     const BUDGET: usize = 24;
     const ROUNDS: usize = 6;
     let root = tempfile::tempdir().unwrap();
-    let files = OpenFiles::new(BUDGET);
+    let files = OpenFiles::with_closing_wait(BUDGET, READABLE_AFTER_MAX);
     let state = LogDirState::with_open_files(root.path(), Arc::clone(&files));
     let open = |p: i32, clean, point| {
         let options = OpenOptions {
