@@ -362,7 +362,10 @@ impl MirrorAppend {
                 latest_epoch: latest,
             });
         }
-        if h.base_offset > next_offset || h.record_count <= h.last_offset_delta {
+        // Only in a compacted topic can such a batch be what a cleaner has left.
+        let is_offset_gap = h.record_count == 0 && h.producer_id < 0 && !log.config().compact;
+        let lacks_records = h.record_count <= h.last_offset_delta && !is_offset_gap;
+        if h.base_offset > next_offset || lacks_records {
             log.note_hole(h.base_offset, self.copy_point())?;
         }
         run.as_mut().ok_or(LogError::Superseded)

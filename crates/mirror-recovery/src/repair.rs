@@ -26,7 +26,7 @@ use tarn_mirror_source::seam::DataPlane;
 use tarn_replica::Partition;
 use tarn_types::TopicIdPartition;
 use tarn_wire::Str;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinError, JoinSet};
 use tracing::{debug, warn};
 
@@ -58,6 +58,8 @@ pub struct Repairs {
     /// For repaired partitions led here: the partition epoch in which no follower needed repair.
     checked: Mutex<HashMap<TopicIdPartition, i32>>,
     slots: Semaphore,
+    /// Makes the scan list the logs again.
+    relist: watch::Sender<()>,
 }
 
 fn key(partition: &Partition) -> TopicIdPartition {
@@ -86,6 +88,7 @@ impl Repairs {
             running: Mutex::default(),
             checked: Mutex::default(),
             slots: Semaphore::new(CONCURRENT_MAX),
+            relist: watch::Sender::default(),
         });
         let (own, threads) = (repairs.clone(), repairs.data.threads());
         repairs
@@ -95,11 +98,12 @@ impl Repairs {
         repairs
     }
 
-    /// Keeps one task for each replica that needs repair. Only compacted logs can, and only new
-    /// metadata changes which logs those are.
+    /// Keeps one task for each replica that needs repair. Only compacted logs can. They are listed
+    /// again for new metadata, and before a repair that has no task is reported.
     async fn scan(self: Arc<Self>, task: Task) {
         let (replicas, mut repairs) = (&self.broker.replicas, JoinSet::<()>::new());
         let (mut metadata, mut compacted) = (replicas.progress(), BTreeSet::new());
+        let mut relist = self.relist.subscribe();
         metadata.mark_changed();
         self.running.lock().clear();
         loop {
@@ -113,15 +117,23 @@ impl Repairs {
                     std::panic::resume_unwind(panic);
                 }
             }
-            let has_changed = match compacted.is_empty() && repairs.is_empty() {
-                true => task.idle(metadata.changed()).await.is_ok(),
-                false => metadata.has_changed().unwrap_or(false),
+            let has_changed = if compacted.is_empty() && repairs.is_empty() {
+                let changed = async {
+                    tokio::select! {
+                        changed = metadata.changed() => changed,
+                        changed = relist.changed() => changed,
+                    }
+                };
+                task.idle(changed).await.is_ok()
+            } else {
+                metadata.has_changed().unwrap_or(false) || relist.has_changed().unwrap_or(false)
             };
             if has_changed {
+                relist.mark_unchanged();
                 metadata.mark_unchanged();
                 let hosted = replicas.partitions().into_iter();
                 compacted = hosted
-                    .filter(|it| it.log().config().compact)
+                    .filter(|it| it.log().may_be_compacted())
                     .map(|it| key(&it))
                     .collect();
                 self.checked.lock().retain(|key, _| compacted.contains(key));
@@ -147,7 +159,7 @@ impl Repairs {
             assignment.isr.len() > 1 && checked != Some(assignment.partition_epoch)
         };
         self.broker.replicas.needs_repair(partition)
-            || partition.log().config().compact
+            || partition.log().may_be_compacted()
                 && partition.log().integrity() == Integrity::Repaired
                 && partition.is_leader()
                 && has_unchecked_followers()
@@ -210,13 +222,19 @@ impl Repairs {
             let topic = image.topic_by_id(&member.topic_id).into_iter();
             let led = topic.flat_map(|it| led_by(it, replicas.node_id()));
             let led = led.filter_map(|it| replicas.partition_by_id(&member.topic_id, it).ok());
-            found.extend(led.take_while(|it| it.log().config().compact));
+            found.extend(led.filter(|it| it.log().may_be_compacted()));
         }
         found
     }
 
     fn is_pending(&self, partition: &Partition) -> bool {
-        self.is_due(partition) || self.running.lock().contains_key(&key(partition))
+        let is_due = self.is_due(partition);
+        let is_running = self.running.lock().contains_key(&key(partition));
+        if is_due && !is_running {
+            // Only the copied batches show that the source once compacted a topic.
+            self.relist.send_replace(());
+        }
+        is_due || is_running
     }
 
     /// The number of partitions with a repair notice.
@@ -239,7 +257,8 @@ impl Repairs {
             let room = NOTICES_MAX.saturating_sub(notices.len());
             let pending = topic.iter().filter(|it| self.is_pending(it));
             notices.extend(pending.take(room.max(1)).map(|it| self.notice(it)));
-            if is_undecided && room > 0 && replicas.keeps_history(&topic[0]) {
+            let is_compacted = topic[0].log().config().compact;
+            if is_undecided && is_compacted && room > 0 && replicas.keeps_history(&topic[0]) {
                 let text = "the mirror topic is not compacted, because the mirror predates \
                     tarn.format.version 3. Finalize the upgrade and set mirror.local.compaction to \
                     true, or to false to keep the full history";

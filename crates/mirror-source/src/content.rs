@@ -87,8 +87,8 @@ pub(crate) enum LocalRecords {
 }
 
 impl LocalRecords {
-    pub(crate) fn of(config: &tarn_log::LogConfig) -> LocalRecords {
-        match config.compact {
+    pub(crate) fn of(log: &tarn_log::PartitionLog) -> LocalRecords {
+        match log.may_be_compacted() {
             true => LocalRecords::Compacted,
             false => LocalRecords::Complete,
         }

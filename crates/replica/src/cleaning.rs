@@ -232,18 +232,16 @@ impl ReplicaManager {
                 .is_some_and(|it| self.local_compaction(&it.mirror) != Some(true))
     }
 
-    /// Whether this replica of a compacted topic must be checked against the source or another
-    /// replica. An upgrade alone starts no check.
+    /// Whether this replica must be checked against the source or another replica, because its
+    /// topic is or was compacted. An upgrade alone starts no check.
     pub fn needs_repair(&self, partition: &Partition) -> bool {
-        partition.log().config().compact
-            && match partition.log().integrity() {
-                Integrity::Intact | Integrity::Repaired => false,
-                Integrity::Suspect => true,
-                Integrity::Unknown => partition.membership().is_some_and(|it| {
-                    it.desired != DesiredState::Stopped
-                        && self.local_compaction(&it.mirror).is_some()
-                }),
-            }
+        let log = partition.log();
+        let is_unchecked = log.config().compact
+            && log.integrity() == Integrity::Unknown
+            && partition.membership().is_some_and(|it| {
+                it.desired != DesiredState::Stopped && self.local_compaction(&it.mirror).is_some()
+            });
+        is_unchecked || log.is_suspect()
     }
 }
 

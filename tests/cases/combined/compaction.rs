@@ -383,6 +383,15 @@ fn await_marker(source: &Cluster, topic: &str) {
 
 #[test]
 fn failback_restores_a_value_that_a_truncated_record_had_replaced() {
+    restore_replaced_value("compact");
+}
+
+#[test]
+fn a_log_is_repaired_although_its_topic_is_no_longer_compacted() {
+    restore_replaced_value("delete");
+}
+
+fn restore_replaced_value(later_policy: &str) {
     let mut a = Tarn::start_with(EAGER);
     let topic = &create(&a.cluster(), 1);
     put(&a.cluster(), topic, "alice", Some("old"));
@@ -392,6 +401,10 @@ fn failback_restores_a_value_that_a_truncated_record_had_replaced() {
     put(&b.cluster(), topic, "carol", Some("new"));
     put(&a.cluster(), topic, "alice", Some("new"));
     await_dropped(&a.cluster(), topic, &a.partition_dir(topic, 0), 0);
+    for node in [&a, &b] {
+        let policy = json!({"topic": topic, "set": {"cleanup.policy": later_policy}});
+        node.cluster().call("alter_topic", policy);
+    }
     a.kill();
     a.restart();
     a.create_mirror("m", &b.bootstrap(), &[]);

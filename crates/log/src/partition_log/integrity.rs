@@ -57,6 +57,18 @@ impl PartitionLog {
         self.tracking.lock().stored.compacted_to
     }
 
+    /// Whether a cleaner may have dropped records, also under an earlier `cleanup.policy`. Never
+    /// blocks.
+    pub fn may_be_compacted(&self) -> bool {
+        // The integrity is no evidence: earlier releases took an offset gap for a hole.
+        self.config.load().compact || self.compacted_to() > 0
+    }
+
+    /// Whether the log may lack records that its upstream has, or have some that it deleted.
+    pub fn is_suspect(&self) -> bool {
+        self.may_be_compacted() && self.integrity() == Integrity::Suspect
+    }
+
     /// Whether this process copied the log from empty, and only holes in a leader's log have made
     /// it suspect since.
     pub fn is_first_copy(&self) -> bool {
@@ -110,7 +122,13 @@ impl PartitionLog {
         }
         drop(tracking);
         self.store_compaction(|state| match initial {
-            None => state.integrity = Integrity::Suspect,
+            None => {
+                state.integrity = Integrity::Suspect;
+                if at.source_end.is_none() {
+                    // The leader's log is compacted, although it is unknown how far.
+                    state.compacted_to = state.compacted_to.max(1);
+                }
+            }
             // Twice the growth, so that a growing source causes few writes.
             Some((first_end, end)) if end > state.compacted_to => {
                 state.compacted_to = end.saturating_add((end - first_end).max(0));

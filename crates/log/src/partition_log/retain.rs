@@ -12,7 +12,6 @@ use std::sync::Arc;
 use super::PartitionLog;
 use crate::file_io::copy_synced;
 use crate::names;
-use crate::partition_metadata::Integrity;
 use crate::removals::{ArchiveFailure, LogKey, Removal, RemovalKind};
 use crate::segment::Segment;
 
@@ -73,7 +72,7 @@ impl PartitionLog {
 
     /// [`crate::LogView::compacted_to`] of the log as it is. Never blocks.
     pub fn compaction_bound(&self) -> i64 {
-        match self.config.load().compact && self.integrity() == Integrity::Suspect {
+        match self.is_suspect() {
             true => i64::MAX,
             false => self.compacted_to(),
         }
@@ -159,7 +158,7 @@ impl PartitionLog {
     /// As [`Self::retain`], before [`Self::compaction_bound`] changes. The removal has no
     /// segments, and its empty offsets are at the log end offset.
     pub(super) fn retain_compaction_state(&self) {
-        if self.config.load().compact {
+        if self.may_be_compacted() {
             let end = self.log_end_offset();
             self.retain(&Doomed::new(RemovalKind::Compacted, end..end, &[]));
         }

@@ -124,6 +124,39 @@ fn has_record(log: &PartitionLog, offset: i64) -> bool {
 }
 
 #[test]
+fn a_log_stays_suspect_under_another_policy() {
+    let (home, log) = open();
+    write(&log, None, "a", Some("old"));
+    write(&log, None, "b", Some("old"));
+    write(&log, None, "a", Some("new"));
+    close_segment(&log);
+    clean(&log, at(NOW));
+    log.update_config(LogConfig::default());
+    assert!(log.may_be_compacted() && !log.is_suspect());
+    let follower_home = Home::new();
+    let follower = follower_home.open(&LogConfig::default());
+    follower.append_verbatim(0, &all_bytes(&log), NOW).unwrap();
+    assert!(follower.is_suspect());
+    log.truncate_to(2).unwrap();
+    assert!(!has_record(&log, 0));
+    assert_eq!(log.compaction_bound(), i64::MAX);
+    log.close_clean().unwrap();
+    assert!(home.open(&LogConfig::default()).is_suspect());
+}
+
+#[test]
+fn an_offset_gap_is_not_taken_for_compaction() {
+    let homes = [Home::new(), Home::new()];
+    let [source, copy] = homes.each_ref().map(|it| it.open(&LogConfig::default()));
+    write(&source, None, "a", Some("old"));
+    source.set_gap_end(1_000);
+    write(&source, None, "a", Some("new"));
+    mirror(&source, &copy, NOW);
+    assert_eq!(copy.log_end_offset(), 1_001);
+    assert!(!copy.may_be_compacted());
+}
+
+#[test]
 fn markers_and_tombstones_expire_in_an_idle_log_once_all_replicas_have_them() {
     let (home, log) = open();
     write(&log, Some(1), "a", Some("aborted"));

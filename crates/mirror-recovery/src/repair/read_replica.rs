@@ -52,9 +52,11 @@ fn read(
         .epoch_for_offset(request.epoch_offset)
         .unwrap_or_default()
         .0;
-    response.integrity = match replicas.needs_repair(&partition) {
-        true => Integrity::Suspect,
-        false => log.integrity(),
+    response.integrity = match log.integrity() {
+        _ if replicas.needs_repair(&partition) => Integrity::Suspect,
+        // No repair will come, so the other replicas must not wait for one.
+        Integrity::Suspect if !log.may_be_compacted() => Integrity::Unknown,
+        integrity => integrity,
     } as i8;
     response.generation = log.generation().0;
     Ok(response)

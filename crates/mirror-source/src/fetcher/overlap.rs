@@ -17,7 +17,7 @@ pub(super) const BATCH_BYTES_MAX: usize = 64 << 20;
 pub(super) fn compare_with_tail(log: &PartitionLog, end: i64, batch: &Bytes) -> Option<Verdict> {
     BatchView::first(batch).ok()?.check_crc().ok()?;
     let (ours, _) = batch_from(log, end - 1).ok()??;
-    compare(&ours, batch, LocalRecords::of(&log.config())).ok()
+    compare(&ours, batch, LocalRecords::of(log)).ok()
 }
 
 /// Encodes the records from `offset` on as one batch with the same producer, epoch and codec.

@@ -167,7 +167,7 @@ pub(super) async fn compare_batches(
         for ((probe, probed), ours) in chunk.iter().zip(answers).zip(ours) {
             let Some((ours, header)) = ours else { continue };
             let is_copy = compared.needs_same_producer() && has_another_producer(&header, &probed);
-            let kept = LocalRecords::of(&subjects[probe.subject].local.log().config());
+            let kept = LocalRecords::of(subjects[probe.subject].local.log());
             match first_verdict(probe, ours, probed, kept).await {
                 First::Found(Finding::Same) if is_copy => {}
                 First::Found(finding) => findings[probe.subject] = finding,
@@ -258,7 +258,7 @@ fn common_verdict(
     response: &Bytes,
 ) -> Result<ControlFlow<Finding, i64>, String> {
     let log = subject.local.log();
-    let kept = LocalRecords::of(&log.config());
+    let kept = LocalRecords::of(log);
     for theirs in tarn_records::batches(response).map_while(Result::ok) {
         let remote = theirs.header;
         offset = offset.max(remote.base_offset).max(log.log_start_offset());
