@@ -22,6 +22,7 @@ pub(crate) mod plan;
 pub(crate) mod promotion;
 mod protocols;
 mod requests;
+mod rewinds;
 pub(crate) mod round;
 mod scans;
 pub(crate) mod schedule;

@@ -193,6 +193,33 @@ fn another_node_takes_the_rounds_over_and_each_leader_syncs_at_the_failover() {
     }
 }
 
+/// The mirror also follows the commits, so each requested sync races with an older one.
+#[test]
+fn a_followed_commit_never_replaces_a_newer_sync() {
+    const COMMITS: u32 = 200;
+    let source = Kafka::shared();
+    let topic = sample_topic(source, "racing", 1, COMMITS);
+    let tarn = Tarn::start();
+    tarn.create_mirror(
+        "m",
+        &source.bootstrap(),
+        &[NO_ROUNDS, ("mirror.groups.include", &topic)],
+    );
+    tarn.add_topics("m", &topic);
+    tarn.await_caught_up(&source.cluster(), &topic, 1, LIMIT);
+    let [mut there, mut here] = [source.port(), tarn.port()].map(|it| Groups::at(it, &topic));
+    let mut seen = Vec::new();
+    for offset in 1..=COMMITS {
+        let commit = json!({"PartitionIndex": 0, "CommittedOffset": offset});
+        there.commit_all(&topic, vec![commit]);
+        seen.push(here.committed(&topic, 0)["CommittedOffset"].as_i64());
+        here.sync("m");
+        seen.push(here.committed(&topic, 0)["CommittedOffset"].as_i64());
+    }
+    here.await_offset(&topic, COMMITS.into());
+    assert!(seen.is_sorted(), "{seen:?}");
+}
+
 #[test]
 fn a_round_writes_nothing_when_nothing_changed() {
     const PARTITIONS: usize = 100;
