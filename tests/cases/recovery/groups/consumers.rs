@@ -211,7 +211,7 @@ fn a_followed_commit_never_replaces_a_newer_sync() {
     let mut seen = Vec::new();
     for offset in 1..=COMMITS {
         let commit = json!({"PartitionIndex": 0, "CommittedOffset": offset});
-        there.commit_all(&topic, vec![commit]);
+        there.commit_all(&topic, json!([commit]));
         seen.push(here.committed(&topic, 0)["CommittedOffset"].as_i64());
         here.sync("m");
         seen.push(here.committed(&topic, 0)["CommittedOffset"].as_i64());
