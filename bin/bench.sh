@@ -45,7 +45,7 @@ case " $* " in
       *" archive "* | *" published "* | *" all "*) tests/install.sh seaweedfs >&2 || true ;;
     esac
     case " $* " in
-      *" wan "* | *" standby-wan "* | *" X8 "* | *" published "* | *" all "*)
+      *" wan "* | *" standby-wan "* | *" untuned "* | *" X8 "* | *" published "* | *" all "*)
         # The WAN link is made with `ip`.
         if ! command -v ip >/dev/null && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
           apt-get install -y -q iproute2 >&2 || true

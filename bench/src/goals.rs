@@ -34,6 +34,10 @@ pub mod measure {
     pub const SYNC_GROWTH: &str = "times the syncs of 8 partitions";
     /// What the link carries of what it could.
     pub const PERCENT_OF_LINK: &str = "% of the link";
+    /// A rate as a share of what 32 plain connections read over the same link.
+    pub const PERCENT_OF_CONTROL: &str = "% of the control";
+    /// Wall time, less that of the same work without network delay.
+    pub const SECONDS_ADDED: &str = "s added";
     /// Median latency.
     pub const P50_MS: &str = "p50 ms";
     /// 90th percentile of the latency.
@@ -128,9 +132,8 @@ impl Better {
     pub fn of(measure: &str) -> Self {
         use self::measure::*;
         match measure {
-            MB_PER_S | DISK_MB_PER_S | TRANSACTIONS_PER_S | COMMITS_PER_S | PERCENT_OF_LINK => {
-                Self::More
-            }
+            MB_PER_S | DISK_MB_PER_S | TRANSACTIONS_PER_S | COMMITS_PER_S | PERCENT_OF_LINK
+            | PERCENT_OF_CONTROL => Self::More,
             _ => Self::Less,
         }
     }
@@ -568,6 +571,8 @@ fn mirror_wide_goals() -> Vec<Goal> {
     let absolute = Bound::absolute;
     let idle = |name| case(name, PERCENT_OF_A_CORE, absolute(0.2), absolute(0.1));
     let wan = |name, stretch| case(name, PERCENT_OF_LINK, absolute(80.0), absolute(stretch));
+    let share = |name, target| case(name, PERCENT_OF_CONTROL, absolute(target), absolute(95.0));
+    let added = |name| case(name, SECONDS_ADDED, absolute(5.0), absolute(2.0));
     vec![
         goal(
             "X7",
@@ -581,6 +586,21 @@ fn mirror_wide_goals() -> Vec<Goal> {
                 wan("1 partition", 90.0),
                 wan("8 partitions", 95.0),
                 wan("500 partitions", 95.0),
+            ],
+        ),
+        goal(
+            "W1",
+            "A distant source with Kafka's defaults",
+            vec![
+                share("48 partitions", 80.0),
+                share("1 partition", 80.0),
+                share("verify", 40.0),
+                share("failback", 25.0),
+                case("following", MAX_MS, absolute(1_000.0), absolute(500.0)),
+                case("with loss", PERCENT_OF_LINK, absolute(60.0), absolute(80.0)),
+                added("500 topics, switchover"),
+                added("500 topics, failback"),
+                added("500 topics, mirroring again"),
             ],
         ),
     ]
@@ -682,7 +702,7 @@ mod tests {
     #[test]
     fn every_goal_is_here_once() {
         let ids: Vec<&str> = all().iter().map(|goal| goal.id).collect();
-        let expected = "P9 P10 P13 P14 R3 X1 X2 X3 X4 X5 X7 X8 X10 X11 X12 X13 C1 C2 C3 C5 \
+        let expected = "P9 P10 P13 P14 R3 X1 X2 X3 X4 X5 X7 X8 W1 X10 X11 X12 X13 C1 C2 C3 C5 \
                         K1 K2 K3 K4 F1 F2 F3 F4 F5 S1 S2 S3 Z1 A1 A2 A3";
         assert_eq!(ids.join(" "), expected);
     }

@@ -35,6 +35,9 @@ struct Arguments {
     /// Below 1: a smoke run with less load, whose results are never published
     #[arg(long, default_value_t = 1.0)]
     scale: f64,
+    /// Run only these comma-separated rows of a scenario; the results are never published
+    #[arg(long, value_delimiter = ',')]
+    rows: Vec<String>,
     /// Run even if the machine is busy; the results are marked
     #[arg(long)]
     force: bool,
@@ -44,6 +47,20 @@ struct Arguments {
     /// Run one round of Tarn and write a CPU profile to target/profiles instead of results
     #[arg(long)]
     profile: bool,
+}
+
+impl Arguments {
+    fn is_published(&self) -> bool {
+        self.scale == 1.0 && !self.profile && self.rows.is_empty()
+    }
+
+    fn check_rows(&self, scenario: &dyn Scenario) -> Result<()> {
+        let known = scenario.rows();
+        match self.rows.iter().find(|row| !known.contains(&row.as_str())) {
+            Some(row) => bail!("{} has no row {row:?}; it has {known:?}", scenario.name()),
+            None => Ok(()),
+        }
+    }
 }
 
 fn main() -> ExitCode {
@@ -77,10 +94,11 @@ fn run(arguments: &Arguments) -> Result<bool> {
         Some((first, of)) if first == "settings" => (true, with_settings(of)?),
         _ => (false, choose(&arguments.what)?),
     };
+    chosen.iter().try_for_each(|it| arguments.check_rows(*it))?;
     if let Some(sentence) = machine::raise_descriptor_limit() {
         eprintln!("bench: {sentence}");
     }
-    let store = if arguments.scale == 1.0 && !arguments.profile {
+    let store = if arguments.is_published() {
         Store::at(&published)
     } else {
         Store::at(&std::env::temp_dir().join("tarn-bench-smoke"))
@@ -141,7 +159,7 @@ fn options(arguments: &Arguments) -> Result<Options> {
             other => bail!("--against knows kafka, mm2, previous and none, not {other:?}"),
         }
     }
-    let smoke = arguments.scale < 1.0 || arguments.profile;
+    let smoke = !arguments.is_published();
     Ok(Options {
         against: if arguments.profile {
             Vec::new()
@@ -211,7 +229,7 @@ fn context(
         let s = started.elapsed().as_secs();
         eprintln!("[{at}/{of} {name} {:02}:{:02}] {text}", s / 60, s % 60);
     };
-    let ctx = Ctx::new(arguments.scale, say);
+    let ctx = Ctx::new(arguments.scale, say).with_rows(arguments.rows.clone());
     if arguments.profile {
         return ctx.with_profiles(&repository.join("target/profiles"));
     }

@@ -135,6 +135,11 @@ pub trait Scenario: Sync {
         ""
     }
 
+    /// The names of the parts that `--rows` can select.
+    fn rows(&self) -> Vec<&'static str> {
+        Vec::new()
+    }
+
     /// Whether it starts any system, and so needs the product and a Java.
     fn runs_systems(&self) -> bool {
         true
@@ -173,6 +178,7 @@ pub trait Rounds {
 /// What a scenario may ask of its surroundings.
 pub struct Ctx {
     scale: f64,
+    rows: Vec<String>,
     remarks: RefCell<Vec<String>>,
     say: Box<dyn Fn(&str)>,
     profiles: Option<PathBuf>,
@@ -195,6 +201,7 @@ impl Ctx {
     pub fn new(scale: f64, say: impl Fn(&str) + 'static) -> Self {
         Self {
             scale,
+            rows: Vec::new(),
             remarks: RefCell::default(),
             say: Box::new(say),
             profiles: None,
@@ -211,6 +218,18 @@ impl Ctx {
             profiles: Some(folder.to_owned()),
             ..self
         }
+    }
+
+    /// The same for only these rows; for all if there are none.
+    #[must_use]
+    pub fn with_rows(self, rows: Vec<String>) -> Self {
+        Self { rows, ..self }
+    }
+
+    /// Whether this one of [`Scenario::rows`] is selected.
+    #[must_use]
+    pub fn runs_row(&self, name: &str) -> bool {
+        self.rows.is_empty() || self.rows.iter().any(|row| row == name)
     }
 
     /// From now on rivals run with `settings`.

@@ -11,11 +11,15 @@ mod namespace;
 
 pub use forwarder::Traffic;
 pub use link::Shape;
+pub use namespace::ETHERNET_MTU;
 
+use std::fs::File;
 use std::net::Ipv4Addr;
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 use anyhow::Result;
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use forwarder::Forwarder;
 use namespace::NetworkNamespace;
@@ -47,12 +51,34 @@ impl Wan {
         self.forwarder.set_shape(shape);
     }
 
-    /// Has new connections towards the outside send with this congestion control (`bbr`, `cubic`).
+    /// Sets the congestion control of new connections, in both directions (`bbr`, `cubic`).
     ///
     /// # Errors
     /// The kernel does not have it.
     pub fn set_congestion_control(&self, name: &str) -> Result<()> {
         self.namespace.set_congestion_control(name)
+    }
+
+    /// Sets the MTU of both ends, up to 9,000.
+    ///
+    /// # Errors
+    /// The kernel rejects it.
+    pub fn set_mtu(&self, mtu: u16) -> Result<()> {
+        self.namespace.set_mtu(mtu)
+    }
+
+    /// Runs `work` inside the namespace. Sockets that it opens stay there.
+    ///
+    /// # Errors
+    /// The namespace cannot be entered, or `work` fails.
+    pub fn inside<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+        let namespace = File::open(format!("/run/netns/{}", self.namespace()))?;
+        let enter_and_work = move || {
+            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+            work()
+        };
+        let joined = std::thread::scope(|scope| scope.spawn(enter_and_work).join());
+        joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
     /// What went over the link since it was opened.

@@ -27,6 +27,7 @@ pub mod mirror_release;
 pub mod scale_mirror;
 pub mod size;
 pub mod standby;
+pub mod untuned;
 pub mod wan;
 
 // The consistent failover and the failback to Kafka.
@@ -56,5 +57,6 @@ pub const ALL: &[&dyn Scenario] = &[
     &size::Size,
     &mirror_lag::MirrorLag,
     &mirror_compressed::MirrorCompressed,
+    &untuned::Untuned,
     &wan::WanLink,
 ];

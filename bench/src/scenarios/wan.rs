@@ -18,7 +18,7 @@ use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
 use crate::wan::{Shape, Wan};
 
 /// What the link carries, bytes a second, headers included.
-const LINK_BYTES_PER_S: f64 = 50e6;
+pub(super) const LINK_BYTES_PER_S: f64 = 50e6;
 /// Decides which packets are lost.
 const SEED: u64 = 20_261_129;
 /// Bytes of each topic in a full run: more than the link carries before and in the window.
@@ -208,15 +208,7 @@ impl Line {
         for partition in 0..case.partitions {
             let ours = tarn.partition_dir(case.topic, partition);
             let theirs = self.source.partition_dir(case.topic, partition);
-            for file in log_files::list(&ours) {
-                let name = file.strip_prefix(&ours)?;
-                ensure!(
-                    is_begin_of(&file, &theirs.join(name))?,
-                    "{}-{partition}: {} differs from the source's",
-                    case.topic,
-                    name.display()
-                );
-            }
+            ensure_prefix(&ours, &theirs)?;
         }
         Ok(())
     }
@@ -228,19 +220,30 @@ fn copied(tarn: &Tarn, case: Case) -> u64 {
         .sum()
 }
 
-fn is_begin_of(part: &Path, whole: &Path) -> Result<bool> {
-    let open = |path: &Path| File::open(path).with_context(|| path.display().to_string());
-    let (mut part, mut whole) = (open(part)?, open(whole)?);
+/// Checks that the log in the directory `copy` is a prefix of that in `source`, byte for byte.
+pub(super) fn ensure_prefix(copy: &Path, source: &Path) -> Result<()> {
+    let (mut part, mut whole) = (read_log(copy)?, read_log(source)?);
     let (mut a, mut b) = (vec![0; COMPARE_BYTES], vec![0; COMPARE_BYTES]);
     loop {
         let n = part.read(&mut a)?;
         if n == 0 {
-            return Ok(true);
+            return Ok(());
         }
-        if whole.read_exact(&mut b[..n]).is_err() || a[..n] != b[..n] {
-            return Ok(false);
-        }
+        let is_same = whole.read_exact(&mut b[..n]).is_ok() && a[..n] == b[..n];
+        ensure!(is_same, "{} differs from the source", copy.display());
     }
+}
+
+/// The segments of a log as one stream, because two brokers can roll them at different offsets.
+fn read_log(dir: &Path) -> Result<Box<dyn Read>> {
+    let mut paths = Vec::from_iter(log_files::list(dir));
+    paths.sort();
+    let mut log: Box<dyn Read> = Box::new(std::io::empty());
+    for path in paths {
+        let segment = File::open(&path).with_context(|| path.display().to_string())?;
+        log = Box::new(log.chain(segment));
+    }
+    Ok(log)
 }
 
 fn fill(source: &Kafka, topic: &str, records: u64) {

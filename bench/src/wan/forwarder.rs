@@ -16,7 +16,7 @@ use tun_rs::SyncDevice;
 use super::link::{Direction, Fate, Shape};
 
 /// Largest packet of a device (its MTU is below this).
-const PACKET_BYTES_MAX: usize = 2_048;
+const PACKET_BYTES_MAX: usize = 9_216;
 /// Packets taken from one device before the other one gets its turn.
 const TURN_PACKETS: usize = 64;
 /// How often the thread looks whether it shall end, while nothing moves.

@@ -8,6 +8,8 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 use tun_rs::{DeviceBuilder, SyncDevice};
 
+/// The MTU of a new link.
+pub const ETHERNET_MTU: u16 = 1_500;
 /// Address of this side.
 const OUTER_ADDRESS: &str = "10.213.77.1";
 /// Address inside the namespace.
@@ -28,6 +30,7 @@ const DEVICE_QUEUE_PACKETS: &str = "10000";
 #[derive(Debug)]
 pub(super) struct NetworkNamespace {
     name: String,
+    outer_device: String,
     inner_device: String,
 }
 
@@ -51,11 +54,15 @@ impl NetworkNamespace {
         );
         ip(&["netns", "add", &name])?;
         // From here on dropping it cleans up.
-        let made = NetworkNamespace { name, inner_device };
-        let (outer, inner) = (device(&outer_device)?, device(&made.inner_device)?);
+        let made = NetworkNamespace {
+            name,
+            outer_device,
+            inner_device,
+        };
+        let (outer, inner) = (device(&made.outer_device)?, device(&made.inner_device)?);
         let name = made.name.as_str();
         let outer_network = format!("{OUTER_ADDRESS}/30");
-        set_up(&[], &outer_device, &outer_network)?;
+        set_up(&[], &made.outer_device, &outer_network)?;
         ip(&["link", "set", &made.inner_device, "netns", name])?;
         ip(&["-n", name, "link", "set", "lo", "up"])?;
         // What a kernel learned of earlier connections (`ip tcp_metrics`) slows the next ones down:
@@ -75,21 +82,18 @@ impl NetworkNamespace {
     }
 
     pub(super) fn set_congestion_control(&self, name: &str) -> Result<()> {
-        let own = INNER_ADDRESS.to_string();
-        ip(&[
-            "-n",
-            &self.name,
-            "route",
-            "replace",
-            NETWORK,
-            "dev",
-            &self.inner_device,
-            "src",
-            &own,
-            "congctl",
-            name,
-        ])
-        .with_context(|| format!("congestion control {name} cannot be used here"))
+        self.on_both_devices(&["route", "replace", NETWORK], &["congctl", name])
+            .with_context(|| format!("congestion control {name} cannot be used here"))
+    }
+
+    pub(super) fn set_mtu(&self, mtu: u16) -> Result<()> {
+        self.on_both_devices(&["link", "set"], &["mtu", &mtu.to_string()])
+    }
+
+    fn on_both_devices(&self, command: &[&str], options: &[&str]) -> Result<()> {
+        let inside: &[&str] = &["-n", &self.name];
+        ip(&[command, &["dev", &self.outer_device], options].concat())?;
+        ip(&[inside, command, &["dev", &self.inner_device], options].concat())
     }
 }
 
@@ -104,7 +108,7 @@ impl Drop for NetworkNamespace {
 fn device(name: &str) -> Result<SyncDevice> {
     DeviceBuilder::new()
         .name(name)
-        .mtu(1500)
+        .mtu(ETHERNET_MTU)
         .build_sync()
         .with_context(|| format!("cannot make the TUN device {name}"))
 }

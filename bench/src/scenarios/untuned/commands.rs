@@ -1,0 +1,142 @@
+//! The rows that time a command: verify, promote and failback.
+
+use std::slice;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::{FindCoordinatorRequest, GroupId, OffsetCommitRequest};
+use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::records::Compression;
+use tarn_tests::raw::RawClient;
+use tarn_tests::tarn::Tarn;
+use tarn_tests::{process, wait};
+
+use super::source::{Listener, Source};
+use super::{GOAL, MIRROR, PARTITIONS};
+use crate::goals::measure::{MB_PER_S, SECONDS};
+use crate::mirroring::fill::{self, Payload, VALUE_BYTES};
+use crate::mirroring::wire::{self, Topic};
+use crate::scenario::{Ctx, Sample};
+use crate::scenarios::consistent_failover::{await_copied, command};
+use crate::wan::Shape;
+
+const FAILBACK: [&str; 4] = ["--all", "--yes", "--quiet-period", "0s"];
+const PROMOTE: [&str; 5] = ["--all", "--yes", "--no-fence", "--quiet-period", "1s"];
+const LIMIT: Duration = Duration::from_secs(600);
+
+/// Verifies 100 MB.
+pub(super) fn verify(ctx: &Ctx, source: &mut Source) -> Result<Vec<Sample>> {
+    let topic = source.filled("verified", PARTITIONS, ctx.scaled(100_000_000, 1))?;
+    let topics = slice::from_ref(&topic);
+    let tarn = mirrored(ctx, source, &topic.name, topics)?;
+    let megabytes = source.records(topics)? as f64 * VALUE_BYTES as f64 / 1e6;
+    let rate = megabytes / timed(&tarn, "verify", &[])?;
+    Ok(vec![Sample::new(GOAL, "verify", MB_PER_S, rate)])
+}
+
+/// Returns 150 MB to Kafka.
+pub(super) fn failback(ctx: &Ctx, source: &mut Source) -> Result<Vec<Sample>> {
+    let topic = source.new_topic(PARTITIONS)?;
+    let topics = slice::from_ref(&topic);
+    let tarn = mirrored(ctx, source, &topic.name, topics)?;
+    timed(&tarn, "failover", &["--all", "--yes"])?;
+    let bytes = ctx.scaled(150_000_000, 1);
+    let bytes = fill::fill(tarn.port(), &topic, bytes, Payload::Random)?;
+    let records = usize::try_from(bytes)? / VALUE_BYTES;
+    let rate = bytes as f64 / 1e6 / timed_failback(&tarn, source, topics, records)?;
+    Ok(vec![Sample::new(GOAL, "failback", MB_PER_S, rate)])
+}
+
+/// Takes 500 topics, each with a group, to Tarn and back, and mirrors them again.
+pub(super) fn many_topics(
+    ctx: &Ctx,
+    source: &mut Source,
+    shape: Shape,
+    suffix: &str,
+) -> Result<Vec<Sample>> {
+    let topics = (0..ctx.scaled(500, 10)).map(|index| Topic::new(format!("small{index}"), 1));
+    let topics = Vec::from_iter(topics);
+    source.locally(|port| {
+        wire::create_topics(port, &topics, &[])?;
+        produce_and_commit(port, &topics)
+    })?;
+    source.wan.set_shape(shape);
+    let tarn = mirrored(ctx, source, "small.*", &topics)?;
+    let switchover = timed(&tarn, "promote", &PROMOTE)?;
+    let records = produce_and_commit(tarn.port(), &topics)?;
+    let failback = timed_failback(&tarn, source, &topics, records)?;
+    let resume = [&FAILBACK[..], &["--resume-mirroring"]].concat();
+    let steps = [
+        ("switchover", switchover),
+        ("failback", failback),
+        ("mirroring again", timed(&tarn, "failback", &resume)?),
+    ];
+    let samples = steps.map(|(step, seconds)| {
+        let case = format!("{} topics, {step}{suffix}", topics.len());
+        Sample::new(GOAL, case, SECONDS, seconds)
+    });
+    Ok(samples.to_vec())
+}
+
+/// A new Tarn that has copied `topics`, which match `pattern`.
+fn mirrored(ctx: &Ctx, source: &Source, pattern: &str, topics: &[Topic]) -> Result<Tarn> {
+    let tarn = source.start_mirror(ctx, Listener::Plain);
+    tarn.add_topics(MIRROR, pattern);
+    await_copied(&tarn, topics, &source.ends(topics)?);
+    Ok(tarn)
+}
+
+/// The seconds that a mirror command takes to succeed.
+fn timed(tarn: &Tarn, verb: &str, options: &[&str]) -> Result<f64> {
+    let arguments = [&[verb, MIRROR], options].concat();
+    let started = Instant::now();
+    let output = process::run(command(tarn, &arguments), LIMIT)?;
+    ensure!(output.code == 0, "{arguments:?} failed: {output:?}");
+    Ok(started.elapsed().as_secs_f64())
+}
+
+fn timed_failback(tarn: &Tarn, source: &Source, topics: &[Topic], records: usize) -> Result<f64> {
+    let before = source.records(topics)?;
+    let seconds = timed(tarn, "failback", &FAILBACK)?;
+    let copied = usize::try_from(source.records(topics)? - before)?;
+    ensure!(copied == records, "Kafka got {copied} of {records} records");
+    Ok(seconds)
+}
+
+/// Writes two records to each topic, of which its group reads one. Returns the number of records.
+fn produce_and_commit(port: u16, topics: &[Topic]) -> Result<usize> {
+    let values = [Bytes::from_static(b"read"), Bytes::from_static(b"unread")];
+    let batch = wire::batch(&values, Compression::None)?;
+    let mut client = RawClient::connect(port)?;
+    for topic in topics {
+        wire::produce_safely(&mut client, &topic.name, 0, batch.clone())?;
+    }
+    for (topic, end) in topics.iter().zip(wire::log_ends(&mut client, topics)?) {
+        wait::until(LIMIT, "the group coordinator is loaded", || {
+            commit(&mut client, &topic.name, end - 1).map_err(|error| format!("{error:#}"))
+        });
+    }
+    Ok(values.len() * topics.len())
+}
+
+fn commit(client: &mut RawClient, topic: &str, offset: i64) -> Result<()> {
+    let group = StrBytes::from_string(format!("group-{topic}"));
+    // The first of these requests creates the offsets topic.
+    let find = FindCoordinatorRequest::default().with_key(group.clone());
+    client.call(3, &find)?;
+    let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
+    let topic = OffsetCommitRequestTopic::default()
+        .with_name(wire::topic_name(topic))
+        .with_partitions(vec![partition]);
+    let request = OffsetCommitRequest::default()
+        .with_group_id(GroupId(group))
+        .with_topics(vec![topic]);
+    let response = client.call(8, &request)?;
+    let mut partitions = response.topics.iter().flat_map(|it| &it.partitions);
+    ensure!(partitions.any(|it| it.error_code == 0), "{response:?}");
+    Ok(())
+}
