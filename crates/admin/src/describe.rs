@@ -5,8 +5,10 @@ use std::fmt;
 use serde::Serialize;
 use serde::ser::SerializeStruct;
 use tarn_client::ConnectFault;
+use tarn_mirror_model::limit::CopyLimit;
 use tarn_mirror_model::notice::{Attention, Notice};
 use tarn_mirror_model::older_peers;
+use tarn_mirror_model::rate::RecentCopy;
 use tarn_mirror_model::state::MirrorState;
 use tarn_types::NodeId;
 use tarn_wire::ProtocolRevision;
@@ -81,6 +83,10 @@ pub struct TarnFields {
     pub lag_unknown_since_ms: Option<i64>,
     /// The rate that applies.
     pub throttle: Option<Throttle>,
+    /// What was copied recently.
+    pub recent: Option<RecentCopy>,
+    /// What limits the copy, apart from a throttle.
+    pub limit: Option<CopyLimit>,
     /// Since when the partition has its error, in epoch ms.
     pub error_since_ms: Option<i64>,
     /// Why the partition's leader cannot use the source.
@@ -113,6 +119,8 @@ impl TarnFields {
                 bytes_per_second,
                 holds_back: p.throttled,
             }),
+            recent: RecentCopy::from_wire(p),
+            limit: CopyLimit::from_name(&p.copy_limit),
             error_since_ms: known_time(p.error_since_ms),
             source_fault: older_peers::source_fault(p),
             skipped_offsets: p.skipped_offsets,

@@ -15,6 +15,7 @@ use crate::format::{as_text, known};
 use crate::health::Health;
 use crate::lag::Lag;
 use crate::problems::{Problem, is_covered, lost_offsets};
+use crate::throughput::Throughput;
 use crate::topics::Topics;
 use crate::verdict::MirrorVerdict;
 
@@ -45,6 +46,8 @@ pub struct MirrorStatus {
     /// The total lag.
     #[serde(flatten)]
     pub lag: Lag,
+    /// The rates, and what they mean for the lag.
+    pub throughput: Throughput,
     /// What needs attention, most serious first.
     pub problems: Vec<String>,
     /// The notices that are not problems.
@@ -156,6 +159,7 @@ impl MirrorStatus {
             healthy: problems.is_empty(),
             states: StateCounts::of(rows),
             lag: Lag::of(rows),
+            throughput: Throughput::of(rows),
             problems,
             notices,
             topics: topics.collect(),

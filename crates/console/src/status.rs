@@ -96,6 +96,8 @@ fn summary(it: &MirrorStatus, address: &str) -> Value {
         "states": it.states,
         "healthyPartitions": partitions(it).filter(|it| health(it).0 == Health::Ok).count(),
         "offsetSum": offset_sum,
+        "trend": it.throughput.trend_text(),
+        "limit": it.throughput.limit_text(),
         "problems": Vec::from_iter(it.problems.iter().take(LINES_MAX)),
         "problemCount": it.problems.len(),
         "notices": Vec::from_iter(notices.clone().take(LINES_MAX)),

@@ -77,7 +77,10 @@ export function verdict(mirror, check) {
   const preset = situation === 'failedBack' ? { options: ['resumeMirroring'] } : {};
   return h(`div.verdict.${worst}`, {}, icon(worst),
     h('div', { role: 'status' }, h('h2', {}, state)),
-    h('div.details', {}, verdictDetails(mirror.verdict), ready && h('p', {}, badge(...ready))),
+    h('div.details', {}, verdictDetails(mirror.verdict),
+      situation === 'lagging' && mirror.trend !== null && h('p', {}, `At the current rate, ${mirror.trend}.`),
+      situation === 'lagging' && mirror.limit !== null && h('p', {}, `The copy is limited by ${mirror.limit}.`),
+      ready && h('p', {}, badge(...ready))),
     h('div.tools', {}, actions.map(([action, style]) => actionButton(action, mirror.mirror, style, preset))));
 }
 

@@ -36,6 +36,8 @@ interface Mirror extends Lag {
   states: States;
   healthyPartitions: number;
   offsetSum: number | null;
+  trend: string | null;
+  limit: string | null;
   problems: string[];
   problemCount: number;
   notices: { kind: string; item: string; text: string }[];

@@ -55,6 +55,15 @@ impl Facts<'_> {
         (self.situation == Situation::Stalled).then_some(&outage.text)
     }
 
+    /// The reason that all stalled partitions share, unless others have failed.
+    fn stall_reason(&self) -> Option<&str> {
+        let healths = self.active().map(PartitionRow::health);
+        let mut faults = healths.filter(|(health, _)| *health <= Health::Stalled);
+        let first @ (health, reason) = faults.next()?;
+        let is_shared = health == Health::Stalled && faults.all(|other| other == first);
+        is_shared.then_some(reason?.trim_end_matches('.'))
+    }
+
     /// Such as `1 of 8 partitions`.
     fn share(&self, healths: &[Health]) -> String {
         let matching = self
@@ -105,8 +114,8 @@ impl Facts<'_> {
             Situation::Paused => format!("is paused in {}", self.share(&[Health::Paused])),
             Situation::Stalled => {
                 let stalled = self.share(&[Health::Failed, Health::Stalled]);
-                match self.outage() {
-                    Some(outage) => format!("is not copying {stalled}: {outage}"),
+                match self.outage().or_else(|| self.stall_reason()) {
+                    Some(cause) => format!("is not copying {stalled}: {cause}"),
                     None => format!("is not copying {stalled}"),
                 }
             }

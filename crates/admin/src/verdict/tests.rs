@@ -134,3 +134,17 @@ fn a_topic_that_was_never_copied_counts_as_lost() {
          could not be added."
     );
 }
+
+#[test]
+fn a_stall_names_its_cause_if_there_is_only_one() {
+    let mut stalled = behind(0);
+    stalled.error_message = Some("any words".into());
+    assert_eq!(
+        verdict(&[behind(0), stalled.clone()], &[]).state,
+        "Mirror m is not copying 1 of 2 partitions: any words."
+    );
+    assert_eq!(
+        verdict(&[silent(), stalled], &[]).state,
+        "Mirror m is not copying 2 of 2 partitions."
+    );
+}

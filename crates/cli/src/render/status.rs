@@ -1,8 +1,9 @@
 //! The status of a mirror and the offsets of its consumer groups as text.
 
+use indicatif::DecimalBytes;
 use tarn_admin::{
     GroupOffset, GroupOffsets, Lag, MirrorGroups, MirrorState, MirrorStatus, StateCounts,
-    TopicStatus, span,
+    Throughput, TopicStatus, span,
 };
 use tarn_mirror_model::words::count;
 
@@ -43,6 +44,18 @@ fn total_lag(mirror: &MirrorStatus) -> String {
     text
 }
 
+/// One line for each of the rate, the trend and the limit that is known.
+fn throughput(it: &Throughput) -> String {
+    let offsets = it.records_per_second.zip(it.source_records_per_second);
+    let rates = it.bytes_per_second.map(DecimalBytes).zip(offsets);
+    let rate = rates.map(|(bytes, (copied, produced))| {
+        format!("Rate:       {bytes}/s, {copied} offsets/s; the source receives {produced}\n")
+    });
+    let trend = it.trend_text().map(|text| format!("Trend:      {text}\n"));
+    let limit = it.limit_text().map(|text| format!("Limited by: {text}\n"));
+    [rate, trend, limit].into_iter().flatten().collect()
+}
+
 pub(crate) fn status(mirror: &MirrorStatus, layout: Layout) -> String {
     let health = match mirror.problems.len() {
         0 if mirror.topics.is_empty() => "no topics".into(),
@@ -59,6 +72,9 @@ pub(crate) fn status(mirror: &MirrorStatus, layout: Layout) -> String {
         or_dash(&states(&mirror.states)),
         total_lag(mirror),
     );
+    if mirror.lag.records_at_least > 0 {
+        text += &throughput(&mirror.throughput);
+    }
     let notices = mirror
         .notices
         .iter()
@@ -218,8 +234,29 @@ pub(crate) fn group_notes(mirror: &MirrorGroups) -> String {
 #[cfg(test)]
 mod tests {
     use tarn_admin::{MirrorRow, MirrorVerdict, PartitionRow};
+    use tarn_mirror_model::limit::CopyLimit;
+    use tarn_mirror_model::rate::RecentCopy;
 
     use super::*;
+
+    #[test]
+    fn a_backlog_shows_its_rate_trend_and_limit() {
+        let mut row = PartitionRow::unknown("m", "t", 0);
+        row.lag = 900_000;
+        row.tarn.limit = Some(CopyLimit::SourceQuota);
+        row.tarn.recent = Some(RecentCopy {
+            ms: 2_000,
+            bytes: 50_000_000,
+            offsets: 50_000,
+            source_offsets: 30_000,
+        });
+        assert_eq!(
+            throughput(&Throughput::of(&[row])),
+            "Rate:       25.00 MB/s, 25000 offsets/s; the source receives 15000\n\
+             Trend:      the lag is shrinking, about 1m30s to catch up\n\
+             Limited by: a client quota at the source\n"
+        );
+    }
 
     #[test]
     fn one_failure_among_500_topics_is_on_the_first_screen() {

@@ -1,6 +1,8 @@
-//! What describe shows of a lag beyond records and time: bytes, since when it is not known, and the
-//! throttle. Pure. The fetchers measure it.
+//! What describe shows of a lag beyond records and time: bytes, since when it is not known, the
+//! rate and its limit. Pure. The fetchers measure it.
 
+use tarn_mirror_model::limit::CopyLimit;
+use tarn_mirror_model::rate::RecentCopy;
 use tarn_mirror_source::seam::FetchProgress;
 use tarn_wire::Str;
 use tarn_wire::messages::describe_mirrors_response::DescribedMirrorPartition;
@@ -18,6 +20,10 @@ pub struct LagDetail {
     pub throttle: Option<(Str, i64)>,
     /// The partition waits for that rate.
     pub is_throttled: bool,
+    /// What was copied recently.
+    pub recent: Option<RecentCopy>,
+    /// What limits the copy, apart from a throttle.
+    pub limit: Option<CopyLimit>,
 }
 
 impl LagDetail {
@@ -28,6 +34,8 @@ impl LagDetail {
             unknown_since_ms: progress.lag_unknown_since_ms,
             throttle: throttle.map(|it| (Str::from_static(it.scope.name()), it.bytes_per_second)),
             is_throttled: throttle.is_some_and(|it| it.holds_back),
+            recent: progress.recent,
+            limit: progress.limit,
         }
     }
 
@@ -39,18 +47,26 @@ impl LagDetail {
             unknown_since_ms: known(p.lag_unknown_since_ms),
             throttle: known(p.throttle_rate).map(|rate| (p.throttle_scope.detach(), rate)),
             is_throttled: p.throttled,
+            recent: RecentCopy::from_wire(p),
+            limit: CopyLimit::from_name(&p.copy_limit),
         }
     }
 
     /// A partition with these fields, and defaults in the others.
     pub fn into_wire(self) -> DescribedMirrorPartition {
         let (throttle_scope, throttle_rate) = self.throttle.unwrap_or((Str::EMPTY, -1));
+        let recent = self.recent.unwrap_or_default();
         DescribedMirrorPartition {
             lag_bytes: self.bytes.unwrap_or(-1),
             lag_unknown_since_ms: self.unknown_since_ms.unwrap_or(-1),
             throttle_scope,
             throttle_rate,
             throttled: self.is_throttled,
+            recent_ms: recent.ms,
+            recent_bytes: recent.bytes,
+            recent_offsets: recent.offsets,
+            recent_source_offsets: recent.source_offsets,
+            copy_limit: Str::from_static(self.limit.map_or("", CopyLimit::name)),
             ..Default::default()
         }
     }

@@ -12,6 +12,7 @@ use tarn_log::MirrorAppendInfo;
 use tarn_types::now_ms;
 use tokio::time::Instant;
 
+use super::rate::RateMeter;
 use crate::seam::FetchProgress;
 
 /// Ends of the source that are kept for a partition that is behind; the closest two are merged.
@@ -82,6 +83,7 @@ pub(super) struct Lag {
     timestamp: Option<i64>,
     recent_bytes: u64,
     recent_offsets: u64,
+    rate: RateMeter,
 }
 
 impl Lag {
@@ -117,6 +119,7 @@ impl Lag {
             None => {}
         }
         self.newest = Some(end);
+        self.rate.record_source_end(offset, at.answered_ms);
     }
 
     fn keep(&mut self, end: SourceEnd) {
@@ -136,6 +139,7 @@ impl Lag {
     pub(super) fn confirmed(&mut self, at: Exchange) {
         if let Some(end) = &mut self.newest {
             end.valid_ms = at.renews(end.valid_ms);
+            self.rate.record_source_end(end.offset, at.answered_ms);
         }
         self.local_ends_at(self.local_end);
     }
@@ -160,6 +164,8 @@ impl Lag {
         self.timestamp = Some(appended.max_timestamp).filter(|&ms| ms > 0);
         let first = appended.first_offset.unwrap_or(appended.end_offset);
         self.sample(first..appended.end_offset, appended.bytes);
+        let offsets = appended.end_offset.abs_diff(first);
+        self.rate.record_append(offsets, appended.bytes);
     }
 
     /// These offsets of the partition take so many bytes.
@@ -186,6 +192,7 @@ impl Lag {
         progress.complete_until_ms = self.complete_until_ms;
         progress.lag_unknown_since_ms = (!is_known).then_some(newest.valid_ms);
         progress.lag_records = Some(records);
+        progress.recent = self.rate.recent(now_ms).filter(|_| is_known);
         let each = self.recent_bytes as f64 / self.recent_offsets.max(1) as f64;
         let has_size = records == 0 || self.recent_offsets > 0;
         progress.lag_bytes = has_size.then_some((records as f64 * each).ceil() as i64);

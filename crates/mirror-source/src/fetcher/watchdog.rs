@@ -1,15 +1,34 @@
 //! Explains a partition that makes no progress although no request has failed.
 
+use std::collections::HashMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
 use tarn_mirror_model::config::Isolation;
-use tarn_types::now_ms;
+use tarn_types::{NodeId, now_ms};
 use tarn_wire::Str;
 
 use super::mirror::MirrorPlane;
+use super::partition_response::PartitionProgress;
 use super::partition_state::{LogEnds, PartitionFetchState};
 use crate::seam::FetchProgress;
 
 /// How long a partition may make no progress before a reason is shown.
 const STALL_MS: i64 = 3_000;
+/// A response that takes this long keeps other partitions waiting.
+const SLOW_RESPONSE: Duration = Duration::from_secs(2);
+
+/// When each source broker last sent records of a backlog, epoch ms. While it does so, its other
+/// partitions wait for their turn, which is lag and not a fault.
+#[derive(Debug, Default)]
+pub(super) struct BusyBrokers(Mutex<HashMap<NodeId, i64>>);
+
+impl BusyBrokers {
+    fn contains(&self, node: NodeId, now_ms: i64) -> bool {
+        let last_ms = self.0.lock().get(&node).copied();
+        last_ms.is_some_and(|ms| (now_ms - ms).abs() < STALL_MS)
+    }
+}
 
 /// The progress of one partition since it was assigned.
 #[derive(Clone, Copy, Debug, Default)]
@@ -25,6 +44,21 @@ pub(super) struct Watchdog {
 }
 
 impl MirrorPlane {
+    /// Takes note of a response whose records were appended up to `local_end`.
+    pub(super) fn note_append(
+        &self,
+        partition: &PartitionFetchState,
+        response: &PartitionProgress,
+        local_end: i64,
+    ) {
+        let is_behind = local_end < response.high_watermark;
+        if (is_behind || response.sent.elapsed() >= SLOW_RESPONSE)
+            && let Some(node) = partition.with(|s| s.fetch_from())
+        {
+            self.busy_brokers.0.lock().insert(node, now_ms());
+        }
+    }
+
     /// Why a partition does not progress, and since when.
     pub(super) fn stall_reason(
         &self,
@@ -44,14 +78,16 @@ impl MirrorPlane {
             Some(ms) => (ms.max(watchdog.since_ms), 2 * wait_ms + scan_ms),
             None => (watchdog.since_ms, wait_ms),
         };
-        if now_ms - heard_ms >= usual_ms + STALL_MS {
-            let text = match partition.with(|s| s.fetch_from()) {
+        let node = partition.with(|s| s.fetch_from());
+        let is_queued = node.is_some_and(|node| self.busy_brokers.contains(node, now_ms));
+        if !is_queued && now_ms - heard_ms >= usual_ms + STALL_MS {
+            let text = match node {
                 Some(node) => format!("no response from source broker {node}"),
                 None => "no response from the source to a metadata request".to_owned(),
             };
             return Some((text.into(), heard_ms));
         }
-        let text = watchdog.reason(settings.fetch.isolation == Isolation::ReadCommitted, now_ms)?;
+        let text = watchdog.reason(settings.fetch.isolation, is_queued, now_ms)?;
         Some((text.into(), watchdog.since_ms))
     }
 }
@@ -76,7 +112,7 @@ impl Watchdog {
     }
 
     /// Why a partition that is behind does not move, if that has lasted.
-    fn reason(&self, read_committed: bool, now_ms: i64) -> Option<&'static str> {
+    fn reason(&self, isolation: Isolation, is_queued: bool, now_ms: i64) -> Option<&'static str> {
         if !self.is_behind || now_ms - self.since_ms < STALL_MS {
             None
         } else if self.is_withheld {
@@ -84,13 +120,42 @@ impl Watchdog {
                 "the source has more records but returns none, so the fetch size is reduced; its \
                  remote storage may be slow",
             )
-        } else if read_committed && self.stable_end == self.local_end {
+        } else if isolation == Isolation::ReadCommitted && self.stable_end == self.local_end {
             Some("waiting for an open transaction at the source (read_committed)")
+        } else if is_queued {
+            None
         } else {
             Some(
                 "waiting for the next batch: it is incomplete, or other partitions are served \
                  first",
             )
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waiting_for_a_busy_broker_is_no_fault_but_hides_no_other_reason() {
+        let mut watchdog = Watchdog::new(
+            LogEnds {
+                source: 9,
+                local: 4,
+            },
+            0,
+        );
+        let has_reason = |watchdog: Watchdog, is_queued| {
+            let reason = watchdog.reason(Isolation::ReadCommitted, is_queued, STALL_MS);
+            reason.is_some()
+        };
+        assert!(has_reason(watchdog, false));
+        assert!(!has_reason(watchdog, true));
+        watchdog.stable_end = 4;
+        assert!(has_reason(watchdog, true));
+        watchdog.stable_end = 9;
+        watchdog.is_withheld = true;
+        assert!(has_reason(watchdog, true));
     }
 }
