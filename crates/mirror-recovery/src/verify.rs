@@ -2,9 +2,9 @@
 //! (docs/verification.md).
 //!
 //! Here: the request, and the passes that callers drive with it. A pass only reads, takes no lock
-//! of a log, and shares no connection with mirroring, so no failover waits for it. `compare` and
-//! `keys` judge, `pass` talks to the source, `continuous` repeats passes, `offline` needs no
-//! broker. Not here: the one batch that is compared before copying goes on (`content`).
+//! of a log, and never uses a fetcher's connection, so no failover waits for it. `compare` and
+//! `keys` judge, `pass` and `leader` talk to the source, `continuous` repeats passes, `offline`
+//! needs no broker. Not here: the one batch that is compared before copying goes on (`content`).
 
 mod batches;
 mod compare;
@@ -13,6 +13,7 @@ mod copied;
 mod cursor;
 mod fetch;
 mod keys;
+mod leader;
 mod offline;
 mod pass;
 mod rebatched;

@@ -149,12 +149,15 @@ impl Upstream {
         }
     }
 
-    /// The batches from `offset` on.
+    /// The batches from `offset` on. The caller goes on to read up to `end`.
     pub(super) async fn read(
         &mut self,
         repairs: &Repairs,
         offset: i64,
+        end: i64,
     ) -> Result<Bytes, RepairError> {
+        // Reading ahead would exceed a throttle.
+        let read_ahead_to = self.throttle_time(repairs, 0).is_none().then_some(end);
         let (assignment, log) = match self {
             Upstream::Replica(peer) => return peer.read(repairs, offset).await,
             Upstream::Source(assignment, log) => (assignment, log),
@@ -163,7 +166,7 @@ impl Upstream {
             Some(log) => log,
             None => log.insert(repairs.data.source_log(assignment.clone()).await?),
         };
-        Ok(log.read(offset).await?)
+        Ok(log.read(offset, read_ahead_to).await?)
     }
 
     /// How long reading `bytes` must take under the mirror's current throttle.

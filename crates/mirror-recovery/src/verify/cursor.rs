@@ -5,6 +5,7 @@
 //! Not here: talking to the source (`pass`, `fetch`).
 
 use std::hash::{BuildHasher, RandomState};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -104,7 +105,27 @@ impl Cursor {
         self.comparison.result.next_offset.max(self.searched.0)
     }
 
-    fn is_sample(&self) -> bool {
+    /// The offsets that this attempt has yet to compare.
+    pub(super) fn remaining(&self) -> Range<i64> {
+        let end = self.comparison.result.end_offset;
+        match self.is_running() {
+            true => self.offset().min(end)..end,
+            false => end..end,
+        }
+    }
+
+    /// An estimate of their size, from the local log.
+    pub(super) fn remaining_bytes(&self) -> u64 {
+        let Some(Copied { log, .. }) = &self.copied else {
+            return 0;
+        };
+        let Range { start, end } = self.remaining();
+        let all = (log.log_end_offset() - log.log_start_offset()).max(1);
+        let share = ((end - start) as f64 / all as f64).min(1.0);
+        (log.total_bytes() as f64 * share) as u64
+    }
+
+    pub(super) fn is_sample(&self) -> bool {
         self.scope.sample_ppm < ALL_PPM
     }
 
@@ -403,10 +424,7 @@ impl Cursor {
 }
 
 /// The rest of the segment that holds the first of these offsets.
-fn local_file(
-    log: &PartitionLog,
-    offsets: std::ops::Range<i64>,
-) -> Result<Option<FileRange>, Fault> {
+fn local_file(log: &PartitionLog, offsets: Range<i64>) -> Result<Option<FileRange>, Fault> {
     let read = log.read_waiting(offsets.start, u64::MAX, i64::MAX);
     if log.log_end_offset() < offsets.end {
         return Err(Fault::Unreadable(

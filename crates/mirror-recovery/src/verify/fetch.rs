@@ -3,11 +3,14 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tarn_client::{
     ClientError, Connection, FETCH_VERSIONS, FetchOptions, Handle, RateLimiter, Read, fetch_request,
 };
+use tarn_fetch::Chunk;
 use tarn_mirror_source::source::{REMOTE_READ_WAIT_MS, source_error};
 use tarn_records::BatchView;
 use tarn_wire::fetch_stream::{FetchEvent, FetchLimits};
@@ -21,6 +24,8 @@ use super::batches::BATCH_BYTES_MAX;
 pub(super) const FETCH_BYTES_MAX: i32 = 8 << 20;
 /// Under a rate, a Fetch asks for this part of what one second allows.
 const FETCHES_PER_SECOND: i64 = 8;
+/// A lower rate is left to one connection.
+const PARALLEL_RATE_MIN: f64 = 5e6;
 /// The longest pause that a quota of the source can ask for.
 const THROTTLE_MS_MAX: i32 = 30_000;
 
@@ -61,6 +66,20 @@ impl Fetched {
         self.answers.clear();
     }
 
+    /// Becomes the response to a Fetch of this partition at `offset`, which `chunk` covers.
+    pub(super) fn set_chunk(&mut self, key: (Str, i32), offset: i64, chunk: &Chunk) {
+        self.clear();
+        self.buffer.extend_from_slice(&chunk.records);
+        let answer = Answer {
+            offset,
+            code: Some(ErrorCode::NONE),
+            high_watermark: chunk.start.high_watermark,
+            last_stable_offset: chunk.start.last_stable_offset,
+            records: 0..self.buffer.len(),
+        };
+        self.answers.insert(key, answer);
+    }
+
     async fn receive(&mut self, connection: &mut Connection) -> Result<(), String> {
         let limits = FetchLimits {
             topics_max: self.answers.len(),
@@ -95,25 +114,56 @@ impl Fetched {
     }
 }
 
-/// Sends the Fetches of one pass.
-pub(super) struct Fetcher {
-    limiter: RateLimiter,
-    bytes_max: i32,
-    not_before: Instant,
-}
+/// The rate limit of a pass, which all its connections share.
+#[derive(Clone)]
+pub(super) struct Rate(Arc<Mutex<RateLimiter>>);
 
-impl Fetcher {
+impl Rate {
     /// A rate below 1 is no limit.
-    pub(super) fn new(bytes_per_second: i64) -> Fetcher {
+    pub(super) fn new(bytes_per_second: i64) -> Rate {
         let rate = match bytes_per_second {
             ..=0 => f64::INFINITY,
             rate => rate as f64,
         };
+        let limiter = RateLimiter::empty(rate, Duration::ZERO, Instant::now());
+        Rate(Arc::new(Mutex::new(limiter)))
+    }
+
+    fn bytes_per_second(&self) -> f64 {
+        self.0.lock().rate()
+    }
+
+    /// Returns how far the pass is then ahead of its rate.
+    pub(super) fn record(&self, bytes: usize, at: Instant) -> Duration {
+        self.0.lock().record(bytes as u64, at)
+    }
+
+    /// Whether the pass is ahead by less than one ordinary Fetch.
+    pub(super) fn has_room(&self) -> bool {
+        self.record(0, Instant::now()) < Duration::from_secs(1) / FETCHES_PER_SECOND as u32
+    }
+}
+
+/// Sends the Fetches of one pass to one broker.
+pub(super) struct Fetcher {
+    pub(super) rate: Rate,
+    bytes_max: i32,
+    /// The end of the broker's throttle time.
+    not_before: Instant,
+}
+
+impl Fetcher {
+    pub(super) fn new(rate: Rate) -> Fetcher {
         Fetcher {
-            limiter: RateLimiter::empty(rate, Duration::ZERO, Instant::now()),
+            rate,
             bytes_max: FETCH_BYTES_MAX,
             not_before: Instant::now(),
         }
+    }
+
+    /// Whether the rate and the source's quota leave room for more connections.
+    pub(super) fn may_go_faster(&self) -> bool {
+        self.rate.bytes_per_second() >= PARALLEL_RATE_MIN && self.bytes_max == FETCH_BYTES_MAX
     }
 
     /// After an error neither the connection nor the answers are of use.
@@ -128,7 +178,7 @@ impl Fetcher {
         if wanted.is_empty() {
             return Ok(());
         }
-        let allowed = self.limiter.rate() as i64 / FETCHES_PER_SECOND;
+        let allowed = self.rate.bytes_per_second() as i64 / FETCHES_PER_SECOND;
         let options = FetchOptions {
             max_wait_ms: REMOTE_READ_WAIT_MS,
             ..FetchOptions::new(allowed.clamp(1, self.bytes_max.into()) as i32)
@@ -144,9 +194,11 @@ impl Fetcher {
             };
             into.answers.insert(wanted.key, left_out);
         }
+        let now = Instant::now();
+        let due = self.not_before.max(now + self.rate.record(0, now));
         // A timer that is due at once would still wait for the next tick.
-        if self.not_before > Instant::now() {
-            tokio::time::sleep_until(self.not_before).await;
+        if due > Instant::now() {
+            tokio::time::sleep_until(due).await;
         }
         let sent = Instant::now();
         let version = connection
@@ -162,8 +214,8 @@ impl Fetcher {
             0 => (self.bytes_max * 2).min(FETCH_BYTES_MAX),
             _ => (request.max_bytes / 8).max(1),
         };
-        let by_rate = self.limiter.record(into.buffer.len() as u64, sent);
-        self.not_before = sent + by_rate.max(Duration::from_millis(into.throttle_ms as u64));
+        self.rate.record(into.buffer.len(), sent);
+        self.not_before = sent + Duration::from_millis(into.throttle_ms as u64);
         Ok(())
     }
 }

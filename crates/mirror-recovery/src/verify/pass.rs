@@ -1,21 +1,21 @@
-//! One pass over partitions led here: attempt after attempt until each has a result, one broker of
-//! the source at a time, on connections of its own. The next Fetch is under way while a blocking
-//! thread compares the last one. A pass works only during a step.
+//! One pass over partitions led here: attempt after attempt until each has a result. A pass works
+//! only during a step.
 //!
-//! Not here: who asks for steps, and what becomes of one partition (`cursor`).
+//! Not here: who asks for steps, the fetches (`leader`), and what becomes of one partition
+//! (`cursor`).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
-use tarn_client::{Backoff, Connection, Handle};
-use tarn_fetch::LogBounds;
+use tarn_client::Backoff;
 use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::seam::{Source, TopicAnswer};
-use tarn_mirror_source::source::{SourceClient, list_bounds};
+use tarn_mirror_source::source::SourceClient;
 use tarn_types::{BoxFuture, NodeId};
 use tarn_wire::messages::{VerifyMirrorRequest, VerifyMirrorResponse};
 use tarn_wire::{ErrorCode, Str, Uuid};
@@ -23,22 +23,23 @@ use tokio::sync::Semaphore;
 
 use super::compare::Compaction;
 use super::copied::{self, NoCopy};
-use super::cursor::{Cursor, Status};
-use super::fetch::{Fetched, Fetcher, text};
+use super::cursor::Cursor;
+use super::fetch::{Fetcher, Rate};
 use super::keys::KEYS_MAX;
+use super::leader::{AtLeader, Progress, offsets};
 use super::{ALL_PPM, Verifier};
 
 /// How long one step works.
 const STEP: Duration = Duration::from_millis(500);
-/// Partitions that are fetched together.
-const PARTITIONS_MAX: usize = 64;
+/// Brokers of the source that are read at a time.
+const LEADERS_MAX: usize = 8;
 /// First and longest pause between two attempts.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
 /// A pass. Dropping it ends it.
 pub(super) struct Pass {
     work: Option<BoxFuture<'static, ()>>,
-    progress: Arc<Mutex<VerifyMirrorResponse>>,
+    progress: Arc<Progress>,
 }
 
 impl Pass {
@@ -58,17 +59,18 @@ impl Pass {
         let scope = Arc::new(scope);
         let cursor = |key| Cursor::new(key, scope.clone(), key_room.clone());
         let cursors = partitions.into_iter().map(cursor).collect();
-        let progress = Arc::new(Mutex::new(VerifyMirrorResponse {
+        let progress = Arc::new(Progress(Mutex::new(VerifyMirrorResponse {
             pass_id: Uuid::random(),
             ..Default::default()
-        }));
+        })));
         let settings = source_settings(verifier, &scope.mirror_name);
         let work = Work {
             verifier: verifier.clone(),
             source: SourceClient::new(&settings, verifier.data.leaders(&settings.mirror)),
             settings,
-            fetcher: Fetcher::new(scope.bytes_per_second),
-            buffers: Default::default(),
+            rate: Rate::new(scope.bytes_per_second),
+            fetchers: BTreeMap::new(),
+            checks_keys,
             progress: progress.clone(),
             suspended: cursors,
         };
@@ -79,7 +81,7 @@ impl Pass {
     }
 
     pub(super) fn id(&self) -> Uuid {
-        self.progress.lock().pass_id
+        self.progress.0.lock().pass_id
     }
 
     /// Works for one step. The id in the answer is zero when the pass has ended.
@@ -88,9 +90,9 @@ impl Pass {
             && tokio::time::timeout(STEP, work).await.is_ok()
         {
             self.work = None;
-            self.progress.lock().pass_id = Uuid::ZERO;
+            self.progress.0.lock().pass_id = Uuid::ZERO;
         }
-        let mut progress = self.progress.lock();
+        let mut progress = self.progress.0.lock();
         let partitions = take(&mut progress.partitions);
         VerifyMirrorResponse {
             partitions,
@@ -108,10 +110,11 @@ struct Work {
     verifier: Arc<Verifier>,
     settings: SourceSettings,
     source: SourceClient,
-    fetcher: Fetcher,
-    /// For the response that is compared, the one that arrives, and the local log.
-    buffers: (Fetched, Fetched, Vec<u8>),
-    progress: Arc<Mutex<VerifyMirrorResponse>>,
+    rate: Rate,
+    /// They outlive an attempt, because the quota of their broker does.
+    fetchers: BTreeMap<NodeId, Fetcher>,
+    checks_keys: bool,
+    progress: Arc<Progress>,
     /// For the next attempt.
     suspended: Vec<Cursor>,
 }
@@ -137,31 +140,47 @@ impl Work {
         let mut cursors = self.begin().await;
         let leaders = match self.ask_topics(&mut cursors).await {
             Ok(leaders) => leaders,
-            Err(reason) => return self.put_away(cursors, Err(&reason)),
+            Err(reason) => {
+                self.suspended = self.progress.end_attempt(cursors, Some(&reason));
+                return;
+            }
         };
+        // Partitions that are compared at the same time share the room for keys.
+        let may_drop_keys = |it: &Cursor| it.comparison.compaction != Compaction::Off;
+        let needs_key_room = self.checks_keys && cursors.iter().any(may_drop_keys);
+        let at_once = if needs_key_room { 1 } else { LEADERS_MAX };
         let mut by_leader: BTreeMap<_, Vec<Cursor>> = BTreeMap::new();
         for (cursor, leader) in cursors.into_iter().zip(leaders) {
             by_leader.entry(leader).or_default().push(cursor);
         }
-        for (leader, cursors) in by_leader {
-            let Some(leader) = leader else {
-                self.put_away(cursors, Err("it has no leader at the source"));
+        let leaderless = by_leader.remove(&None).unwrap_or_default();
+        let reason = "it has no leader at the source";
+        self.suspended = self.progress.end_attempt(leaderless, Some(reason));
+        for &leader in by_leader.keys().flatten() {
+            let new = || Fetcher::new(self.rate.clone());
+            self.fetchers.entry(leader).or_insert_with(new);
+        }
+        let mut jobs = Vec::new();
+        for (&leader, fetcher) in &mut self.fetchers {
+            let Some(cursors) = by_leader.remove(&Some(leader)) else {
                 continue;
             };
-            let mut connection = self.connect(leader).await;
-            let mut rest = cursors.into_iter();
-            while rest.len() > 0 {
-                let mut some: Vec<_> = rest.by_ref().take(PARTITIONS_MAX).collect();
-                if let Ok(open) = &mut connection
-                    && let Err(reason) = self.compare(leader, open, &mut some).await
-                {
-                    connection = Err(reason);
-                }
-                self.put_away(
-                    some,
-                    connection.as_ref().map(|_| ()).map_err(String::as_str),
-                );
-            }
+            let at_leader = AtLeader {
+                leader,
+                source: &self.source,
+                settings: &self.settings,
+                pool: self.verifier.data.pool(&self.settings.mirror, leader),
+                fetcher,
+                progress: &self.progress,
+                buffers: Default::default(),
+            };
+            jobs.push(at_leader.run(cursors));
+        }
+        let mut waiting = jobs.into_iter();
+        let mut running = stream::FuturesUnordered::from_iter(waiting.by_ref().take(at_once));
+        while let Some(suspended) = running.next().await {
+            self.suspended.extend(suspended);
+            running.extend(waiting.next());
         }
     }
 
@@ -182,7 +201,7 @@ impl Work {
             cursors
         });
         let cursors = begun.await;
-        self.count(before, &cursors);
+        self.progress.count(before, &cursors);
         cursors
     }
 
@@ -253,98 +272,9 @@ impl Work {
         }
         Ok(())
     }
-
-    async fn connect(&self, leader: NodeId) -> Result<Connection, String> {
-        let cluster = self.source.cluster().map_err(|e| e.to_string())?;
-        let client_id = self.settings.client_id("verify-");
-        let timeout = cluster.options().connection.request_timeout;
-        cluster
-            .open_dedicated(leader, client_id, timeout)
-            .await
-            .map_err(text)
-    }
-
-    /// The connection that asks has proven the cluster id at the leader's address.
-    async fn ask_bounds(&self, leader: NodeId, cursors: &mut [Cursor]) -> Result<Handle, String> {
-        let cluster = self.source.cluster().map_err(|e| e.to_string())?;
-        let handle = cluster.broker(leader).await.map_err(text)?;
-        let keys: Vec<_> = cursors.iter().map(Cursor::key).collect();
-        let ask = |end| list_bounds(&self.source, &handle, &keys, end);
-        let (starts, ends) = tokio::try_join!(ask(false), ask(true)).map_err(|e| e.to_string())?;
-        for (cursor, bounds) in cursors.iter_mut().zip(starts.into_iter().zip(ends)) {
-            match bounds {
-                (Ok(start), Ok(end)) => cursor.take_bounds(LogBounds { start, end }),
-                (Err(why), _) | (_, Err(why)) => cursor.refused("ListOffsets", &why),
-            }
-        }
-        Ok(handle)
-    }
-
-    /// Fetches and compares until none of these partitions is running.
-    async fn compare(
-        &mut self,
-        leader: NodeId,
-        connection: &mut Connection,
-        cursors: &mut Vec<Cursor>,
-    ) -> Result<(), String> {
-        let before = offsets(cursors);
-        let handle = self.ask_bounds(leader, cursors).await?;
-        self.count(before, cursors);
-        self.buffers.0.clear();
-        while cursors.iter().any(Cursor::is_running) {
-            let (last, mut next, mut local) = take(&mut self.buffers);
-            let wanted = cursors.iter().filter_map(|it| it.wanted(&last)).collect();
-            let (before, mut moved) = (offsets(cursors), take(cursors));
-            let comparing = blocking(move || {
-                moved.iter_mut().for_each(|it| it.take(&last, &mut local));
-                (moved, last, local)
-            });
-            let fetching = self.fetcher.fetch(connection, &handle, wanted, &mut next);
-            let ((moved, last, local), fetched) = tokio::join!(comparing, fetching);
-            *cursors = moved;
-            self.count(before, cursors);
-            self.progress.lock().bytes_fetched += next.buffer.len() as i64;
-            self.buffers = (next, last, local);
-            fetched?;
-        }
-        Ok(())
-    }
-
-    /// Adds to the progress what these partitions did since `before`.
-    fn count(&self, before: (i64, i64), cursors: &[Cursor]) {
-        let (now, mut progress) = (offsets(cursors), self.progress.lock());
-        progress.offsets_done = progress.offsets_done.saturating_add(now.0 - before.0);
-        progress.offsets_total = progress.offsets_total.saturating_add(now.1 - before.1);
-    }
-
-    /// Hands results out, and keeps the other partitions for the next attempt.
-    fn put_away(&mut self, cursors: Vec<Cursor>, outcome: Result<(), &str>) {
-        for mut cursor in cursors {
-            if let (Status::Running, Err(reason)) = (cursor.status, outcome) {
-                cursor.suspend(reason);
-            }
-            match cursor.status {
-                Status::Finished => self
-                    .progress
-                    .lock()
-                    .partitions
-                    .push(cursor.comparison.result),
-                _ => self.suspended.push(cursor),
-            }
-        }
-    }
 }
 
 fn topics(cursors: &[Cursor], only: impl Fn(&Cursor) -> bool) -> Vec<Str> {
     let names = cursors.iter().filter(|it| only(it)).map(|it| it.key().0);
     BTreeSet::from_iter(names).into_iter().collect()
-}
-
-/// Offsets that are done, and all offsets.
-fn offsets(cursors: &[Cursor]) -> (i64, i64) {
-    let results = cursors.iter().map(|it| &it.comparison.result);
-    results.fold((0, 0), |(done, all): (i64, i64), it| {
-        let done = done.saturating_add(it.next_offset - it.start_offset);
-        (done, all.saturating_add(it.end_offset - it.start_offset))
-    })
 }

@@ -1,29 +1,50 @@
-//! Reads one source partition for a repair, on a dedicated connection. It never follows a leader
-//! change, because each replica of the source is compacted separately.
+//! Reads one source partition for a repair, on a dedicated connection and, from a distant broker,
+//! in parallel ranges. It never follows a leader change, because each replica of the source is
+//! compacted separately.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tarn_client::{Connection, FetchOptions, Read};
+use tarn_fetch::{ConnectionPool, Predecessor, RangeRead, RangeReader};
+use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_model::partition::MirrorPartition;
-use tarn_types::BoxFuture;
+use tarn_types::{BoxFuture, LeaderEpoch};
+use tarn_wire::messages::ApiVersionsRequest;
+use tokio::time::Instant;
 
 use super::{REMOTE_READ_WAIT_MS, SourceClient, source_error};
 use crate::seam::{PartitionAssignment, Source, SourceError, SourceLog, TopicAnswer};
 
+/// A verification or repair of less data is not worth extra connections.
+pub const PARALLEL_BYTES_MIN: u64 = 4 << 20;
 const FETCH_BYTES_MAX: i32 = 4 << 20;
 const THROTTLE_MS_MAX: i32 = 30_000;
+/// How often the dedicated connection is used during ranges, so that the source keeps it open.
+const KEEP_ALIVE: Duration = Duration::from_secs(20);
 
 pub(crate) struct SourceReader {
     connection: Connection,
     partition: MirrorPartition,
     leader_epoch: i32,
     fetch_bytes: i32,
+    pool: ConnectionPool,
+    ranges: Option<Ranges>,
+}
+
+/// A read over the pool.
+struct Ranges {
+    reader: RangeReader<usize>,
+    next_offset: i64,
+    /// When the dedicated connection last responded.
+    confirmed_at: Instant,
 }
 
 impl SourceReader {
     pub(crate) async fn open(
-        client: &SourceClient,
+        client: &Arc<SourceClient>,
+        settings: &SourceSettings,
         assignment: PartitionAssignment,
     ) -> Result<SourceReader, SourceError> {
         let (partition, id) = (assignment.partition, assignment.source_topic_id);
@@ -52,7 +73,74 @@ impl SourceReader {
                 .fencing_epoch(found.leader_epoch.unwrap_or_default())
                 .0,
             fetch_bytes: FETCH_BYTES_MAX,
+            pool: client.pool(found.leader, settings),
+            ranges: None,
         })
+    }
+
+    async fn next(
+        &mut self,
+        offset: i64,
+        read_ahead_to: Option<i64>,
+    ) -> Result<Bytes, SourceError> {
+        if let Some(mut ranges) = self.ranges.take()
+            && ranges.next_offset == offset
+            && read_ahead_to.is_some()
+            && let Some((_, Ok(chunk))) = ranges.reader.next().await
+        {
+            if ranges.confirmed_at.elapsed() >= KEEP_ALIVE {
+                ranges.confirmed_at = self.confirm().await?;
+            }
+            ranges.next_offset = chunk.offsets.end;
+            self.ranges = Some(ranges);
+            return Ok(chunk.records);
+        }
+        let batches = self.fetch(offset).await?;
+        if let Some(end) = read_ahead_to {
+            self.ranges = self.read_ahead(offset, &batches, end).await?;
+        }
+        Ok(batches)
+    }
+
+    /// Starts ranges after `batches`, which were read at `offset`, if much is left below `end`.
+    async fn read_ahead(
+        &mut self,
+        offset: i64,
+        batches: &[u8],
+        end: i64,
+    ) -> Result<Option<Ranges>, SourceError> {
+        let whole = tarn_records::batches(batches).map_while(Result::ok);
+        let Some(last) = whole.last().map(|batch| batch.header) else {
+            return Ok(None);
+        };
+        let next_offset = last.next_offset();
+        let offset_bytes = batches.len() as f64 / next_offset.saturating_sub(offset).max(1) as f64;
+        let bytes_left = end.saturating_sub(next_offset) as f64 * offset_bytes;
+        if bytes_left < PARALLEL_BYTES_MIN as f64 || !self.pool.open().await {
+            return Ok(None);
+        }
+        let MirrorPartition {
+            topic, partition, ..
+        } = self.partition.clone();
+        let epoch = LeaderEpoch(self.leader_epoch);
+        let mut read = RangeRead::new(topic, partition, epoch, next_offset..end);
+        read.predecessor = Predecessor::Epoch(LeaderEpoch(last.leader_epoch));
+        let mut reader = RangeReader::new(self.pool.clone());
+        reader.options.wait_ms = REMOTE_READ_WAIT_MS;
+        reader.add(0, read);
+        Ok(Some(Ranges {
+            reader,
+            next_offset,
+            confirmed_at: self.confirm().await?,
+        }))
+    }
+
+    /// Checks that the broker has not restarted, so that an open pool leads to the same process.
+    async fn confirm(&mut self) -> Result<Instant, SourceError> {
+        let request = ApiVersionsRequest::default();
+        let response = self.connection.call_at(&request, 0).await;
+        response.map_err(|e| source_error(&e))?;
+        Ok(Instant::now())
     }
 
     async fn fetch(&mut self, offset: i64) -> Result<Bytes, SourceError> {
@@ -90,8 +178,12 @@ impl SourceReader {
 }
 
 impl SourceLog for SourceReader {
-    fn read(&mut self, offset: i64) -> BoxFuture<'_, Result<Bytes, SourceError>> {
-        Box::pin(self.fetch(offset))
+    fn read(
+        &mut self,
+        offset: i64,
+        read_ahead_to: Option<i64>,
+    ) -> BoxFuture<'_, Result<Bytes, SourceError>> {
+        Box::pin(self.next(offset, read_ahead_to))
     }
 }
 
