@@ -4,12 +4,16 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::process::Command;
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tarn_tests::cluster::TarnCluster;
 use tarn_tests::driver::Cluster;
 use tarn_tests::kafka::Kafka;
+use tarn_tests::link::{Direction, Link};
+use tarn_tests::ports::free_port;
+use tarn_tests::settings::Settings;
 use tarn_tests::tarn::Tarn;
 use tarn_tests::{jars, librdkafka, process};
 
@@ -193,31 +197,41 @@ fn another_node_takes_the_rounds_over_and_each_leader_syncs_at_the_failover() {
     }
 }
 
-/// The mirror also follows the commits, so each requested sync races with an older one.
 #[test]
 fn a_followed_commit_never_replaces_a_newer_sync() {
-    const COMMITS: u32 = 200;
-    let source = Kafka::shared();
-    let topic = sample_topic(source, "racing", 1, COMMITS);
+    /// The group and the topic in a key of `__consumer_offsets`.
+    const KEY: &[u8] = b"\0\x04late\0\x01t";
+    let (port, front) = (free_port(), free_port());
+    let settings = Settings::default().listener_at("RELAYED", "PLAINTEXT", port, front);
+    let source = Kafka::start_with(jars::KAFKA_CURRENT, &settings.pairs());
+    let (held_sender, held) = mpsc::channel();
+    let _link = Link::tapping(front, port, Direction::Responses, move |frame| {
+        if frame.windows(KEY.len()).any(|it| it == KEY) {
+            let (hold, released) = mpsc::channel::<()>();
+            held_sender.send(hold).ok();
+            released.recv_timeout(LIMIT).ok();
+        }
+    });
+    source.cluster().create_topic("t", 1, json!({}));
+    source.cluster().produce_many("t", 1, 10, 10, json!({}));
     let tarn = Tarn::start();
-    tarn.create_mirror(
-        "m",
-        &source.bootstrap(),
-        &[NO_ROUNDS, ("mirror.groups.include", &topic)],
-    );
-    tarn.add_topics("m", &topic);
-    tarn.await_caught_up(&source.cluster(), &topic, 1, LIMIT);
-    let [mut there, mut here] = [source.port(), tarn.port()].map(|it| Groups::at(it, &topic));
-    let mut seen = Vec::new();
-    for offset in 1..=COMMITS {
-        let commit = json!({"PartitionIndex": 0, "CommittedOffset": offset});
-        there.commit_all(&topic, json!([commit]));
-        seen.push(here.committed(&topic, 0)["CommittedOffset"].as_i64());
-        here.sync("m");
-        seen.push(here.committed(&topic, 0)["CommittedOffset"].as_i64());
+    tarn.create_mirror("m", &settings.bootstrap("RELAYED"), &[NO_ROUNDS]);
+    tarn.add_topics("m", "t");
+    tarn.await_caught_up(&source.cluster(), "t", 1, LIMIT);
+    let [mut there, mut here] = [source.port(), tarn.port()].map(|it| Groups::at(it, "t"));
+    for offset in [1, 2] {
+        there.commit("other", offset);
+        here.await_offset("other", offset);
     }
-    here.await_offset(&topic, COMMITS.into());
-    assert!(seen.is_sorted(), "{seen:?}");
+    there.commit("late", 1);
+    let first = held.recv_timeout(LIMIT).unwrap();
+    there.commit("late", 2);
+    here.sync("m");
+    assert_eq!(here.offset("late"), 2);
+    drop(first);
+    // The mirror reads the second commit only after it has processed the first.
+    let _second = held.recv_timeout(LIMIT).unwrap();
+    assert_eq!(here.offset("late"), 2);
 }
 
 #[test]
