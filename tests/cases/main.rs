@@ -20,6 +20,7 @@ mod crash;
 mod damage;
 mod describe;
 mod failover;
+mod far_listener;
 mod faults;
 mod fidelity;
 mod fixture;

@@ -12,6 +12,7 @@ use tarn_tests::records::digest;
 use tarn_tests::tarn::Tarn;
 use tarn_tests::{segments, wait};
 
+use crate::far_listener::FarListener;
 use crate::fixture::{open_transactional, unique};
 
 const EAGER: &[(&str, &str)] = &[("log.cleaner.backoff.ms", "200")];
@@ -226,6 +227,29 @@ fn a_mirror_is_compacted_like_its_source_unless_it_keeps_the_history() {
         verify(&tarn);
         tarn.check_healthy();
     }
+}
+
+#[test]
+fn a_repair_in_parallel_ranges_gives_the_table_of_the_source() {
+    const KEYS: u32 = 1_200;
+    let far = FarListener::new();
+    let node = Tarn::start_with(&[EAGER, &far.settings.pairs()].concat());
+    let source = node.cluster();
+    let topic = &create(&source, 1);
+    put(&source, topic, "deleted", Some("old"));
+    source.produce_many(topic, 1, KEYS, 10_000, json!({}));
+    let tarn = mirror(&source, topic, &[("bootstrap.servers", &far.bootstrap())]);
+    change(&tarn, "--pause");
+    let tombstone = put(&source, topic, "deleted", None);
+    await_dropped(&source, topic, &node.partition_dir(topic, 0), tombstone);
+    far.take_ranges();
+    change(&tarn, "--resume");
+    await_repaired(&tarn, &source, topic);
+    assert!(far.take_ranges() > 1);
+    let expected = table(&source, topic);
+    assert_eq!(expected.len(), KEYS as usize);
+    assert_eq!(table(&tarn.cluster(), topic), expected);
+    verify(&tarn);
 }
 
 /// Returns the topic, its leader, a repaired follower, and a stopped one that missed the repair.

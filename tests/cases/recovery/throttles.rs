@@ -261,6 +261,12 @@ fn a_throttled_cluster_moves_on_knows_its_lag_and_fails_over_in_debt() {
     assert!(shown["lagMs"].as_i64() > Some(0));
     let throttle = json!({"scope": "mirror", "bytesPerSecond": 1, "holdsBack": true});
     assert_eq!(shown["throttle"], throttle);
+    wait::until(SOON, "the status has every leader's rate and limit", || {
+        let status = crate::subcommands::json(tarn, "status m");
+        let shown = &status["mirrors"][0]["throughput"];
+        let is_complete = shown["limitedBy"] == "throttle" && shown["lagTrend"].is_string();
+        is_complete.then_some(()).ok_or(shown.to_string())
+    });
 
     tarn.mirrors_ok(&["--remove", "--mirror", "m", "--all-topics", "--wait"]);
     cluster.check_healthy();

@@ -8,6 +8,7 @@ use std::path::Path;
 use kafka_protocol::messages::CreateAclsRequest;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use serde_json::{Value, json};
+use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::RawClient;
 use tarn_tests::tarn::Tarn;
@@ -17,6 +18,7 @@ use tarn_wire::messages::{VerifyMirrorRequest, VerifyMirrorResponse};
 use tarn_wire::{ErrorCode, Request, decode_exact, encode_body};
 
 use super::{LIMIT, RECORDS, filled, offline, online};
+use crate::far_listener::FarListener;
 use crate::fixture::{SOON, mirrored, sample_topic};
 
 const KINDS: [&str; 3] = ["checksum", "missing", "epoch"];
@@ -82,6 +84,47 @@ fn speed(what: &str, result: &Value) -> f64 {
     speed
 }
 
+/// Each kind of fault on each side, in partitions 0 to 5.
+fn each_fault(roots: [&Path; 2], topic: &str, size: usize) -> [Fault; 6] {
+    std::array::from_fn(|index| {
+        let folder = roots[index / 3].join(format!("{topic}-{index}"));
+        Fault::new(&folder, size, KINDS[index % 3])
+    })
+}
+
+fn assert_found(all: &Value, sides: [&str; 2], faults: &[Fault]) {
+    for (index, fault) in faults.iter().enumerate() {
+        let (found, kind) = (&all["partitions"][index]["difference"], KINDS[index % 3]);
+        let side = (kind != "epoch").then_some(sides[index / 3]);
+        let told = json!([found["offset"], found["kind"], found["side"]]);
+        assert_eq!(told, json!([fault.offset, kind, side]), "{all}");
+        assert!(sides.iter().all(|it| found[it]["crc"].is_u64()), "{found}");
+    }
+    assert_eq!(all["partitions"][6]["result"], "NO_DIFFERENCE");
+}
+
+#[test]
+fn parallel_ranges_compare_every_batch_once_and_find_each_fault() {
+    const BATCHES: usize = 30;
+    let far = FarListener::new();
+    let source = Kafka::start_with(KAFKA_CURRENT, &far.settings.pairs());
+    let (topic, size) = filled(&source, PARTITIONS as i32, BATCHES);
+    let tarn = Tarn::start();
+    tarn.create_mirror("m", &far.bootstrap(), &[]);
+    tarn.add_topics("m", &topic);
+    tarn.await_caught_up(&source.cluster(), &topic, PARTITIONS as i32, LIMIT);
+    far.take_ranges();
+    let all = online(&tarn.bootstrap(), &[], 0);
+    assert_eq!(all["batches"], PARTITIONS * BATCHES, "{all}");
+    assert_eq!(all["bytes"], PARTITIONS * BATCHES * size, "{all}");
+    assert!(far.take_ranges() >= PARTITIONS);
+
+    let roots = [&*source.data_dir(), &*tarn.dir().join("data")];
+    let faults = each_fault(roots, &topic, size);
+    let all = online(&tarn.bootstrap(), &["--timeout", "2s"], 3);
+    assert_found(&all, ["source", "destination"], &faults);
+}
+
 #[test]
 fn each_fault_on_either_side_is_found_at_its_place() {
     let gb = std::env::var("TARN_TEST_VERIFY_GB").ok();
@@ -108,25 +151,12 @@ fn each_fault_on_either_side_is_found_at_its_place() {
     online(&at, &cached, 0);
     let from_cache = speed("online from the page cache", &online(&at, &cached, 0));
 
-    let faults = [0, 1, 2, 3, 4, 5].map(|it| {
-        Fault::new(
-            &roots[it / 3].join(format!("{topic}-{it}")),
-            size,
-            KINDS[it % 3],
-        )
-    });
+    let faults = each_fault(roots, &topic, size);
     for (all, sides) in [
         (online(&at, &cached, 3), ["source", "destination"]),
         (offline(roots, &topic, 3), ["first", "second"]),
     ] {
-        for (index, fault) in faults.iter().enumerate() {
-            let (found, kind) = (&all["partitions"][index]["difference"], KINDS[index % 3]);
-            let side = (kind != "epoch").then_some(sides[index / 3]);
-            let told = json!([found["offset"], found["kind"], found["side"]]);
-            assert_eq!(told, json!([fault.offset, kind, side]), "{all}");
-            assert!(sides.iter().all(|it| found[it]["crc"].is_u64()), "{found}");
-        }
-        assert_eq!(all["partitions"][6]["result"], "NO_DIFFERENCE");
+        assert_found(&all, sides, &faults);
     }
     tarn_tests::timing::report("verify-cached-gb-per-s", from_cache);
 }
