@@ -2,6 +2,7 @@
 
 mod ends;
 mod groups;
+mod reads;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use tarn_wire::{ErrorCode, Request, Str, Uuid};
 
 pub(crate) use self::groups::{Group, Offsets};
 use crate::error::AdminError;
+use crate::overlap::overlap;
 
 pub(crate) type Result<T> = std::result::Result<T, AdminError>;
 pub(crate) type Key = PartitionKey;
@@ -72,8 +74,10 @@ pub(crate) struct Brokers {
     pub(crate) retry_limit: Duration,
     topics: Vec<Str>,
     leaders: Arc<Mutex<BTreeMap<Key, NodeId>>>,
-    /// The group that was used last.
-    coordinator: Mutex<Option<(Str, Handle)>>,
+    /// By group.
+    coordinators: Mutex<BTreeMap<Str, Handle>>,
+    refreshing: tokio::sync::Mutex<()>,
+    reads: reads::Reads,
 }
 
 impl Brokers {
@@ -89,7 +93,9 @@ impl Brokers {
             retry_limit,
             topics,
             leaders: Arc::default(),
-            coordinator: Mutex::default(),
+            coordinators: Mutex::default(),
+            refreshing: tokio::sync::Mutex::default(),
+            reads: reads::Reads::default(),
         }
     }
 
@@ -164,8 +170,12 @@ impl Brokers {
 
     /// Finds the leaders again. If that fails, so does the next request.
     pub(crate) async fn refresh(&self) {
-        *self.coordinator.lock() = None;
-        let _ = self.metadata().await;
+        self.coordinators.lock().clear();
+        // Concurrent requests fail together, and need only one refresh.
+        match self.refreshing.try_lock() {
+            Ok(_refreshing) => drop(self.metadata().await),
+            Err(_) => drop(self.refreshing.lock().await),
+        }
     }
 
     /// The topics that exist.
@@ -206,15 +216,17 @@ impl Brokers {
     }
 
     pub(crate) async fn coordinator(&self, group: &Str) -> Result<Handle> {
-        let known = self.coordinator.lock().clone();
-        if let Some((_, handle)) = known.filter(|it| it.0 == *group && !it.1.is_closed()) {
+        let known = self.coordinators.lock().get(group).cloned();
+        if let Some(handle) = known.filter(|handle| !handle.is_closed()) {
             return Ok(handle);
         }
         let handle = self
             .cluster
             .coordinator(CoordinatorKind::Group, group)
             .await?;
-        *self.coordinator.lock() = Some((group.clone(), handle.clone()));
+        self.coordinators
+            .lock()
+            .insert(group.clone(), handle.clone());
         Ok(handle)
     }
 
@@ -247,11 +259,12 @@ impl Brokers {
     }
 
     pub(crate) async fn list_offsets(&self, keys: &[Key], bound: Bound) -> Result<Vec<i64>> {
-        let mut found = PerPartition::new();
-        for (leader, keys) in self.by_leader(keys.to_vec(), |key| key)? {
+        let leaders = self.by_leader(keys.to_vec(), |key| key)?;
+        let responses = overlap(leaders.into_iter().map(|(leader, keys)| async move {
             let broker = self.cluster.broker(leader).await?;
-            found.extend(broker.list_offsets(&keys, bound).await?);
-        }
+            Ok(broker.list_offsets(&keys, bound).await?)
+        }));
+        let mut found = PerPartition::from_iter(responses.await?.into_iter().flatten());
         let offset = |key| self.take(&mut found, key, "list the offsets of");
         keys.iter().map(offset).collect()
     }
@@ -268,14 +281,16 @@ impl Brokers {
         &self,
         epochs: &BTreeMap<Key, i32>,
     ) -> Result<BTreeMap<Key, (i32, i64)>> {
-        let mut ends = BTreeMap::new();
-        for (leader, epochs) in self.by_leader(epochs.clone(), |(key, _)| key)? {
+        let leaders = self.by_leader(epochs.clone(), |(key, _)| key)?;
+        let responses = overlap(leaders.into_iter().map(|(leader, epochs)| async move {
             let broker = self.cluster.broker(leader).await?;
-            let mut found = broker.epoch_ends(&epochs).await?;
-            for (key, _) in epochs {
-                if let Some(end) = self.take(&mut found, &key, "read the leader epochs of")? {
-                    ends.insert(key, end);
-                }
+            Ok(broker.epoch_ends(&epochs).await?)
+        }));
+        let mut found = PerPartition::from_iter(responses.await?.into_iter().flatten());
+        let mut ends = BTreeMap::new();
+        for key in epochs.keys() {
+            if let Some(end) = self.take(&mut found, key, "read the leader epochs of")? {
+                ends.insert(key.clone(), end);
             }
         }
         Ok(ends)

@@ -7,6 +7,7 @@ mod snapshots;
 
 use std::collections::BTreeSet;
 use std::process::ExitStatus;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
@@ -21,6 +22,7 @@ use crate::client::Admin;
 use crate::error::AdminError;
 use crate::error_codes::accepted;
 use crate::events::{Cancellation, Event};
+use crate::overlap::overlap;
 use crate::phases::Phase;
 use crate::retry::retry_for;
 use crate::topics::Topics;
@@ -77,11 +79,19 @@ impl Admin {
         force: bool,
         outcome: &str,
     ) -> Result<Phase, AdminError> {
-        let (progress, mut copied) = (self.events.progress("groups"), Vec::new());
-        for (done, group) in (0..).zip(found) {
-            progress.of(found.len() as u64).set(done);
-            let copy = || groups::copy(self, prefix, group);
-            match retry_for(STEP_LIMIT, copy).await? {
+        let progress = self.events.progress("groups");
+        let done = AtomicU64::new(0);
+        progress.of(found.len() as u64).set(0);
+        let advance = &|| progress.set(done.fetch_add(1, Ordering::Relaxed) + 1);
+        let results = overlap(found.iter().map(|group| async move {
+            let result = retry_for(STEP_LIMIT, || groups::copy(self, prefix, group)).await;
+            advance();
+            result
+        }));
+        let results = results.await?;
+        let mut copied = Vec::new();
+        for (group, result) in found.iter().zip(results) {
+            match result {
                 None => copied.push(group),
                 Some(rejected) if force => self.events.warn(rejected.to_string()),
                 Some(rejected) => {

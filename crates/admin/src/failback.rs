@@ -11,6 +11,8 @@ mod advice;
 mod batches;
 mod checkpoint;
 mod configs;
+mod connections;
+mod copier;
 mod fence;
 mod follow;
 mod groups;
@@ -208,6 +210,7 @@ impl Failback<'_> {
             groups: &copy.groups,
             events: &self.admin.events,
             quiet_period: self.options.quiet_period,
+            planned_ends: self.planned_ends.as_ref(),
             surveyed_at: copy.surveyed_at,
             waiting_for,
         }

@@ -7,6 +7,7 @@ use tarn_wire::{Str, messages as m};
 use super::connection::{ClusterAdmin, check};
 use crate::brokers::{Key, Result};
 use crate::error::AdminError;
+use crate::overlap::overlap;
 
 /// A group.
 #[derive(Debug, Serialize)]
@@ -117,6 +118,12 @@ impl ClusterAdmin {
         Ok(members)
     }
 
+    /// As [`Self::delete_group`], for many groups.
+    pub async fn delete_groups(&self, groups: &[GroupRow]) -> Result<()> {
+        let deleted = overlap(groups.iter().map(|row| self.delete_group(&row.group)));
+        deleted.await.map(drop)
+    }
+
     /// Deletes a group without members, and its offsets.
     pub async fn delete_group(&self, group: &str) -> Result<()> {
         let id = Str::from(group);
@@ -124,12 +131,12 @@ impl ClusterAdmin {
             groups_names: vec![id.clone()],
             ..Default::default()
         };
-        let send = async || {
+        let send = || async {
             let response = self.brokers.coordinator(&id).await?.call(&request).await?;
             let result = response.results.first();
             let result = result.ok_or_else(|| AdminError::failed("The response has no result"))?;
             check(result.error_code, &None, &format!("delete group {group:?}"))
         };
-        self.retry(send).await
+        self.brokers.retrying(send).await
     }
 }

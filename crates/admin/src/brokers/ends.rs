@@ -40,7 +40,8 @@ impl Brokers {
         }
     }
 
-    async fn list_ends(&self, keys: &[Key]) -> Result<Vec<PartitionEnd>> {
+    /// As [`Brokers::ends`], without a retry.
+    pub(crate) async fn list_ends(&self, keys: &[Key]) -> Result<Vec<PartitionEnd>> {
         let mut names = Vec::from_iter(keys.iter().map(|(topic, _)| topic.clone()));
         names.sort();
         names.dedup();

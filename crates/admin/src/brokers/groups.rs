@@ -8,6 +8,7 @@ use tarn_wire::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use tarn_wire::{ErrorCode, Str};
 
 use super::{Brokers, Key, Result};
+use crate::overlap::overlap;
 
 /// Committed offsets with their metadata.
 pub(crate) type Offsets = BTreeMap<Key, (i64, Str)>;
@@ -31,9 +32,11 @@ impl Brokers {
     }
 
     async fn list_groups(&self) -> Result<Vec<Group>> {
-        let (request, mut groups) = (ListGroupsRequest::default(), BTreeMap::new());
-        for broker in self.cluster.view().brokers.into_keys() {
-            let response = self.cluster.call_broker(broker, &request).await?;
+        let request = &ListGroupsRequest::default();
+        let list = |broker| async move { Ok(self.cluster.call_broker(broker, request).await?) };
+        let responses = overlap(self.cluster.view().brokers.into_keys().map(list));
+        let mut groups = BTreeMap::new();
+        for response in responses.await? {
             self.check(response.error_code, None, || "list the groups".into())?;
             for it in response.groups {
                 let group = Group {

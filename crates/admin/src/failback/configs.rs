@@ -10,12 +10,15 @@ use tarn_wire::messages as m;
 
 use crate::brokers::{Brokers, Result};
 use crate::error::AdminError;
+use crate::overlap::overlap;
 
 const TOPIC_RESOURCE: i8 = 2;
 /// The `config_source` of a config that is set on the topic.
 const SET_ON_TOPIC: i8 = 1;
 /// Topics in one DescribeConfigs request.
 const DESCRIBED_AT_ONCE: usize = 200;
+/// Topics in the requests that are in flight.
+const DESCRIBED_IN_FLIGHT: usize = 2_000;
 /// Prefixes of topic configs that only make sense on the cluster where they are set.
 const LOCAL_CONFIGS: [&str; 5] = [
     "mirror.",
@@ -162,8 +165,11 @@ pub(super) async fn read(
     topics: Vec<Str>,
 ) -> Result<BTreeMap<Str, TopicConfigs>> {
     let mut found = BTreeMap::new();
-    for topics in topics.chunks(DESCRIBED_AT_ONCE) {
-        found.extend(brokers.retrying(|| describe(brokers, topics)).await?);
+    for topics in topics.chunks(DESCRIBED_IN_FLIGHT) {
+        let requests = topics.chunks(DESCRIBED_AT_ONCE);
+        let described =
+            overlap(requests.map(|topics| brokers.retrying(move || describe(brokers, topics))));
+        found.extend(described.await?.into_iter().flatten());
     }
     Ok(found)
 }
@@ -210,9 +216,6 @@ pub(super) async fn set(
         })
     };
     let configs = Vec::from_iter(differences.iter().filter_map(config));
-    if configs.is_empty() {
-        return Ok(());
-    }
     let request = m::IncrementalAlterConfigsRequest {
         resources: vec![AlterConfigsResource {
             resource_type: TOPIC_RESOURCE,

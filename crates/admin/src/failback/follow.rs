@@ -12,6 +12,7 @@ use super::fence::Fence;
 use super::groups::Groups;
 use super::lanes::{Lanes, Meter};
 use crate::brokers::{Brokers, Key, Result, label};
+use crate::describe::PartitionRow;
 use crate::error::AdminError;
 use crate::events::Events;
 use crate::retry::POLL;
@@ -20,6 +21,29 @@ use crate::retry::POLL;
 const EXPLAIN_AFTER: Duration = Duration::from_secs(10);
 /// How often Kafka's groups are listed during the copy.
 const GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The ends of Tarn's logs before the survey. If they stay, the survey counts as quiet time.
+pub(super) struct PlannedEnds {
+    keys: Vec<Key>,
+    ends: Vec<PartitionEnd>,
+    listed_at: Instant,
+}
+
+impl PlannedEnds {
+    pub(super) async fn list(tarn: &Brokers, rows: &[PartitionRow]) -> Option<PlannedEnds> {
+        let removed = rows.iter().filter(|row| row.is_removed());
+        let keys = Vec::from_iter(removed.map(|row| (Str::from(&row.topic), row.partition)));
+        if keys.is_empty() {
+            return None;
+        }
+        let ends = tarn.list_ends(&keys).await.ok()?;
+        Some(PlannedEnds {
+            keys,
+            ends,
+            listed_at: Instant::now(),
+        })
+    }
+}
 
 pub(super) struct Follow<'a> {
     pub(super) tarn: &'a Brokers,
@@ -30,6 +54,7 @@ pub(super) struct Follow<'a> {
     pub(super) groups: &'a Groups,
     pub(super) events: &'a Events,
     pub(super) quiet_period: Duration,
+    pub(super) planned_ends: Option<&'a PlannedEnds>,
     /// When the survey had read Kafka's logs to their ends.
     pub(super) surveyed_at: Instant,
     /// What keeps the copy from ending.
@@ -44,8 +69,11 @@ impl Follow<'_> {
             done: 0.into(),
         });
         let keys = Vec::from_iter(self.lanes.map(|_| ()).await.into_keys());
-        let mut last = self.tarn.ends(&keys).await?;
-        let (mut moved_at, mut moved) = (Instant::now(), None);
+        let (mut last, mut moved_at) = match self.planned_ends {
+            Some(planned) if planned.keys == keys => (planned.ends.clone(), planned.listed_at),
+            _ => (self.tarn.ends(&keys).await?, Instant::now()),
+        };
+        let mut moved = None;
         let (mut has_copied, mut explain_at) = (false, None);
         let mut groups_checked_at = Instant::now();
         loop {

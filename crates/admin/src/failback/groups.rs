@@ -12,11 +12,12 @@ use tarn_wire::{ErrorCode, Str};
 use super::checkpoint::{Checkpoint, TRANSLATIONS_MAX, translation_id};
 use super::fence::Fence;
 use super::kafka_offset::KafkaOffset;
-use super::lanes::{Lane, Lanes, topics_of};
+use super::lanes::{Lane, Lanes};
 use super::report::{GroupOutcome, GroupTranslation};
 use super::spanning::Spanning;
 use crate::brokers::{Brokers, Group, Key, Offsets, Result};
 use crate::error::AdminError;
+use crate::overlap::{OVERLAP_MAX, overlap};
 
 /// The groups that the mirror syncs, on the topics of the failback.
 pub(super) struct Groups {
@@ -45,22 +46,22 @@ impl Groups {
         tarn: &Brokers,
         wanted: &(dyn Fn(&Group) -> bool + Sync),
     ) -> Result<Vec<(Group, Offsets)>> {
-        let mut found = Vec::new();
-        for group in tarn.groups().await? {
+        let mut groups = tarn.groups().await?;
+        groups.retain(|group| {
             let id = &group.id;
             let is_synced = self.include.matches(id) && !self.exclude.matches(id);
-            if !is_synced || id.starts_with(CHECKPOINT_GROUP_PREFIX) || !wanted(&group) {
-                continue;
-            }
+            is_synced && !id.starts_with(CHECKPOINT_GROUP_PREFIX) && wanted(group)
+        });
+        let found = overlap(groups.into_iter().map(|group| async move {
             let mut offsets = match group.is_share_group {
-                true => tarn.share_offsets(id).await?,
-                false => tarn.committed(id).await?,
+                true => tarn.share_offsets(&group.id).await?,
+                false => tarn.committed(&group.id).await?,
             };
             offsets.retain(|key, _| self.topics.binary_search(&key.0).is_ok());
-            if !offsets.is_empty() {
-                found.push((group, offsets));
-            }
-        }
+            Ok((group, offsets))
+        }));
+        let mut found = found.await?;
+        found.retain(|(_, offsets)| !offsets.is_empty());
         Ok(found)
     }
 
@@ -83,17 +84,7 @@ impl Groups {
         let keys = Arc::new(BTreeSet::from_iter(keys));
         let first_new = lanes.each(|lane| {
             let keys = keys.clone();
-            async move {
-                let mut offsets = Vec::new();
-                for partition in lane.partitions.iter().filter(|it| keys.contains(&it.key)) {
-                    let offset = match partition.spanning.first_copied() {
-                        Some(offset) => offset,
-                        None => partition.first_new_offset(&lane.tarn).await?,
-                    };
-                    offsets.push((partition.key.clone(), offset));
-                }
-                Ok(offsets)
-            }
+            async move { first_new_offsets(&lane, &keys).await }
         });
         let first_new = BTreeMap::from_iter(first_new.await?.into_iter().flatten());
         let translated = lanes.map(|it| it.state.translated.clone()).await;
@@ -119,19 +110,30 @@ impl Groups {
         lanes: &Lanes,
     ) -> Result<()> {
         let keys = Vec::from_iter(lanes.map(|_| ()).await.into_keys());
-        for (group, _) in self.read(tarn, &|it| !it.is_share_group).await? {
-            let mut offsets = kafka.committed(&group.id).await?;
-            offsets.retain(|key, _| keys.binary_search(key).is_ok());
-            let keys = Vec::from_iter(offsets.keys().cloned());
-            let ends = kafka.offsets(&keys, Bound::HighWatermark).await?;
-            let mut lowered = Offsets::new();
-            for ((key, (offset, _)), end) in offsets.into_iter().zip(ends) {
-                lowered.extend((offset > end).then_some((key, (end, Str::EMPTY))));
-            }
-            // Members reset an offset that is out of range themselves.
-            commit_unless_active(kafka, &group.id, &lowered).await?;
+        let groups = self.read(tarn, &|it| !it.is_share_group).await?;
+        if groups.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        let committed = overlap(groups.into_iter().map(|(group, _)| async move {
+            let offsets = kafka.committed(&group.id).await?;
+            Ok((group, offsets))
+        }));
+        let committed = committed.await?;
+        let ends = kafka.offsets(&keys, Bound::HighWatermark).await?;
+        let ends = BTreeMap::from_iter(keys.into_iter().zip(ends));
+        let lowered = committed.into_iter().filter_map(|(group, offsets)| {
+            let mut lowered = Offsets::new();
+            for (key, (offset, _)) in offsets {
+                let end = ends.get(&key).filter(|end| offset > **end);
+                lowered.extend(end.map(|end| (key, (*end, Str::EMPTY))));
+            }
+            (!lowered.is_empty()).then_some((group, lowered))
+        });
+        // Members reset an offset that is out of range themselves.
+        let commits = overlap(lowered.map(|(group, offsets)| async move {
+            commit_unless_active(kafka, &group.id, &offsets).await
+        }));
+        commits.await.map(drop)
     }
 
     /// Commits the translated offsets on Kafka. An offset there never moves backward: a consumer
@@ -157,9 +159,12 @@ impl Groups {
         let states = lanes.map(|partition| (partition.state.clone(), partition.spanning.clone()));
         let states = states.await;
         let mut rows = Vec::new();
-        for (group, offsets) in groups {
-            fence.confirm(&topics_of(&offsets)).await?;
-            rows.extend(apply(kafka, &group, offsets, &translated, &states).await?);
+        for groups in groups.chunks(OVERLAP_MAX) {
+            fence.confirm(&self.topics).await?;
+            let applied = overlap(groups.iter().map(|(group, offsets)| {
+                apply(kafka, group, offsets.clone(), &translated, &states)
+            }));
+            rows.extend(applied.await?.into_iter().flatten());
         }
         remember(&rows, lanes).await;
         Ok(rows)
@@ -181,14 +186,31 @@ async fn remember(rows: &[GroupTranslation], lanes: &Lanes) {
     store.await;
 }
 
+/// For each of `keys`, the offset beyond which a consumer has read a record that is copied.
+async fn first_new_offsets(lane: &Lane, keys: &BTreeSet<Key>) -> Result<Vec<(Key, i64)>> {
+    let partitions = lane.partitions.iter().filter(|it| keys.contains(&it.key));
+    let offsets = overlap(partitions.map(|partition| async move {
+        let offset = match partition.spanning.first_copied() {
+            Some(offset) => offset,
+            None => partition.first_new_offset(&lane.tarn).await?,
+        };
+        Ok((partition.key.clone(), offset))
+    }));
+    offsets.await
+}
+
 async fn translate_lane(lane: &Lane, wanted: &BTreeMap<Key, Vec<i64>>) -> Result<Translated> {
     let log_starts = lane.kafka.offsets(&lane.keys(), Bound::LogStart).await?;
+    let offsets_of = |key: &Key| wanted.get(key).map_or(&[][..], Vec::as_slice);
+    let results = overlap(
+        lane.partitions
+            .iter()
+            .map(|partition| partition.translate(offsets_of(&partition.key), &lane.tarn)),
+    );
+    let results = results.await?;
     let mut translated = Translated::new();
-    for (partition, log_start) in lane.partitions.iter().zip(log_starts) {
-        let Some(offsets) = wanted.get(&partition.key) else {
-            continue;
-        };
-        let results = partition.translate(offsets, &lane.tarn).await?;
+    for ((partition, log_start), results) in lane.partitions.iter().zip(log_starts).zip(results) {
+        let offsets = offsets_of(&partition.key);
         for (offset, (result, is_exact)) in offsets.iter().zip(results) {
             // Below the log start, auto.offset.reset could move a consumer to the end.
             let result = (result.max(KafkaOffset::reported(log_start)), is_exact);

@@ -10,7 +10,7 @@ use std::num::NonZeroU64;
 use tarn_records::Record;
 
 /// About 50 MB.
-const KEYS_MAX: usize = 900_000;
+pub(super) const KEYS_MAX: usize = 900_000;
 
 #[derive(Clone, Copy)]
 pub(super) enum Side {

@@ -11,7 +11,7 @@ use super::partition::{OtherWriter, Partition};
 use super::records::Fetched;
 use super::spanning::TransactionOutcome::{Aborted, Committed, Open, Removed};
 use super::spanning::{Origin, Spanning, SpanningTransaction};
-use crate::brokers::{Brokers, Result};
+use crate::brokers::{Brokers, Key, Result};
 use crate::loss::PartitionLoss;
 
 /// What a failover has recorded about the open transactions of a partition.
@@ -131,11 +131,18 @@ pub(super) async fn survey(
     Ok(())
 }
 
+/// Drops the batches, because many partitions hold this result at the same time.
+async fn transactions_at(brokers: &Brokers, key: &Key, offset: i64) -> Result<Fetched> {
+    let mut fetched = brokers.read(key, offset, 1).await?;
+    fetched.batches = Vec::new();
+    Ok(fetched)
+}
+
 async fn read(partition: &mut Partition, tarn: &Brokers, kafka: &Brokers) -> Result<Spanning> {
     let start = partition.state.start;
     let (on_tarn, on_kafka) = tokio::try_join!(
-        tarn.read(&partition.key, start, 1),
-        kafka.read(&partition.key, start, 1)
+        transactions_at(tarn, &partition.key, start),
+        transactions_at(kafka, &partition.key, start)
     )?;
     if partition.recorded.must_wait_for(&on_kafka, start) {
         partition.other_writer = Some(OtherWriter::OpenTransaction(on_kafka.last_stable));

@@ -14,14 +14,15 @@ use super::FailbackOptions;
 use super::acls::AclDifferences;
 use super::checkpoint::{self, Checkpoint};
 use super::fence::Fence;
+use super::follow::PlannedEnds;
 use super::groups::Groups;
 use super::lanes::Lanes;
 use super::partition::{OtherWriter, Partition};
 use super::report::FailbackReport;
 use super::state::{self, StatePlanner};
 use super::survey::{self, Known};
+use super::tables;
 use super::target::{self, Comparison, Topic};
-use super::{configs, tables};
 use crate::brokers::{Brokers, Key, Result, Retry, label};
 use crate::client::Admin;
 use crate::describe::{MirrorRow, PartitionRow};
@@ -41,6 +42,7 @@ pub struct Failback<'a> {
     pub(super) resuming: BTreeMap<Key, Checkpoint>,
     /// An interrupted run may have left its consent to truncate.
     pub(super) may_have_consent: bool,
+    pub(super) planned_ends: Option<PlannedEnds>,
     /// `None` if no topic has failed over.
     pub(super) copy: Option<Transfer>,
 }
@@ -106,6 +108,7 @@ impl Admin {
         let mut failback = Failback {
             admin: self,
             mirror: row,
+            planned_ends: PlannedEnds::list(&tarn, &rows).await,
             options,
             tarn,
             fence: Arc::new(fence),
@@ -374,8 +377,8 @@ impl Failback<'_> {
             }
             self.fence.confirm(&copy.topics).await?;
             target::create_missing(&copy.kafka, &copy.known.topics).await?;
-            for (name, topic) in copy.known.topics.iter().filter(|_| copies_configs) {
-                configs::set(&copy.kafka, name, &topic.differences, false).await?;
+            if copies_configs {
+                target::set_configs(&copy.kafka, &copy.known.topics, false).await?;
             }
             let mut retry = Retry::new(self.options.retry_limit);
             let known = loop {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tarn_client::{Bound, FetchOptions, PerPartition, Read};
+use tarn_client::{Bound, PerPartition, Read};
 use tarn_mirror_model::task::join_all;
 use tarn_types::NodeId;
 use tarn_wire::ErrorCode;
@@ -11,9 +11,7 @@ use tarn_wire::ErrorCode;
 use super::batches::{self, Batch};
 use crate::brokers::{Brokers, Key, Result, label};
 use crate::error::AdminError;
-
-/// The size of a fetch response, unless its first batch is larger.
-const FETCH_BYTES: i32 = 1 << 20;
+use crate::overlap::overlap;
 
 #[derive(Default)]
 pub(super) struct Fetched {
@@ -33,15 +31,15 @@ impl Brokers {
         self.retrying(|| self.fetch_once(reads)).await
     }
 
-    /// As [`Brokers::fetch`], for one partition.
+    /// As [`Brokers::fetch`], for one partition. Concurrent calls share their requests.
     pub(super) async fn read(&self, key: &Key, offset: i64, max_bytes: i32) -> Result<Fetched> {
         let read = Read {
             key: key.clone(),
             offset,
             max_bytes,
         };
-        let fetched = self.fetch(&[read]).await?.pop();
-        Ok(fetched.ok_or_else(|| self.omitted(key))?.1)
+        let attempt = || async { self.fetched(&read, self.fetch_shared(&read).await?).await };
+        self.retrying(attempt).await
     }
 
     async fn fetch_once(&self, reads: &[Read]) -> Result<Vec<(usize, Fetched)>> {
@@ -52,34 +50,21 @@ impl Brokers {
         let mut led = Vec::from_iter(0..reads.len());
         led.retain(|index| self.leader(&reads[*index].key).is_ok_and(|it| it == leader));
         let asked = Vec::from_iter(led.iter().map(|index| reads[*index].clone()));
-        let options = FetchOptions {
-            read_committed: true,
-            ..FetchOptions::new(FETCH_BYTES)
-        };
-        let broker = self.cluster.broker(leader).await?;
-        let mut response = broker.fetch(&asked, options).await?;
-        self.check(response.code.0, None, || "fetch".into())?;
-        if response.throttle_ms > 0 && response.partitions.is_empty() {
-            return Err(AdminError::Retriable(format!(
-                "{} withholds the records of {}, because this client exceeds its \
-                 consumer_byte_rate quota. Raise the quota and run the command again; a lower \
-                 --max-batch-bytes keeps the remaining batches readable",
-                self.name,
-                label(&first.key)
-            )));
-        }
-        let mut results = Vec::new();
-        for index in led {
-            let fetched = self.fetched(&reads[index], &mut response.partitions);
-            results.push((index, fetched.await?));
-        }
-        Ok(results)
+        let mut response = self.fetch_at(leader, &asked).await?;
+        let results = overlap(asked.iter().map(|read| {
+            self.fetched(
+                read,
+                PerPartition::from_iter(response.remove_entry(&read.key)),
+            )
+        }));
+        let results = results.await?;
+        Ok(led.into_iter().zip(results).collect())
     }
 
     async fn fetched(
         &self,
         read: &Read,
-        response: &mut PerPartition<tarn_client::Fetched>,
+        mut response: PerPartition<tarn_client::Fetched>,
     ) -> Result<Fetched> {
         let (name, partition, offset) = (self.name, label(&read.key), read.offset);
         if let Some(Err(error)) = response.get(&read.key)
@@ -98,7 +83,7 @@ impl Brokers {
                 ..Fetched::default()
             });
         }
-        let data = self.take(response, &read.key, "read")?;
+        let data = self.take(&mut response, &read.key, "read")?;
         let mut batches = batches::parse(&data.records, &data.aborted).map_err(|error| {
             AdminError::Failed(format!("Cannot read {partition} on {name}: {error}"))
         })?;

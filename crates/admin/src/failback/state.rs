@@ -14,13 +14,14 @@ use tarn_wire::Str;
 
 use super::FailbackOptions;
 use super::acls::{self, AclComparison, AclDifferences};
-use super::configs;
 use super::fence::Fence;
 use super::lanes::{Lane, Lanes};
 use super::report::{FailbackReport, StateItem, StateKind};
 use super::survey::Known;
+use super::target;
 use crate::brokers::{Brokers, Result, label};
 use crate::error::AdminError;
+use crate::overlap::overlap;
 use crate::topics::Topics;
 
 /// A record that Kafka's retention deletes within this time counts as removed by the failback.
@@ -98,9 +99,9 @@ impl StatePlanner<'_> {
                     None => self.leave(StateKind::Config, name, sentence.clone()),
                 }
             }
-            if consent.is_given {
-                configs::set(self.kafka, name, &topic.differences, true).await?;
-            }
+        }
+        if consent.is_given {
+            target::set_configs(self.kafka, &known.topics, true).await?;
         }
         Ok(())
     }
@@ -159,12 +160,19 @@ pub(super) async fn check_removal(lanes: &Lanes, known: &Arc<Known>, resumes: bo
 }
 
 async fn check_lane(lane: &Lane, known: &Known, resumes: bool) -> Result<()> {
-    for partition in &lane.partitions {
+    let mut at_risk = Vec::from_iter(&lane.partitions);
+    at_risk.retain(|partition| {
+        !known.topics[&partition.key.0].removals.is_empty() && (resumes || partition.is_behind())
+    });
+    let timestamps = overlap(
+        at_risk
+            .iter()
+            .map(|partition| partition.oldest_new_timestamp(&lane.tarn)),
+    );
+    let timestamps = timestamps.await?;
+    for (partition, oldest_ms) in at_risk.into_iter().zip(timestamps) {
         let topic = &known.topics[&partition.key.0];
-        if topic.removals.is_empty() || !(resumes || partition.is_behind()) {
-            continue;
-        }
-        let Some(oldest_ms) = partition.oldest_new_timestamp(&lane.tarn).await? else {
+        let Some(oldest_ms) = oldest_ms else {
             continue;
         };
         let age_ms = match partition.rules.keeps_timestamps {

@@ -23,6 +23,7 @@ use crate::brokers::{Brokers, Key, Result, label};
 use crate::client::Admin;
 use crate::error::AdminError;
 use crate::loss::LossState;
+use crate::overlap::overlap;
 
 /// The latest failover of a partition.
 pub(super) struct Failover {
@@ -197,79 +198,113 @@ pub(super) async fn format_level(admin: &Admin) -> Result<i16> {
 pub(super) async fn restore(lane: &mut Lane, known: &Known) -> Result<bool> {
     let keys = lane.keys();
     let kafka_ends = lane.kafka.replicated_ends(&keys).await?;
-    let kafka_starts = lane.kafka.offsets(&keys, Bound::LogStart).await?;
-    let tarn_starts = lane.tarn.offsets(&keys, Bound::LogStart).await?;
-    let mut stored = current_checkpoints(lane, known).await?;
-    let diverged = divergences(lane, known).await?;
-    let (tarn, kafka, mut is_complete) = (&lane.tarn, &lane.kafka, true);
-    for (index, partition) in lane.partitions.iter_mut().enumerate() {
-        let (key, kafka_end) = (&keys[index], kafka_ends[index]);
-        if let Some(state) = stored.remove(key)
-            && is_on_kafka(&state, key, kafka_end, kafka).await?
-        {
-            partition.state = Checkpoint {
-                is_resuming: false,
-                ..state
-            };
-            let origin = partition.recorded.origin(partition.state.origin);
-            outcomes::survey(partition, origin, (tarn, kafka)).await?;
-            is_complete &= !partition.is_behind();
-            if !partition.is_behind() {
-                let state = &mut partition.state;
-                state.returned_at.get_or_insert(state.kafka_next);
-            }
-            continue;
-        }
-        is_complete = false;
-        let diverged = diverged.get(key).copied();
-        let start = start_of(partition, kafka_end, diverged, tarn, kafka).await?;
-        let is_new = known.topics[&key.0].is_new;
-        let common_start = tarn_starts[index].max(kafka_starts[index]);
-        if known.failovers[key].offset.is_none() && !is_new {
-            // An offset that is merely unknown must not cause mirrored records to be copied.
-            if common_start < partition.end.min(kafka_end)
-                && is_same_batch(key, common_start, tarn, kafka).await? == Some(true)
-            {
-                return Err(unknown_failover(key));
-            }
-        } else if start > common_start {
-            check_common_prefix(partition, start, tarn, kafka).await?;
-        }
-        let state = &mut partition.state;
-        state.start = start;
-        state.kafka_next =
-            KafkaOffset::shared(start).max(KafkaOffset::reported(kafka_starts[index]));
-        outcomes::survey(partition, Origin::Unchosen, (tarn, kafka)).await?;
-        partition.state.next.offset = match is_new {
-            true => tarn_starts[index],
-            false => partition.spanning.origin,
+    let (kafka_starts, tarn_starts, mut stored, diverged) = tokio::try_join!(
+        biased;
+        lane.kafka.offsets(&keys, Bound::LogStart),
+        lane.tarn.offsets(&keys, Bound::LogStart),
+        current_checkpoints(lane, known),
+        divergences(lane, known),
+    )?;
+    let clusters = (&lane.tarn, &lane.kafka);
+    let partitions = lane.partitions.iter_mut().enumerate();
+    let complete = overlap(partitions.map(|(index, partition)| {
+        let found = Found {
+            stored: stored.remove(&partition.key),
+            tarn_start: tarn_starts[index],
+            kafka_start: kafka_starts[index],
+            kafka_end: kafka_ends[index],
+            diverged: diverged.get(&partition.key).copied(),
         };
+        restore_partition(partition, found, known, clusters)
+    }));
+    Ok(!complete.await?.contains(&false))
+}
+
+/// What the requests of a whole lane have returned for one partition.
+struct Found {
+    stored: Option<Checkpoint>,
+    tarn_start: i64,
+    kafka_start: i64,
+    kafka_end: i64,
+    diverged: Option<i64>,
+}
+
+async fn restore_partition(
+    partition: &mut Partition,
+    found: Found,
+    known: &Known,
+    (tarn, kafka): (&Brokers, &Brokers),
+) -> Result<bool> {
+    let key = &partition.key.clone();
+    if let Some(state) = found.stored
+        && is_on_kafka(&state, key, found.kafka_end, kafka).await?
+    {
+        partition.state = Checkpoint {
+            is_resuming: false,
+            ..state
+        };
+        let origin = partition.recorded.origin(partition.state.origin);
+        outcomes::survey(partition, origin, (tarn, kafka)).await?;
+        if !partition.is_behind() {
+            let state = &mut partition.state;
+            state.returned_at.get_or_insert(state.kafka_next);
+        }
+        return Ok(!partition.is_behind());
     }
-    Ok(is_complete)
+    let (start, below) =
+        start_of(partition, found.kafka_end, found.diverged, (tarn, kafka)).await?;
+    let is_new = known.topics[&key.0].is_new;
+    let common_start = found.tarn_start.max(found.kafka_start);
+    if known.failovers[key].offset.is_none() && !is_new {
+        // An offset that is merely unknown must not cause mirrored records to be copied.
+        if common_start < partition.end.min(found.kafka_end)
+            && Batches::at(key, common_start, (tarn, kafka))
+                .await?
+                .is_same()
+                == Some(true)
+        {
+            return Err(unknown_failover(key));
+        }
+    } else if start > common_start && below.is_same() == Some(false) {
+        return Err(AdminError::Differs(format!(
+            "{} on Kafka is not the log that was mirrored: offset {} differs from Tarn's. Nothing \
+             was copied",
+            label(key),
+            start - 1
+        )));
+    }
+    let state = &mut partition.state;
+    state.start = start;
+    state.kafka_next = KafkaOffset::shared(start).max(KafkaOffset::reported(found.kafka_start));
+    outcomes::survey(partition, Origin::Unchosen, (tarn, kafka)).await?;
+    partition.state.next.offset = match is_new {
+        true => found.tarn_start,
+        false => partition.spanning.origin,
+    };
+    Ok(false)
 }
 
 /// The failover offset, or a lower one if Kafka has lost records that were mirrored.
+/// Also returns the last batches below it.
 async fn start_of(
     partition: &Partition,
     kafka_end: i64,
     diverged: Option<i64>,
-    tarn: &Brokers,
-    kafka: &Brokers,
-) -> Result<i64> {
+    clusters: (&Brokers, &Brokers),
+) -> Result<(i64, Batches)> {
     let (key, state) = (&partition.key, &partition.state);
     let start = state.start.min(kafka_end);
-    if let Some(offset) = diverged.filter(|it| *it < start)
-        && is_same_batch(key, start - 1, tarn, kafka).await? != Some(true)
-    {
-        return Ok(offset);
-    }
-    if start == 0 {
-        return Ok(0);
-    }
+    let last = Batches::at(key, start - 1, clusters).await?;
+    let diverged = diverged.filter(|offset| *offset < start && last.is_same() != Some(true));
     // A restart does not always begin a leader epoch. Then only an earlier copy shows the loss.
-    let last = batch_at(kafka, key, start - 1).await?;
-    let copied = last.filter(|it| it.producer_id == state.producer_id);
-    Ok(copied.map_or(start, |it| it.base_offset - i64::from(it.base_sequence)))
+    let copied = last
+        .on_kafka
+        .filter(|it| it.producer_id == state.producer_id);
+    let copy_start = copied.map(|it| it.base_offset - i64::from(it.base_sequence));
+    match diverged.or(copy_start) {
+        Some(lower) => Ok((lower, Batches::at(key, lower - 1, clusters).await?)),
+        None => Ok((start, last)),
+    }
 }
 
 /// The checkpoints of this failover: those whose position is still part of Tarn's log.
@@ -302,7 +337,7 @@ async fn is_on_kafka(state: &Checkpoint, key: &Key, end: i64, kafka: &Brokers) -
         _ if end < state.kafka_next.get() => Ok(false),
         None => Ok(true),
         Some((_, copy_end)) => {
-            let last = batch_at(kafka, key, copy_end.get() - 1).await?;
+            let last = batch_at(kafka, key, copy_end.get() - 1, 1).await?;
             Ok(last.is_none_or(|it| it.producer_id == state.producer_id))
         }
     }
@@ -334,55 +369,55 @@ async fn divergences(lane: &Lane, known: &Known) -> Result<BTreeMap<Key, i64>> {
 }
 
 /// The header of the batch that spans `offset`, unless it was deleted or is not stable.
-async fn batch_at(brokers: &Brokers, key: &Key, offset: i64) -> Result<Option<BatchHeader>> {
-    let batches = brokers.read(key, offset, 1).await?.batches;
+/// `bytes` is its expected size.
+async fn batch_at(
+    brokers: &Brokers,
+    key: &Key,
+    offset: i64,
+    bytes: i32,
+) -> Result<Option<BatchHeader>> {
+    let batches = brokers.read(key, offset, bytes).await?.batches;
     let first = batches.first().map(|it| it.header);
     Ok(first.filter(|it| it.base_offset <= offset))
 }
 
-/// `None` if one of the clusters has no batch at `offset`.
-async fn is_same_batch(
-    key: &Key,
-    offset: i64,
-    tarn: &Brokers,
-    kafka: &Brokers,
-) -> Result<Option<bool>> {
-    let here = batch_at(tarn, key, offset).await?;
-    let there = batch_at(kafka, key, offset).await?;
-    Ok(here.zip(there).map(|(here, there)| {
+/// What each cluster has at one offset.
+#[derive(Default)]
+struct Batches {
+    on_tarn: Option<BatchHeader>,
+    on_kafka: Option<BatchHeader>,
+}
+
+impl Batches {
+    async fn at(key: &Key, offset: i64, (tarn, kafka): (&Brokers, &Brokers)) -> Result<Batches> {
+        if offset < 0 {
+            return Ok(Batches::default());
+        }
+        let on_tarn = batch_at(tarn, key, offset, 1).await?;
+        let bytes = on_tarn.map_or(1, |header| header.size() as i32);
+        let on_kafka = batch_at(kafka, key, offset, bytes).await?;
+        Ok(Batches { on_tarn, on_kafka })
+    }
+
+    /// `None` if one of the clusters has no batch there.
+    fn is_same(&self) -> Option<bool> {
+        let (here, there) = self.on_tarn.zip(self.on_kafka)?;
         // Compaction keeps the range and the producer of a batch, and sets a delete horizon.
         let origin = |it: &BatchHeader| (it.base_offset, it.last_offset_delta, it.producer_id);
         let is_whole =
             |it: &BatchHeader| it.record_count > it.last_offset_delta && !it.has_delete_horizon();
-        origin(&here) == origin(&there)
-            && (here.crc == there.crc || !is_whole(&here) || !is_whole(&there))
-    }))
-}
-
-async fn check_common_prefix(
-    partition: &Partition,
-    end: i64,
-    tarn: &Brokers,
-    kafka: &Brokers,
-) -> Result<()> {
-    match is_same_batch(&partition.key, end - 1, tarn, kafka).await? {
-        Some(false) => Err(AdminError::Differs(format!(
-            "{} on Kafka is not the log that was mirrored: offset {} differs from Tarn's. Nothing \
-             was copied",
-            label(&partition.key),
-            end - 1
-        ))),
-        _ => Ok(()),
+        let may_be_compacted = !is_whole(&here) || !is_whole(&there);
+        Some(origin(&here) == origin(&there) && (here.crc == there.crc || may_be_compacted))
     }
 }
 
 /// Reads the outcomes that an open transaction on Tarn has hidden. Call it after the copy.
 pub(super) async fn settle_outcomes(lane: &mut Lane) -> Result<()> {
-    for partition in &mut lane.partitions {
-        if partition.spanning.is_provisional {
-            let origin = Origin::Stored(partition.spanning.origin);
-            outcomes::survey(partition, origin, (&lane.tarn, &lane.kafka)).await?;
-        }
-    }
-    Ok(())
+    let (copier, mut partitions) = lane.split();
+    partitions.retain(|partition| partition.spanning.is_provisional);
+    let surveys = overlap(partitions.into_iter().map(|partition| {
+        let origin = Origin::Stored(partition.spanning.origin);
+        outcomes::survey(partition, origin, (copier.tarn, copier.kafka))
+    }));
+    surveys.await.map(drop)
 }

@@ -17,6 +17,7 @@ use crate::brokers::{Brokers, Key, Result, TopicInfo};
 use crate::client::cluster_client;
 use crate::describe::MirrorRow;
 use crate::error::AdminError;
+use crate::overlap::overlap;
 
 /// How long the mirror's source may take to show that it still exists.
 const SOURCE_PROBE_LIMIT: Duration = Duration::from_secs(3);
@@ -252,14 +253,29 @@ fn rules(tarn: &TopicConfigs, kafka: &TopicConfigs, merged_bytes_max: Option<usi
 
 /// Creates the topics and the partitions that Kafka lacks.
 pub(super) async fn create_missing(kafka: &Brokers, topics: &TargetTopics) -> Result<()> {
-    for (name, topic) in topics {
-        if topic.kafka_partitions == 0 {
-            kafka.retrying(|| create(kafka, name, topic)).await?;
-        } else if topic.kafka_partitions < topic.partitions {
-            kafka.retrying(|| grow(kafka, name, topic)).await?;
+    let lacking = topics.iter().filter(|(_, topic)| topic.lacks_partitions());
+    let created = overlap(lacking.map(|(name, topic)| async move {
+        match topic.kafka_partitions {
+            0 => kafka.retrying(|| create(kafka, name, topic)).await,
+            _ => kafka.retrying(|| grow(kafka, name, topic)).await,
         }
-    }
-    Ok(())
+    }));
+    created.await.map(drop)
+}
+
+/// Sets Tarn's values on Kafka's topics, or only has Kafka validate that.
+pub(super) async fn set_configs(
+    kafka: &Brokers,
+    topics: &TargetTopics,
+    validate_only: bool,
+) -> Result<()> {
+    let differing = topics
+        .iter()
+        .filter(|(_, topic)| topic.has_settable_configs());
+    let set = overlap(
+        differing.map(|(name, topic)| configs::set(kafka, name, &topic.differences, validate_only)),
+    );
+    set.await.map(drop)
 }
 
 async fn create(kafka: &Brokers, name: &Str, topic: &Topic) -> Result<()> {

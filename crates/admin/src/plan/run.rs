@@ -84,13 +84,29 @@ impl Admin {
         names: &[String],
         report: &mut ChangeReport,
     ) -> Result<(), AdminError> {
-        let exact = TopicChange {
-            topics: Topics::Names(names.to_vec()),
+        let exact = |names| TopicChange {
+            topics: Topics::Names(names),
             exclude: Vec::new(),
             ..change.clone()
         };
-        let results = self.change_topics(&exact).await?;
+        let results = self.change_topics(&exact(names.to_vec())).await?;
         let mut errors = BTreeMap::from_iter(results.into_iter().map(|it| (it.topic, it.error)));
+        // A broker rejects the topics of an add that it had no time to compare with the source.
+        // So the rejected ones are sent again for as long as they become fewer.
+        let mut sent = errors.len();
+        while change.action == Action::Add && self.is_tarn() {
+            let rejected = errors.iter().filter(|(_, error)| error.is_some());
+            let rejected = Vec::from_iter(rejected.map(|(topic, _)| topic.clone()));
+            if !(1..sent).contains(&rejected.len()) {
+                break;
+            }
+            sent = rejected.len();
+            let results = self
+                .change_topics(&exact(rejected))
+                .await
+                .unwrap_or_default();
+            errors.extend(results.into_iter().map(|it| (it.topic, it.error)));
+        }
         for topic in names.iter().cloned() {
             let omitted = || Some("it has changed since the plan was made".into());
             let error = errors.remove(&topic).unwrap_or_else(omitted);

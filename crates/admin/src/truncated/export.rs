@@ -1,6 +1,6 @@
 //! Reads saved records page by page, and writes them as JSON lines or produces them to a topic.
 
-use std::collections::HashSet;
+use std::collections::{HashSet, VecDeque};
 use std::io::Write;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -19,6 +19,12 @@ use super::produce::Producer;
 use super::{Truncation, Truncations};
 use crate::client::Admin;
 use crate::error::AdminError;
+use crate::overlap::{OVERLAP_MAX, overlap};
+
+/// The total size of the truncations whose first pages are requested together.
+const READ_AHEAD_BYTES: i64 = 8 << 20;
+
+type Page = Result<m::ReadMirrorCutResponse, AdminError>;
 
 /// The transaction status of a batch, in the order of its numbers in ReadMirrorCut.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize)]
@@ -100,13 +106,21 @@ impl Admin {
         let progress = self.events.progress("bytes");
         let total: i64 = list.truncations.iter().map(|it| it.bytes).sum();
         let mut done = 0;
+        let mut unread = list.truncations.as_slice();
+        let mut pages = VecDeque::new();
         let same_partition =
             |a: &Truncation, b: &Truncation| (a.topic_id, a.partition) == (b.topic_id, b.partition);
         for of_partition in Vec::from_iter(list.truncations.chunk_by(same_partition)) {
             export.seen = (of_partition.len() > 1).then(HashSet::new);
             for saved in of_partition {
                 let show = |position: i64| progress.of(total as u64).set((done + position) as u64);
-                export.truncation(self, saved, show).await?;
+                if pages.is_empty() {
+                    pages.extend(first_pages(self, unread).await?);
+                    unread = &unread[pages.len()..];
+                }
+                export
+                    .truncation(self, saved, pages.pop_front().flatten(), show)
+                    .await?;
                 done += saved.bytes;
             }
         }
@@ -117,22 +131,50 @@ impl Admin {
     }
 }
 
+async fn read_page(admin: &Admin, broker: i32, saved: &Truncation, position: i64) -> Page {
+    let request = m::ReadMirrorCutRequest {
+        cut_id: saved.id.as_str().into(),
+        position,
+        ..Default::default()
+    };
+    admin.call_own_at(NodeId(broker), &request).await
+}
+
+/// The first pages of the next truncations, at least of one, each from its first broker.
+async fn first_pages(admin: &Admin, next: &[Truncation]) -> Result<Vec<Option<Page>>, AdminError> {
+    let mut bytes = 0;
+    let fitting = next.iter().take(OVERLAP_MAX).take_while(move |saved| {
+        let has_room = bytes < READ_AHEAD_BYTES;
+        bytes = bytes.saturating_add(saved.bytes);
+        has_room
+    });
+    let pages = overlap(fitting.map(|saved| async move {
+        Ok(match saved.brokers.first() {
+            Some(broker) => Some(read_page(admin, *broker, saved, 0).await),
+            None => None,
+        })
+    }));
+    pages.await
+}
+
 impl Export<'_, '_> {
     /// A read error is recorded as a problem and the export continues. A write error ends it.
     async fn truncation(
         &mut self,
         admin: &Admin,
         saved: &Truncation,
+        mut first_page: Option<Page>,
         show: impl Fn(i64),
     ) -> Result<(), AdminError> {
-        let mut request = m::ReadMirrorCutRequest {
-            cut_id: saved.id.as_str().into(),
-            ..Default::default()
-        };
+        let mut position = 0;
         let (id, mut brokers) = (&saved.id, saved.brokers.as_slice());
         while let [broker, others @ ..] = brokers {
-            show(request.position);
-            let page = match admin.call_own_at(NodeId(*broker), &request).await {
+            show(position);
+            let page = match first_page.take() {
+                Some(page) => page,
+                None => read_page(admin, *broker, saved, position).await,
+            };
+            let page = match page {
                 Ok(page) if !others.is_empty() && !page.batches.iter().all(is_intact) => {
                     brokers = others;
                     continue;
@@ -156,10 +198,10 @@ impl Export<'_, '_> {
                         .push(format!("Truncation {id} has a corrupt batch: {e}")),
                 }
             }
-            if page.next_position <= request.position {
+            if page.next_position <= position {
                 break;
             }
-            request.position = page.next_position;
+            position = page.next_position;
         }
         match &mut self.sink {
             Sink::Producer(producer) => producer.flush(saved).await,

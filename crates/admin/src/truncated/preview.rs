@@ -1,9 +1,11 @@
 //! What an add would truncate from each partition that already exists on the destination.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde::Serialize;
 use tarn_client::MetadataTopics;
+use tarn_mirror_model::task::join_all;
 use tarn_types::NodeId;
 use tarn_wire::messages::PreviewMirrorCutsRequest;
 use tarn_wire::messages::preview_mirror_cuts_request::CutQuestion;
@@ -15,7 +17,9 @@ use crate::error::AdminError;
 use crate::format::known;
 
 /// Partitions in one request; a broker takes no more.
-const ASKED_AT_ONCE: usize = 64;
+const ASKED_AT_ONCE: usize = 512;
+/// The same for an earlier release, and for partitions that a larger request has left no time for.
+const RETRIED_AT_ONCE: usize = 64;
 
 /// What an add would truncate from one partition. `None` means unknown.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -159,33 +163,69 @@ async fn ask(
 ) -> Vec<CutPreview> {
     let progress = admin.events.progress("partitions compared");
     let total: usize = by_leader.values().map(Vec::len).sum();
-    let mut rows: Vec<CutPreview> = Vec::new();
+    progress.of(total as u64).set(0);
+    let done = AtomicUsize::new(0);
+    let advance = |count: usize| {
+        progress.set((done.fetch_add(count, Ordering::Relaxed) + count) as u64);
+    };
+    let mut leaders = Vec::new();
     for (leader, questions) in by_leader {
-        // A broker that failed once is not waited for again.
-        let mut failure = (!leader.is_known()).then(|| Str::from("it has no leader"));
-        for questions in questions.chunks(ASKED_AT_ONCE) {
-            progress.of(total as u64).set(rows.len() as u64);
-            if failure.is_none() {
-                let request = PreviewMirrorCutsRequest {
-                    mirror_name: mirror.into(),
-                    partitions: questions.to_vec(),
-                    ..Default::default()
-                };
-                match admin.call_own_at(leader, &request).await {
-                    Ok(response) => rows.extend(response.partitions),
-                    Err(e) => failure = Some(e.to_string().into()),
-                }
+        leaders.push(ask_leader(admin, mirror, leader, questions, &advance));
+    }
+    let mut rows = join_all(leaders).await.concat();
+    rows.sort_by_cached_key(|row| (row.topic_name.clone(), row.partition_index));
+    rows
+}
+
+async fn ask_leader(
+    admin: &Admin,
+    mirror: &str,
+    leader: NodeId,
+    mut questions: Vec<CutQuestion>,
+    advance: &(dyn Fn(usize) + Sync),
+) -> Vec<CutPreview> {
+    let request = |questions: &[CutQuestion]| PreviewMirrorCutsRequest {
+        mirror_name: mirror.into(),
+        partitions: questions.to_vec(),
+        ..Default::default()
+    };
+    let mut rows = Vec::new();
+    if questions.len() > RETRIED_AT_ONCE {
+        for asked in questions.chunks(ASKED_AT_ONCE) {
+            let response = admin.call_own_at(leader, &request(asked)).await;
+            let mut compared = response.unwrap_or_default().partitions;
+            compared.retain(|row| row.error_message.is_none());
+            if compared.is_empty() {
+                break;
             }
-            if failure.is_some() {
-                rows.extend(questions.iter().map(|asked| CutPreview {
-                    topic_name: asked.topic_name.clone(),
-                    partition_index: asked.partition_index,
-                    error_message: failure.clone(),
-                    ..Default::default()
-                }));
+            advance(compared.len());
+            rows.extend(compared);
+        }
+        let compared = BTreeSet::from_iter(
+            rows.iter()
+                .map(|row| (row.topic_name.clone(), row.partition_index)),
+        );
+        questions
+            .retain(|asked| !compared.contains(&(asked.topic_name.clone(), asked.partition_index)));
+    }
+    // A broker that failed once is not waited for again.
+    let mut failure = (!leader.is_known()).then(|| Str::from("it has no leader"));
+    for questions in questions.chunks(RETRIED_AT_ONCE) {
+        if failure.is_none() {
+            match admin.call_own_at(leader, &request(questions)).await {
+                Ok(response) => rows.extend(response.partitions),
+                Err(e) => failure = Some(e.to_string().into()),
             }
         }
+        if failure.is_some() {
+            rows.extend(questions.iter().map(|asked| CutPreview {
+                topic_name: asked.topic_name.clone(),
+                partition_index: asked.partition_index,
+                error_message: failure.clone(),
+                ..Default::default()
+            }));
+        }
+        advance(questions.len());
     }
-    rows.sort_by_cached_key(|row| (row.topic_name.clone(), row.partition_index));
     rows
 }

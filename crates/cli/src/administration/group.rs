@@ -55,12 +55,7 @@ pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), 
             }
             let names = Vec::from_iter(groups.iter().map(|it| &it.group));
             let subject = format!("{}:\n{}", count(names.len(), "group"), summary(&groups));
-            let work = async {
-                for name in &names {
-                    admin.delete_group(name).await?;
-                }
-                Ok(())
-            };
+            let work = admin.delete_groups(&groups);
             let change = Change::new(DELETE, &subject, json!({"groups": names}));
             session.run(confirm, change, work).await?;
         }

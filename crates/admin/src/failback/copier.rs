@@ -1,0 +1,214 @@
+//! Copies the next batches of some partitions.
+//!
+//! A round fetches from Tarn and then, batch by batch, stores its intent, produces and reads back.
+//! The sequence number of a batch counts the records before it, so Kafka appends a batch only at
+//! its place, whichever run sends it. Kafka may forget the producer of old records at any time, so
+//! a batch is also sent only when everything that Kafka has appended has been read back.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use tarn_client::{Read, Retention};
+use tarn_wire::Str;
+
+use super::batches::{Outgoing, pack};
+use super::checkpoint::Position;
+use super::fence::Fence;
+use super::partition::{Partition, SCAN_BYTES};
+use crate::brokers::{Brokers, Key, Offsets, Result, Retry, label};
+use crate::error::AdminError;
+use crate::overlap::overlap;
+
+/// Partitions in one fetch.
+pub(super) const FETCH_PARTITIONS: usize = 200;
+
+/// The connections that a round uses.
+#[derive(Clone, Copy)]
+pub(super) struct Copier<'a> {
+    pub(super) tarn: &'a Brokers,
+    pub(super) kafka: &'a Brokers,
+    /// The group that holds the checkpoints.
+    pub(super) group: &'a Str,
+    pub(super) fence: &'a Fence,
+}
+
+/// What one fetch has returned for the partition at `index`.
+struct Work {
+    index: usize,
+    batches: VecDeque<Outgoing>,
+    /// The position after everything that was fetched, including markers and aborted records.
+    end: Position,
+}
+
+/// The partitions for which `is_wanted` holds, given their index.
+pub(super) fn select<'a>(
+    partitions: &'a mut [&mut Partition],
+    is_wanted: impl Fn(usize, &Partition) -> bool,
+) -> Vec<&'a mut Partition> {
+    let all = partitions.iter_mut().enumerate();
+    let wanted = all.filter(|(index, partition)| is_wanted(*index, partition));
+    wanted.map(|(_, partition)| &mut **partition).collect()
+}
+
+/// A partition that is being read back.
+struct Unread<'a> {
+    partition: &'a mut Partition,
+    /// The high watermark of the first response.
+    end: Option<i64>,
+    has_more: bool,
+}
+
+impl Copier<'_> {
+    /// Reads these partitions on Kafka up to the end that each has now.
+    pub(super) async fn read_back(self, partitions: Vec<&mut Partition>) -> Result<()> {
+        let mut unread = Vec::from_iter(partitions.into_iter().map(|partition| Unread {
+            partition,
+            end: None,
+            has_more: true,
+        }));
+        let mut retry = Retry::new(self.kafka.retry_limit);
+        while !unread.is_empty() {
+            let reads = Vec::from_iter(unread.iter().take(FETCH_PARTITIONS).map(|log| Read {
+                key: log.partition.key.clone(),
+                offset: log.partition.state.kafka_next.get(),
+                max_bytes: SCAN_BYTES,
+            }));
+            let mut response = BTreeMap::from_iter(self.kafka.fetch(&reads).await?);
+            let mut jobs = Vec::new();
+            for (index, log) in unread.iter_mut().enumerate() {
+                let Some(fetched) = response.remove(&index) else {
+                    continue;
+                };
+                jobs.push(async move {
+                    let before = log.partition.state.kafka_next;
+                    let read =
+                        log.partition
+                            .read_back(fetched, &mut log.end, (self.tarn, self.kafka));
+                    log.has_more = read.await?;
+                    Ok(!log.has_more || log.partition.state.kafka_next > before)
+                });
+            }
+            let has_advanced = overlap(jobs).await?.contains(&true);
+            unread.retain(|log| log.has_more);
+            match has_advanced {
+                true => retry = Retry::new(self.kafka.retry_limit),
+                false => retry.after(no_records(self.kafka, &reads[0])).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads back what Kafka's leaders have appended to these partitions, once it is replicated.
+    /// That shows the outcome of a request that got no response.
+    pub(super) async fn settle(self, partitions: &mut [&mut Partition]) -> Result<()> {
+        let keys = Vec::from_iter(partitions.iter().map(|partition| partition.key.clone()));
+        self.kafka.replicated_ends(&keys).await?;
+        self.read_back(select(partitions, |_, _| true)).await?;
+        partitions
+            .iter()
+            .try_for_each(|partition| partition.check_only_writer())
+    }
+
+    /// Copies what one fetch returns.
+    pub(super) async fn round(self, partitions: &mut [&mut Partition]) -> Result<()> {
+        let mut work = self.fetch(partitions).await?;
+        loop {
+            for done in work.extract_if(.., |it| it.batches.is_empty()) {
+                partitions[done.index].state.next = done.end;
+            }
+            if work.is_empty() {
+                return Ok(());
+            }
+            let (mut batches, mut intents) = (BTreeMap::new(), Offsets::new());
+            let mut expected = BTreeMap::new();
+            for it in &mut work {
+                let partition = &mut partitions[it.index];
+                if let Some(Outgoing { bytes, intent }) = it.batches.pop_front() {
+                    partition.state.intent = Some(intent);
+                    intents.insert(partition.key.clone(), partition.state.to_commit());
+                    batches.insert(partition.key.clone(), bytes);
+                    expected.insert(it.index, intent.end);
+                }
+            }
+            self.store(&intents).await?;
+            self.produce(&batches).await?;
+            drop(batches);
+            self.read_back(select(partitions, |index, _| expected.contains_key(&index)))
+                .await?;
+            for (index, end) in expected {
+                let partition = &partitions[index];
+                partition.check_only_writer()?;
+                if partition.state.next != end {
+                    return Err(AdminError::Retriable(format!(
+                        "{} on Kafka does not end with the batch that was acknowledged",
+                        label(&partition.key)
+                    )));
+                }
+            }
+        }
+    }
+
+    async fn fetch(self, partitions: &mut [&mut Partition]) -> Result<Vec<Work>> {
+        let reads = Vec::from_iter(partitions.iter().map(|partition| Read {
+            key: partition.key.clone(),
+            offset: partition.state.next.offset,
+            max_bytes: partition.rules.fetch_bytes(),
+        }));
+        let mut work = Vec::new();
+        for (index, mut fetched) in self.tarn.fetch(&reads).await? {
+            let from = reads[index].offset;
+            let partition = &mut partitions[index];
+            partition.hide_mirrored(&mut fetched.batches);
+            let end = match (fetched.deleted_to, fetched.batches.last()) {
+                (Some(offset), _) => {
+                    partition.state.expired += partition.used_offsets(from..offset);
+                    partition.state.next.offset = offset;
+                    partition.state.next.epoch = -1;
+                    partition.state.next
+                }
+                (_, Some(last)) => last.end(),
+                _ => continue,
+            };
+            let producer = (partition.state.producer_id, partition.state.sequence);
+            let batches = pack(&fetched.batches, from, producer, &partition.rules);
+            work.push(Work {
+                index,
+                batches: batches.map_err(|error| partition.unreadable(error))?,
+                end,
+            });
+        }
+        match work.is_empty() {
+            true => Err(no_records(self.tarn, &reads[0])),
+            false => Ok(work),
+        }
+    }
+
+    /// Sends one batch to each partition on Kafka, unless the run is fenced. Does not retry.
+    pub(super) async fn produce(&self, batches: &BTreeMap<Key, Bytes>) -> Result<()> {
+        self.fence.confirm(&topics_of(batches)).await?;
+        self.kafka.produce(batches).await
+    }
+
+    /// Stores checkpoints on Tarn, unless the run is fenced.
+    pub(super) async fn store(&self, checkpoints: &Offsets) -> Result<()> {
+        self.fence.confirm(&topics_of(checkpoints)).await?;
+        self.tarn
+            .commit(self.group, checkpoints, Retention::Unlimited)
+            .await
+    }
+}
+
+fn topics_of<T>(partitions: &BTreeMap<Key, T>) -> Vec<Str> {
+    let mut topics = Vec::from_iter(partitions.keys().map(|(topic, _)| topic.clone()));
+    topics.dedup();
+    topics
+}
+
+fn no_records(brokers: &Brokers, read: &Read) -> AdminError {
+    AdminError::Retriable(format!(
+        "{} returned no records of {} at offset {}",
+        brokers.name,
+        label(&read.key),
+        read.offset
+    ))
+}
