@@ -174,7 +174,7 @@ impl<'a> Attempt<'a> {
                 "reading offset {offset} of {end} from {}",
                 upstream.name()
             ));
-            let bytes = upstream.read(self.repairs, offset, end).await?;
+            let bytes = upstream.read(self.repairs, offset..end).await?;
             let mut length = 0;
             for batch in tarn_records::batches(&bytes) {
                 let header = batch.map_err(LogError::from)?.header;

@@ -1,6 +1,7 @@
 //! Where a replica is repaired from. A follower uses its leader. A leader uses a follower that
 //! needs no repair, which also works after the source is lost, and otherwise the source.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -149,24 +150,26 @@ impl Upstream {
         }
     }
 
-    /// The batches from `offset` on. The caller goes on to read up to `end`.
+    /// The batches from the first of `offsets` on. The caller goes on to read the others.
     pub(super) async fn read(
         &mut self,
         repairs: &Repairs,
-        offset: i64,
-        end: i64,
+        offsets: Range<i64>,
     ) -> Result<Bytes, RepairError> {
         // Reading ahead would exceed a throttle.
-        let read_ahead_to = self.throttle_time(repairs, 0).is_none().then_some(end);
+        let read_ahead_to = self
+            .throttle_time(repairs, 0)
+            .is_none()
+            .then_some(offsets.end);
         let (assignment, log) = match self {
-            Upstream::Replica(peer) => return peer.read(repairs, offset).await,
+            Upstream::Replica(peer) => return peer.read(repairs, offsets.start).await,
             Upstream::Source(assignment, log) => (assignment, log),
         };
         let log = match log {
             Some(log) => log,
             None => log.insert(repairs.data.source_log(assignment.clone()).await?),
         };
-        Ok(log.read(offset, read_ahead_to).await?)
+        Ok(log.read(offsets.start, read_ahead_to).await?)
     }
 
     /// How long reading `bytes` must take under the mirror's current throttle.

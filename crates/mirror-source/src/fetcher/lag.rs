@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use tarn_log::MirrorAppendInfo;
-use tarn_types::now_ms;
+use tarn_types::{TimeMs, now_ms};
 use tokio::time::Instant;
 
 use super::rate::RateMeter;
@@ -119,7 +119,7 @@ impl Lag {
             None => {}
         }
         self.newest = Some(end);
-        self.rate.record_source_end(offset, at.answered_ms);
+        self.rate.record_source_end(offset, TimeMs(at.answered_ms));
     }
 
     fn keep(&mut self, end: SourceEnd) {
@@ -139,7 +139,8 @@ impl Lag {
     pub(super) fn confirmed(&mut self, at: Exchange) {
         if let Some(end) = &mut self.newest {
             end.valid_ms = at.renews(end.valid_ms);
-            self.rate.record_source_end(end.offset, at.answered_ms);
+            self.rate
+                .record_source_end(end.offset, TimeMs(at.answered_ms));
         }
         self.local_ends_at(self.local_end);
     }
@@ -164,8 +165,8 @@ impl Lag {
         self.timestamp = Some(appended.max_timestamp).filter(|&ms| ms > 0);
         let first = appended.first_offset.unwrap_or(appended.end_offset);
         self.sample(first..appended.end_offset, appended.bytes);
-        let offsets = appended.end_offset.abs_diff(first);
-        self.rate.record_append(offsets, appended.bytes);
+        self.rate
+            .record_append(first..appended.end_offset, appended.bytes);
     }
 
     /// These offsets of the partition take so many bytes.

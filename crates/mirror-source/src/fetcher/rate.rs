@@ -1,6 +1,9 @@
 //! Measures how much of one partition was copied recently, and how much its source grew. Pure.
 
+use std::ops::Range;
+
 use tarn_mirror_model::rate::RecentCopy;
+use tarn_types::TimeMs;
 
 /// The measured period is between one and two of these.
 const WINDOW_MS: i64 = 10_000;
@@ -24,13 +27,14 @@ pub(super) struct RateMeter {
 }
 
 impl RateMeter {
-    pub(super) fn record_append(&mut self, offsets: u64, bytes: u64) {
-        self.current.offsets = self.current.offsets.saturating_add(offsets);
+    pub(super) fn record_append(&mut self, offsets: Range<i64>, bytes: u64) {
+        let count = offsets.end.abs_diff(offsets.start);
+        self.current.offsets = self.current.offsets.saturating_add(count);
         self.current.bytes += bytes;
     }
 
     /// A pause, a truncated source or a clock that was set back restarts the measurement.
-    pub(super) fn record_source_end(&mut self, source_end: i64, now_ms: i64) {
+    pub(super) fn record_source_end(&mut self, source_end: i64, TimeMs(now_ms): TimeMs) {
         let is_recent = self.is_recent(now_ms);
         self.current.at_ms = now_ms;
         self.current.source_end = source_end;
@@ -68,8 +72,8 @@ mod tests {
     fn busy() -> RateMeter {
         let mut meter = RateMeter::default();
         for second in 0..=60 {
-            meter.record_append(3, 300);
-            meter.record_source_end(1_000 + 5 * second, 1_000 * second);
+            meter.record_append(0..3, 300);
+            meter.record_source_end(1_000 + 5 * second, TimeMs(1_000 * second));
         }
         meter
     }
@@ -84,7 +88,7 @@ mod tests {
             source_offsets: 50,
         };
         assert_eq!(meter.recent(60_500), Some(expected));
-        meter.record_source_end(1_300, 70_000);
+        meter.record_source_end(1_300, TimeMs(70_000));
         let idle = RecentCopy {
             ms: 10_000,
             ..RecentCopy::default()
@@ -97,9 +101,9 @@ mod tests {
     fn a_pause_a_truncation_or_a_clock_change_restarts_the_measurement() {
         for (source_end, now_ms) in [(9_000, 600_000), (7, 61_000), (1_300, 5_000)] {
             let mut meter = busy();
-            meter.record_source_end(source_end, now_ms);
+            meter.record_source_end(source_end, TimeMs(now_ms));
             assert_eq!(meter.recent(now_ms), None);
-            meter.record_source_end(source_end + 1, now_ms + 2_000);
+            meter.record_source_end(source_end + 1, TimeMs(now_ms + 2_000));
             let recent = meter.recent(now_ms + 2_000).unwrap();
             assert_eq!((recent.ms, recent.source_offsets), (2_000, 1));
         }
