@@ -26,6 +26,8 @@ use crate::wan::Shape;
 
 const FAILBACK: [&str; 4] = ["--all", "--yes", "--quiet-period", "0s"];
 const PROMOTE: [&str; 5] = ["--all", "--yes", "--no-fence", "--quiet-period", "1s"];
+/// Long enough for the mirror to close the extra connections of its initial copy.
+const SETTLE: Duration = Duration::from_secs(22);
 const LIMIT: Duration = Duration::from_secs(600);
 
 /// Verifies 100 MB.
@@ -33,6 +35,7 @@ pub(super) fn verify(ctx: &Ctx, source: &mut Source) -> Result<Vec<Sample>> {
     let topic = source.filled("verified", PARTITIONS, ctx.scaled(100_000_000, 1))?;
     let topics = slice::from_ref(&topic);
     let tarn = mirrored(ctx, source, &topic.name, topics)?;
+    std::thread::sleep(SETTLE);
     let megabytes = source.records(topics)? as f64 * VALUE_BYTES as f64 / 1e6;
     let rate = megabytes / timed(&tarn, "verify", &[])?;
     Ok(vec![Sample::new(GOAL, "verify", MB_PER_S, rate)])
