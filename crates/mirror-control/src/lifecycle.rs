@@ -38,10 +38,6 @@ use crate::error::{MirrorError, wrong_cluster_text};
 use crate::history::{self, EventKind, History};
 use crate::store::StateStore;
 
-/// Preparations of one mirror at a time. Counted for each mirror, so that a dead source holds up no
-/// other.
-const PREPARATIONS_MAX: usize = 32;
-
 /// Stop sequences and ends of fetching at a time. Each waits for syncs on all replicas, and those
 /// that wait together share them.
 const STOPS_MAX: usize = 1_024;

@@ -13,6 +13,7 @@ mod gaps;
 use crate::source::lookup::Lookup;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tarn_mirror_model::partition::{FailureKind, PrepareReason};
 use tarn_replica::{Partition, ReplicaManager};
@@ -32,6 +33,8 @@ use decide::{
 
 /// Bytes read at once when looking whether only markers follow.
 const SCAN_BYTES: u64 = 256 * 1024;
+/// A truncation that waits longer is planned again: the source or the consent may have changed.
+const PLAN_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// Why a preparation ends before a decision.
 enum Stop {
@@ -163,6 +166,10 @@ impl Preparation<'_> {
         if planned.offset >= before {
             return Ok(None);
         }
+        let turn = self.source.comparisons.truncations.acquire();
+        let Ok(_turn) = tokio::time::timeout(PLAN_AGE_MAX, turn).await else {
+            return Err(Stop::Retry("waiting for other truncations".to_owned()));
+        };
         let gap_offsets = self.gap_offsets(planned.offset..before).await?;
         let after = events
             .cut(name, planned, intent)
@@ -215,7 +222,7 @@ impl Preparation<'_> {
         if self.local.log().log_start_offset() >= end {
             // Without a record, nothing shows where the source's log has diverged.
             let has_diverged = self.request.reason == PrepareReason::Divergence;
-            if has_diverged && self.leader().await?.bounds().await?.end < end {
+            if has_diverged && self.leader().await?.high_watermark().await? < end {
                 return cut(
                     0,
                     "the source log ends before the empty destination log".to_owned(),
@@ -246,7 +253,7 @@ impl Preparation<'_> {
         let is_compacted = self.local.log().config().compact;
         let start = match request.start_time_ms.filter(|_| !is_compacted) {
             Some(time_ms) => leader.stable_offset_at(time_ms).await?,
-            None => leader.bounds().await?.start,
+            None => leader.log_start().await?,
         };
         Ok((0..end).contains(&start).then_some(start))
     }
@@ -263,7 +270,7 @@ impl Preparation<'_> {
             self.source.remember(&self.request.assignment, epoch);
         }
         let leader = self.leader().await?;
-        let lookup = self.look_up(leader.topic_id).await?;
+        let lookup = self.look_up(&leader).await?;
         let evidence = self.evidence(&leader, &local, &lookup).await?;
         let (offset, reason) = match self.decision(&leader, &local, &lookup, &evidence).await? {
             Decision::NoTruncation => {
@@ -338,7 +345,7 @@ impl Preparation<'_> {
             ))),
             Finding::NothingInCommon => self.nothing_in_common(agreed),
             Finding::OutOfRange => {
-                let start = leader.bounds().await?.start;
+                let start = leader.log_start().await?;
                 if start >= agreed {
                     return self.nothing_in_common(agreed);
                 }
@@ -398,13 +405,13 @@ impl Preparation<'_> {
 
     /// What the source remembers. Where it cannot say, the preparation ends, so that it holds up no
     /// other while it waits.
-    async fn look_up(&self, source_topic_id: Option<Uuid>) -> Result<Lookup, Stop> {
-        if self.request.reason == PrepareReason::Divergence {
+    async fn look_up(&self, leader: &LeaderOf<'_>) -> Result<Lookup, Stop> {
+        if self.request.reason == PrepareReason::Divergence || !leader.has_mirror_apis() {
             return Ok(Lookup::NoRecord);
         }
         let name = &self.request.assignment.partition;
         let own: &Str = &self.request.own_cluster_id;
-        let id = source_topic_id.unwrap_or(Uuid::ZERO);
+        let id = leader.topic_id.unwrap_or(Uuid::ZERO);
         let asked = (id, name.topic.clone(), name.partition);
         match lookup::last_mirror_epoch(self.source, own, asked).await {
             LookupOutcome::Loop(text) => Err(Stop::Fail(
@@ -452,7 +459,7 @@ impl Preparation<'_> {
     ) -> Result<Evidence, Stop> {
         let bound = shared_at_most(local, lookup).unwrap_or(local.log_start);
         let matched = leader.compare(local.chain.cut_at(bound)).await?;
-        let source_end = leader.bounds().await?.end;
+        let source_end = leader.high_watermark().await?;
         let end = local.chain.end();
         let only_markers_behind = if bound < end {
             self.only_markers_from(bound).await?

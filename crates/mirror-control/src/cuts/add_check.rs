@@ -15,7 +15,7 @@ use tarn_wire::messages::preview_mirror_cuts_response::CutPreview;
 use tokio::time::{Instant, timeout_at};
 
 use super::Truncations;
-use super::preview::{PREVIEWS_MAX, preview_all};
+use super::preview::{PREVIEWS_MAX, PREVIEWS_SMALL, preview_all};
 use crate::commands::{AddTopics, DryPlanner, add_topics};
 use crate::error::MirrorError;
 
@@ -32,8 +32,10 @@ impl Truncations {
         let mut pending = writable_partitions(&self.broker.image(), request);
         let mut reasons = BTreeMap::new();
         let deadline = Instant::now() + CHECK_TIME_MAX;
+        let mut per_request = PREVIEWS_MAX;
         while !pending.is_empty() && Instant::now() < deadline {
-            for result in ask_leaders(self, &request.mirror, &pending, deadline).await {
+            for result in ask_leaders(self, &request.mirror, &pending, per_request, deadline).await
+            {
                 let (topic, index) = (result.topic_name, result.partition_index);
                 if let Some(obstacle) = result.obstacle {
                     reasons
@@ -45,6 +47,8 @@ impl Truncations {
                     pending.remove(&(topic, index));
                 }
             }
+            // A leader may run an earlier release.
+            per_request = PREVIEWS_SMALL;
             pending.retain(|(topic, _), _| !reasons.contains_key(topic));
             if !pending.is_empty() {
                 tokio::time::sleep(RETRY_BACKOFF).await;
@@ -87,7 +91,7 @@ fn writable_partitions(image: &Image, request: &AddTopics) -> Pending {
             let count = image
                 .topic(&result.name)
                 .map_or(0, |it| it.partition_count());
-            let error = Str::from_static("no response from a leader");
+            let error = Str::from_static("it has no leader, or the check ran out of time");
             pending.extend((0..count).map(|index| ((result.name.clone(), index), error.clone())));
         }
     }
@@ -98,6 +102,7 @@ async fn ask_leaders(
     truncations: &Arc<Truncations>,
     mirror: &Str,
     pending: &Pending,
+    per_request: usize,
     deadline: Instant,
 ) -> Vec<CutPreview> {
     let image = truncations.broker.image();
@@ -119,7 +124,7 @@ async fn ask_leaders(
         .into_iter()
         .map(|(leader, partitions)| async move {
             let mut results = Vec::new();
-            for chunk in partitions.chunks(PREVIEWS_MAX) {
+            for chunk in partitions.chunks(per_request) {
                 let request = PreviewMirrorCutsRequest {
                     mirror_name: mirror.clone(),
                     partitions: chunk.to_vec(),

@@ -8,13 +8,16 @@ use tarn_metadata::DesiredState;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::partition::{FailureKind, MirrorPartition, PrepareReason};
 use tarn_mirror_model::state::MirrorState;
-use tarn_mirror_source::seam::{LogOrigin, PartitionAssignment, PlannedCut, PrepareRequest};
+use tarn_mirror_source::seam::{
+    COMPARISONS_MAX, LogOrigin, PartitionAssignment, PlannedCut, PrepareRequest,
+};
 use tarn_replica::{MirrorGuard, Partition};
 use tarn_security::acl::{Operation, Resource};
 use tarn_wire::Str;
 use tarn_wire::messages::preview_mirror_cuts_request::CutQuestion;
 use tarn_wire::messages::preview_mirror_cuts_response::CutPreview;
 use tarn_wire::messages::{PreviewMirrorCutsRequest, PreviewMirrorCutsResponse};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -29,13 +32,23 @@ use crate::store::table::StateKey;
 
 /// Most partitions in one preview of cuts. They are compared side by side, so that the source is
 /// asked once for their last mirror epochs.
-pub(super) const PREVIEWS_MAX: usize = 64;
+pub(super) const PREVIEWS_MAX: usize = COMPARISONS_MAX;
+/// The limit of earlier releases. No more partitions read their tails at a time.
+pub(super) const PREVIEWS_SMALL: usize = 64;
+/// A larger check returns what it has by then, while the add still waits for it.
+const LARGE_CHECK_TIME_MAX: Duration = Duration::from_secs(15);
 /// How long one preview of cuts may take.
 const PREVIEW_TIME_MAX: Duration = Duration::from_secs(45);
 /// How long a preview waits for the store of states: on the way back the old side has got its first
 /// mirror a moment ago, and the coordinators are still loading.
 const STORE_WAIT_MAX: Duration = Duration::from_secs(10);
 const STORE_RETRY: Duration = Duration::from_millis(100);
+
+/// Limits what the partitions of one request do at a time.
+struct Turns {
+    comparisons: Semaphore,
+    tails: Semaphore,
+}
 
 impl Truncations {
     /// Serves PreviewMirrorCuts.
@@ -78,14 +91,28 @@ pub(super) async fn preview_all(
     if image.mirror(&mirror).is_none() {
         return Err(MirrorError::UnknownMirror(mirror.to_string()));
     }
-    let deadline = Instant::now() + PREVIEW_TIME_MAX;
+    let limit = match check_only && request.partitions.len() > PREVIEWS_SMALL {
+        true => LARGE_CHECK_TIME_MAX,
+        false => PREVIEW_TIME_MAX,
+    };
+    let deadline = Instant::now() + limit;
+    let turns = Arc::new(Turns {
+        comparisons: Semaphore::new(
+            truncations
+                .data
+                .comparisons_max(&mirror)
+                .max(PREVIEWS_SMALL),
+        ),
+        tails: Semaphore::new(PREVIEWS_SMALL),
+    });
     let mut previews = JoinSet::new();
     for asked in request.partitions {
         let (truncations, mirror) = (truncations.clone(), mirror.clone());
+        let turns = turns.clone();
         previews.spawn(async move {
-            let found =
-                timeout_at(deadline, preview(&truncations, mirror, &asked, check_only)).await;
-            let late = |_| Err(format!("no result within {PREVIEW_TIME_MAX:?}"));
+            let found = preview(&truncations, mirror, &asked, check_only, &turns);
+            let found = timeout_at(deadline, found).await;
+            let late = |_| Err(format!("no result within {limit:?}"));
             let unknown = |why: String| CutPreview {
                 error_message: Some(why.into()),
                 ..Default::default()
@@ -131,7 +158,9 @@ async fn preview(
     mirror: Str,
     asked: &CutQuestion,
     check_only: bool,
+    turns: &Turns,
 ) -> Result<CutPreview, String> {
+    let _comparing = turns.comparisons.acquire().await;
     let local = truncations
         .broker
         .replicas
@@ -165,6 +194,18 @@ async fn preview(
             ..Default::default()
         });
     };
+    let _reading = turns.tails.acquire().await;
+    summarize(truncations, name, local, &config, planned).await
+}
+
+/// Counts what a truncation would remove, and checks that it could be saved.
+async fn summarize(
+    truncations: &Arc<Truncations>,
+    name: MirrorPartition,
+    local: Arc<Partition>,
+    config: &MirrorConfig,
+    planned: PlannedCut,
+) -> Result<CutPreview, String> {
     let PlannedCut {
         offset,
         reason,

@@ -9,15 +9,15 @@ use tarn_mirror_model::config::exclusions::Exclusions;
 use tarn_mirror_model::config::start::start_time_ms;
 use tarn_mirror_model::partition::{MirrorPartition, PrepareReason};
 use tarn_mirror_model::transition::{Event, PartitionRecord};
-use tarn_mirror_source::seam::{PersistIntent, PrepareOutcome, PrepareRequest};
+use tarn_mirror_source::seam::{COMPARISONS_MAX, PersistIntent, PrepareOutcome, PrepareRequest};
 use tarn_types::{LeaderEpoch, TopicIdPartition};
 use tarn_wire::Str;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::partition_state::JobKind;
-use super::{LifeCycle, LifeCycleHooks, PREPARATIONS_MAX};
+use super::{LifeCycle, LifeCycleHooks};
 use crate::commands::{consistent, retention};
 use crate::epochs::EpochsBeforeFailover;
 use crate::idleness::LastContact;
@@ -277,16 +277,7 @@ impl LifeCycle {
         reason: PrepareReason,
         hooks: &dyn LifeCycleHooks,
     ) {
-        let semaphore = self.preparations_of(&partition.mirror);
-        if semaphore.available_permits() == 0 {
-            self.with_partition(partition, |state, at| {
-                let text = format!(
-                    "queued for preparation ({PREPARATIONS_MAX} partitions are prepared at a time)"
-                );
-                state.delayed(text, at.ms);
-            });
-        }
-        let Ok(permit) = semaphore.acquire().await else {
+        let Some(permit) = self.preparation_turn(partition).await else {
             return;
         };
         let config = self.broker.config(&partition.mirror);
@@ -338,6 +329,21 @@ impl LifeCycle {
             }
             PrepareOutcome::Fail(failure) => state.fail(failure, at),
         });
+    }
+
+    /// Preparations are limited for each mirror, so that a dead source holds up no other.
+    async fn preparation_turn(&self, partition: &MirrorPartition) -> Option<OwnedSemaphorePermit> {
+        let semaphore = self.preparations_of(&partition.mirror);
+        let count = self.data.comparisons_max(&partition.mirror);
+        let permits = COMPARISONS_MAX / count;
+        if semaphore.available_permits() < permits {
+            self.with_partition(partition, |state, at| {
+                let text =
+                    format!("queued for preparation ({count} partitions are prepared at a time)");
+                state.delayed(text, at.ms);
+            });
+        }
+        semaphore.acquire_many_owned(permits as u32).await.ok()
     }
 
     /// Before a cut: the highest leader epoch that any replica can have in its log. One that is
@@ -459,7 +465,7 @@ impl LifeCycle {
     fn preparations_of(&self, mirror: &Str) -> Arc<Semaphore> {
         let mut all = self.preparations.lock();
         all.entry(mirror.clone())
-            .or_insert_with(|| Arc::new(Semaphore::new(PREPARATIONS_MAX)))
+            .or_insert_with(|| Arc::new(Semaphore::new(COMPARISONS_MAX)))
             .clone()
     }
 }

@@ -20,9 +20,12 @@ use tarn_wire::messages::fetch_request::{FetchPartition, FetchTopic};
 use tarn_wire::messages::fetch_response::PartitionData;
 use tarn_wire::messages::{FetchRequest, FetchResponse};
 use tarn_wire::{ErrorCode, Str, Uuid, VersionRange};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
+use super::comparisons::BATCH_BYTES_MAX;
 use super::{AskError, NoValue, SourceClient, SourceError};
 use crate::content::{Difference, LocalRecords, Verdict, compare, not_ours};
+use crate::seam::COMPARISONS_MIN;
 
 /// Partitions in one Fetch.
 const PARTITIONS_MAX: usize = 500;
@@ -97,7 +100,7 @@ pub(crate) async fn compare_all(
     handle: &Handle,
     subjects: &[Subject],
 ) -> Result<Vec<Finding>, AskError> {
-    compare_batches(client, handle, subjects, Compared::LastOrFirstCommon).await
+    compare_batches(client, handle, subjects, Compared::LastOrFirstCommon, None).await
 }
 
 /// Which of our batches may stand for the log.
@@ -127,11 +130,20 @@ fn has_another_producer(ours: &BatchHeader, probed: &Probed) -> bool {
         .is_ok_and(|theirs| theirs.has_producer_id() && ours.producer_id != theirs.producer_id)
 }
 
+async fn reserve(room: Option<&Semaphore>, bytes: usize) -> Option<SemaphorePermit<'_>> {
+    room?
+        .acquire_many(bytes.min(BATCH_BYTES_MAX) as u32)
+        .await
+        .ok()
+}
+
+/// `room` limits the bytes that concurrent calls fetch.
 pub(super) async fn compare_batches(
     client: &SourceClient,
     handle: &Handle,
     subjects: &[Subject],
     compared: Compared,
+    room: Option<&Semaphore>,
 ) -> Result<Vec<Finding>, AskError> {
     let asker = Asker {
         client,
@@ -155,6 +167,8 @@ pub(super) async fn compare_batches(
     let probes: Vec<Probe> = tails.iter().enumerate().filter_map(of_tail).collect();
     let mut second = Vec::new();
     for chunk in chunks(&probes) {
+        let bytes = chunk.iter().map(|probe| probe.bytes).sum();
+        let _reserved = reserve(room, bytes).await;
         let answers = asker.ask(chunk).await?;
         let asked: Vec<(usize, i64)> = chunk.iter().map(|p| (p.subject, p.offset)).collect();
         let ours = on_disk(subjects, move |subjects| {
@@ -175,7 +189,9 @@ pub(super) async fn compare_batches(
             }
         }
     }
-    if compared != Compared::Last {
+    if compared != Compared::Last && !second.is_empty() {
+        // The size of these batches is unknown.
+        let _reserved = reserve(room, BATCH_BYTES_MAX / COMPARISONS_MIN).await;
         asker.compare_first_common(second, &mut findings).await?;
     }
     Ok(findings)
@@ -374,9 +390,11 @@ impl Asker<'_> {
         let by_id = all_have_ids && versions.common::<FetchRequest>(BY_ID).is_some();
         let request = request(subjects, probes, by_id);
         let wanted = if by_id { BY_ID } else { BY_NAME };
-        let response = self
-            .client
-            .note_broker(self.handle.call_within(&request, wanted).await)?;
+        let response = self.handle.call_within(&request, wanted).await;
+        if response.is_err() {
+            self.client.comparisons.request_failed();
+        }
+        let response = self.client.note_broker(response)?;
         let code = ErrorCode(response.error_code);
         if code != ErrorCode::NONE {
             let text = format!("the source rejected Fetch: {}", code.name());

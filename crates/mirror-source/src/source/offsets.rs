@@ -3,8 +3,7 @@
 
 use std::sync::Arc;
 
-use tarn_client::{Handle, MetadataTopics};
-use tarn_fetch::LogBounds;
+use tarn_client::Handle;
 use tarn_replica::Partition;
 use tarn_types::LeaderEpoch;
 use tarn_wire::messages::{ListOffsetsRequest, ListOffsetsResponse};
@@ -71,9 +70,7 @@ impl<'a> LeaderOf<'a> {
         topic: &Str,
         partition: i32,
     ) -> Result<LeaderOf<'a>, AskError> {
-        let response = client
-            .metadata(&MetadataTopics::Names(vec![topic.clone()]))
-            .await?;
+        let response = client.topic_metadata(topic).await?;
         let found = response
             .topics
             .iter()
@@ -101,12 +98,17 @@ impl<'a> LeaderOf<'a> {
         })
     }
 
-    /// First offset and high watermark.
-    pub(crate) async fn bounds(&self) -> Result<LogBounds, AskError> {
-        Ok(LogBounds {
-            start: self.bound(false).await?,
-            end: self.bound(true).await?,
-        })
+    pub(crate) async fn log_start(&self) -> Result<i64, AskError> {
+        self.bound(false).await
+    }
+
+    pub(crate) async fn high_watermark(&self) -> Result<i64, AskError> {
+        self.bound(true).await
+    }
+
+    /// Whether the source can be asked what it has mirrored. One broker that cannot decides that.
+    pub(crate) fn has_mirror_apis(&self) -> bool {
+        self.handle.versions().has_prototype_mirror_apis()
     }
 
     async fn bound(&self, end: bool) -> Result<i64, AskError> {
@@ -275,7 +277,9 @@ impl<'a> LeaderOf<'a> {
             local: local.clone(),
             agreed,
         };
-        let findings = compare_batches(self.client, &self.handle, &[subject], compared).await?;
+        let room = Some(&self.client.comparisons.batch_bytes);
+        let findings =
+            compare_batches(self.client, &self.handle, &[subject], compared, room).await?;
         match findings.into_iter().next() {
             Some(Finding::Refused(code)) => {
                 let refused = NoValue::Refused(code);

@@ -8,6 +8,7 @@ use tarn_client::{ClientError, MetadataTopics, text_cut};
 use tarn_metadata::check_topic_name;
 use tarn_metadata::config::topic as topic_keys;
 use tarn_mirror_model::config::comparison::COMPARED_TOPIC_CONFIGS;
+use tarn_mirror_model::task::join_all;
 use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::messages::describe_configs_request::DescribeConfigsResource;
 use tarn_wire::messages::describe_configs_response::DescribeConfigsResult;
@@ -237,7 +238,7 @@ pub(super) async fn configs(
     let mut found: HashMap<Str, Result<SourceEntries, String>> = HashMap::new();
     // Version 1 is the first that says where an entry comes from.
     let wanted = VersionRange::new(1..=DescribeConfigsRequest::VERSIONS.max);
-    for chunk in names.chunks(CONFIGS_CHUNK) {
+    let describe = |chunk: &[Str]| {
         let resource = |name: &Str| DescribeConfigsResource {
             resource_type: TOPIC_RESOURCE,
             resource_name: name.clone(),
@@ -249,10 +250,17 @@ pub(super) async fn configs(
             ..Default::default()
         };
         // Some services disconnect at this request, which does not make them unreachable.
-        let response =
-            client.note_answer(client.confirmed_cluster()?.ask_any(&request, wanted).await)?;
-        for result in &response.results {
-            found.insert(result.resource_name.detach(), entries_of(result));
+        async move {
+            let cluster = client.confirmed_cluster()?;
+            client.note_answer(cluster.ask_any(&request, wanted).await)
+        }
+    };
+    for in_flight in names.chunks(NAMES_CHUNK) {
+        let requests = Vec::from_iter(in_flight.chunks(CONFIGS_CHUNK).map(describe));
+        for response in join_all(requests).await {
+            for result in &response?.results {
+                found.insert(result.resource_name.detach(), entries_of(result));
+            }
         }
     }
     let unanswered = || Err("the source's response omits this topic".to_string());
