@@ -4,7 +4,7 @@ use tarn_model::Side::{A, B};
 use tarn_model::incident::Command::*;
 use tarn_model::incident::Partial::*;
 use tarn_model::incident::Step::*;
-use tarn_model::incident::{Claim, Direction, Interruption, Nodes, Plan, Shape, Unsynced};
+use tarn_model::incident::{Claim, Direction, Interruption, Nodes, Plan, Shape, Step, Unsynced};
 use tarn_model::scratch;
 
 use crate::{child, run_selected, steps_of};
@@ -107,11 +107,8 @@ fn acknowledged_records_survive_an_election_only_if_clean() {
     check_needs_safe_config(plan, "unclean.leader.election.enable=true");
 }
 
-/// Seed 2n kills the command at its request n, and seed 2n + 1 loses that response.
 #[test]
 fn a_failback_resumes_after_any_request() {
-    /// A default run takes a sample.
-    const STRIDE: usize = 41;
     let plan = |interruption, request| Plan {
         shapes: [Shape::Single; 2],
         ..Plan::script([
@@ -124,13 +121,55 @@ fn a_failback_resumes_after_any_request() {
             Run(FailbackAndResume),
         ])
     };
+    interrupt_failback(41, plan);
+}
+
+/// A failback whose lanes open more connections if they have several partitions.
+fn distant_failback(partitions: usize, records: usize, steps: &[Step]) -> Plan {
+    let setup = [Run(Failover), Fill(records), Commit, DistantCommands];
+    Plan {
+        shapes: [Shape::Single; 2],
+        partitions,
+        ..Plan::script([&setup, steps].concat())
+    }
+}
+
+#[test]
+fn a_failback_over_many_connections_resumes_after_any_request() {
+    interrupt_failback(151, |interruption, request| {
+        distant_failback(
+            12,
+            110,
+            &[Interrupt(interruption, request), Run(FailbackAndResume)],
+        )
+    });
+}
+
+/// On six connections, each further partition of a lane would add about a second.
+#[test]
+fn a_distant_failback_copies_its_partitions_in_parallel() {
+    let [few, many] = [6, 42].map(|partitions| {
+        let steps = check(&distant_failback(partitions, 500, &[Run(Failback)]));
+        let time_of = |text: &str| -> f64 {
+            let line = steps.lines().find(|line| line.contains(text)).unwrap();
+            line.split_once('s').unwrap().0.trim().parse().unwrap()
+        };
+        time_of("Failback exits with 0") - time_of("Run(Failback)")
+    });
+    println!("{few} s and {many} s");
+    assert!(many < few + 3.0);
+}
+
+/// Seed 2n kills the command at its request n, and seed 2n + 1 loses that response. A default run
+/// takes one seed in `stride`.
+fn interrupt_failback(stride: usize, plan: impl Fn(Interruption, usize) -> Plan + Sync) {
     let steps = check(&plan(Interruption::Kill, usize::MAX));
     let result = steps
         .lines()
         .find(|line| line.contains("FailbackAndResume exits"));
     let requests: u64 = result.unwrap().rsplit(' ').nth(1).unwrap().parse().unwrap();
     println!("the failback sends {requests} requests");
-    run_selected((0..2 * requests).step_by(STRIDE), |seed, dir| {
+    run_selected((0..2 * requests).step_by(stride), |seed, dir| {
         let interruption = [Interruption::Kill, Interruption::LoseResponse][seed as usize % 2];
         child::incident(&plan(interruption, seed as usize / 2), dir)
     });

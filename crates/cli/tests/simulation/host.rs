@@ -13,14 +13,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use parking_lot::{MappedMutexGuard, MutexGuard};
-use tarn_model::incident::{Faults, Interruption, KILLED, Link, Unsynced};
+use tarn_model::incident::{Faults, Interruption, KILLED, Link, TOOL, Unsynced};
 use tarn_model::{Host, Output, Random};
 use tarn_server::{Config, Server};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::fmt::format::Writer;
 
 use crate::disk::DISKS;
-use crate::network::{NETWORK, Network, Requests, TOOL};
+use crate::network::{NETWORK, Network, Requests};
 use crate::process::{CURRENT, Process};
 use crate::system::{self, now_ms};
 
@@ -248,6 +248,12 @@ impl Faults for Simulator {
         let mut network = network();
         network.restore_ms = Some(now_ms() + after.as_millis() as u64);
         network.step();
+    }
+
+    fn stop_stalls(&self) {
+        let mut scheduler = self.scheduler.borrow_mut();
+        scheduler.latency_ms = 1;
+        scheduler.stall_ms = 0;
     }
 
     fn stall_disk(&self, node: &str) {
