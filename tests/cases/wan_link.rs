@@ -1,5 +1,4 @@
-//! A source behind a WAN link: Fetch requests are pipelined, the next goes out while the response
-//! before it still arrives, and the copy is exact all the same.
+//! A source behind a proxy with a delay: one partition is read in parallel ranges.
 
 use std::time::Duration;
 
@@ -16,10 +15,10 @@ use tarn_tests::tarn::Tarn;
 use crate::fixture::assert_same_bytes;
 
 const FETCH_KEY: i16 = 1;
-/// A delay at which Fetch requests are pipelined, provided that responses are large.
+/// A delay at which the source counts as distant.
 const DELAY: Duration = Duration::from_millis(40);
 const TOPIC: &str = "far";
-/// Each part of the topic; all of them hold four responses of 10 MiB and one of the largest size.
+/// Each part of the topic has records of one size.
 const PART_BYTES: usize = 60_000_000;
 const BATCH_BYTES: usize = 500_000;
 
@@ -27,7 +26,7 @@ const BATCH_BYTES: usize = 500_000;
 /// holds more of them than estimated, and batches come twice; when large ones follow small ones, it
 /// holds fewer, and the next response begins after a gap. Neither may be seen in the copy.
 #[test]
-fn over_a_wan_link_fetches_are_pipelined_and_the_copy_is_exact() {
+fn over_a_wan_link_ranges_are_parallel_and_the_copy_is_exact() {
     let port = free_port();
     let advertised = format!("PLAINTEXT://127.0.0.1:{port}");
     let source = Kafka::start_with(KAFKA_CURRENT, &[("advertised.listeners", &advertised)]);
@@ -47,20 +46,22 @@ fn over_a_wan_link_fetches_are_pipelined_and_the_copy_is_exact() {
         }
     }
     let tarn = Tarn::start();
-    tarn.create_mirror("m", &format!("127.0.0.1:{port}"), &[]);
+    // Otherwise a few large responses could finish before the distance is measured.
+    let configs = [("mirror.fetch.response.max.bytes", "2000000")];
+    tarn.create_mirror("m", &format!("127.0.0.1:{port}"), &configs);
     drop(frames.take());
     tarn.add_topics("m", TOPIC);
     tarn.await_caught_up(&source.cluster(), TOPIC, 1, Duration::from_secs(60));
     assert_same_bytes(&source, &tarn, TOPIC, 0);
     let start = tarn.cluster().start_offset(TOPIC, 0);
     assert_eq!(start, 0, "the source lost records before they were copied");
-    let pipelined = frames.take().iter().filter(|f| is_pipelined(f)).count();
-    assert!(pipelined > 0, "no Fetch from an estimated offset was seen");
+    let ranges = frames.take().iter().filter(|f| is_range(f)).count();
+    assert!(ranges > 10, "{ranges} fetches from estimated offsets");
 }
 
 /// Whether a request is a Fetch from an offset that is not our log end: only then it says nothing
 /// of our last epoch.
-pub(crate) fn is_pipelined(frame: &[u8]) -> bool {
+pub(crate) fn is_range(frame: &[u8]) -> bool {
     let number = |at: usize| i16::from_be_bytes([frame[at], frame[at + 1]]);
     if frame.len() < 4 || number(0) != FETCH_KEY {
         return false;

@@ -99,9 +99,20 @@ impl CatchUp {
         self.admitted.iter().copied()
     }
 
+    /// All partitions that are known to be behind.
+    pub(crate) fn all_behind(&self) -> impl Iterator<Item = usize> {
+        let waiting = self.by_ticket.iter().map(|it| it.1);
+        self.newly_behind().chain(self.admitted()).chain(waiting)
+    }
+
+    fn newly_behind(&self) -> impl Iterator<Item = usize> {
+        let behind = self.behind.iter().copied();
+        behind.filter(|&index| self.backlogs[index].offsets > 0)
+    }
+
     /// Whether records are known to wait at the broker.
     pub(crate) fn is_behind(&self) -> bool {
-        !self.behind.is_empty() || !self.admitted.is_empty() || self.has_waiting()
+        self.all_behind().next().is_some()
     }
 
     /// Whether `served` is many records that can be taken more slowly: they are the first such, or
@@ -150,7 +161,9 @@ impl CatchUp {
     /// Fills the window, and adds those that it admits to `touched`.
     pub(crate) fn admit(&mut self, window: Window, touched: &mut Vec<usize>) {
         for index in std::mem::take(&mut self.behind) {
-            self.enqueue(index);
+            if self.backlogs[index].offsets > 0 {
+                self.enqueue(index);
+            }
         }
         let most = window.partition_bytes.max(1);
         let cost = |backlog: &Backlog| backlog.bytes.clamp(1, most);

@@ -1,16 +1,17 @@
 //! One task that fetches some partitions from one broker over one connection.
 //!
 //! Every round: build a Fetch for the partitions, send it, hand the records on while they arrive,
-//! then send the next one before the progress of the last is recorded. Over a WAN link the next one
-//! goes out while the response still arrives ([`crate::pipelining`]). A round never holds more than
-//! one piece of records, and its work grows with the partitions that changed: all are scanned every
-//! few seconds only ([`SCAN_EVERY`]), and a mirror's scan keeps the requests of idle partitions.
+//! then send the next one before the progress of the last is recorded. A round never holds more
+//! than one piece of records, and its work grows with the partitions that changed: all are scanned
+//! every few seconds only ([`SCAN_EVERY`]), and a mirror's scan keeps the requests of idle ones.
 
 mod bounds;
+mod handover;
 mod limits;
 mod request;
 mod response;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +23,6 @@ use tokio::time::Instant;
 
 use crate::assignment::{Assignment, SharedAssignment};
 use crate::held_back::HeldBack;
-use crate::pipelining::Pipelining;
 use crate::size_limits::SizeLimits;
 use crate::sizing::Sizing;
 use crate::{FetchPolicy, FetchSession, FetcherKey, PartitionRequests};
@@ -33,7 +33,7 @@ use response::ResponseState;
 /// Versions of Fetch that the engine speaks.
 const FETCH_VERSIONS: VersionRange = VersionRange::new(4..=18);
 /// Last version that names topics by name.
-const FETCH_BY_NAME_MAX: i16 = 12;
+pub(crate) const FETCH_BY_NAME_MAX: i16 = 12;
 /// First version with fetch sessions.
 const FETCH_SESSIONS_FROM: i16 = 7;
 /// First version in which the leader compares the leader epoch that we know with its own.
@@ -109,10 +109,6 @@ impl Lagging {
         self.count = self.count + usize::from(lags) - usize::from(self.by_index[index]);
         self.by_index[index] = lags;
     }
-
-    fn is_only(&self, index: usize) -> bool {
-        self.count == 1 && self.by_index[index]
-    }
 }
 
 /// When all partitions are scanned.
@@ -135,10 +131,6 @@ struct Sent {
     bytes_max: i32,
     /// Its version carries the leader epoch that fences it.
     fences: bool,
-    /// It went out while an earlier response arrived, whose end was not read yet.
-    is_pipelined: bool,
-    /// The partition that it asks for from an estimated offset.
-    estimated: Option<usize>,
 }
 
 /// A fetcher.
@@ -152,7 +144,8 @@ pub(crate) struct Fetcher<P: FetchPolicy> {
     scan: Scan,
     sizing: Sizing,
     size_limits: SizeLimits,
-    pipelining: Pipelining,
+    /// The partitions that the policy reads itself.
+    handed_over: BTreeSet<usize>,
     sent: Sent,
     response: ResponseState,
     bounds: BoundsWanted,
@@ -187,13 +180,11 @@ impl<P: FetchPolicy> Fetcher<P> {
                 renew_all_at: now,
                 complete_sent: None,
             },
-            pipelining: Pipelining::default(),
+            handed_over: BTreeSet::new(),
             sent: Sent {
                 at: now,
                 bytes_max: 0,
                 fences: false,
-                is_pipelined: false,
-                estimated: None,
             },
             response: ResponseState::new(now),
             bounds: BoundsWanted::default(),
@@ -225,23 +216,15 @@ impl<P: FetchPolicy> Fetcher<P> {
         let mut connected_at = Instant::now();
         let negotiated = negotiate(&connection)?;
         loop {
-            let assignment = Arc::clone(&self.assignment);
             if !self.take_assignment() {
                 return Ok(());
             }
-            if self.sent.is_pipelined && !Arc::ptr_eq(&assignment, &self.assignment) {
-                // The response that is due speaks of the old assignment.
-                connection = self.connect_again().await?;
-                connected_at = Instant::now();
-            }
-            let is_pipelined = std::mem::take(&mut self.sent.is_pipelined);
-            if is_pipelined {
-                self.scan(None).await?;
-            } else if !self.pass_throttles().await {
+            if !self.pass_throttles().await {
                 continue;
             } else if !self.ask(&mut connection, negotiated).await? {
                 self.record_progress();
                 self.idle_wait().await;
+                self.keep_alive(&mut connection).await?;
                 continue;
             }
             // While the broker works on the next response.
@@ -254,8 +237,7 @@ impl<P: FetchPolicy> Fetcher<P> {
                 connected_at = Instant::now();
                 continue;
             };
-            self.read(&mut connection, first, is_pipelined, negotiated)
-                .await?;
+            self.read(&mut connection, first).await?;
             self.pause().await;
             if self.held_back.outlasts_pause() {
                 // A timeout would end the fetcher, and the next one would request too much again.
@@ -265,10 +247,9 @@ impl<P: FetchPolicy> Fetcher<P> {
         }
     }
 
-    /// Sends the next Fetch on a connection without open requests; false when there is nothing to
-    /// ask for.
+    /// Sends the next Fetch; false when there is nothing to ask for.
     async fn ask(&mut self, connection: &mut Connection, negotiated: i16) -> Result<bool, P> {
-        self.scan(Some(connection)).await?;
+        self.scan(connection).await?;
         self.ask_bounds(connection).await?;
         let (by_id, version) = self.version(negotiated);
         if by_id != self.told.by_id {
@@ -286,7 +267,6 @@ impl<P: FetchPolicy> Fetcher<P> {
         if self.told.requests.is_empty() {
             return Ok(false);
         }
-        self.sent.estimated = None;
         self.send(connection, version).await?;
         Ok(true)
     }
@@ -301,7 +281,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             tokio::time::sleep(pause).await;
         }
         let options = self.policy.options();
-        let is_behind = self.sent.is_pipelined || self.own.catch_up.is_behind();
+        let is_behind = self.own.catch_up.is_behind();
         if is_behind {
             self.policy.busy();
         }
@@ -361,8 +341,6 @@ impl<P: FetchPolicy> Fetcher<P> {
 
     async fn connect_again(&mut self) -> Result<Connection, P> {
         self.told.session.reset();
-        self.sent.is_pipelined = false;
-        self.sent.estimated = None;
         // What was asked for and will not be answered.
         self.scan.at = Instant::now();
         self.policy.connect(self.key).await
@@ -379,6 +357,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             self.told.session.reset();
             self.told.requests = PartitionRequests::new(count);
             self.told.touched.clear();
+            self.handed_over.clear();
             self.lagging = Lagging::all(count);
             self.response.forget(count);
             self.scan.complete_sent = None;
@@ -401,11 +380,10 @@ impl<P: FetchPolicy> Fetcher<P> {
     }
 
     /// Scans all partitions when that is due: what waits for its start, what may be asked for
-    /// again, what changed without a response. Without a connection nothing can be asked.
-    async fn scan(&mut self, connection: Option<&mut Connection>) -> Result<(), P> {
+    /// again, what changed without a response.
+    async fn scan(&mut self, connection: &mut Connection) -> Result<(), P> {
         let (now, nudges) = (Instant::now(), self.shared.nudges());
-        let asks = self.bounds.has_starts && connection.is_some();
-        if now < self.scan.at && nudges == self.scan.nudges_seen && !asks {
+        if now < self.scan.at && nudges == self.scan.nudges_seen {
             return Ok(());
         }
         let count = self.assignment.partitions.len();
@@ -464,13 +442,16 @@ impl<P: FetchPolicy> Fetcher<P> {
     /// Sleeps until the next scan, which is no later than the end of any partition's backoff, or
     /// until the assignment changes.
     async fn idle_wait(&mut self) {
+        if !self.handed_over.is_empty() {
+            return tokio::time::sleep(handover::RETURN_WAIT).await;
+        }
         let until = self.scan.at.max(Instant::now() + IDLE_WAIT_MIN);
         let _ = tokio::time::timeout_at(until, self.shared.changed()).await;
         self.scan.at = Instant::now();
     }
 }
 
-fn negotiate(connection: &Connection) -> std::result::Result<i16, ClientError> {
+pub(crate) fn negotiate(connection: &Connection) -> std::result::Result<i16, ClientError> {
     connection
         .versions()
         .require::<FetchRequest>(connection.peer(), FETCH_VERSIONS)
@@ -490,10 +471,10 @@ mod tests {
     #[test]
     fn partitions_that_lag_are_counted_and_lag_until_they_are_known() {
         let mut lagging = Lagging::all(2);
-        assert!(!lagging.is_only(0));
+        assert_eq!(lagging.count, 2);
         lagging.set(1, false);
         lagging.set(1, false);
-        assert!(lagging.is_only(0) && !lagging.is_only(1));
+        assert_eq!(lagging.count, 1);
         lagging.set(0, false);
         assert_eq!(lagging.count, 0);
     }

@@ -7,9 +7,9 @@
 //! which copies from its leader. The tests bring a small follower of their own.
 //!
 //! The engine owns fetch sessions ([`FetchSession`], KIP-227), how much one Fetch asks for
-//! (`sizing`), when the next one goes out before the response is complete (`pipelining`), the
-//! pauses after responses that bring nothing (`held_back`), rates ([`Throttle`]), and the order in
-//! which partitions catch up ([`CatchUpOrder`]).
+//! (`sizing`), the pauses after responses that bring nothing (`held_back`), rates ([`Throttle`]),
+//! and the order in which partitions catch up ([`CatchUpOrder`]). A [`RangeReader`] reads backlogs
+//! from a distant broker over a [`ConnectionPool`].
 //!
 //! Invariants:
 //! * a fetcher never holds more than one piece of records, and its work grows with the partitions
@@ -18,8 +18,8 @@
 //!   fetcher, and its user decides what follows;
 //! * every wait ends: a fetcher that waits wakes up when its assignment changes.
 //!
-//! May use: `wire`, `types` and `client`. Knows no log, no metadata, no mirror and no replica;
-//! opens no connection but through its user.
+//! May use: `wire`, `records`, `types` and `client`. Knows no log, no metadata, no mirror and no
+//! replica; opens no connection but through its user.
 
 mod assignment;
 mod bounds;
@@ -27,9 +27,10 @@ mod catch_up;
 mod fetcher;
 mod held_back;
 mod manager;
-mod pipelining;
 mod placement;
 mod policy;
+mod pool;
+mod ranges;
 mod session;
 mod size_limits;
 mod sizing;
@@ -42,12 +43,13 @@ pub use catch_up::{CatchUpOrder, Served};
 pub use fetcher::{FetcherEnd, scan_every};
 pub use held_back::HeldBackReason;
 pub use manager::{Ended, FetcherManager, Outcome, Pause};
-pub use pipelining::{Arrived, estimate};
 pub use placement::{FetcherKey, Placement};
 pub use policy::{
     AfterError, FetchOptions, FetchPolicy, FetchedPartition, Finished, NextRequest, RequestLimits,
     Requested,
 };
+pub use pool::{ConnectionPool, PoolLimit};
+pub use ranges::{Chunk, Predecessor, RangeEnd, RangeKey, RangeOptions, RangeRead, RangeReader};
 pub use session::{FetchSession, PartitionRequest, PartitionRequests, Plan};
 pub use stalls::{Patience, StallCounter};
 pub use throttle::Throttle;

@@ -76,6 +76,8 @@ pub enum NextRequest {
     Now(PartitionRequest),
     /// Not before this time.
     NotBefore(Instant),
+    /// Not while it is [handed over](FetchPolicy::hand_over). It may return at any time.
+    HandedOver,
     /// Not until something changes.
     Never,
 }
@@ -83,9 +85,8 @@ pub enum NextRequest {
 /// From where a partition was asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Requested {
-    /// The offset; `None` = an estimate of what our log end would be, so that batches that we have
-    /// by now come first.
-    pub offset: Option<i64>,
+    /// The fetch offset.
+    pub offset: i64,
     /// The leader epoch that the leader compared with its own, `None` = none.
     pub fenced_with: Option<LeaderEpoch>,
     /// When the Fetch went out.
@@ -105,8 +106,6 @@ pub enum Finished<P> {
         appended: bool,
         /// The leader has more.
         lagging: bool,
-        /// They began after our log end, because the offset was an estimate.
-        left_a_gap: bool,
     },
     /// They were of no use, which the policy has dealt with.
     Unused,
@@ -215,10 +214,6 @@ pub trait FetchPolicy: Send + Sync + 'static {
     /// The next piece of its records.
     fn push(&self, response: &mut Self::PartitionResponse, piece: &[u8]);
 
-    /// The offset up to which it will surely bring whole batches ([`estimate`](crate::estimate)),
-    /// as far as can be told.
-    fn estimate(&self, response: &Self::PartitionResponse) -> Option<i64>;
-
     /// All its records came, without an error.
     fn finish(
         &self,
@@ -284,6 +279,30 @@ pub trait FetchPolicy: Send + Sync + 'static {
     fn pace(&self, partition: &Self::Partition) -> impl Future<Output = ()> + Send {
         let _ = partition;
         std::future::ready(())
+    }
+
+    /// Whether [`FetchPolicy::hand_over`] takes backlogs from this fetcher, now or in a moment.
+    fn takes_backlogs(&self, key: FetcherKey) -> bool {
+        let _ = key;
+        false
+    }
+
+    /// A response has left these partitions behind. Its Fetch was `sent` then, and `waited` for the
+    /// first byte. Returns the indices of those that the policy reads itself from now on.
+    fn hand_over<'a>(
+        &self,
+        key: FetcherKey,
+        behind: impl Iterator<Item = (usize, &'a Arc<Self::Partition>)>,
+        sent: Instant,
+        waited: Duration,
+    ) -> Vec<usize> {
+        let _ = (key, behind, sent, waited);
+        Vec::new()
+    }
+
+    /// A quota of the broker has throttled a response.
+    fn throttled(&self, key: FetcherKey, throttle_ms: i32) {
+        let _ = (key, throttle_ms);
     }
 
     /// A response has left records at the broker, or is taking long to arrive.

@@ -134,7 +134,7 @@ impl Sizing {
             return;
         }
         if Self::is_full(answer) && answer.waited * WAIT_SHARE > answer.receiving {
-            // What went out meanwhile may ask for more already.
+            // Another limit may have made the request smaller.
             let doubled = answer.asked_bytes.saturating_mul(2);
             self.bytes_max = self.bytes_max.max(doubled).min(RESPONSE_BYTES_MAX);
         }
@@ -171,7 +171,7 @@ mod tests {
         let first = answer(100, 200, FETCH_RESPONSE_MAX_BYTES);
         sizing.answered(first);
         assert_eq!(sizing.bytes_max(), 2 * FETCH_RESPONSE_MAX_BYTES);
-        // Pipelined, before the size grew.
+        // Another limit has kept the request at that size.
         assert!(Sizing::is_full(first));
         sizing.answered(first);
         assert_eq!(sizing.bytes_max(), 2 * FETCH_RESPONSE_MAX_BYTES);

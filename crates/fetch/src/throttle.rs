@@ -63,6 +63,23 @@ impl Throttle {
         self.bytes_per_second
     }
 
+    /// Counts bytes against the rate.
+    pub fn count(&self, bytes: u64, now: Instant) {
+        let mut account = self.account.lock();
+        account.counted += bytes;
+        account.limiter.record(bytes, now);
+    }
+
+    /// Whether all counted bytes are within the rate. If not, the caller waits.
+    pub fn admits(&self, now: Instant) -> bool {
+        let mut account = self.account.lock();
+        let admits = account.limiter.available(now) >= 0.0;
+        if !admits {
+            account.waited_at = Some(now);
+        }
+        admits
+    }
+
     /// Whether fetchers have to wait for it at present.
     pub fn is_reached(&self, now: Instant) -> bool {
         let waited_at = self.account.lock().waited_at;
@@ -141,9 +158,7 @@ impl Throttling {
     /// So many bytes of records come for a partition, whether or not they are kept.
     pub(crate) fn count(&self, index: usize, bytes: u32, now: Instant) {
         for throttle in self.by_index.get(index).into_iter().flatten() {
-            let mut account = throttle.account.lock();
-            account.counted += u64::from(bytes);
-            account.limiter.record(bytes.into(), now);
+            throttle.count(bytes.into(), now);
         }
     }
 

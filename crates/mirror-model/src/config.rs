@@ -220,6 +220,15 @@ impl MirrorConfig {
         written.or_else(|| self.defaults.get(def.name).and_then(|raw| parse(raw)))
     }
 
+    /// A configured number of fetchers is all the connections, unless this is configured too.
+    fn extra_connections_max(&self, fetchers: Option<i32>) -> usize {
+        let key = "mirror.max.extra.connections";
+        if fetchers.is_some() && self.explicit(key).is_none() {
+            return 0;
+        }
+        usize::try_from(self.number(key)).unwrap_or(0)
+    }
+
     fn explicit_int32(&self, key: &str) -> Option<i32> {
         self.explicit(key)?.as_i64()?.try_into().ok()
     }
@@ -441,6 +450,7 @@ impl MirrorConfig {
                 backoff_ms: self.number("mirror.fetch.backoff.ms"),
                 isolation,
                 fetchers: broker.fetchers,
+                extra_connections_max: self.extra_connections_max(broker.fetchers),
                 disconnect_fail_after_ms: self
                     .integer("mirror.disconnect.fail.after.ms")
                     .filter(|ms| *ms > 0),

@@ -18,6 +18,8 @@ mod partition_response;
 mod partition_state;
 mod policy;
 mod proof;
+mod ranges;
+mod rate;
 mod read_replica;
 #[cfg(test)]
 mod testing;
@@ -146,6 +148,13 @@ impl DataPlane for FetchPlane {
             .for_each(|mirror| mirror.wake());
     }
 
+    fn comparisons_max(&self, mirror: &Str) -> usize {
+        match self.mirror(mirror) {
+            Some(mirror) => mirror.source().comparisons_max(),
+            None => crate::seam::COMPARISONS_MIN,
+        }
+    }
+
     fn leaders(&self, mirror: &Str) -> LeaderView {
         self.views.lock().entry(mirror.clone()).or_default().clone()
     }
@@ -240,6 +249,11 @@ impl DataPlane for FetchPlane {
         Box::pin(async move { asked.await == Some(true) })
     }
 
+    fn pool(&self, mirror: &Str, node: tarn_types::NodeId) -> Option<tarn_fetch::ConnectionPool> {
+        let mirror = self.mirror(mirror)?;
+        Some(mirror.source().pool(node, &mirror.settings()))
+    }
+
     fn source_log(
         &self,
         assignment: PartitionAssignment,
@@ -249,7 +263,8 @@ impl DataPlane for FetchPlane {
             let mirror = self
                 .mirror(&assignment.partition.mirror)
                 .ok_or_else(unknown)?;
-            let reader = SourceReader::open(&mirror.source(), assignment).await?;
+            let settings = mirror.settings();
+            let reader = SourceReader::open(&mirror.source(), &settings, assignment).await?;
             Ok(Box::new(reader) as Box<dyn SourceLog>)
         })
     }

@@ -167,6 +167,10 @@ pub enum Reachability {
 
 /// How long the path of a topic is waited for.
 pub const TRACE_MS_MAX: i32 = 4_000;
+/// The partitions of a mirror that a broker compares with a nearby source at a time.
+pub const COMPARISONS_MIN: usize = 32;
+/// The same for a distant source.
+pub const COMPARISONS_MAX: usize = 512;
 
 /// Log ends by topic and partition.
 pub type LogEndsByPartition = BTreeMap<(Str, i32), i64>;
@@ -492,7 +496,12 @@ pub struct FetchProgress {
 /// Reads one partition from one broker of the source, independently of the mirror's fetchers.
 pub trait SourceLog: Send {
     /// The batches from `offset` on. The last one may be partial; an empty result proves nothing.
-    fn read(&mut self, offset: i64) -> BoxFuture<'_, Result<bytes::Bytes, SourceError>>;
+    /// Later batches below `read_ahead_to` may be requested too, for the following calls.
+    fn read(
+        &mut self,
+        offset: i64,
+        read_ahead_to: Option<i64>,
+    ) -> BoxFuture<'_, Result<bytes::Bytes, SourceError>>;
 }
 
 /// The data plane as the control plane sees it.
@@ -511,6 +520,10 @@ pub trait DataPlane: Send + Sync + 'static {
     /// hold from the next Fetch on. Equal settings: no-op.
     fn throttle(&self, settings: ThrottleSettings) {
         let _ = settings;
+    }
+    /// How many partitions of a mirror to prepare or preview at a time.
+    fn comparisons_max(&self, _mirror: &Str) -> usize {
+        COMPARISONS_MIN
     }
     /// The view of a mirror's source. Every reader with its own connections shares it.
     fn leaders(&self, _mirror: &Str) -> LeaderView {
@@ -552,6 +565,10 @@ pub trait DataPlane: Send + Sync + 'static {
         _: LeaderEpoch,
     ) -> BoxFuture<'a, bool> {
         Box::pin(std::future::ready(false))
+    }
+    /// A mirror's extra connections to a broker of its source.
+    fn pool(&self, _mirror: &Str, _node: NodeId) -> Option<tarn_fetch::ConnectionPool> {
+        None
     }
     /// Connects to the source's leader of a partition, to repair the local log.
     fn source_log(

@@ -8,6 +8,7 @@
 
 mod acl_changes;
 mod acls;
+mod comparisons;
 mod content;
 mod ends;
 mod epoch_ends;
@@ -16,6 +17,7 @@ mod groups;
 mod inventory;
 pub(crate) mod lookup;
 mod offsets;
+mod pools;
 mod quotas;
 mod reader;
 mod topics;
@@ -30,7 +32,7 @@ use tarn_client::{
     ClientError, Cluster, ClusterOptions, ConnectionOptions, HostPort, LeaderView, MetadataTopics,
     text_cut,
 };
-use tarn_fetch::NoOffset;
+use tarn_fetch::{ConnectionPool, NoOffset};
 use tarn_metadata::QuotaKey;
 use tarn_metadata::acl::Acl;
 use tarn_mirror_model::config::comparison::EffectiveConfigs;
@@ -40,6 +42,7 @@ use tarn_wire::messages::trace_mirror_topics_response::MirrorPath;
 use tarn_wire::messages::{MetadataResponse, TraceMirrorTopicsRequest};
 use tarn_wire::{ErrorCode, Str, Uuid};
 
+use self::comparisons::Comparisons;
 use self::lookup::Lookups;
 use crate::claims::OFFSET_END_MAX;
 use crate::seam::groups::{GroupConfigQuery, GroupQuery, SourceGroupConfigs, SourceGroups};
@@ -52,6 +55,8 @@ pub(crate) use content::{Finding, Subject, batch_from, compare_all};
 pub(crate) use epoch_ends::{EpochQuestion, ends_of_epochs};
 pub(crate) use offsets::LeaderOf;
 pub use offsets::list_bounds;
+pub(crate) use pools::FetcherError;
+pub use reader::PARALLEL_BYTES_MIN;
 pub(crate) use reader::SourceReader;
 pub(crate) use topics::source_topic;
 
@@ -170,6 +175,8 @@ pub struct SourceClient {
     expected_cluster_id: Option<Str>,
     reach: Arc<Reach>,
     lookups: Lookups,
+    pools: Mutex<BTreeMap<NodeId, ConnectionPool>>,
+    pub(crate) comparisons: Comparisons,
     /// Topics that a listing of all topics lacked, and when.
     unlisted: Mutex<BTreeMap<Str, tokio::time::Instant>>,
 }
@@ -184,6 +191,8 @@ impl SourceClient {
             expected_cluster_id: settings.cluster_id.clone(),
             reach: Reach::new(),
             lookups: Lookups::default(),
+            pools: Mutex::default(),
+            comparisons: Comparisons::new(),
             unlisted: Mutex::default(),
         }
     }

@@ -11,16 +11,19 @@ mod generator;
 mod plan;
 mod records;
 mod takeover;
+mod tour;
 mod world;
 
 use std::path::Path;
 use std::time::Duration;
 
 pub use claims::Claim;
-pub use faults::{Faults, Interruption, KILLED, Link, Unsynced};
-pub use plan::{Command, Direction, Nodes, Partial, Plan, Shape, Step};
+pub use faults::{Faults, Interruption, KILLED, Link, TOOL, Unsynced};
+pub use plan::{Command, Direction, Nodes, Partial, Plan, Shape, Step, Tour};
 
 use crate::requests::Result;
+use crate::state::Side;
+use failures::BETWEEN_REGIONS;
 use world::World;
 
 /// Runs a plan, with all files below `dir`, and then repairs and compares both clusters.
@@ -40,6 +43,8 @@ pub fn run(plan: &Plan, host: &dyn Faults, dir: &Path) -> Result {
 fn apply(world: &mut World<'_>, step: Step) -> Result {
     match step {
         Step::Write => world.write()?,
+        Step::Fill(records) => world.fill(records)?,
+        Step::Burst(batches) => world.burst(batches)?,
         Step::WriteToLeader => world.write_to_leader(),
         Step::Transact => world.transact(),
         Step::Commit => world.commit()?,
@@ -52,6 +57,7 @@ fn apply(world: &mut World<'_>, step: Step) -> Result {
         Step::Disconnect(source, destination, direction) => {
             world.disconnect(source, destination, direction);
         }
+        Step::DistantCommands => world.set_command_links(Side::A, BETWEEN_REGIONS),
         Step::DistanceMs(ms) => world.set_distance(Duration::from_millis(ms)),
         Step::Crash(side, nodes, ms) => world.crash(side, nodes, Duration::from_millis(ms))?,
         Step::PowerLoss(side, nodes, unsynced) => world.cut_power(side, nodes, unsynced)?,
@@ -59,6 +65,7 @@ fn apply(world: &mut World<'_>, step: Step) -> Result {
         Step::Heal => world.heal()?,
         Step::Interrupt(how, request) => world.interruption = Some((how, request)),
         Step::Run(command) => world.run(command)?,
+        Step::Tour(tour) => world.tour(tour)?,
         Step::ExpectStaleLeader(side) => world.expect_stale_leader(side)?,
     }
     Ok(())

@@ -8,9 +8,11 @@
 mod cases;
 mod child;
 mod disk;
+mod distant;
 mod host;
 mod network;
 mod process;
+mod round_trips;
 mod system;
 
 use std::fs;

@@ -9,12 +9,10 @@ use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 
 use parking_lot::Mutex;
-use tarn_model::incident::{Interruption, Link};
+use tarn_model::incident::{Interruption, Link, TOOL};
 
 use crate::system::{self, Epoll, now_ms};
 
-/// The process name of every command.
-pub(crate) const TOOL: &str = "tool";
 const CLIENT: usize = 0;
 const SERVER: usize = 1;
 
@@ -36,7 +34,25 @@ struct End {
     sent: VecDeque<(u64, Packet)>,
     /// `None` while its link to the other end is blocked.
     delay_ms: Option<u64>,
+    /// It sends at most so many bytes in a round trip.
+    window_bytes: Option<usize>,
+    /// When its window allows the next packet.
+    next_send_ms: u64,
     has_ended: bool,
+}
+
+impl End {
+    fn send(&mut self, packet: Packet) {
+        let (Packet::Data(bytes), Some(window)) = (&packet, self.window_bytes) else {
+            return self.sent.push_back((now_ms(), packet));
+        };
+        let round_trip_ms = 2 * self.delay_ms.unwrap_or(0);
+        for piece in bytes.chunks(window) {
+            let sent_ms = self.next_send_ms.max(now_ms());
+            self.next_send_ms = sent_ms + round_trip_ms * piece.len() as u64 / window as u64;
+            self.sent.push_back((sent_ms, Packet::Data(piece.to_vec())));
+        }
+    }
 }
 
 struct Connection {
@@ -103,6 +119,8 @@ impl Connection {
 #[derive(Default)]
 struct Links {
     faulty: BTreeMap<(String, String), Link>,
+    /// The delay and the window of links that are never restored.
+    distant: BTreeMap<(String, String), (u64, usize)>,
     /// These machines neither close nor refuse a connection.
     without_power: BTreeSet<String>,
 }
@@ -113,12 +131,15 @@ impl Links {
             let from = connection.ends[end].process.clone();
             let to = connection.ends[1 - end].process.clone();
             let is_off = self.without_power.contains(&from) || self.without_power.contains(&to);
-            connection.ends[end].delay_ms = match self.faulty.get(&(from, to)) {
+            let pair = (from, to);
+            let (distance_ms, window_bytes) = self.distant.get(&pair).copied().unzip();
+            connection.ends[end].window_bytes = window_bytes;
+            connection.ends[end].delay_ms = match self.faulty.get(&pair) {
                 _ if is_off => None,
                 Some(Link::Blocked) => None,
                 Some(Link::BlockedPort(port)) if *port == connection.port => None,
                 Some(Link::Slow(delay)) => Some(delay.as_millis() as u64),
-                Some(Link::BlockedPort(_)) | None => Some(0),
+                _ => Some(distance_ms.unwrap_or(0)),
             };
         }
     }
@@ -182,7 +203,13 @@ impl Network {
     }
 
     pub(crate) fn set_link(&mut self, from: &str, to: &str, link: Link) {
-        self.links.faulty.insert((from.into(), to.into()), link);
+        let pair = (from.into(), to.into());
+        if let Link::Distant(delay, window_bytes) = link {
+            let delay_ms = delay.as_millis() as u64;
+            self.links.distant.insert(pair, (delay_ms, window_bytes));
+        } else {
+            self.links.faulty.insert(pair, link);
+        }
         self.apply_links();
     }
 
@@ -284,7 +311,7 @@ impl Network {
                 }
                 tool.count += 1;
             }
-            connection.ends[end].sent.push_back((now_ms(), packet));
+            connection.ends[end].send(packet);
             if !self.busy.contains(&id) {
                 self.busy.push(id);
             }

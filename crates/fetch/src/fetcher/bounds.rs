@@ -17,8 +17,6 @@ const BOUNDS_CHUNK: usize = 1_000;
 /// What waits for a connection without open requests.
 #[derive(Default)]
 pub(super) struct BoundsWanted {
-    /// Some partitions need the start of their leader's log.
-    pub(super) has_starts: bool,
     /// Partitions whose log end was out of range at the leader.
     pub(super) out_of_range: Vec<usize>,
 }
@@ -30,16 +28,12 @@ impl<P: FetchPolicy> Fetcher<P> {
     pub(super) async fn find_starts(
         &mut self,
         among: &[usize],
-        connection: Option<&mut Connection>,
+        connection: &mut Connection,
     ) -> Result<(), P> {
         let now = Instant::now();
         let needs = |p: &&Arc<P::Partition>| self.policy.needs_start(p, now);
         let all = among.iter().map(|&i| &self.assignment.partitions[i]);
         let partitions: Vec<Arc<P::Partition>> = all.filter(needs).cloned().collect();
-        self.bounds.has_starts = connection.is_none() && !partitions.is_empty();
-        let Some(connection) = connection else {
-            return Ok(());
-        };
         for chunk in partitions.chunks(BOUNDS_CHUNK) {
             let starts = self.ask_for_bounds(connection, chunk, false).await?;
             for (partition, start) in chunk.iter().zip(starts) {

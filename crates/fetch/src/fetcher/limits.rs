@@ -20,6 +20,8 @@ pub(super) struct OwnLimits {
     pub(super) catch_up: CatchUp,
     /// Most bytes of the next response.
     pub(super) response_bytes_max: i32,
+    /// A throttle or the handover of backlogs has set that size.
+    pub(super) has_small_responses: bool,
     /// The nudges seen when the policy was last asked for throttles and order.
     nudges_seen: Option<u64>,
 }
@@ -36,13 +38,6 @@ impl<P: FetchPolicy> Fetcher<P> {
     /// Whether throttles and order are still as the policy last gave them.
     fn knows_own_limits(&self) -> bool {
         self.own.nudges_seen == Some(self.shared.nudges())
-    }
-
-    /// Whether a throttle was set since. Pipelining ends for it: it is taken up on a connection
-    /// without open requests, so that nothing counts against it that was asked for without it.
-    pub(super) fn has_new_throttle(&self) -> bool {
-        let throttles = || self.policy.throttles(&self.assignment.partitions);
-        !self.knows_own_limits() && throttles().iter().any(|it| !it.is_empty())
     }
 
     /// True = the next Fetch may go out. Otherwise this has waited for a while, or until the
@@ -65,16 +60,18 @@ impl<P: FetchPolicy> Fetcher<P> {
 
     /// Sizes the next response and admits partitions to it, each with at most `share` bytes.
     pub(super) fn admit(&mut self, share: i32, now: Instant) {
+        let unthrottled = self.sizing.bytes_max().min(self.handover_bytes_max());
         let own = &mut self.own;
         let demand = Demand {
             is_behind: own.catch_up.is_behind(),
             may_overlap: !self.assignment.all_have_ids,
         };
-        let bytes_max = own.throttling.bytes_max(demand, now).min(
-            self.size_limits
-                .apply(Scope::Response, self.sizing.bytes_max()),
-        );
+        let bytes_max = own
+            .throttling
+            .bytes_max(demand, now)
+            .min(self.size_limits.apply(Scope::Response, unthrottled));
         own.response_bytes_max = bytes_max;
+        own.has_small_responses = own.throttling.is_on() || unthrottled < self.sizing.bytes_max();
         let responses = if own.throttling.is_on() {
             1
         } else {

@@ -1,7 +1,6 @@
 //! Building and sending a Fetch: which partitions it names, from which offsets, for how many bytes.
 
 use tarn_client::Connection;
-use tarn_types::LeaderEpoch;
 use tarn_wire::messages::FetchRequest;
 use tarn_wire::messages::fetch_request::{
     FetchPartition, FetchTopic, ForgottenTopic, ReplicaState,
@@ -9,11 +8,12 @@ use tarn_wire::messages::fetch_request::{
 use tarn_wire::{Str, Uuid};
 use tokio::time::Instant;
 
+use super::handover::RETURN_WAIT;
 use super::{FETCH_FENCED_FROM, FETCH_SESSIONS_FROM, Fetcher, Result};
 use crate::size_limits::Scope;
 use crate::{
-    FetchOptions, FetchPolicy, FetchedPartition, NextRequest, PartitionRequest, Plan,
-    RequestLimits, fetch_name, push_partition,
+    FetchOptions, FetchPolicy, FetchedPartition, NextRequest, Plan, RequestLimits, fetch_name,
+    push_partition,
 };
 
 /// First version in which a replica names itself with its epoch.
@@ -41,38 +41,6 @@ impl<P: FetchPolicy> Fetcher<P> {
         Ok(())
     }
 
-    /// Sends the next Fetch while a response still arrives, when all that lags is the partition
-    /// that is being read: it is asked for from an estimated offset. Where several lag, the other
-    /// fetchers for the broker fill the link meanwhile.
-    pub(super) async fn send_next(
-        &mut self,
-        connection: &mut Connection,
-        index: usize,
-        estimate: i64,
-        negotiated: i16,
-    ) -> Result<(), P> {
-        let Some(known) = self.told.session.asked(index) else {
-            return Ok(());
-        };
-        // Without a leader epoch the leader could not tell that it is another log by now.
-        if !known.current_leader_epoch.is_known() {
-            return Ok(());
-        }
-        let (_, version) = self.version(negotiated);
-        self.renew_requests(version);
-        let request = PartitionRequest {
-            fetch_offset: estimate,
-            // Whether the epochs agree is said for our log end only.
-            last_fetched_epoch: LeaderEpoch::NONE,
-            ..known
-        };
-        self.told.requests.set(index, Some(request));
-        self.told.touched.push(index);
-        self.sent.estimated = Some(index);
-        self.sent.is_pipelined = true;
-        self.send(connection, version).await
-    }
-
     /// Asks anew for what was touched, with offsets as they are on our disk.
     pub(super) fn renew_requests(&mut self, version: i16) {
         let now = Instant::now();
@@ -86,6 +54,9 @@ impl<P: FetchPolicy> Fetcher<P> {
         let lagging = i32::try_from(self.lagging.count.max(1)).unwrap_or(i32::MAX);
         let share = configured.max(self.sizing.bytes_max() / lagging);
         self.admit(share, now);
+        self.told
+            .touched
+            .extend(std::mem::take(&mut self.handed_over));
         for index in std::mem::take(&mut self.told.touched) {
             if self.own.catch_up.is_waiting(index) {
                 self.told.requests.set(index, None);
@@ -102,6 +73,10 @@ impl<P: FetchPolicy> Fetcher<P> {
                 NextRequest::Now(request) => Some(request),
                 NextRequest::NotBefore(until) => {
                     self.scan.at = self.scan.at.min(until);
+                    None
+                }
+                NextRequest::HandedOver => {
+                    self.handed_over.insert(index);
                     None
                 }
                 NextRequest::Never => None,
@@ -170,6 +145,9 @@ impl<P: FetchPolicy> Fetcher<P> {
         if self.own.catch_up.has_waiting() {
             // If those that are asked for have nothing, others have.
             return 0;
+        }
+        if !self.handed_over.is_empty() && !self.own.catch_up.is_behind() {
+            return options.wait_ms_max.min(RETURN_WAIT.as_millis() as i32);
         }
         let wait_ms = if options.acknowledges && self.lagging.count > 0 {
             options.wait_ms_max

@@ -1,5 +1,4 @@
-//! Reading one response: its records go to the policy piece by piece, as they arrive. Also sends
-//! the next Fetch in the middle of it where that is due.
+//! Reading one response: its records go to the policy piece by piece, as they arrive.
 
 use std::time::Duration;
 
@@ -9,10 +8,9 @@ use tarn_wire::fetch_stream::{FetchEvent, FetchHeader, FetchPartitionEnd, FetchP
 use tokio::time::Instant;
 
 use super::{Fetcher, Result};
-use crate::pipelining::Coming;
 use crate::size_limits::Scope;
 use crate::sizing::{Answer, Sizing};
-use crate::{AfterError, FetchPolicy, FetchedPartition, Finished, HeldBackReason, Requested};
+use crate::{AfterError, FetchPolicy, Finished, HeldBackReason, Requested};
 
 /// Sessions refused in a row before the connection is given up.
 const SESSION_LOSSES_MAX: u32 = 5;
@@ -84,20 +82,17 @@ struct CurrentPartition<R> {
 }
 
 impl<P: FetchPolicy> Fetcher<P> {
-    /// Takes one response; `pipelined` = its request went out while the one before it arrived.
+    /// Takes one response.
     pub(super) async fn read(
         &mut self,
         connection: &mut Connection,
         first: FetchEvent,
-        pipelined: bool,
-        negotiated: i16,
     ) -> Result<(), P> {
         let limits = self.limits();
         let mut current: Option<CurrentPartition<P::PartitionResponse>> = None;
         let mut event = first;
         self.response.begin(self.sent.at);
         let begun = self.response.begun;
-        // What goes out meanwhile is about the next response.
         let waited = begun.saturating_duration_since(self.sent.at);
         let asked_bytes = self.sent.bytes_max;
         let mut bytes = 0;
@@ -105,6 +100,9 @@ impl<P: FetchPolicy> Fetcher<P> {
             match event {
                 FetchEvent::Header(header) => {
                     self.held_back.begin(header.throttle_time_ms);
+                    if header.throttle_time_ms > 0 {
+                        self.policy.throttled(self.key, header.throttle_time_ms);
+                    }
                     self.header(connection, &header).await?;
                 }
                 FetchEvent::Topic { .. } => {}
@@ -115,21 +113,8 @@ impl<P: FetchPolicy> Fetcher<P> {
                         && let Some(response) = &mut current.response
                     {
                         self.policy.push(response, &piece);
-                        let coming = Coming {
-                            receiving: begun.elapsed(),
-                            bytes,
-                            left: connection.fetch_bytes_to_come(),
-                        };
-                        if coming.receiving > SLOW_RESPONSE {
+                        if begun.elapsed() > SLOW_RESPONSE {
                             self.policy.busy();
-                        }
-                        if self.may_pipeline(current.index, coming)
-                            && connection.may_pipeline()
-                            && let Some(estimate) = self.policy.estimate(response)
-                            && !self.has_new_throttle()
-                        {
-                            self.send_next(connection, current.index, estimate, negotiated)
-                                .await?;
                         }
                     }
                 }
@@ -148,7 +133,8 @@ impl<P: FetchPolicy> Fetcher<P> {
                         receiving: begun.elapsed(),
                         bytes,
                     };
-                    self.learn(answer, pipelined);
+                    self.hand_over(waited);
+                    self.learn(answer);
                     return Ok(());
                 }
             }
@@ -156,24 +142,21 @@ impl<P: FetchPolicy> Fetcher<P> {
         }
     }
 
-    /// Learns from a complete response how large and how early the next Fetch should be.
-    fn learn(&mut self, answer: Answer, pipelined: bool) {
+    /// Learns from a complete response how large the next Fetch should be.
+    fn learn(&mut self, answer: Answer) {
         let is_news = self
             .held_back
             .end(answer.waited + answer.receiving, answer.bytes);
         if answer.bytes > 0 {
             self.size_limits.served(Scope::Response);
         }
-        // With pipelining the session describes another request than this response belongs to.
-        if !pipelined && !self.sent.is_pipelined && self.told.losses == 0 {
+        if self.told.losses == 0 {
             self.limit_withheld(answer);
         }
         if is_news {
             self.scan.complete_sent = Some(self.response.sent);
             let was_full = answer.bytes > 0 && Sizing::is_full(answer);
             self.own.catch_up.answered(was_full);
-            let waited = (!pipelined).then_some(answer.waited);
-            self.pipelining.answered(waited, Sizing::is_full(answer));
             if self.policy.options().acknowledges {
                 // A larger response takes longer to be acknowledged.
                 self.sizing.heard(answer);
@@ -191,7 +174,8 @@ impl<P: FetchPolicy> Fetcher<P> {
                 .withheld(Scope::Response, answer.asked_bytes, now);
             return;
         }
-        if !is_empty && (Sizing::is_full(answer) || self.own.throttling.is_on()) {
+        // A small response often has no room for another batch.
+        if !is_empty && (Sizing::is_full(answer) || self.own.has_small_responses) {
             return;
         }
         for index in self.own.catch_up.admitted() {
@@ -207,18 +191,6 @@ impl<P: FetchPolicy> Fetcher<P> {
                     .withheld(&self.assignment.partitions[index], bytes);
             }
         }
-    }
-
-    /// Whether a Fetch for this partition may go out now; what only a connection without open
-    /// requests can ask goes first.
-    fn may_pipeline(&self, index: usize, coming: Coming) -> bool {
-        let is_free = !self.sent.is_pipelined
-            && !self.own.throttling.is_on()
-            && !self.bounds.has_starts
-            && self.bounds.out_of_range.is_empty();
-        let has_id = self.assignment.partitions[index].topic_id().is_some();
-        let is_alone = has_id && self.lagging.is_only(index);
-        is_free && is_alone && self.pipelining.estimates() && self.pipelining.is_due(coming)
     }
 
     async fn header(&mut self, connection: &Connection, header: &FetchHeader) -> Result<(), P> {
@@ -257,16 +229,10 @@ impl<P: FetchPolicy> Fetcher<P> {
         let index = self.assignment.find(&start)?;
         let bytes = start.records_len.unwrap_or(0);
         self.own.throttling.count(index, bytes, self.response.begun);
-        let known = self.told.session.asked(index);
-        let offset = if self.sent.estimated == Some(index) {
-            self.sent.estimated = None;
-            None
-        } else {
-            Some(known?.fetch_offset)
-        };
-        let epoch = known.and_then(|request| request.current_leader_epoch.known());
+        let known = self.told.session.asked(index)?;
+        let epoch = known.current_leader_epoch.known();
         let requested = Requested {
-            offset,
+            offset: known.fetch_offset,
             fenced_with: epoch.filter(|_| self.sent.fences),
             sent: self.response.sent,
             begun: self.response.begun,
@@ -324,13 +290,9 @@ impl<P: FetchPolicy> Fetcher<P> {
                 progress,
                 appended,
                 lagging,
-                left_a_gap,
             } => {
                 if appended {
                     self.held_back.moved();
-                }
-                if left_a_gap {
-                    self.pipelining.left_a_gap();
                 }
                 self.lagging.set(index, lagging);
                 let served = self.policy.served(&partition, &progress);

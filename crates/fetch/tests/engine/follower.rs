@@ -242,7 +242,7 @@ impl FetchPolicy for Follower {
         start: FetchPartitionStart,
         requested: Requested,
     ) -> Option<Arrived> {
-        assert_eq!(requested.offset, Some(partition.end()), "never pipelined");
+        assert_eq!(requested.offset, partition.end());
         Some(Arrived {
             bytes: Vec::new(),
             high_watermark: start.high_watermark,
@@ -251,10 +251,6 @@ impl FetchPolicy for Follower {
 
     fn push(&self, response: &mut Arrived, piece: &[u8]) {
         response.bytes.extend_from_slice(piece);
-    }
-
-    fn estimate(&self, _: &Arrived) -> Option<i64> {
-        None
     }
 
     fn finish(&self, partition: &Arc<Replica>, response: Arrived) -> Finished<i64> {
@@ -271,7 +267,6 @@ impl FetchPolicy for Follower {
             progress: end - before,
             appended: end > before,
             lagging: response.high_watermark > end,
-            left_a_gap: false,
         }
     }
 

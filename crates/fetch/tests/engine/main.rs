@@ -5,6 +5,7 @@
 #[path = "../fake/mod.rs"]
 mod fake;
 mod follower;
+mod pool;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -127,10 +127,10 @@ pub(crate) struct State {
     pub(crate) replicas: BTreeSet<(i16, i32, i64)>,
     /// Brokers that responses name, in versions that can.
     pub(crate) endpoints: Vec<NodeEndpoint>,
-    /// Each answer to a Fetch waits so long and then comes piece by piece, as over a WAN link.
+    /// Each response is delayed by this time.
     pub(crate) round_trip: Option<Duration>,
-    /// Offsets asked for by Fetches that say nothing of our last epoch: only pipelined ones.
-    pub(crate) estimated: Vec<i64>,
+    /// Fetches that want no session: ranges and comparisons.
+    pub(crate) sessionless_fetches: usize,
     /// Grows when all connections have to close.
     generation: u64,
     /// No connection is taken.
@@ -183,7 +183,7 @@ impl Fake {
             replicas: BTreeSet::new(),
             endpoints: Vec::new(),
             round_trip: None,
-            estimated: Vec::new(),
+            sessionless_fetches: 0,
             generation: 0,
             away: false,
         };
@@ -263,12 +263,14 @@ impl Fake {
             let len = usize::try_from(socket.read_i32().await.ok()?).ok()?;
             let mut frame = vec![0; len];
             socket.read_exact(&mut frame).await.ok()?;
-            let is_fetch = frame.first_chunk() == Some(&ApiKey::FETCH.0.to_be_bytes());
             let answer = self.answer(frame.into()).await?;
             let bytes = answer.to_bytes()?;
-            let round_trip = self.state.lock().round_trip.filter(|_| is_fetch);
+            let round_trip = self.state.lock().round_trip;
             if let Some(round_trip) = round_trip {
-                return write_slowly(socket, &bytes, round_trip).await;
+                tokio::time::sleep(round_trip).await;
+                if self.state.lock().generation != generation {
+                    return None;
+                }
             }
             socket.write_all(&bytes).await.ok()
         };
@@ -505,8 +507,7 @@ impl Fake {
             (request.replica_id, -1)
         };
         state.replicas.insert((version, replica_id, replica_epoch));
-        let estimated = named().filter(|p| p.fetch_offset > 0 && p.last_fetched_epoch < 0);
-        state.estimated.extend(estimated.map(|p| p.fetch_offset));
+        state.sessionless_fetches += usize::from(request.session_epoch < 0);
         if !state.grants_sessions || request.session_epoch < 0 {
             return Ok((request.clone(), 0));
         }
@@ -607,16 +608,6 @@ fn is_news(data: &PartitionData) -> bool {
     data.error_code != 0
         || data.diverging_epoch.epoch >= 0
         || data.records.as_ref().is_some_and(|r| !r.is_empty())
-}
-
-/// Writes as a WAN link does: nothing for a round trip, then some 50 MB/s.
-async fn write_slowly(socket: &mut TcpStream, bytes: &[u8], round_trip: Duration) -> Option<()> {
-    tokio::time::sleep(round_trip).await;
-    for piece in bytes.chunks(256 << 10) {
-        socket.write_all(piece).await.ok()?;
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    Some(())
 }
 
 fn fenced(partition: &Partition, current_leader_epoch: i32) -> Option<ErrorCode> {

@@ -206,6 +206,10 @@ pub static KEYS: &[ConfigDef] = &[
         OneOf(&["read_uncommitted", "read_committed"]),
         "With read_committed, the mirror stops at the source's last stable offset and copies no \
          open transaction."),
+    key("mirror.max.extra.connections", Int, Some("64"), Between(0, 256),
+        "Maximum connections that a broker opens to each source broker in addition to its \
+         fetchers, while the mirror is behind a source that is 10 ms or more away. If not set, \
+         there are none on a broker that sets mirror.num.replica.fetchers."),
     key("mirror.socket.timeout.ms", Int, Some("30000"), AtLeast(1),
         "Time that a fetch may take in addition to its wait at the source."),
     key("mirror.socket.receive.buffer.bytes", Int, Some("65536"), AtLeast(-1),

@@ -56,8 +56,10 @@ pub struct FetchSettings {
     /// `mirror.fetch.isolation.level`.
     pub isolation: Isolation,
     /// `mirror.num.replica.fetchers` of the broker: tasks per source broker. `None` if not set,
-    /// which lets the round-trip time decide.
+    /// which lets the load decide.
     pub fetchers: Option<i32>,
+    /// `mirror.max.extra.connections`.
+    pub extra_connections_max: usize,
     /// `mirror.disconnect.fail.after.ms`; `None` = stay MIRRORING however long the source is away.
     pub disconnect_fail_after_ms: Option<i64>,
 }

@@ -26,6 +26,14 @@ const ENDS_AFTER_MS: i64 = 1_000;
 /// Partitions in one ListOffsets.
 const ENDS_CHUNK: usize = 1_000;
 
+impl MirrorPlane {
+    /// Partitions wait on this side, so no response may tell where their logs end.
+    pub(super) fn note_waiting_partitions(&self) {
+        self.partitions_wait.store(true, Ordering::Release);
+        self.ends_wanted.notify_one();
+    }
+}
+
 /// Makes a round whenever one is wanted. Its tasks end when it is dropped.
 pub(super) async fn keep_fresh(mirror: Arc<MirrorPlane>) {
     let mut tasks = JoinSet::new();

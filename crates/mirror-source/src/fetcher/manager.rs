@@ -20,10 +20,10 @@ use super::checks::{self, Turn};
 use super::demand::Demand;
 use super::mirror::MirrorPlane;
 use super::partition_state::PartitionFetchState;
-use super::policy::{FetcherError, MirrorPolicy};
+use super::policy::MirrorPolicy;
 use super::{ends, read_replica};
 use crate::seam::{FetchFailure, Reachability, SourceTopic};
-use crate::source::{AskError, SourceClient, source_topic};
+use crate::source::{AskError, FetcherError, SourceClient, source_topic};
 
 /// How often partitions that are not open here yet are opened again.
 const RESOLVE_EVERY: Duration = Duration::from_millis(200);
@@ -32,11 +32,6 @@ const DISCONNECT_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Topics in one Metadata.
 const NAMES_CHUNK: usize = 1_000;
 
-/// Fetchers for each broker of a source that is at least [`FAR`] away. Between two responses a
-/// connection is silent for a round trip, and a sender does not take up at once what its neighbour
-/// leaves free: with two the link was used to 77–80 %, with four to 84–87 %, with eight no better.
-const FETCHERS_FAR: i32 = 4;
-const FAR: Duration = Duration::from_millis(20);
 /// A wider mirror keeps all its fetchers, because each partition makes a fetch slower.
 const ONE_FETCHER_PARTITIONS_MAX: usize = 2_000;
 
@@ -96,6 +91,7 @@ impl MirrorFetcherManager {
             () = ends::keep_fresh(self.mirror.clone()) => {}
             () = self.passes() => {}
         }
+        self.source.close_pools();
         self.fetchers.shutdown().await;
         self.asking.shutdown().await;
     }
@@ -176,6 +172,7 @@ impl MirrorFetcherManager {
     /// The settings of the connection changed: everything is made anew, every partition goes on by
     /// itself.
     async fn start_over(&mut self) {
+        self.source.close_pools();
         self.generation = self.mirror.generation();
         self.source = self.mirror.source();
         self.policy = MirrorPolicy::new(self.mirror.clone(), self.source.clone());
@@ -209,6 +206,9 @@ impl MirrorFetcherManager {
                 error: Some(error), ..
             }) => error,
         };
+        if let Some(pool) = self.source.existing_pool(ended.key.broker) {
+            pool.close();
+        }
         if let FetcherError::Ask(AskError::WrongCluster { found }) = &error {
             self.mirror.found_wrong_cluster(found);
             return;
@@ -425,8 +425,8 @@ impl MirrorFetcherManager {
     }
 
     fn placement(&self, partitions: &[Arc<PartitionFetchState>]) -> Placement {
-        let round_trip = self.source.cluster().ok().and_then(|c| c.round_trip_min());
-        let fetchers = fetchers_per_broker(self.mirror.settings().fetch.fetchers, round_trip);
+        let fetchers = self.mirror.settings().fetch.fetchers;
+        let fetchers = fetchers.unwrap_or(defaults::MIRROR_NUM_REPLICA_FETCHERS);
         let mut placement = Placement::new(partitions, fetchers);
         if self.is_demand_low {
             placement.use_one_fetcher();
@@ -481,34 +481,8 @@ impl MirrorFetcherManager {
     }
 }
 
-/// Fetchers for each source broker: the `configured` number, or else one that suits the round trip.
-fn fetchers_per_broker(configured: Option<i32>, round_trip: Option<Duration>) -> i32 {
-    match (configured, round_trip) {
-        (Some(fetchers), _) => fetchers,
-        (None, Some(time)) if time >= FAR => FETCHERS_FAR,
-        (None, _) => defaults::MIRROR_NUM_REPLICA_FETCHERS,
-    }
-}
-
 /// The first pause before a source broker or its metadata is tried again.
 fn first_pause(mirror: &MirrorPlane) -> Duration {
     let ms = u64::try_from(mirror.settings().fetch.backoff_ms).unwrap_or(0);
     Duration::from_millis(ms.clamp(1, 1_000))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_far_source_has_more_fetchers_and_only_where_nobody_chose() {
-        let (near, far) = (Some(Duration::from_millis(1)), Some(FAR));
-        let default = defaults::MIRROR_NUM_REPLICA_FETCHERS;
-        assert_eq!(fetchers_per_broker(None, None), default);
-        assert_eq!(fetchers_per_broker(None, near), default);
-        assert_eq!(fetchers_per_broker(None, far), FETCHERS_FAR);
-        for configured in [1, default, 8] {
-            assert_eq!(fetchers_per_broker(Some(configured), far), configured);
-        }
-    }
 }

@@ -89,6 +89,7 @@ pub(super) struct MirrorPlane {
     pub(super) partitions_wait: AtomicBool,
     /// When a partition last had to leave a read replica.
     pub(super) follower_failed_at: Mutex<Option<Instant>>,
+    pub(super) busy_brokers: super::watchdog::BusyBrokers,
     /// Of all mirrors.
     pub(super) throttles: Arc<ArcSwap<Throttles>>,
     wake: Notify,
@@ -133,6 +134,7 @@ impl MirrorPlane {
             log_ends_due: AtomicBool::new(false),
             refresh_pass_at: Mutex::new(Instant::now()),
             ends_wanted: Notify::new(),
+            busy_brokers: Default::default(),
             partitions_wait: AtomicBool::new(false),
             follower_failed_at: Mutex::default(),
             throttles,
@@ -310,6 +312,7 @@ impl MirrorPlane {
         let is_behind = progress.lag_records != Some(0);
         let throttles = self.throttles.load();
         progress.throttle = throttles.shown(partition.name(), is_behind, Instant::now());
+        progress.limit = is_behind.then(|| self.copy_limit(&partition)).flatten();
         if progress.error.is_none()
             && let Some((text, since_ms)) = self.stall_reason(&partition, &progress)
         {
@@ -510,6 +513,7 @@ impl MirrorPlane {
             return;
         }
         if let Some(appended) = &progress.appended {
+            self.note_append(partition, progress, local_end);
             self.keep_epoch_above(partition, appended.last_leader_epoch);
         }
     }

@@ -84,6 +84,7 @@ fn settings() -> SourceSettings {
             backoff_ms: 100,
             isolation: Isolation::ReadUncommitted,
             fetchers: Some(1),
+            extra_connections_max: 0,
             disconnect_fail_after_ms: None,
         },
     }
@@ -204,7 +205,6 @@ async fn batches_beyond_the_claimed_end_fail_the_partition_at_the_third_time() {
         beyond: Some((10, 19)),
         proven: false,
         unproven: false,
-        left_a_gap: false,
     };
     for _ in 1..BEYOND_TIMES_MAX {
         mirror.took_nothing(&partition, &progress, 100);

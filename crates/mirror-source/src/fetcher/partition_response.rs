@@ -59,8 +59,6 @@ pub(super) struct PartitionProgress {
     /// records came.
     pub(super) proven: bool,
     pub(super) unproven: bool,
-    /// It was pipelined and begins after our log end; nothing of it was kept.
-    pub(super) left_a_gap: bool,
     pub(super) _wakeup: Option<DeferredWakeup>,
 }
 
@@ -69,8 +67,6 @@ pub(super) struct PartitionProgress {
 pub(super) enum RequestedFrom {
     /// Our log end.
     AtEnd(i64),
-    /// An estimate of what our log end would be: batches that we have by now come first.
-    Pipelined,
     /// Our last record, to prove that what follows its batch follows ours.
     AtTail,
 }
@@ -107,7 +103,6 @@ pub(super) struct PartitionResponse {
     /// Bytes of a batch to be passed over that are still to come, and whether one was.
     pass_over: u64,
     passed_over: bool,
-    left_a_gap: bool,
     /// Offsets that the source had deleted, and that the log end has just passed.
     pub(super) skipped: Option<Range<i64>>,
     open: Option<AppendId>,
@@ -144,7 +139,6 @@ impl PartitionResponse {
             overlapping: None,
             pass_over: 0,
             passed_over: false,
-            left_a_gap: false,
             skipped: None,
             open: None,
             taken: 0,
@@ -246,22 +240,6 @@ impl PartitionResponse {
         Ok(())
     }
 
-    /// The offset up to which this answer will surely bring whole batches, as far as can be told
-    /// while it comes.
-    pub(super) fn estimate(&self) -> Option<i64> {
-        if self.open.is_none() || self.over {
-            return None;
-        }
-        let end = self.partition.local.log().log_end_offset();
-        let left = u64::from(self.start.records_len?).saturating_sub(self.taken);
-        let bytes = self.taken - self.passed_bytes;
-        let arrived = tarn_fetch::Arrived {
-            offsets: self.opened_at..end,
-            bytes,
-        };
-        tarn_fetch::estimate(&arrived, left).filter(|&offset| offset < self.start.high_watermark)
-    }
-
     fn append(&mut self, bytes: &[u8]) {
         let Some(id) = self.open else { return };
         match self.partition.push(id, bytes) {
@@ -325,11 +303,8 @@ impl PartitionResponse {
                     (end, self.opened_at) = (base, base);
                 }
             }
-            RequestedFrom::Pipelined | RequestedFrom::AtTail if !is_current => {
+            RequestedFrom::AtTail if !is_current => {
                 return Ok(Begin::Leave);
-            }
-            RequestedFrom::Pipelined if base >= 0 && base <= last && last < end => {
-                return Ok(Begin::PassOver);
             }
             RequestedFrom::AtTail if !self.proven => {
                 self.proven =
@@ -343,13 +318,10 @@ impl PartitionResponse {
                 });
             }
             // After a batch of ours the next one follows, also where compaction left offsets out.
-            RequestedFrom::Pipelined | RequestedFrom::AtTail
-                if base != end && !(self.passed_over && base > end) =>
-            {
-                self.left_a_gap = base > end;
+            RequestedFrom::AtTail if base != end && !(self.passed_over && base > end) => {
                 return Ok(Begin::Leave);
             }
-            RequestedFrom::Pipelined | RequestedFrom::AtTail => {}
+            RequestedFrom::AtTail => {}
         }
         let opened = self.partition.open_append(end, self.bounds, now_ms())?;
         Ok(opened.map_or(Begin::Leave, Begin::Append))
@@ -360,8 +332,7 @@ impl PartitionResponse {
         if let Some(error) = self.error.take() {
             return Err(error);
         }
-        let is_pipelined = self.from == RequestedFrom::Pipelined;
-        if self.open.is_none() && !is_pipelined && self.header.is_old_format() {
+        if self.open.is_none() && self.header.is_old_format() {
             return Err(AppendError::OldFormat);
         }
         let append = self.open.and_then(|id| self.partition.take_own_append(id));
@@ -371,8 +342,7 @@ impl PartitionResponse {
             None => None,
         };
         let nothing_came = appended.as_ref().is_none_or(|info| info.batches == 0);
-        // Pipelined: the next Fetch from our log end tells.
-        let may_tell = nothing_came && !self.over && !is_pipelined;
+        let may_tell = nothing_came && !self.over;
         let cut_batch = self.header.batch_bytes().filter(|_| may_tell);
         Ok(PartitionProgress {
             _wakeup: self.wakeup.take(),
@@ -380,7 +350,6 @@ impl PartitionResponse {
             high_watermark: self.start.high_watermark,
             last_stable_offset: self.start.last_stable_offset,
             log_start: self.start.log_start_offset,
-            left_a_gap: self.left_a_gap,
             beyond: appended.as_ref().and_then(|info| info.beyond),
             proven: self.proven,
             unproven: self.needs_proof && !self.proven && self.taken > 0,
@@ -422,7 +391,7 @@ mod tests {
             records_len: u32::try_from(bytes).ok(),
         };
         let requested = Requested {
-            offset: None,
+            offset: 0,
             fenced_with: Some(LEADER.epoch),
             sent: Instant::now(),
             begun: Instant::now(),
@@ -497,19 +466,6 @@ mod tests {
         let end = respond(&world, RequestedFrom::AtEnd(0), &batch(0)).expect("is left");
         assert!(end.appended.is_none() && !end.moved_nothing);
         assert_eq!(world.end(), 10);
-    }
-
-    #[tokio::test]
-    async fn a_pipelined_response_passes_over_what_is_here_and_never_leaves_a_gap() {
-        let world = World::ready().await;
-        respond(&world, RequestedFrom::AtEnd(0), &batch(0)).expect("is kept");
-        let again = [batch(0), batch(10)].concat();
-        let end = respond(&world, RequestedFrom::Pipelined, &again).expect("is kept");
-        assert_eq!(end.appended.map(|a| a.batches), Some(1));
-        assert_eq!(world.end(), 20);
-        let end = respond(&world, RequestedFrom::Pipelined, &batch(30)).expect("is left");
-        assert!(end.left_a_gap && end.appended.is_none());
-        assert_eq!(world.end(), 20);
     }
 
     #[tokio::test]

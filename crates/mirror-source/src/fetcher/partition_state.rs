@@ -26,6 +26,7 @@ use tokio::time::Instant;
 
 use super::lag::{Exchange, Lag};
 use super::proof::OverlapProof;
+use super::ranges::RangeState;
 use super::read_replica::ReadReplica;
 use super::watchdog::Watchdog;
 use crate::seam::{FetchProgress, PartitionAssignment};
@@ -219,6 +220,7 @@ pub(super) struct FetchState {
     checking: bool,
     /// Without topic ids: whether what comes is proven to follow ours.
     pub(super) overlap: OverlapProof,
+    pub(super) ranges: RangeState,
     /// A fetcher has it or had it.
     pub(super) placed: bool,
     backoff: Backoff,
@@ -238,6 +240,7 @@ impl FetchState {
         }
         if leader != self.leader {
             self.read_replica = None;
+            self.ranges = RangeState::default();
         }
         self.leader = leader;
     }
@@ -322,6 +325,7 @@ impl PartitionFetchState {
             check_due: true,
             checking: false,
             overlap: OverlapProof::new(assignment.source_topic_id.is_none()),
+            ranges: RangeState::default(),
             placed: false,
             backoff: Backoff::new(backoff, BACKOFF_MAX.max(backoff)),
             needs_start,
@@ -387,6 +391,7 @@ impl PartitionFetchState {
             return None;
         }
         (state.check_due, state.checking) = (false, true);
+        state.ranges = RangeState::default();
         Some(leader)
     }
 

@@ -6,22 +6,21 @@
 //! ours ([`super::proof`]).
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tarn_client::{BrokerNode, ClientError, Connection, HostPort};
+use tarn_client::{BrokerNode, Connection, HostPort};
 use tarn_fetch::{
-    AfterError, CatchUpOrder, FetchOptions, FetchPolicy, FetcherKey, Finished, HeldBackReason,
-    LogBounds, NextRequest, NoOffset, PartitionRequest, RequestLimits, Requested, Served, Throttle,
+    AfterError, CatchUpOrder, ConnectionPool, FetchOptions, FetchPolicy, FetcherKey, Finished,
+    HeldBackReason, LogBounds, NextRequest, NoOffset, PartitionRequest, RequestLimits, Requested,
+    Served, Throttle,
 };
 use tarn_mirror_model::config::Isolation;
 use tarn_types::{LeaderEpoch, NodeId, TimeMs, now_ms};
 use tarn_wire::fetch_stream::{
     DivergingEpoch, FetchPartitionEnd, FetchPartitionStart, NodeEndpoint,
 };
-use tarn_wire::messages::MetadataRequest;
-use tarn_wire::{ErrorCode, Message, Str, VersionRange};
+use tarn_wire::{ErrorCode, Str};
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -34,7 +33,8 @@ use super::mirror::MirrorPlane;
 use super::partition_response::{PartitionProgress, PartitionResponse, RequestedFrom};
 use super::partition_state::{LogEnds, PartitionFetchState, SourceLeader, is_empty, last_epoch};
 use super::proof::tail;
-use crate::source::{AskError, NoValue, SourceClient, believed_bound, throttled};
+use super::ranges::{Copiers, Declined, Job};
+use crate::source::{FetcherError, NoValue, SourceClient, believed_bound, throttled};
 
 /// Replica id and epoch of a consumer.
 const CONSUMER: i32 = -1;
@@ -42,8 +42,8 @@ const CONSUMER: i32 = -1;
 const DIVERGING_FROM: i16 = 12;
 /// How often a partition that waits for its uploads is checked.
 const UPLOAD_WAIT: Duration = Duration::from_millis(50);
-/// The least of `mirror.socket.timeout.ms` that is obeyed.
-const SOCKET_TIMEOUT_MS_MIN: u64 = 1_000;
+/// How long fetchers use large responses after a backlog was unsuitable for ranges.
+const UNSUITABLE_FOR: Duration = Duration::from_secs(10);
 /// Shortest time between two warnings about records that the source withholds.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
@@ -53,15 +53,8 @@ pub(super) struct MirrorPolicy {
     source: Arc<SourceClient>,
     warned_at: Mutex<Option<Instant>>,
     pub(super) demand: Mutex<Demand>,
-}
-
-/// Why a fetcher ended.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum FetcherError {
-    #[error(transparent)]
-    Client(#[from] ClientError),
-    #[error(transparent)]
-    Ask(#[from] AskError),
+    copiers: Mutex<Copiers>,
+    unsuitable_until: Mutex<Option<Instant>>,
 }
 
 impl MirrorPolicy {
@@ -71,7 +64,21 @@ impl MirrorPolicy {
             source,
             warned_at: Mutex::default(),
             demand: Mutex::new(Demand::new(Instant::now())),
+            copiers: Mutex::default(),
+            unsuitable_until: Mutex::default(),
         })
+    }
+
+    fn pool(&self, key: FetcherKey) -> ConnectionPool {
+        self.source.pool(key.broker, &self.mirror.settings())
+    }
+
+    /// The offset up to which the source would serve records.
+    fn readable_end(&self, progress: &PartitionProgress) -> i64 {
+        if progress.last_stable_offset < progress.high_watermark && self.options().read_committed {
+            return progress.last_stable_offset;
+        }
+        progress.high_watermark
     }
 
     fn find_leader(
@@ -123,10 +130,7 @@ impl MirrorPolicy {
 }
 
 /// From where a partition was asked for with this offset.
-fn requested_from(partition: &PartitionFetchState, offset: Option<i64>) -> RequestedFrom {
-    let Some(offset) = offset else {
-        return RequestedFrom::Pipelined;
-    };
+fn requested_from(partition: &PartitionFetchState, offset: i64) -> RequestedFrom {
     let needs_proof = partition.assignment.source_topic_id.is_none();
     if needs_proof && offset >= 0 && offset < partition.local.log().log_end_offset() {
         RequestedFrom::AtTail
@@ -174,26 +178,54 @@ impl FetchPolicy for MirrorPolicy {
     /// Connects and makes sure that this is still the cluster the mirror was made for.
     async fn connect(&self, key: FetcherKey) -> Result<Connection, FetcherError> {
         let settings = self.mirror.settings();
-        let client_id = settings.client_id(&format!("fetcherId-{}-", key.index));
-        let timeout_ms = u64::try_from(settings.connection.socket_timeout_ms).unwrap_or(0);
-        let timeout = Duration::from_millis(timeout_ms.max(SOCKET_TIMEOUT_MS_MIN));
-        let cluster = self.source.cluster().map_err(AskError::from)?;
-        let mut connection = cluster
-            .open_dedicated(key.broker, client_id, timeout)
-            .await?;
-        let request = MetadataRequest {
-            topics: Some(Vec::new()),
-            allow_auto_topic_creation: false,
-            ..Default::default()
-        };
-        let wanted = VersionRange::new(4..=MetadataRequest::VERSIONS.max);
-        let version = connection
-            .versions()
-            .require::<MetadataRequest>(connection.peer(), wanted)?;
-        let response = connection.call_at(&request, version).await?;
         self.source
-            .check_cluster_id(response.cluster_id.as_deref())?;
-        Ok(connection)
+            .connect_fetcher(key.broker, key.index, &settings)
+            .await
+    }
+
+    fn takes_backlogs(&self, key: FetcherKey) -> bool {
+        self.pool(key).is_available() && *self.unsuitable_until.lock() < Some(Instant::now())
+    }
+
+    fn hand_over<'a>(
+        &self,
+        key: FetcherKey,
+        behind: impl Iterator<Item = (usize, &'a Arc<PartitionFetchState>)>,
+        sent: Instant,
+        waited: Duration,
+    ) -> Vec<usize> {
+        let pool = self.pool(key);
+        pool.observe_round_trip(waited);
+        if pool.is_disabled() {
+            return Vec::new();
+        }
+        let mut behind = behind
+            .filter(|(_, it)| Job::is_useful(&self.mirror, it))
+            .peekable();
+        // A response to a later Fetch proves that the pool has reached the fetcher's process.
+        if behind.peek().is_none() || pool.try_open().is_none_or(|since| since > sent) {
+            return Vec::new();
+        }
+        let mut taken = Vec::new();
+        let mut jobs = Vec::new();
+        for (index, partition) in behind {
+            match Job::take(&self.mirror, partition, key.broker, sent) {
+                Ok(job) => {
+                    taken.push(index);
+                    jobs.push(job);
+                }
+                Err(Declined::Briefly) => {}
+                Err(Declined::Unsuitable) => {
+                    *self.unsuitable_until.lock() = Some(Instant::now() + UNSUITABLE_FOR);
+                }
+            }
+        }
+        self.copiers.lock().start(key.broker, pool, jobs);
+        taken
+    }
+
+    fn throttled(&self, key: FetcherKey, throttle_ms: i32) {
+        self.pool(key).observe_throttle(throttle_ms);
     }
 
     fn answered(&self) {
@@ -241,6 +273,9 @@ impl FetchPolicy for MirrorPolicy {
         limits: RequestLimits,
         now: Instant,
     ) -> NextRequest {
+        if partition.with(|s| s.ranges.is_handed_over()) {
+            return NextRequest::HandedOver;
+        }
         let end = partition.local.log().log_end_offset();
         let (leader, bytes_min, blocked, starts, after_gap) = partition.with(|s| {
             let after_gap = s.gap_after(end);
@@ -365,10 +400,6 @@ impl FetchPolicy for MirrorPolicy {
         }
     }
 
-    fn estimate(&self, response: &PartitionResponse) -> Option<i64> {
-        response.estimate()
-    }
-
     fn finish(
         &self,
         partition: &Arc<PartitionFetchState>,
@@ -390,7 +421,9 @@ impl FetchPolicy for MirrorPolicy {
             self.mirror.wake();
             return Finished::Unused;
         }
+        let source_end = self.readable_end(&progress);
         partition.with(|s| {
+            s.ranges.source_end = source_end;
             s.bytes_min = progress.cut_batch_bytes;
             if let Some(replica) = s.read_replica.as_mut().filter(|_| !is_redirect) {
                 progress.high_watermark = replica.responded(progress.high_watermark);
@@ -411,7 +444,6 @@ impl FetchPolicy for MirrorPolicy {
         Finished::Good {
             appended: progress.appended.is_some(),
             lagging: progress.high_watermark > partition.local.log().log_end_offset(),
-            left_a_gap: progress.left_a_gap,
             progress,
         }
     }
@@ -507,10 +539,7 @@ impl FetchPolicy for MirrorPolicy {
     }
 
     fn served(&self, partition: &PartitionFetchState, progress: &PartitionProgress) -> Served {
-        let mut end = progress.high_watermark;
-        if progress.last_stable_offset < end && self.options().read_committed {
-            end = progress.last_stable_offset;
-        }
+        let end = self.readable_end(progress);
         let left = end.saturating_sub(partition.local.log().log_end_offset());
         let appended = progress.appended.as_ref();
         let offsets = appended.and_then(|it| Some(it.end_offset.abs_diff(it.first_offset?)));
@@ -523,8 +552,7 @@ impl FetchPolicy for MirrorPolicy {
     }
 
     fn partitions_wait(&self) {
-        self.mirror.partitions_wait.store(true, Ordering::Release);
-        self.mirror.ends_wanted.notify_one();
+        self.mirror.note_waiting_partitions();
     }
 
     fn withheld(&self, partition: &PartitionFetchState, bytes: i32) {

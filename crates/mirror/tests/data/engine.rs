@@ -1,4 +1,4 @@
-//! What every user of the fetch engine relies on: fetch sessions, pipelining, and which partitions
+//! What every user of the fetch engine relies on: fetch sessions, and which partitions
 //! are on which connection.
 
 use std::time::Duration;
@@ -161,27 +161,6 @@ fn large_batches(batches: &mut Vec<Bytes>, next: &mut i64, record_bytes: usize, 
         batches.push(builder.build().expect("builds").into());
         *next += records as i64;
     }
-}
-
-/// Over a WAN link the next Fetch goes out while the response still arrives, from an estimated
-/// offset; the copy is exact all the same, whether the records become smaller (batches come twice)
-/// or larger (a response begins after a gap).
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn over_a_wan_link_fetches_are_pipelined_and_the_copy_is_exact() {
-    let source = Fake::start(16).await;
-    let (mut batches, mut next) = (Vec::new(), 0);
-    for record_bytes in [20_000, 500, 20_000] {
-        large_batches(&mut batches, &mut next, record_bytes, 70);
-    }
-    let all: Vec<u8> = batches.concat();
-    source.put("t", 4, batches);
-    source.state.lock().round_trip = Some(Duration::from_millis(30));
-    let world = World::start(&source).await;
-    world.mirrored("t").await;
-    assert!(world.bytes("t") == all, "the copy differs");
-    let estimated = source.state.lock().estimated.len();
-    assert!(estimated > 0, "no Fetch from an estimated offset was seen");
-    world.stop().await;
 }
 
 /// A partition that joins is fetched at once, although its fetcher waits in a long poll.

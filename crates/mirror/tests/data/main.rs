@@ -4,6 +4,7 @@
 #[path = "../broker/mod.rs"]
 mod broker;
 mod content;
+mod distant;
 mod engine;
 #[path = "../../../fetch/tests/fake/mod.rs"]
 mod fake;

@@ -291,7 +291,7 @@ impl FetchPolicy for FollowerPolicy {
     ) -> Option<Self::PartitionResponse> {
         let response = LeaderResponse {
             epoch: requested.fenced_with?,
-            offset: requested.offset?,
+            offset: requested.offset,
             leader: LeaderBounds {
                 high_watermark: start.high_watermark,
                 log_start: start.log_start_offset,
@@ -306,11 +306,6 @@ impl FetchPolicy for FollowerPolicy {
         if response.error.is_none() {
             response.error = response.push(partition, piece).err();
         }
-    }
-
-    /// Never: a Fetch says where our log ends.
-    fn estimate(&self, _: &Self::PartitionResponse) -> Option<i64> {
-        None
     }
 
     fn finish(
@@ -339,7 +334,6 @@ impl FetchPolicy for FollowerPolicy {
             progress: (),
             appended: is_news || appended.is_some_and(|appended| appended.batches > 0),
             lagging: cut_off || response.leader.high_watermark > partition.log().log_end_offset(),
-            left_a_gap: false,
         }
     }
 

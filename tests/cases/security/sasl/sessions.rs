@@ -21,7 +21,7 @@ use super::{
     launch_formatted, scram, settings, start,
 };
 use crate::fixture::{SOON, assert_same_bytes};
-use crate::wan_link::is_pipelined;
+use crate::wan_link::is_range;
 
 const REAUTH: &str = "connections.max.reauth.ms";
 /// Of the sessions that must not end. A broker may be late by half of it in reading a request.
@@ -186,7 +186,7 @@ fn a_mirror_keeps_its_connections_to_kafka_beyond_their_sessions() {
 /// One Fetch follows the other without a pause for longer than a session lasts.
 #[test]
 #[ignore = "takes a minute, and its time limits need a quiet machine; see docs/testing.md"]
-fn pipelined_fetches_make_room_for_a_new_login() {
+fn ranges_make_room_for_a_new_login() {
     let direct = settings().set(REAUTH, 10_000);
     let (settings, bootstrap, relay) = relayed_with(&direct, Duration::from_millis(500));
     let source = Kafka::start_with(KAFKA_CURRENT, &settings.pairs());
@@ -203,16 +203,16 @@ fn pipelined_fetches_make_room_for_a_new_login() {
     tarn.await_caught_up(&source.cluster(), "far", 1, SOON * 4);
     assert_same_bytes(&source, &tarn, "far", 0);
     let frames = relay.take();
-    let pipelined = frames.iter().filter(|frame| is_pipelined(frame)).count();
+    let ranges = frames.iter().filter(|frame| is_range(frame)).count();
     let opened = frames
         .iter()
         .filter(|frame| opens_fetch_session(frame))
         .count();
     eprintln!(
-        "{pipelined} pipelined, {opened} fetch sessions, {} new logins",
+        "{ranges} ranges, {opened} fetch sessions, {} new logins",
         renewals(&frames)
     );
-    assert!(pipelined > 10 && opened == 1);
+    assert!(ranges > 10 && opened == 1);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::faults::{Link, Unsynced};
+use super::faults::{Link, TOOL, Unsynced};
 use super::plan::{Direction, Nodes, Partial};
 use super::world::{PROBE_TOPIC, Phase, World};
 use crate::cluster::text;
@@ -10,6 +10,8 @@ use crate::requests::{Fault, Outage, Result, TOPIC};
 use crate::state::Side;
 
 const SLOW_LINK: Duration = Duration::from_millis(300);
+/// The window is small because the records are.
+pub(super) const BETWEEN_REGIONS: Link = Link::Distant(Duration::from_millis(35), 2_048);
 const REBOOT: Duration = Duration::from_secs(1);
 
 fn name(side: Side, node: i32) -> String {
@@ -111,8 +113,18 @@ impl World<'_> {
         self.is_disconnected = true;
     }
 
+    pub(super) fn separate_regions(&self) {
+        self.set_links_between(Nodes::All, Nodes::All, Direction::Both, BETWEEN_REGIONS);
+    }
+
     pub(super) fn set_distance(&self, delay: Duration) {
         self.set_links_between(Nodes::All, Nodes::All, Direction::Both, Link::Slow(delay));
+    }
+
+    pub(super) fn set_command_links(&self, side: Side, link: Link) {
+        for node in self[side].topology.node_ids() {
+            self.set_link(TOOL, &name(side, node), Direction::Both, link);
+        }
     }
 
     pub(super) fn set_clock(&self, side: Side, nodes: Nodes, offset_ms: i64) {

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::host::Host;
 
+/// The process name of every command.
+pub const TOOL: &str = "tool";
 /// The exit code of a command that was killed.
 pub const KILLED: u8 = 137;
 
@@ -15,6 +17,8 @@ pub const KILLED: u8 = 137;
 pub enum Link {
     /// Everything arrives this much later.
     Slow(Duration),
+    /// The same for good, and each connection carries only so many bytes in a round trip.
+    Distant(Duration, usize),
     /// Nothing arrives until the link is restored.
     Blocked,
     /// The same, only for connections to this listener.
@@ -45,6 +49,8 @@ pub trait Faults: Host {
     fn set_link(&self, from: &str, to: &str, link: Link);
     /// Restores all links after this time, and returns at once. It replaces an earlier call.
     fn restore_links(&self, after: Duration);
+    /// Gives every process its turn promptly from now on, so that times can be compared.
+    fn stop_stalls(&self);
     /// Suspends the threads that sync, until the node ends.
     fn stall_disk(&self, node: &str);
     /// Ends a node without closing its connections, and rolls back its `data` directory.

@@ -8,6 +8,9 @@ use crate::state::Side;
 const STATES: usize = 6;
 /// Each partial state on each side.
 const SITUATIONS: usize = 2 * STATES;
+/// One seed in this many has distant clusters, and a backlog before faults and commands.
+const DISTANT_EVERY: u64 = 13;
+const BURST_BATCHES: usize = 120;
 const TAKEOVERS: [Command; 3] = [
     Command::Failover,
     Command::Promote,
@@ -37,6 +40,7 @@ impl Plan {
             loses_power: random.percent(40),
             shifts_clocks: random.percent(25),
             has_transactions: random.percent(30),
+            is_distant: seed % DISTANT_EVERY == DISTANT_EVERY - 1,
             steps: vec![Step::Write],
             random,
         };
@@ -47,6 +51,7 @@ impl Plan {
             shapes: Side::BOTH.map(|side| generator.shape(side)),
             partitions: generator.random.pick([1, 3, 3]),
             default_timeouts: generator.random.percent(15),
+            is_distant: generator.is_distant,
             configs: Vec::new(),
             steps: generator.steps,
         }
@@ -58,6 +63,7 @@ struct Generator {
     loses_power: bool,
     shifts_clocks: bool,
     has_transactions: bool,
+    is_distant: bool,
     steps: Vec<Step>,
 }
 
@@ -128,6 +134,7 @@ impl Generator {
                 true => self.loss_of_the_others(side),
                 false => self.fault(),
             };
+            self.backlog();
             self.steps.push(fault);
             let mut wait_ms = self.random.pick([0, 1_000, 5_000]);
             if matches!(fault, Step::Disconnect(..)) {
@@ -163,7 +170,15 @@ impl Generator {
         }
     }
 
+    fn backlog(&mut self) {
+        let has_run = |command: &Command| self.steps.contains(&Step::Run(*command));
+        if self.is_distant && !TAKEOVERS.iter().any(has_run) {
+            self.steps.push(Step::Burst(BURST_BATCHES));
+        }
+    }
+
     fn traffic(&mut self) {
+        self.backlog();
         let transactions = if self.has_transactions { 60 } else { 0 };
         let chances = [
             (Step::RecreateTopic, 5),

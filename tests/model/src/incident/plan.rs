@@ -17,6 +17,9 @@ pub struct Plan {
     pub partitions: usize,
     /// Requests and lagging followers time out after their default of 30 s, instead of 4 s.
     pub default_timeouts: bool,
+    /// The clusters are 70 ms apart, and a backlog needs extra connections.
+    #[serde(default)]
+    pub is_distant: bool,
     /// More configs of all brokers, each as `key=value`.
     pub configs: Vec<String>,
     /// The topic exists at the source before the first step, but the mirror does not.
@@ -36,6 +39,7 @@ impl Plan {
             shapes: [Shape::Combined; 2],
             partitions: 3,
             default_timeouts: false,
+            is_distant: false,
             configs: Vec::new(),
             steps: setup.into_iter().chain(steps).collect(),
         }
@@ -76,6 +80,10 @@ impl Shape {
 pub enum Step {
     /// Writes to every partition with `acks=all`, which must succeed if the cluster is available.
     Write,
+    /// Writes so many batches of uneven sizes, most of them to partition 0, and then as `Write`.
+    Burst(usize),
+    /// Writes one batch of so many records to each partition, and then as `Write`.
+    Fill(usize),
     /// Writes with `acks=1` to the leaders that the affected broker knows.
     WriteToLeader,
     /// Tries once to commit a transaction over all partitions.
@@ -98,6 +106,8 @@ pub enum Step {
     Disconnect(Nodes, Nodes, Direction),
     /// Delays each direction between the clusters.
     DistanceMs(u64),
+    /// Runs the later commands in another region than the source.
+    DistantCommands,
     /// Kills nodes, and starts them after so many milliseconds.
     Crash(Side, Nodes, u64),
     /// Cuts the power of nodes during a write, and starts them again.
@@ -113,6 +123,19 @@ pub enum Step {
     Run(Command),
     /// Fails unless a deposed leader still claims its partition and serves an outdated log.
     ExpectStaleLeader(Side),
+    /// Runs the commands of a mirror's whole life, and logs their times. It must be the only step.
+    Tour(Tour),
+}
+
+/// The size and the distances of a [`Step::Tour`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tour {
+    /// The number of topics, each with one partition and one group.
+    pub items: usize,
+    /// The round trip to the source, from the destination and from the commands.
+    pub source_ms: u64,
+    /// The round trip from the commands to the destination.
+    pub destination_ms: u64,
 }
 
 /// A state in which every node still responds to clients. "The leader" is that of partition 0.

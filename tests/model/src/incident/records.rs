@@ -104,6 +104,42 @@ impl World<'_> {
         Ok(())
     }
 
+    pub(super) fn fill(&mut self, records: usize) -> Result {
+        let side = self.active();
+        for partition in 0..self.plan.partitions {
+            let mut batch = self.next_batch(partition, None);
+            while batch.records.len() < records {
+                let more = self.next_batch(partition, None);
+                batch.records.extend(more.records);
+            }
+            append(self[side].client(), &batch)?;
+        }
+        self.write()?;
+        self.check_records(side).map(drop)
+    }
+
+    /// With `acks=1`, which outpaces a distant mirror. The records count once they are consumed.
+    pub(super) fn burst(&mut self, batches: usize) -> Result {
+        let side = self.active();
+        for index in 0..batches {
+            let partition = (index % 8).saturating_sub(5) % self.plan.partitions;
+            let mut batch = self.next_batch(partition, None);
+            for _ in 0..index * index % 7 {
+                batch
+                    .records
+                    .extend(self.next_batch(partition, None).records);
+            }
+            if append(self[side].client(), &batch).is_err() {
+                break;
+            }
+        }
+        self.write()?;
+        if self[side].is_available() {
+            self.check_records(side)?;
+        }
+        Ok(())
+    }
+
     /// Stops at the first partition that fails. That record may be committed later.
     pub(super) fn try_write(&mut self) -> Result {
         for partition in 0..self.plan.partitions {

@@ -124,6 +124,10 @@ fn broker_configs(plan: &Plan, side: Side) -> String {
         // By default, a power loss may take back mirrored records that consumers have seen.
         lines.push("mirror.visible.after=durable".into());
     }
+    if plan.is_distant {
+        // A few batches then fill a response or a range.
+        lines.push("mirror.fetch.response.max.bytes=600".into());
+    }
     lines.extend_from_slice(&plan.configs);
     lines.join("\n")
 }
@@ -169,6 +173,9 @@ impl<'a> World<'a> {
             "{:?}, {} partitions, {timeout:?}",
             plan.shapes, plan.partitions
         ));
+        if plan.is_distant {
+            world.separate_regions();
+        }
         world.write_mirror_files().map_err(text)?;
         world.await_in_sync()?;
         world.create_topic(Side::A, TOPIC, plan.partitions)?;

@@ -40,6 +40,7 @@ const MIRROR_CONFIGS: &[&str] = &[
     "mirror.lme.lookup.timeout.ms",
     "mirror.local.compaction",
     "mirror.local.retention",
+    "mirror.max.extra.connections",
     "mirror.socket.timeout.ms",
     "mirror.source.topic.deletion.after.ms",
     "mirror.source.topic.deletion.policy",

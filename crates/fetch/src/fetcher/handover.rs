@@ -1,0 +1,60 @@
+//! Offers partitions that are behind to the policy, which may read them in ranges for a while.
+
+use std::time::Duration;
+
+use tarn_client::Connection;
+use tokio::time::Instant;
+
+use super::{Fetcher, Result};
+use crate::pool::ping;
+use crate::{FetchPolicy, Served};
+
+/// While partitions are handed over, no wait is longer than this, because they may return.
+pub(super) const RETURN_WAIT: Duration = Duration::from_millis(50);
+/// The size of responses while a backlog can be handed over. Others do not wait long behind it.
+const RESPONSE_BYTES: i32 = 256 << 10;
+/// The same if responses may begin with a batch that is here already.
+const OVERLAPPING_RESPONSE_BYTES: i32 = 4 << 20;
+/// Keeps a connection open whose partitions are all handed over, and detects a restart.
+const PING_EVERY: Duration = Duration::from_secs(5);
+
+impl<P: FetchPolicy> Fetcher<P> {
+    /// Follows a complete response, which began so long after its request.
+    pub(super) fn hand_over(&mut self, waited: Duration) {
+        if !self.own.catch_up.is_behind() {
+            return;
+        }
+        let partitions = &self.assignment.partitions;
+        let behind = self
+            .own
+            .catch_up
+            .all_behind()
+            .map(|it| (it, &partitions[it]));
+        let taken = self
+            .policy
+            .hand_over(self.key, behind, self.sent.at, waited);
+        for index in taken {
+            self.own.catch_up.served(index, Served::default());
+            self.lagging.set(index, false);
+            self.handed_over.insert(index);
+        }
+    }
+
+    pub(super) fn handover_bytes_max(&self) -> i32 {
+        if self.own.throttling.is_on() || !self.policy.takes_backlogs(self.key) {
+            i32::MAX
+        } else if self.assignment.all_have_ids {
+            RESPONSE_BYTES
+        } else {
+            OVERLAPPING_RESPONSE_BYTES
+        }
+    }
+
+    pub(super) async fn keep_alive(&mut self, connection: &mut Connection) -> Result<(), P> {
+        if !self.handed_over.is_empty() && self.sent.at.elapsed() >= PING_EVERY {
+            self.sent.at = Instant::now();
+            ping(connection).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,305 @@
+//! Decides how many connections a pool has, from samples of their use. Pure.
+
+use std::time::Duration;
+
+/// The width of a new pool.
+const START: usize = 16;
+const GROWTH_FACTOR: usize = 2;
+const GROWTH_MAX: usize = 32;
+/// A pool is saturated if its connections are busy for this share of the time.
+const SATURATED_FROM: f64 = 0.75;
+/// The share by which twice the connections, or more, must raise the rate.
+const GAIN_MIN: f64 = 0.15;
+/// Growth is reverted after this many consecutive samples without that gain.
+const MISSES_MAX: u32 = 2;
+/// The pause before the next attempt to grow. It doubles each time.
+const RETRY_MIN: Duration = Duration::from_secs(5);
+const RETRY_MAX: Duration = Duration::from_secs(300);
+/// The first pauses end early if the rate falls to this share of the wider pool's. On a lossy link,
+/// new connections are fast until their first loss, which hides the gain.
+const COLLAPSE_SHARE: f64 = 0.8;
+const COLLAPSE_RETRY_MAX: Duration = Duration::from_secs(40);
+/// Connections that were not needed for this long are closed.
+const UNUSED_MAX: Duration = Duration::from_secs(10);
+/// Kafka measures a quota over this time.
+const QUOTA_WINDOW: Duration = Duration::from_secs(11);
+
+/// Why a pool does not grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PoolLimit {
+    /// It has the configured maximum.
+    Configured,
+    /// The broker did not accept more connections.
+    Rejected,
+    /// The broker throttles its responses.
+    Quota,
+    /// More connections did not raise the rate.
+    NoGain,
+}
+
+/// The use of a pool over some time.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Sample {
+    pub(super) elapsed: Duration,
+    /// Record bytes received.
+    pub(super) bytes: u64,
+    /// The sum of the times for which each connection had a request.
+    pub(super) busy: Duration,
+    /// The most connections that were busy at once.
+    pub(super) peak: usize,
+    pub(super) is_throttled: bool,
+    /// There were full requests for all connections, so producers did not limit the rate.
+    pub(super) has_backlog: bool,
+}
+
+/// The pool before it last grew.
+#[derive(Clone, Copy, Debug)]
+struct Narrower {
+    connections: usize,
+    bytes_per_second: f64,
+    misses: u32,
+}
+
+#[derive(Debug)]
+pub(super) struct Width {
+    pub(super) connections: usize,
+    pub(super) limit: Option<PoolLimit>,
+    narrower: Option<Narrower>,
+    /// How much longer the pool must not grow, and why.
+    hold: Option<(Duration, PoolLimit)>,
+    retry: Duration,
+    /// The rate before growth was last reverted.
+    wider_bytes_per_second: f64,
+    /// The highest [`Sample::peak`] during `peak_elapsed`.
+    peak: usize,
+    peak_elapsed: Duration,
+}
+
+impl Width {
+    pub(super) fn new(max: usize) -> Width {
+        Width {
+            connections: START.min(max),
+            limit: None,
+            narrower: None,
+            hold: None,
+            retry: RETRY_MIN,
+            wider_bytes_per_second: 0.0,
+            peak: 0,
+            peak_elapsed: Duration::ZERO,
+        }
+    }
+
+    /// Skips the first step of growth.
+    pub(super) fn wide(max: usize) -> Width {
+        Width {
+            connections: (START * GROWTH_FACTOR).min(max),
+            ..Width::new(max)
+        }
+    }
+
+    /// Only `open` connections were accepted. Half of them are left to the broker's other clients.
+    pub(super) fn rejected(&mut self, open: usize) {
+        self.shrink(open / 2, RETRY_MAX, PoolLimit::Rejected);
+    }
+
+    pub(super) fn sampled(&mut self, sample: Sample, max: usize) {
+        let count_down =
+            |(left, why): (Duration, _)| Some((left.checked_sub(sample.elapsed)?, why));
+        self.hold = self.hold.and_then(count_down);
+        self.peak = self.peak.max(sample.peak);
+        self.peak_elapsed += sample.elapsed;
+        let capacity = sample.elapsed.as_secs_f64() * self.connections as f64;
+        if self.connections > max {
+            self.shrink(max, Duration::ZERO, PoolLimit::Configured);
+        } else if sample.is_throttled {
+            if !matches!(self.hold, Some((_, PoolLimit::Quota))) {
+                self.shrink(self.connections / 2, QUOTA_WINDOW, PoolLimit::Quota);
+            }
+            self.limit = Some(PoolLimit::Quota);
+        } else if sample.busy.as_secs_f64() >= capacity * SATURATED_FROM {
+            self.saturated(sample, max);
+        } else {
+            self.limit = None;
+            self.close_unused();
+        }
+    }
+
+    fn saturated(&mut self, sample: Sample, max: usize) {
+        let bytes_per_second = sample.bytes as f64 / sample.elapsed.as_secs_f64();
+        self.peak = 0;
+        self.peak_elapsed = Duration::ZERO;
+        if let Some(narrower) = &mut self.narrower {
+            let growth = (self.connections as f64 / narrower.connections as f64 - 1.0).min(1.0);
+            if bytes_per_second <= narrower.bytes_per_second * (1.0 + GAIN_MIN * growth) {
+                narrower.misses += u32::from(sample.has_backlog);
+                if narrower.misses >= MISSES_MAX {
+                    let connections = narrower.connections;
+                    self.shrink(connections, self.retry, PoolLimit::NoGain);
+                    self.wider_bytes_per_second = bytes_per_second;
+                    self.retry = (self.retry * 2).min(RETRY_MAX);
+                }
+                return;
+            }
+            narrower.misses = 0;
+            self.limit = None;
+        }
+        let has_collapsed = bytes_per_second < self.wider_bytes_per_second * COLLAPSE_SHARE;
+        if has_collapsed && self.retry <= COLLAPSE_RETRY_MAX {
+            self.hold.take_if(|(_, why)| *why == PoolLimit::NoGain);
+        }
+        if let Some((_, why)) = self.hold {
+            self.limit = Some(why);
+        } else if self.connections == max {
+            self.limit = sample.has_backlog.then_some(PoolLimit::Configured);
+        } else if bytes_per_second > 0.0 {
+            self.narrower = Some(Narrower {
+                connections: self.connections,
+                bytes_per_second,
+                misses: 0,
+            });
+            let wider = (self.connections * GROWTH_FACTOR).min(self.connections + GROWTH_MAX);
+            self.connections = wider.min(max);
+        }
+    }
+
+    fn close_unused(&mut self) {
+        if self.peak_elapsed < UNUSED_MAX {
+            return;
+        }
+        self.connections = self.connections.min(self.peak);
+        self.narrower = None;
+        self.retry = RETRY_MIN;
+        self.peak = 0;
+        self.peak_elapsed = Duration::ZERO;
+    }
+
+    fn shrink(&mut self, connections: usize, hold: Duration, why: PoolLimit) {
+        self.connections = connections;
+        self.narrower = None;
+        self.hold = Some((hold, why));
+        self.limit = Some(why);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// One second in which `busy` connections carry one byte each, and `link` bytes at most.
+    fn sample(busy: usize, link: usize) -> Sample {
+        Sample {
+            elapsed: SECOND,
+            bytes: busy.min(link) as u64,
+            busy: SECOND * busy as u32,
+            peak: busy,
+            is_throttled: false,
+            has_backlog: true,
+        }
+    }
+
+    /// The width after each second with work for `needed` connections.
+    fn run(
+        width: &mut Width,
+        seconds: usize,
+        needed: usize,
+        link: usize,
+        max: usize,
+    ) -> Vec<usize> {
+        let step = |_| {
+            width.sampled(sample(width.connections.min(needed), link), max);
+            width.connections
+        };
+        (0..seconds).map(step).collect()
+    }
+
+    #[test]
+    fn a_pool_grows_while_it_is_saturated_and_that_helps() {
+        use PoolLimit::*;
+        for (needed, link, max, widths, limit) in [
+            (999, 999, 64, [32, 64, 64, 64], Some(Configured)),
+            (999, 999, 9, [9, 9, 9, 9], Some(Configured)),
+            (999, 999, 3, [3, 3, 3, 3], Some(Configured)),
+            (999, 30, 64, [32, 64, 64, 32], Some(NoGain)),
+            (999, 2, 64, [32, 32, 16, 16], Some(NoGain)),
+            (999, 0, 64, [16; 4], None),
+            (12, 999, 64, [32, 32, 32, 32], None),
+            (3, 999, 64, [16; 4], None),
+        ] {
+            let mut width = Width::new(max);
+            let found = run(&mut width, 4, needed, link, max);
+            assert_eq!(found, widths, "{needed} {link} {max}");
+            assert_eq!(width.limit, limit, "{needed} {link} {max}");
+        }
+    }
+
+    #[test]
+    fn a_wide_pool_follows_the_need_the_link_and_the_config() {
+        for (needed, link, max, seconds, expected) in [
+            (0, 999, 64, 9, 64),
+            (0, 999, 64, 10, 0),
+            (5, 999, 64, 10, 5),
+            (999, 20, 64, 2, 32),
+            (999, 999, 4, 1, 4),
+            (999, 999, 0, 1, 0),
+        ] {
+            let mut width = Width::new(64);
+            run(&mut width, 3, 999, 999, 64);
+            run(&mut width, seconds, needed, link, max);
+            assert_eq!(width.connections, expected, "{needed} {link} {max}");
+        }
+    }
+
+    #[test]
+    fn a_pool_that_keeps_up_with_the_producers_stays_as_it_is() {
+        let mut width = Width::new(64);
+        run(&mut width, 1, 999, 999, 64);
+        let following = Sample {
+            has_backlog: false,
+            ..sample(32, 8)
+        };
+        (0..60).for_each(|_| width.sampled(following, 64));
+        assert_eq!((width.connections, width.limit), (32, None));
+    }
+
+    #[test]
+    fn a_pool_grows_again_at_once_if_shrinking_has_lowered_the_rate() {
+        let mut width = Width::new(64);
+        assert_eq!(run(&mut width, 5, 999, 30, 64), [32, 64, 64, 32, 32]);
+        assert_eq!(run(&mut width, 1, 999, 15, 64), [64]);
+        assert_eq!(run(&mut width, 5, 999, 30, 64), [64; 5]);
+    }
+
+    #[test]
+    fn a_saturated_link_is_probed_less_and_less_often() {
+        let widths = run(&mut Width::new(64), 3_600, 999, 2, 64);
+        let probes = widths.windows(2).filter(|it| it[1] > it[0]).count();
+        assert!((10..20).contains(&probes), "{probes}");
+    }
+
+    #[test]
+    fn a_rejection_frees_half_of_the_connections_for_minutes() {
+        let mut width = Width::new(64);
+        width.rejected(7);
+        assert_eq!(run(&mut width, 300, 999, 999, 64), [3; 300]);
+        assert_eq!(width.limit, Some(PoolLimit::Rejected));
+        assert_eq!(run(&mut width, 1, 999, 999, 64), [6]);
+    }
+
+    #[test]
+    fn a_quota_halves_the_pool_once_in_each_of_its_windows() {
+        let mut width = Width::new(64);
+        let throttled = Sample {
+            is_throttled: true,
+            ..sample(8, 8)
+        };
+        for expected in [8, 4, 2, 1, 0] {
+            for _ in 0..12 {
+                width.sampled(throttled, 64);
+                assert_eq!(width.connections, expected);
+            }
+        }
+        assert_eq!(width.limit, Some(PoolLimit::Quota));
+    }
+}

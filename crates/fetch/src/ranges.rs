@@ -1,0 +1,440 @@
+//! Reads partitions of one broker over all connections of a pool, and delivers each in order.
+//!
+//! A large backlog is split into ranges, and small ones share a request. The reader handles no
+//! error: anything unusual ends the read of that partition, and its user continues with ordinary
+//! fetches.
+
+mod memory;
+mod plan;
+mod request;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tarn_types::LeaderEpoch;
+use tarn_wire::fetch_stream::FetchPartitionStart;
+use tarn_wire::{ErrorCode, Str, Uuid};
+use tokio::task::{JoinError, JoinSet};
+use tokio::time::Instant;
+
+use crate::CatchUpOrder;
+use crate::pool::ConnectionPool;
+use memory::{Account, BUDGET, Reservation};
+pub use plan::Predecessor;
+use plan::{Density, Discontinuous, Plan, Wanted};
+use request::{Exchange, Part};
+
+const REQUEST_PARTITIONS_MAX: usize = 500;
+/// One request in this many serves the partitions that have waited longest, whatever the order.
+const OLDEST_EVERY: u64 = 4;
+/// How often a reader that waits for memory, a rate or a quota tries again.
+const RETRY_EVERY: Duration = Duration::from_millis(25);
+/// A read ends if it could not request anything for this long.
+const STARVED_AFTER: Duration = Duration::from_secs(15);
+
+/// Identifies a read for its user, and can slow it down.
+pub trait RangeKey {
+    /// Whether another range may be requested now.
+    fn may_request(&self) -> bool {
+        true
+    }
+
+    /// Counts bytes when they are requested, and any excess when it arrives.
+    fn count(&self, _bytes: usize) {}
+}
+
+impl RangeKey for usize {}
+
+impl<K: RangeKey> RangeKey for Arc<K> {
+    fn may_request(&self) -> bool {
+        K::may_request(self)
+    }
+
+    fn count(&self, bytes: usize) {
+        K::count(self, bytes);
+    }
+}
+
+/// What to read from one partition.
+#[derive(Clone, Debug)]
+pub struct RangeRead {
+    /// The topic's name.
+    pub topic: Str,
+    /// Its ID at the broker, if known.
+    pub topic_id: Option<Uuid>,
+    /// The partition's number.
+    pub partition: i32,
+    /// The broker rejects the read in any other epoch, unless this is none.
+    pub leader_epoch: LeaderEpoch,
+    /// The offsets to read.
+    pub offsets: Range<i64>,
+    /// The batch before them.
+    pub predecessor: Predecessor,
+    /// The end moves with the broker's, and the read is complete when little is left.
+    pub follows: bool,
+    /// The broker was known to have the right log at this time. The read ends unless the pool has
+    /// been open since.
+    pub confirmed_at: Instant,
+}
+
+impl RangeRead {
+    /// Reads fixed offsets of a topic, by its name. The pool must be open already.
+    pub fn new(
+        topic: Str,
+        partition: i32,
+        leader_epoch: LeaderEpoch,
+        offsets: Range<i64>,
+    ) -> RangeRead {
+        RangeRead {
+            topic,
+            topic_id: None,
+            partition,
+            leader_epoch,
+            offsets,
+            predecessor: Predecessor::Epoch(LeaderEpoch::NONE),
+            follows: false,
+            confirmed_at: Instant::now(),
+        }
+    }
+}
+
+/// The settings of all requests of a reader.
+#[derive(Clone, Copy, Debug)]
+pub struct RangeOptions {
+    /// Whether records end at the last stable offset.
+    pub read_committed: bool,
+    /// How long the broker may wait, such as for remote storage.
+    pub wait_ms: i32,
+    /// The largest response, unless its first batch is larger.
+    pub response_bytes_max: i32,
+    /// Which partitions go first if there are not enough connections for all.
+    pub order: CatchUpOrder,
+}
+
+/// The next batches of a partition. They count against the memory limit until this is dropped.
+#[derive(Debug)]
+pub struct Chunk {
+    /// Whole batches. Their CRCs are not checked, and the first may begin below `offsets`.
+    pub records: Bytes,
+    /// From the end of the previous chunk to the end of the last batch.
+    pub offsets: Range<i64>,
+    /// The fields of their response, with the highest watermark of any response so far.
+    pub start: FetchPartitionStart,
+    /// The broker's high watermark was not above that one at this time.
+    pub sent: Instant,
+    _memory: Reservation,
+}
+
+/// Why a read has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RangeEnd {
+    /// Its offsets were delivered.
+    Complete,
+    /// The pool was closed, or nothing could be requested for a long time.
+    Unavailable,
+    /// The broker returned this error for the partition.
+    Rejected(ErrorCode),
+    /// The broker returned no usable batch.
+    NoRecords,
+    /// The broker's log does not provably continue what was delivered.
+    Discontinuous,
+}
+
+struct ActiveRead<K> {
+    key: K,
+    read: RangeRead,
+    plan: Plan<(FetchPartitionStart, Reservation)>,
+    /// When it was added, or last had a response with records.
+    served_at: Instant,
+    high_watermark: i64,
+    /// When the latest request with a response was sent.
+    sent: Instant,
+}
+
+/// See the module.
+pub struct RangeReader<K> {
+    /// A change applies from the next request.
+    pub options: RangeOptions,
+    pool: ConnectionPool,
+    memory: Account,
+    reads: BTreeMap<u64, ActiveRead<K>>,
+    reads_added: u64,
+    requests: JoinSet<Option<Exchange>>,
+    requests_sent: u64,
+    /// The reads that may have a chunk.
+    arrived: BTreeSet<u64>,
+    ended: VecDeque<(K, RangeEnd)>,
+    /// Of the last chunk. It stands in for partitions that have had none.
+    density: Density,
+}
+
+impl<K: RangeKey + Clone> RangeReader<K> {
+    /// A reader without partitions. Several can share a pool.
+    pub fn new(pool: ConnectionPool) -> RangeReader<K> {
+        RangeReader {
+            options: RangeOptions {
+                read_committed: false,
+                wait_ms: 1_000,
+                response_bytes_max: i32::MAX,
+                order: CatchUpOrder::RoundRobin,
+            },
+            pool,
+            memory: Account::new(&BUDGET),
+            reads: BTreeMap::new(),
+            reads_added: 0,
+            requests: JoinSet::new(),
+            requests_sent: 0,
+            arrived: BTreeSet::new(),
+            ended: VecDeque::new(),
+            density: Density::GUESS,
+        }
+    }
+
+    /// Adds a read.
+    pub fn add(&mut self, key: K, read: RangeRead) {
+        let active = ActiveRead {
+            key,
+            plan: Plan::new(read.offsets.clone(), read.predecessor),
+            served_at: Instant::now(),
+            high_watermark: -1,
+            sent: read.confirmed_at,
+            read,
+        };
+        self.reads_added += 1;
+        self.reads.insert(self.reads_added, active);
+    }
+
+    /// Drops the other reads, with all that was received for them.
+    pub fn retain(&mut self, mut keep: impl FnMut(&K) -> bool) {
+        self.reads.retain(|_, it| keep(&it.key));
+        self.ended.retain(|(key, _)| keep(key));
+    }
+
+    /// The next chunk of any read, or its end. `None` if no read is left. Cancel safe.
+    pub async fn next(&mut self) -> Option<(K, Result<Chunk, RangeEnd>)> {
+        let pool = self.pool.clone();
+        loop {
+            let changed = pool.changed();
+            let mut should_dispatch = self.arrived.is_empty() && self.ended.is_empty();
+            while let Some(joined) = self.requests.try_join_next() {
+                self.receive(joined);
+                should_dispatch = true;
+            }
+            if should_dispatch {
+                self.dispatch();
+            }
+            if let Some((key, end)) = self.ended.pop_front() {
+                return Some((key, Err(end)));
+            }
+            if !self.arrived.is_empty() {
+                match self.pop() {
+                    Some((key, chunk)) => return Some((key, Ok(chunk))),
+                    None => continue,
+                }
+            }
+            if self.reads.is_empty() {
+                // They end within their timeout. Aborting them would close their connections.
+                self.requests.detach_all();
+                return None;
+            }
+            tokio::select! {
+                biased;
+                Some(joined) = self.requests.join_next() => self.receive(joined),
+                () = changed => {}
+                () = tokio::time::sleep(RETRY_EVERY) => {}
+            }
+        }
+    }
+
+    fn end(&mut self, id: u64, end: RangeEnd) {
+        self.ended
+            .extend(self.reads.remove(&id).map(|it| (it.key, end)));
+    }
+
+    fn pop(&mut self) -> Option<(K, Chunk)> {
+        while let Some(id) = self.arrived.pop_first() {
+            let Some(active) = self.reads.get_mut(&id) else {
+                continue;
+            };
+            match active.plan.pop() {
+                Ok(None) => {}
+                Err(Discontinuous) => self.end(id, RangeEnd::Discontinuous),
+                Ok(Some(next)) => {
+                    self.arrived.insert(id);
+                    self.density = active.plan.density.unwrap_or(self.density);
+                    let (mut start, memory) = next.tag;
+                    start.high_watermark = active.high_watermark;
+                    let chunk = Chunk {
+                        records: next.records,
+                        offsets: next.offsets,
+                        start,
+                        sent: active.sent,
+                        _memory: memory,
+                    };
+                    return Some((active.key.clone(), chunk));
+                }
+            }
+        }
+        None
+    }
+
+    fn receive(&mut self, joined: Result<Option<Exchange>, JoinError>) {
+        // Closing the pool ends all reads.
+        let Ok(Some(exchange)) = joined.inspect_err(|_| self.pool.close()) else {
+            return;
+        };
+        for (position, part) in exchange.parts.into_iter().enumerate() {
+            let id = part.id;
+            let Some(active) = self.reads.get_mut(&id) else {
+                continue;
+            };
+            if exchange.is_throttled && part.records.is_empty() {
+                active.plan.cancel(&part.wanted);
+                continue;
+            }
+            match active.receive(part, exchange.sent, self.options.read_committed) {
+                Ok(()) => self.arrived.extend([id]),
+                // Only the first partition of a request is sure to get a batch.
+                Err(RangeEnd::NoRecords) if position > 0 => {}
+                Err(end) => self.end(id, end),
+            }
+        }
+    }
+
+    /// Ends the reads that are over, and sends a request on each idle connection.
+    fn dispatch(&mut self) {
+        let open_since = self.pool.open_since();
+        let remaining = |it: &ActiveRead<K>| it.plan.remaining_bytes(self.density);
+        let backlog = self
+            .reads
+            .values()
+            .map(remaining)
+            .fold(0, usize::saturating_add);
+        // Leaves room for the margin of a range.
+        let configured = self.options.response_bytes_max.unsigned_abs() as usize / 8 * 7;
+        let bytes = self.pool.request_bytes(backlog).min(configured);
+        let now = Instant::now();
+        self.reads.retain(|id, active| {
+            let end = active.end(open_since, backlog < bytes, now);
+            // What has arrived is delivered first, unless the broker may have changed.
+            let end = end.filter(|&it| it != RangeEnd::Complete || !self.arrived.contains(id));
+            self.ended.extend(end.map(|end| (active.key.clone(), end)));
+            end.is_none()
+        });
+        while self.pool.has_idle() {
+            let parts = self.next_parts(bytes);
+            let open_since = open_since.filter(|_| !parts.is_empty());
+            let Some(leased) = open_since.and_then(|since| self.pool.take(since)) else {
+                return;
+            };
+            for part in &parts {
+                if let Some(active) = self.reads.get_mut(&part.id) {
+                    active.plan.requested(&part.wanted);
+                    active.key.count(part.wanted.bytes);
+                }
+            }
+            self.requests_sent += 1;
+            let request = request::fetch(self.pool.clone(), leased, parts, self.options);
+            self.requests.spawn(request);
+        }
+    }
+
+    /// The ranges of the next request. Those that are needed soonest go first.
+    fn next_parts(&self, bytes: usize) -> Vec<Part> {
+        let rank = |active: &ActiveRead<K>| match self.options.order {
+            _ if self.requests_sent.is_multiple_of(OLDEST_EVERY) => 0,
+            CatchUpOrder::RoundRobin => 0,
+            CatchUpOrder::SmallLagFirst => active.plan.remaining_bytes(self.density),
+            CatchUpOrder::LargeLagFirst => usize::MAX - active.plan.remaining_bytes(self.density),
+        };
+        let mut candidates: Vec<(u64, &ActiveRead<K>, Wanted)> = Vec::new();
+        for (&id, active) in &self.reads {
+            let wanted = active.plan.wanted(bytes, self.density);
+            candidates.extend(wanted.map(|wanted| (id, active, wanted)));
+        }
+        candidates.sort_by_key(|(_, it, wanted)| (wanted.depth, rank(it), it.served_at));
+        let mut parts = Vec::new();
+        let mut named = BTreeSet::new();
+        let mut total = 0;
+        for (id, active, wanted) in candidates {
+            let is_full = total + wanted.bytes > bytes || parts.len() == REQUEST_PARTITIONS_MAX;
+            if is_full && !parts.is_empty() {
+                break;
+            }
+            if active.key.may_request()
+                && let Some(memory) = self.memory.reserve(wanted.bytes, wanted.is_next)
+                && named.insert((&*active.read.topic, active.read.partition))
+            {
+                total += wanted.bytes;
+                parts.push(Part {
+                    id,
+                    read: active.read.clone(),
+                    wanted,
+                    memory,
+                    start: None,
+                    records: Vec::new(),
+                    has_diverged: false,
+                });
+            }
+        }
+        parts
+    }
+}
+
+impl<K: RangeKey> ActiveRead<K> {
+    fn end(
+        &self,
+        open_since: Option<Instant>,
+        fits_one_request: bool,
+        now: Instant,
+    ) -> Option<RangeEnd> {
+        let has_begun = self.plan.density.is_some();
+        if self.plan.remaining.is_empty() {
+            Some(RangeEnd::Complete)
+        } else if open_since.is_none_or(|since| since > self.read.confirmed_at) {
+            Some(RangeEnd::Unavailable)
+        } else if self.plan.has_requests() {
+            None
+        } else if self.read.follows && has_begun && fits_one_request {
+            Some(RangeEnd::Complete)
+        } else {
+            (now - self.served_at > STARVED_AFTER).then_some(RangeEnd::Unavailable)
+        }
+    }
+
+    fn receive(&mut self, part: Part, sent: Instant, read_committed: bool) -> Result<(), RangeEnd> {
+        self.key
+            .count(part.records.len().saturating_sub(part.wanted.bytes));
+        let Some(start) = part.start else {
+            self.plan.cancel(&part.wanted);
+            return Err(RangeEnd::NoRecords);
+        };
+        if start.error_code != 0 {
+            return Err(RangeEnd::Rejected(ErrorCode(start.error_code)));
+        }
+        if part.has_diverged {
+            return Err(RangeEnd::Discontinuous);
+        }
+        self.sent = self.sent.max(sent);
+        self.high_watermark = self.high_watermark.max(start.high_watermark);
+        if self.read.follows {
+            let end = match read_committed {
+                true => start.last_stable_offset,
+                false => start.high_watermark,
+            };
+            self.plan.remaining.end = self.plan.remaining.end.max(end);
+        }
+        let records = Bytes::from(part.records);
+        if !self
+            .plan
+            .received(&part.wanted, &records, (start, part.memory))
+        {
+            return Err(RangeEnd::NoRecords);
+        }
+        self.served_at = Instant::now();
+        Ok(())
+    }
+}
