@@ -40,11 +40,12 @@ const ROWS: [(&str, Row); 10] = [
     ("loss", copy::with_loss),
     ("verify", commands::verify),
     ("failback", commands::failback),
-    ("topics-near", |ctx, source| {
-        commands::many_topics(ctx, source, Shape::CLEAR, NEAR_SUFFIX)
-    }),
     ("topics", |ctx, source| {
         commands::many_topics(ctx, source, DISTANT, "")
+    }),
+    // Last, so that a cold Kafka cannot hide what the distance adds.
+    ("topics-near", |ctx, source| {
+        commands::many_topics(ctx, source, Shape::CLEAR, NEAR_SUFFIX)
     }),
 ];
 

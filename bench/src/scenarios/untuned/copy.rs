@@ -150,7 +150,8 @@ pub(super) fn follow(ctx: &Ctx, source: &mut Source) -> Result<Vec<Sample>> {
     let tarn = source.start_mirror(ctx, Listener::Plain);
     tarn.add_topics(MIRROR, &topic.name);
     await_copied(&tarn, topics, &starts);
-    ctx.warm_cache(backlog_bytes(ctx))?;
+    // Both logs grow.
+    ctx.warm_cache(2 * backlog_bytes(ctx))?;
     let schedule = Schedule {
         topics: topics.to_vec(),
         tick: FOLLOW_TICK,
