@@ -23,15 +23,17 @@ fn history(name: &str) -> Vec<Bytes> {
 
 async fn distant(fetch_version_max: i16) -> Fake {
     let source = Fake::start(fetch_version_max).await;
-    source.put("t", 4, history("old"));
+    source.put("t", 4, vec![batch(0, 4, 1, "old")]);
     source.state.lock().round_trip = Some(Duration::from_millis(12));
     source
 }
 
-/// Returns when more ranges were requested than comparisons can explain.
+/// Gives a settled mirror a backlog, and returns when it has requested some ranges.
 async fn reading_ranges(source: &Fake) -> World {
     let world = World::start_with(source, &CONFIGS).await;
-    world.add("t").await;
+    world.mirrored("t").await;
+    world.until_polling("t").await;
+    source.put("t", 4, history("old"));
     let is_reading = |_: &World| source.state.lock().sessionless_fetches > 20;
     world.until("ranges are read", is_reading).await;
     world
