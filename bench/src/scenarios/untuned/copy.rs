@@ -163,13 +163,17 @@ pub(super) fn follow(ctx: &Ctx, source: &mut Source) -> Result<Vec<Sample>> {
     let started = Instant::now();
     let writer = source.locally(|port| Writer::start(port, schedule, started))?;
     let mut lags = Vec::new();
+    let mut kafka = source.connect()?;
+    // By the log ends of the source, so that a late producer does not count as lag.
+    let mut uncopied: Vec<(Instant, Vec<i64>)> = Vec::new();
     while started.elapsed() < Duration::from_secs(ctx.scaled(30, 10)) {
         thread::sleep(POLL);
-        let ends = wire::log_ends(&mut client, topics)?;
-        let copied = ends.iter().zip(&starts).map(|(end, start)| end - start);
-        let ticks = copied.min().unwrap_or(0) / FOLLOW_BATCH_RECORDS as i64;
-        let oldest_missing_due = started + FOLLOW_TICK * u32::try_from(ticks)?;
-        lags.push(u64::try_from(oldest_missing_due.elapsed().as_nanos())?);
+        uncopied.push((Instant::now(), wire::log_ends(&mut kafka, topics)?));
+        let copied = wire::log_ends(&mut client, topics)?;
+        uncopied.retain(|(_, ends)| ends.iter().zip(&copied).any(|(end, copy)| end > copy));
+        // The oldest missing record arrived up to one poll before it was seen.
+        let oldest = uncopied.first().map(|(seen, _)| seen.elapsed() + POLL);
+        lags.push(u64::try_from(oldest.unwrap_or_default().as_nanos())?);
     }
     show_status(ctx, &tarn)?;
     let megabytes = writer.stop()? as f64 * VALUE_BYTES as f64 / 1e6;
