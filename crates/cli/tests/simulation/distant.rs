@@ -30,6 +30,8 @@ fn extra_connections_speed_up_one_partition_unless_the_fetchers_are_configured()
     let configured = catch_up_seconds(&["mirror.num.replica.fetchers=2"]);
     println!("{default} s by default, {configured} s with two fetchers");
     assert!(2.0 * default < configured);
+    let throttled = catch_up_seconds(&["mirror.throttled.rate=50000000"]);
+    assert!(throttled < 1.2 * default, "{throttled} s below a throttle");
 }
 
 #[test]

@@ -41,7 +41,7 @@ impl<P: FetchPolicy> Fetcher<P> {
     }
 
     pub(super) fn handover_bytes_max(&self) -> i32 {
-        if self.own.throttling.is_on() || !self.policy.takes_backlogs(self.key) {
+        if !self.policy.takes_backlogs(self.key) {
             i32::MAX
         } else if self.assignment.all_have_ids {
             RESPONSE_BYTES
