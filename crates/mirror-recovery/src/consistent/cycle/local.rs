@@ -350,10 +350,10 @@ impl Cycle<'_> {
                 .map(|it| it.copied_to(&topic.name, key.partition, stable));
             self.offsets.barrier.copied(*key, copied.unwrap_or(stable));
         }
-        let mut released = self
-            .offsets
-            .barrier
-            .release(&self.view.rules, &here, FIRST_OFFSET_PATIENCE);
+        let mut released =
+            self.offsets
+                .barrier
+                .release(&self.view.rules, &here, FIRST_OFFSET_PATIENCE);
         let topics = &self.view.mirroring;
         self.round.check_rewinds(&mut released, &here, topics).await;
         self.holds.retain_inputs(self.inputs_to_retain(&here));
