@@ -291,6 +291,11 @@ pub trait Source: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Vec<SourceMirror>, SourceError>>;
     /// As last seen by anything that talked to this source (fetchers included).
     fn reachability(&self) -> Reachability;
+    /// Whether fewer than half of its brokers confirmed their leaders when they were last polled.
+    /// [`Source::topics`] polls them.
+    fn is_minority(&self) -> bool {
+        false
+    }
 }
 
 /// One partition to be fetched.

@@ -522,6 +522,10 @@ impl Source for SourceClient {
     fn reachability(&self) -> Reachability {
         self.reach.get()
     }
+
+    fn is_minority(&self) -> bool {
+        self.leaders.is_minority()
+    }
 }
 
 /// An end of a source's log, unless no log of ours could end there.

@@ -65,6 +65,7 @@ fn apply(world: &mut World<'_>, step: Step) -> Result {
         Step::Heal => world.heal()?,
         Step::Interrupt(how, request) => world.interruption = Some((how, request)),
         Step::Run(command) => world.run(command)?,
+        Step::FailOverBlind => world.fail_over_blind()?,
         Step::Tour(tour) => world.tour(tour)?,
         Step::ExpectStaleLeader(side) => world.expect_stale_leader(side)?,
     }

@@ -47,6 +47,21 @@ fn a_deposed_source_leader_causes_no_truncation() {
 }
 
 #[test]
+fn a_deposed_leader_that_alone_is_reachable_makes_no_loss_exact() {
+    check(&Plan {
+        partitions: 1,
+        ..Plan::script([
+            CatchUp,
+            Break(A, DeposedLeader),
+            Disconnect(Nodes::Others, Nodes::All, Direction::Both),
+            Write,
+            WaitMs(40_000),
+            FailOverBlind,
+        ])
+    });
+}
+
+#[test]
 fn a_switchover_waits_for_a_stalled_high_watermark() {
     for state in [StalledFollower, TooFewInSync] {
         check(&Plan::script([

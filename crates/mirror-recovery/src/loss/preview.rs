@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tarn_client::ConnectFault;
-use tarn_metadata::Membership;
+use tarn_metadata::{DesiredState, Membership};
 use tarn_mirror_control::commands::consistent;
 use tarn_mirror_control::error::unavailable;
 use tarn_mirror_model::findings::MISSING_STATE;
+use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::stop_point;
 use tarn_mirror_model::transition::PartitionRecord;
-use tarn_mirror_source::seam::Reachability;
+use tarn_mirror_source::seam::{Reachability, SourceError};
 use tarn_security::acl::Rights;
 use tarn_wire::Str;
 use tarn_wire::messages::DescribeMirrorLossResponse;
@@ -23,6 +24,9 @@ use super::{Led, Losses, led, load, log_of, missing, rounds, take_progress};
 
 /// Stored ends and groups are waited for as long as the source, and at least this long.
 const PEERS_WAIT_MIN: Duration = Duration::from_millis(300);
+
+const MINORITY_NOTE: &str = "Most source brokers do not respond. They may have elected new \
+                             leaders, and accepted records that this report does not count";
 
 impl Losses {
     /// The included topics that have not joined the mirror; see [`missing::topics`].
@@ -42,7 +46,7 @@ impl Losses {
         let led = led(losses, &image, is_chosen);
         let ((), fresh, loaded) = tokio::join!(
             self.source_health.probe(mirror, wait),
-            rounds::ask_source(losses, &led, wait),
+            fresh_ends(losses, &led, wait),
             tokio::time::timeout(wait.max(PEERS_WAIT_MIN), load(losses, &led)),
         );
         let statuses = self.life.statuses(mirror).into_iter();
@@ -80,6 +84,7 @@ impl Losses {
         });
         let mut answer = table::table(&rows, counts.collect(), losses.broker.now_ms());
         answer.notes.extend(skipped);
+        answer.notes.extend(minority_note(losses, mirror));
         if let Err(error) = fresh {
             let source = losses.refresher.source(mirror);
             let note = match source.map(|source| source.reachability()) {
@@ -98,6 +103,33 @@ impl Losses {
         }
         answer
     }
+}
+
+fn minority_note(losses: &Losses, mirror: &str) -> Option<Str> {
+    let source = losses.refresher.source(mirror)?;
+    let is_partly_up = source.is_minority() && source.reachability() == Reachability::Reachable;
+    is_partly_up.then(|| Str::from_static(MINORITY_NOTE))
+}
+
+/// The source's ends. One that is dated after a failover makes its loss exact, so it keeps the
+/// previous date unless its leader is confirmed. It can then only raise the lower bound.
+async fn fresh_ends(
+    losses: &Losses,
+    led: &[Led],
+    wait: Duration,
+) -> Result<BTreeMap<MirrorPartition, Known>, SourceError> {
+    let is_removed = |led: &&Led| led.member.desired == DesiredState::Stopped;
+    let removed = Vec::from_iter(led.iter().filter(is_removed).cloned());
+    if removed.is_empty() || rounds::confirm_leaders(losses, &removed, wait / 2).await {
+        return rounds::ask_source(losses, led, wait).await;
+    }
+    let mut ends = rounds::ask_source(losses, led, wait / 2).await?;
+    for Led { partition, .. } in &removed {
+        if let Some(end) = ends.get_mut(partition) {
+            end.source_end_at_ms = losses.known(partition).source_end_at_ms;
+        }
+    }
+    Ok(ends)
 }
 
 fn row(

@@ -44,6 +44,8 @@ const ASK_EVERY: Duration = Duration::from_secs(5);
 const STALE_PAUSES: u32 = 4;
 /// How long the source, and then the coordinators of groups, may take.
 const ANSWER_WAIT: Duration = Duration::from_secs(4);
+/// How long a poll of the source's brokers may take. It waits for those that are silent.
+const POLL_WAIT: Duration = Duration::from_secs(10);
 /// How long after a failover an unreachable source is still asked for its ends.
 const RETURN_WAIT_MS: i64 = 7 * 24 * 3_600_000;
 /// How long a broker tries to write what it knew of a partition that it does not lead any more.
@@ -329,7 +331,28 @@ fn due(losses: &Losses, mirror: &str, led: &[Led], stale: Duration) -> Vec<Led> 
     led.iter().filter(is_due).cloned().collect()
 }
 
-async fn renew(losses: Arc<Losses>, due: Vec<Led>) {
+/// Polls the source's brokers about these partitions of one mirror. Returns whether at least half
+/// of them agree. Otherwise an end may be a deposed leader's, and cannot make a loss exact.
+pub(super) async fn confirm_leaders(losses: &Losses, led: &[Led], wait: Duration) -> bool {
+    let mirror = led.first().map(|first| &first.partition.mirror);
+    let source = mirror.and_then(|mirror| losses.refresher.source(mirror));
+    let Some(source) = source.filter(|_| !wait.is_zero()) else {
+        return false;
+    };
+    let mut topics = Vec::from_iter(led.iter().map(|one| one.partition.topic.clone()));
+    topics.dedup();
+    let polled = tokio::time::timeout(wait, source.topics(topics)).await;
+    matches!(polled, Ok(Ok(_))) && !source.is_minority()
+}
+
+async fn renew(losses: Arc<Losses>, mut due: Vec<Led>) {
+    let awaits_final_report = |led: &Led| {
+        led.member.desired == DesiredState::Stopped
+            && losses.known(&led.partition).reported < SETTLED
+    };
+    if due.iter().any(awaits_final_report) && !confirm_leaders(&losses, &due, POLL_WAIT).await {
+        due.retain(|led| !awaits_final_report(led));
+    }
     // The refresh tells the operator why a source does not answer.
     let Ok(mut fresh) = ask_source(&losses, &due, ANSWER_WAIT).await else {
         return;

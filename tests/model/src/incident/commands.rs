@@ -35,7 +35,7 @@ pub(super) fn rows(list: &Value) -> &[Value] {
 }
 
 impl World<'_> {
-    fn command_line(&self, command: Command) -> String {
+    pub(super) fn command_line(&self, command: Command) -> String {
         let dir = self.dir.display();
         let target = format!("{MIRROR} {TOPIC}");
         let quiet = "--quiet-period 500ms --yes";
@@ -87,7 +87,7 @@ impl World<'_> {
     }
 
     /// The JSON of a command that the model runs for its own checks.
-    fn query(&self, line: &str) -> Result<Value> {
+    pub(super) fn query(&self, line: &str) -> Result<Value> {
         let outcome = self.execute(line, SHORT)?;
         match outcome.code {
             0 => Ok(outcome.json),
@@ -177,7 +177,7 @@ impl World<'_> {
         }
     }
 
-    fn await_report(&self, line: &str, is_expected: impl Fn(&Value) -> bool) -> Result {
+    pub(super) fn await_report(&self, line: &str, is_expected: impl Fn(&Value) -> bool) -> Result {
         self.eventually(Claim::Outcome, Side::B, line, |_| {
             let json = self.query(line)?;
             is_expected(&json).then_some(()).ok_or(json.to_string())

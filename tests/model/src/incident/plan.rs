@@ -123,6 +123,9 @@ pub enum Step {
     Run(Command),
     /// Fails unless a deposed leader still claims its partition and serves an outdated log.
     ExpectStaleLeader(Side),
+    /// Fails over while the source has records of which the destination cannot know. No report may
+    /// be exact until the links are restored, and the final one must count them.
+    FailOverBlind,
     /// Runs the commands of a mirror's whole life, and logs their times. It must be the only step.
     Tour(Tour),
 }

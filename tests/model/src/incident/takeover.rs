@@ -1,12 +1,14 @@
 //! Checks the commands that move the applications to the other cluster.
 
+use std::time::Duration;
+
 use super::claims::Claim;
 use super::commands::rows;
 use super::plan::Command;
 use super::world::{Phase, World};
 use crate::cluster::Cluster;
 use crate::ledger::Ledger;
-use crate::requests::{Log, Record, Result};
+use crate::requests::{Log, MIRROR, Record, Result};
 use crate::run::whole_transactions;
 use crate::state::Side;
 
@@ -77,6 +79,27 @@ impl World<'_> {
             position <= limit,
             format_args!("{position:?} is above {limit:?}"),
         )
+    }
+
+    pub(super) fn fail_over_blind(&mut self) -> Result {
+        let preview = self.query(&self.command_line(Command::PreviewFailover))?;
+        let notes = preview["loss"]["notes"].to_string();
+        Claim::Loss.require(notes.contains("Most source brokers"), &preview)?;
+        // The command finds these records only when it asks the source after the failover.
+        self.write_to_leader();
+        let report = self.complete(Command::Failover)?;
+        let row = &report["loss"]["partitions"][0];
+        let is_lower_bound = row["lost"].as_i64() > Some(0) && row["exact"] == false;
+        Claim::Loss.require(is_lower_bound, &report)?;
+        self.host.sleep(Duration::from_secs(30));
+        let final_report = format!("history {MIRROR} --kind loss");
+        let early = self.query(&final_report)?;
+        Claim::Loss.require(rows(&early["events"]).is_empty(), &early)?;
+        self.take_over()?;
+        self.await_report(&final_report, |history| {
+            let mut events = rows(&history["events"]).iter();
+            events.any(|event| event["loss"]["lostAtLeast"].as_i64() > Some(0))
+        })
     }
 
     pub(super) fn promote(&mut self) -> Result {
