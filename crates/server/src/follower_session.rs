@@ -2,15 +2,10 @@
 //! and read every partition again.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use tarn_replica::{FetchData, FetchParams, FollowerReads, Reader};
-use tokio::time::Instant;
 
 use crate::fetch_session::{Asked, PartitionKey};
-
-/// After this time a request reads all partitions again, which keeps the idle ones in sync.
-const AGE_MAX: Duration = Duration::from_millis(250);
 
 /// Identifies a request of a session.
 #[derive(Clone, Copy, Debug)]
@@ -23,7 +18,6 @@ pub(crate) struct SessionRequest {
 #[derive(Debug)]
 pub(crate) struct FollowerSession {
     latest: SessionRequest,
-    created: Instant,
     reads: FollowerReads,
     /// In the order of `reads`.
     keys: Vec<PartitionKey>,
@@ -39,7 +33,6 @@ impl FollowerSession {
     ) -> Self {
         FollowerSession {
             latest,
-            created: Instant::now(),
             reads,
             indexes: HashMap::new(),
             keys,
@@ -52,7 +45,7 @@ impl FollowerSession {
         let is_next = asked.session_id == self.latest.session_id
             && self.latest.epoch.checked_add(1) == Some(asked.session_epoch)
             && reader == Reader::Replica(self.reads.replica());
-        if !is_next || !asked.forgotten.is_empty() || self.created.elapsed() >= AGE_MAX {
+        if !is_next || !asked.forgotten.is_empty() || self.reads.is_expired() {
             return None;
         }
         self.latest.epoch = asked.session_epoch;

@@ -20,8 +20,22 @@ const BOUNDS_NEWS_AFTER: Duration = Duration::from_millis(20);
 /// The same for a mirror partition, whose records arrive after pauses of `mirror.fetch.linger.ms`.
 const MIRROR_BOUNDS_NEWS_AFTER: Duration = Duration::from_millis(100);
 
+/// Reading all partitions again costs more with each one, so it then happens less often.
+const LIFETIME_PER_PARTITION: Duration = Duration::from_millis(5);
+const LIFETIME_MIN: Duration = Duration::from_millis(250);
+const LIFETIME_MAX: Duration = Duration::from_secs(2);
+/// How many lifetimes must fit in `replica.lag.time.max.ms`.
+const LIFETIMES_PER_LAG_MAX: u32 = 10;
+
+fn lifetime(partitions: usize, lag_max: Duration) -> Duration {
+    let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);
+    let wanted = LIFETIME_PER_PARTITION * partitions;
+    let allowed = lag_max / LIFETIMES_PER_LAG_MAX;
+    wanted.min(allowed).clamp(LIFETIME_MIN, LIFETIME_MAX)
+}
+
 /// The partitions that one follower fetches. The leader learns that the follower is alive only for
-/// those that changed, so the caller must replace this well within `replica.lag.time.max.ms`.
+/// those that changed, so the caller must replace this when it has expired.
 #[derive(Debug)]
 pub struct FollowerReads {
     replica: ReplicaReader,
@@ -30,6 +44,7 @@ pub struct FollowerReads {
     waiter: Arc<Waiter>,
     /// The key of each partition's watch list entry.
     watch_keys: Vec<u32>,
+    expires_at: Instant,
 }
 
 /// One partition of the response that is being built.
@@ -78,12 +93,19 @@ impl FollowerReads {
             waiter.mark(index);
             read.partition.follower_watchers().register(&waiter, index)
         };
+        let lag_max = reads.first().map(|read| read.partition.shared().lag_max);
         FollowerReads {
             replica,
+            expires_at: Instant::now() + lifetime(reads.len(), lag_max.unwrap_or_default()),
             watch_keys: (0..).zip(&reads).map(watch).collect(),
             reads,
             waiter,
         }
+    }
+
+    /// Whether all partitions must be read again, which keeps the idle ones in sync.
+    pub fn is_expired(&self) -> bool {
+        Instant::now() >= self.expires_at
     }
 
     /// Who fetches.
@@ -193,6 +215,26 @@ impl Drop for FollowerReads {
     fn drop(&mut self) {
         for (read, key) in self.reads.iter().zip(&self.watch_keys) {
             read.partition.follower_watchers().remove(*key);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_partitions_are_read_again_less_often_unless_the_lag_limit_is_short() {
+        for (partitions, lag_max_s, expected_ms) in [
+            (0, 0, 250),
+            (50, 30, 250),
+            (300, 30, 1_500),
+            (usize::MAX, 30, 2_000),
+            (10_000, 5, 500),
+            (10_000, 1, 250),
+        ] {
+            let found = lifetime(partitions, Duration::from_secs(lag_max_s));
+            assert_eq!(found, Duration::from_millis(expected_ms));
         }
     }
 }
