@@ -87,7 +87,7 @@ pub use partition_log::{
 pub use partition_metadata::Integrity;
 pub use remote::{RemoteLog, RemoteReader};
 pub use removals::{ArchiveFailure, LogKey, Removal, RemovalKind, Removals};
-pub use sync::{AllSynced, SyncDone, SyncFailures, SyncPolicy, Syncer};
+pub use sync::{AllSynced, SyncDone, SyncFailures, SyncPolicy, Syncer, Urgency};
 pub use types::{
     AbortedTxn, ActiveProducer, AppendInfo, AppendOrigin, CleanOutcome, EpochEndOffset, EpochEntry,
     OpenTransaction, RemoteSlice, RetentionOutcome, RetentionRule, Slice, TimestampAndOffset,

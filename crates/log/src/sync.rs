@@ -8,6 +8,7 @@
 //! Appends that nobody waits for are synced by size and age, beside the syncs that somebody waits
 //! for. When many logs are dirty, one sync of their file system serves them all.
 
+mod policy;
 mod waiter;
 
 use std::collections::{HashMap, VecDeque};
@@ -20,6 +21,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tarn_types::driven::{self, Progress};
 
+pub use self::policy::{SyncPolicy, Urgency};
 pub use self::waiter::{AllSynced, SyncDone, SyncFailures};
 use self::waiter::{Group, Waiter, address};
 use crate::disk::state::LogDirState;
@@ -40,25 +42,6 @@ const WRITE_BUFFERS_EVERY: Duration = Duration::from_secs(1);
 
 /// A flush writes whole pages, so up to this many bytes cost less disk I/O in the journal.
 const SMALL_BYTES_MAX: u64 = 16 << 10;
-
-/// When appends nobody waits for (mirrored ones) are synced.
-#[derive(Debug, Clone, Copy)]
-pub struct SyncPolicy {
-    /// Sync a log once this many bytes are unsynced.
-    pub dirty_bytes_max: u64,
-    /// Sync a log this long after its first unsynced append, or when the disk is done with an
-    /// earlier sync of many.
-    pub dirty_age_max: Duration,
-}
-
-impl Default for SyncPolicy {
-    fn default() -> Self {
-        SyncPolicy {
-            dirty_bytes_max: 16 << 20,
-            dirty_age_max: Duration::from_secs(1),
-        }
-    }
-}
 
 /// The syncer threads. Dropping it syncs what is queued or dirty and joins them.
 #[derive(Debug)]
@@ -93,6 +76,10 @@ struct Queue {
     /// The log taken last came out of the background.
     background_was_last: bool,
     commits: Vec<Commit>,
+    /// `commits` has a request with [`Urgency::Shared`].
+    has_shared: bool,
+    /// The next commit waits until then, unless an urgent request arrives.
+    collects_until: Option<Instant>,
     /// The journal thread has taken requests, some of which may come back for a flush.
     committing: bool,
     /// The directory whose journal needs a checkpoint, and whether one is running.
@@ -257,12 +244,16 @@ impl Syncer {
     /// when it already is.
     pub fn sync_upto(&self, log: &Arc<PartitionLog>, offset: i64, done: SyncDone) {
         let (log, done) = (Arc::clone(log), Waiter::One(done));
-        self.submit(vec![Commit { log, offset, done }]);
+        self.submit(vec![Commit { log, offset, done }], Urgency::Immediate);
     }
 
     /// As [`Self::sync_upto`] for many logs, each with the syncer of its directory. The small
     /// appends of one directory share a commit.
-    pub fn sync_all(mut requests: Vec<(&Syncer, &Arc<PartitionLog>, i64)>, done: AllSynced) {
+    pub fn sync_all(
+        mut requests: Vec<(&Syncer, &Arc<PartitionLog>, i64)>,
+        urgency: Urgency,
+        done: AllSynced,
+    ) {
         if requests.is_empty() {
             return done(SyncFailures::default());
         }
@@ -274,11 +265,11 @@ impl Syncer {
                 offset,
                 done: Waiter::Group(Arc::clone(&group), address(log)),
             });
-            of_dir[0].0.submit(commits.collect());
+            of_dir[0].0.submit(commits.collect(), urgency);
         }
     }
 
-    fn submit(&self, mut requests: Vec<Commit>) {
+    fn submit(&self, mut requests: Vec<Commit>, urgency: Urgency) {
         if self.is_driven || !self.threads.is_empty() {
             for served in requests.extract_if(.., |it| it.log.durable_end() >= it.offset) {
                 served.done.complete(Ok(served.log.durable_end()));
@@ -295,10 +286,9 @@ impl Syncer {
                         self.shared.changed.notify_one();
                     }
                 }
-                let has_commits = !requests.is_empty();
-                queue.commits.append(&mut requests);
+                let is_due = queue.add_commits(requests, urgency);
                 drop(queue);
-                if has_commits {
+                if is_due {
                     self.shared.has_commits.notify_one();
                 }
                 return;
@@ -488,6 +478,18 @@ impl Queue {
         let (_, state) = self.buffers.take_if(|(deadline, _)| *deadline <= now)?;
         Some(Work::WriteBuffers(state))
     }
+    /// Returns whether the journal thread must be woken.
+    fn add_commits(&mut self, mut requests: Vec<Commit>, urgency: Urgency) -> bool {
+        if requests.is_empty() {
+            return false;
+        }
+        self.commits.append(&mut requests);
+        match urgency {
+            Urgency::Immediate => self.collects_until = None,
+            Urgency::Shared => self.has_shared = true,
+        }
+        self.collects_until.is_none()
+    }
     fn take_commits(&mut self) -> Vec<Commit> {
         self.committing = !self.commits.is_empty();
         std::mem::take(&mut self.commits)
@@ -594,6 +596,15 @@ impl Shared {
     fn run_journal(&self) {
         let mut queue = self.queue.lock();
         loop {
+            while let Some(deadline) = queue.collects_until
+                && !queue.stopping
+                && Instant::now() < deadline
+            {
+                self.has_commits.wait_until(&mut queue, deadline);
+            }
+            let has_shared = std::mem::take(&mut queue.has_shared);
+            let interval = self.policy.shared_commit_interval;
+            queue.collects_until = has_shared.then(|| Instant::now() + interval);
             let commits = queue.take_commits();
             if !commits.is_empty() {
                 MutexGuard::unlocked(&mut queue, || self.commit(commits));

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use tarn_log::{MirrorAppend, MirrorAppendInfo, MirrorBounds};
+use tarn_log::{MirrorAppend, MirrorAppendInfo, MirrorBounds, Urgency};
 use tarn_types::TimeMs;
 
 use crate::disk;
@@ -65,7 +65,7 @@ impl Partition {
         }
         let _turn = self.shared().pacing_turn(log.dir_state().path()).await;
         let end = std::iter::once((self, log.log_end_offset()));
-        if let Some(synced) = Partition::sync_together(end) {
+        if let Some(synced) = Partition::sync_together(end, Urgency::Immediate) {
             // The next append reports a failure.
             let _ = synced.await;
         }

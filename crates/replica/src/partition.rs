@@ -20,6 +20,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use tarn_log::{
     AppendInfo, AppendOrigin, LogError, PRODUCED_BYTES_MAX, PartitionLog, Responsiveness, Syncer,
+    Urgency,
 };
 use tarn_metadata::{DesiredState, Membership};
 use tarn_records::{Unpaced, batches};
@@ -250,6 +251,7 @@ impl Partition {
     /// Requests the syncs of many partitions, each up to an offset. `None` if there are none.
     pub(crate) fn sync_together<'a>(
         ends: impl Iterator<Item = (&'a Partition, i64)>,
+        urgency: Urgency,
     ) -> Option<Synced> {
         let mut requests = Vec::with_capacity(ends.size_hint().1.unwrap_or(0));
         requests.extend(ends.map(|(it, end)| (&*it.syncer, &it.log, end)));
@@ -258,7 +260,11 @@ impl Partition {
         }
         let (sender, receiver) = oneshot::channel();
         // A waiter that gave up needs no response.
-        Syncer::sync_all(requests, Box::new(move |outcome| _ = sender.send(outcome)));
+        Syncer::sync_all(
+            requests,
+            urgency,
+            Box::new(move |outcome| _ = sender.send(outcome)),
+        );
         Some(receiver)
     }
 

@@ -7,6 +7,7 @@
 mod connection;
 pub(crate) mod failures;
 mod metering;
+mod produce_pace;
 mod refused_batches;
 mod response_writer;
 mod routes;

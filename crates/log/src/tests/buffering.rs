@@ -249,7 +249,11 @@ fn a_group_of_syncs_completes_once_with_one_commit_per_directory() {
         let ends = logs
             .iter()
             .map(|(it, log)| (*it, log, log.log_end_offset()));
-        Syncer::sync_all(ends.collect(), Box::new(move |it| sender.send(it).unwrap()));
+        Syncer::sync_all(
+            ends.collect(),
+            Urgency::Immediate,
+            Box::new(move |it| sender.send(it).unwrap()),
+        );
         while brokers[0].syncer.sync_next() {}
         assert!(receiver.try_recv().is_err());
         while brokers[1].syncer.sync_next() {}

@@ -394,6 +394,7 @@ fn appends_nobody_waits_for_are_synced_by_size_and_age() {
     let policy = SyncPolicy {
         dirty_bytes_max: 500,
         dirty_age_max: Duration::from_millis(30),
+        ..SyncPolicy::default()
     };
     let syncer = Syncer::start(1, policy);
     let until = |offset: i64| {

@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
+use std::time::Duration;
 
 use tarn_records::Unpaced;
 use tarn_types::TimeMs;
@@ -561,4 +562,47 @@ fn race(write_buffer_min_rate: u32) {
     let broker = Broker::start(&home);
     let contents: Vec<_> = (0..3).map(|it| all_bytes(&broker.log(it))).collect();
     assert_eq!(contents, expected);
+}
+
+#[test]
+fn shared_requests_wait_for_the_interval_an_urgent_request_or_the_shutdown() {
+    let home = Home::new();
+    let broker = Broker::start(&home);
+    let log = broker.log(0);
+    broker.write(&log, 100);
+    let start = |shared_commit_interval| {
+        let policy = SyncPolicy {
+            shared_commit_interval,
+            ..SyncPolicy::default()
+        };
+        Syncer::start(1, policy)
+    };
+    let request = |syncer: &Syncer, urgency| {
+        append(&log, 100);
+        let (sender, done) = mpsc::channel();
+        let requests = vec![(syncer, &log, log.log_end_offset())];
+        Syncer::sync_all(requests, urgency, Box::new(move |_| _ = sender.send(())));
+        done
+    };
+    let await_durable = |done: mpsc::Receiver<()>| {
+        done.recv_timeout(Duration::from_secs(60)).unwrap();
+        assert_eq!(log.durable_end(), log.log_end_offset());
+    };
+
+    let syncer = start(Duration::from_hours(1));
+    await_durable(request(&syncer, Urgency::Shared));
+    let syncs = broker.syncs();
+    let waiting = request(&syncer, Urgency::Shared);
+    assert!(waiting.recv_timeout(Duration::from_millis(50)).is_err());
+    await_durable(request(&syncer, Urgency::Immediate));
+    await_durable(waiting);
+    assert_eq!(broker.syncs(), syncs + 1);
+    let waiting = request(&syncer, Urgency::Shared);
+    drop(syncer);
+    await_durable(waiting);
+
+    let syncer = start(Duration::from_millis(20));
+    for _ in 0..3 {
+        await_durable(request(&syncer, Urgency::Shared));
+    }
 }

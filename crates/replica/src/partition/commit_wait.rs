@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tarn_log::SyncFailures;
+use tarn_log::{SyncFailures, Urgency};
 use tokio::time::{Instant, timeout_at};
 
 use super::Partition;
@@ -37,6 +37,7 @@ impl<K> CommitWait<K> {
     pub fn begin(
         appended: impl Iterator<Item = (K, Arc<Partition>, i64)>,
         acks: i16,
+        urgency: Urgency,
     ) -> Option<Self> {
         let mut appends = Vec::with_capacity(appended.size_hint().1.unwrap_or(0));
         for (key, partition, end) in appended {
@@ -57,7 +58,7 @@ impl<K> CommitWait<K> {
         let syncs = appends
             .iter()
             .filter_map(|it| Some((&*it.partition, it.sync?)));
-        let synced = Partition::sync_together(syncs);
+        let synced = Partition::sync_together(syncs, urgency);
         // Only now, so that one fetch of each follower gets all appends of the request.
         for append in appends.iter().filter(|it| it.partition.has_followers()) {
             append.partition.follower_watchers.signal();

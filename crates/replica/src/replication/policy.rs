@@ -13,6 +13,7 @@ use tarn_fetch::{
     AfterError, FetchOptions, FetchPolicy, FetchedPartition, FetcherKey, Finished, HeldBackReason,
     LogBounds, NextRequest, NoOffset, PartitionRequest, RequestLimits, Requested,
 };
+use tarn_log::Urgency;
 use tarn_types::{LeaderEpoch, TimeMs, TopicIdPartition, now_ms};
 use tarn_wire::fetch_stream::{DivergingEpoch, FetchPartitionEnd, FetchPartitionStart};
 use tarn_wire::{ErrorCode, Str, Uuid};
@@ -225,7 +226,7 @@ impl FetchPolicy for FollowerPolicy {
                 }
             }
         }
-        if let Some(synced) = Partition::sync_together(syncs.iter().copied())
+        if let Some(synced) = Partition::sync_together(syncs.iter().copied(), Urgency::Immediate)
             && let Ok(failures) = synced.await
         {
             for (partition, _) in syncs {

@@ -11,6 +11,7 @@ use tarn_mirror::revision::{ConnectionRevision, RevisionSetting};
 use tarn_security::{Principal, SecurityProtocol};
 
 use super::RefusedBatches;
+use super::produce_pace::ProducePace;
 use crate::follower_session::FollowerSession;
 use crate::metrics::requests::RequestCounters;
 use crate::net::budget::ByteBudget;
@@ -50,6 +51,8 @@ pub(crate) struct ConnectionContext {
     pub(crate) meter: AnswerMeter,
     /// What its producers have to send again.
     pub(crate) refused: Mutex<RefusedBatches>,
+    /// How often it produces.
+    pub(crate) produce_pace: Mutex<ProducePace>,
     /// Whether its last Fetch was throttled.
     pub(crate) fetch_has_waited: AtomicBool,
     /// Left by its last Fetch, if that was a follower's.
@@ -68,6 +71,7 @@ impl ConnectionContext {
             mirror: Mutex::new(ConnectionRevision::new(listener.revision)),
             meter: AnswerMeter::new(listener.answers.share(peer.ip()), listener.answer_bytes_max),
             refused: Mutex::default(),
+            produce_pace: Mutex::default(),
             fetch_has_waited: AtomicBool::new(false),
             follower: Mutex::default(),
             shares: Default::default(),

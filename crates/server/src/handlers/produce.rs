@@ -7,10 +7,10 @@ mod verification;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use tarn_log::{AppendInfo, CheckedBatch, LogError, PRODUCED_BYTES_MAX};
+use tarn_log::{AppendInfo, CheckedBatch, LogError, PRODUCED_BYTES_MAX, Urgency};
 use tarn_records::{
     BatchHeader, Compression, Compressor, RECORD_ERRORS_MAX, RecordError, StreamPace, Unpaced,
 };
@@ -90,8 +90,14 @@ pub(crate) fn handle(
         rights: &rights,
     };
     let (topics, mut parts) = plan(access, &request, by_id, &body);
+    let urgency = match request.transactional_id {
+        // Its commit waits for this request.
+        Some(_) => Urgency::Immediate,
+        None => call.connection.produce_pace.lock().observe(Instant::now()),
+    };
     let asked = Asked {
         acks: request.acks,
+        urgency,
         timeout: Duration::from_millis(i64::from(request.timeout_ms).clamp(0, wait_ms_max) as u64),
         topics,
     };
@@ -120,6 +126,7 @@ pub(crate) fn handle(
 /// What one request asks for all its parts.
 struct Asked {
     acks: i16,
+    urgency: Urgency,
     timeout: Duration,
     topics: Vec<(Str, Uuid)>,
 }
@@ -227,7 +234,7 @@ fn append_all(
         let (partition, end) = outcome.appended.take()?;
         Some((at, partition, end))
     });
-    let commits = CommitWait::begin(appended, asked.acks);
+    let commits = CommitWait::begin(appended, asked.acks, asked.urgency);
     if asked.acks == 0 {
         let failed = outcomes
             .iter()
