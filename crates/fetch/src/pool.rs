@@ -186,7 +186,7 @@ impl ConnectionPool {
         self.start(Width::new)
     }
 
-    fn start(&self, width: fn(usize) -> Width) -> Option<Instant> {
+    fn start(&self, width: impl Fn(usize) -> Width) -> Option<Instant> {
         let mut state = self.shared.state.lock();
         if !state.may_be_used() {
             return None;
@@ -205,12 +205,12 @@ impl ConnectionPool {
         state.open_since
     }
 
-    /// Opens the pool with many connections, for a read that is known to be large. Returns false if
-    /// the broker is near, or extra connections are not possible.
-    pub async fn open(&self) -> bool {
+    /// Opens the pool for a read of about `bytes`. Returns false if the broker is near, or extra
+    /// connections are not possible.
+    pub async fn open(&self, bytes: u64) -> bool {
         loop {
             let changed = self.changed();
-            if self.start(Width::wide).is_some() {
+            if self.start(|max| Width::for_read(bytes, max)).is_some() {
                 return true;
             }
             if self.is_disabled() {

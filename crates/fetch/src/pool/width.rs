@@ -4,6 +4,9 @@ use std::time::Duration;
 
 /// The width of a new pool.
 const START: usize = 16;
+/// A read of known size starts with one connection for so many bytes, up to `START_MAX`.
+const READ_BYTES_PER_CONNECTION: u64 = 1 << 20;
+const START_MAX: usize = 64;
 const GROWTH_FACTOR: usize = 2;
 const GROWTH_MAX: usize = 32;
 /// A pool is saturated if its connections are busy for this share of the time.
@@ -89,10 +92,11 @@ impl Width {
         }
     }
 
-    /// Skips the first step of growth.
-    pub(super) fn wide(max: usize) -> Width {
+    /// Skips the steps of growth that a read of this size is sure to need.
+    pub(super) fn for_read(bytes: u64, max: usize) -> Width {
+        let needed = usize::try_from(bytes / READ_BYTES_PER_CONNECTION).unwrap_or(usize::MAX);
         Width {
-            connections: (START * GROWTH_FACTOR).min(max),
+            connections: needed.clamp(START, START_MAX).min(max),
             ..Width::new(max)
         }
     }
@@ -301,5 +305,12 @@ mod tests {
             }
         }
         assert_eq!(width.limit, Some(PoolLimit::Quota));
+    }
+
+    #[test]
+    fn a_read_of_known_size_starts_with_the_connections_that_it_can_use() {
+        for (mebibytes, max, expected) in [(4, 64, 16), (40, 64, 40), (900, 200, 64), (900, 8, 8)] {
+            assert_eq!(Width::for_read(mebibytes << 20, max).connections, expected);
+        }
     }
 }

@@ -56,7 +56,7 @@ async fn one_fast_response_a_quota_or_the_config_keeps_a_pool_closed() {
     for (cause, limit) in causes {
         let (broker, pool) = distant(4, 4).await;
         cause(&pool);
-        assert!(!pool.open().await && !pool.is_available());
+        assert!(!pool.open(32 << 20).await && !pool.is_available());
         assert_eq!(pool.limit(), limit);
         assert_eq!(broker.requests(ApiKey::API_VERSIONS), 0);
     }
@@ -66,12 +66,12 @@ async fn one_fast_response_a_quota_or_the_config_keeps_a_pool_closed() {
 async fn a_pool_keeps_to_its_maximum_and_to_what_the_broker_accepts() {
     for accepted in [4, 2] {
         let (broker, pool) = distant(4, accepted).await;
-        assert!(pool.open().await);
+        assert!(pool.open(32 << 20).await);
         assert_eq!(run(&pool, whole_log()).await, (100, RangeEnd::Complete));
         assert_eq!(broker.requests(ApiKey::API_VERSIONS), 4);
     }
     let (_broker, pool) = distant(4, 1).await;
-    assert!(!pool.open().await);
+    assert!(!pool.open(32 << 20).await);
     assert_eq!(pool.limit(), Some(PoolLimit::Rejected));
 }
 
@@ -89,7 +89,7 @@ async fn a_read_ends_at_a_new_leader_a_restart_or_a_long_throttle() {
     ];
     for (change, end) in changes {
         let (broker, pool) = distant(4, 4).await;
-        assert!(pool.open().await);
+        assert!(pool.open(32 << 20).await);
         change(&broker);
         assert_eq!(run(&pool, whole_log()).await, (0, end));
     }
@@ -99,6 +99,6 @@ async fn a_read_ends_at_a_new_leader_a_restart_or_a_long_throttle() {
 async fn a_read_never_uses_a_pool_that_was_opened_after_its_log_was_confirmed() {
     let (_broker, pool) = distant(4, 4).await;
     let read = whole_log();
-    assert!(pool.open().await);
+    assert!(pool.open(32 << 20).await);
     assert_eq!(run(&pool, read).await, (0, RangeEnd::Unavailable));
 }

@@ -24,6 +24,8 @@ use super::batches::BATCH_BYTES_MAX;
 pub(super) const FETCH_BYTES_MAX: i32 = 8 << 20;
 /// Under a rate, a Fetch asks for this part of what one second allows.
 const FETCHES_PER_SECOND: i64 = 8;
+/// A pass can make up for this much time without reads, such as that of opening connections.
+const RATE_WINDOW: Duration = Duration::from_secs(1);
 /// A lower rate is left to one connection.
 const PARALLEL_RATE_MIN: f64 = 5e6;
 /// The longest pause that a quota of the source can ask for.
@@ -125,11 +127,11 @@ impl Rate {
             ..=0 => f64::INFINITY,
             rate => rate as f64,
         };
-        let limiter = RateLimiter::empty(rate, Duration::ZERO, Instant::now());
+        let limiter = RateLimiter::empty(rate, RATE_WINDOW, Instant::now());
         Rate(Arc::new(Mutex::new(limiter)))
     }
 
-    fn bytes_per_second(&self) -> f64 {
+    pub(super) fn bytes_per_second(&self) -> f64 {
         self.0.lock().rate()
     }
 

@@ -45,10 +45,9 @@ pub(super) struct AtLeader<'a> {
 impl AtLeader<'_> {
     /// Returns the partitions that need another attempt.
     pub(super) async fn run(mut self, mut cursors: Vec<Cursor>) -> Vec<Cursor> {
-        let pool = self.pool_for(&cursors);
         let (connected, _) = tokio::join!(
             async { tokio::try_join!(self.connect(), self.handle()) },
-            async { Some(pool?.open().await) },
+            self.open_pool(unsampled_bytes(&cursors)),
         );
         let mut connection = connected.map(|(connection, _)| connection);
         let mut suspended = Vec::new();
@@ -133,20 +132,20 @@ impl AtLeader<'_> {
         Ok(())
     }
 
-    /// The pool, if these partitions are worth it.
-    fn pool_for(&self, cursors: &[Cursor]) -> Option<ConnectionPool> {
-        let whole = cursors.iter().filter(|it| !it.is_sample());
-        let bytes: u64 = whole.map(Cursor::remaining_bytes).sum();
+    /// Opens the pool, if a read of this size is worth it.
+    async fn open_pool(&self, bytes: u64) -> Option<ConnectionPool> {
         let is_worth_it = bytes >= PARALLEL_BYTES_MIN && self.fetcher.may_go_faster();
-        self.pool.clone().filter(|_| is_worth_it)
+        let pool = self.pool.clone().filter(|_| is_worth_it)?;
+        let first_second = bytes.min(self.fetcher.rate.bytes_per_second() as u64);
+        pool.open(first_second).await.then_some(pool)
     }
 
     /// Compares as much as parallel ranges deliver, which is nothing from a broker that is near.
     async fn compare_ranges(&mut self, handle: &Handle, cursors: &mut Vec<Cursor>) {
-        let mut reader = match self.pool_for(cursors) {
-            Some(pool) if pool.open().await => RangeReader::new(pool),
-            _ => return,
+        let Some(pool) = self.open_pool(unsampled_bytes(cursors)).await else {
+            return;
         };
+        let mut reader = RangeReader::new(pool);
         reader.options.wait_ms = REMOTE_READ_WAIT_MS;
         for (index, cursor) in cursors.iter().enumerate() {
             let (topic, partition) = cursor.key();
@@ -175,6 +174,11 @@ impl AtLeader<'_> {
             self.progress.count(before, &cursors[index..=index]);
         }
     }
+}
+
+fn unsampled_bytes(cursors: &[Cursor]) -> u64 {
+    let whole = cursors.iter().filter(|cursor| !cursor.is_sample());
+    whole.map(Cursor::remaining_bytes).sum()
 }
 
 /// The ranges of the cursor with this index, under the rate of the pass.

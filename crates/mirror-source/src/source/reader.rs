@@ -116,7 +116,7 @@ impl SourceReader {
         let next_offset = last.next_offset();
         let offset_bytes = batches.len() as f64 / next_offset.saturating_sub(offset).max(1) as f64;
         let bytes_left = end.saturating_sub(next_offset) as f64 * offset_bytes;
-        if bytes_left < PARALLEL_BYTES_MIN as f64 || !self.pool.open().await {
+        if bytes_left < PARALLEL_BYTES_MIN as f64 || !self.pool.open(bytes_left as u64).await {
             return Ok(None);
         }
         let MirrorPartition {
