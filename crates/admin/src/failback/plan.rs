@@ -254,14 +254,18 @@ impl Failback<'_> {
 
     async fn compare(&self, kafka: &Brokers, comparison: &Comparison) -> Result<Arc<Known>> {
         let mirror = &self.mirror.mirror;
-        let topics = target::compare(&self.tarn, kafka, comparison).await?;
-        let mut selected = self.report.topics.iter();
-        if let Some(name) = selected.find(|name| !topics.contains_key(name.as_str())) {
-            return Err(AdminError::UnknownTopics(vec![name.clone()]));
-        }
+        let topics = async {
+            let topics = target::compare(&self.tarn, kafka, comparison).await?;
+            let mut selected = self.report.topics.iter();
+            match selected.find(|name| !topics.contains_key(name.as_str())) {
+                Some(name) => Err(AdminError::UnknownTopics(vec![name.clone()])),
+                None => Ok(topics),
+            }
+        };
         let members = self.members();
         let failovers = || survey::failovers(self.admin, mirror, &members);
-        let mut failovers = self.tarn.retrying(failovers).await?;
+        let failovers = self.tarn.retrying(failovers);
+        let (topics, mut failovers) = tokio::try_join!(biased; topics, failovers)?;
         for name in &comparison.new_topics {
             let keys = (0..topics[name].partitions).map(|index| (name.clone(), index));
             failovers.extend(keys.map(|key| (key, survey::Failover::none())));
