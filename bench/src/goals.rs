@@ -376,11 +376,16 @@ fn keyed_goals() -> Vec<Goal> {
         &disk,
     ]
     .concat();
+    let applications = vec![
+        case("", PROCESSOR_S_PER_GB, ratio(4.0), ratio(6.0)),
+        case("", DISK_BYTES_PER_BYTE, absolute(4.0), absolute(3.0)),
+    ];
     vec![
         goal("K1", "Keyed producer", all.clone()),
         goal("K2", "Keyed producer, three replicas", all.clone()),
         goal("K3", "Keyed producer over TLS", all),
         goal("K4", "Keyed producer, 2 ms added to each sync", disk),
+        goal("K5", "Many slow producers and consumers", applications),
     ]
 }
 
@@ -703,7 +708,7 @@ mod tests {
     fn every_goal_is_here_once() {
         let ids: Vec<&str> = all().iter().map(|goal| goal.id).collect();
         let expected = "P9 P10 P13 P14 R3 X1 X2 X3 X4 X5 X7 X8 W1 X10 X11 X12 X13 C1 C2 C3 C5 \
-                        K1 K2 K3 K4 F1 F2 F3 F4 F5 S1 S2 S3 Z1 A1 A2 A3";
+                        K1 K2 K3 K4 K5 F1 F2 F3 F4 F5 S1 S2 S3 Z1 A1 A2 A3";
         assert_eq!(ids.join(" "), expected);
     }
 }

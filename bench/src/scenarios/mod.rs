@@ -11,6 +11,7 @@ mod running;
 mod scale;
 
 // Brokers beside Kafka.
+pub mod applications;
 pub mod coordination;
 pub mod keyed_produce;
 pub mod replica_catch_up;
@@ -42,6 +43,7 @@ pub const ALL: &[&dyn Scenario] = &[
     &keyed_produce::Variant::Replicated,
     &keyed_produce::Variant::Tls,
     &keyed_produce::Variant::SlowSync,
+    &applications::Applications,
     &stock_clients::StockClients,
     &coordination::Coordination,
     &scale_mirror::IdleMirror,

@@ -25,7 +25,7 @@ const DISTANT_MTU: u16 = 8_500;
 
 type Row = fn(&Ctx, &mut Source) -> Result<Vec<Sample>>;
 
-const ROWS: [(&str, Row); 10] = [
+const ROWS: [(&str, Row); 11] = [
     ("control", copy::control),
     ("mirror-48", |ctx, source| {
         copy::backlog(ctx, source, "48 partitions", PARTITIONS, Listener::Plain)
@@ -39,7 +39,12 @@ const ROWS: [(&str, Row); 10] = [
     ("follow", copy::follow),
     ("loss", copy::with_loss),
     ("verify", commands::verify),
-    ("failback", commands::failback),
+    ("failback", |ctx, source| {
+        commands::failback(ctx, source, "failback", 150_000_000)
+    }),
+    ("failback-large", |ctx, source| {
+        commands::failback(ctx, source, "large failback", 1_000_000_000)
+    }),
     ("topics", |ctx, source| {
         commands::many_topics(ctx, source, DISTANT, "")
     }),

@@ -41,17 +41,22 @@ pub(super) fn verify(ctx: &Ctx, source: &mut Source) -> Result<Vec<Sample>> {
     Ok(vec![Sample::new(GOAL, "verify", MB_PER_S, rate)])
 }
 
-/// Returns 150 MB to Kafka.
-pub(super) fn failback(ctx: &Ctx, source: &mut Source) -> Result<Vec<Sample>> {
+/// Returns `bytes` to Kafka.
+pub(super) fn failback(
+    ctx: &Ctx,
+    source: &mut Source,
+    case: &str,
+    bytes: u64,
+) -> Result<Vec<Sample>> {
     let topic = source.new_topic(PARTITIONS)?;
     let topics = slice::from_ref(&topic);
     let tarn = mirrored(ctx, source, &topic.name, topics)?;
     timed(&tarn, "failover", &["--all", "--yes"])?;
-    let bytes = ctx.scaled(150_000_000, 1);
+    let bytes = ctx.scaled(bytes, 1);
     let bytes = fill::fill(tarn.port(), &topic, bytes, Payload::Random)?;
     let records = usize::try_from(bytes)? / VALUE_BYTES;
     let rate = bytes as f64 / 1e6 / timed_failback(&tarn, source, topics, records)?;
-    Ok(vec![Sample::new(GOAL, "failback", MB_PER_S, rate)])
+    Ok(vec![Sample::new(GOAL, case, MB_PER_S, rate)])
 }
 
 /// Takes 500 topics, each with a group, to Tarn and back, and mirrors them again.
