@@ -18,8 +18,9 @@ const PARTITIONS_PER_TOPIC: i32 = 12;
 const RATE: u64 = 1_000;
 /// Enough to fill both of Tarn's journal files, which are zeroed before their first use.
 const WARM_UP_RATE: u64 = 2_000;
-const TARN_WARM_UP_MS: u64 = 25_000;
-const KAFKA_WARM_UP_MS: u64 = 80_000;
+const WARM_UP_STEP_MS: u64 = 30_000;
+/// Each step has new clients, as a round has. The first such change makes both JVMs compile again.
+const KAFKA_WARM_UP_STEPS: u32 = 4;
 const SETTLE_MS: u64 = 3_000;
 /// Long enough to include a checkpoint of the journal.
 const MEASURED_MS: u64 = 20_000;
@@ -46,7 +47,7 @@ impl Scenario for Applications {
          of 25 topics has 12 partitions, a Java producer 4.3.1 and a group of two Java consumers, \
          with their defaults and in one JVM. The producers send 1,000 values of 1,000 bytes per \
          second in total, with random keys, for 20 s. The brokers run for all rounds, after a \
-         warm-up at twice the rate: 80 s for Kafka and 25 s for Tarn. Latency lasts from the \
+         warm-up at twice the rate: 120 s for Kafka and 30 s for Tarn. Latency lasts from the \
          scheduled send time to the consumer. Disk bytes are counted at the block device, between \
          two syncs of the file system."
     }
@@ -77,10 +78,11 @@ impl Rounds for Load {
             broker.create_topic(&format!("app-{index}"), PARTITIONS_PER_TOPIC)?;
         }
         ctx.progress("warm-up");
-        let millis = broker.warm_up(KAFKA_WARM_UP_MS, TARN_WARM_UP_MS);
-        with_clients(&mut self.client, &broker, |client| {
-            send(ctx, client, WARM_UP_RATE, millis)
-        })?;
+        for _ in 0..broker.warm_up(KAFKA_WARM_UP_STEPS, 1) {
+            with_clients(&mut self.client, &broker, |client| {
+                send(ctx, client, WARM_UP_RATE, WARM_UP_STEP_MS)
+            })?;
+        }
         self.sides.insert(side, vec![broker.pid()], broker);
         Ok(())
     }
