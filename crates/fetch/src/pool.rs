@@ -181,9 +181,10 @@ impl ConnectionPool {
         limit.or((is_distant && state.max == 0).then_some(PoolLimit::Configured))
     }
 
-    /// Starts to open the pool if it may. Returns since when it has been open.
-    pub fn try_open(&self) -> Option<Instant> {
-        self.start(Width::new)
+    /// Starts to open the pool, if it may, for so many partitions that are behind. Returns since
+    /// when it has been open.
+    pub fn try_open(&self, partitions: usize) -> Option<Instant> {
+        self.start(|max| Width::for_partitions(partitions, max))
     }
 
     fn start(&self, width: impl Fn(usize) -> Width) -> Option<Instant> {

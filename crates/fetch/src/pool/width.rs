@@ -79,7 +79,7 @@ pub(super) struct Width {
 }
 
 impl Width {
-    pub(super) fn new(max: usize) -> Width {
+    fn new(max: usize) -> Width {
         Width {
             connections: START.min(max),
             limit: None,
@@ -89,6 +89,15 @@ impl Width {
             wider_bytes_per_second: 0.0,
             peak: 0,
             peak_elapsed: Duration::ZERO,
+        }
+    }
+
+    /// Skips the first step of growth if many partitions have fallen behind at once.
+    pub(super) fn for_partitions(partitions: usize, max: usize) -> Width {
+        let needed = partitions.saturating_mul(GROWTH_FACTOR);
+        Width {
+            connections: needed.clamp(START, START * GROWTH_FACTOR).min(max),
+            ..Width::new(max)
         }
     }
 
@@ -305,6 +314,13 @@ mod tests {
             }
         }
         assert_eq!(width.limit, Some(PoolLimit::Quota));
+    }
+
+    #[test]
+    fn many_partitions_start_with_more_connections() {
+        for (partitions, max, expected) in [(1, 64, 16), (12, 64, 24), (999, 64, 32), (999, 8, 8)] {
+            assert_eq!(Width::for_partitions(partitions, max).connections, expected);
+        }
     }
 
     #[test]

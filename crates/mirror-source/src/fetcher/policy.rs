@@ -199,11 +199,9 @@ impl FetchPolicy for MirrorPolicy {
         if pool.is_disabled() {
             return Vec::new();
         }
-        let mut behind = behind
-            .filter(|(_, it)| Job::is_useful(&self.mirror, it))
-            .peekable();
+        let behind = Vec::from_iter(behind.filter(|(_, it)| Job::is_useful(&self.mirror, it)));
         // A response to a later Fetch proves that the pool has reached the fetcher's process.
-        if behind.peek().is_none() || pool.try_open().is_none_or(|since| since > sent) {
+        if behind.is_empty() || pool.try_open(behind.len()).is_none_or(|since| since > sent) {
             return Vec::new();
         }
         let mut taken = Vec::new();
