@@ -101,10 +101,16 @@ impl Admin {
             .iter()
             .filter(|it| options.rejects_failed && it.state == MirrorState::Failed);
         let failed = BTreeSet::from_iter(failed.map(|it| (it.topic.clone(), it.partition)));
-        let mut report = compare(self, &scope, rows).await?;
+        let chosen = Vec::from_iter(chosen);
+        let comparison = compare(self, &scope, rows);
+        let (report, recent_loss) = coverage::read_during(self, mirror, &chosen, comparison).await;
+        let mut report = report?;
         report.reject_uncopied(&failed);
         if report.partitions.iter().any(|it| it.error_code == 0) {
-            let loss = self.current_loss(mirror, &Vec::from_iter(chosen)).await;
+            let loss = match recent_loss {
+                Some(loss) => loss,
+                None => self.current_loss(mirror, &chosen).await,
+            };
             loss.notes.iter().for_each(|note| self.events.warn(note));
             if scope.from_offset > 0 || scope.from_timestamp_ms > now_ms() {
                 report.reject_start_past_end();

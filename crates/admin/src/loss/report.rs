@@ -203,7 +203,7 @@ impl Loss {
         self.rows.is_empty()
     }
 
-    pub(super) fn has_all_leaders(&self) -> bool {
+    pub(crate) fn has_all_leaders(&self) -> bool {
         self.partitions().all(|row| row.state.is_some())
     }
 
