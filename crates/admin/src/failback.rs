@@ -9,6 +9,7 @@
 mod acls;
 mod advice;
 mod batches;
+mod boundary;
 mod checkpoint;
 mod configs;
 mod connections;

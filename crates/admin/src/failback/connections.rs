@@ -8,7 +8,7 @@ use tarn_types::NodeId;
 
 use super::copier::Copier;
 use super::partition::Partition;
-use crate::brokers::{Brokers, Result};
+use crate::brokers::{Brokers, Key, Result};
 
 /// The connections of one lane to Kafka. Each holds a few fetch responses at most.
 const CONNECTIONS_MAX: usize = 10;
@@ -85,6 +85,22 @@ impl<'a> Connections<'a> {
             self.open.clear();
         }
         outcome
+    }
+
+    /// A connection for each of `keys`. Only that of the lane retries.
+    pub(super) async fn assign(&mut self, keys: &[&Key]) -> Vec<&Brokers> {
+        let lane = self.lane.kafka;
+        let leaders = Vec::from_iter(keys.iter().map(|key| lane.leader(key).ok()));
+        let additional = leaders.iter().take(self.width.count).skip(1);
+        self.connect(additional.copied().collect()).await;
+        let mut assigned = Vec::new();
+        for (index, leader) in leaders.into_iter().enumerate() {
+            let to_leader = self.open.iter().filter(|(node, _)| *node == leader);
+            let mut candidates = vec![lane];
+            candidates.extend(to_leader.map(|(_, kafka)| kafka));
+            assigned.push(candidates[index % candidates.len()]);
+        }
+        assigned
     }
 
     /// Has one connection open for each of `leaders`, as far as Kafka accepts them.

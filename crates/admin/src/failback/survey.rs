@@ -7,10 +7,10 @@ use tarn_client::Bound;
 use tarn_metadata::failback::FailbackPhase;
 use tarn_metadata::{FORMAT_VERSION, PARTIAL_FAILURE_FORMAT};
 use tarn_mirror_model::state::MirrorState;
-use tarn_records::BatchHeader;
 use tarn_wire::Str;
 use tarn_wire::messages::ApiVersionsRequest;
 
+use super::boundary::{Batches, batch_at};
 use super::checkpoint::{self, Checkpoint, KafkaOnly, Position};
 use super::fence::Fence;
 use super::kafka_offset::KafkaOffset;
@@ -205,6 +205,15 @@ pub(super) async fn restore(lane: &mut Lane, known: &Known) -> Result<bool> {
         current_checkpoints(lane, known),
         divergences(lane, known),
     )?;
+    let mut last_offsets = BTreeMap::new();
+    for (partition, kafka_end) in lane.partitions.iter().zip(&kafka_ends) {
+        let start = partition.state.start.min(*kafka_end);
+        if start > 0 && !stored.contains_key(&partition.key) {
+            last_offsets.insert(partition.key.clone(), start - 1);
+        }
+    }
+    let (copier, _) = lane.split();
+    let mut last_batches = Batches::read_ahead(&last_offsets, copier).await?;
     let clusters = (&lane.tarn, &lane.kafka);
     let partitions = lane.partitions.iter_mut().enumerate();
     let complete = overlap(partitions.map(|(index, partition)| {
@@ -214,6 +223,7 @@ pub(super) async fn restore(lane: &mut Lane, known: &Known) -> Result<bool> {
             kafka_start: kafka_starts[index],
             kafka_end: kafka_ends[index],
             diverged: diverged.get(&partition.key).copied(),
+            last: last_batches.remove(&partition.key),
         };
         restore_partition(partition, found, known, clusters)
     }));
@@ -227,16 +237,18 @@ struct Found {
     kafka_start: i64,
     kafka_end: i64,
     diverged: Option<i64>,
+    /// The batches before the failover offset, or before Kafka's end if that is lower.
+    last: Option<Batches>,
 }
 
 async fn restore_partition(
     partition: &mut Partition,
-    found: Found,
+    mut found: Found,
     known: &Known,
     (tarn, kafka): (&Brokers, &Brokers),
 ) -> Result<bool> {
     let key = &partition.key.clone();
-    if let Some(state) = found.stored
+    if let Some(state) = found.stored.take()
         && is_on_kafka(&state, key, found.kafka_end, kafka).await?
     {
         partition.state = Checkpoint {
@@ -251,8 +263,7 @@ async fn restore_partition(
         }
         return Ok(!partition.is_behind());
     }
-    let (start, below) =
-        start_of(partition, found.kafka_end, found.diverged, (tarn, kafka)).await?;
+    let (start, below) = start_of(partition, &mut found, (tarn, kafka)).await?;
     let is_new = known.topics[&key.0].is_new;
     let common_start = found.tarn_start.max(found.kafka_start);
     if known.failovers[key].offset.is_none() && !is_new {
@@ -288,14 +299,18 @@ async fn restore_partition(
 /// Also returns the last batches below it.
 async fn start_of(
     partition: &Partition,
-    kafka_end: i64,
-    diverged: Option<i64>,
+    found: &mut Found,
     clusters: (&Brokers, &Brokers),
 ) -> Result<(i64, Batches)> {
     let (key, state) = (&partition.key, &partition.state);
-    let start = state.start.min(kafka_end);
-    let last = Batches::at(key, start - 1, clusters).await?;
-    let diverged = diverged.filter(|offset| *offset < start && last.is_same() != Some(true));
+    let start = state.start.min(found.kafka_end);
+    let last = match found.last.take() {
+        Some(last) => last,
+        None => Batches::at(key, start - 1, clusters).await?,
+    };
+    let diverged = found
+        .diverged
+        .filter(|offset| *offset < start && last.is_same() != Some(true));
     // A restart does not always begin a leader epoch. Then only an earlier copy shows the loss.
     let copied = last
         .on_kafka
@@ -366,49 +381,6 @@ async fn divergences(lane: &Lane, known: &Known) -> Result<BTreeMap<Key, i64>> {
         }
     }
     Ok(offsets)
-}
-
-/// The header of the batch that spans `offset`, unless it was deleted or is not stable.
-/// `bytes` is its expected size.
-async fn batch_at(
-    brokers: &Brokers,
-    key: &Key,
-    offset: i64,
-    bytes: i32,
-) -> Result<Option<BatchHeader>> {
-    let batches = brokers.read(key, offset, bytes).await?.batches;
-    let first = batches.first().map(|it| it.header);
-    Ok(first.filter(|it| it.base_offset <= offset))
-}
-
-/// What each cluster has at one offset.
-#[derive(Default)]
-struct Batches {
-    on_tarn: Option<BatchHeader>,
-    on_kafka: Option<BatchHeader>,
-}
-
-impl Batches {
-    async fn at(key: &Key, offset: i64, (tarn, kafka): (&Brokers, &Brokers)) -> Result<Batches> {
-        if offset < 0 {
-            return Ok(Batches::default());
-        }
-        let on_tarn = batch_at(tarn, key, offset, 1).await?;
-        let bytes = on_tarn.map_or(1, |header| header.size() as i32);
-        let on_kafka = batch_at(kafka, key, offset, bytes).await?;
-        Ok(Batches { on_tarn, on_kafka })
-    }
-
-    /// `None` if one of the clusters has no batch there.
-    fn is_same(&self) -> Option<bool> {
-        let (here, there) = self.on_tarn.zip(self.on_kafka)?;
-        // Compaction keeps the range and the producer of a batch, and sets a delete horizon.
-        let origin = |it: &BatchHeader| (it.base_offset, it.last_offset_delta, it.producer_id);
-        let is_whole =
-            |it: &BatchHeader| it.record_count > it.last_offset_delta && !it.has_delete_horizon();
-        let may_be_compacted = !is_whole(&here) || !is_whole(&there);
-        Some(origin(&here) == origin(&there) && (here.crc == there.crc || may_be_compacted))
-    }
 }
 
 /// Reads the outcomes that an open transaction on Tarn has hidden. Call it after the copy.

@@ -71,11 +71,16 @@ pub(super) async fn connect(
             )));
         }
     }
-    Ok(Cluster::new(ClusterOptions {
+    let cluster = Cluster::new(ClusterOptions {
         cluster_id: found,
         leaders: Some(LeaderView::default()),
         ..probe.options().clone()
-    }))
+    });
+    // A connection to a bootstrap address could not be reused for requests to that broker.
+    for node in probe.view().brokers.into_values() {
+        cluster.learn_node(node);
+    }
+    Ok(cluster)
 }
 
 async fn cluster_id(cluster: &Cluster) -> tarn_client::Result<Option<Str>> {
