@@ -15,7 +15,7 @@ command -v cargo >/dev/null || { echo "bench.sh: Rust is missing: install it wit
 target=${CARGO_TARGET_DIR:-$PWD/target}
 
 build_previous_release() {
-  local commit=4652932
+  local commit=2c6efc13
   local tree=$target/released/$commit
   # The harness stores the binary's name with the results.
   export TARN_PREVIOUS_BIN=$tree/tarn-$commit
