@@ -307,6 +307,27 @@ groups:
           description: >-
             Check for a broker that is down or slow.
 
+      - alert: TarnBucketFailing
+        expr: tarn_bucket_failing_operations > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} cannot use the bucket
+          description: >-
+            Tiered topics fill the disk until uploads succeed. The node's log has the error.
+
+      - alert: TarnBucketObjectsLost
+        expr: tarn_bucket_lost_objects > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            The bucket has lost {{ $value }} objects that cannot be uploaded again
+          description: >-
+            Remote records or restore points are unavailable. The leaders' logs name the partitions.
+            Put the objects back from a version or a copy of the bucket.
+
       - alert: TarnLogsOffline
         expr: tarn_log_dir_offline > 0 or tarn_offline_replicas > 0
         for: 1m

@@ -3,9 +3,13 @@
 
 mod erasure;
 mod faults;
+mod losses;
 mod mistakes;
+mod rebuilt;
+mod recall;
 mod tiering;
 mod truncation;
+mod undo;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -2,6 +2,7 @@
 //! of replicas and the metadata quorum. It sends only Kafka's requests.
 
 mod acls;
+mod archives;
 mod configs;
 mod connection;
 mod groups;

@@ -134,6 +134,7 @@ pub(crate) fn request(mirror: &str, action: ArchiveAction) -> MirrorArchiveReque
 impl Admin {
     /// The archive of a mirror, which may have been deleted or belong to another cluster. `from`
     /// chooses among those of other clusters, whose topics are those of the point at `time_ms`.
+    /// Unless that is `i64::MAX`, the result may have only the points near it.
     pub async fn archive(
         &self,
         mirror: &str,
@@ -143,6 +144,7 @@ impl Admin {
         let request = MirrorArchiveRequest {
             archive_id: from.unwrap_or_default().into(),
             time_ms,
+            is_brief: time_ms != i64::MAX,
             ..request(mirror, ArchiveAction::Describe)
         };
         Ok(Archive::new(mirror, self.call_own(&request).await?))
@@ -171,15 +173,24 @@ impl Admin {
         topics.choose(names.iter().map(String::as_str), &self.events)
     }
 
-    /// Erases what has been removed from `topics`, and waits for at most `limit` until every broker
-    /// and the bucket have done so. Returns the time of the purge.
+    /// Accepts that the bucket has lost what it lacks now, and returns its URL.
+    pub async fn replace_bucket(&self) -> Result<String, AdminError> {
+        let request = request("", ArchiveAction::ReplaceBucket);
+        Ok(self.call_own(&request).await?.bucket_url.to_string())
+    }
+
+    /// Erases what has been removed from `topics`, or only before a time, and waits for at most
+    /// `limit` until every broker and the bucket have done so. Returns the time of the purge.
     pub async fn purge(
         &self,
         mirror: &str,
         topics: &BTreeSet<String>,
+        before_ms: Option<i64>,
         limit: Duration,
     ) -> Result<i64, AdminError> {
-        let mut request = request(mirror, ArchiveAction::Purge);
+        let action = before_ms.map_or(ArchiveAction::Purge, |_| ArchiveAction::PurgeBefore);
+        let mut request = request(mirror, action);
+        request.time_ms = before_ms.map_or(0, |time_ms| time_ms - 1);
         request.topics = topics.iter().map(Str::from).collect();
         let (began, progress) = (Instant::now(), self.events.progress("purged"));
         loop {

@@ -7,8 +7,10 @@
 //! ARCHIVE/topics/TOPIC-ID/PARTITION/data/SEQUENCE.RANDOM.log
 //! ```
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tarn_records::crc32c;
@@ -19,6 +21,7 @@ use crate::bucket::Bucket;
 use crate::error::ArchiveError;
 use crate::manifest::{Manifest, Object, ObjectId};
 use crate::point::{self, POINT_BYTES_MAX};
+use crate::point_list::PointList;
 
 const MANIFEST_BYTES_MAX: u64 = 128 << 20;
 const MARKER_BYTES_MAX: u64 = 1 << 10;
@@ -69,7 +72,7 @@ impl ArchiveFolder {
             Err(ArchiveError::Missing(url)) => Err(ArchiveError::Request(
                 format!(
                     "{url} is missing; archive.url must name the same bucket or shared directory \
-                     on every broker"
+                     on every broker. If the bucket is lost, run tarn mirror replace-bucket"
                 )
                 .into(),
             )),
@@ -85,14 +88,32 @@ impl ArchiveFolder {
         )
     }
 
+    /// The mirrors that have points.
+    pub async fn mirrors(&self) -> Result<Vec<String>, ArchiveError> {
+        self.bucket.folders(&format!("{}/mirrors", self.name)).await
+    }
+
+    fn point_list(&self, mirror: &str) -> PointList<'_> {
+        PointList {
+            bucket: &self.bucket,
+            folder: format!("{}/mirrors/{mirror}", self.name),
+        }
+    }
+
     /// The times of a mirror's points.
     pub async fn points(&self, mirror: &str) -> Result<BTreeSet<i64>, ArchiveError> {
-        let folder = format!("{}/mirrors/{mirror}", self.name);
-        let names = self.bucket.list(&folder).await?;
-        Ok(names
-            .iter()
-            .filter_map(|it| point::parse_file_name(it))
-            .collect())
+        self.point_list(mirror).all().await
+    }
+
+    /// Some of these times, found with few requests: the first, the last one up to `time_ms`, and
+    /// those within `span` before that. If all are later, the newest takes its place.
+    pub async fn points_near(
+        &self,
+        mirror: &str,
+        time_ms: i64,
+        span: Duration,
+    ) -> Result<BTreeSet<i64>, ArchiveError> {
+        self.point_list(mirror).near(time_ms, span).await
     }
 
     /// The URL and the bytes of a point.
@@ -135,6 +156,10 @@ pub struct PartitionFolder {
 }
 
 impl PartitionFolder {
+    pub(crate) fn key(&self) -> TopicIdPartition {
+        self.key
+    }
+
     fn bucket(&self) -> &Bucket {
         &self.archive.bucket
     }
@@ -171,13 +196,12 @@ impl PartitionFolder {
         tokio::task::spawn_blocking(move || Manifest::decode(&url, &bytes)).await?
     }
 
-    /// The newest manifest, for a reader without the cluster's metadata. It may not be committed,
-    /// but its objects were uploaded before it.
-    pub async fn newest_manifest(&self) -> Result<Manifest, ArchiveError> {
-        let missing =
-            || ArchiveError::Missing(self.bucket().url_of(&self.folder(MANIFESTS)).into());
-        let newest = self.list(MANIFESTS).await?.into_iter().max();
-        self.manifest(newest.ok_or_else(missing)?).await
+    pub(crate) fn no_manifest(&self) -> ArchiveError {
+        ArchiveError::Missing(self.bucket().url_of(&self.folder(MANIFESTS)).into())
+    }
+
+    pub(crate) fn missing(&self, object: &Object) -> ArchiveError {
+        ArchiveError::Missing(self.bucket().url_of(&self.name(DATA, object.id)).into())
     }
 
     /// Stores a manifest. It takes effect when the metadata names it.
@@ -190,6 +214,28 @@ impl PartitionFolder {
         self.bucket().put(&name, manifest.encode()?).await
     }
 
+    /// The error for an object that is not what was uploaded.
+    pub(crate) fn differs(&self, object: &Object) -> ArchiveError {
+        let url = self.bucket().url_of(&self.name(DATA, object.id));
+        ArchiveError::corrupt(&url, "its size or checksum differs from that of the upload")
+    }
+
+    /// Bytes of an object. The caller must check them.
+    pub(crate) async fn object_range(
+        &self,
+        object: &Object,
+        range: Range<usize>,
+    ) -> Result<Bytes, ArchiveError> {
+        let name = self.name(DATA, object.id);
+        let part = Some(range.start as u64..range.end as u64);
+        let part = part.filter(|part| *part != (0..object.bytes));
+        let bytes = self.bucket().get_range(&name, part, object.bytes).await?;
+        if bytes.len() != range.len() {
+            return Err(self.differs(object));
+        }
+        Ok(bytes)
+    }
+
     /// The batches of an object, exactly as they were uploaded.
     pub async fn object(&self, object: &Object) -> Result<Bytes, ArchiveError> {
         if object.bytes == 0 {
@@ -200,13 +246,13 @@ impl PartitionFolder {
         let checked = bytes.clone();
         let crc = tokio::task::spawn_blocking(move || crc32c(&checked)).await?;
         if (bytes.len() as u64, crc) != (object.bytes, object.crc) {
-            let reason = "its size or checksum differs from that of the upload";
-            return Err(ArchiveError::corrupt(&self.bucket().url_of(&name), reason));
+            return Err(self.differs(object));
         }
         Ok(bytes)
     }
 
-    pub(crate) async fn put_object(&self, id: ObjectId, bytes: Bytes) -> Result<(), ArchiveError> {
+    /// Stores the batches of an object.
+    pub async fn put_object(&self, id: ObjectId, bytes: Bytes) -> Result<(), ArchiveError> {
         self.bucket().put(&self.name(DATA, id), bytes).await
     }
 
@@ -220,18 +266,15 @@ impl PartitionFolder {
         self.delete(DATA, objects).await
     }
 
-    /// Deletes everything that the `committed` manifest does not need, including what failed
-    /// uploads have left. `kept` are its objects.
-    ///
-    /// Guards A-3: a later manifest names only those objects and ones with a higher sequence.
-    pub async fn sweep(
-        &self,
-        committed: ObjectId,
-        kept: &BTreeSet<ObjectId>,
-    ) -> Result<(), ArchiveError> {
-        let (mut manifests, mut objects) = (self.list(MANIFESTS).await?, self.list(DATA).await?);
-        manifests.retain(|id| id.sequence <= committed.sequence && *id != committed);
-        objects.retain(|id| id.sequence <= committed.sequence && !kept.contains(id));
-        self.release(&manifests, &objects).await
+    /// The names of the manifests, committed or not.
+    pub async fn manifest_ids(&self) -> Result<Vec<ObjectId>, ArchiveError> {
+        self.list(MANIFESTS).await
+    }
+
+    /// The size of each data object.
+    pub async fn object_sizes(&self) -> Result<BTreeMap<ObjectId, u64>, ArchiveError> {
+        let listed = self.bucket().list_sizes(&self.folder(DATA)).await?;
+        let parse = |(name, size): (String, u64)| Some((ObjectId::parse(&name, DATA.1)?, size));
+        Ok(listed.into_iter().filter_map(parse).collect())
     }
 }

@@ -3,7 +3,7 @@
 //! An object is a valid Kafka segment file. The current objects hold the log as it was last
 //! uploaded. With the removed ones and their times, they give its earlier states.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -92,6 +92,17 @@ pub struct Object {
 }
 
 impl Object {
+    /// The same object, standing only for its offsets below `offset`, if it has any.
+    pub(crate) fn below(&self, offset: i64) -> Option<Object> {
+        let mut front = self.clone();
+        front.offsets.end = offset;
+        front
+            .early_aborts
+            .retain(|abort| abort.marker_offset < offset);
+        front.last_batch = None;
+        (self.offsets.start < offset).then_some(front)
+    }
+
     /// The leader epoch of the last batch that begins at or before `offset`.
     pub fn epoch_for_offset(&self, offset: i64) -> Option<LeaderEpoch> {
         let found = self.epochs.iter().rfind(|it| it.1 <= offset);
@@ -113,6 +124,30 @@ pub struct Manifest {
 }
 
 impl Manifest {
+    /// The successor of a lost manifest. One missing object stands for the `remote` offsets, so
+    /// their readers get an error and are not moved past them.
+    pub fn of_lost(remote: Range<i64>, epochs: &[(LeaderEpoch, i64)], now_ms: i64) -> Manifest {
+        let missing = (!remote.is_empty()).then(|| Object {
+            id: ObjectId::new(0),
+            offsets: remote,
+            times: 0..i64::MAX,
+            bytes: 1,
+            crc: 0,
+            last_batch: None,
+            max_timestamp: now_ms,
+            compacted_to: 0,
+            epochs: epochs
+                .iter()
+                .map(|(epoch, offset)| (epoch.0, *offset))
+                .collect(),
+            early_aborts: Vec::new(),
+        });
+        Manifest {
+            current: Vec::from_iter(missing),
+            ..Manifest::default()
+        }
+    }
+
     /// The bytes of its object.
     pub fn encode(&self) -> Result<Bytes, ArchiveError> {
         codec::encode(KIND, self)
@@ -154,6 +189,37 @@ impl Manifest {
     pub fn bytes(&self) -> u64 {
         let sizes = BTreeSet::from_iter(self.objects().map(|it| (it.id, it.bytes)));
         sizes.iter().map(|it| it.1).sum()
+    }
+
+    /// The objects that a listing with these sizes lacks, or has with another size.
+    pub fn lost(&self, sizes: &BTreeMap<ObjectId, u64>) -> BTreeSet<ObjectId> {
+        let stored = self.objects().filter(|object| object.bytes > 0);
+        let lost = stored.filter(|object| sizes.get(&object.id) != Some(&object.bytes));
+        lost.map(|object| object.id).collect()
+    }
+
+    /// Whether each of `offsets` is in a current or a removed object.
+    pub fn covers(&self, offsets: Range<i64>) -> bool {
+        let mut ranges = Vec::from_iter(self.objects().map(|object| &object.offsets));
+        ranges.sort_by_key(|range| range.start);
+        let mut next = offsets.start;
+        for range in ranges {
+            if range.contains(&next) {
+                next = range.end;
+            }
+        }
+        next >= offsets.end
+    }
+
+    /// The log start offset, as far as the log is uploaded.
+    pub fn start_offset(&self) -> i64 {
+        self.start_offset
+    }
+
+    /// The first offset from `offset` on that has no current object.
+    pub fn end_from(&self, offset: i64) -> i64 {
+        let last = self.contiguous_from(offset).last();
+        last.map_or(offset, |object| object.offsets.end)
     }
 
     /// The current objects from `offset` on, up to the first gap.
@@ -207,6 +273,15 @@ impl Manifest {
         if !object.times.is_empty() {
             self.removed.push(object);
         }
+    }
+
+    /// Forgets the objects with records below `offset`. A current one that also has later records
+    /// stays unless the caller `can_rewrite` those.
+    pub(crate) fn erase_below(&mut self, offset: i64, can_rewrite: bool) {
+        self.removed.retain(|object| object.offsets.start >= offset);
+        self.current.retain(|object| {
+            object.offsets.start >= offset || (object.offsets.end > offset && !can_rewrite)
+        });
     }
 
     /// Forgets the objects that the log has not had since `time_ms`.

@@ -68,19 +68,16 @@ impl Summary {
         }
     }
 
-    /// The time before which none of these points is needed any more. The point for a time is the
-    /// one before it, so one may be older than the retention while points are `being_taken`.
-    pub fn oldest_needed(
-        &self,
-        times: impl DoubleEndedIterator<Item = i64>,
-        being_taken: bool,
-        now_ms: i64,
-    ) -> i64 {
-        if self.retention_ms <= 0 {
-            return 0;
+    /// Notes the topics of a point that has arrived after later ones.
+    pub fn add_earlier_point(&mut self, time_ms: i64, point: &Point) {
+        for topic in &point.topics {
+            let known = self.topics.entry(topic.id).or_insert_with(|| KnownTopic {
+                name: topic.name.clone(),
+                partitions: topic.partitions.len() as i32,
+                first_ms: time_ms,
+                gone_ms: Some(time_ms + 1),
+            });
+            known.first_ms = known.first_ms.min(time_ms);
         }
-        let oldest_ms = now_ms.saturating_sub(self.retention_ms);
-        let before = times.rev().find(|it| *it <= oldest_ms);
-        before.filter(|_| being_taken).unwrap_or(oldest_ms)
     }
 }

@@ -4,4 +4,7 @@ mod catch_up;
 mod decoding;
 mod faulty;
 mod model;
+mod progress;
+mod reading;
 mod replica;
+mod requests;

@@ -4,15 +4,20 @@
 //! For each, the objects that no longer match are removed, and the offsets without an object are
 //! uploaded. So a new leader, a truncation and a compaction need no special handling.
 
+mod state;
+
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tarn_log::{LogError, LogView, PartitionLog, RemovalKind};
 use tarn_records::Crc32c;
 use tarn_types::TimeMs;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::{JoinError, JoinSet, spawn_blocking};
 
+use self::state::{Gap, State, has_object};
 use crate::buffers::UploadBuffers;
 use crate::error::ArchiveError;
 use crate::folder::PartitionFolder;
@@ -25,6 +30,8 @@ pub const OBJECT_BYTES: usize = 16 << 20;
 const MERGED_SHARE: u64 = 4;
 /// Each removal has a millisecond of its own, so a burst of them can run ahead of the clock.
 const REMOVAL_LEAD_MS_MAX: i64 = 1_000;
+/// An upload begins no further object after this time, so that a slow link commits its progress.
+const COMMIT_AFTER: Duration = Duration::from_secs(30);
 
 /// One upload of one partition.
 #[derive(Clone, Debug)]
@@ -39,11 +46,11 @@ pub struct Upload {
     pub sequence: i64,
     /// Whether what the log has removed is uploaded too.
     pub keeps_history: bool,
-    /// Whether an object that the log start offset has passed in part is written again.
-    pub erases: bool,
+    /// A purge erases the records below this offset, which was the log start offset at its time.
+    pub erases_below: Option<i64>,
     /// Whether the log is uploaded again, because objects of its predecessor may be lost.
     pub replaces: bool,
-    /// It begins no further object after this many bytes. With 0, it only removes objects.
+    /// No further object is begun after this many bytes. With 0, objects are only removed.
     pub bytes_max: u64,
     /// Epoch ms.
     pub now_ms: i64,
@@ -52,188 +59,140 @@ pub struct Upload {
 /// The result of an upload.
 #[derive(Clone, Debug)]
 pub struct Uploaded {
-    /// It is not stored yet.
+    /// The new manifest, which the caller stores.
     pub manifest: Manifest,
-    /// The log start offset that it knows.
-    pub log_start_offset: i64,
-    /// Its current objects have the log up to this offset.
+    /// The current objects have the log up to this offset.
     pub end_offset: i64,
-    /// Its current objects match the log as it is.
+    /// The current objects match the log as it is.
     pub is_compared: bool,
-    /// It has every state of the log up to `now_ms`.
+    /// The manifest has every state of the log up to `now_ms`.
     pub is_complete: bool,
-    /// The objects that it has written. A later state may have replaced some of them.
-    pub written: Vec<ObjectId>,
+    /// The objects of the log's predecessor have yet to be replaced.
+    pub is_stale: bool,
+    /// Why the upload ended early. The manifest has the objects that were finished.
+    pub error: Option<ArchiveError>,
 }
 
-/// Offsets without an object.
-#[derive(Clone, Debug)]
-struct Gap {
-    offsets: Range<i64>,
+/// What one state of the log needs.
+struct Plan {
+    manifest: Manifest,
+    state: Arc<State>,
+    gaps: Vec<Gap>,
+    has_replaced: bool,
+}
+
+/// What is left of an upload's limits.
+struct Budget {
     bytes: u64,
-    /// The time from which its objects belong to the log.
-    since_ms: i64,
-    /// Those of the objects that were merged into it. The log may not know them.
-    early_aborts: Vec<EarlyAbort>,
+    deadline: Instant,
 }
 
-/// A state of the log.
-#[derive(Debug)]
-struct State {
-    view: LogView,
-    /// It lasted until this time.
-    until_ms: i64,
-    is_current: bool,
-    /// The offsets that must have objects.
-    offsets: Range<i64>,
-    /// The objects below it cannot be compared, or are the only copy.
-    trusted_below: i64,
+/// The objects that were stored for the gaps of one state.
+#[derive(Default)]
+struct Filled {
+    objects: Vec<Object>,
+    is_partial: bool,
+    error: Option<ArchiveError>,
 }
 
-impl State {
-    /// Whether the view has the batches of `object`. `None` if neither has any.
-    fn has(&self, object: &Object) -> Result<Option<bool>, LogError> {
-        let (view, offsets) = (&self.view, object.offsets.clone());
-        if offsets.end > view.end_offset() {
-            return Ok(Some(false));
-        }
-        let Some((base_offset, crc)) = object.last_batch else {
-            let is_empty = object.bytes == 0 && view.size_bytes(offsets)? == 0;
-            return Ok((!is_empty).then_some(false));
-        };
-        let last_epoch = object.epochs.last().map(|it| it.0);
-        let last = view.batch_from(base_offset)?;
-        let is_same = last.is_some_and(|it| {
-            (it.base_offset, it.crc, Some(it.leader_epoch)) == (base_offset, crc, last_epoch)
-        });
-        let may_be_compacted = view.compacted_to() > 0 && offsets.start >= view.start_offset();
-        Ok(Some(
-            is_same && (!may_be_compacted || view.size_bytes(offsets)? == object.bytes),
-        ))
-    }
-
-    /// Removes the current objects that differ from the view.
-    fn compare(&self, manifest: &mut Manifest) -> Result<(), LogError> {
-        let (since_ms, mut kept) = (manifest.captured_ms + 1, Vec::new());
-        while let Some(object) = manifest
-            .current
-            .pop_if(|it| it.offsets.end > self.trusted_below)
-        {
-            let has = self.has(&object)?;
-            if has != Some(false) {
-                kept.push(object);
-                // Without a cleaner, equal batches have equal logs before them.
-                if has == Some(true) && self.view.compacted_to() == 0 {
-                    break;
-                }
-                continue;
+impl Filled {
+    fn add(&mut self, request: Result<Result<Object, ArchiveError>, JoinError>) {
+        match request.unwrap_or_else(|error| Err(error.into())) {
+            Ok(object) => self.objects.push(object),
+            Err(error) => {
+                self.is_partial = true;
+                self.error = Some(error);
             }
-            if object.offsets.start < self.trusted_below {
-                let mut front = object.clone();
-                (front.offsets.end, front.times.start) = (self.trusted_below, since_ms);
-                front
-                    .early_aborts
-                    .retain(|it| it.marker_offset < self.trusted_below);
-                front.last_batch = None;
-                kept.push(front);
-            }
-            manifest.remove(object, since_ms);
-        }
-        manifest.current.extend(kept.into_iter().rev());
-        Ok(())
-    }
-
-    fn gaps(&self, manifest: &Manifest) -> Result<Vec<Gap>, LogError> {
-        let (
-            mut gaps,
-            Range {
-                start: mut next,
-                end,
-            },
-        ) = (Vec::new(), self.offsets.clone());
-        let taken = manifest.current.iter().map(|it| it.offsets.clone());
-        for offsets in taken.chain(std::iter::once(end..end)) {
-            let gap = next..offsets.start.min(end);
-            if !gap.is_empty() {
-                gaps.push(Gap {
-                    bytes: self.view.size_bytes(gap.clone())?,
-                    offsets: gap,
-                    since_ms: manifest.captured_ms + 1,
-                    early_aborts: Vec::new(),
-                });
-            }
-            next = next.max(offsets.end);
-        }
-        Ok(gaps)
-    }
-
-    /// Extends `gap` over the last objects while each is at most twice as large as it.
-    fn merge(&self, manifest: &mut Manifest, gap: &mut Gap, bytes_max: u64) {
-        let Manifest {
-            current, removed, ..
-        } = manifest;
-        let is_mergeable = |gap: &Gap, it: &Object| {
-            let overlaps =
-                |old: &Object| old.times.end > it.times.start && old.offsets.end > it.offsets.start;
-            it.offsets.end == gap.offsets.start
-                && it.offsets.start >= self.offsets.start
-                && it.bytes <= 2 * gap.bytes
-                && it.bytes + gap.bytes <= bytes_max
-                && it.compacted_to == self.view.compacted_to()
-                && (it.last_batch.is_some() || it.bytes == 0)
-                && !removed.iter().any(overlaps)
-        };
-        while let Some(object) = current.pop_if(|it| is_mergeable(gap, it)) {
-            gap.offsets.start = object.offsets.start;
-            gap.bytes += object.bytes;
-            gap.since_ms = gap.since_ms.min(object.times.start);
-            gap.early_aborts.extend(object.early_aborts);
         }
     }
 }
 
 impl Upload {
-    /// Uploads what `manifest` lacks. After an error, the objects that were written are garbage.
-    pub async fn run(&self, mut manifest: Manifest) -> Result<Uploaded, ArchiveError> {
-        let (mut written, mut left) = (Vec::new(), self.bytes_max);
+    /// Uploads what `manifest` lacks, and fails only if nothing was finished. `written` gets the
+    /// name of every object that may have been stored.
+    pub async fn run(
+        &self,
+        mut manifest: Manifest,
+        written: &mut Vec<ObjectId>,
+    ) -> Result<Uploaded, ArchiveError> {
+        let mut upload = self.clone();
+        let mut budget = Budget {
+            bytes: self.bytes_max,
+            deadline: Instant::now() + COMMIT_AFTER,
+        };
+        let mut finished: Option<Uploaded> = None;
         loop {
-            let upload = self.clone();
-            let planned = spawn_blocking(move || upload.plan(manifest)).await??;
-            let (state, gaps) = (Arc::new(planned.1), planned.2);
-            manifest = planned.0;
-            let (objects, is_complete) = self.fill(&state, gaps, &mut left).await?;
-            written.extend(objects.iter().filter(|it| it.bytes > 0).map(|it| it.id));
-            manifest.current.extend(objects);
-            manifest.current.sort_by_key(|it| it.offsets.start);
-            if is_complete {
-                manifest.captured_ms = manifest.captured_ms.max(state.until_ms);
+            let uploaded = match upload.capture(manifest, &mut budget, written).await {
+                Ok(uploaded) => uploaded,
+                Err(error) => {
+                    let mut finished = finished.ok_or_else(|| error.clone())?;
+                    finished.is_complete = false;
+                    finished.error = Some(error);
+                    return Ok(finished);
+                }
+            };
+            if !uploaded.is_complete || uploaded.manifest.captured_ms >= self.now_ms {
+                return Ok(uploaded);
             }
-            if state.is_current {
-                self.follow_log_start(&mut manifest, &state);
-            }
-            if state.until_ms == self.now_ms || !is_complete {
-                let start = manifest.start_offset.max(state.offsets.start);
-                let last = manifest.contiguous_from(start).last();
-                return Ok(Uploaded {
-                    log_start_offset: manifest.start_offset,
-                    end_offset: last.map_or(start, |it| it.offsets.end),
-                    manifest,
-                    is_compared: state.is_current,
-                    is_complete,
-                    written,
-                });
-            }
+            upload.replaces = uploaded.is_stale;
+            upload.erases_below = None;
+            manifest = uploaded.manifest.clone();
+            finished = Some(uploaded);
         }
     }
 
-    /// The time of the first truncation or compaction that `manifest` has not captured.
-    fn next_change(&self, manifest: &Manifest) -> Option<i64> {
-        let times = manifest.captured_ms + 2..=self.latest_ms() + REMOVAL_LEAD_MS_MAX;
+    /// Uploads the first state that `manifest` lacks. `is_complete` refers to that state.
+    async fn capture(
+        &self,
+        manifest: Manifest,
+        budget: &mut Budget,
+        written: &mut Vec<ObjectId>,
+    ) -> Result<Uploaded, ArchiveError> {
+        let upload = self.clone();
+        let plan = spawn_blocking(move || upload.plan(manifest)).await??;
+        let state = plan.state;
+        let filled = self.fill(&state, plan.gaps, budget, written).await?;
+        // This includes a merged gap, whose objects the manifest must not lose.
+        if let Some(error) = &filled.error
+            && filled.objects.is_empty()
+        {
+            return Err(error.clone());
+        }
+        let mut manifest = plan.manifest;
+        manifest.current.extend(filled.objects);
+        manifest.current.sort_by_key(|object| object.offsets.start);
+        if !filled.is_partial {
+            manifest.captured_ms = manifest.captured_ms.max(state.until_ms);
+        }
+        if state.until_ms == self.now_ms {
+            self.follow_log_start(&mut manifest, &state);
+        }
+        Ok(Uploaded {
+            end_offset: manifest.end_from(manifest.start_offset.max(state.offsets.start)),
+            manifest,
+            is_compared: state.is_current,
+            is_complete: !filled.is_partial,
+            is_stale: self.replaces && !plan.has_replaced,
+            error: filled.error,
+        })
+    }
+
+    /// The time of the first removal of these kinds from `from_ms` on.
+    fn next_change(&self, from_ms: i64, kinds: &[RemovalKind]) -> Option<i64> {
+        let times = from_ms..=self.latest_ms() + REMOVAL_LEAD_MS_MAX;
         let key = self.log.archive_key()?;
         self.log.dir_state().removals().with(&key, |all| {
-            let changes = all.iter().filter(|it| it.kind != RemovalKind::Deleted);
-            changes.map(|it| it.time_ms).find(|it| times.contains(it))
+            let mut changes = all.iter().filter(|removal| kinds.contains(&removal.kind));
+            let next = changes.find(|removal| times.contains(&removal.time_ms))?;
+            Some(next.time_ms)
         })
+    }
+
+    /// Whether the log differs from `state` by more than appends, deletions and compactions. A log
+    /// that is compacted all the time is never found in its current state.
+    fn is_truncated_after(&self, state: &State) -> bool {
+        let truncation = self.next_change(state.until_ms + 1, &[RemovalKind::Truncated]);
+        !state.is_current && truncation.is_some()
     }
 
     /// The log can change while it is being uploaded, and so after `now_ms`.
@@ -244,8 +203,9 @@ impl Upload {
     /// The first state of the log that `manifest` has not captured. Blocks on disk.
     fn next_state(&self, manifest: &Manifest, keeps_history: bool) -> Result<State, LogError> {
         let log = &self.log;
-        let (log_start, local_start) = (log.log_start_offset(), log.local_start_offset());
-        let protected = if log_start < local_start {
+        let log_start = log.log_start_offset();
+        let local_start = log.local_start_offset();
+        let remote_end = if log_start < local_start {
             local_start
         } else {
             0
@@ -254,25 +214,39 @@ impl Upload {
             true => manifest.start_offset.min(log_start),
             false => log_start,
         };
-        let (start, high_watermark) = (start.max(protected), log.high_watermark());
+        let start = start.max(remote_end);
+        let high_watermark = log.high_watermark();
         // In this order, so that no change that the view has is overlooked.
         let current = log.view(TimeMs(i64::MAX), start)?;
-        let change_ms = self.next_change(manifest).filter(|_| keeps_history);
+        let kinds = [RemovalKind::Truncated, RemovalKind::Compacted];
+        let change_ms = self.next_change(manifest.captured_ms + 2, &kinds);
+        let change_ms = change_ms.filter(|_| keeps_history);
         let (view, end) = match change_ms {
             Some(time_ms) => (log.view(TimeMs(time_ms - 1), start)?, i64::MAX),
             None => (current, high_watermark),
         };
+        let since_ms = manifest.captured_ms + 1;
+        let follows_truncation =
+            self.next_change(since_ms, &[RemovalKind::Truncated]) == Some(since_ms);
+        let trusted_above = match change_ms.is_none() || follows_truncation {
+            true => i64::MAX,
+            false => view.exact_end_offset(),
+        };
         Ok(State {
-            until_ms: change_ms.map_or(self.now_ms, |it| self.now_ms.min(it - 1)),
+            until_ms: change_ms.map_or(self.now_ms, |time_ms| self.now_ms.min(time_ms - 1)),
             is_current: change_ms.is_none(),
             offsets: start.max(view.start_offset())..end.min(view.exact_end_offset()),
-            trusted_below: protected.max(view.start_offset()),
+            trusted_below: remote_end.max(view.start_offset()),
+            trusted_above,
             view,
         })
     }
 
     /// Blocks on disk.
-    fn plan(&self, mut manifest: Manifest) -> Result<(Manifest, State, Vec<Gap>), LogError> {
+    fn plan(&self, mut manifest: Manifest) -> Result<Plan, LogError> {
+        let log_start = self.log.log_start_offset();
+        let erased_below = self.erases_below.map(|offset| offset.min(log_start));
+        manifest.start_offset = manifest.start_offset.max(erased_below.unwrap_or(0));
         let state = match self.next_state(&manifest, self.keeps_history) {
             // That must not keep the log itself out of the bucket.
             Err(error @ (LogError::Missing { .. } | LogError::Damaged { .. })) => {
@@ -281,75 +255,152 @@ impl Upload {
             }
             state => state?,
         };
-        if self.replaces && state.is_current {
+        let has_replaced = self.replaces && !self.is_truncated_after(&state);
+        if has_replaced {
             for object in std::mem::take(&mut manifest.current) {
                 manifest.remove(object, manifest.captured_ms + 1);
             }
         }
         state.compare(&mut manifest)?;
-        let start = state.offsets.start;
-        if self.erases && self.bytes_max > 0 && start >= state.trusted_below {
-            manifest.current.retain(|it| it.offsets.start >= start);
+        if let Some(offset) = erased_below {
+            let can_rewrite = self.bytes_max > 0 && offset >= state.trusted_below;
+            manifest.erase_below(offset, can_rewrite);
         }
         let mut gaps = state.gaps(&manifest)?;
         if let [gap] = &mut gaps[..]
             && gap.bytes < self.bytes_max
         {
-            state.merge(
-                &mut manifest,
-                gap,
-                self.buffers.object_bytes() as u64 / MERGED_SHARE,
-            );
+            let merged_bytes_max = self.buffers.object_bytes() as u64 / MERGED_SHARE;
+            state.merge(&mut manifest, gap, merged_bytes_max);
         }
         state.view.check_current()?;
-        Ok((manifest, state, gaps))
+        Ok(Plan {
+            manifest,
+            state: Arc::new(state),
+            gaps,
+            has_replaced,
+        })
     }
 
-    /// Uploads gaps while `left` allows it, and returns whether all are filled. A gap that fits
-    /// into one object is always filled, because it may have replaced objects.
+    /// Uploads gaps until the budget is spent or a request fails. A gap that fits into one object
+    /// ignores the budget, because it may have replaced objects.
     async fn fill(
         &self,
         state: &Arc<State>,
         gaps: Vec<Gap>,
-        left: &mut u64,
-    ) -> Result<(Vec<Object>, bool), ArchiveError> {
-        let (mut objects, mut requests, mut is_complete) = (Vec::new(), JoinSet::new(), true);
+        budget: &mut Budget,
+        written: &mut Vec<ObjectId>,
+    ) -> Result<Filled, ArchiveError> {
+        let mut filled = Filled::default();
+        let mut requests = JoinSet::new();
         for mut gap in gaps {
-            while !gap.offsets.is_empty() && is_complete {
-                let size = gap.bytes.min(self.buffers.object_bytes() as u64);
-                if *left == 0 && (self.bytes_max == 0 || size < gap.bytes) {
-                    is_complete = false;
+            while !gap.offsets.is_empty() && !filled.is_partial {
+                let is_large = gap.bytes > self.buffers.object_bytes() as u64;
+                if self.bytes_max == 0 || (budget.bytes == 0 && is_large) {
+                    filled.is_partial = true;
                     break;
                 }
                 let memory = self.buffers.reserve(gap.bytes).await;
-                while let Some(done) = requests.try_join_next() {
-                    done??;
-                }
-                let (upload, state, rest) = (self.clone(), state.clone(), gap.clone());
-                let (object, bytes) = spawn_blocking(move || upload.read(&state, &rest)).await??;
+                let upload = self.clone();
+                let state = state.clone();
+                let rest = gap.clone();
+                let read = move || upload.read(&state.view, &rest);
+                let (object, bytes) = spawn_blocking(read).await??;
                 gap.offsets.start = object.offsets.end;
                 gap.bytes = gap.bytes.saturating_sub(object.bytes);
-                *left = left.saturating_sub(object.bytes);
-                if object.bytes > 0 {
-                    let (folder, id) = (self.folder.clone(), object.id);
-                    requests.spawn(async move {
-                        folder.put_object(id, bytes).await?;
-                        drop(memory);
-                        Ok::<_, ArchiveError>(())
-                    });
+                budget.bytes = budget.bytes.saturating_sub(object.bytes);
+                if Instant::now() >= budget.deadline {
+                    budget.bytes = 0;
                 }
-                objects.push(object);
+                if object.bytes == 0 {
+                    filled.objects.push(object);
+                    continue;
+                }
+                written.push(object.id);
+                let folder = self.folder.clone();
+                requests.spawn(async move {
+                    folder.put_object(object.id, bytes).await?;
+                    drop(memory);
+                    Ok(object)
+                });
+                while let Some(done) = requests.try_join_next() {
+                    filled.add(done);
+                }
             }
         }
         while let Some(done) = requests.join_next().await {
-            done??;
+            filled.add(done);
         }
-        Ok((objects, is_complete))
+        Ok(filled)
+    }
+
+    /// Uploads the `lost` objects of `manifest` again, as far as this broker has their batches,
+    /// and removes those that are complete again from `lost`.
+    pub async fn repair(
+        &self,
+        manifest: &mut Manifest,
+        lost: &mut BTreeSet<ObjectId>,
+        written: &mut Vec<ObjectId>,
+    ) -> Result<(), ArchiveError> {
+        for objects in [&mut manifest.current, &mut manifest.removed] {
+            let mut fronts = Vec::new();
+            for object in objects.iter_mut() {
+                if !lost.contains(&object.id) {
+                    continue;
+                }
+                let _memory = self.buffers.reserve(object.bytes).await;
+                let upload = self.clone();
+                let old = object.clone();
+                // An incomplete upload has objects of the state after the captured one.
+                let time_ms = (object.times.end - 1).min(manifest.captured_ms + 1);
+                let read = move || upload.read_again(&old, TimeMs(time_ms));
+                let Some((mut new, bytes)) = spawn_blocking(read).await?? else {
+                    continue;
+                };
+                if new.bytes == object.bytes && new.crc == object.crc {
+                    self.folder.put_object(object.id, bytes).await?;
+                    lost.remove(&object.id);
+                    continue;
+                }
+                written.push(new.id);
+                self.folder.put_object(new.id, bytes).await?;
+                new.times = object.times.clone();
+                fronts.extend(object.below(new.offsets.start));
+                *object = new;
+            }
+            objects.extend(fronts);
+            objects.sort_by_key(|object| object.offsets.start);
+        }
+        Ok(())
+    }
+
+    /// As much of the end of `object` as the log had at `time`. Blocks on disk.
+    fn read_again(
+        &self,
+        object: &Object,
+        time: TimeMs,
+    ) -> Result<Option<(Object, Bytes)>, ArchiveError> {
+        let view = match self.log.view(time, object.offsets.start) {
+            Err(LogError::Missing { .. } | LogError::Damaged { .. }) => return Ok(None),
+            view => view?,
+        };
+        if has_object(&view, object)? != Some(true) {
+            return Ok(None);
+        }
+        let offsets = object.offsets.start.max(view.start_offset())..object.offsets.end;
+        let gap = Gap {
+            bytes: view.size_bytes(offsets.clone())?,
+            offsets,
+            since_ms: object.times.start,
+            early_aborts: object.early_aborts.clone(),
+        };
+        let (new, bytes) = self.read(&view, &gap)?;
+        Ok((new.offsets == gap.offsets).then_some((new, bytes)))
     }
 
     /// The first object of a gap. Blocks on disk.
-    fn read(&self, state: &State, gap: &Gap) -> Result<(Object, Bytes), ArchiveError> {
-        let (view, Range { start, end }) = (&state.view, gap.offsets.clone());
+    fn read(&self, view: &LogView, gap: &Gap) -> Result<(Object, Bytes), ArchiveError> {
+        let Range { start, end } = gap.offsets;
         let size = view.read_size(start..end, self.buffers.object_bytes())?;
         let mut buffer = self.buffers.take(size).map_err(|error| {
             ArchiveError::Request(format!("cannot allocate {size} bytes: {error}").into())
@@ -366,17 +417,15 @@ impl Upload {
             epochs: Vec::new(),
             early_aborts: gap.early_aborts.clone(),
         };
-        let (mut crc, mut next_offset) = (Crc32c::new(), end);
+        let mut crc = Crc32c::new();
+        let mut next_offset = end;
         let len = view.read(start..end, buffer.as_mut(), &mut |batch| {
             // The bucket may become the only copy.
             batch.check_crc()?;
             crc.update(batch.bytes);
             let header = batch.header;
-            if object
-                .epochs
-                .last()
-                .is_none_or(|it| it.0 != header.leader_epoch)
-            {
+            let last_epoch = object.epochs.last().map(|(epoch, _)| *epoch);
+            if last_epoch != Some(header.leader_epoch) {
                 object
                     .epochs
                     .push((header.leader_epoch, header.base_offset));
@@ -386,7 +435,8 @@ impl Upload {
             next_offset = header.next_offset();
             Ok(())
         })?;
-        (object.bytes, object.crc) = (len as u64, crc.value());
+        object.bytes = len as u64;
+        object.crc = crc.value();
         if object.bytes < gap.bytes {
             object.offsets.end = next_offset;
         }
@@ -401,7 +451,8 @@ impl Upload {
                 first_offset: it.first_offset,
                 marker_offset: it.last_offset,
             }));
-        let (aborts, end) = (&mut object.early_aborts, object.offsets.end);
+        let end = object.offsets.end;
+        let aborts = &mut object.early_aborts;
         aborts.retain(|it| it.first_offset < start && (start..end).contains(&it.marker_offset));
         aborts.sort_by_key(|it| (it.marker_offset, it.first_offset));
         aborts.dedup_by_key(|it| it.marker_offset);
@@ -411,14 +462,16 @@ impl Upload {
 
     /// Removes the objects that the log start offset has passed.
     fn follow_log_start(&self, manifest: &mut Manifest, state: &State) {
-        let uploaded = manifest.contiguous_from(state.offsets.start).last();
-        let uploaded = uploaded.map_or(state.offsets.start, |it| it.offsets.end);
+        let start = self.log.log_start_offset();
+        if self.is_truncated_after(state) {
+            return;
+        }
         // The log start offset may have moved after `now_ms`, and a point may lie in between.
-        let (start, time_ms) = (self.log.log_start_offset(), self.latest_ms());
-        manifest.start_offset = start.min(uploaded);
+        let time_ms = self.latest_ms();
+        manifest.start_offset = start.min(manifest.end_from(state.offsets.start));
         let passed = manifest
             .current
-            .partition_point(|it| it.offsets.end <= start);
+            .partition_point(|object| object.offsets.end <= start);
         for object in Vec::from_iter(manifest.current.drain(..passed)) {
             manifest.remove(object, time_ms + 1);
         }

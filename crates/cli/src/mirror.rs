@@ -11,6 +11,7 @@ mod manage;
 mod recovery;
 mod restore;
 mod session;
+mod undo;
 
 use std::process::ExitCode;
 
@@ -84,6 +85,8 @@ async fn run(arguments: &MirrorArguments, console: &Console) -> Result<(), CliEr
         Command::Verify(it) => connect().await?.verify(it).await,
         Command::Drill(it) => connect().await?.drill(it).await,
         Command::Restore(it) => connect().await?.restore(it).await,
+        Command::Undo(it) => Box::pin(connect().await?.undo(it)).await,
+        Command::ReplaceBucket(it) => connect().await?.replace_bucket(it).await,
         Command::Purge(it) => connect().await?.purge(it).await,
         Command::History(it) => connect().await?.history(it).await,
         Command::Truncated(it) => connect().await?.truncated(it).await,

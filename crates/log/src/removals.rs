@@ -5,6 +5,8 @@
 //! held those offsets. Undoing the changes from the newest to the oldest gives the earlier states
 //! of the log. So the oldest removal of a partition is always the first to be discarded.
 
+mod transfer;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
@@ -60,14 +62,16 @@ pub struct Removal {
 }
 
 impl Removal {
-    fn name(&self) -> String {
+    /// The name of its directory.
+    pub fn name(&self) -> String {
         let kind = RemovalKind::NAMES[self.kind as usize].1;
         let (time_ms, Range { start, end }) = (self.time_ms, &self.offsets);
         let (bytes, compacted_to) = (self.bytes, self.compacted_to);
         format!("{time_ms}.{kind}.{start}.{end}.{bytes}.{compacted_to}")
     }
 
-    fn parse(mirror: &Arc<str>, name: &str) -> Option<Removal> {
+    /// The removal with this name.
+    pub fn parse(mirror: &Arc<str>, name: &str) -> Option<Removal> {
         let [time_ms, kind, start, end, bytes, compacted_to] = *Vec::from_iter(name.split('.'))
         else {
             return None;
@@ -179,6 +183,18 @@ impl Removals {
     /// Reads the removals of one partition. `read` must not block.
     pub fn with<T>(&self, key: &LogKey, read: impl FnOnce(&[Removal]) -> T) -> T {
         read(self.all.lock().get(key).map_or(&[], Vec::as_slice))
+    }
+
+    /// The keys under which the removals of other brokers' replicas of a partition are kept.
+    pub fn moved_keys(&self, (topic_id, partition): &LogKey) -> Vec<LogKey> {
+        let prefix = format!("{topic_id}@");
+        let all = self.all.lock();
+        let later = all.range((prefix.clone(), 0)..).map(|(key, _)| key);
+        let moved = later.take_while(|(name, _)| name.starts_with(&prefix));
+        moved
+            .filter(|(_, index)| index == partition)
+            .cloned()
+            .collect()
     }
 
     /// Reads the removals of every partition. `read` must not block.

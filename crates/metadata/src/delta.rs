@@ -79,9 +79,7 @@ impl Delta {
             configs: image.config_resources().cloned().collect(),
             brokers: image.brokers().keys().copied().collect(),
             memberships: image.memberships().keys().cloned().collect(),
-            archives: (image.archives())
-                .map(|it| TopicIdPartition::new(it.topic_id, it.partition_id))
-                .collect(),
+            archives: image.archives().map(|archive| archive.key).collect(),
             features: !image.features().is_empty(),
             producer_ids: image.producer_ids().next > 0,
             acls: !image.acls().is_empty(),

@@ -14,6 +14,7 @@
 //! * Images are immutable and cheap to clone; readers never wait.
 
 pub mod acl;
+pub mod archive;
 pub mod config;
 mod delta;
 mod error;
@@ -47,7 +48,6 @@ pub use image::{
     StaleReplicas,
 };
 pub use image::{LogEnd, ReplicaCondition, ReplicaReport, ReportedLogEnd};
-pub use image::{NO_PARTITION, tier_offsets};
 pub use names::{TopicNameProblem, check_topic_name, collision_key, names_collide};
 pub use record::Record;
 pub use replay::Replay;

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_metadata::{ConfigResource, Image, PartitionImage, TopicImage, tier_offsets};
+use tarn_metadata::{ConfigResource, Image, TopicImage};
 use tarn_replica::{Partition, Replicas};
-use tarn_types::{NodeId, TopicIdPartition};
+use tarn_types::NodeId;
 
 use crate::broker::Broker;
 
@@ -54,30 +54,6 @@ pub async fn cut(
             "waiting for {who} to truncate their logs to offset {end}"
         )),
     }
-}
-
-/// The replicas that can become the leader without an unclean election.
-pub(crate) fn electable(partition: &PartitionImage) -> impl Iterator<Item = &NodeId> {
-    let eligible = &partition.eligible_leader_replicas;
-    (partition.isr.iter())
-        .chain(eligible)
-        .chain(&partition.last_known_elr)
-}
-
-/// Whether the log was truncated below the end of its tier, and a replica that can lead has not
-/// followed yet. That replica would take the gap between a shorter tier and its own first segment
-/// for a deletion, and give up the whole tier.
-pub fn shortens_tier_early(partition: &Partition, image: &Image) -> bool {
-    let key = TopicIdPartition::new(partition.topic_id(), partition.index());
-    let end = partition.log().log_end_offset();
-    let tier = image.archive(key).and_then(|it| tier_offsets(it));
-    let Some(assigned) = image.partition_by_id(&key.topic_id, key.partition) else {
-        return false;
-    };
-    tier.is_some_and(|it| end < it.end)
-        && (partition.followers().iter())
-            .filter(|it| !(0..=end).contains(&it.log_end))
-            .any(|it| electable(assigned).any(|id| *id == it.id))
 }
 
 /// Whether any partition of the topic here may hold a record that somebody wrote. What other

@@ -33,6 +33,18 @@ pub enum ArchiveAction {
     Probe = 9,
     /// Between brokers: erase what is purged.
     PurgeBroker = 10,
+    /// As [`Self::Purge`], for the points up to a time.
+    PurgeBefore = 20,
+    /// Accept that the bucket has lost what it lacks, and upload again. Names no mirror.
+    ReplaceBucket = 21,
+    /// On a drained broker: copy what only it has. The tool repeats it until nothing is pending.
+    Move = 22,
+    /// Between brokers: store a part of a removal.
+    StoreRemoval = 23,
+    /// Between brokers: the mirror's coordinator takes a point now.
+    TakePoint = 30,
+    /// On each broker: an undo has returned what the topics had lost between two times.
+    Undone = 31,
 }
 
 impl ArchiveAction {
@@ -51,6 +63,12 @@ impl ArchiveAction {
             DescribeBroker,
             Probe,
             PurgeBroker,
+            PurgeBefore,
+            ReplaceBucket,
+            Move,
+            StoreRemoval,
+            TakePoint,
+            Undone,
         ];
         all.into_iter().find(|it| *it as i8 == number)
     }
@@ -61,6 +79,17 @@ pub fn purge_resource(mirror: &str) -> String {
     format!("archive:{mirror}")
 }
 
+/// The start of the names of the groups that hold the progress of undos.
+pub const UNDO_GROUP_PREFIX: &str = "tarn-undo-";
+
+/// How long before the time in its notice a deletion may have happened at the source.
+const DELETION_LEAD_MS: i64 = 5_000;
+
+/// The `--since` that undoes a deletion with this time in its notice. It is a whole second.
+pub fn undo_since_ms(noticed_ms: i64) -> i64 {
+    (noticed_ms - DELETION_LEAD_MS) / 1000 * 1000
+}
+
 /// The configs of an archive that is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ArchiveConfig {
@@ -68,14 +97,6 @@ pub struct ArchiveConfig {
     pub retention_ms: i64,
     /// `mirror.archive.point.interval.ms`.
     pub point_interval: Duration,
-}
-
-impl ArchiveConfig {
-    /// How long removed records are kept. The point for the oldest time precedes that time.
-    pub fn window_ms(&self) -> i64 {
-        let margin = 2 * self.point_interval.as_millis() as i64;
-        self.retention_ms.saturating_add(margin)
-    }
 }
 
 impl MirrorConfig {

@@ -1,27 +1,29 @@
-//! The archive of a mirror, restores from it, and the uploads of tiered logs (docs/restore.md,
-//! docs/archive-internals.md).
+//! The archive of a mirror, and restores from it (docs/restore.md, docs/archive-internals.md).
 //!
 //! The logs keep what they remove by themselves. Here a mirror's coordinator takes the restore
 //! points ([`points`]), every broker stores them ([`store`]) and bounds its archive ([`local`]),
-//! leaders upload ([`uploader`]), and one broker uploads the points and cleans up ([`custodian`]).
+//! and one broker uploads them ([`point_uploads`]). `tarn-tiering` uploads the logs.
 //! A failover needs none of this.
 
 mod build;
 mod catalog;
 mod choice;
-mod custodian;
+mod coverage;
 mod deletions;
-mod due;
+mod handover;
 mod local;
 mod plan;
+mod point_uploads;
 mod points;
 mod purge;
-mod remote;
 mod report;
 mod requests;
+mod since;
 mod sources;
+mod space;
+mod standing;
 mod store;
-mod uploader;
+mod transfer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,6 +35,7 @@ use tarn_mirror_control::history::History;
 use tarn_mirror_model::archive::ArchiveConfig;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::task::Task;
+use tarn_tiering::Remote;
 use tarn_wire::Str;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -40,11 +43,9 @@ use tokio::sync::watch;
 use self::build::Restores;
 use self::catalog::LoadedPoint;
 use self::deletions::Deletion;
-pub(crate) use self::due::has_expired_objects;
-pub use self::remote::Remote;
+use self::handover::Handover;
 pub use self::report::ArchiveMetrics;
 use self::store::PointStore;
-use self::uploader::UploadStatus;
 use crate::consistent::ConsistentPoints;
 use crate::offsets::GroupSync;
 
@@ -63,9 +64,11 @@ pub struct Archive {
     point_tasks: Mutex<BTreeMap<Str, Task>>,
     /// The latest unusual deletion, by mirror and topic.
     deletions: Mutex<BTreeMap<(Str, Str), Deletion>>,
-    uploads: Mutex<UploadStatus>,
+    handover: Handover,
     /// Every request of a restore needs the same point.
     last_point: Mutex<Option<Arc<LoadedPoint>>>,
+    /// The same for a restore that undoes deletions.
+    last_extended_point: Mutex<Option<Arc<LoadedPoint>>>,
 }
 
 /// A time in epoch ms, as `--to` accepts it. It is rounded up, to select a point of that time.
@@ -88,8 +91,9 @@ impl Archive {
             enabled: watch::Sender::default(),
             point_tasks: Mutex::default(),
             deletions: Mutex::default(),
-            uploads: Mutex::default(),
+            handover: Handover::default(),
             last_point: Mutex::default(),
+            last_extended_point: Mutex::default(),
             broker,
             groups,
             consistent,
@@ -99,11 +103,8 @@ impl Archive {
         archive.start_task("archive-local", None, local::run);
         if let Some(remote) = &archive.remote {
             let own = remote.clone();
-            let upload = move |archive, task| uploader::run(archive, own.clone(), task);
-            archive.start_task("archive-upload", None, upload);
-            let own = remote.clone();
-            let tend = move |archive, task| custodian::run(archive, own.clone(), task);
-            archive.start_task("archive-bucket", None, tend);
+            let upload = move |archive, task| point_uploads::run(archive, own.clone(), task);
+            archive.start_task("archive-bucket", None, upload);
         }
         archive
     }

@@ -36,7 +36,7 @@ use tarn_wire::messages::{
     WriteMirrorRecordsResponse,
 };
 
-pub use self::archive::{Archive, ArchiveMetrics, Remote};
+pub use self::archive::{Archive, ArchiveMetrics};
 use self::check::Checks;
 use self::configs::ConfigComparer;
 use self::consistent::ConsistentPoints;
@@ -53,6 +53,7 @@ pub use self::readiness::Readiness;
 pub use self::repair::Repairs;
 pub use self::topics::RecordTopics;
 use self::verify::Verifier;
+pub use tarn_tiering::Remote;
 
 /// The running features.
 pub struct Recovery {

@@ -10,10 +10,9 @@ use tarn_mirror_control::cuts::Truncations;
 use tarn_mirror_control::replicas::led_by;
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::words;
+use tarn_tiering::has_expired_objects;
 use tarn_types::TopicIdPartition;
 use tarn_wire::Str;
-
-use crate::archive::has_expired_objects;
 
 /// The size of one record batch at Kafka's default limit. With less room than this, even the
 /// smallest truncation may be impossible.

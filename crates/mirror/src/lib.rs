@@ -16,9 +16,7 @@ pub use tarn_mirror_control::revision;
 pub use tarn_mirror_model::state::MirrorState;
 pub use tarn_mirror_model::transition::RetryPolicy;
 pub use tarn_mirror_model::{archive, config, drill, failback, findings, partition, promotion};
-pub use tarn_mirror_recovery::{
-    ArchiveMetrics, GroupSyncStats, LocalGroups, LocalTransactions, Remote,
-};
+pub use tarn_mirror_recovery::{ArchiveMetrics, GroupSyncStats, LocalGroups, LocalTransactions};
 pub use tarn_mirror_source::{FetchPlane, seam};
 
 /// Verification: results, continuous rounds and the offline comparison.

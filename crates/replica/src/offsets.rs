@@ -1,7 +1,6 @@
 //! ListOffsets, OffsetForLeaderEpoch, DeleteRecords and DescribeProducers of one partition.
 
 use tarn_log::{ActiveProducer, TimestampAndOffset};
-use tarn_metadata::tier_offsets;
 use tarn_records::{StreamPace, Unpaced};
 use tarn_types::{LeaderEpoch, TopicIdPartition};
 
@@ -120,7 +119,7 @@ impl Partition {
     fn tiered_offset(&self, timestamp: i64) -> ListedOffset {
         let image = self.shared().image.load();
         let record = image.archive(TopicIdPartition::new(self.topic_id(), self.index()));
-        let Some(tier) = record.and_then(|it| tier_offsets(it)) else {
+        let Some(tier) = record.and_then(|it| it.tier_offsets()) else {
             return ListedOffset::NONE;
         };
         let offset = tier.end - i64::from(timestamp == LATEST_TIERED_TIMESTAMP);

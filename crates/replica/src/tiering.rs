@@ -1,18 +1,18 @@
 //! Tells the logs what the metadata says of their remote parts (docs/tiered-storage.md). The
-//! uploads are in `tarn-mirror-recovery`.
+//! uploads are in `tarn-tiering`.
 
 use std::sync::Arc;
 
-use tarn_log::{EpochEntry, RemoteLog, RemoteReader, RetentionRule};
-use tarn_metadata::{Delta, Image, tier_offsets};
-use tarn_types::{LeaderEpoch, TopicIdPartition};
+use tarn_log::{EpochEntry, RemoteLog, RemoteReader, RetentionRule, TimestampBound};
+use tarn_metadata::archive::PartitionArchive;
+use tarn_metadata::{Delta, Image};
+use tarn_types::TopicIdPartition;
 use tarn_wire::Str;
-use tarn_wire::messages::ArchiveRecord;
 
 use crate::hosted::Hosted;
 use crate::manager::ReplicaManager;
 use crate::partition::Partition;
-use crate::topic_config::{MIRROR_ARCHIVE, MIRROR_TIERING};
+use crate::topic_config::MIRROR_TIERING;
 
 /// With more free space than this, no mirror pauses. The local archive shrinks only later.
 const FREE_PERCENT_MIN: f64 = 15.0;
@@ -26,7 +26,8 @@ pub type Wake = Arc<dyn Fn() + Send + Sync>;
 /// The bucket, as far as partitions read from it.
 pub trait RemoteStorage: std::fmt::Debug + Send + Sync {
     /// A reader of the manifest that `record` names. Does no I/O.
-    fn reader(&self, image: &Image, record: &ArchiveRecord, wake: Wake) -> Arc<dyn RemoteReader>;
+    fn reader(&self, image: &Image, record: &PartitionArchive, wake: Wake)
+    -> Arc<dyn RemoteReader>;
 }
 
 impl ReplicaManager {
@@ -39,15 +40,22 @@ impl ReplicaManager {
         let remote = record.and_then(|record| {
             let weak = Arc::downgrade(partition);
             let wake = move || weak.upgrade().iter().for_each(|it| it.watchers().signal());
-            let epochs = record.tier_epochs.iter().map(|it| EpochEntry {
-                epoch: LeaderEpoch(it.leader_epoch),
-                start_offset: it.start_offset,
+            let epochs = record.tier.epochs.iter();
+            let epochs = epochs.map(|&(epoch, start_offset)| EpochEntry {
+                epoch,
+                start_offset,
+            });
+            let bounds = record.tier.timestamps.iter();
+            let bounds = bounds.map(|&(end_offset, max_timestamp)| TimestampBound {
+                end_offset,
+                max_timestamp,
             });
             let storage = self.config.remote_storage.as_ref();
             Some(RemoteLog {
-                offsets: tier_offsets(record)?,
+                offsets: record.tier_offsets()?,
                 epochs: epochs.collect(),
-                bytes: record.tier_bytes.unsigned_abs(),
+                bytes: record.tier.bytes.unsigned_abs(),
+                timestamps: bounds.collect(),
                 reader: storage.map(|it| it.reader(image, record, Arc::new(wake))),
             })
         });
@@ -81,11 +89,14 @@ impl ReplicaManager {
 /// The topics whose logs get other settings from their mirror in `image` than in `before`.
 pub(crate) fn reconfigured_by_mirror(before: &Image, image: &Image, delta: &Delta) -> Vec<Str> {
     let values = |image: &Image, mirror: &str| {
-        [MIRROR_ARCHIVE, MIRROR_TIERING].map(|key| image.mirror(mirror)?.get(key).cloned())
+        let tiering = image
+            .mirror(mirror)
+            .and_then(|configs| configs.get(MIRROR_TIERING));
+        (image.keeps_removals(mirror), tiering.cloned())
     };
     let of_topic = |image: &Image, topic: &str| {
         let mirror = image.membership(topic)?.mirror.clone();
-        Some((values(image, &mirror), mirror)).filter(|it| it.0.iter().any(Option::is_some))
+        Some((values(image, &mirror), mirror)).filter(|(values, _)| *values != (false, None))
     };
     let mirrors = delta.mirrors();
     let changed = mirrors.filter(|mirror| values(before, mirror) != values(image, mirror));

@@ -109,8 +109,7 @@ impl TopicConfig {
     }
 }
 
-/// The mirror configs that change the settings of logs.
-pub(crate) const MIRROR_ARCHIVE: &str = "mirror.archive.retention.ms";
+/// The default of `remote.storage.enable` for the topics of a mirror.
 pub(crate) const MIRROR_TIERING: &str = "mirror.remote.storage.enable";
 
 /// Local retention deletes whole segments, so a tiered log has at least this many within it.
@@ -122,8 +121,10 @@ const TIERED_SEGMENT_MS_MIN: i64 = 60_000;
 /// The topic's mirror, if that has an archive.
 fn archive(lookup: &Lookup<'_>) -> Option<Arc<str>> {
     let mirror = &lookup.image.membership(lookup.topic)?.mirror;
-    let retention_ms = lookup.image.mirror(mirror)?.get(MIRROR_ARCHIVE)?;
-    (retention_ms.trim().parse::<i64>().ok()? > 0).then(|| mirror.as_str().into())
+    lookup
+        .image
+        .keeps_removals(mirror)
+        .then(|| mirror.as_str().into())
 }
 
 fn apply_tiering(lookup: &Lookup<'_>, log: &mut LogConfig) {

@@ -5,6 +5,7 @@
 //! newest metadata. It asks no other node and no source. `http` has the listener, `scrape` the
 //! format, `requests` the counters of the byte paths; the other files name the metrics.
 
+mod bucket;
 mod cluster;
 mod groups;
 mod http;
@@ -180,6 +181,7 @@ impl Monitored {
         let topics_max = self.config.number(keys::METRICS_MAX_TOPICS) as usize;
         if self.config.is_broker {
             storage::collect(scrape, &node, topics_max);
+            bucket::collect(scrape, node.remote.as_deref(), &node.controller.image());
             shares::collect(scrape, &node.shares);
             quotas::collect(scrape, &node.quotas);
             share_state::collect(scrape, node.share_state.stats());

@@ -48,6 +48,8 @@ pub(crate) struct Node {
     pub(crate) transactions: Arc<TransactionCoordinator>,
     pub(crate) shares: Arc<tarn_share::ShareManager>,
     pub(crate) mirror: Option<Mirroring>,
+    /// `None` without `archive.url`.
+    pub(crate) remote: Option<Arc<tarn_tiering::Remote>>,
     pub(crate) sessions: Mutex<SessionCache>,
     /// Where compressed records are read.
     pub(crate) decompression: Decompression,

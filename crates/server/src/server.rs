@@ -167,6 +167,9 @@ impl Server {
         if let Some(mirror) = &self.node.mirror {
             bounded("mirror", STEP_MAX, mirror.shutdown()).await;
         }
+        if let Some(remote) = &self.node.remote {
+            bounded("tiering", STEP_MAX, remote.tasks.shutdown()).await;
+        }
         bounded("transactions", STEP_MAX, self.node.transactions.shutdown()).await;
         bounded("groups", STEP_MAX, self.node.groups.shutdown()).await;
         bounded("share state", STEP_MAX, self.node.share_state.shutdown()).await;

@@ -95,8 +95,25 @@ fn the_end_of_the_window_frees_the_disk_and_the_bucket() {
     let mut tarn = Tarn::start_with(&directory_bucket(bucket.path()).pairs());
     let at = &tarn.bootstrap();
     let point_ms = delete_personal_data(&tarn, &topic, true);
-    delete_records(&Kafka::shared().cluster(), &topic, 0, -1);
     succeeds(at, "config m --set mirror.archive.retention.ms=2000 --yes");
+    let short_lived_ms = wait::until(SOON, "a new point expires", || {
+        let listed = points(at);
+        let gap = listed
+            .windows(2)
+            .find(|pair| pair[0] >= point_ms && pair[1] - pair[0] > 2_000);
+        gap.map(|pair| pair[1]).ok_or(format!("{listed:?}"))
+    });
+    assert!(points(at).contains(&point_ms));
+    fails(
+        at,
+        "purge m --all --before 2999-01-01T00:00:00Z --yes",
+        "future",
+    );
+    succeeds(
+        at,
+        &format!("purge m --all --before {} --yes", time_text(short_lived_ms)),
+    );
+    delete_records(&Kafka::shared().cluster(), &topic, 0, -1);
     wait::until(SOON, "the removed records expire", || {
         let archive = tarn.dir().join("data/archive");
         let copies = files_with_personal_data(bucket.path()) + files_with_personal_data(&archive);
@@ -106,6 +123,7 @@ fn the_end_of_the_window_frees_the_disk_and_the_bucket() {
             .ok_or(format!("{:?}", files(bucket.path())))
     });
     succeeds(at, "failover m --all --yes");
+    succeeds(at, "delete m --yes");
     wait::until(SOON, "only the marker is left", || {
         let left = files(bucket.path());
         (left.len() == 1).then_some(()).ok_or(format!("{left:?}"))

@@ -40,6 +40,8 @@ const SYNTHETIC: &[(&str, &[(&str, &str)])] = &[
     ("TarnMirrorGroupsSkipped", &[("tarn_mirror_skipped_groups", "1x30")]),
     ("TarnMirrorNotVerified", &[("tarn_mirror_verify_incomplete_partitions", "1x30")]),
     ("TarnMirrorReadinessUnknown", &[(r#"tarn_mirror_check_status{status="unknown"}"#, "1x30")]),
+    ("TarnBucketFailing", &[("tarn_bucket_failing_operations", "1x30")]),
+    ("TarnBucketObjectsLost", &[("tarn_bucket_lost_objects", "1x30")]),
     ("TarnLogsOffline", &[("tarn_log_dir_offline", "1x30")]),
     ("TarnDiskAlmostFull",
         &[("tarn_disk_available_bytes", "9x30"), ("tarn_disk_size_bytes", "100x30")]),

@@ -125,8 +125,9 @@ impl ClusterAdmin {
             let plan = self.plan(goal).await?;
             self.throttle(&plan.layout, &plan.moves, rate).await?;
             if plan.moves.is_empty() {
-                if matches!(goal, Goal::Rebalance) {
-                    self.retry(async || self.elect_preferred().await).await?;
+                match goal {
+                    Goal::Rebalance => self.retry(async || self.elect_preferred().await).await?,
+                    Goal::Drain(brokers) => self.move_archives(brokers).await?,
                 }
                 return Ok(completed);
             }

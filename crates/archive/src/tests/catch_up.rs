@@ -45,12 +45,16 @@ async fn a_replica_has_no_state_of_the_offsets_that_it_copied_later() {
         log: log.clone(),
         sequence: 1,
         keeps_history: true,
-        erases: false,
+        erases_below: None,
         replaces: false,
         bytes_max: u64::MAX,
         now_ms: now_ms() + 3,
     };
-    let manifest = upload.run(Manifest::default()).await.unwrap().manifest;
+    let manifest = upload
+        .run(Manifest::default(), &mut Vec::new())
+        .await
+        .unwrap()
+        .manifest;
     assert_eq!(manifest.at(time_ms, 0..2), Err(1));
     assert!(manifest.at(upload.now_ms, 0..3).is_ok());
 }

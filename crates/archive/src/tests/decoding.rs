@@ -109,8 +109,8 @@ fn mutated_values_with_a_valid_checksum_are_rejected_or_usable() {
                     .all(|topic| it.topic(&topic.name) == Some(topic))
             );
         }
-        if let Ok(it) = Summary::decode("s", &mutated(&mut random, &encoded[2], &summary())) {
-            it.oldest_needed([1, 2].into_iter(), true, 9);
+        if let Ok(mut it) = Summary::decode("s", &mutated(&mut random, &encoded[2], &summary())) {
+            it.add_earlier_point(2, &point());
         }
     }
     assert!(accepted > 100, "{accepted}");

@@ -18,7 +18,7 @@ use tarn_wire::Uuid;
 use tokio::runtime::Runtime;
 
 use super::faulty::FaultyStore;
-use super::replica::{Replica, read_all};
+use super::replica::{Replica, consume, read_all};
 use crate::*;
 
 const STEPS: usize = 70;
@@ -193,6 +193,7 @@ impl World {
             offsets: self.tier.clone(),
             epochs: Vec::new(),
             bytes: 0,
+            timestamps: Vec::new(),
             reader: Some(
                 self.downloads
                     .reader(self.folder.clone(), id, Arc::new(|| ())),
@@ -215,7 +216,7 @@ impl World {
             log: log.clone(),
             sequence: id.sequence,
             keeps_history: true,
-            erases: false,
+            erases_below: None,
             replaces: false,
             bytes_max,
             now_ms: now_ms(),
@@ -229,7 +230,8 @@ impl World {
         }
         let (generation, uploaded) = (
             log.generation(),
-            self.runtime.block_on(upload.run(self.manifest()?))?,
+            self.runtime
+                .block_on(upload.run(self.manifest()?, &mut Vec::new()))?,
         );
         self.runtime
             .block_on(self.folder.put_manifest(id, &uploaded.manifest))?;
@@ -253,8 +255,13 @@ impl World {
             let follower = &self.replicas[1 - self.leader].log;
             follower.advance_local_start(log.local_start_offset())?;
         }
+        let mut manifests = self.runtime.block_on(self.folder.manifest_ids())?;
+        manifests.retain(|other| *other != id);
+        let stored = self.runtime.block_on(self.folder.object_sizes())?;
+        let needed = uploaded.manifest.ids();
+        let garbage = Vec::from_iter(stored.into_keys().filter(|id| !needed.contains(id)));
         self.runtime
-            .block_on(self.folder.sweep(id, &uploaded.manifest.ids()))
+            .block_on(self.folder.release(&manifests, &garbage))
     }
 
     /// Removes an object or a manifest, or changes it, and then puts it back.
@@ -364,7 +371,7 @@ impl World {
             .filter(|it| !it.is_control());
         let producers = BTreeSet::from_iter(data.map(|it| it.producer_id));
         let found = [
-            log.aborted_with_remote(offsets.clone()),
+            consume(log).map(|(_, aborted)| aborted),
             plain.aborted_transactions(offsets),
         ];
         let [found, expected] = found.map(|it| {

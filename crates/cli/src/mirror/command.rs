@@ -9,7 +9,8 @@ use super::arguments::{
 };
 use super::check::Check;
 use super::failback::Failback;
-use super::restore::{Purge, Restore};
+use super::restore::{Purge, ReplaceBucket, Restore};
+use super::undo::Undo;
 use crate::from_mm2::FromMm2Arguments;
 use crate::options::Common;
 
@@ -99,8 +100,10 @@ pub(super) enum Command {
   tarn mirror drill delete prod")]
     #[command(subcommand)]
     Drill(Drill),
+    Undo(Undo),
     Restore(Restore),
     Purge(Purge),
+    ReplaceBucket(ReplaceBucket),
     /// Stop mirroring and make topics writable, even if the source is down.
     ///
     /// Records that have not been mirrored are lost. The command shows how many and asks for
@@ -191,6 +194,10 @@ mod tests {
             "restore m --to 1h",
             "restore m t",
             "purge m",
+            "undo m",
+            "undo m t --to 14:30:00",
+            "undo m t --since 1h --to 1h",
+            "undo m t --keep-after 1h",
             "truncated delete m",
             "list --timeout 30",
             "list --timeout 0s",

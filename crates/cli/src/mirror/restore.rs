@@ -13,7 +13,7 @@ use crate::error::CliError;
 use crate::options::{Confirm, TopicList};
 use crate::render;
 use crate::terminal::Interrupts;
-use crate::values::TIME;
+use crate::values::{STRICT_TIME, TIME};
 
 /// How long a purge waits without `--timeout`.
 const PURGE_WAIT: Duration = Duration::from_secs(120);
@@ -26,9 +26,11 @@ const PURGE_WAIT: Duration = Duration::from_secs(120);
 #[command(after_help = "Examples:
   tarn mirror restore prod --list
   tarn mirror restore prod orders payments --to 2026-12-24T18:00:00Z --dry-run
+  tarn mirror restore prod orders --since 2h
   tarn mirror restore prod --all --to 2h --config retention.ms=-1")]
 #[command(
     override_usage = "tarn mirror restore [OPTIONS] <MIRROR> <TOPIC...|--all> --to <TIME>
+       tarn mirror restore [OPTIONS] <MIRROR> <TOPIC...|--all> --since <TIME>
        tarn mirror restore [OPTIONS] <MIRROR> [TOPIC...] --list"
 )]
 #[command(group = ArgGroup::new("which").args(["topics", "all"]))]
@@ -44,10 +46,14 @@ pub(super) struct Restore {
     /// Use the last restore point at or before this time: an age such as 2h, or a time such as
     /// 2026-12-24T18:00:00Z.
     #[arg(long, value_name = "TIME", value_parser = TIME.parser())]
-    #[arg(required_unless_present = "list", requires = "which")]
+    #[arg(required_unless_present_any = ["list", "since"], requires = "which")]
     to: Option<i64>,
+    /// Also restore what was deleted after this time, and use the configs of this time. Without
+    /// --to, the copies end now.
+    #[arg(long, value_name = "TIME", value_parser = STRICT_TIME.parser(), requires = "which")]
+    since: Option<i64>,
     /// Show the restore points and the space that they take.
-    #[arg(long, conflicts_with_all = ["to", "prefix", "config", "force", "dry_run"])]
+    #[arg(long, conflicts_with_all = ["to", "since", "prefix", "config", "force", "dry_run"])]
     list: bool,
     /// The prefix of the new topics and groups.
     #[arg(long, default_value = DEFAULT_RESTORE_PREFIX)]
@@ -73,11 +79,25 @@ pub(super) struct Restore {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tarn mirror purge prod customers
-  tarn mirror purge prod --all --dry-run")]
+  tarn mirror purge prod --all --before 3d --dry-run")]
 #[command(override_usage = "tarn mirror purge [OPTIONS] <MIRROR> <TOPIC...|--all>")]
 pub(super) struct Purge {
     #[command(flatten)]
     target: Target,
+    /// Only give up the points before this time, and the segments and objects that only they need.
+    #[arg(long, value_name = "TIME", value_parser = STRICT_TIME.parser())]
+    before: Option<i64>,
+    #[command(flatten)]
+    confirm: Confirm,
+}
+
+/// Continue with a new or emptied bucket, and upload again what the brokers still have.
+///
+/// Set archive.url on every broker first. What only the previous bucket had stays lost.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tarn mirror replace-bucket")]
+pub(super) struct ReplaceBucket {
     #[command(flatten)]
     confirm: Confirm,
 }
@@ -96,12 +116,13 @@ impl Session<'_> {
 
     pub(super) async fn restore(&self, it: &Restore) -> Result<(), CliError> {
         let (console, topics) = (self.console, it.topics.resolve()?);
-        let Some(time_ms) = it.to else {
+        let Some(time_ms) = it.to.or(it.since.and(Some(i64::MAX))) else {
             return self.list_points(it, &topics).await;
         };
         self.begin_change(&it.mirror, it.dry_run);
         let options = RestoreOptions {
             time_ms,
+            since_ms: it.since,
             prefix: it.prefix.clone(),
             configs: it.config.clone(),
             from: it.from.clone(),
@@ -133,13 +154,33 @@ impl Session<'_> {
         Ok(())
     }
 
+    pub(super) async fn replace_bucket(&self, it: &ReplaceBucket) -> Result<(), CliError> {
+        self.console.record(json!({"dryRun": it.confirm.dry_run}));
+        let plan = "Give up the restore points and the remote records that the bucket lacks now, \
+                    and upload again what is on disk.\n";
+        if !self.console.approve(&it.confirm, json!({}), plan)? {
+            return Ok(());
+        }
+        let url = self.step(self.admin.replace_bucket()).await?;
+        let text = format!(
+            "The brokers now upload to {url}. tarn mirror restore MIRROR --list shows its newest \
+             point, and any records that are lost.\n"
+        );
+        self.console.report(json!({"url": url}), &text);
+        Ok(())
+    }
+
     pub(super) async fn purge(&self, it: &Purge) -> Result<(), CliError> {
         let (console, mirror) = (self.console, &it.target.mirror);
         self.begin_change(mirror, it.confirm.dry_run);
         let topics = self
             .step(self.admin.plan_purge(mirror, &it.target.topics()?))
             .await?;
-        let (fields, place) = (json!({"topics": topics}), format!("of mirror {mirror}"));
+        let fields = json!({"topics": topics});
+        let place = match it.before {
+            Some(time_ms) => format!("of mirror {mirror} before {}", point_time(time_ms)),
+            None => format!("of mirror {mirror}"),
+        };
         let plan = console.topics(
             "Erase the removed records and the restore points of",
             &place,
@@ -150,7 +191,7 @@ impl Session<'_> {
         }
         console.record(fields);
         let limit = self.timeout.unwrap_or(PURGE_WAIT);
-        let purged_ms = self.admin.purge(mirror, &topics, limit).await?;
+        let purged_ms = self.admin.purge(mirror, &topics, it.before, limit).await?;
         let text = console.topics("Purged", &place, &topics)
             + "Drills, restored topics and saved truncations keep their copies, and so does a \
                segment until the log start offset has passed all of it.\n";

@@ -74,7 +74,7 @@ impl Image {
             Record::MirrorMembership(record) => self.set_membership(record, delta),
             Record::MirrorPartition(record) => self.set_mirror_partition(record, delta),
             Record::Archive(record) => {
-                self.set_archive(record, delta);
+                self.change_archive(record.into(), delta);
                 Ok(())
             }
             Record::FeatureLevel(record) => self.set_feature(record, delta),

@@ -17,14 +17,13 @@ mod topic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tarn_types::{NodeId, TopicIdPartition};
-use tarn_wire::messages::{ArchiveRecord, RegisterControllerRecord};
+use tarn_types::NodeId;
+use tarn_wire::messages::RegisterControllerRecord;
 use tarn_wire::{Str, Uuid};
 
 use crate::quota::QuotaOrigin;
 
 pub use acls::{Acls, PatternAcls};
-pub use archive::{NO_PARTITION, tier_offsets};
 pub use cluster::{BrokerEndpoint, BrokerFeature, BrokerImage, ProducerIds};
 pub use membership::{DesiredState, Membership};
 pub use mirror_partition::{
@@ -120,7 +119,7 @@ pub struct Image {
     /// The keys of `quotas` that are not copies.
     local_quotas: Arc<BTreeSet<QuotaKey>>,
     scram_users: Arc<ScramUsers>,
-    archives: Arc<BTreeMap<TopicIdPartition, Arc<ArchiveRecord>>>,
+    archives: Arc<archive::Archives>,
 }
 
 /// Without the values of configurations and the SCRAM users: they hold secrets.

@@ -67,6 +67,12 @@ pub struct ReplicaReport {
 }
 
 impl PartitionImage {
+    /// The replicas that can become the leader without an unclean election.
+    pub fn electable(&self) -> impl Iterator<Item = &NodeId> {
+        let eligible = &self.eligible_leader_replicas;
+        self.isr.iter().chain(eligible).chain(&self.last_known_elr)
+    }
+
     /// The replicas that received every committed record: ISR, ELR and last known ELR.
     pub fn candidates(&self) -> impl Iterator<Item = NodeId> {
         let outside = self

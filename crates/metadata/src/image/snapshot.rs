@@ -82,8 +82,7 @@ impl Image {
             records.push(quota_record(quota, Some(*value), self.quota_origin(quota)));
         }
         records.extend(self.scram_users.to_records());
-        let archives = self.archives.values();
-        records.extend(archives.map(|record| Record::Archive((**record).clone())));
+        records.extend(self.archives.changes().into_iter().map(Record::from));
     }
 }
 

@@ -13,12 +13,12 @@ use tarn_controller::plan::{low_producer_ids_end, plan_deletion};
 use tarn_log::PartitionLog;
 use tarn_metadata::{
     DesiredState, Failover, Image, MirrorPartitionImage, OffsetGap, PARTIAL_FAILURE_FORMAT,
-    PartitionImage, Record, TopicImage, check_topic_name, tier_offsets,
+    PartitionImage, Record, TopicImage, check_topic_name,
 };
 use tarn_mirror_model::config::applications::OFFSET_GAP_MAX;
 use tarn_types::{LeaderEpoch, NodeId, TopicIdPartition, topics};
+use tarn_wire::messages::DrillMirrorTopicsRequest;
 use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
-use tarn_wire::messages::{ArchiveRecord, DrillMirrorTopicsRequest};
 use tarn_wire::{Str, Uuid};
 
 use super::definition::{config_record, hidden_keys};
@@ -178,18 +178,6 @@ impl TopicCopy<'_> {
     }
 }
 
-/// Lets a drill partition read the remote part of its original.
-fn borrow_tier(original: &ArchiveRecord, id: Uuid, end_offset: i64) -> ArchiveRecord {
-    ArchiveRecord {
-        topic_id: id,
-        origin_topic_id: original.topic_id,
-        mirror_name: Str::default(),
-        bytes: 0,
-        tier_end_offset: original.tier_end_offset.min(end_offset),
-        ..original.clone()
-    }
-}
-
 /// Creates the topics, all or none.
 pub fn create(
     image: &Image,
@@ -217,10 +205,8 @@ pub fn create(
             let text = || format!("{topic}-{index} has no snapshot on a live replica; retry");
             partitions.push(placed.ok_or_else(|| MirrorError::InvalidStates(text()))?);
             let archive = image.archive(TopicIdPartition::new(original.id, index));
-            let tier = archive
-                .filter(|it| tier_offsets(it).is_some())
-                .zip(snapshot);
-            tiers.extend(tier.map(|(it, snapshot)| borrow_tier(it, id, snapshot.end_offset)));
+            let tier = archive.zip(snapshot);
+            tiers.extend(tier.and_then(|(it, snapshot)| it.lend(id, snapshot.end_offset)));
         }
         let copy = TopicCopy {
             original: topic,

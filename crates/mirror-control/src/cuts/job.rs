@@ -10,13 +10,13 @@ use tarn_controller::Ctx;
 use tarn_metadata::{DesiredState, Image, Record};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_source::seam::{CutError, PersistIntent, PlannedCut};
-use tarn_replica::Partition;
+use tarn_replica::{Partition, ReadError, read_log};
 use tarn_types::TopicIdPartition;
 use tarn_wire::messages::list_mirror_cuts_response::ListedCut;
 use tokio_util::sync::CancellationToken;
 
 use super::tail::Tail;
-use super::{CutBytesMax, Truncations, file, works};
+use super::{CutBytesMax, Saving, Truncations, Turn, file, works};
 use crate::error::MirrorError;
 use crate::history::{Event, EventKind};
 
@@ -48,22 +48,21 @@ impl Truncations {
         });
         // Nobody waits for the copy: it ends by itself when this future is dropped.
         let _give_up = job.given_up.clone().drop_guard();
-        let kept = job
-            .on_disk(|job| job.describe().map_err(|why| job.not_now(&why)))
-            .await?;
+        let kept = job.describe().await?;
         if let Some(intent) = intent {
             let unstored =
                 |e| CutError::NotNow(format!("cannot store the pending truncation: {e}"));
             intent(job.planned.offset).await.map_err(unstored)?;
         }
-        let offset = job.on_disk(CutJob::truncation_offset).await?;
-        job.on_disk(move |job| job.run(kept.as_ref(), offset)).await
+        let mut offset = job.planned.offset;
+        let offset = job.on_disk(move |job| job.truncation_offset(&mut offset));
+        let offset = offset.await?;
+        job.run(kept, offset).await
     }
 
     /// Tells the metadata that the bucket has records beyond the log's end; otherwise the next
-    /// upload does. Call it after the other replicas have truncated: see [`shortens_tier_early`].
-    ///
-    /// [`shortens_tier_early`]: crate::replicas::shortens_tier_early
+    /// upload does. Call it after the other replicas have truncated: one that has not would take
+    /// a shorter tier for a deletion.
     pub(crate) async fn shorten_archive(&self, key: TopicIdPartition) {
         let replicas = &self.broker.replicas;
         let Ok(local) = replicas.partition_by_id(&key.topic_id, key.partition) else {
@@ -77,7 +76,7 @@ impl Truncations {
             let partition = image.partition_by_id(&key.topic_id, key.partition);
             let record = partition
                 .filter(|it| it.leader_epoch == epoch && local.is_leader())
-                .and_then(|_| image.truncate_archive(key, end));
+                .and_then(|_| Some(image.archive(key)?.truncate(end)));
             Ok::<_, MirrorError>((Vec::from_iter(record.map(Record::from)), ()))
         };
         let controller = &self.broker.controller;
@@ -102,11 +101,11 @@ struct CutJob {
 impl CutJob {
     async fn on_disk<T: Send + 'static>(
         self: &Arc<Self>,
-        work: impl FnOnce(&CutJob) -> Result<T, CutError> + Send + 'static,
+        mut work: impl FnMut(&CutJob) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, CutError> {
         let job = self.clone();
-        let done = tokio::task::spawn_blocking(move || work(&job)).await;
-        done.map_err(|e| CutError::NotNow(e.to_string()))?
+        let result = read_log(move || work(&job)).await;
+        result.map_err(|why| self.not_now(&why))
     }
 
     fn not_now(&self, why: &str) -> CutError {
@@ -117,28 +116,27 @@ impl CutJob {
         ))
     }
 
-    /// The planned offset, unless the log would lose track of a transaction there, because that
-    /// began in the remote part. Its records are then copied again.
-    fn truncation_offset(&self) -> Result<i64, CutError> {
-        let (log, mut offset) = (self.local.log(), self.planned.offset);
+    /// Lowers `offset` while the log would lose track of a transaction there, because that began
+    /// in the remote part. Its records are then copied again.
+    fn truncation_offset(&self, offset: &mut i64) -> Result<i64, ReadError> {
+        let log = self.local.log();
         while self.desired != DesiredState::Stopped && log.has_remote_part() {
-            let spanning = log.aborted_with_remote(offset..offset);
-            let spanning = spanning.map_err(|e| self.not_now(&e.to_string()))?;
+            let spanning = log.aborted_across(*offset)?;
             let firsts = spanning
                 .iter()
                 .map(|it| it.first_offset.max(log.log_start_offset()));
             match firsts
                 .min()
-                .filter(|it| *it < offset.min(log.local_start_offset()))
+                .filter(|it| *it < log.local_start_offset().min(*offset))
             {
-                Some(first) => offset = first,
+                Some(first) => *offset = first,
                 None => break,
             }
         }
-        Ok(offset)
+        Ok(*offset)
     }
 
-    fn tail(&self) -> Result<Tail<'_>, String> {
+    fn tail(&self) -> Tail {
         Tail::of(self.local.log(), self.planned.offset, &self.given_up)
     }
 
@@ -149,21 +147,28 @@ impl CutJob {
         file::CutFile::open(&path).is_err().then_some(path)
     }
 
+    fn check_room(&self, bytes: u64) -> Result<(), ReadError> {
+        let cuts = &self.owner.kept;
+        let room = cuts.check_room(self.local.log().dir_state().path(), bytes, self.bytes_max);
+        if room.is_err() {
+            cuts.note_waiting(self.name.key(), self.tail().offsets(), bytes);
+        }
+        Ok(room?)
+    }
+
     /// What is to be kept, if anything. An error when there is no room for it.
-    fn describe(&self) -> Result<Option<ListedCut>, String> {
+    async fn describe(self: &Arc<Self>) -> Result<Option<ListedCut>, CutError> {
         if self.bytes_max.0 == 0 {
             return Ok(None);
         }
-        let (cuts, key, tail) = (&self.owner.kept, self.name.key(), self.tail()?);
-        let check_room = |bytes| {
-            let room = cuts.check_room(self.local.log().dir_state().path(), bytes, self.bytes_max);
-            room.inspect_err(|_| cuts.note_waiting(key, tail.offsets(), bytes))
-        };
-        let waiting = cuts.state.lock().waiting.remove(&key);
+        let tail = self.tail();
+        let key = self.name.key();
+        let waiting = self.owner.kept.state.lock().waiting.remove(&key);
         if let Some((_, bytes)) = waiting.filter(|(offsets, _)| *offsets == tail.offsets()) {
-            check_room(bytes)?;
+            self.on_disk(move |job| job.check_room(bytes)).await?;
         }
-        let summary = tail.summary(&self.name)?;
+        let summary = tail.summary(&self.name).await;
+        let summary = summary.map_err(|why| self.not_now(&why))?;
         if !summary.is_worth_keeping {
             return Ok(None);
         }
@@ -172,30 +177,58 @@ impl CutJob {
             reason: tarn_client::text_cut(&self.planned.reason).into(),
             ..summary.cut
         };
-        if self.missing_file(&cut).is_some() {
-            check_room(file::head(&cut)?.len() as u64 + cut.size_bytes as u64)?;
-        }
-        Ok(Some(cut))
+        let check = move |job: &CutJob| {
+            if job.missing_file(&cut).is_some() {
+                job.check_room(file::head(&cut)?.len() as u64 + cut.size_bytes as u64)?;
+            }
+            Ok(Some(cut.clone()))
+        };
+        self.on_disk(check).await
     }
 
-    /// Makes the cut durable; gives its file if this call wrote it.
-    fn keep(&self, cut: &ListedCut) -> Result<Option<PathBuf>, String> {
-        let (dir, missing) = (self.local.log().dir_state().path(), self.missing_file(cut));
-        if missing.is_some() {
-            self.owner
-                .kept
-                .write(dir, cut, &self.tail()?, self.bytes_max)?;
+    /// Makes the cut durable, and returns its file unless that existed. `saving` keeps the progress
+    /// during downloads.
+    fn keep(
+        &self,
+        cut: &ListedCut,
+        turn: &Arc<Turn>,
+        saving: &mut Option<Saving>,
+    ) -> Result<Option<PathBuf>, ReadError> {
+        let cuts = &self.owner.kept;
+        let dir = self.local.log().dir_state().path();
+        if saving.is_none() && self.missing_file(cut).is_some() {
+            let begun = cuts.begin_saving(dir, cut, self.tail(), self.bytes_max, turn.clone())?;
+            *saving = Some(begun);
         }
+        let new_file = saving.as_mut().map(Saving::resume).transpose()?;
+        *saving = None;
         file::sync_dir(dir).map_err(|e| e.to_string())?;
-        Ok(missing)
+        Ok(new_file)
     }
 
-    fn run(&self, kept: Option<&ListedCut>, offset: i64) -> Result<i64, CutError> {
-        let (cuts, log) = (&self.owner.kept, self.local.log());
-        let turn = cuts.turn(self.name.key());
+    async fn run(self: &Arc<Self>, kept: Option<ListedCut>, offset: i64) -> Result<i64, CutError> {
+        let turn = self.owner.kept.turn(self.name.key()).map(Arc::new);
         let turn = turn.ok_or_else(|| self.not_now("an earlier attempt is still running"))?;
-        let new_file = kept.map_or(Ok(None), |cut| self.keep(cut));
-        let new_file = new_file.map_err(|why| self.not_now(&why))?;
+        let mut saving = None;
+        let work = move |job: &CutJob| {
+            let new_file = match &kept {
+                Some(cut) => job.keep(cut, &turn, &mut saving)?,
+                None => None,
+            };
+            Ok(job.truncate(&turn, kept.as_ref(), new_file, offset))
+        };
+        self.on_disk(work).await?
+    }
+
+    fn truncate(
+        &self,
+        turn: &Turn,
+        kept: Option<&ListedCut>,
+        new_file: Option<PathBuf>,
+        offset: i64,
+    ) -> Result<i64, CutError> {
+        let cuts = &self.owner.kept;
+        let log = self.local.log();
         // In this order: a failover either is seen here, or sees the truncation and lets it end.
         turn.begin_truncation();
         let is_wanted = self

@@ -11,7 +11,6 @@ use tarn_types::{LeaderEpoch, NodeId, TopicIdPartition};
 use crate::broker::Broker;
 use crate::durable;
 use crate::error::MirrorError;
-use crate::replicas::electable;
 
 /// Followers whose logs may extend beyond the leader's.
 struct Unconfirmed {
@@ -54,7 +53,7 @@ impl Unconfirmed {
             .partition_by_id(&topic_id, index)
             .filter(|it| it.leader_epoch == self.leader_epoch)
             .ok_or_else(|| MirrorError::InvalidStates("the leader epoch changed".into()))?;
-        if let Some(id) = electable(partition).find(|id| self.replicas.contains(id)) {
+        if let Some(id) = partition.electable().find(|id| self.replicas.contains(id)) {
             return Err(MirrorError::InvalidStates(format!(
                 "waiting for broker {id}, which is eligible to lead, to truncate to offset {}",
                 self.log_end

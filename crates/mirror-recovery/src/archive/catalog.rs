@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use tarn_archive::point::Point;
-use tarn_archive::{ArchiveError, ArchiveFolder};
+use tarn_archive::{ArchiveError, ArchiveFolder, retrying};
 use tarn_mirror_control::access::need;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::archive::ArchiveAction;
@@ -17,11 +18,15 @@ use tarn_wire::messages::mirror_archive_response::{ArchiveBroker, ArchiveTopic};
 use tarn_wire::messages::{MirrorArchiveRequest as Request, MirrorArchiveResponse as Response};
 use tarn_wire::{ErrorCode, Str, Uuid};
 
-use super::Archive;
+use super::{Archive, time_text};
 
 /// A bucket that hangs must not keep a restore from the brokers' disks waiting for longer.
-const BUCKET_WAIT_MAX: Duration = Duration::from_secs(5);
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// How long a request that a tool waits for is retried.
+pub(super) const RETRY_LIMIT: Duration = Duration::from_secs(12);
 const ARCHIVES_MAX: usize = 100;
+/// A restore may use a point that is this much older than the last one before its time.
+pub(super) const FALLBACK_MS_MAX: i64 = 300_000;
 
 /// A restore cannot be done as it was asked for.
 pub(super) fn rejected(text: String) -> MirrorError {
@@ -29,17 +34,46 @@ pub(super) fn rejected(text: String) -> MirrorError {
     MirrorError::Other { code, text }
 }
 
-pub(super) async fn in_time<T>(
-    request: impl Future<Output = Result<T, ArchiveError>>,
-) -> Result<T, ArchiveError> {
-    let late = |_| {
-        ArchiveError::Request(
-            format!("the bucket did not respond within {BUCKET_WAIT_MAX:?}").into(),
-        )
+/// Whether a request needs all points, and not only those near its time.
+fn lists_all(request: &Request) -> bool {
+    request.action == ArchiveAction::Describe as i8 && !request.is_brief
+}
+
+/// The points in one archive that a request needs.
+async fn points(folder: &ArchiveFolder, request: &Request) -> Result<BTreeSet<i64>, ArchiveError> {
+    let mirror = &request.mirror_name;
+    let span = Duration::from_millis(FALLBACK_MS_MAX.unsigned_abs());
+    match lists_all(request) {
+        true => folder.points(mirror).await,
+        false => folder.points_near(mirror, request.time_ms, span).await,
+    }
+}
+
+/// How to reach the points of `mirror` in another cluster's archive. If it has none, and with
+/// `names_others`, how to reach those of its other mirrors.
+async fn hint(
+    folder: &ArchiveFolder,
+    mirror: &str,
+    names_others: bool,
+) -> Result<Option<Str>, ArchiveError> {
+    let times = folder.points_near(mirror, i64::MAX, Duration::ZERO).await?;
+    let contents = match times.first().zip(times.last()) {
+        Some((first, last)) => {
+            format!(
+                "mirror {mirror} from {} to {}",
+                time_text(*first),
+                time_text(*last)
+            )
+        }
+        None if !names_others => return Ok(None),
+        None => match folder.mirrors().await?.join(", ") {
+            names if names.is_empty() => return Ok(None),
+            names => format!("the mirrors {}", tarn_client::text_cut(&names)),
+        },
     };
-    tokio::time::timeout(BUCKET_WAIT_MAX, request)
-        .await
-        .map_err(late)?
+    let name = folder.name();
+    let text = format!("The archive of another cluster has {contents}; use --from {name}");
+    Ok(Some(text.into()))
 }
 
 /// A point, and where it comes from.
@@ -50,12 +84,25 @@ pub(super) struct LoadedPoint {
     /// The archive, if it is another cluster's.
     pub foreign: Option<ArchiveFolder>,
     pub point: Point,
+    /// Set if its logs begin as in an earlier point.
+    pub since: Option<Since>,
+}
+
+/// How a point was extended to undo deletions.
+#[derive(Debug, Default)]
+pub(super) struct Since {
+    /// The time of the earlier point.
+    pub time_ms: i64,
+    pub ends_at_high_watermark: bool,
+    /// The log start offsets in the later point.
+    pub later_starts: BTreeMap<tarn_types::TopicIdPartition, i64>,
 }
 
 /// The points of a mirror.
 #[derive(Debug, Default)]
 pub(super) struct Catalog {
     pub foreign: Option<ArchiveFolder>,
+    /// Of those in the bucket, a restore gets only the first and the ones near its time.
     pub times: BTreeSet<i64>,
     pub newest_in_bucket: Option<i64>,
     pub brokers: Vec<ArchiveBroker>,
@@ -78,14 +125,19 @@ impl Archive {
     pub(super) fn describe_broker(&self, mirror: &str) -> Response {
         self.store.load();
         let bytes = self.local_bytes(mirror).cast_signed();
-        let problem = self.upload_problem(mirror, Duration::ZERO);
+        let problem = self.bucket_failures(mirror, Duration::ZERO).into_iter();
         let problem = problem.map(|it| format!("On broker {}, {it}", self.broker.id()));
+        let free = self
+            .online_dirs()
+            .map(|dir| dir.free_bytes().map(u64::cast_signed));
+        let free_bytes = free.collect::<Option<Vec<_>>>().unwrap_or_default();
         self.store.with(mirror, |stored| Response {
             warnings: Vec::from_iter(problem.map(Str::from)),
             point_times: stored.points.keys().copied().collect(),
             brokers: vec![ArchiveBroker {
                 broker_id: self.broker.id().0,
                 bytes,
+                free_bytes,
                 discarded_ms: stored.summary.discarded_ms,
                 ..Default::default()
             }],
@@ -133,6 +185,73 @@ impl Archive {
         catalog
     }
 
+    /// Gives `work` up if the bucket hangs.
+    pub(super) async fn unless_silent<T>(
+        &self,
+        work: impl Future<Output = Result<T, ArchiveError>>,
+    ) -> Result<T, ArchiveError> {
+        match &self.remote {
+            Some(remote) => remote.bucket.unless_silent(SILENCE_MAX, work).await,
+            None => work.await,
+        }
+    }
+
+    /// The archives of other clusters whose names begin with `prefix`.
+    async fn other_archives(&self, prefix: &str) -> Result<Vec<ArchiveFolder>, ArchiveError> {
+        let Some(remote) = &self.remote else {
+            return Ok(Vec::new());
+        };
+        let mut names = remote.bucket.archives().await?;
+        let own = remote.folder(&self.broker.image());
+        names.retain(|name| name.starts_with(prefix));
+        names.retain(|name| own.as_ref().is_none_or(|own| own.name() != name));
+        names.truncate(ARCHIVES_MAX);
+        Ok(Vec::from_iter(
+            names
+                .iter()
+                .map(|name| ArchiveFolder::named(&remote.bucket, name)),
+        ))
+    }
+
+    /// The [`hint`] of each other archive.
+    async fn hints(&self, mirror: &str, names_others: bool) -> Result<Vec<Str>, ArchiveError> {
+        let folders = self.other_archives("").await?;
+        let hints = folders
+            .iter()
+            .map(|folder| hint(folder, mirror, names_others));
+        let hints = try_join_all(Vec::from_iter(hints)).await?;
+        Ok(hints.into_iter().flatten().collect())
+    }
+
+    /// Adds this cluster's points in the bucket. A cluster that was rebuilt has the mirror but not
+    /// its past, so a list and a time without a point also name the other archives.
+    async fn add_bucket(
+        &self,
+        catalog: &mut Catalog,
+        rights: &Rights,
+        request: &Request,
+    ) -> Result<(), ArchiveError> {
+        let mirror = &request.mirror_name;
+        let image = self.broker.image();
+        if let Some(folder) = self
+            .remote
+            .as_ref()
+            .and_then(|remote| remote.folder(&image))
+        {
+            let times = points(&folder, request).await?;
+            catalog.newest_in_bucket = times.last().copied();
+            catalog.times.extend(times);
+        }
+        let is_known = image.mirror(mirror).is_some() || !catalog.times.is_empty();
+        let lacks_point = catalog.times.range(..=request.time_ms).next().is_none();
+        if is_known && (lacks_point || lists_all(request)) && rights.may(Alter, Resource::CLUSTER) {
+            catalog
+                .warnings
+                .extend(self.hints(mirror, lacks_point).await?);
+        }
+        Ok(())
+    }
+
     /// The points that a request asks about. A mirror that this cluster does not know is looked up
     /// in the archives of other clusters.
     pub(super) async fn catalog(
@@ -140,25 +259,27 @@ impl Archive {
         rights: &Rights,
         request: &Request,
     ) -> Result<Catalog, MirrorError> {
-        let (mirror, image) = (&request.mirror_name, self.broker.image());
-        let own = self.remote.as_ref().and_then(|it| it.folder(&image));
+        let mirror = &request.mirror_name;
         if request.archive_id.is_empty() {
             let mut catalog = self.local_catalog(mirror).await;
-            if let Some(folder) = &own {
-                match in_time(folder.points(mirror)).await {
-                    Ok(times) => {
-                        catalog.newest_in_bucket = times.last().copied();
-                        catalog.times.extend(times);
-                    }
-                    Err(error) => catalog
-                        .warnings
-                        .push(format!("The bucket cannot be read: {error}").into()),
-                }
+            let added = self.add_bucket(&mut catalog, rights, request);
+            if let Err(error) = self.unless_silent(added).await {
+                let text = format!("The bucket cannot be read: {error}");
+                catalog.warnings.push(text.into());
             }
-            if image.mirror(mirror).is_some() || !catalog.times.is_empty() {
+            if self.broker.image().mirror(mirror).is_some() || !catalog.times.is_empty() {
                 return Ok(catalog);
             }
         }
+        self.foreign_catalog(rights, request).await
+    }
+
+    async fn foreign_catalog(
+        &self,
+        rights: &Rights,
+        request: &Request,
+    ) -> Result<Catalog, MirrorError> {
+        let mirror = &request.mirror_name;
         let Some(remote) = &self.remote else {
             return Err(match request.archive_id.is_empty() {
                 true => MirrorError::UnknownMirror(mirror.to_string()),
@@ -166,15 +287,11 @@ impl Archive {
             });
         };
         need(rights, Alter, Resource::CLUSTER)?;
-        let mut names = in_time(remote.bucket.archives())
-            .await
-            .map_err(unavailable)?;
-        names.retain(|it| it.starts_with(request.archive_id.as_str()));
-        names.retain(|it| own.as_ref().is_none_or(|own| own.name() != it));
+        let folders = self.unless_silent(self.other_archives(&request.archive_id));
         let mut found = Vec::new();
-        for name in names.iter().take(ARCHIVES_MAX) {
-            let folder = ArchiveFolder::named(&remote.bucket, name);
-            let times = in_time(folder.points(mirror)).await.map_err(unavailable)?;
+        for folder in folders.await.map_err(unavailable)? {
+            let times = retrying(RETRY_LIMIT, || points(&folder, request));
+            let times = self.unless_silent(times).await.map_err(unavailable)?;
             found.extend((!times.is_empty()).then_some((folder, times)));
         }
         if found.len() > 1 {
@@ -183,17 +300,18 @@ impl Archive {
                 "several archives have mirror {mirror}; choose one with --from: {names}"
             )));
         }
-        let url = remote.bucket.url();
-        let (folder, times) = found
-            .pop()
-            .ok_or_else(|| match request.archive_id.as_str() {
-                "" => rejected(format!(
-                    "neither this cluster nor an archive in {url} has mirror {mirror}"
-                )),
-                name => rejected(format!(
-                    "{url} has no archive {name} of another cluster with mirror {mirror}"
-                )),
-            })?;
+        let Some((folder, times)) = found.pop() else {
+            let url = remote.bucket.url();
+            let mut text = match request.archive_id.as_str() {
+                "" => format!("neither this cluster nor an archive in {url} has mirror {mirror}"),
+                name => {
+                    format!("{url} has no archive {name} of another cluster with mirror {mirror}")
+                }
+            };
+            let hints = self.unless_silent(self.hints(mirror, true)).await;
+            text.extend(hints.iter().flatten().map(|hint| format!(". {hint}")));
+            return Err(rejected(text));
+        };
         Ok(Catalog {
             foreign: Some(folder),
             newest_in_bucket: times.last().copied(),
@@ -245,12 +363,15 @@ impl Archive {
         if point.is_err()
             && let Some(folder) = foreign.clone().or_else(own)
         {
-            let (url, bytes) = in_time(folder.point(mirror, time_ms))
+            let read = retrying(RETRY_LIMIT, || folder.point(mirror, time_ms));
+            let (url, bytes) = self
+                .unless_silent(read)
                 .await
                 .map_err(|e| rejected(e.to_string()))?;
             point = blocking(move || Point::decode(&url, &bytes)).await;
         }
         let loaded = Arc::new(LoadedPoint {
+            since: None,
             mirror: mirror.detach(),
             time_ms,
             foreign,
@@ -296,7 +417,7 @@ impl Archive {
         request: &Request,
     ) -> Result<Response, MirrorError> {
         let (mirror, image) = (&request.mirror_name, self.broker.image());
-        let catalog = self.catalog(rights, request).await?;
+        let mut catalog = self.catalog(rights, request).await?;
         let mut topics = Vec::from_iter(catalog.topics.values().cloned());
         // Without a summary, only the points themselves name their topics.
         let time_ms = catalog
@@ -321,7 +442,13 @@ impl Archive {
         for topic in topics.iter_mut().filter(|_| is_own) {
             topic.purged_ms = image.purged_ms(topic.topic_id);
         }
-        let point_times = Vec::from_iter(catalog.complete_times());
+        let mut point_times = Vec::from_iter(catalog.complete_times());
+        if is_own && !request.is_brief {
+            let warning = self
+                .keep_usable(mirror, &mut topics, &mut point_times)
+                .await;
+            catalog.warnings.extend(warning);
+        }
         let records = image
             .archives()
             .filter(|it| is_own && it.mirror_name == *mirror);
@@ -333,7 +460,7 @@ impl Archive {
                 .filter(|_| is_own)
                 .map_or(0, |it| it.retention_ms),
             bucket_url: self.remote.as_ref().map_or("", |it| it.bucket.url()).into(),
-            bucket_bytes: records.map(|it| it.bytes).sum(),
+            bucket_bytes: records.map(|it| it.contents.bytes).sum(),
             bucket_point_ms: catalog.newest_in_bucket.unwrap_or(-1),
             brokers: catalog.brokers,
             topics,

@@ -5,29 +5,30 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use tarn_metadata::DesiredState;
 use tarn_mirror_control::commands::retention;
 use tarn_mirror_control::history::{Event, EventKind};
+use tarn_mirror_control::revision::Caller;
+use tarn_mirror_model::archive::undo_since_ms;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::task::blocking;
 use tarn_replica::Partition;
+use tarn_tiering::manifest_id;
 use tarn_types::{TimeMs, TopicIdPartition};
+use tarn_wire::messages::MirrorArchiveRequest;
 
-use super::remote::manifest_id;
 use super::{Archive, time_text};
 
 /// For how long a deletion is reported, and for how long a lowered retention is remembered.
 pub(super) const MEMORY_MS: i64 = 3_600_000;
 /// Retention goes by segments and by another clock, so it may delete from this share of it on.
 const TOLERANCE: f64 = 0.9;
-/// How much earlier than it is noticed a deletion may have happened at the source.
-const LEAD_MS: i64 = 5_000;
 const MANIFEST_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// The unusual deletions of one topic on this broker.
 #[derive(Clone, Debug)]
 pub(super) struct Deletion {
+    /// When the first was noticed, or when the retention that caused it was lowered.
     pub first_ms: i64,
     pub last_ms: i64,
     pub offsets: i64,
@@ -36,10 +37,11 @@ pub(super) struct Deletion {
 impl Deletion {
     pub(super) fn text(&self, mirror: &str, topic: &str) -> String {
         format!(
-            "the source has deleted {} that the topic's retention would have kept. To get them \
-             back: tarn mirror restore {mirror} {topic} --to {}",
-            tarn_mirror_model::words::count(self.offsets, "offset"),
-            time_text(self.first_ms - LEAD_MS - 999)
+            "at least {} deleted that the topic's retention would have kept. To get them back: \
+             tarn mirror undo {mirror} {topic} --since {time} or, for a copy without later \
+             records: tarn mirror restore {mirror} {topic} --to {time}",
+            tarn_mirror_model::words::subject(self.offsets, "offset", ["was", "were"]),
+            time = time_text(undo_since_ms(self.first_ms))
         )
     }
 }
@@ -53,11 +55,16 @@ struct Highest {
 
 impl Highest {
     /// A negative `limit` means none.
-    fn update(&mut self, limit: i64, TimeMs(now_ms): TimeMs) -> f64 {
+    fn update(&mut self, limit: i64, TimeMs(now_ms): TimeMs) {
         let value = if limit < 0 { i64::MAX } else { limit };
         if value >= self.value || now_ms - self.seen_ms > MEMORY_MS {
-            (self.value, self.seen_ms) = (value, now_ms);
+            self.value = value;
+            self.seen_ms = now_ms;
         }
+    }
+
+    /// Retention explains a deletion from this age or size on.
+    fn threshold(self) -> f64 {
         self.value as f64 * TOLERANCE
     }
 }
@@ -88,25 +95,51 @@ impl Watch {
             let (known, start) = (before.get(&key), log.log_start_offset());
             let mut seen = known.copied().unwrap_or_default();
             let deleted = std::mem::replace(&mut seen.start_offset, start)..start;
-            let ms = seen
-                .retention_ms
+            seen.retention_ms
                 .update(config.retention_ms, TimeMs(now_ms));
-            let bytes = seen
-                .retention_bytes
+            seen.retention_bytes
                 .update(config.retention_bytes, TimeMs(now_ms));
             self.0.insert(key, seen);
             if known.is_some() && !deleted.is_empty() && partition.is_leader() {
-                archive.judge(&partition, deleted, ms, bytes).await;
+                archive.judge(&partition, deleted, seen).await;
             }
         }
     }
 }
 
 impl Archive {
+    /// Serves [`tarn_mirror_model::archive::ArchiveAction::Undone`].
+    pub(super) fn note_undone(&self, caller: &Caller, request: &MirrorArchiveRequest) {
+        let mirror = &request.mirror_name;
+        self.deletions.lock().retain(|(of, topic), deletion| {
+            let is_covered =
+                request.since_ms <= deletion.first_ms && deletion.last_ms <= request.time_ms;
+            !(of == mirror && is_covered && request.topics.contains(topic))
+        });
+        if self.groups.store.is_name_coordinator(mirror) {
+            for topic in &request.topics {
+                let text = format!(
+                    "undo finished by {} from {}",
+                    caller.principal, caller.address
+                );
+                self.history
+                    .record(Event::of_topic(mirror, topic, EventKind::Archive, text));
+            }
+        }
+    }
+
     /// The timestamp of the newest deleted batch, or of an earlier one.
     async fn deleted_timestamp(&self, partition: &Partition, deleted: Range<i64>) -> Option<i64> {
-        let (log, last, now) = (partition.log().clone(), deleted.end - 1, TimeMs(i64::MAX));
-        let local = blocking(move || log.view(now, last).ok()?.batch_from(last).ok()?).await;
+        let log = partition.log().clone();
+        let first = deleted.start;
+        let last = deleted.end - 1;
+        let now = TimeMs(i64::MAX);
+        let local = blocking(move || {
+            let view = log.view_across_gaps(now, first).ok()?;
+            // The log has jumped over what was deleted before it could be mirrored.
+            view.batch_from(last - view.skipped_offsets()).ok()?
+        })
+        .await;
         if let Some(header) = local.filter(|it| it.base_offset <= last) {
             return Some(header.max_timestamp);
         }
@@ -125,10 +158,10 @@ impl Archive {
     }
 
     /// Records a deletion, unless one of the limits explains it.
-    async fn judge(&self, partition: &Arc<Partition>, deleted: Range<i64>, ms: f64, bytes: f64) {
+    async fn judge(&self, partition: &Arc<Partition>, deleted: Range<i64>, seen: Seen) {
         let Some(member) = partition
             .membership()
-            .filter(|it| it.desired != DesiredState::Stopped)
+            .filter(|member| self.broker.image().archives_topic(member))
         else {
             return;
         };
@@ -141,7 +174,7 @@ impl Archive {
         let lag = self.groups.data.progress(&name).and_then(|it| it.lag_bytes);
         let size = partition.log().total_bytes() as f64 + lag.unwrap_or(0) as f64;
         let expected = Patterns::prepared(self.broker.config(&name.mirror).expected_deletions());
-        if size >= bytes
+        if size >= seen.retention_bytes.threshold()
             || retention::is_unknown(&self.broker.image(), &name.mirror, &name.topic)
             || expected.await.is_ok_and(|it| it.matches(&name.topic))
         {
@@ -149,11 +182,14 @@ impl Archive {
         }
         let timestamp = self.deleted_timestamp(partition, deleted.clone()).await;
         let now_ms = self.broker.now_ms();
-        if timestamp.is_none_or(|it| it < 0 || (now_ms - it) as f64 >= ms) {
+        if timestamp
+            .is_none_or(|it| it < 0 || (now_ms - it) as f64 >= seen.retention_ms.threshold())
+        {
             return;
         }
         let this = Deletion {
-            first_ms: now_ms,
+            // A point from before the limits were lowered has the right configs.
+            first_ms: seen.retention_ms.seen_ms.min(seen.retention_bytes.seen_ms),
             last_ms: now_ms,
             offsets: deleted.end - deleted.start,
         };

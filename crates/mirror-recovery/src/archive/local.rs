@@ -1,35 +1,48 @@
 //! Keeps the archive on this broker's disks within its window and its bounds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_log::{LogDirState, LogKey, Removal, RemovalKind};
-use tarn_metadata::{DesiredState, Image};
+use tarn_log::{LogDirState, LogKey, Removal};
+use tarn_metadata::Image;
+use tarn_metadata::archive::{ArchiveChange, DURABLE_ARCHIVE_FORMAT, Retention};
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_model::task::{Task, blocking};
-use tarn_types::{TopicIdPartition, defaults};
+use tarn_tiering::is_released;
+use tarn_types::{TimeMs, TopicIdPartition, defaults};
 use tarn_wire::{Str, Uuid};
 
 use super::Archive;
 use super::deletions::Watch;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// How much the clock of a leader that uploads may be ahead of this broker's.
-const CLOCK_SKEW_MS: i64 = 1_000;
 /// The history gets at most one event about a bound in this time.
 const DISCARD_EVENT_EVERY_MS: i64 = 3_600_000;
 
 pub(super) async fn run(archive: Arc<Archive>, task: Task) {
-    let (mut enabled, mut watch) = (archive.enabled.subscribe(), Watch::default());
+    let mut enabled = archive.enabled.subscribe();
+    let mut watch = Watch::default();
     loop {
-        // First, because it reads what may be discarded next.
-        watch.check(&archive).await;
-        let own = archive.clone();
-        task.report(blocking(move || own.tidy()).await.err());
+        let mut check = pin!(async {
+            archive.record_windows().await;
+            watch.check(&archive).await;
+        });
+        // The check comes first, because it reads what may be discarded next. But the disk must
+        // stay within its bounds while the check waits for the bucket or the controller.
+        let mut is_checked = false;
+        while !is_checked {
+            is_checked = tokio::time::timeout(CHECK_EVERY, &mut check).await.is_ok();
+            let own = archive.clone();
+            task.report(blocking(move || own.tidy()).await.err());
+        }
         let is_empty = |mirror: &Str| archive.local_bytes(mirror) == 0;
-        if enabled.borrow_and_update().is_empty() && archive.store.mirrors().iter().all(is_empty) {
+        if enabled.borrow_and_update().is_empty()
+            && archive.broker.image().stored_retentions().is_empty()
+            && archive.store.mirrors().iter().all(is_empty)
+        {
             let _ = task.idle(enabled.changed()).await;
         } else {
             task.idle(tokio::time::sleep(CHECK_EVERY)).await;
@@ -37,17 +50,31 @@ pub(super) async fn run(archive: Arc<Archive>, task: Task) {
     }
 }
 
-pub(super) fn parse_key((topic_id, partition): &LogKey) -> TopicIdPartition {
-    TopicIdPartition::new(topic_id.parse().unwrap_or(Uuid::ZERO), *partition)
+/// The partition of some removals, also if they come from another broker.
+pub(super) fn parse_key((name, partition): &LogKey) -> TopicIdPartition {
+    let topic_id = name.split('@').next().and_then(|id| id.parse().ok());
+    TopicIdPartition::new(topic_id.unwrap_or(Uuid::ZERO), *partition)
 }
 
-/// Whether the bucket has the state of the log before `removal`.
-fn is_uploaded(image: &Image, key: TopicIdPartition, removal: &Removal) -> bool {
-    let record = image.archive(key).filter(|it| !it.manifest_id.is_zero());
-    record.is_some_and(|it| match removal.kind {
-        RemovalKind::Deleted => removal.offsets.end <= it.end_offset,
-        _ => it.window_ms > 0 && removal.time_ms + CLOCK_SKEW_MS <= it.captured_ms,
-    })
+/// The mirrors that may have a window.
+fn mirrors_of(image: &Image) -> BTreeSet<&Str> {
+    let defined = image.mirrors().map(|(name, _)| name);
+    defined.chain(image.stored_retentions().keys()).collect()
+}
+
+/// What brings the recorded windows up to date with the configs and the time.
+fn window_changes(image: &Image, now_ms: i64) -> Vec<ArchiveChange> {
+    let mut changes = Vec::new();
+    for mirror in mirrors_of(image) {
+        let retention = image.archive_retention(mirror, now_ms);
+        if retention.as_ref() != image.stored_retentions().get(mirror) {
+            changes.push(ArchiveChange::Retention(
+                mirror.clone(),
+                retention.unwrap_or_default(),
+            ));
+        }
+    }
+    changes
 }
 
 /// The oldest removal of a directory.
@@ -89,63 +116,139 @@ impl Archive {
     /// Whether a mirror's coordinator takes points.
     pub(super) fn takes_points(&self, image: &Image, mirror: &str) -> bool {
         let mut members = image.members_of(mirror);
-        self.config(mirror).is_some() && members.any(|it| it.1.desired != DesiredState::Stopped)
+        members.any(|(_, member)| image.archives_topic(member))
+    }
+
+    /// Records the windows in the metadata, so that they outlast a change of the config.
+    pub(super) async fn record_windows(&self) {
+        let image = self.broker.image();
+        let clock = self.broker.clock.clone();
+        if !image.allows_format(DURABLE_ARCHIVE_FORMAT)
+            || window_changes(&image, clock()).is_empty()
+        {
+            return;
+        }
+        let decide = move |image: &Image| window_changes(image, clock());
+        if let Err(error) = tarn_tiering::commit(&self.broker.controller, decide).await {
+            tracing::warn!(%error, "cannot record the window of an archive; retrying");
+        }
+    }
+
+    /// The windows of a mirror, or the last one that this broker knows. Without any, nothing
+    /// expires.
+    pub(super) fn retention(&self, image: &Image, mirror: &str, now_ms: i64) -> Option<Retention> {
+        image.archive_retention(mirror, now_ms).or_else(|| {
+            self.store.with(mirror, |stored| {
+                let last = &stored.summary;
+                (last.window_ms > 0).then(|| Retention::fixed(last.window_ms))
+            })
+        })
+    }
+
+    /// The windows without those whose points are purged for every topic.
+    pub(super) fn without_purged(&self, image: &Image, mirror: &str, all: &Retention) -> Retention {
+        let purged_ms = self.store.with(mirror, |stored| {
+            let ids = stored.summary.topics.keys();
+            // A broker that was added later does not know the topics that were deleted before.
+            let uploaded = image
+                .archives()
+                .filter(|archive| archive.mirror_name == *mirror);
+            let ids = ids
+                .copied()
+                .map(Uuid)
+                .chain(uploaded.map(|archive| archive.key.topic_id));
+            ids.map(|id| image.purged_ms(id)).min()
+        });
+        all.after(purged_ms.unwrap_or(0))
     }
 
     /// Deletes what has expired, is purged, is in the bucket or exceeds a bound. Blocks on disk.
     pub(super) fn tidy(&self) -> io::Result<()> {
         self.store.load();
-        let (image, now_ms) = (self.broker.image(), self.broker.now_ms());
-        let enabled = self.enabled.borrow().clone();
+        let image = self.broker.image();
+        let now_ms = self.broker.now_ms();
         let mut result = Ok(());
-        for (mirror, config) in &enabled {
-            result = result.and(self.store.update(mirror, |summary| {
-                (summary.retention_ms, summary.window_ms) =
-                    (config.retention_ms, config.window_ms());
-                let oldest_ms = now_ms.saturating_sub(config.window_ms().saturating_mul(2));
-                (summary.topics).retain(|_, it| it.gone_ms.is_none_or(|ms| ms >= oldest_ms));
-            }));
+        for mirror in mirrors_of(&image) {
+            result = result.and(self.update_summary(&image, mirror, now_ms));
         }
-        let mut windows = BTreeMap::new();
+        let mut retentions = BTreeMap::new();
         for mirror in self.store.mirrors() {
-            let is_active = self.takes_points(&image, &mirror);
-            let (window_ms, needed_ms) = self.store.with(&mirror, |it| {
-                let needed = it
-                    .summary
-                    .oldest_needed(it.points.keys().copied(), is_active, now_ms);
-                (it.summary.window_ms, needed)
+            let Some(retention) = self.retention(&image, &mirror, now_ms) else {
+                continue;
+            };
+            let of_points = self.without_purged(&image, &mirror, &retention);
+            let being_taken = self.takes_points(&image, &mirror);
+            let expired = self.store.with(&mirror, |stored| {
+                of_points.expired_points(stored.points.keys().copied(), being_taken, now_ms)
             });
-            result = result.and(self.store.delete_before(&mirror, needed_ms));
-            windows.extend((window_ms > 0).then_some((mirror, window_ms)));
+            for time_ms in expired {
+                result = result.and(self.store.delete(&mirror, time_ms));
+            }
+            retentions.insert(mirror, retention);
         }
+        let is_needless = |key: TopicIdPartition, removal: &Removal| {
+            let purged_ms = image.purged_ms(key.topic_id);
+            let horizon_ms = match retentions.get(&*removal.mirror) {
+                Some(retention) => retention.horizon_ms(purged_ms, TimeMs(now_ms)),
+                None => purged_ms,
+            };
+            let is_uploaded = image.archive(key).is_some_and(|archive| {
+                is_released(
+                    archive,
+                    removal.kind,
+                    TimeMs(removal.time_ms),
+                    removal.offsets.end,
+                )
+            });
+            removal.time_ms <= horizon_ms || is_uploaded
+        };
         for dir in self.online_dirs() {
             let mut due = Vec::new();
-            dir.removals().for_each(|key, all| {
-                let (id, window) = (parse_key(key), |it: &Removal| windows.get(&*it.mirror));
-                let is_due = |it: &&Removal| {
-                    window(it).is_some_and(|ms| now_ms - it.time_ms > *ms)
-                        || it.time_ms <= image.purged_ms(id.topic_id)
-                        || is_uploaded(&image, id, it)
-                };
-                let last = all.iter().take_while(is_due).last();
-                due.extend(last.map(|it| (key.clone(), it.time_ms)));
+            dir.removals().for_each(|name, all| {
+                let key = parse_key(name);
+                let needless = all.iter().take_while(|removal| is_needless(key, removal));
+                due.extend(needless.last().map(|last| (name.clone(), last.time_ms)));
             });
-            for (key, time_ms) in due {
-                result = result.and(dir.removals().discard(&key, time_ms));
+            for (name, time_ms) in due {
+                result = result.and(dir.removals().discard(&name, time_ms));
             }
         }
         result.and(self.enforce_bounds(&image))
     }
 
+    fn update_summary(&self, image: &Image, mirror: &Str, now_ms: i64) -> io::Result<()> {
+        let Some(retention) = image.archive_retention(mirror, now_ms) else {
+            return Ok(());
+        };
+        // A topic can be purged by its name until its objects are surely deleted.
+        let kept_ms = now_ms.saturating_sub(retention.horizon_ms(0, TimeMs(now_ms)));
+        let oldest_ms = now_ms.saturating_sub(kept_ms.saturating_mul(2));
+        self.store.update(mirror, |summary| {
+            if let Some(window) = retention.newest() {
+                summary.retention_ms = window.retention_ms;
+                summary.window_ms = window.records_ms;
+            }
+            summary
+                .topics
+                .retain(|_, topic| topic.gone_ms.is_none_or(|ms| ms >= oldest_ms));
+        })
+    }
+
+    pub(super) fn is_low_on_space(&self, dir: &LogDirState) -> bool {
+        let key = "archive.local.min.free.percent";
+        let replicas = &self.broker.replicas;
+        let limit = replicas.broker_number(&replicas.image(), key, defaults::ARCHIVE_FREE_PERCENT);
+        dir.free_percent().is_some_and(|free| free < limit as f64)
+    }
+
     fn enforce_bounds(&self, image: &Image) -> io::Result<()> {
-        let number = |key, default| self.broker.replicas.broker_number(image, key, default);
-        let bytes_max = u64::try_from(number("archive.local.max.bytes", -1)).unwrap_or(u64::MAX);
-        let free_min = number(
-            "archive.local.min.free.percent",
-            defaults::ARCHIVE_FREE_PERCENT,
-        );
+        let limit = self
+            .broker
+            .replicas
+            .broker_number(image, "archive.local.max.bytes", -1);
+        let bytes_max = u64::try_from(limit).unwrap_or(u64::MAX);
         for dir in self.online_dirs() {
-            while dir.free_percent().is_some_and(|it| it < free_min as f64)
+            while self.is_low_on_space(dir)
                 && let Some((key, removal)) = oldest(dir)
             {
                 self.discard(dir, &key, &removal, "archive.local.min.free.percent")?;
@@ -170,7 +273,7 @@ impl Archive {
             let is_older = |ms| removal.as_ref().is_none_or(|it| ms < it.1.1.time_ms);
             let freed = match (points.min().filter(|it| is_older(it.0.0)), &removal) {
                 (Some(((time_ms, bytes), mirror)), _) => {
-                    self.store.delete_before(mirror, time_ms + 1)?;
+                    self.store.delete(mirror, time_ms)?;
                     self.note_discarded(mirror, time_ms + 1, "archive.local.max.bytes")?;
                     bytes
                 }

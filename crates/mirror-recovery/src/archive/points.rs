@@ -1,52 +1,72 @@
 //! Takes the restore points of a mirror while this broker is its coordinator, and sends them to
 //! every broker.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_archive::point::{Point, PointGroup, PointOffset};
 use tarn_metadata::DesiredState;
+use tarn_metadata::archive::DURABLE_ARCHIVE_FORMAT;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::archive::{ArchiveAction, ArchiveConfig};
+use tarn_mirror_model::failback::is_checkpoint_group;
 use tarn_mirror_model::task::{Task, blocking};
 use tarn_wire::messages::MirrorArchiveRequest;
 use tarn_wire::messages::read_group_offsets_response::StoredGroup;
 use tarn_wire::{Str, Uuid};
 use tokio::time::{Instant, sleep_until};
 
-use super::Archive;
+use super::{Archive, standing};
 use crate::consistent::CurrentPoint;
-use crate::offsets::plan::own_metadata;
+use crate::offsets::bounds::{Bounds, Extras, with_extras};
+use crate::offsets::plan::{key, own_metadata};
 
 /// How soon a point that failed is tried again, and how soon a new coordinator begins.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// After so many failures in a row, a point is taken even without the groups.
 const GROUP_ATTEMPTS_MAX: u32 = 10;
 
+/// A point that at least one broker has stored.
+struct Taken {
+    time_ms: i64,
+    has_groups: bool,
+}
+
 pub(super) async fn run(archive: Arc<Archive>, mirror: Str, config: ArchiveConfig, task: Task) {
-    let (interval, mut failures) = (config.point_interval, 0);
+    let mut failures = 0;
     loop {
-        let (began, image) = (Instant::now(), archive.broker.image());
-        let members = image.members_of(&mirror).map(|it| it.1);
-        let active = members.filter(|it| it.desired != DesiredState::Stopped && !it.is_wanted());
-        let ids = Vec::from_iter(active.map(|it| it.topic_id));
-        let mut pause = interval.min(RETRY_AFTER);
-        if ids.is_empty() || !archive.groups.store.is_name_coordinator(&mirror) {
-            task.report(None::<&str>);
-        } else {
-            let taken = archive
-                .take_point(&mirror, &ids, failures < GROUP_ATTEMPTS_MAX)
-                .await;
-            match taken {
-                Ok(has_groups) => {
-                    (pause, failures) = (interval, if has_groups { 0 } else { failures })
+        let began = Instant::now();
+        let mut pause = config.point_interval.min(RETRY_AFTER);
+        let result = archive
+            .take_point(&mirror, failures < GROUP_ATTEMPTS_MAX)
+            .await;
+        match &result {
+            Ok(Some(taken)) => {
+                pause = config.point_interval;
+                if taken.has_groups {
+                    failures = 0;
                 }
-                Err(_) => failures += 1,
             }
-            task.report(taken.err());
+            Ok(None) => {}
+            Err(_) => failures += 1,
         }
+        task.report(result.err());
         task.idle(sleep_until(began + pause)).await;
+    }
+}
+
+/// The sync raises an offset to the log start offset. A restore of deleted records needs the
+/// source's offset instead.
+fn lower_to_source(stored: &mut [StoredGroup], bounds: &Bounds) {
+    for synced in stored.iter_mut().flat_map(|group| &mut group.offsets) {
+        let log = bounds.get(&key(synced));
+        let is_at_start = log.is_some_and(|log| synced.offset <= log.log_start_offset);
+        let was_raised = synced.source_offset >= 0 && synced.source_offset < synced.offset;
+        if synced.mirrored && is_at_start && was_raised {
+            synced.offset = synced.source_offset;
+            synced.leader_epoch = synced.source_leader_epoch;
+        }
     }
 }
 
@@ -89,23 +109,70 @@ fn groups_of(stored: Vec<StoredGroup>, current: &CurrentPoint) -> Vec<PointGroup
 }
 
 impl Archive {
-    /// Returns whether the point has the groups.
+    /// Serves [`ArchiveAction::TakePoint`], and returns the time of the point.
+    pub(super) async fn take_requested_point(
+        self: &Arc<Self>,
+        mirror: &Str,
+    ) -> Result<Option<i64>, MirrorError> {
+        let taken = self.take_point(mirror, false).await?;
+        Ok(taken.map(|taken| taken.time_ms))
+    }
+
+    /// The topics as they are now. It also corrects the `stored` offsets.
+    async fn current_topics(
+        &self,
+        mirror: &Str,
+        topic_ids: &[Uuid],
+        stored: &mut [StoredGroup],
+    ) -> Result<CurrentPoint, MirrorError> {
+        let image = self.broker.image();
+        if !image.allows_format(DURABLE_ARCHIVE_FORMAT) {
+            return self.consistent.current(mirror).await;
+        }
+        let extras = Extras {
+            is_for_archive: true,
+            ..Extras::default()
+        };
+        // The point records the partitions whose leaders do not respond.
+        let problems = &mut BTreeSet::new();
+        let (bounds, _) = with_extras(&self.groups, mirror, topic_ids, extras, problems).await;
+        let is_mirroring = image
+            .members_of(mirror)
+            .any(|(_, member)| member.desired != DesiredState::Stopped);
+        let mut current = match is_mirroring {
+            true => self.consistent.current(mirror).await?,
+            false => CurrentPoint {
+                time_ms: self.broker.now_ms(),
+                ..CurrentPoint::default()
+            },
+        };
+        standing::complete(&mut current, &self.broker.image(), mirror, &bounds);
+        lower_to_source(stored, &bounds);
+        Ok(current)
+    }
+
+    /// `None` if the mirror has no topics, or another coordinator.
     async fn take_point(
         self: &Arc<Self>,
         mirror: &Str,
-        topic_ids: &[Uuid],
         needs_groups: bool,
-    ) -> Result<bool, MirrorError> {
+    ) -> Result<Option<Taken>, MirrorError> {
+        let image = self.broker.image();
+        let members = image.members_of(mirror).map(|(_, member)| member);
+        let archived = members.filter(|member| image.archives_topic(member) && !member.is_wanted());
+        let topic_ids = Vec::from_iter(archived.map(|member| member.topic_id));
+        if topic_ids.is_empty() || !self.groups.store.is_name_coordinator(mirror) {
+            return Ok(None);
+        }
         // Before the ends of the logs, so that the output of each offset is in the point.
-        let (stored, groups_missing_because) = match self.groups.stored(topic_ids).await {
+        let (mut stored, groups_missing_because) = match self.groups.stored(&topic_ids).await {
             Ok(stored) => (stored, None),
             Err(why) if needs_groups => return Err(unavailable(why)),
             Err(why) => (Vec::new(), Some(why)),
         };
-        let (current, has_groups) = (
-            self.consistent.current(mirror).await?,
-            groups_missing_because.is_none(),
-        );
+        stored.retain(|group| !is_checkpoint_group(&group.group_id));
+        let has_groups = groups_missing_because.is_none();
+        let current = self.current_topics(mirror, &topic_ids, &mut stored).await?;
         if current.topics.is_empty() {
             return Err(unavailable(
                 "no topic has a leader and a copy for each partition yet",
@@ -133,6 +200,9 @@ impl Archive {
         let results = self.ask_brokers(&request).await.into_values();
         let stored = results.reduce(Result::or);
         stored.unwrap_or_else(|| Err(unavailable("no broker is active")))?;
-        Ok(has_groups)
+        Ok(Some(Taken {
+            time_ms,
+            has_groups,
+        }))
     }
 }

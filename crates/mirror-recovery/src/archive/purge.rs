@@ -1,28 +1,29 @@
-//! Erases what has been removed from topics. The purge is recorded in the metadata, so a broker
-//! that is down and a bucket that is unreachable follow when they return.
+//! The commands that give up archived records: purges, and the replacement of a lost bucket. They
+//! are recorded in the metadata, so a broker that is down follows when it returns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tarn_metadata::{Image, NO_PARTITION};
+use tarn_metadata::Image;
+use tarn_metadata::archive::{ArchiveChange, DURABLE_ARCHIVE_FORMAT, PartitionArchive, Purge};
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_model::archive::ArchiveAction;
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_model::words;
-use tarn_wire::messages::ArchiveRecord;
+use tarn_tiering::borrowed_manifests;
+use tarn_types::TopicIdPartition;
 use tarn_wire::messages::{MirrorArchiveRequest as Request, MirrorArchiveResponse as Response};
 use tarn_wire::{Str, Uuid};
 
-use super::Archive;
 use super::catalog::rejected;
 use super::local::parse_key;
-use super::remote::{self, borrowed_topics};
+use super::{Archive, time_text};
 
 /// What the bucket has not erased yet of the topics with these ids.
 fn pending_in_bucket(image: &Image, topics: &BTreeMap<Uuid, Str>) -> Vec<String> {
-    let borrowed = borrowed_topics(image);
+    let borrowed = BTreeSet::from_iter(borrowed_manifests(image).keys().map(|key| key.topic_id));
     let of_topic = |(id, name): (&Uuid, &Str)| {
         let late = image
             .archives_of(*id)
@@ -34,6 +35,29 @@ fn pending_in_bucket(image: &Image, topics: &BTreeMap<Uuid, Str>) -> Vec<String>
         })
     };
     topics.iter().filter_map(of_topic).collect()
+}
+
+/// A first upload that is not committed may have stored objects, so a full purge also has the
+/// partitions without a manifest cleared.
+fn purge_changes(
+    image: &Image,
+    topic_id: Uuid,
+    purge: Purge,
+    has_bucket: bool,
+) -> Vec<ArchiveChange> {
+    let mut changes = vec![ArchiveChange::Purge(topic_id, purge)];
+    let is_full = purge.erased_ms > image.purge(topic_id).erased_ms;
+    let topic = image
+        .topic_by_id(&topic_id)
+        .filter(|_| is_full && has_bucket);
+    for index in 0..topic.map_or(0, |topic| topic.partition_count()) {
+        let key = TopicIdPartition::new(topic_id, index);
+        if image.archive(key).is_none() {
+            let unknown = PartitionArchive::with_garbage(key, purge.erased_ms);
+            changes.push(ArchiveChange::Partition(unknown));
+        }
+    }
+    changes
 }
 
 impl Archive {
@@ -60,47 +84,118 @@ impl Archive {
         blocking(purge).await
     }
 
-    /// Serves [`ArchiveAction::Purge`]. A request without a time begins a purge, and one with the
-    /// time of the response asks about it.
-    pub(super) async fn purge(
+    fn need_finalized_upgrade(&self, what: &str) -> Result<(), MirrorError> {
+        if self.broker.image().allows_format(DURABLE_ARCHIVE_FORMAT) {
+            return Ok(());
+        }
+        Err(rejected(format!(
+            "{what} needs a finalized upgrade; run tarn features upgrade"
+        )))
+    }
+
+    /// Serves [`ArchiveAction::ReplaceBucket`].
+    pub(super) async fn replace_bucket(&self, caller: &Caller) -> Result<Response, MirrorError> {
+        self.need_finalized_upgrade("replacing the bucket")?;
+        let Some(remote) = &self.remote else {
+            return Err(rejected(
+                "archive.url is not set on this cluster".to_owned(),
+            ));
+        };
+        remote
+            .replace(&self.broker.controller)
+            .await
+            .map_err(unavailable)?;
+        let url = remote.bucket.url();
+        tracing::warn!(url, principal = %caller.principal, "the bucket was replaced");
+        Ok(Response {
+            bucket_url: url.into(),
+            ..Default::default()
+        })
+    }
+
+    /// The topics that have had the names of a request, by ID.
+    async fn topics_to_purge(
         self: &Arc<Self>,
-        caller: &Caller,
         request: &Request,
-    ) -> Result<Response, MirrorError> {
-        let (mirror, image) = (&request.mirror_name, self.broker.image());
-        let archived = self.local_catalog(mirror).await.topics.into_values();
-        let members = image.members_of(mirror).filter(|it| !it.1.is_wanted());
-        let mut topics = BTreeMap::from_iter(archived.map(|it| (it.topic_id, it.topic_name)));
-        topics.extend(members.map(|(name, it)| (it.topic_id, name.clone())));
-        let (known, names) = (
-            BTreeSet::from_iter(topics.values().cloned()),
-            BTreeSet::from_iter(&request.topics),
-        );
-        if let Some(name) = names.iter().find(|it| !known.contains(**it)) {
+    ) -> Result<BTreeMap<Uuid, Str>, MirrorError> {
+        let mirror = &request.mirror_name;
+        let mut topics = BTreeMap::new();
+        for (id, topic) in self.local_catalog(mirror).await.topics {
+            topics.insert(id, topic.topic_name);
+        }
+        let image = self.broker.image();
+        let members = image
+            .members_of(mirror)
+            .filter(|(_, member)| !member.is_wanted());
+        topics.extend(members.map(|(name, member)| (member.topic_id, name.clone())));
+        let names = BTreeSet::from_iter(&request.topics);
+        if let Some(name) = names.difference(&topics.values().collect()).next() {
             let name = tarn_client::text_cut(name);
             return Err(rejected(format!(
                 "the archive of mirror {mirror} has no topic {name}"
             )));
         }
         topics.retain(|_, name| names.contains(&*name));
+        Ok(topics)
+    }
+
+    /// Records a purge, unless it changes nothing. `what` is for the history.
+    async fn begin_purge(
+        &self,
+        mirror: &Str,
+        topics: &BTreeMap<Uuid, Str>,
+        what: String,
+        change: impl Fn(Purge) -> Purge + Send + 'static,
+    ) -> Result<(), MirrorError> {
+        let image = self.broker.image();
+        let mut ids = Vec::from_iter(topics.keys().copied());
+        ids.retain(|id| change(image.purge(*id)) != image.purge(*id));
+        let names = BTreeSet::from_iter(ids.iter().map(|id| &topics[id]));
+        let has_bucket = self.remote.is_some() && image.archive_id().is_some();
+        let decide = move |image: &Image| {
+            let purge = |id: &Uuid| purge_changes(image, *id, change(image.purge(*id)), has_bucket);
+            Vec::from_iter(ids.iter().flat_map(purge))
+        };
+        tarn_tiering::commit(&self.broker.controller, decide)
+            .await
+            .map_err(unavailable)?;
+        for name in names {
+            self.history.record(Event::of_topic(
+                mirror,
+                name,
+                EventKind::Archive,
+                what.clone(),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Serves [`ArchiveAction::Purge`] and [`ArchiveAction::PurgeBefore`]. A full purge begins with
+    /// a request without a time, and one with the time of the response asks about it.
+    pub(super) async fn purge(
+        self: &Arc<Self>,
+        caller: &Caller,
+        action: ArchiveAction,
+        request: &Request,
+    ) -> Result<Response, MirrorError> {
+        let mirror = &request.mirror_name;
+        let topics = self.topics_to_purge(request).await?;
+        let by = format!("by {} from {}", caller.principal, caller.address);
         let mut time_ms = request.time_ms;
-        if time_ms <= 0 {
-            time_ms = self.broker.now_ms();
-            let ids = Vec::from_iter(topics.keys().copied());
-            let mark = move |image: &Image| {
-                Vec::from_iter(ids.iter().map(|id| ArchiveRecord {
-                    topic_id: *id,
-                    partition_id: NO_PARTITION,
-                    purged_ms: time_ms.max(image.purged_ms(*id) + 1),
-                    ..Default::default()
-                }))
-            };
-            remote::commit(&self.broker, mark).await?;
-            for name in names {
-                let text = format!("purged by {} from {}", caller.principal, caller.address);
-                self.history
-                    .record(Event::of_topic(mirror, name, EventKind::Archive, text));
+        if action == ArchiveAction::PurgeBefore {
+            self.need_finalized_upgrade("--before")?;
+            let time = time_text(time_ms);
+            if time_ms > self.broker.now_ms() {
+                return Err(rejected(format!("{time} is in the future")));
             }
+            let what = format!("purged before {time} {by}");
+            self.begin_purge(mirror, &topics, what, move |purge| purge.expire(time_ms))
+                .await?;
+        } else if time_ms <= 0 {
+            time_ms = self.broker.now_ms();
+            let what = format!("purged {by}");
+            self.begin_purge(mirror, &topics, what, move |purge| purge.erase(time_ms))
+                .await?;
         }
         let of_brokers = Request {
             mirror_name: mirror.clone(),

@@ -2,18 +2,17 @@
 
 use std::time::Duration;
 
-use tarn_metadata::{ARCHIVE_FORMAT, tier_offsets};
+use tarn_metadata::ARCHIVE_FORMAT;
 use tarn_mirror_model::notice::{Cause, Notice, Subject};
 use tarn_mirror_model::words;
+use tarn_tiering::{Failure, Operation, Remote};
 use tarn_wire::Str;
 
 use super::deletions::MEMORY_MS;
-use super::{Archive, Remote, time_text};
+use super::{Archive, time_text};
 
 /// Shorter failures come with elections, and are not reported.
 const FAILURE_MIN: Duration = Duration::from_secs(30);
-/// For how long a failed read of remote records is reported.
-const READ_FAILURE_MEMORY: Duration = Duration::from_secs(300);
 
 /// The archive of one mirror on this broker.
 #[derive(Clone, Copy, Debug, Default)]
@@ -43,14 +42,15 @@ impl Archive {
     /// `None` if the mirror has no archive.
     pub fn metrics(&self, mirror: &Str) -> Option<ArchiveMetrics> {
         let image = self.broker.image();
-        let lag = self.uploads.lock().lags.get(mirror).copied();
+        let health = self.remote().map(|remote| &remote.health);
+        let lag = health.and_then(|health| health.upload_lag(mirror));
         let local_bytes = self.local_bytes(mirror);
         if self.config(mirror).is_none() && lag.is_none() && local_bytes == 0 {
             return None;
         }
         let led = image.archives().filter(|it| {
             let leader = image
-                .partition_by_id(&it.topic_id, it.partition_id)
+                .partition_by_id(&it.key.topic_id, it.key.partition)
                 .map(|it| it.leader);
             it.mirror_name == *mirror && leader == Some(self.broker.id())
         });
@@ -58,27 +58,19 @@ impl Archive {
             let oldest = it.points.range(it.summary.discarded_ms..).next();
             (oldest.map(|it| *it.0), it.points.keys().last().copied())
         });
-        let failing_uploads = self
-            .uploads
-            .lock()
-            .failures
-            .values()
-            .filter(|it| it.0 == *mirror)
-            .count();
+        let failures = health
+            .into_iter()
+            .flat_map(|health| health.failures_of(mirror));
+        let uploads = failures.filter(|failure| matches!(failure.operation, Operation::Upload(_)));
+        let failing_uploads = uploads.count();
         let deletions = self.deletions.lock();
         let deletions = deletions.iter().filter(|it| it.0.0 == *mirror);
         Some(ArchiveMetrics {
             local_bytes,
-            bucket_bytes: led.map(|it| it.bytes).sum(),
+            bucket_bytes: led.map(|it| it.contents.bytes).sum(),
             oldest_point_ms,
             newest_point_ms: newest.filter(|_| self.takes_points(&image, mirror)),
-            upload_lag: lag.map(|(lag, at)| {
-                if lag.is_zero() {
-                    lag
-                } else {
-                    lag + at.elapsed()
-                }
-            }),
+            upload_lag: lag,
             failing_uploads,
             deletion_ms: deletions.map(|it| it.1.last_ms).max(),
         })
@@ -137,10 +129,10 @@ impl Archive {
     }
 
     fn bucket_problems(&self, mirror: &Str) -> Vec<String> {
-        let Some(remote) = &self.remote else {
+        if self.remote.is_none() {
             let image = self.broker.image();
             let mut own = image.archives().filter(|it| it.mirror_name == *mirror);
-            if own.any(|it| tier_offsets(it).is_some()) {
+            if own.any(|it| it.tier_offsets().is_some()) {
                 let text = "remote records cannot be read, because archive.url is not set";
                 return vec![text.to_owned()];
             }
@@ -150,23 +142,63 @@ impl Archive {
             let text = "mirror.remote.storage.enable has no effect, because archive.url is not set";
             let is_wanted = value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
             return Vec::from_iter(is_wanted.then(|| text.to_owned()));
-        };
-        let reads = remote.downloads.failures(READ_FAILURE_MEMORY).pop();
-        let reads = reads.filter(|_| self.uploads.lock().lags.contains_key(mirror));
-        let reads = reads.map(|it| format!("cannot read remote records: {it}"));
-        let uploads = self.upload_problem(mirror, FAILURE_MIN);
-        Vec::from_iter(uploads.into_iter().chain(reads))
+        }
+        self.bucket_failures(mirror, FAILURE_MIN)
     }
 
-    /// Describes the uploads that have been failing for at least `duration`.
-    pub(super) fn upload_problem(&self, mirror: &str, duration: Duration) -> Option<String> {
-        let status = self.uploads.lock();
-        let mut failures = Vec::from_iter(status.failures.values());
-        failures.retain(|it| it.0 == *mirror && it.2.elapsed() >= duration);
-        let (_, example, _) = failures.first()?;
-        let partitions = words::count(failures.len(), "partition");
+    /// Whether a mirror has an archive, or tiered partitions that this broker leads.
+    pub(crate) fn uses_bucket(&self, mirror: &str) -> bool {
+        self.remote().is_some_and(|remote| {
+            remote.health.upload_lag(mirror).is_some() || self.broker.image().keeps_removals(mirror)
+        })
+    }
+
+    /// Describes lost objects, failed reads, and what else has been failing for `duration`.
+    pub(crate) fn bucket_failures(&self, mirror: &str, duration: Duration) -> Vec<String> {
+        let Some(remote) = self.remote().filter(|_| self.uses_bucket(mirror)) else {
+            return Vec::new();
+        };
+        let mut failures = remote.health.failures_of(mirror);
+        failures.retain(|failure| failure.since.elapsed() >= duration);
+        let is_upload = |failure: &mut Failure| matches!(failure.operation, Operation::Upload(_));
+        let uploads = Vec::from_iter(failures.extract_if(.., is_upload));
+        let mut texts = Vec::new();
+        if let Some(first) = uploads.first() {
+            let partitions = words::count(uploads.len(), "partition");
+            texts.push(format!(
+                "uploads of {partitions} fail, for example {}",
+                first.text
+            ));
+        } else if let Some(first) = failures.first() {
+            texts.push(format!("requests to the bucket fail for {}", first.text));
+        }
+        if let Some(error) = remote.health.read_failure() {
+            texts.push(format!("cannot read remote records: {error}"));
+        }
+        texts.extend(self.lost_objects(mirror));
+        texts
+    }
+
+    /// A partition's leader reports its losses, and every broker those of a deleted topic.
+    fn lost_objects(&self, mirror: &str) -> Option<String> {
+        let image = self.broker.image();
+        let affected = Vec::from_iter(image.archives().filter(|archive| {
+            let partition = || image.partition_by_id(&archive.key.topic_id, archive.key.partition);
+            archive.lost_objects > 0
+                && archive.mirror_name == *mirror
+                && partition().is_none_or(|partition| partition.leader == self.broker.id())
+        }));
+        let example = affected.first()?.key;
+        let count: i64 = affected
+            .iter()
+            .map(|archive| i64::from(archive.lost_objects))
+            .sum();
         Some(format!(
-            "uploads of {partitions} fail, for example {example}"
+            "the bucket has lost {} whose records are no longer on disk, for example of partition \
+             {} of topic ID {}",
+            words::count(count, "object"),
+            example.partition,
+            example.topic_id
         ))
     }
 }

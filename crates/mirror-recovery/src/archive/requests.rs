@@ -37,11 +37,14 @@ fn check_rights(
     let topics = BTreeSet::from_iter(request.topics.iter().chain(of_partitions));
     match action {
         ArchiveAction::Describe => need(rights, Describe, Resource::mirror(mirror)),
-        Plan | Build | Create | Discard => {
+        Plan | Build | Create | Discard | ArchiveAction::Undone => {
             need(rights, Alter, Resource::mirror(mirror))?;
             (topics.iter()).try_for_each(|it| drill::need_copy(rights, &request.prefix, it))
         }
-        Purge => {
+        ArchiveAction::ReplaceBucket | ArchiveAction::Move => {
+            need(rights, Alter, Resource::CLUSTER)
+        }
+        Purge | ArchiveAction::PurgeBefore => {
             need(rights, Delete, Resource::mirror(&purge_resource(mirror)))?;
             (topics.iter()).try_for_each(|it| need(rights, Describe, Resource::topic(it)))
         }
@@ -59,8 +62,12 @@ impl Archive {
         let action = ArchiveAction::from_wire(request.action)
             .ok_or_else(|| unknown_action(request.action))?;
         check_rights(caller, action, &request)?;
-        // It becomes a part of paths.
-        validate_mirror_name(&request.mirror_name)?;
+        match action {
+            ArchiveAction::ReplaceBucket => return self.replace_bucket(caller).await,
+            ArchiveAction::Move => return self.hand_over(request.drained_brokers).await,
+            // The name becomes a part of paths.
+            _ => validate_mirror_name(&request.mirror_name)?,
+        }
         if !self.broker.image().allows_format(ARCHIVE_FORMAT) {
             return Err(rejected(
                 "the archive needs a finalized upgrade; run tarn features upgrade".to_owned(),
@@ -68,8 +75,7 @@ impl Archive {
         }
         let point = async || {
             let foreign = self.foreign(&caller.rights, &request.archive_id)?;
-            self.load_point(&request.mirror_name, request.time_ms, foreign)
-                .await
+            self.planned_point(&request, foreign).await
         };
         match action {
             ArchiveAction::Describe => self.describe(&caller.rights, &request).await,
@@ -84,7 +90,13 @@ impl Archive {
                 self.give_up(request.restore_id).await;
                 undone.map(|()| Response::default())
             }
-            ArchiveAction::Purge => self.purge(caller, &request).await,
+            ArchiveAction::Purge | ArchiveAction::PurgeBefore => {
+                self.purge(caller, action, &request).await
+            }
+            ArchiveAction::Undone => {
+                self.note_undone(caller, &request);
+                Ok(Response::default())
+            }
             _ => self.serve_broker(request).await,
         }
     }
@@ -115,9 +127,16 @@ impl Archive {
                 Some(ArchiveAction::DescribeBroker) => {
                     Ok(blocking(move || own.describe_broker(&mirror)).await)
                 }
+                Some(ArchiveAction::TakePoint) => Ok(Response {
+                    point_times: Vec::from_iter(own.take_requested_point(&mirror).await?),
+                    ..Default::default()
+                }),
                 Some(ArchiveAction::Probe) => {
-                    let loaded = own.load_point(&mirror, time_ms, None).await?;
+                    let loaded = own.planned_point(&request, None).await?;
                     Ok(blocking(move || own.probe(&loaded, &request)).await)
+                }
+                Some(ArchiveAction::StoreRemoval) => {
+                    blocking(move || own.store_removal(&request)).await
                 }
                 Some(ArchiveAction::PurgeBroker) => own.purge_broker().await,
                 _ => Err(unknown_action(request.action)),

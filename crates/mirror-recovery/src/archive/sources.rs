@@ -6,16 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_archive::point::PointPartition;
-use tarn_archive::{ArchiveError, Manifest, Object, PartitionFolder};
-use tarn_log::{LogDirState, LogError, LogView, PartitionLog};
+use tarn_archive::{ArchiveError, Manifest, Object, Restorable};
+use tarn_log::{LogDirState, LogError, LogKey, LogView, PartitionLog};
+use tarn_tiering::{TieringError, manifest_id};
 use tarn_types::{LeaderEpoch, TimeMs, TopicIdPartition};
 
 use super::Archive;
 use super::catalog::LoadedPoint;
-use super::remote::manifest_id;
-
-const MANIFEST_ATTEMPTS_MAX: u32 = 3;
-const MANIFEST_RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// The end of a partition's point, from one log directory.
 #[derive(Debug)]
@@ -39,6 +36,8 @@ pub(super) enum Unavailable {
     Log(#[from] LogError),
     #[error(transparent)]
     Archive(#[from] ArchiveError),
+    #[error(transparent)]
+    Tiering(#[from] TieringError),
 }
 
 /// The offset from which `view` has the point.
@@ -64,7 +63,7 @@ fn check_view(view: &LogView, point: &PointPartition) -> Result<i64, Unavailable
 /// The objects with the point's offsets below `end_offset`. If that is its end, they must reach
 /// its high watermark.
 pub(super) fn objects(
-    manifest: &Manifest,
+    source: &Restorable,
     time_ms: i64,
     point: &PointPartition,
     end_offset: i64,
@@ -75,7 +74,7 @@ pub(super) fn objects(
     } else {
         end_offset
     };
-    let found = manifest.at(time_ms, point.start_offset..checked_end);
+    let found = source.manifest.at(time_ms, point.start_offset..checked_end);
     let mut objects = found.map_err(Unavailable::Missing)?;
     let epoch = objects
         .last()
@@ -94,7 +93,21 @@ pub(super) fn objects(
     {
         return Err(Unavailable::Compacted);
     }
+    source.check_present(&objects)?;
+    if let Some(last) = objects.last_mut() {
+        last.offsets.end = last.offsets.end.min(end_offset);
+    }
     Ok(objects)
+}
+
+/// Makes the deleted objects that an extended point needs a part of its time.
+fn with_deleted(manifest: Manifest, loaded: &LoadedPoint, key: TopicIdPartition) -> Manifest {
+    if let Some(since) = &loaded.since
+        && let Some(&log_start) = since.later_starts.get(&key)
+    {
+        return manifest.undeleted(since.time_ms..loaded.time_ms, log_start);
+    }
+    manifest
 }
 
 impl Archive {
@@ -110,17 +123,23 @@ impl Archive {
     pub(super) fn local_source(
         &self,
         key: TopicIdPartition,
-        time_ms: i64,
+        loaded: &LoadedPoint,
         point: &PointPartition,
     ) -> Result<LocalSource, Unavailable> {
+        let time_ms = loaded.time_ms;
         let (live, name) = (
             self.live_log(key),
             (key.topic_id.to_string(), key.partition),
         );
-        let of_dir = |dir: &Arc<LogDirState>| {
-            let view = match live.as_ref().filter(|it| Arc::ptr_eq(it.dir_state(), dir)) {
+        let of_dir = |dir: &Arc<LogDirState>, moved: Option<LogKey>| {
+            let live = live.as_ref().filter(|_| moved.is_none());
+            let name = moved.as_ref().unwrap_or(&name);
+            let view = match live.filter(|it| Arc::ptr_eq(it.dir_state(), dir)) {
+                Some(log) if loaded.since.is_some() => {
+                    log.view_across_gaps(TimeMs(time_ms), point.start_offset)?
+                }
                 Some(log) => log.view(TimeMs(time_ms), point.start_offset)?,
-                None => LogView::of_deleted(dir, &name, TimeMs(time_ms), point.start_offset)?,
+                None => LogView::of_deleted(dir, name, TimeMs(time_ms), point.start_offset)?,
             };
             Ok(LocalSource {
                 start_offset: check_view(&view, point)?,
@@ -133,49 +152,42 @@ impl Archive {
             Err(Unavailable::Missing(_)) => (2, 0),
             Err(_) => (1, 0),
         };
-        let best = self.online_dirs().map(of_dir).min_by_key(rank);
+        let mut found = Vec::new();
+        for dir in self.online_dirs() {
+            found.push(of_dir(dir, None));
+            for moved in dir.removals().moved_keys(&name) {
+                found.push(of_dir(dir, Some(moved)));
+            }
+        }
+        let best = found.into_iter().min_by_key(rank);
         best.unwrap_or(Err(Unavailable::Missing(point.start_offset)))
     }
 
-    /// What the bucket has of a partition; `None` if it has nothing.
+    /// What the bucket has of a partition; `None` if it has nothing. Each request is retried for
+    /// `limit`.
     pub(super) async fn remote_source(
         &self,
         loaded: &LoadedPoint,
         key: TopicIdPartition,
-    ) -> Result<Option<(PartitionFolder, Manifest)>, ArchiveError> {
-        let mut attempts = 0;
-        loop {
-            let (folder, manifest) = match (&loaded.foreign, &self.remote) {
-                (Some(foreign), _) => {
-                    let folder = foreign.partition(key);
-                    let manifest = folder.newest_manifest().await;
-                    (folder, manifest)
-                }
-                (None, Some(remote)) => {
-                    let image = self.broker.image();
-                    let record = image.archive(key);
-                    let Some((record, id)) = record.and_then(|it| Some((it, manifest_id(it)?)))
-                    else {
-                        return Ok(None);
-                    };
-                    let folder = remote.partition(&image, record);
-                    let manifest = folder.manifest(id).await;
-                    (folder, manifest)
-                }
-                (None, None) if self.broker.image().archive(key).is_some() => {
-                    let text = "it is in a bucket, but archive.url is not set";
-                    return Err(ArchiveError::Request(text.into()));
-                }
-                (None, None) => return Ok(None),
-            };
-            attempts += 1;
-            match manifest {
-                // An upload may just have replaced it.
-                Err(ArchiveError::Missing(_)) if attempts < MANIFEST_ATTEMPTS_MAX => {
-                    tokio::time::sleep(MANIFEST_RETRY_AFTER).await;
-                }
-                manifest => return Ok(Some((folder, manifest?))),
+        limit: Duration,
+    ) -> Result<Option<Restorable>, ArchiveError> {
+        let image = self.broker.image();
+        let archive = image
+            .archive(key)
+            .filter(|archive| manifest_id(archive).is_some());
+        let (folder, committed) = match (&loaded.foreign, &self.remote, archive) {
+            (Some(foreign), _, _) => (foreign.partition(key), None),
+            (None, Some(remote), Some(archive)) => {
+                (remote.partition(&image, archive), manifest_id(archive))
             }
-        }
+            (None, None, Some(_)) => {
+                let text = "it is in a bucket, but archive.url is not set";
+                return Err(ArchiveError::Request(text.into()));
+            }
+            (None, _, None) => return Ok(None),
+        };
+        let mut source = Restorable::load(&folder, committed, limit).await?;
+        source.manifest = with_deleted(source.manifest, loaded, key);
+        Ok(Some(source))
     }
 }

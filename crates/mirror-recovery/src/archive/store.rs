@@ -150,7 +150,12 @@ impl PointStore {
 
     pub(super) fn add(&self, mirror: &Str, time_ms: i64, bytes: &[u8]) -> io::Result<()> {
         let point = Point::decode("the point", bytes).map_err(io::Error::other)?;
-        self.update(mirror, |summary| summary.add_point(time_ms, &point))?;
+        self.load();
+        let newest_ms = self.with(mirror, |stored| stored.points.keys().last().copied());
+        self.update(mirror, |summary| match Some(time_ms) < newest_ms {
+            true => summary.add_earlier_point(time_ms, &point),
+            false => summary.add_point(time_ms, &point),
+        })?;
         let _writing = self.writing.lock();
         let path = self
             .folder(mirror)?
@@ -175,21 +180,15 @@ impl PointStore {
         Ok((bytes.into(), point))
     }
 
-    /// Deletes the points before `time_ms`.
-    pub(super) fn delete_before(&self, mirror: &str, time_ms: i64) -> io::Result<()> {
-        let due = self.with(mirror, |it| {
-            Vec::from_iter(it.points.range(..time_ms).map(|it| (*it.0, it.1.0.clone())))
-        });
-        for (time_ms, path) in due {
-            match fs::remove_file(path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => drop(
-                    self.mirrors
-                        .lock()
-                        .get_mut(mirror)
-                        .map(|it| it.points.remove(&time_ms)),
-                ),
-            }
+    pub(super) fn delete(&self, mirror: &str, time_ms: i64) -> io::Result<()> {
+        if let Some((path, _)) = self.with(mirror, |stored| stored.points.get(&time_ms).cloned())
+            && let Err(error) = fs::remove_file(path)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            return Err(error);
+        }
+        if let Some(stored) = self.mirrors.lock().get_mut(mirror) {
+            stored.points.remove(&time_ms);
         }
         Ok(())
     }

@@ -205,7 +205,7 @@ impl Checks {
             let read = self.results.read(image.clone());
             within(RESULTS_WAIT_MAX, read).await.ok()
         };
-        let probe = bucket::probe(&self.broker, self.readiness.archive.remote(), mirror);
+        let probe = bucket::probe(&self.broker, &self.readiness.archive, mirror);
         let (results, probed) = tokio::join!(results, probe);
         items.extend(probed);
         if let Some(results) = results {

@@ -4,6 +4,7 @@
 //!
 //! Not here: talking to the source (`pass`, `fetch`).
 
+use std::cell::OnceCell;
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use std::time::Duration;
 
 use tarn_client::Read;
 use tarn_fetch::LogBounds;
-use tarn_log::{LogError, PartitionLog};
+use tarn_log::{Download, LogError, PartitionLog};
+use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::source::{NoValue, is_denial};
 use tarn_records::{BatchHeader, BatchView, RecordsError, Unpaced, batches};
 use tarn_wire::messages::VerifyMirrorRequest;
@@ -28,6 +30,8 @@ use super::{ALL_PPM, BatchDifference, VerifiedPartition};
 
 /// What the first Fetch of a partition asks for, and each one of a sample.
 const WINDOW_BYTES: i32 = 128 << 10;
+/// What one read of remote records asks for.
+const REMOTE_READ_BYTES: u64 = 1 << 20;
 /// Attempts without progress that a partition gets, however long each takes.
 const ATTEMPTS_MIN: u32 = 3;
 /// How much of the source's log behind the copy is searched for later records of keys.
@@ -58,6 +62,8 @@ pub(super) struct Cursor {
     fetch_bytes_max: i32,
     /// How far the source's log was searched behind the copy: offset and bytes.
     searched: (i64, usize),
+    /// The last `begin` or `take` stopped at remote records, and must be repeated after this.
+    pub(super) download: Option<Download>,
 }
 
 impl Cursor {
@@ -87,6 +93,7 @@ impl Cursor {
             fetch_bytes: WINDOW_BYTES,
             fetch_bytes_max: FETCH_BYTES_MAX,
             searched: (-1, 0),
+            download: None,
         }
     }
 
@@ -132,10 +139,15 @@ impl Cursor {
     /// Begins an attempt. The first one fixes the range; later ones only shorten it.
     pub(super) fn begin(&mut self, copied: Copied) {
         self.status = Status::Running;
+        self.download = None;
         if self.copied.is_none()
             && let Err(error) = self.choose_range(&copied)
         {
-            return self.suspend(error);
+            match error {
+                LogError::RemotePending(download) => self.download = Some(download),
+                error => self.suspend(error),
+            }
+            return;
         }
         let result = &mut self.comparison.result;
         if copied.end_offset < result.end_offset {
@@ -152,7 +164,10 @@ impl Cursor {
         let (log, end, scope) = (&copied.log, copied.end_offset, &self.scope);
         let mut start = log.log_start_offset().max(scope.from_offset);
         if scope.tail_offsets >= 0 {
-            start = start.max(end - scope.tail_offsets);
+            // A switchover compares the tail, and must not depend on the bucket.
+            start = start
+                .max(end - scope.tail_offsets)
+                .max(log.local_start_offset());
         }
         if scope.from_timestamp_ms >= 0 {
             let found = log.offset_for_timestamp(scope.from_timestamp_ms, &mut Unpaced)?;
@@ -241,7 +256,11 @@ impl Cursor {
 
     /// Compares what a response has for this partition. `buffer` is for the local log.
     pub(super) fn take(&mut self, fetched: &Fetched, buffer: &mut Vec<u8>) {
-        let Some(answer) = self.answer(fetched) else {
+        let answer = match self.download.take() {
+            Some(_) => fetched.answers.get(&self.key()),
+            None => self.answer(fetched),
+        };
+        let Some(answer) = answer else {
             return;
         };
         match answer.code {
@@ -292,6 +311,7 @@ impl Cursor {
             (self.stalled, self.unconfirmed) = (None, None);
         }
         match outcome {
+            _ if self.download.is_some() => {}
             Err(stop) => self.doubt(stop),
             Ok(()) if self.offset() > offset => self.finish_if_due(),
             Ok(()) => self.suspend(format!("the source returns no records at offset {offset}")),
@@ -316,9 +336,13 @@ impl Cursor {
         };
         let (from, end) = (self.offset(), self.comparison.result.end_offset);
         let window_start = BatchHeader::parse(source.bytes).map_or(from, |it| it.base_offset);
-        let files = Box::new(move |offset| local_file(&log, offset..end));
-        self.comparison
-            .run(&mut source, &mut InFiles::new(from..end, buffer, files))?;
+        let download = OnceCell::new();
+        let files = Box::new(|offset| local_file(&log, offset..end, &download));
+        let outcome = self
+            .comparison
+            .run(&mut source, &mut InFiles::new(from..end, buffer, files));
+        self.download = download.into_inner().filter(|_| outcome.is_err());
+        outcome?;
         if !self.is_sample() {
             self.fetch_bytes = (self.fetch_bytes * 4).min(self.fetch_bytes_max);
         } else if self.offset() > from {
@@ -423,9 +447,54 @@ impl Cursor {
     }
 }
 
-/// The rest of the segment that holds the first of these offsets.
-fn local_file(log: &PartitionLog, offsets: Range<i64>) -> Result<Option<FileRange>, Fault> {
-    let read = log.read_waiting(offsets.start, u64::MAX, i64::MAX);
+/// Runs `step` for each cursor and its index on a blocking thread, and again for those that need a
+/// download.
+pub(super) async fn step_all<S: Send + 'static>(
+    mut cursors: Vec<Cursor>,
+    mut state: S,
+    step: impl Fn(usize, &mut Cursor, &mut S) + Copy + Send + 'static,
+) -> (Vec<Cursor>, S) {
+    let mut is_first = true;
+    loop {
+        let round = blocking(move || {
+            for (index, cursor) in cursors.iter_mut().enumerate() {
+                if is_first || cursor.download.is_some() {
+                    step(index, cursor, &mut state);
+                }
+            }
+            (cursors, state)
+        });
+        (cursors, state) = round.await;
+        is_first = false;
+        let pending = cursors.iter().find_map(|cursor| cursor.download.clone());
+        match pending {
+            Some(download) => download.ended().await,
+            None => return (cursors, state),
+        }
+    }
+}
+
+/// The rest of the segment that holds the first of these offsets. Nothing more is read once a
+/// `download` is needed.
+fn local_file(
+    log: &PartitionLog,
+    offsets: Range<i64>,
+    download: &OnceCell<Download>,
+) -> Result<Option<FileRange>, Fault> {
+    // Only a remote read ends with a whole batch at any limit.
+    let is_remote = offsets.start < log.local_start_offset();
+    let bytes_max = if is_remote {
+        REMOTE_READ_BYTES
+    } else {
+        u64::MAX
+    };
+    let read = match download.get() {
+        Some(pending) => Err(LogError::RemotePending(pending.clone())),
+        None => log.read(offsets.start, bytes_max, i64::MAX, true),
+    };
+    if let Err(LogError::RemotePending(pending)) = &read {
+        download.get_or_init(|| pending.clone());
+    }
     if log.log_end_offset() < offsets.end {
         return Err(Fault::Unreadable(
             "the destination log was truncated in the meantime".into(),

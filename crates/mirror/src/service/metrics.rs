@@ -12,7 +12,7 @@ use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::task::TaskState;
 use tarn_mirror_recovery::check::LastCheck;
-use tarn_mirror_recovery::{ArchiveMetrics, GroupSyncStats, Remote};
+use tarn_mirror_recovery::{ArchiveMetrics, GroupSyncStats};
 use tarn_mirror_source::seam::{FetchProgress, Reachability};
 use tarn_types::TopicIdPartition;
 use tarn_wire::Str;
@@ -120,7 +120,9 @@ impl MirrorService {
             .mirrors()
             .map(|(name, _)| self.metrics_of(&image, name));
         let (cuts, mut tasks) = (self.truncations.usage(), BTreeMap::new());
-        for task in self.broker.tasks.running() {
+        let remote = self.recovery.archive.remote();
+        let of_bucket = remote.into_iter().flat_map(|remote| remote.tasks.running());
+        for task in of_bucket.chain(self.broker.tasks.running()) {
             *tasks.entry((task.name(), task.state())).or_default() += 1;
         }
         MirroringMetrics {
@@ -131,11 +133,6 @@ impl MirrorService {
             kept_cut_bytes: cuts.bytes,
             tasks,
         }
-    }
-
-    /// `None` without `archive.url`.
-    pub fn remote(&self) -> Option<&Remote> {
-        self.recovery.archive.remote()
     }
 
     fn metrics_of(&self, image: &Image, name: &Str) -> MirrorMetrics {

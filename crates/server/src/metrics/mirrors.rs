@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 
-use tarn_archive::BucketStats;
 use tarn_mirror::service::MirrorService;
 use tarn_mirror::service::check::{CheckStatus, LastCheck};
 use tarn_mirror::service::metrics::{Lag, MirrorMetrics, MirroringMetrics};
@@ -154,18 +153,6 @@ const ARCHIVE: &[Metric<ArchiveMetrics>] = &[
 ];
 
 #[rustfmt::skip]
-const BUCKET: &[Metric<BucketStats>] = &[
-    counter("tarn_bucket_requests_total", |b| b.requests.get().into(),
-        "Operations on the bucket of archive.url. Retries and pages of a listing do not count."),
-    counter("tarn_bucket_errors_total", |b| b.errors.get().into(),
-        "Operations on the bucket that failed."),
-    counter("tarn_bucket_uploaded_bytes_total", |b| b.uploaded_bytes.get().into(),
-        "Bytes written to the bucket."),
-    counter("tarn_bucket_downloaded_bytes_total", |b| b.downloaded_bytes.get().into(),
-        "Bytes read from the bucket."),
-];
-
-#[rustfmt::skip]
 const CHECK: &[Metric<LastCheck>] = &[
     gauge("tarn_mirror_ready", |c| c.items.iter().all(|it| it.1 <= CheckStatus::Warn).into(),
         "1 if no item of the last readiness check failed or was unknown."),
@@ -256,8 +243,6 @@ pub(super) fn collect(scrape: &mut Scrape, service: &MirrorService, topics_max: 
     scrape.add(PROBLEMS, problems);
     scrape.add(GROUPS, mirrors().filter_map(|m| Some((of(m), m.groups?))));
     scrape.add(ARCHIVE, mirrors().filter_map(|m| Some((of(m), m.archive?))));
-    let bucket = service.remote().map(|it| (labels([]), it.bucket.stats()));
-    scrape.add(BUCKET, bucket);
     collect_checks(scrape, &all.mirrors);
     let verified = service.verifications().into_iter();
     scrape.add(

@@ -11,9 +11,9 @@ use tarn_controller::Controller;
 use tarn_coordinator::NetworkPeers;
 use tarn_group::GroupCoordinator;
 use tarn_log::{LogDir, LogError};
-use tarn_mirror::Remote;
 use tarn_replica::{ReplicaConfig, ReplicaError, ReplicaManager};
 use tarn_share_state::ShareCoordinator;
+use tarn_tiering::Remote;
 use tarn_transaction::TransactionCoordinator;
 use tarn_wire::{Str, Uuid};
 
@@ -191,7 +191,7 @@ impl Assembly {
         let transactions =
             wiring::transactions(config, &self.peers, &replicas, controller, &groups);
         let none = Registration::none();
-        let node = self.assemble(replicas, shares, groups, transactions, None, none);
+        let node = self.assemble(replicas, shares, groups, transactions, None, None, none);
         // There are no partitions that would have to follow.
         node.applied.reached(i64::MAX);
         Ok(node)
@@ -238,9 +238,20 @@ impl Assembly {
             controller,
             coordinators,
             &self.tls,
-            remote,
+            remote.clone(),
         );
-        Ok(self.assemble(replicas, shares, groups, transactions, mirror, registration))
+        if let Some(remote) = &remote {
+            tarn_tiering::start(remote, controller, &replicas);
+        }
+        Ok(self.assemble(
+            replicas,
+            shares,
+            groups,
+            transactions,
+            mirror,
+            remote,
+            registration,
+        ))
     }
 
     /// Registers the broker with its directories; gives also the ids of those that are missing.
@@ -266,6 +277,7 @@ impl Assembly {
         groups: Arc<GroupCoordinator>,
         transactions: Arc<TransactionCoordinator>,
         mirror: Option<Mirroring>,
+        remote: Option<Arc<Remote>>,
         registration: Registration,
     ) -> Arc<Node> {
         let (config, controller) = (&self.config, &self.controller);
@@ -284,6 +296,7 @@ impl Assembly {
             transactions,
             replicas,
             mirror,
+            remote,
             sessions: Mutex::new(SessionCache::new(settings::sessions(config))),
             decompression,
             advertised: self.advertised.clone(),

@@ -11,13 +11,14 @@ use tarn_group::GroupCoordinator;
 use tarn_log::LogDir;
 use tarn_metadata::ResourceType;
 use tarn_mirror::FetchPlane;
+use tarn_mirror::RetryPolicy;
 use tarn_mirror::config::BrokerSettings;
 use tarn_mirror::service::{MirrorService, Seams, alter_hook};
-use tarn_mirror::{Remote, RetryPolicy};
 use tarn_replica::ReplicaManager;
 use tarn_security::ClientSecurity;
+use tarn_tiering::Remote;
 use tarn_transaction::TransactionCoordinator;
-use tarn_wire::{Str, Uuid};
+use tarn_wire::Str;
 use tokio::runtime::Handle;
 
 use super::adoption::Adoption;
@@ -63,12 +64,8 @@ pub(crate) fn remote(
         .map(|it| it.path().to_owned())
         .unwrap_or_default();
     let cache_bytes = config.number(keys::ARCHIVE_CACHE_BYTES).unsigned_abs();
-    Arc::new(Remote {
-        bucket,
-        downloads: Downloads::new(&Handle::current(), directory, cache_bytes),
-        cluster_id: cluster_id.into(),
-        proposed_id: Uuid::random(),
-    })
+    let downloads = Downloads::new(&Handle::current(), directory, cache_bytes);
+    Arc::new(Remote::new(bucket, downloads, cluster_id))
 }
 
 /// Starts mirroring, unless it is switched off. Waits for no source.

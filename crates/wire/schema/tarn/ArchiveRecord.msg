@@ -2,7 +2,8 @@ message ArchiveRecord metadata 20004
 versions 0
 flexible 0+
 fields
-# With partition -1, only PurgedMs is set. With the zero id too, ManifestId identifies the archive.
+# Partition -1 has the purges of a topic; with the zero id, ManifestId identifies the archive.
+# Partition -2 has the windows of a mirror. It and the tagged fields need format 5.
   TopicId uuid 0+
   PartitionId int32 0+
 # The bucket no longer has anything of the partition.
@@ -41,3 +42,20 @@ fields
   TierEpochs []TierEpoch 0+
     LeaderEpoch int32 0+
     StartOffset int64 0+
+# No record below EndOffset has a later timestamp.
+  TierTimestamps []TierTimestamp 0+ tag=0
+    EndOffset int64 0+
+    MaxTimestampMs int64 0+
+# The objects that the bucket has lost, and that could not be uploaded again.
+  LostObjects int32 0+ tag=1
+# Of a topic: the time of purge --before.
+  ExpiredMs int64 0+ tag=2
+# Of the archive: when its bucket was replaced.
+  ReplacedMs int64 0+ tag=3
+# Of a mirror: how long the points up to UntilMs are kept, and the records that they need.
+  Windows []ArchiveWindow 0+ tag=4
+    UntilMs int64 0+
+    RetentionMs int64 0+
+    RecordsMs int64 0+
+# A leader lacked deleted records below this offset, so they were never uploaded.
+  SkippedOffset int64 0+ tag=5

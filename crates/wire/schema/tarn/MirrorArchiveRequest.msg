@@ -6,6 +6,9 @@ fields
   MirrorName string 0+
 # From tools: 0 describe, 1 plan, 2 build, 3 create, 4 discard, 5 purge. Between brokers: 6 store
 # a point, 7 read a point, 8 describe this broker, 9 probe, 10 purge this broker.
+# 20 purges up to TimeMs, 21 replaces the bucket, and 22 moves the archive of a drained broker,
+# which sends 23 to store its removals.
+# 30 has the coordinator take a point, and 31 tells a broker of a finished undo.
   Action int8 0+
 # The archive of another cluster in the same bucket; empty for this cluster's.
   ArchiveId string 0+
@@ -32,4 +35,24 @@ fields
       BrokerId int32 0+
       IsBuilt bool 0+
       DirectoryId uuid 0+
+# Of build and create: as in the plan.
+    IsTiered bool 0+ tag=30
   Point bytes 0+
+# Epoch ms, or 0. The logs begin as in the point of this time, which also gives the configs.
+  SinceMs int64 0+ tag=10
+# With SinceMs: the logs end at their high watermarks, and not at the consistent point.
+  EndsAtHighWatermark bool 0+ tag=11
+# Of describe: the caller needs only the points just before TimeMs.
+  IsBrief bool 0+ tag=30
+# Of move: they receive nothing.
+  DrainedBrokers []int32 0+ tag=20
+# One part of a segment of a removal. The base offset -1 completes the removal.
+  Segments []MovedSegment 0+ tag=21
+    TopicId uuid 0+
+    PartitionIndex int32 0+
+    BrokerId int32 0+
+    LastRemovalMs int64 0+
+    Removal string 0+
+    BaseOffset int64 0+
+    Position int64 0+
+    Data bytes 0+

@@ -20,7 +20,7 @@ const LAYERS: &[&[&str]] = &[
     &["coordinator"],
     &["share-state"],
     &["group", "mirror-model"],
-    &["transaction", "share", "mirror-source"],
+    &["transaction", "share", "mirror-source", "tiering"],
     &["mirror-control"],
     &["mirror-recovery"],
     &["mirror"],

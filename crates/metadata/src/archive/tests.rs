@@ -1,0 +1,140 @@
+//! Tables of the archive's transitions, windows and encoding.
+
+use std::time::Duration;
+
+use tarn_types::TimeMs;
+
+use super::ArchiveState::{Borrowed, Closed, Empty, Open};
+use super::*;
+
+const TOPIC: Uuid = Uuid([1; 16]);
+const OTHER: Uuid = Uuid([2; 16]);
+const CLOSED: ArchiveState = Closed { since_ms: 7 };
+
+fn uploaded(state: ArchiveState, sequence: u8, tier_end: i64) -> PartitionArchive {
+    let mut partition = PartitionArchive::empty(TopicIdPartition::new(TOPIC, 3));
+    partition.state = state;
+    partition.window_ms = 50;
+    partition.contents.sequence = sequence.into();
+    partition.contents.manifest_id = Uuid([sequence; 16]);
+    partition.contents.oldest_removal_ms = Some(20);
+    partition.tier.offsets = 10..tier_end;
+    partition.tier.epochs = vec![(LeaderEpoch(4), 10)];
+    partition
+}
+
+#[test]
+fn each_state_allows_only_its_transitions() {
+    // Whether it can commit, close, clear and lend.
+    let table = [
+        (Empty, 0, [true, false, false, false]),
+        (Open, 0, [true, true, false, false]),
+        (Open, 90, [true, true, false, true]),
+        (CLOSED, 0, [true, false, true, false]),
+        (CLOSED, 90, [true, false, false, true]),
+        (Borrowed { origin: OTHER }, 90, [false, false, false, true]),
+    ];
+    for (state, tier_end, expected) in table {
+        let before = uploaded(state, 1, tier_end);
+        let results = [
+            before.commit(&before, &uploaded(Open, 2, 90)),
+            before.close(9),
+            before.clear(9),
+            before.lend(OTHER, 50),
+        ];
+        assert_eq!(results.map(|next| next.is_some()), expected, "{before:?}");
+    }
+}
+
+#[test]
+fn a_commit_undoes_no_change_from_during_its_upload() {
+    let base = uploaded(Open, 1, 90);
+    let new = uploaded(Open, 3, 100);
+    let rival = base.commit(&base, &uploaded(Open, 2, 95));
+    for current in [
+        Some(base.truncate(50)),
+        base.delete_topic(),
+        base.close(9),
+        rival,
+    ] {
+        assert_eq!(current.unwrap().commit(&base, &new), None);
+    }
+    assert_eq!(base.commit(&base, &base), None);
+    let current = base.raise_start(40).unwrap().complete_purge(8).unwrap();
+    let committed = current.commit(&base, &new).unwrap();
+    assert_eq!(committed.tier.offsets, 40..100);
+    assert_eq!(committed.purged_ms, 8);
+}
+
+/// The retention after each change, given as its time and the new window.
+fn after(changes: &[(i64, i64)]) -> Retention {
+    let mut retention = Retention::default();
+    for &(time_ms, window_ms) in changes {
+        let window = (window_ms > 0).then(|| Window::new(window_ms, Duration::ZERO));
+        retention = retention.follow(window, time_ms);
+    }
+    retention
+}
+
+#[test]
+fn a_point_keeps_the_longest_window_since_it_was_taken() {
+    let shortened = after(&[(0, 1_000), (250, 7)]);
+    let disabled = after(&[(0, 1_000), (250, 0)]);
+    let extended = after(&[(0, 100), (450, 1_000)]);
+    let corrected = after(&[(0, 1_000), (250, 7), (260, 1_000)]);
+    // Whether points are being taken, the time, the expired points and the horizon.
+    let table = [
+        (&shortened, true, 1_050, vec![300], 50),
+        (&shortened, true, 1_150, vec![300], 150),
+        (&shortened, false, 1_150, vec![100, 300, 400], 150),
+        (&shortened, true, 1_251, vec![100, 200, 300], 1_244),
+        (&disabled, false, 1_050, vec![300, 400], 50),
+        (&disabled, false, 1_251, vec![100, 200, 300, 400], 1_251),
+        (&extended, false, 1_050, vec![], 50),
+        (&corrected, false, 1_250, vec![100, 200], 250),
+    ];
+    for (retention, being_taken, now_ms, expired, horizon_ms) in table {
+        let times = [100, 200, 300, 400].into_iter();
+        let found = retention.expired_points(times, being_taken, now_ms);
+        assert_eq!(found, expired, "{retention:?} at {now_ms}");
+        assert_eq!(retention.horizon_ms(0, TimeMs(now_ms)), horizon_ms);
+    }
+    assert_eq!(shortened.horizon_ms(200, TimeMs(1_050)), 200);
+    assert_eq!(shortened.horizon_ms(250, TimeMs(1_050)), 1_043);
+    assert!(disabled.follow(None, 1_251).is_empty());
+}
+
+#[test]
+fn many_changes_take_bounded_space_and_shorten_nothing() {
+    let changes = Vec::from_iter((0..100).map(|step| (step, 10_000 - 10 * step)));
+    let retention = after(&changes);
+    assert_eq!(retention.0.len(), 16);
+    for (time_ms, window_ms) in changes {
+        assert!(retention.keeps_point(time_ms..=time_ms, time_ms + window_ms));
+    }
+}
+
+#[test]
+fn every_change_survives_its_encoding() {
+    let open = uploaded(Open, 1, 90);
+    let identity = Identity {
+        id: OTHER,
+        replaced_ms: 5,
+    };
+    let changes = [
+        ArchiveChange::Identity(identity),
+        ArchiveChange::Purge(TOPIC, Purge::default().erase(5).expire(9)),
+        ArchiveChange::Retention("m".into(), after(&[(0, 1_000), (250, 7)])),
+        ArchiveChange::Removal(open.key),
+        ArchiveChange::Partition(open.lend(OTHER, 50).unwrap()),
+        ArchiveChange::Partition(open.close(9).unwrap()),
+        ArchiveChange::Partition(uploaded(CLOSED, 1, 0).clear(9).unwrap()),
+        ArchiveChange::Partition(open),
+    ];
+    for change in changes {
+        let Record::Archive(record) = change.clone().into() else {
+            panic!("{change:?} has another record type");
+        };
+        assert_eq!(ArchiveChange::from(&record), change);
+    }
+}

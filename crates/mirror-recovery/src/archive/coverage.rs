@@ -1,0 +1,196 @@
+//! Finds the points that the brokers' disks can still restore. Without a bucket, a point is lost
+//! with the last broker that had its records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tarn_archive::point::Point;
+use tarn_mirror_control::error::{MirrorError, unavailable};
+use tarn_mirror_model::archive::ArchiveAction;
+use tarn_types::{NodeId, TopicIdPartition};
+use tarn_wire::messages::MirrorArchiveRequest as Request;
+use tarn_wire::messages::mirror_archive_request::RestorePartition;
+use tarn_wire::messages::mirror_archive_response::ArchiveTopic;
+use tarn_wire::{Str, Uuid};
+
+use super::Archive;
+
+/// One listing probes at most so many points. The remaining topics are listed unchecked.
+const PROBES_MAX: usize = 64;
+
+/// Who has the records of one partition in a point.
+#[derive(Debug, Default)]
+pub(super) struct Holders {
+    /// The log start offset in the point.
+    pub start_offset: i64,
+    /// The offset from which each broker has the records.
+    pub brokers: BTreeMap<NodeId, i64>,
+}
+
+/// What is known of one topic in a point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Coverage {
+    /// The topic had no records, which says nothing about the later points.
+    Empty,
+    Complete,
+    Lost,
+}
+
+/// The first of some points that can be restored.
+struct Search<'a> {
+    archive: &'a Arc<Archive>,
+    mirror: &'a Str,
+    probed: BTreeMap<i64, BTreeMap<Uuid, Coverage>>,
+}
+
+impl Search<'_> {
+    async fn coverage(&mut self, topic_id: Uuid, time_ms: i64) -> Option<Coverage> {
+        if !self.probed.contains_key(&time_ms) && self.probed.len() < PROBES_MAX {
+            let mut topics = BTreeMap::new();
+            for (key, holders) in self
+                .archive
+                .holders(self.mirror, time_ms, None)
+                .await
+                .ok()?
+            {
+                let coverage = topics.entry(key.topic_id).or_insert(Coverage::Complete);
+                if !holders
+                    .brokers
+                    .values()
+                    .any(|offset| *offset <= holders.start_offset)
+                {
+                    *coverage = Coverage::Lost;
+                }
+            }
+            self.probed.insert(time_ms, topics);
+        }
+        let found = self.probed.get(&time_ms)?.get(&topic_id);
+        Some(found.copied().unwrap_or(Coverage::Empty))
+    }
+
+    /// How many of the first `times` have the coverage `leading`, by bisection.
+    async fn count(&mut self, topic_id: Uuid, times: &[i64], leading: Coverage) -> Option<usize> {
+        let mut unknown = 0..times.len();
+        // The first point usually settles it.
+        let mut next = 0;
+        while !unknown.is_empty() {
+            if self.coverage(topic_id, times[next]).await? == leading {
+                unknown.start = next + 1;
+            } else {
+                unknown.end = next;
+            }
+            next = unknown.start.midpoint(unknown.end);
+        }
+        Some(unknown.start)
+    }
+}
+
+/// Those of the ascending `times` whose points have a topic.
+pub(super) fn times_of<'a>(topic: &ArchiveTopic, times: &'a [i64]) -> &'a [i64] {
+    let first_ms = topic.first_ms.max(topic.purged_ms + 1);
+    let later = &times[times.partition_point(|time_ms| *time_ms < first_ms)..];
+    &later[..later.partition_point(|time_ms| topic.gone_ms < 0 || *time_ms < topic.gone_ms)]
+}
+
+impl Archive {
+    /// Who has the partitions of a point that have records, or `only` some of them.
+    pub(super) async fn holders(
+        self: &Arc<Self>,
+        mirror: &Str,
+        time_ms: i64,
+        only: Option<&BTreeSet<TopicIdPartition>>,
+    ) -> Result<BTreeMap<TopicIdPartition, Holders>, MirrorError> {
+        let point: Point = self
+            .point_of_brokers(mirror, time_ms)
+            .await
+            .map_err(unavailable)?;
+        let mut request = Request {
+            mirror_name: mirror.clone(),
+            action: ArchiveAction::Probe as i8,
+            time_ms,
+            ..Default::default()
+        };
+        let mut all = BTreeMap::<_, Holders>::new();
+        for topic in &point.topics {
+            for (partition_index, partition) in (0..).zip(&topic.partitions) {
+                let key = TopicIdPartition::new(Uuid(topic.id), partition_index);
+                let is_wanted = only.is_none_or(|only| only.contains(&key));
+                if is_wanted && partition.start_offset < partition.end_offset {
+                    all.entry(key).or_default().start_offset = partition.start_offset;
+                    request.partitions.push(RestorePartition {
+                        topic_name: topic.name.as_str().into(),
+                        partition_index,
+                        ..Default::default()
+                    });
+                }
+            }
+        }
+        for (id, response) in self.ask_brokers(&request).await {
+            for found in response?.partitions {
+                if let Some(topic) = point.topic(&found.topic_name)
+                    && found.obstacle.is_none()
+                {
+                    let key = TopicIdPartition::new(Uuid(topic.id), found.partition_index);
+                    all.entry(key)
+                        .or_default()
+                        .brokers
+                        .insert(id, found.start_offset);
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// Leaves the first `times` out of a listing if none of its `topics` can be restored to them.
+    pub(super) async fn keep_usable(
+        self: &Arc<Self>,
+        mirror: &Str,
+        topics: &mut [ArchiveTopic],
+        times: &mut Vec<i64>,
+    ) -> Option<Str> {
+        let warning = match self.remote {
+            None => self.skip_lost_points(mirror, topics, times).await,
+            Some(_) => None,
+        };
+        // The bucket can have points from before the brokers' first.
+        let first_of = |topic: &ArchiveTopic| match warning {
+            Some(_) => topic.first_ms.max(topic.purged_ms + 1),
+            None => topic.purged_ms + 1,
+        };
+        let first_ms = topics.iter().map(first_of).min().unwrap_or(0);
+        times.retain(|time_ms| *time_ms >= first_ms);
+        warning
+    }
+
+    /// Moves the first point of each topic past those whose records no running broker has, and
+    /// returns a warning if there are any.
+    async fn skip_lost_points(
+        self: &Arc<Self>,
+        mirror: &Str,
+        topics: &mut [ArchiveTopic],
+        times: &[i64],
+    ) -> Option<Str> {
+        let mut search = Search {
+            archive: self,
+            mirror,
+            probed: BTreeMap::new(),
+        };
+        let mut affected = None;
+        for topic in topics {
+            let times = times_of(topic, times);
+            let Some(empty) = search.count(topic.topic_id, times, Coverage::Empty).await else {
+                break;
+            };
+            let times = &times[empty..];
+            let Some(lost) = search.count(topic.topic_id, times, Coverage::Lost).await else {
+                break;
+            };
+            if let Some(last_ms) = times[..lost].last() {
+                topic.first_ms = last_ms + 1;
+                affected = Some(&topic.topic_name);
+            }
+        }
+        let text = "Points whose records no running broker has are not listed, for example of";
+        Some(format!("{text} {}", affected?).into())
+    }
+}
